@@ -202,7 +202,7 @@ impl Hub {
 
     /// Whether all rows of a member as of the installed view are here.
     fn tells_of_view(&self, node: &NodeId) -> bool {
-        self.peers.get(node).is_some_and(|peer| peer.inb.has_installed(self.view.hash()))
+        self.peers.get(node).is_some_and(|peer| peer.mark_of(&self.view).is_some())
     }
 
     /// The successor serves: this node's copy ends, or what is left of it goes.

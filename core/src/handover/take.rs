@@ -126,7 +126,7 @@ impl Hub {
             return self.answer_transfer(step, key, mark, HandoverStep::Ack { upto: 0, granted: 0 });
         }
         if !standby {
-            self.migrations.add_taker(mark.to, Taker::new(key.clone(), false, self.view.number()));
+            self.migrations.add_taker(mark.to, Taker::new(key.clone(), false, self.view.epoch()));
         }
         if let Some(taker) = self.migrations.taker_mut(mark.to) {
             taker.transfer = Some(Transfer::new(mark.target(), mark.attempt, why, len, checksum, step.now));
@@ -384,7 +384,7 @@ impl Hub {
 
     fn serve(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let view = self.migrations.taker(sequence).map(|taker| taker.view);
-        if view != Some(self.view.number()) {
+        if view != Some(self.view.epoch()) {
             // Its token is that of another view: a later one may have been handed out since.
             let Some(token) = self.take_token(key) else { return };
             let lineage = self.quorum.lineage;

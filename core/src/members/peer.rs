@@ -5,9 +5,10 @@ use core::time::Duration;
 
 use crate::id::{Boot, Member};
 use crate::members::terms::Difference;
-use crate::message::{Attributes, Phase};
+use crate::message::{Attributes, Mark, Phase};
 use crate::replication::stream::{Inbound, Outbound};
 use crate::time::Time;
+use crate::view::View;
 
 /// The first wait before a hello without an answer is said again; doubles up to [`HELLO_MAX`].
 const HELLO_MIN: Duration = Duration::from_millis(500);
@@ -121,6 +122,11 @@ impl Peer {
             self.compared = false;
         }
         advanced
+    }
+
+    /// Its mark for this view, if all its rows are known as of it.
+    pub(crate) fn mark_of(&self, view: &View) -> Option<Mark> {
+        self.inb.mark().filter(|mark| view.is_marked_by(*mark))
     }
 
     /// Whether it is to be in the view.

@@ -311,7 +311,7 @@ impl Hub {
         self.supervisor.began(key, step.now);
         let sequence = self.supervisor.add(key.clone());
         if standby {
-            let mut taker = Taker::new(key.clone(), true, self.view.number());
+            let mut taker = Taker::new(key.clone(), true, self.view.epoch());
             taker.patience = Some(step.now + 2 * self.config.stop_timeout);
             taker.inherits = self.registry.record(key).is_some_and(|record| self.is_kept(record));
             self.migrations.add_taker(sequence, taker);

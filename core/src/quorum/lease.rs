@@ -34,15 +34,12 @@ impl Spans {
     }
 }
 
-/// What a round asks the members to confirm besides: that they are all at this very installation of this node's view,
-/// and have recorded its ballot. A round that began before all their marks were there confirms nothing: there need be
+/// What a round asks the members to confirm besides: that they are all at this node's view, and have recorded its ballot. A round that began before all their marks were there confirms nothing: there need be
 /// no moment at which all of them were at it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Confirm {
-    /// Which installation of a view at this node.
-    pub(crate) number: u64,
-    /// The sum of the numbers in the members' marks, so that a new mark makes a new round.
-    pub(crate) marks: u64,
+    /// The epoch of the view.
+    pub(crate) epoch: u64,
     /// The ballot that the marks come to.
     pub(crate) ballot: u64,
     /// The lineage that the ballot is of.
@@ -54,7 +51,7 @@ pub(crate) struct Confirm {
 pub(crate) struct Answer {
     /// It lets this node serve.
     pub(crate) granted: bool,
-    /// The installation of a view that it is at and has marked; zero while it has not.
+    /// The epoch of the view that it is at and has marked; zero while it has not.
     pub(crate) mark: u64,
     /// What it counts for.
     pub(crate) standing: Standing,
@@ -264,7 +261,7 @@ mod tests {
     #[test]
     fn a_round_is_soon_followed_by_the_next_while_it_has_yet_to_confirm_something() {
         let mut lease = Lease::new(Spans::new(Duration::from_secs(30), Duration::ZERO, Duration::ZERO, 0));
-        lease.ask(at(0), Some(Confirm { number: 1, marks: 3, ballot: 1, lineage: 0 }));
+        lease.ask(at(0), Some(Confirm { epoch: 1, ballot: 1, lineage: 0 }));
         assert_eq!(lease.deadline(true), Some(at(500)));
         assert!(!lease.is_due(at(499)) && lease.is_due(at(500)));
         lease.confirmed();

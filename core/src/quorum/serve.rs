@@ -113,7 +113,7 @@ impl Hub {
         }
         if self.quorum.mark_at.is_none() {
             let ballot = self.quorum.memory.known().ballot;
-            let mark = Mark { view: self.view.hash(), number: self.view.number(), ballot };
+            let mark = Mark { view: self.view.hash(), number: self.view.epoch(), ballot };
             self.quorum.marked = Some(mark);
             self.outbox.installed(mark);
         }
@@ -188,17 +188,14 @@ impl Hub {
         if self.view.is_complete() {
             return None;
         }
-        let mine = self.quorum.marked.filter(|mark| mark.view == self.view.hash())?;
-        let (mut marks, mut ballot) = (mine.number, mine.ballot);
+        let mut ballot = self.quorum.marked?.ballot;
         for node in self.view.members().keys().filter(|node| **node != self.me.node) {
-            let mark = self.peers.get(node)?.inb.mark_of(self.view.hash())?;
-            marks = marks.wrapping_add(mark.number);
-            ballot = ballot.max(mark.ballot);
+            ballot = ballot.max(self.peers.get(node)?.mark_of(&self.view)?.ballot);
         }
         let lineage = self.quorum.memory.known().lineage;
         // Whoever has seen later tokens goes on among them.
         let ballot = (ballot.min(tokens::MOST) + 1).max(tokens::ballot(self.token));
-        Some(Confirm { number: self.view.number(), marks, ballot, lineage })
+        Some(Confirm { epoch: self.view.epoch(), ballot, lineage })
     }
 
     /// Whether the installed view, which all its members have marked, may be taken to be complete. Under leases there
@@ -222,9 +219,8 @@ impl Hub {
         }
         let answers = self.quorum.lease.answers();
         let agrees = |node: &NodeId| {
-            let mark = self.peers.get(node).and_then(|peer| peer.inb.mark_of(self.view.hash()));
-            let answer = answers.get(node).filter(|answer| answer.granted);
-            mark.is_some_and(|mark| answer.is_some_and(|answer| answer.mark == mark.number))
+            let marked = self.peers.get(node).is_some_and(|peer| peer.mark_of(&self.view).is_some());
+            marked && answers.get(node).is_some_and(|answer| answer.granted && answer.mark == self.view.epoch())
         };
         let confirmed = self.view.members().keys().all(|node| *node == self.me.node || agrees(node));
         if confirmed {
@@ -250,7 +246,7 @@ impl Hub {
         if granted {
             self.quorum.lease.give(from, round, step.now);
         }
-        let mark = self.quorum.marked.filter(|mark| mark.view == self.view.hash()).map_or(0, |mark| mark.number);
+        let mark = self.quorum.marked.map_or(0, |mark| mark.number);
         let standing = match self.quorum.standing {
             Standing::Counted if !counts || !self.has_taken_part() => Standing::Waited,
             Standing::Counted => self.answers_as(step, from, round),

@@ -302,7 +302,7 @@ fn grants_to_two_lives_of_a_name_are_two() {
 #[test]
 fn a_lease_that_is_over_is_nothing_to_wait_for() {
     let mut quorum = quorum(fixed(2, true));
-    let confirm = Confirm { number: 1, marks: 2, ballot: 3, lineage: 4 };
+    let confirm = Confirm { epoch: 1, ballot: 3, lineage: 4 };
     quorum.lease.ask(Time::ZERO, Some(confirm));
     assert_eq!(quorum.lease.confirm(), Some(confirm));
     quorum.lease.renew(1, |_| true);

@@ -172,6 +172,8 @@ impl Hub {
         }
         if described || advanced || paused {
             self.refresh_view(step);
+        } else if batch.installed.is_some() {
+            self.follow_epoch(step);
         }
     }
 

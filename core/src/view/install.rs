@@ -13,7 +13,7 @@ use crate::members::peer::Peer;
 use crate::message::Phase;
 use crate::placement::moves::LastWords;
 use crate::registry::Key;
-use crate::view::{Members, Seat};
+use crate::view::{LAST_EPOCH, Marked, Members, Seat};
 
 impl Hub {
     /// Installs the view anew if its members have changed, or rebalancing was paused or resumed, and tells the others. Nothing
@@ -32,6 +32,7 @@ impl Hub {
         let mine = Seat { boot: self.me.boot, phase: self.phase, attributes: self.attributes.clone() };
         members.insert(self.me.node.clone(), mine);
         if members == *self.view.members() && self.pause == self.view.pause {
+            self.follow_epoch(step);
             return self.hear_admitted(step);
         }
         let owners = |members: &Members| -> Vec<Member> {
@@ -52,6 +53,7 @@ impl Hub {
         let meets = members.keys().any(|node| is_new(node) && acted(node));
         self.view.pause.clone_from(&self.pause);
         self.view.install(members, step.now + self.barrier());
+        self.view.meet(self.marked());
         if meets {
             self.view.doubt(step.now + self.barrier());
         }
@@ -69,12 +71,36 @@ impl Hub {
         self.came.extend(came);
         self.went.extend(went);
         step.fx.push(Effect::ViewChanged { hub: Some(self.config.id.clone()) });
-        (self.quorum.marked, self.quorum.mark_at) = (None, None);
-        self.claiming = Some(0);
-        self.claim_starting(step);
+        self.begin_to_mark(step);
         self.requests.recount();
         self.hear_admitted(step);
         self.review(step);
+    }
+
+    /// A member may have installed the same set under a higher epoch.
+    pub(crate) fn follow_epoch(&mut self, step: &mut Step<'_>) {
+        let epoch = self.marked().this.min(LAST_EPOCH);
+        if epoch > self.view.epoch() {
+            self.view.follow(epoch, step.now + self.barrier());
+            self.begin_to_mark(step);
+        }
+    }
+
+    /// The epochs that the other members have marked.
+    fn marked(&self) -> Marked {
+        let (mut marked, view) = (Marked { this: 0, any: 0 }, self.view.hash());
+        for mark in self.peers.values().filter_map(|peer| peer.inb.installed) {
+            marked.any = marked.any.max(mark.number);
+            marked.this = marked.this.max(if mark.view == view { mark.number } else { 0 });
+        }
+        marked
+    }
+
+    /// Tells all claims, and behind them that the view is installed.
+    fn begin_to_mark(&mut self, step: &mut Step<'_>) {
+        (self.quorum.marked, self.quorum.mark_at) = (None, None);
+        self.claiming = Some(0);
+        self.claim_starting(step);
     }
 
     /// Whoever is admitted now, and was not listened to, learns from a hello what to say again.
@@ -196,8 +222,7 @@ impl Hub {
 
     /// The members that have not said that they have installed this view.
     pub(crate) fn silent(&self) -> impl Iterator<Item = &NodeId> {
-        let installed =
-            |node: &NodeId| self.peers.get(node).is_some_and(|peer| peer.inb.has_installed(self.view.hash()));
+        let installed = |node: &NodeId| self.peers.get(node).is_some_and(|peer| peer.mark_of(&self.view).is_some());
         self.view.members().keys().filter(move |node| **node != self.me.node && !installed(node))
     }
 

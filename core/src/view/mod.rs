@@ -12,11 +12,23 @@ use smallvec::SmallVec;
 use crate::config::{Distribution, HubConfig, Migration, Redundancy};
 use crate::hashing::{Ring, Subject, moved_owners, stable_hash};
 use crate::id::{Boot, Member, NodeId};
-use crate::message::{Attributes, Pause, Phase};
+use crate::message::{Attributes, Mark, Pause, Phase};
 use crate::registry::Key;
 use crate::spec::Labels;
 use crate::strategy::Candidate;
 use crate::time::Time;
+
+/// The epochs that other members have marked.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Marked {
+    /// The highest for one set of members.
+    pub(crate) this: u64,
+    /// The highest for any.
+    pub(crate) any: u64,
+}
+
+/// No epoch is higher, whatever a member says: nobody can make them wrap around.
+pub(crate) const LAST_EPOCH: u64 = u64::MAX / 2;
 
 /// The members of a view: each in one life.
 pub(crate) type Members = BTreeMap<NodeId, Seat>;
@@ -72,8 +84,9 @@ pub(crate) struct View {
     hash: u64,
     /// What was said last of pauses: who may start and lead what hangs on it, so that all have to agree on it, too.
     pub(crate) pause: Option<Pause>,
-    /// How many views were installed so far.
-    number: u64,
+    /// Grows with each view that is installed here. Members that install the same set agree on one, so that what they have said of an
+    /// earlier view of the same set counts for nothing.
+    epoch: u64,
     /// The members that can own children; their shares only where these decide who owns what.
     ring: Ring,
     /// This node's place among the ring's, if it owns anything.
@@ -123,7 +136,7 @@ impl View {
             candidates: Vec::new(),
             hash: 0,
             pause: None,
-            number: 0,
+            epoch: 0,
             since: Vec::new(),
             ring,
             mine: None,
@@ -155,9 +168,28 @@ impl View {
         self.hash
     }
 
-    /// Which installation of a view this is, from 1.
-    pub(crate) fn number(&self) -> u64 {
-        self.number
+    /// The epoch under which the view was installed, from 1.
+    pub(crate) fn epoch(&self) -> u64 {
+        self.epoch
+    }
+
+    /// Goes over to the epoch under which others have installed the same set, or to one above all that were used, so that the others need
+    /// not follow in their turn. Nobody may have marked the view since it was installed.
+    pub(crate) fn meet(&mut self, marked: Marked) {
+        let epoch = if marked.this >= self.epoch { marked.this } else { self.epoch.max(marked.any.saturating_add(1)) };
+        self.epoch = epoch.min(LAST_EPOCH);
+    }
+
+    /// Others have installed the same set under a higher epoch. So does this node: the view has to be completed anew.
+    pub(crate) fn follow(&mut self, epoch: u64, deadline: Time) {
+        self.epoch = epoch;
+        self.complete = false;
+        self.deadline = deadline;
+    }
+
+    /// Whether a member has marked this very view.
+    pub(crate) fn is_marked_by(&self, mark: Mark) -> bool {
+        (mark.view, mark.number) == (self.hash, self.epoch)
     }
 
     /// The view has to be completed once more.
@@ -212,7 +244,7 @@ impl View {
         self.deadline = deadline;
     }
 
-    /// Installs the view of these members. It is not complete.
+    /// Installs the view of these members, under an epoch that is new here. It is not complete.
     pub(crate) fn install(&mut self, members: Members, deadline: Time) {
         let before = self.ring.clone();
         let gone: Vec<NodeId> =
@@ -237,7 +269,7 @@ impl View {
             self.candidates = members.iter().filter(|(_, seat)| seat.owns()).map(candidate).collect();
         }
         self.hash = hash_of(&members, self.pause.as_ref());
-        self.number += 1;
+        self.epoch = (self.epoch + 1).min(LAST_EPOCH);
         self.members = members;
         self.mine = self.ring.nodes().binary_search(&self.me).ok();
         self.complete = false;

@@ -189,7 +189,7 @@ fn beyond_so_many_views_without_a_complete_one_nothing_is_sure() {
         view.install(members, Time::ZERO);
     }
     assert!(!view.may_start(&child(1)));
-    assert_eq!(view.number(), 1 + 2 * MAX_SINCE as u64);
+    assert_eq!(view.epoch(), 1 + 2 * MAX_SINCE as u64);
 }
 
 #[test]
@@ -311,4 +311,31 @@ fn who_leaves_counts_if_it_has_taken_part() {
     };
     assert_eq!([0, 1, 2].map(|seniority| counts(Phase::Leaving, seniority)), [false, true, true]);
     assert!(counts(Phase::Ready, 0) && !counts(Phase::Joining, 1));
+}
+
+/// Members that come to the same set in different orders agree on an epoch, and a mark for an earlier view of that set counts no more.
+#[test]
+fn members_meet_at_one_epoch_above_all_that_were_used() {
+    let mut view = view(&config(), plain(&["a"]));
+    view.install(plain(&["a", "b"]), Time::ZERO);
+    view.meet(Marked { this: 0, any: 7 });
+    assert_eq!(view.epoch(), 8);
+    let hash = view.hash();
+    let mark = |number| Mark { view: hash, number, ballot: 0 };
+    assert!(view.is_marked_by(mark(8)) && !view.is_marked_by(mark(7)));
+    assert!(!view.is_marked_by(Mark { view: 1, ..mark(8) }));
+    view.completed(&Children::Many);
+    view.install(plain(&["a"]), Time::ZERO);
+    view.install(plain(&["a", "b"]), Time::ZERO);
+    view.meet(Marked { this: 8, any: 9 });
+    assert_eq!(view.epoch(), 10, "what was marked for the set before it was left");
+    view.completed(&Children::Many);
+    view.follow(12, Time::ZERO);
+    assert_eq!((view.epoch(), view.is_complete()), (12, false));
+    view.install(plain(&["a"]), Time::ZERO);
+    view.meet(Marked { this: 15, any: u64::MAX });
+    assert_eq!(view.epoch(), 15);
+    view.install(plain(&["a", "b"]), Time::ZERO);
+    view.meet(Marked { this: 0, any: u64::MAX });
+    assert_eq!(view.epoch(), LAST_EPOCH);
 }

@@ -461,14 +461,9 @@ impl Inbound {
         self.staged.or(self.rows)
     }
 
-    /// Whether all rows of the peer are known, as of `view`.
-    pub(crate) fn has_installed(&self, view: u64) -> bool {
-        self.mark_of(view).is_some()
-    }
-
-    /// The peer's mark for `view`, if all its rows are known as of it.
-    pub(crate) fn mark_of(&self, view: u64) -> Option<Mark> {
-        self.installed.filter(|mark| self.has_listed() && mark.view == view)
+    /// The peer's last mark, if all its rows are known as of it.
+    pub(crate) fn mark(&self) -> Option<Mark> {
+        self.installed.filter(|_| self.has_listed())
     }
 
     /// Whether all rows of the peer are known, as of some time.

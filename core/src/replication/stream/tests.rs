@@ -216,14 +216,13 @@ fn a_listing_takes_the_place_of_older_rows_once_it_is_complete() {
     let none = || Vec::new();
     assert_eq!(inbound.begin(1, 1, |_| false), none());
     inbound.installed = Some(mark);
-    assert_eq!((inbound.host(), inbound.has_installed(9)), (Some(1), false));
+    assert_eq!((inbound.host(), inbound.mark()), (Some(1), None));
     inbound.applied(&last);
     assert_eq!((inbound.listed(&last), inbound.listed(&last)), (none(), none()));
-    assert_eq!((inbound.host(), inbound.mark_of(9), inbound.mark_of(8)), (Some(1), Some(mark), None));
-    assert!(inbound.has_installed(9) && !inbound.has_installed(8));
+    assert_eq!((inbound.host(), inbound.mark()), (Some(1), Some(mark)));
     assert_eq!((inbound.begin(2, 2, |_| false), inbound.begin(3, 3, |_| false)), (none(), none()));
     inbound.installed = Some(mark);
-    assert!(!inbound.has_installed(9), "rows of the new listing are missing");
+    assert!(inbound.mark().is_none(), "rows of the new listing are missing");
     assert_eq!((inbound.host(), inbound.listed(&last)), (Some(3), none()), "it is not complete");
     inbound.applied(&last);
     assert_eq!((inbound.host(), inbound.listed(&last), inbound.host()), (Some(3), Vec::from([2, 1]), Some(3)));

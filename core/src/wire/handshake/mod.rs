@@ -37,11 +37,14 @@ pub use secret::{Cookie, CookieError};
 use said::{Hello, Proof, Sort, Taken};
 use secret::{Claim, HASH, Key, Prover};
 
-/// The versions of the protocol that this build speaks: one, which counts the encodings of messages. So nodes whose encodings differ
-/// find out as they meet, whoever has changed the encoding.
+/// How often messages of the fourth encoding have come to mean something else while their bytes stayed the same.
+const MEANINGS: u8 = 1;
+
+/// The versions of the protocol that this build speaks: one, which counts the encodings of messages and what they mean. So nodes that
+/// would misunderstand each other find out as they meet.
 pub const VERSIONS: RangeInclusive<u16> = {
     // Version 1 is the fourth encoding.
-    let version = u16::from_be_bytes([0, ENCODING - 3]);
+    let version = u16::from_be_bytes([0, ENCODING - 3 + MEANINGS]);
     version..=version
 };
 

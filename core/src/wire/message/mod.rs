@@ -252,7 +252,7 @@ pub enum HubMessage {
         round: u64,
         /// Whether it may, as far as the answerer is concerned.
         granted: bool,
-        /// The installation of a view that the answerer is at and has marked; zero if it has not.
+        /// The epoch of the view that the answerer is at and has marked; zero if it has not.
         mark: u64,
         /// What the answerer counts for.
         standing: Standing,

@@ -12,7 +12,7 @@ use crate::wire::bounded;
 pub struct Mark {
     /// The view's hash.
     pub view: u64,
-    /// Which installation of a view it is at this member, from 1: one that it comes back to has another.
+    /// The epoch under which it is installed: a view that the members come back to has another.
     pub number: u64,
     /// The highest ballot of tokens that it has recorded.
     pub ballot: u64,
