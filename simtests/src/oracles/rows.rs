@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use process_hub_core::id::{ChildId, Member, NodeId, Pid};
-use process_hub_core::message::{Batch, HubMessage};
+use process_hub_core::message::{Batch, HubMessage, RowState};
 use process_hub_core::registry::Lookup;
 use process_hub_core::request::Request;
 use process_hub_core::steering::Steer;
@@ -87,7 +87,13 @@ impl OwnRows {
         for row in &batch.rows {
             let key = (host, truth.hosts[host].lives, row.sequence);
             let instance = truth.instances.get(&key).map(|instance| &instance.id).or_else(|| truth.claimed.get(&key));
-            let real = instance == Some(&row.id);
+            // A claim without a token waits for a restart: the last instance of that child here has ended unasked.
+            let restarts = || {
+                let mut earlier = truth.instances.range((key.0, key.1, 0)..key).map(|(_, instance)| instance);
+                earlier.rfind(|one| one.id == row.id).is_some_and(|last| last.gone.is_some() && last.stopping.is_none())
+            };
+            let real =
+                if (row.state, row.token) == (RowState::Starting, 0) { restarts() } else { instance == Some(&row.id) };
             verdict
                 .check(real, host, &row.id, || format!("it tells of its instance {}, which never was", row.sequence));
         }
