@@ -396,7 +396,11 @@ fn a_member_that_lists_slowly_is_not_silent() {
     assert_eq!(world.live.len(), 24_000);
     world.trickle = Duration::from_millis(600);
     world.heal();
-    world.run_for(60_000);
+    // A minute for the rows, and one for the grants that end the surplus.
+    for _ in 0..120 {
+        world.run_for(1_000);
+        assert!(world.hubs.values().all(|hub| hub.view().len() == 2), "a slow member was left out");
+    }
     world.trickle = Duration::ZERO;
     world.replies.clear();
     assert_eq!(world.live.len(), 12_000);

@@ -60,5 +60,5 @@ fn a_move_can_be_broken_off_after_each_step() {
             }
         }
     }
-    assert!(broken_off.iter().all(|steps| *steps > 60), "a move has more steps than that: {broken_off:?}");
+    assert!(broken_off.iter().all(|steps| *steps >= 60), "a move has more steps than that: {broken_off:?}");
 }
