@@ -36,5 +36,5 @@ pub use node::{MemberInfo, MemberState, Node};
 
 pub use members::terms::Difference;
 #[cfg(any(test, feature = "buggify"))]
-pub use placement::{Act, Grant};
+pub use placement::Grant;
 pub use time::Time;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use process_hub_core::config::{Distribution, HubConfig, LoadBalancer, Migration, Partition, Redundancy};
 use process_hub_core::id::{ChildId, Member, NodeId};
 use process_hub_core::message::HubMessage;
-use process_hub_core::request::{Reply, Request, StartError, StartOptions, Status, StopOptions};
+use process_hub_core::request::{Reply, Request, StartError, StartOptions, Status};
 use process_hub_core::spec::{ChildSpec, Labels};
 use process_hub_core::steering::{Change, Obstacle, Rule, Steer, SteerError, Steered};
 use process_hub_core::strategy::Tolerate;
@@ -454,15 +454,8 @@ impl Tolerate for TwoAtLeast {
 #[test]
 fn whoever_loses_two_members_at_once_starts_nothing_that_the_second_loss_forbids() {
     let (migration, partition) = (Migration::Autonomous, Partition::Custom(Arc::new(TwoAtLeast)));
-    let mut world = World::with(&["n1", "n2", "n3"], HubConfig { migration, partition, ..guided() });
-    world.start("n1", vec![spec("a")], mapped(&[("a", &["n2"])])).unwrap();
-    // Before n3 starts what n2 ran, all have to know that the start of n2 is over.
-    world.loses = Some(|from, _, body| from.as_str() == "n1" && matches!(body, HubMessage::BatchAck { .. }));
-    let (ids, options) = (vec![id("a")], StopOptions::default());
-    world.request("n2", Request::Stop { hub: hub_id(), ids, options });
-    let (children, options) = (vec![spec("a")], mapped(&[("a", &["n3"])]));
-    world.request("n2", Request::Start { hub: hub_id(), children, options });
-    assert_eq!(world.host_of("a"), []);
+    let mut world = World::with(&["n1", "n2", "n3"], HubConfig { migration, partition, ..HubConfig::new(hub_id()) });
+    world.start_ok("n1", 20);
     let lost = ["n1", "n2"].map(|name| HubInput::MemberDown(world.member(name).unwrap()));
     let mut effects = Effects::new();
     let hub = world.hubs.get_mut("n3").unwrap();

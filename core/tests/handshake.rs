@@ -81,7 +81,7 @@ impl Pair {
 }
 
 fn peer(name: &str, known: u64) -> Peer {
-    Peer { member: member(name), addr: format!("{name}:7401").into(), known: Some(Boot(known)), version: 1 }
+    Peer { member: member(name), addr: format!("{name}:7401").into(), known: Some(Boot(known)), version: 2 }
 }
 
 #[test]

@@ -1,9 +1,10 @@
 //! States that are kept for the next owner of their child, when that owner, or the way to it, is lost.
 
+use process_hub_core::message::{HandoverStep, HubMessage};
 use process_hub_core::{ChildEvent, ExitReason, HubInput};
 
 use crate::handover::{Moving, cold};
-use crate::world::node;
+use crate::world::{id, node};
 
 /// Waits until something is wanted of the child: after how many milliseconds, and what.
 fn wanted_next(moving: &mut Moving) -> (u64, Vec<String>) {
@@ -124,25 +125,16 @@ fn an_owner_with_a_kept_state_takes_that_of_a_copy_that_goes_before_it() {
     let [old, taker] = [&from, &to].map(|name| moving.world.member(name).unwrap());
     moving.part(&[&old], &[&taker]);
     moving.run();
-    moving.wanted();
-    moving.child(&third, 3, state(b"another".to_vec()));
-    moving.wanted();
+    assert_eq!(moving.wanted().last().unwrap(), "new: give 5 merge");
+    // A refusal of the state as it was offered for a handover is no answer to the offer to merge it.
+    let step = HandoverStep::Taken(Err("the instance was given another state".into()));
+    let body = HubMessage::Handover { id: id("c"), source: 1, to: 3, attempt: 1, step };
+    moving.input(&from, HubInput::Message { from: moving.world.member(&third).unwrap(), body });
+    assert_eq!(moving.world.hubs[&node(&from)].migrations(), 1, "the state is still kept");
+    moving.child(&third, 3, ChildEvent::StateTaken { result: Ok(()) });
+    moving.child(&third, 3, state(b"both states".to_vec()));
     moving.child(&third, 3, ENDED);
-    let mut heard = Vec::new();
-    while !heard.iter().any(|word: &String| word.ends_with("merge")) {
-        let (after, words) = wanted_next(&mut moving);
-        assert!(after < 3_000, "it is not down for long: {heard:?}");
-        for word in words {
-            let sequence = moving.world.hubs[&node(&from)].local().next().unwrap().1;
-            match word.as_str() {
-                "old: start standby" => moving.child(&from, sequence, ChildEvent::Started),
-                word if word.starts_with("old: give") => {
-                    moving.child(&from, sequence, ChildEvent::StateTaken { result: Ok(()) });
-                }
-                _ => {}
-            }
-            heard.push(word);
-        }
-    }
-    assert_eq!(heard, ["old: start standby", "old: give 5", "old: serve", "old: give 7 merge"]);
+    moving.child(&from, 2, ChildEvent::Started);
+    moving.child(&from, 2, ChildEvent::StateTaken { result: Ok(()) });
+    assert_eq!(moving.wanted(), ["new: take", "new: stop Moved", "old: start standby", "old: give 11", "old: serve"]);
 }

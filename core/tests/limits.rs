@@ -11,7 +11,7 @@ use process_hub_core::request::{
     Reply, Request, StartOptions, StartOutcome, Status, StopError, StopOptions, StopOutcome,
 };
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::steering::{Steer, SteerError, Steered};
+use process_hub_core::steering::{Steer, Steered};
 use process_hub_core::{Effect, Effects, Hub, HubInput, Message};
 
 use world::{World, hub_id, id, node};
@@ -128,30 +128,6 @@ fn a_start_that_was_begun_is_carried_out_though_a_member_is_slow() {
     }
 }
 
-/// An operator's script that moves many children one after the other: 4,096 are remembered for a minute. One that cannot be
-/// is refused at once, and does not hold its child until its time is over.
-#[test]
-fn a_move_that_could_not_be_remembered_is_refused_at_once() {
-    let mut world = World::new(&["n1", "n2"]);
-    world.start_ok("n1", 8_800);
-    let all: Vec<ChildId> = (0..8_800).map(|at| id(format!("c{at}"))).collect();
-    let on_n1 = all.into_iter().filter(|id| world.hubs["n1"].owner(id) == Some(&node("n1"))).take(4_100);
-    let replies: Vec<Option<Reply>> = on_n1
-        .collect::<Vec<_>>()
-        .into_iter()
-        .map(|id| {
-            let act = Steer::Migrate { id, to: node("n2"), timeout: Duration::from_secs(5) };
-            let moved = world.request("n1", Request::Steer { hub: hub_id(), act });
-            world.replies.remove(&moved)
-        })
-        .collect();
-    let moved = |reply: &Option<Reply>| matches!(reply, Some(Reply::Steered(Ok(Steered::Migrated(_)))));
-    let refused = |reply: &Option<Reply>| matches!(reply, Some(Reply::Steered(Err(SteerError::Overloaded(4_096)))));
-    assert!(replies[..4_096].iter().all(moved));
-    assert!(replies[4_096..].iter().all(refused), "{:?}", replies[4_096]);
-}
-
-/// Nodes remember more moves than each of them begins: whoever forgot one would take its child too early, or never.
 #[test]
 fn two_operators_that_move_thousands_at_once_move_them_all() {
     let mut world = World::new(&["n1", "n2", "n3"]);

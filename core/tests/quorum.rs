@@ -187,7 +187,7 @@ fn no_ballot_is_beyond_the_last() {
             n1.hear("n2", HubMessage::Same { round, context: WireContext::default() });
         }
     }
-    let installed = Some(Mark { view: n1.hub.view_hash(), number: 1, ballot: u64::MAX });
+    let installed = Some(Mark { view: n1.hub.view_hash(), number: 100, ballot: u64::MAX });
     let batch = Batch { installed, snapshot: Snapshot::Last, phase: Some(Phase::Ready), ..Batch::default() };
     let told = n1.hear("n2", HubMessage::Batch { epoch: 1, number: 0, batch: Arc::new(batch) });
     let ballots = told.iter().filter_map(|body| match body {

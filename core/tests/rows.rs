@@ -6,8 +6,8 @@ use bytes::Bytes;
 use process_hub_core::config::{HubConfig, Migration, Synchronization};
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, RequestId, Token};
 use process_hub_core::message::{
-    Assignment, Attributes, Batch, HandoverStep, Hello, HubMessage, Phase, RowState, Snapshot, StateUse, WireAssign,
-    WireDot, WireEntry, WireGone, WireMemory, WireRow,
+    Attributes, Batch, HandoverStep, Hello, HubMessage, Phase, RowState, Snapshot, StateUse, WireDot, WireEntry,
+    WireGone, WireMemory, WireRow,
 };
 use process_hub_core::request::{ChildFailure, Reply, Request, StopOptions, StopOutcome, StopResult};
 use process_hub_core::spec::{ChildSpec, Role};
@@ -156,35 +156,6 @@ fn stopped_while_the_other_goes(is_next_told: bool) -> StopResult {
         _ => None,
     });
     answer.expect("nobody is left who has to know")
-}
-
-/// A member that agreed to a hold, and went by an assignment above it that the holder did not know, might start a copy after it
-/// had agreed: the holder has to hear of that one first (found by review).
-#[test]
-fn an_agreement_to_a_hold_comes_behind_the_assignment_above_it() {
-    let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
-    let mut hub = Hub::new(HubConfig::new(HubId::new("h").unwrap()), me.clone(), true, Time::ZERO).unwrap();
-    comes(&mut hub, 1);
-    let by = |name| NodeId::new(name).unwrap();
-    let above = Assignment { version: 1, by: by("n3"), nodes: vec![me.node], held: false };
-    let held = Assignment { version: 0, by: by("n2"), nodes: vec![], held: true };
-    let mut effects = Effects::new();
-    for (number, assignment) in (1..).zip([&above, &held]) {
-        let (id, dot) = (ChildId::new("c").unwrap(), WireDot { origin: 0, counter: 1 });
-        let assigns = vec![WireAssign { id, dot, assignment: assignment.clone() }];
-        let batch = Arc::new(Batch { origins: vec![other()], assigns, ..Batch::default() });
-        let body = HubMessage::Batch { epoch: 1, number, batch };
-        hub.handle(Time::from_millis(1), HubInput::Message { from: other(), body }, &mut effects);
-    }
-    while let Some(now) = hub.next_timeout().filter(|at| *at < Time::from_millis(50)) {
-        hub.handle(now, HubInput::Tick, &mut effects);
-    }
-    let told = effects.into_iter().filter_map(|effect| match effect {
-        Effect::Send { message: Message::Hub { body: HubMessage::Batch { batch, .. }, .. }, .. } => Some(batch),
-        _ => None,
-    });
-    let told: Vec<Assignment> = told.flat_map(|batch| batch.assigns.clone()).map(|assign| assign.assignment).collect();
-    assert_eq!(told, [above, held]);
 }
 
 fn row(id: &str, sequence: u64) -> WireRow {

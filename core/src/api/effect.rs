@@ -204,7 +204,7 @@ pub enum Lane {
 }
 
 /// Why an instance is told to end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 pub enum StopReason {
     /// The child was stopped by a user (or is a temporary or transient one that is done).
     Stopped,

@@ -13,7 +13,7 @@ use crate::hub::Hub;
 use crate::hub::Step;
 use crate::id::{Member, NodeId};
 use crate::input::Queued;
-use crate::message::{HandoverStep, HubMessage, RowState, StateUse};
+use crate::message::{Act, HandoverStep, HubMessage, RowState, StateUse};
 use crate::registry::{Key, Record, Row};
 use crate::time::Time;
 
@@ -31,7 +31,7 @@ impl Hub {
     /// Asks a copy, which may yield to another one, for its state. From here on it is handed nothing.
     pub(crate) fn freeze(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, yields: bool) {
         // What it is about to merge would be missing from its state: it is asked once that is over.
-        if self.supervisor.is_held(key) || self.migrations.taker(sequence).is_some() {
+        if self.supervisor.is_held(key) && !yields || self.migrations.taker(sequence).is_some() {
             return;
         }
         // Whoever has yet to hear that its state was merged here would offer it to the next copy, too, which begins with what it came to.
@@ -51,6 +51,27 @@ impl Hub {
         self.migrations.add_source(sequence, source);
         let (hub, id) = (self.config.id.clone(), key.id.clone());
         step.fx.push(Effect::TakeState { hub, id, sequence, attempt, deadline });
+    }
+
+    /// The same for a standby that is to succeed it.
+    pub(crate) fn freeze_for(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, standby: (&NodeId, u64)) {
+        if self.standby(step, key, sequence, standby).is_some() {
+            self.freeze(step, key, sequence, false);
+        }
+    }
+
+    /// The standby that a grant names, if it can be sent a state. One that may have an older state of this copy is told to end.
+    fn standby(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, named: (&NodeId, u64)) -> Option<Target> {
+        let to = self.named(key, named, RowState::Standby)?;
+        if !self.migrations.is_burned(sequence, &to) {
+            return Some(to);
+        }
+        if !self.supervisor.is_held(key) {
+            self.supervisor.hold(key, step.now + RETRY);
+            let attempt = self.migrations.next_attempt();
+            self.say(step, key, sequence, attempt, &to, HandoverStep::Abort);
+        }
+        None
     }
 
     /// A copy has answered.
@@ -98,45 +119,58 @@ impl Hub {
 
     fn has_state(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, state: Bytes) {
         self.migrations.note_size(state.len());
-        let (way, loses, now) = (self.way(key), self.loses(key), step.now);
+        let until = self.way(key).limit.map(|limit| step.now + limit);
         let Some(source) = self.migrations.source_mut(sequence) else { return };
         source.took(state);
-        source.until = way.limit.map(|limit| now + limit);
-        if way.hot && !loses {
-            source.stage = Stage::Frozen;
-            #[cfg(feature = "sabotage")]
-            self.goes_on_handling(step, key, sequence);
-            return self.follow(step, key, sequence);
-        }
-        if !self.acts_at_once() || self.owns(key) {
-            // What was to come of it was decided in another view.
-            self.work.wait(key);
-            return self.thaw(step, key, sequence, false);
-        }
-        let Some(source) = self.migrations.source_mut(sequence) else { return };
-        (source.stage, source.until) = (Stage::Ending, None);
-        let why = if loses { StopReason::Superseded } else { StopReason::Moved };
-        self.stop_instance(step, key, sequence, why);
+        (source.stage, source.until) = (Stage::Frozen, until);
+        #[cfg(feature = "sabotage")]
+        self.goes_on_handling(step, key, sequence);
+        step.look_at(key);
     }
 
-    /// Looks at a copy that is being given away, or at the state that it has left: whatever has changed may concern it.
-    pub(crate) fn follow(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        let Some(source) = self.migrations.source(sequence) else { return };
-        let (stage, committed, sent) = (source.stage, source.is_committed(), source.sending.clone());
-        let ours = self.view.is_complete() && self.owns(key);
-        if stage == Stage::Kept && ours && !committed && !self.gives_way(key) {
-            return self.reclaim(step, key, sequence);
+    /// Takes the next step for a copy that is being given away, or for the state that it has left.
+    pub(crate) fn follow(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, act: Option<Act>) {
+        let is_contested = self.way(key).hot && self.serves_elsewhere(key);
+        let Some(source) = self.migrations.source_mut(sequence) else { return };
+        if let Some(sending) = source.sending.clone() {
+            // A transfer outlasts its grant. A home calls it off by ending the receiver.
+            return self.follow_sending(step, key, sequence, &sending);
         }
-        match (stage, sent) {
-            (Stage::Freezing | Stage::Frozen, _) if ours && !committed => self.thaw(step, key, sequence, false),
-            (Stage::Freezing | Stage::Ending, _) => {}
-            (Stage::Frozen, None) => match self.successor_standing_by(key, sequence) {
-                Some(to) => self.send_state(step, sequence, to, StateUse::Handover),
-                None if self.view.is_complete() => self.give_up(step, key, sequence),
-                None => {}
-            },
-            (Stage::Kept, None) => self.bequeath(step, key, sequence),
-            (_, Some(sending)) => self.follow_sending(step, key, sequence, &sending),
+        match (source.stage, act) {
+            (Stage::Freezing | Stage::Frozen, Some(Act::End(why))) => self.stop_instance(step, key, sequence, why),
+            (Stage::Freezing, act) => source.yields = act == Some(Act::Keep { yields: true }),
+            (Stage::Frozen, Some(Act::Keep { yields })) => {
+                (source.stage, source.until, source.yields) = (Stage::Ending, None, yields);
+                self.stop_instance(
+                    step,
+                    key,
+                    sequence,
+                    if yields { StopReason::Superseded } else { StopReason::Moved },
+                );
+            }
+            (stage @ (Stage::Frozen | Stage::Kept), Some(Act::HandOver(node, to))) => {
+                source.yields &= stage == Stage::Kept;
+                match self.standby(step, key, sequence, (&node, to)) {
+                    Some(to) => self.send_state(step, sequence, to, StateUse::Handover),
+                    None if stage == Stage::Frozen => self.give_up(step, key, sequence),
+                    None => {}
+                }
+            }
+            // The home is about to say which of the two goes on. The limit of a hot move bounds the wait.
+            (Stage::Frozen, _) if is_contested => source.yields = false,
+            (Stage::Frozen, _) => self.thaw(step, key, sequence, false),
+            (Stage::Kept, Some(Act::Merge(node, to))) => {
+                source.yields = true;
+                let token = self.registry.record(key).and_then(Record::mine).map(|row| self.registry.token(row));
+                if let Some((to, token)) = self.named(key, (&node, to), RowState::Running).zip(token) {
+                    self.send_state(step, sequence, to, StateUse::Merge { token });
+                }
+            }
+            (Stage::Kept, Some(Act::Run)) => self.reclaim(step, key, sequence),
+            (Stage::Kept, Some(Act::End(_))) => {
+                self.lose_state(step, key, sequence, "another copy goes on with a state of its own")
+            }
+            (Stage::Ending | Stage::Kept, _) => {}
         }
     }
 
@@ -146,17 +180,21 @@ impl Hub {
         match self.fate(key, sending) {
             Fate::Pending => {}
             // It is given the state while it serves.
-            Fate::Served if !handover => {}
+            Fate::Served
+                if !handover && self.named(key, (&sending.to.0.node, sending.to.1), RowState::Running).is_some() => {}
             Fate::Served if sending.committed => self.handed_over(step, key, sequence, &sending.to.0.node),
             // It could not wait, and has gone on without.
+            Fate::Served | Fate::Gone if frozen && !sending.committed && self.serves_elsewhere(key) => {
+                self.abort_sending(step, sequence);
+                step.look_at(key);
+            }
             Fate::Served | Fate::Gone if frozen && !sending.committed => self.give_up(step, key, sequence),
             Fate::Gone if frozen => self.resume(step, key, sequence, sending.to.clone()),
             Fate::Served | Fate::Gone => {
                 if let Some(source) = self.migrations.source_mut(sequence) {
                     source.sending = None;
                 }
-                // The child may belong to this node again.
-                self.follow(step, key, sequence);
+                step.look_at(key);
             }
         }
     }
@@ -208,9 +246,6 @@ impl Hub {
     /// The successor serves: this node's copy ends, or what is left of it goes.
     fn handed_over(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, to: &NodeId) {
         step.delivered.push((to.clone(), key.id.clone()));
-        if self.supervisor.get(sequence).is_some_and(|local| local.kept) {
-            return self.drop_kept(step, key, sequence);
-        }
         self.stop_instance(step, key, sequence, StopReason::Moved);
     }
 
@@ -218,14 +253,7 @@ impl Hub {
 
     /// The move is off: the copy serves again, and the child waits a while before it is tried once more.
     fn give_up(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        if self.loses(key) {
-            self.abort_sending(step, sequence);
-            // It cannot go on, but what it has done can.
-            if self.merges(&self.way(key))
-                && let Some(source) = self.migrations.source_mut(sequence).filter(|source| source.state().is_some())
-            {
-                (source.stage, source.until) = (Stage::Ending, None);
-            }
+        if self.migrations.source(sequence).is_some_and(|source| source.yields) {
             return self.stop_instance(step, key, sequence, StopReason::Superseded);
         }
         let long = self.migrations.source(sequence).is_some_and(|source| source.since + RETRY <= step.now);
@@ -248,9 +276,9 @@ impl Hub {
 
     /// The copy that was told to serve is lost: this node's goes on from its snapshot, under a new token.
     fn resume(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, lost: Target) {
-        let Some(token) = self.take_token(key) else { return };
-        let lineage = self.quorum.lineage;
-        self.registry.edit_mine(key, |row| (row.token, row.lineage) = (token, lineage));
+        if !self.renew_token(key) {
+            return;
+        }
         self.migrations.burn(sequence, lost);
         self.supervisor.hold(key, step.now + RETRY);
         self.thaw(step, key, sequence, true);
@@ -271,6 +299,7 @@ impl Hub {
             self.changed(step, &key.id);
             self.retry_waiting(step, key);
         }
+        step.look_at(key);
     }
 
     /// A copy is told to end, or has ended: what it has not handled goes elsewhere. A state for which it was told to end
@@ -351,36 +380,22 @@ impl Hub {
             source.until.get_or_insert(step.now + span);
         }
         self.supervisor.keep(sequence);
-        self.registry.edit_mine(key, |row| (row.state, row.published) = (RowState::Kept, true));
-        if let Some(row) = self.registry.record(key).and_then(Record::mine) {
-            self.outbox.row(&self.registry, &key.id, row);
-        }
-        self.reconcile(step, key);
+        self.registry.edit_mine(key, |row| row.state = RowState::Kept);
+        self.publish(key);
+        step.look_at(key);
     }
 
-    /// Nothing is left of a copy any more.
-    pub(crate) fn drop_kept(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        self.migrations.end_source(sequence);
-        self.end_instance(step, sequence);
-        self.reconcile(step, key);
+    /// A state that was kept goes without a taker.
+    fn lose_state(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, reason: &'static str) {
+        let node = self.successor(key).unwrap_or_else(|| self.me.node.clone());
+        self.hook(step, HookEvent::MigrationFailed { id: key.id.clone(), node, reason: SmolStr::new_static(reason) });
+        self.abort_sending(step, sequence);
+        self.drop_claim(step, sequence);
     }
 
-    /// This node owns the child of which it has kept the state, and no copy that runs goes before it: one that does gives way to
-    /// this state, and what is left of others is merged into the copy that begins with it.
+    /// Starts a copy with the state that this node has kept.
     fn reclaim(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        self.spare_no_more(step.now, key, sequence);
-        let Some(record) = self.registry.record(key) else { return };
-        let free = record.theirs(&self.registry).all(|row| row.state == RowState::Kept);
-        let may = record.subject(key).is_some_and(|subject| self.view.may_start(&subject))
-            && !self.may_run_under_a_lease(key, record);
-        let start = record.winner().map(|start| (start.dot, start.spec.clone()));
-        let Some((dot, spec)) = start.filter(|_| free && may && !self.supervisor.is_held(key)) else {
-            return self.wait_if_doubted(key);
-        };
-        if !self.registry.record(key).is_some_and(|record| self.knows_all(key, record)) {
-            return self.work.wait(key);
-        }
-        if !self.may_carry_out(step, key) {
+        if self.quorum.locked || self.supervisor.is_held(key) {
             return;
         }
         if self.next_token().is_none() {
@@ -389,10 +404,11 @@ impl Hub {
             return self.work.wait(key);
         }
         let left = self.migrations.end_source(sequence);
-        self.end_instance(step, sequence);
-        if let Some((begun, left)) = self.start_instance(step, key, dot, spec, true).zip(left) {
+        self.remove_instance(step, sequence);
+        if let Some((begun, left)) = self.start_instance(step, key, &Act::StandBy { inherits: true }).zip(left) {
             self.inherit(step.now, begun, (self.me.clone(), sequence), left);
         }
+        self.publish(key);
     }
 
     // ---- the way of the state
@@ -497,7 +513,7 @@ impl Hub {
             }
             Ok(()) => {
                 step.delivered.push((to.0.node, key.id.clone()));
-                self.drop_kept(step, &key, sequence);
+                self.drop_claim(step, sequence);
             }
             Err(reason) => {
                 let (id, node) = (key.id.clone(), to.0.node);
@@ -506,7 +522,7 @@ impl Hub {
                     Some(source) if source.stage == Stage::Frozen => self.give_up(step, &key, sequence),
                     // The owner starts another copy, which may take it; after a while one begins without.
                     Some(source) if handover => source.sending = None,
-                    _ => self.drop_kept(step, &key, sequence),
+                    _ => self.drop_claim(step, sequence),
                 }
             }
         }
@@ -545,12 +561,7 @@ impl Hub {
                 if let Some(until) = self.waits_for_room(now, &key, sequence) {
                     return self.migrations.source_mut(sequence).into_iter().for_each(|kept| kept.until = Some(until));
                 }
-                // Nobody may be left to take it: the state goes all the same.
-                let node = self.successor(&key).unwrap_or_else(|| self.me.node.clone());
-                let reason = SmolStr::new_static("its state was not taken over in time");
-                self.hook(step, HookEvent::MigrationFailed { id: key.id.clone(), node, reason });
-                self.abort_sending(step, sequence);
-                self.drop_kept(step, &key, sequence);
+                self.lose_state(step, &key, sequence, "its state was not taken over in time");
             }
         }
     }
@@ -558,9 +569,6 @@ impl Hub {
     /// Until when a state is kept although its time is up: its next owner has yet to begin with it, and is busy with others.
     fn waits_for_room(&self, now: Time, key: &Key, sequence: u64) -> Option<Time> {
         self.migrations.source(sequence).filter(|source| !source.tried)?;
-        if self.loses(key) && !self.merges(&self.way(key)) {
-            return None;
-        }
         let owner = self.peers.get(&self.successor(key)?)?;
         Some(owner.busy_at + self.way(key).kept_for).filter(|until| *until > now)
     }

@@ -3,13 +3,13 @@
 
 mod give;
 mod line;
-pub(crate) mod migrate;
 mod source;
 mod sources;
 mod take;
 mod taker;
 #[cfg(test)]
 mod tests;
+mod way;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -358,6 +358,10 @@ impl Migrations {
 
     /// Whatever has become of those that have been on their way for so long, they do not hold up others.
     pub(crate) fn give_up_waiting(&mut self, now: Time) {
+        if ![Room::Leave, Room::StandBy, Room::Inherit, Room::Start].into_iter().any(|room| self.has_waiting_for(room))
+        {
+            return;
+        }
         self.left.retain(|_, until| *until > now);
         self.coming.retain(|_, until| *until > now);
         self.takers.values_mut().for_each(|taker| taker.patience = taker.patience.filter(|until| *until > now));

@@ -40,8 +40,6 @@ pub(crate) struct Source {
     pub(crate) tried: bool,
     /// Another copy goes before it: its state is merged into that one's.
     pub(crate) yields: bool,
-    /// It is kept for less long than others, in case a copy that goes before it gives way.
-    pub(crate) is_spared: bool,
     pub(crate) sending: Option<Sending>,
     state: Option<Bytes>,
     checksum: u64,
@@ -62,7 +60,6 @@ impl Source {
             until: Some(now + limit),
             tried: false,
             yields: false,
-            is_spared: false,
             sending: None,
             state: None,
             checksum: 0,

@@ -4,7 +4,6 @@ use smol_str::SmolStr;
 
 use crate::config::limits;
 use crate::effect::{Effect, StopReason};
-use crate::handover::migrate::Entry;
 use crate::handover::{Given, Offer, RETRY, Source, Stage, Taker, Target, Transfer, TransferStage};
 use crate::hub::Hub;
 use crate::hub::Step;
@@ -210,9 +209,9 @@ impl Hub {
             self.migrations.end_taker(sequence);
             self.take_next(step, &key, sequence);
             // It may have to go elsewhere, and has waited for this.
-            self.reconcile(step, &key);
+            step.look_at(&key);
         } else if result.is_ok() {
-            self.stand_by(step, &key, sequence);
+            step.look_at(&key);
         } else {
             self.give_standby_up(step, &key, sequence);
         }
@@ -244,7 +243,7 @@ impl Hub {
     fn merge_next(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         self.migrations.end_taker(sequence);
         self.take_next(step, key, sequence);
-        self.reconcile(step, key);
+        step.look_at(key);
     }
 
     /// Nothing is merged any more: what was offered meanwhile is.
@@ -316,47 +315,43 @@ impl Hub {
 
     /// A copy that stands by is up.
     pub(crate) fn standby_started(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        self.registry.edit_mine(key, |row| (row.state, row.published) = (RowState::Standby, true));
-        let Some(row) = self.registry.record(key).and_then(Record::mine).cloned() else { return };
-        self.outbox.row(&self.registry, &key.id, &row);
+        // To its home a copy with a state of this node's is starting until it serves: it needs nothing of others.
+        if self.migrations.taker(sequence).is_some_and(|taker| taker.inherited.is_none()) {
+            self.registry.edit_mine(key, |row| row.state = RowState::Standby);
+        }
+        let Some(row) = self.publish(key) else { return };
         self.announce_started(step, key, row.dot(), Ok(self.registry.pid(&row)));
         self.give_if_complete(step, key, sequence);
-        self.reconcile(step, key);
+        step.look_at(key);
     }
 
-    /// Looks whether a copy of this node, which owns the child, has to stand by any longer.
-    pub(crate) fn stand_by(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        let Some(record) = self.registry.record(key) else { return };
-        let Some(subject) = record.subject(key) else { return };
-        let up = record.mine().is_some_and(|row| row.state == RowState::Standby);
-        if !up || self.supervisor.get(sequence).is_none_or(|local| local.stop.is_some()) {
+    /// The predecessor of a standby is gone: it serves, with the state if that has come.
+    pub(crate) fn succeed(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+        let Some(taker) = self.migrations.taker(sequence).filter(|_| !self.quorum.locked) else { return };
+        match taker.transfer.as_ref().map(|transfer| &transfer.stage) {
+            Some(TransferStage::Giving(_)) => {}
+            Some(stage) if stage.is_taken() => self.serve(step, key, sequence),
+            // Its home starts another one when this one has ended.
+            _ if self.is_behind(sequence) => self.stop_instance(step, key, sequence, StopReason::NotNeeded),
+            _ => self.serve(step, key, sequence),
+        }
+    }
+
+    /// A copy serves once it has taken the state that this node had kept. Beside one that a partition has made, the state is kept again.
+    pub(crate) fn serve_inherited(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+        let transfer = self
+            .migrations
+            .taker(sequence)
+            .filter(|taker| taker.inherited.is_some())
+            .and_then(|taker| taker.transfer.as_ref());
+        if !transfer.is_some_and(|transfer| transfer.stage.is_taken()) || !self.view.is_complete() || self.quorum.locked
+        {
             return;
         }
-        if !self.view.is_complete() {
-            return self.work.wait(key);
-        }
-        let Some(transfer) = self.migrations.taker(sequence).map(|taker| &taker.transfer) else { return };
-        let stage = transfer.as_ref().map(|transfer| &transfer.stage);
-        // With the state of a copy that has ended here it waits for none that does not serve: what others have left is merged.
-        let taken = |transfer: &Transfer| transfer.stage == TransferStage::Taken(Ok(())) && transfer.from.0 == self.me;
-        let inherited = transfer.as_ref().is_some_and(taken);
-        if record.theirs(&self.registry).any(|row| !(inherited && row.state == RowState::Kept)) {
-            // Where it would not be started any more, nothing may come of waiting: rebalancing is paused.
-            if stage.is_none() && self.is_paused() && self.entry(record, &subject) != Some(Entry::StandingBy) {
-                self.stop_instance(step, key, sequence, StopReason::NotNeeded);
-            }
-            return;
-        }
-        // Its predecessor is gone: with its state, where that is here, or without.
-        let (giving, taken) =
-            (matches!(stage, Some(TransferStage::Giving(_))), stage.is_some_and(TransferStage::is_taken));
-        if giving || !self.view.may_start(&subject) || self.quorum.locked {
-            self.wait_if_doubted(key);
-        } else if taken || !self.is_behind(sequence) {
-            self.serve(step, key, sequence);
+        if self.serves_elsewhere(key) {
+            self.give_standby_up(step, key, sequence);
         } else {
-            // Another one is started when this one has ended.
-            self.stop_instance(step, key, sequence, StopReason::NotNeeded);
+            self.serve(step, key, sequence);
         }
     }
 
@@ -384,11 +379,9 @@ impl Hub {
 
     fn serve(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let view = self.migrations.taker(sequence).map(|taker| taker.view);
-        if view != Some(self.view.epoch()) {
-            // Its token is that of another view: a later one may have been handed out since.
-            let Some(token) = self.take_token(key) else { return };
-            let lineage = self.quorum.lineage;
-            self.registry.edit_mine(key, |row| (row.token, row.lineage) = (token, lineage));
+        // Since an earlier view a later token may have been handed out.
+        if view != Some(self.view.epoch()) && !self.renew_token(key) {
+            return;
         }
         self.migrations.end_taker(sequence);
         self.registry.edit_mine(key, |row| row.state = RowState::Running);
@@ -397,6 +390,6 @@ impl Hub {
         let (hub, id, token) = (self.config.id.clone(), key.id.clone(), self.registry.token(&row));
         step.fx.push(Effect::Serve { hub, id, sequence, token });
         self.child_is_up(step, key, &row);
-        self.reconcile(step, key);
+        step.look_at(key);
     }
 }

@@ -34,7 +34,7 @@ impl Hub {
             Some(subject) => self.view.owners(&subject).into_iter().cloned().collect(),
             None => Vec::new(),
         };
-        let seen = record.rows().iter().filter(|row| self.registry.is_visible(row.host));
+        let seen = record.rows().iter().filter(|row| self.registry.is_visible(row.host) && !row.is_waiting());
         let copies: Vec<Copy> = seen
             .map(|row| Copy { pid: self.registry.pid(row), role: row.role, serves: row.state == RowState::Running })
             .collect();
@@ -59,7 +59,9 @@ impl Hub {
         let apart = self.mismatches().into_iter();
         let mut obstacles: Vec<Obstacle> =
             apart.map(|Mismatch { member, fields }| Obstacle::OtherSettings { node: member.node, fields }).collect();
-        let Some(subject) = record.subject(key) else { return obstacles };
+        if !record.is_declared() {
+            return obstacles;
+        }
         let misplaced: Vec<&NodeId> =
             copies.iter().map(|copy| &copy.pid.node).filter(|node| !owners.contains(node)).collect();
         let missing: Vec<&NodeId> =
@@ -78,9 +80,6 @@ impl Hub {
         }
         if self.is_paused() && !misplaced.is_empty() {
             obstacles.push(Obstacle::Paused);
-        }
-        if self.view.is_held(&subject) {
-            obstacles.push(Obstacle::Held);
         }
         if let Some((node, reason)) = self.failing.of(key).filter(|(node, _)| self.view.members().contains_key(node)) {
             obstacles.push(Obstacle::Failed { node: node.clone(), reason: reason.clone() });

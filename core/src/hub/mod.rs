@@ -23,12 +23,13 @@ use crate::members::lives::{Life, Lives};
 use crate::members::peer::Peer;
 use crate::members::terms::Terms;
 use crate::message::{Attributes, HubMessage, Pause, Phase, WireSeen};
-use crate::placement::moves::{LastWords, Moves};
-use crate::placement::rivals::{Former, Words};
+use crate::placement::Grants;
+use crate::placement::moves::Moves;
 use crate::quorum::Quorum;
 use crate::registry::{Key, Registry};
 use crate::replication::outbox::{Outbox, Pace};
 use crate::replication::pulls::Pulls;
+use crate::replication::tombstones::Tombstones;
 use crate::request::Request;
 use crate::requests::Requests;
 use crate::requests::calls::Calls;
@@ -154,12 +155,8 @@ pub struct Hub {
     pub(crate) claiming: Option<u64>,
     pub(crate) moves: Moves,
     pub(crate) migrations: Migrations,
-    pub(crate) former: Former,
-    /// Jobs that were removed a moment ago: whoever starts one anew tells of that with it.
-    pub(crate) former_jobs: Former,
-    pub(crate) words: Words,
-    /// The change whose acknowledgement by all shows that starts which were removed before a time are over everywhere.
-    pub(crate) releasing: Option<(u64, Time)>,
+    pub(crate) grants: Grants,
+    pub(crate) tombstones: Tombstones,
     pub(crate) balancer: Balancer,
     /// Whether rebalancing is paused, as far as anybody ever said so.
     pub(crate) pause: Option<Pause>,
@@ -168,7 +165,6 @@ pub struct Hub {
     /// Who came to and went from the owners since the last redistribution was over.
     pub(crate) came: Vec<Member>,
     pub(crate) went: Vec<Member>,
-    pub(crate) last_words: LastWords,
     /// The number of the last start this node minted.
     pub(crate) counter: u64,
     /// The highest token counter seen.
@@ -290,16 +286,13 @@ impl Hub {
             quorum,
             moves: Moves::default(),
             migrations: Migrations::default(),
-            former: Former::default(),
-            former_jobs: Former::default(),
-            words: Words::default(),
-            releasing: None,
+            grants: Grants::default(),
+            tombstones: Tombstones::default(),
             balancer: Balancer::default(),
             pause: None,
             load_at,
             came: Vec::new(),
             went: Vec::new(),
-            last_words: LastWords::default(),
             counter: 0,
             token: 0,
             op: 0,
@@ -360,7 +353,11 @@ impl Hub {
     #[must_use]
     pub fn is_settled(&self) -> bool {
         let waits = self.supervisor.waiting() > 0 || self.alters.deadline().is_some();
-        self.view.is_complete() && self.work.is_empty() && !waits && self.migrations.is_empty()
+        self.view.is_complete()
+            && self.work.is_empty()
+            && !waits
+            && self.migrations.is_empty()
+            && self.grants.is_empty()
     }
 
     /// Moves of children that are under way here or wait to be: copies that stand by, copies that are given away, and
@@ -428,7 +425,7 @@ impl Hub {
 
     /// The instances of this node that are starting, running or stopping: child and sequence, oldest first.
     pub fn local(&self) -> impl Iterator<Item = (&ChildId, u64)> {
-        let running = self.supervisor.iter().filter(|(_, local)| !local.kept);
+        let running = self.supervisor.iter().filter(|(_, local)| !local.is_idle());
         running.map(|(sequence, local)| (&local.key.id, sequence))
     }
 
@@ -453,7 +450,7 @@ impl Hub {
     /// The child of an instance of this node that has not been told to end.
     #[must_use]
     pub fn child_of(&self, sequence: u64) -> Option<&ChildId> {
-        self.supervisor.get(sequence).filter(|local| local.stop.is_none()).map(|local| &local.key.id)
+        self.supervisor.get(sequence).filter(|local| local.stop.is_none() && !local.reserved).map(|local| &local.key.id)
     }
 
     /// Requests and calls of this node's callers that are open.

@@ -1,17 +1,20 @@
 //! One step of a hub: it takes an input, does a slice of the waiting work, and says what came of both.
 //!
-//! Flows, the methods of [`Hub`], lie with their topics. Each reads from top to bottom and calls another only as its last act, or one of
-//! the named common parts: `refresh_view`, `reconcile`, `declare`, `undeclare`.
+//! Flows, the methods of [`Hub`], lie with their topics. A flow changes tables and names the children that this concerns; what
+//! becomes of those is decided afterwards, in `placement/reconcile.rs`.
 
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use smol_str::SmolStr;
 
+use crate::config::Migration;
 use crate::effect::{Effect, Effects, Lane};
 use crate::hook::{HookEvent, TopologyChange};
 use crate::hub::{Hub, HubInput};
 use crate::id::{ChildId, Member, NodeId, RequestId};
 use crate::message::{HubMessage, Message, Phase};
+use crate::registry::Key;
 use crate::request::{Reply, Request};
 use crate::time::Time;
 
@@ -42,6 +45,21 @@ pub(crate) struct Step<'a> {
     pub(crate) forwarded: Vec<(NodeId, ChildId)>,
     /// A view was installed.
     pub(crate) installed: bool,
+    /// Children that something has happened to.
+    named: VecDeque<Key>,
+}
+
+impl Step<'_> {
+    /// Has a child reconciled later in this step.
+    pub(crate) fn look_at(&mut self, key: &Key) {
+        if self.named.back() != Some(key) {
+            self.named.push_back(key.clone());
+        }
+    }
+
+    pub(crate) fn next_named(&mut self) -> Option<Key> {
+        self.named.pop_front()
+    }
 }
 
 impl Hub {
@@ -63,6 +81,7 @@ impl Hub {
             delivered: Vec::new(),
             forwarded: Vec::new(),
             installed: false,
+            named: VecDeque::new(),
         };
         self.review(step);
         let (mut tick, mut only) = (false, true);
@@ -87,6 +106,7 @@ impl Hub {
                 HubInput::Drained(member) => self.drained(step, &member),
                 HubInput::Altering { wanted } => self.alters.set_wanted(wanted),
             }
+            self.reconcile_named(step);
         }
         self.finish(step, tick, only);
     }
@@ -126,16 +146,22 @@ impl Hub {
         self.go_on_claiming(step);
         self.request_slice(step);
         self.work_slice(step);
+        self.reconcile_named(step);
         self.complete_view(step);
-        if self.acts_since.is_none() && self.phase != Phase::Joining && self.acts_at_once() {
+        let acts = self.view.is_complete() || self.config.migration == Migration::Autonomous;
+        if self.acts_since.is_none() && self.phase != Phase::Joining && acts {
             self.acts_since = Some(step.now);
         }
         self.note_readiness();
-        self.go_on_migrating(step);
+        self.reconcile_queued(step);
         self.release_lease(step);
         self.answer_requests(step);
         self.go_on_moving(step, only_ticks);
-        self.go_on_settling(step);
+        // A roll-back removes starts, and its answer may wait for no more than their claims to go.
+        while !step.named.is_empty() {
+            self.reconcile_named(step);
+            self.answer_requests(step);
+        }
         self.announce_starts(step);
         self.announce_moves(step);
         if tick {

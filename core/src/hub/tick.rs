@@ -58,7 +58,7 @@ impl Hub {
         }
         for _ in 0..self.config.pass() {
             let Some(key) = self.supervisor.next_due(step.now) else { break };
-            self.reconcile(step, &key);
+            step.look_at(&key);
         }
     }
 
@@ -79,9 +79,8 @@ impl Hub {
         }
         // Who counts, and for what, may have changed in ways that no acknowledgement tells of.
         self.requests.recount();
-        self.age_holds(step.now);
         self.compact();
-        self.forget_former(step.now);
+        self.tombstones.expire(step.now);
         self.supervisor.prune(step.now, self.config.restart_window);
     }
 }

@@ -103,7 +103,9 @@ impl Hub {
     fn last_copies(&self) -> u64 {
         let elsewhere = |key: &Key| {
             let others = self.registry.record(key).into_iter().flat_map(|record| record.theirs(&self.registry));
-            others.filter(|row| row.state == RowState::Running).any(|row| !self.leaves(self.registry.node_of(row)))
+            others
+                .filter(|row| row.state == RowState::Running)
+                .any(|row| !self.view.is_leaving(self.registry.node_of(row)))
         };
         let here = self.supervisor.iter().filter(|(_, local)| !local.kept && !elsewhere(&local.key));
         here.count() as u64

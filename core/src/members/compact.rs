@@ -11,7 +11,7 @@ use crate::id::{Boot, Member, NodeId};
 use crate::members::lives::Life;
 use crate::members::peer::Peer;
 use crate::message::{HubMessage, WireContext, WireLife};
-use crate::registry::{ALL, Dot, Key, print_of_seen};
+use crate::registry::{ALL, Dot, print_of_seen};
 use crate::requests::Open;
 use crate::steering::SteerError;
 
@@ -93,17 +93,16 @@ impl Hub {
             }
         }
         // Calls name no starts. On a node that is never idle it is worth while to look which lives are named once there are many.
-        let idle = self.requests.len() + self.moves.len() == 0;
+        let idle = self.requests.len() + self.moves.len() == 0 && self.grants.is_empty();
         if (idle || self.registry.lives() > MANY) && !self.pulls.keeps_context() {
-            let named: BTreeSet<u16> =
-                self.requests.dots().chain(self.moves.on_the_way.dots()).map(Dot::origin).collect();
-            let (registry, seen) = (&self.registry, self.registry.context());
-            let declared = |key: &Key, dot| registry.record(key).is_some_and(|record| record.has(dot));
-            self.moves.holds.retain(|key, dot| declared(key, dot) || !seen.covers(dot));
-            let kept = |dot| !registry.is_closed(dot);
-            self.former.retain(kept);
-            self.former_jobs.retain(kept);
-            self.words.retain(kept);
+            let named: BTreeSet<u16> = self
+                .requests
+                .dots()
+                .chain(self.moves.on_the_way.dots())
+                .chain(self.grants.starts())
+                .map(Dot::origin)
+                .collect();
+            self.tombstones.retain(|dot| !self.registry.is_closed(dot));
             // What a life was known by here is given to another one, and a batch in the making says what each stands for.
             self.outbox.close();
             self.registry.reclaim(|origin| named.contains(&origin));

@@ -47,7 +47,7 @@ impl Hub {
     /// Whether somebody is about to learn what is declared, and nobody who stays could tell it but this node. Who waits for a quorum goes
     /// on joining when it has learnt that.
     fn is_needed(&self) -> bool {
-        let has_all = |peer: &Peer| self.quorum.locked && peer.same_at > Time(0) && peer.heard_op() >= self.op;
+        let has_all = |peer: &Peer| self.quorum.locked && peer.was_in_sync && peer.heard_op() >= self.op;
         let learns = |peer: &Peer| peer.phase == Some(Phase::Joining) && !has_all(peer);
         self.peers.values().any(learns) && !self.peers.values().any(|peer| peer.phase == Some(Phase::Ready))
     }
@@ -65,6 +65,7 @@ impl Hub {
             self.expire_call(step, number);
         }
         self.abandon_moves(step);
+        self.reconcile_named(step);
         // What a roll-back has undone just now goes ahead of the goodbye, however much was told of late.
         self.pace = Pace::default();
         self.flush(step);

@@ -40,12 +40,8 @@ pub(crate) struct Peer {
     pub(crate) missed: bool,
     /// Its declared set was compared with ours at least once.
     pub(crate) compared: bool,
-    /// It was compared with ours since its present stream began: what it knew before that is known here.
-    pub(crate) heard_out: bool,
-    /// When the last comparison with it that is over began.
-    pub(crate) compared_at: Time,
-    /// It had the same declared as this node, and had seen all that this node has seen removed by then.
-    pub(crate) same_at: Time,
+    /// A comparison has found that it has the same declared as this node.
+    pub(crate) was_in_sync: bool,
     /// It took part before it knew that this node does: it may have acted in views without it.
     pub(crate) has_acted: bool,
     /// When a child came up there last.
@@ -77,9 +73,7 @@ impl Peer {
             refused: false,
             missed: false,
             compared: false,
-            heard_out: false,
-            compared_at: Time(0),
-            same_at: Time(0),
+            was_in_sync: false,
             has_acted: false,
             busy_at: Time(0),
             out: None,
@@ -147,7 +141,6 @@ impl Peer {
         // What changes from here on is not told to it, so the stream to it cannot be resumed.
         self.out = None;
         self.ack = None;
-        self.heard_out = false;
         self.hello_at = now + HELLO_MIN;
         self.hello_wait = HELLO_MIN;
         core::mem::take(&mut self.inb)

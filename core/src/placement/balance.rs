@@ -9,7 +9,7 @@ use crate::hub::Hub;
 use crate::hub::Step;
 use crate::id::NodeId;
 use crate::input::LoadSample;
-use crate::message::{Assignment, HubMessage};
+use crate::message::HubMessage;
 use crate::registry::Key;
 
 impl Hub {
@@ -66,47 +66,37 @@ impl Hub {
         self.view.is_complete() && self.view.leader() == Some(&self.me.node)
     }
 
-    /// Whether a child waits to be given to a node, by this node.
-    pub(crate) fn is_to_be_given(&self, key: &Key) -> bool {
-        matches!(self.config.distribution, Distribution::CentralizedLoadBalancer(_))
-            && !self.quorum.locked
-            && self.leads()
-            && self.registry.record(key).and_then(|record| record.subject(key)).is_some_and(|subject| {
-                let owners = self.view.owners(&subject);
-                owners.len() < self.view.copies()
-                    && !self.view.is_held(&subject)
-                    && self.view.takers(&subject).iter().any(|candidate| !owners.contains(candidate))
-            })
+    /// Whether the leader has yet to choose a node for a child, and may choose this one.
+    pub(super) fn awaits_balancer(&self, key: &Key) -> bool {
+        let lacks = |subject| {
+            self.view.owners(&subject).len() < self.view.copies() && self.view.can_own(&self.me.node, &subject)
+        };
+        self.balancing().is_some()
+            && self.registry.record(key).and_then(|record| record.subject(key)).is_some_and(lacks)
     }
 
-    /// Gives a child to as many nodes as it lacks. False if nobody can take it.
-    pub(crate) fn give(&mut self, step: &mut Step<'_>, key: &Key) -> bool {
-        let Some(options) = self.balancing() else { return false };
-        let Some(record) = self.registry.record(key) else { return false };
-        let (Some(start), Some(subject)) = (record.winner(), record.subject(key)) else { return false };
-        let dot = start.dot;
-        let version = start.assigned.as_ref().map_or(0, |assigned| assigned.version + 1);
+    /// The owners of a child and as many more nodes as it lacks: those that run it already, then by the scoreboard. `None` if no
+    /// further node can take it.
+    pub(super) fn balance(&mut self, key: &Key) -> Option<Vec<NodeId>> {
+        let options = self.balancing().filter(|_| self.leads() && !self.quorum.locked)?;
+        let record = self.registry.record(key)?;
+        let subject = record.subject(key)?;
         let mut nodes: Vec<NodeId> = self.view.owners(&subject).into_iter().cloned().collect();
-        // Another start of the child goes where the first one did, in the same order, or two of its copies might serve; and
-        // whoever runs it keeps it.
-        let siblings = record.starts().iter().filter_map(|start| start.assigned.as_deref());
-        let mut known: Vec<&NodeId> = siblings.flat_map(|assigned| &assigned.nodes).collect();
-        known.extend(record.mine().map(|_| &self.me.node));
-        known.extend(record.theirs(&self.registry).map(|row| self.registry.node_of(row)));
-        known.extend(self.former.nodes(key, step.now));
+        let owners = nodes.len();
+        for claim in self.claims(record).iter().filter(|claim| !claim.outdated) {
+            if nodes.len() < self.view.copies()
+                && !nodes.contains(claim.node)
+                && self.view.can_own(claim.node, &subject)
+            {
+                nodes.push(claim.node.clone());
+            }
+        }
         let mut candidates = self.view.takers(&subject);
         while nodes.len() < self.view.copies() {
             candidates.retain(|candidate| !nodes.contains(candidate));
-            let given = match known.iter().find(|node| candidates.contains(*node)) {
-                Some(node) => Some((*node).clone()),
-                None => self.balancer.choose(&candidates, &options),
-            };
-            let Some(given) = given else { break };
-            nodes.push(given);
+            let Some(chosen) = self.balancer.choose(&candidates, &options) else { break };
+            nodes.push(chosen);
         }
-        drop(candidates);
-        let assignment = Assignment { version, by: self.me.node.clone(), nodes, held: false };
-        self.tell_assignment(step, key, dot, assignment);
-        true
+        (nodes.len() > owners).then_some(nodes)
     }
 }

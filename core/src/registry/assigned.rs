@@ -4,15 +4,13 @@
 //! assignment can bring back a child that was stopped.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::declared::mix;
 use super::{Context, Dot, Key, Registry};
 use crate::hashing::stable_hash;
-use crate::id::NodeId;
 use crate::message::Assignment;
-use crate::time::Time;
 
 /// What became of an assignment that was heard of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,28 +33,28 @@ const MAX_EARLY: usize = 4_096;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Early {
     given: BTreeMap<Dot, Given>,
-    /// The same, by child.
-    of: BTreeSet<(Key, Dot)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Given {
     key: Key,
     assignment: Assignment,
-    /// When it was heard of first.
-    since: Time,
 }
 
 impl Early {
-    fn keep(&mut self, key: &Key, dot: Dot, assignment: Assignment, now: Time) {
+    #[cfg(test)]
+    pub(super) fn len(&self) -> usize {
+        self.given.len()
+    }
+
+    fn keep(&mut self, key: &Key, dot: Dot, assignment: Assignment) {
         let full = self.given.len() >= MAX_EARLY;
         match self.given.get_mut(&dot) {
             Some(given) if given.key == *key && given.assignment < assignment => given.assignment = assignment,
             Some(_) => {}
             None if full => {}
             None => {
-                self.given.insert(dot, Given { key: key.clone(), assignment, since: now });
-                self.of.insert((key.clone(), dot));
+                self.given.insert(dot, Given { key: key.clone(), assignment });
             }
         }
     }
@@ -67,14 +65,11 @@ impl Early {
             return None;
         }
         let given = self.given.remove(&dot)?;
-        let its = given.key == *key;
-        self.of.remove(&(given.key, dot));
-        its.then_some(given.assignment)
+        (given.key == *key).then_some(given.assignment)
     }
 
     fn retain(&mut self, is_kept: impl Fn(Dot) -> bool) {
         self.given.retain(|dot, _| is_kept(*dot));
-        self.of.retain(|(_, dot)| is_kept(*dot));
     }
 
     /// Drops those of starts of this origin.
@@ -94,29 +89,14 @@ impl Registry {
         self.records.get(key)?.starts.iter().find(|start| start.dot == dot)?.assigned.as_deref()
     }
 
-    /// The starts of a child that were given to nodes and have yet to arrive, by whom, and since when that is known here.
-    pub(crate) fn early(&self, key: &Key) -> impl Iterator<Item = (Dot, &NodeId, Time)> {
-        // There are none, nearly always: then nothing is made for the search.
-        let from = (!self.early.of.is_empty()).then(|| (key.clone(), Dot::new(0, 0)));
-        let its =
-            from.into_iter().flat_map(|from| self.early.of.range(from..)).take_while(move |(child, _)| child == key);
-        let given = its.filter_map(|(_, dot)| Some((*dot, self.early.given.get(dot)?)));
-        given.map(|(dot, given)| (dot, &given.assignment.by, given.since))
-    }
-
-    /// Whether one start of a child goes before another.
-    pub(crate) fn is_before(&self, one: Dot, other: Dot) -> bool {
-        self.rank(one) < self.rank(other)
-    }
-
     /// Takes an assignment, in whatever order and how often they come.
-    pub(crate) fn assign(&mut self, key: &Key, dot: Dot, assignment: Assignment, now: Time) -> Assigned {
+    pub(crate) fn assign(&mut self, key: &Key, dot: Dot, assignment: Assignment) -> Assigned {
         let Some(start) = self.records.get(key).and_then(|record| record.starts.iter().find(|start| start.dot == dot))
         else {
             if self.seen.covers(dot) {
                 return Assigned::Gone;
             }
-            self.early.keep(key, dot, assignment, now);
+            self.early.keep(key, dot, assignment);
             return Assigned::Early;
         };
         if start.assigned.as_deref().is_some_and(|known| *known >= assignment) {

@@ -6,7 +6,7 @@ use core::ops::Bound;
 use super::{Dot, Key, Placement, RangeStart, Record, Registry};
 use crate::config::limits;
 use crate::id::{Boot, ChildId, Member, NodeId, Pid, Token};
-use crate::message::RowState;
+use crate::message::{RowState, Stamp};
 use crate::spec::Role;
 
 /// The index of a host: one stream of rows of one member. A member that comes back gets a new one.
@@ -49,6 +49,9 @@ pub(crate) struct Row {
 }
 
 impl Row {
+    /// In place of a token, which an instance gets when it is started. Tokens count from 1.
+    pub(crate) const NO_TOKEN: u64 = 0;
+
     /// A host's claim to carry out a start with this instance; nobody was told of it.
     pub(crate) fn new(host: HostIx, dot: Dot, sequence: u64, lineage: u32, token: u64) -> Self {
         let (role, state) = (Role::Active, RowState::Starting);
@@ -59,6 +62,15 @@ impl Row {
     pub(crate) fn is_newer_than(&self, other: &Self) -> bool {
         self.sequence > other.sequence
             || (self.sequence == other.sequence && self.lineage == other.lineage && self.token > other.token)
+    }
+
+    /// Whether its instance waits for the end of a back-off.
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.state == RowState::Starting && self.token == Self::NO_TOKEN
+    }
+
+    pub(crate) fn stamp(&self) -> Stamp {
+        Stamp { sequence: self.sequence, state: self.state, role: self.role }
     }
 
     /// The start that it carries out.
@@ -163,24 +175,16 @@ impl Registry {
         taken
     }
 
-    /// Changes this node's own row for a child.
-    pub(crate) fn edit_mine(&mut self, key: &Key, change: impl FnOnce(&mut Row)) {
-        if let Some(row) =
-            self.records.get_mut(key).and_then(|record| record.rows.iter_mut().find(|row| row.host == ME))
-        {
-            change(row);
-        }
+    /// Changes this node's own row for a child, and returns it.
+    pub(crate) fn edit_mine(&mut self, key: &Key, change: impl FnOnce(&mut Row)) -> Option<&Row> {
+        let row = self.records.get_mut(key)?.rows.iter_mut().find(|row| row.host == ME)?;
+        change(row);
+        Some(row)
     }
 
-    /// Takes the rows of retired hosts out of up to `most` records from `from` to the hash `to`. Returns them, each with
-    /// what `ask` says of its record and its node; how many records it has looked at; and where to go on (`None` at the end of the range).
-    pub(crate) fn sweep(
-        &mut self,
-        from: &RangeStart,
-        to: u64,
-        most: usize,
-        ask: impl Fn(&Key, &Record, &NodeId) -> bool,
-    ) -> (Vec<(Key, Row, bool)>, usize, Option<Key>) {
+    /// Takes the rows of retired hosts out of up to `most` records from `from` to the hash `to`. Returns them, how many
+    /// records it has looked at, and where to go on (`None` at the end of the range).
+    pub(crate) fn sweep(&mut self, from: &RangeStart, to: u64, most: usize) -> (Vec<(Key, Row)>, usize, Option<Key>) {
         let (mut taken, mut resume, mut empty) = (Vec::new(), None, Vec::new());
         let mut looked = 0;
         let records = self.records.range_mut((from.bound(), Bound::Unbounded));
@@ -195,8 +199,7 @@ impl Registry {
                     self.origins.carry(row.dot);
                 }
                 self.origins.drop_one(row.dot);
-                let asked = ask(key, record, &host.member.node);
-                taken.push((key.clone(), row, asked));
+                taken.push((key.clone(), row));
             }
             if record.is_empty() {
                 empty.push(key.clone());

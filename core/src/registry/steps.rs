@@ -4,7 +4,6 @@
 
 use super::*;
 use crate::id::{Kind, NodeId};
-use crate::time::Time;
 
 fn member(node: &str, boot: u64) -> Member {
     Member { node: NodeId::new(node).unwrap(), boot: Boot(boot) }
@@ -45,7 +44,7 @@ fn digests_are_what_they_always_were() {
     let (a, first) = declare(&mut registry, &member("n", 5), 1, "a");
     assert_eq!((registry.buckets()[923], registry.is_empty()), (0x09a5_863e_c953_84f0, false));
     let (b, second) = declare(&mut registry, &member("n", 5), 2, "b");
-    registry.assign(&b, second, given(1, "m"), Time::ZERO);
+    registry.assign(&b, second, given(1, "m"));
     assert_eq!(registry.declared_digest(), 0xf911_7029_b680_469c);
     assert_eq!(print_of_seen(Boot(5), 3, &[7]), 0xd6bd_15a9_9ea8_e81e);
     registry.remove(&a, first);
@@ -67,14 +66,14 @@ fn children_whose_owners_are_more_than_a_matter_of_the_ring_are_counted() {
     let (a, plain) = declare(&mut registry, &by, 1, "a");
     assert!(!registry.has_exceptions());
     for version in [1, 2] {
-        assert_eq!(registry.assign(&a, plain, given(version, "m"), Time::ZERO), Assigned::Taken);
-        assert_eq!(registry.assign(&a, plain, given(version, "m"), Time::ZERO), Assigned::Outranked);
+        assert_eq!(registry.assign(&a, plain, given(version, "m")), Assigned::Taken);
+        assert_eq!(registry.assign(&a, plain, given(version, "m")), Assigned::Outranked);
     }
     let picky = dot(&mut registry, &by, 2);
     registry.declare(&key("b"), picky, Arc::new(spec("b").requires(["gpu"])));
     registry.remove(&a, plain);
     assert!(registry.has_exceptions());
-    registry.assign(&key("b"), picky, given(1, "m"), Time::ZERO);
+    registry.assign(&key("b"), picky, given(1, "m"));
     registry.remove(&key("b"), picky);
     assert!(!registry.has_exceptions());
 }
@@ -84,22 +83,20 @@ fn assignments_ahead_of_their_starts_wait_for_them() {
     let (mut registry, by) = (registry(), member("n", 1));
     let first = dot(&mut registry, &by, 1);
     for (version, node) in [(2, "x"), (3, "y"), (1, "z")] {
-        assert_eq!(registry.assign(&key("a"), first, given(version, node), Time(version)), Assigned::Early);
+        assert_eq!(registry.assign(&key("a"), first, given(version, node)), Assigned::Early);
     }
-    registry.assign(&key("b"), first, given(9, "w"), Time(9));
-    let by_whom = NodeId::new("n").unwrap();
-    assert_eq!(registry.early(&key("a")).collect::<Vec<_>>(), [(first, &by_whom, Time(2))]);
-    assert_eq!(registry.early(&key("b")).count(), 0);
+    registry.assign(&key("b"), first, given(9, "w"));
+    assert_eq!(registry.early.len(), 1);
     declare(&mut registry, &by, 1, "a");
-    assert_eq!((registry.assignment(&key("a"), first), registry.early(&key("a")).count()), (Some(&given(3, "y")), 0));
+    assert_eq!((registry.assignment(&key("a"), first), registry.early.len()), (Some(&given(3, "y")), 0));
 
     let gone = dot(&mut registry, &by, 2);
-    registry.assign(&key("a"), gone, given(1, "m"), Time::ZERO);
+    registry.assign(&key("a"), gone, given(1, "m"));
     let mut peer = Context::default();
     peer.insert(gone);
     registry.join_context(&peer);
-    assert_eq!(registry.early(&key("a")).count(), 0, "its start was removed, as a peer knows");
-    assert_eq!(registry.assign(&key("a"), gone, given(2, "m"), Time::ZERO), Assigned::Gone);
+    assert_eq!(registry.early.len(), 0, "its start was removed, as a peer knows");
+    assert_eq!(registry.assign(&key("a"), gone, given(2, "m")), Assigned::Gone);
 }
 
 #[test]
@@ -107,9 +104,9 @@ fn only_so_many_assignments_wait_for_their_starts() {
     let (mut registry, by) = (registry(), member("n", 1));
     for counter in 1..=4_100 {
         let early = dot(&mut registry, &by, counter);
-        registry.assign(&key("a"), early, given(1, "m"), Time::ZERO);
+        registry.assign(&key("a"), early, given(1, "m"));
     }
-    assert_eq!(registry.early(&key("a")).count(), 4_096);
+    assert_eq!(registry.early.len(), 4_096);
 }
 
 #[test]
@@ -136,7 +133,7 @@ fn a_listing_ends_before_the_child_that_is_too_much() {
         assert_eq!(listed(&registry, &seen, 11 + unseen * most, 9), (1, 3.min(most + 1)));
     }
     let (first, of_first) = children[0].clone();
-    registry.assign(&first, of_first, given(1, "m"), Time::ZERO);
+    registry.assign(&first, of_first, given(1, "m"));
     let assigned = unseen + given(1, "m").size() + 1 + 10;
     assert_eq!(listed(&registry, &nobody, assigned, 9), (0, 1));
     assert_eq!(listed(&registry, &nobody, assigned + 1, 9), (0, 2));
@@ -190,8 +187,7 @@ fn rows_of_a_host_that_is_gone_are_swept_by_and_by_and_its_index_goes_to_another
     registry.retire(gone);
     assert_eq!(registry.add_host(member("p", 1), Boot(1)), 3, "the rows of the first are there still");
     let sweep = |registry: &mut Registry, from: &RangeStart, to, most| {
-        let (taken, _, resume) = registry.sweep(from, to, most, |_, _, node| *node == by.node);
-        assert!(taken.iter().all(|(_, _, asked)| *asked));
+        let (taken, _, resume) = registry.sweep(from, to, most);
         (taken.into_iter().map(|(key, ..)| key).collect::<Vec<_>>(), resume)
     };
     let all = RangeStart::Hash(0);
@@ -225,8 +221,10 @@ fn an_index_that_a_closed_life_had_knows_nothing_of_its_next_owner() {
     registry.close_in(&mut others, &member("o", 1).node, Boot(1));
     assert!(others.covers(next) && !registry.is_closed(next), "another may know it to be over before this one does");
     let (_, later) = declare(&mut registry, &member("n", 2), 1, "c");
-    assert!(!registry.is_closed(later) && registry.is_before(later, next), "of two first starts the one of n");
-    assert!(!registry.is_before(next, later) && !registry.is_before(next, next));
+    assert!(
+        !registry.is_closed(later) && registry.rank(later) < registry.rank(next),
+        "of two first starts the one of n"
+    );
 }
 
 #[test]

@@ -1,18 +1,17 @@
 //! What other members have changed.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use smallvec::SmallVec;
 
-use crate::config::Way;
 use crate::hook::HookEvent;
 use crate::hub::Hub;
 use crate::hub::Step;
 use crate::id::{ChildId, Member, NodeId, Pid};
 use crate::message::{Batch, Phase, RowState, Snapshot, WireAssign, WireDot, WireEntry, WireRow};
-use crate::registry::{Assigned, Declared, Dot, HostIx, Key, ME, Record, Row, Start};
+use crate::registry::{Assigned, Declared, Dot, HostIx, Key, ME, Record, Row};
 use crate::request::ChildFailure;
 use crate::requests::Outcome;
 use crate::spec::{ChildSpec, Restart, Role};
@@ -25,9 +24,6 @@ impl Hub {
         let stopped: BTreeSet<Dot> = stops.filter_map(|dot| resolve(&origins, *dot)).collect();
         // A start that is over already is none that others could lose to.
         let is_over = |start: &&WireEntry| resolve(&origins, start.dot).is_some_and(|dot| stopped.contains(&dot));
-        if !stopped.is_empty() {
-            self.remember_unseen(step.now, &origins, batch, is_over);
-        }
         self.apply_starts(step, &origins, batch.starts.iter().filter(|start| !is_over(start)), &batch.assigns);
         for stop in &batch.stops {
             let key = Key::new(&stop.id);
@@ -60,35 +56,11 @@ impl Hub {
                 self.start_failed_there(step, from, &failure.id, dot, failure.reason.clone());
             }
         }
-        for assign in
-            batch.assigns.iter().filter(|assign| assign.assignment.held && assign.assignment.version < 1 << 48)
-        {
-            if let Some(dot) = resolve(&origins, assign.dot) {
-                self.hold_told(step, from, &Key::new(&assign.id), dot, &assign.assignment);
-            }
-        }
         self.apply_marks(step, from, batch);
-    }
-
-    /// What this node hears of only as it is over may run elsewhere still: a start of the same name that comes with the word of that waits
-    /// for its copies.
-    fn remember_unseen(
-        &mut self,
-        now: Time,
-        origins: &[Option<u16>],
-        batch: &Batch,
-        is_over: impl Fn(&&WireEntry) -> bool,
-    ) {
-        let (over, begun): (Vec<&WireEntry>, Vec<&WireEntry>) = batch.starts.iter().partition(is_over);
-        let begun: BTreeSet<&ChildId> = begun.into_iter().map(|start| &start.spec.id).collect();
-        let over = over.into_iter().filter_map(|start| Some((resolve(origins, start.dot)?, &start.spec)));
-        let over: BTreeMap<Dot, &Arc<ChildSpec>> = over.collect();
-        for stop in batch.stops.iter().filter(|stop| begun.contains(&stop.id)) {
-            for dot in stop.dots.iter().filter_map(|dot| resolve(origins, *dot)) {
-                if !self.registry.context().covers(dot) {
-                    let start = over.get(&dot).map(|spec| Start { dot, spec: Arc::clone(spec), assigned: None });
-                    self.former.remember(&Key::new(&stop.id), dot, start, now);
-                }
+        for grant in &batch.grants {
+            if let Some(dot) = resolve(&origins, grant.dot).filter(|_| grant.to == self.me.node) {
+                self.token_told(grant.token);
+                self.receive_grant(step, from, dot, grant);
             }
         }
     }
@@ -184,8 +156,8 @@ impl Hub {
 
     /// A start was heard of, from a user here or from anybody who knew.
     pub(crate) fn declare(&mut self, step: &mut Step<'_>, key: &Key, dot: Dot, spec: Arc<ChildSpec>) {
-        if self.registry.declare(key, dot, spec.clone()) == Declared::Known {
-            return self.declared_already(step, key, dot, spec);
+        if self.registry.declare(key, dot, spec) == Declared::Known {
+            return;
         }
         if self.is_mine(dot) {
             // A start of ours that we forgot (no disk, and a boot given twice): never mint it again.
@@ -203,7 +175,7 @@ impl Hub {
             }
         }
         self.changed(step, &key.id);
-        self.reconcile(step, key);
+        step.look_at(key);
     }
 
     /// A stop was heard of that has observed these starts of a child. They all go before anything comes of it: a sibling of the
@@ -221,9 +193,8 @@ impl Hub {
             self.migrations.arrived(key);
             self.refuse_waiting(step, key);
         }
-        self.words.forget(key);
         self.changed(step, &key.id);
-        self.reconcile(step, key);
+        step.look_at(key);
     }
 
     /// Whether the start was declared here.
@@ -234,16 +205,9 @@ impl Hub {
         let removed = self.registry.remove(key, dot);
         let is_new = removed.is_some() || unheard_of;
         if is_new && removed.as_ref().is_none_or(|start| start.spec.restart != Restart::Permanent) {
-            self.former_jobs.remember(key, dot, None, now);
-        }
-        if is_new && (self.has_exceptions() || removed.as_ref().is_some_and(Start::is_exception)) {
-            self.former.remember(key, dot, removed.clone(), now);
-            if removed.as_ref().is_some_and(|start| !self.knows_copies(key, start)) {
-                self.former.moved(key, dot);
-            }
+            self.tombstones.add(key, dot, now);
         }
         if removed.is_some() {
-            self.moves.holds.forget(key, dot);
             self.is_decided(dot);
             self.resolve(dot, || Outcome::Failed(None, ChildFailure::Stopped));
         }
@@ -295,14 +259,17 @@ impl Hub {
             row.host = host;
         }
         let before = self.registry.put_row(&key, row.clone()).or(replaced);
+        self.grants.claimed(&key, from, row.stamp());
+        step.look_at(&key);
         let was_up = before.as_ref().is_some_and(|before| before.state == RowState::Running);
         let same = before.as_ref().is_some_and(|before| before.sequence == row.sequence);
         let before_role = before.as_ref().map(|before| before.role);
         // It was resumed, or promoted and demoted again before that could be told.
         let renewed = before.as_ref().is_some_and(|before| (before.lineage, before.token) != (row.lineage, row.token));
         // A listing does not say which rows are of restarted children: a new instance of the same start there is one.
-        let replaced =
-            before.as_ref().is_some_and(|before| before.sequence != row.sequence && before.dot() == row.dot());
+        let replaced = before.as_ref().is_some_and(|before| {
+            (before.sequence != row.sequence || before.is_waiting()) && before.dot() == row.dot()
+        });
         if let Some(before) = before.filter(|before| before.sequence != row.sequence) {
             self.claim_gone(step, &key, &before, true);
         } else if was_up && row.state == RowState::Running {
@@ -311,13 +278,8 @@ impl Hub {
                 // A call that it did not handle before may go to it again.
                 self.retry_waiting(step, &key);
             }
-            let other_role = before_role != Some(row.role);
-            if other_role {
+            if before_role != Some(row.role) {
                 self.role_told(step, &key, &row);
-            }
-            // Which of two copies goes before the other may be the other way round now.
-            if (other_role || renewed) && self.registry.record(&key).is_some_and(|record| record.mine().is_some()) {
-                self.reconcile(step, &key);
             }
             return;
         }
@@ -345,9 +307,6 @@ impl Hub {
                 self.hook(step, HookEvent::ChildUnregistered { id: key.id.clone(), pid });
             }
         }
-        if self.may_succeed(&key, &row) || self.registry.record(&key).is_some_and(|record| record.mine().is_some()) {
-            self.reconcile(step, &key);
-        }
     }
 
     /// Another row of the same member for a child: of the listing that the present one replaces, or of one that was cut off.
@@ -365,12 +324,6 @@ impl Hub {
             row.host = host;
             self.registry.put_row(key, row);
         }
-    }
-
-    /// Whether a copy may be one to be succeeded before it has gone.
-    fn may_succeed(&self, key: &Key, row: &Row) -> bool {
-        let may = |way: Way| way.hot || way.hands_over;
-        matches!(row.state, RowState::Running | RowState::Kept) && may(self.way(key))
     }
 
     /// A copy that is up there plays another part now.
@@ -405,7 +358,7 @@ impl Hub {
                 self.claim_gone(step, key, &row, true);
             }
         }
-        self.reconcile(step, key);
+        step.look_at(key);
     }
 
     /// A host's claim is no more: because the host said so (`confirmed`), or because it is gone itself.
@@ -417,6 +370,7 @@ impl Hub {
         }
         if confirmed {
             let member = self.registry.host(row.host).member.clone();
+            self.grants.unclaimed(key, &member.node, row.sequence);
             self.giver_gone(step, key, &member, row);
         }
         self.note_stopped(key, row, confirmed);

@@ -95,11 +95,10 @@ impl Hub {
     pub(crate) fn pull_same(&mut self, step: &mut Step<'_>, from: &Member, round: u32, context: &WireContext) {
         let context = self.answer_context(&from.node, context);
         if let Some(round) = self.pulls.unanswered(&from.node, round) {
-            let same = self.former.all_seen(round.begun, &context).then_some(round.begun);
             round.context = Some(context);
             round.ranges.clear();
-            if let (Some(same), Some(peer)) = (same, self.peers.get_mut(&from.node)) {
-                peer.same_at = same;
+            if let Some(peer) = self.peers.get_mut(&from.node) {
+                peer.was_in_sync = true;
             }
             self.next_range(step, from);
         }
@@ -143,10 +142,7 @@ impl Hub {
             self.compact();
             if let Some(peer) = self.peers.get_mut(&from.node) {
                 peer.compared = true;
-                peer.compared_at = round.begun;
-                peer.heard_out |= !round.outdated;
             }
-            self.all_heard_out();
             return self.join(step);
         }
         self.pulls.go_on(round, step.now);
@@ -408,10 +404,7 @@ mod tests {
         let first = hear(&mut hub, said(HubMessage::Hello(hello))).unwrap();
         let batch = Batch { snapshot: Snapshot::Last, phase: Some(Phase::Ready), ..Batch::default() };
         hear(&mut hub, said(HubMessage::Batch { epoch: 1, number: 0, batch: Arc::new(batch) }));
-        let heard_out = |hub: &Hub| hub.peers[&member("n2").node].heard_out;
         let next = hear(&mut hub, same(first)).unwrap();
-        assert!(!heard_out(&hub));
-        hear(&mut hub, same(next));
-        assert!(heard_out(&hub));
+        assert_eq!(hear(&mut hub, same(next)), None, "one more comparison, and no third");
     }
 }

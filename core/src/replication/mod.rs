@@ -9,3 +9,4 @@ mod restore;
 mod spread;
 pub(crate) mod stream;
 mod tell;
+pub(crate) mod tombstones;

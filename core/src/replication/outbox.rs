@@ -11,8 +11,8 @@ use smol_str::SmolStr;
 use crate::config::{HubConfig, limits};
 use crate::id::{ChildId, Member};
 use crate::message::{
-    Assignment, Attributes, Batch, Mark, Pause, Phase, WireAssign, WireDot, WireEntry, WireFailure, WireGone, WireRow,
-    WireStop,
+    Assignment, Attributes, Batch, Mark, Pause, Phase, WireAssign, WireDot, WireEntry, WireFailure, WireGone,
+    WireGrant, WireRow, WireStop,
 };
 use crate::registry::{Dot, MAX_STARTS, Registry, Row};
 use crate::spec::ChildSpec;
@@ -103,6 +103,20 @@ impl Outbox {
         self.room(id.as_str().len() + assignment.size() + 12, self.open.assigns.len());
         let dot = self.table.dot(registry, dot);
         self.open.assigns.push(WireAssign { id: id.clone(), dot, assignment });
+    }
+
+    /// A grant, made from its start as the batch names it.
+    pub(crate) fn grant(
+        &mut self,
+        registry: &Registry,
+        id: &ChildId,
+        dot: Dot,
+        grant: impl FnOnce(WireDot) -> WireGrant,
+    ) {
+        self.room(id.as_str().len() + 56, self.open.grants.len());
+        let grant = grant(self.table.dot(registry, dot));
+        self.bytes += grant.names_len();
+        self.open.grants.push(grant);
     }
 
     pub(crate) fn stop(&mut self, registry: &Registry, id: &ChildId, dots: &[Dot]) {

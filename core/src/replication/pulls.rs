@@ -28,9 +28,6 @@ pub(crate) struct Round {
     pub(crate) context: Option<Context>,
     /// The ranges that differ and were not compared yet.
     pub(crate) ranges: VecDeque<(u64, u64)>,
-    /// The peer has begun a new stream since: this may miss what it knew by then.
-    pub(crate) outdated: bool,
-    pub(crate) begun: Time,
     /// When the peer was asked last.
     asked: Time,
     /// Whether it was asked the same before.
@@ -68,14 +65,6 @@ impl Pulls {
         }
     }
 
-    /// A peer begins a new stream: what it has learned by then is compared, whatever is under way.
-    pub(crate) fn want_anew(&mut self, peer: &NodeId) {
-        if let Some(round) = self.rounds.iter_mut().find(|round| round.peer == *peer) {
-            round.outdated = true;
-        }
-        self.want(peer);
-    }
-
     /// What was said to a peer, or by it, may be lost: a comparison with it begins again, before all others.
     pub(crate) fn again(&mut self, peer: &NodeId) {
         if self.take(peer).is_some() {
@@ -98,16 +87,7 @@ impl Pulls {
         let peer = self.queue.remove(self.next()?)?;
         self.number = self.number.wrapping_add(1);
         let (number, ranges) = (self.number, VecDeque::new());
-        let round = Round {
-            peer: peer.clone(),
-            number,
-            context: None,
-            ranges,
-            outdated: false,
-            begun: now,
-            asked: now,
-            again: false,
-        };
+        let round = Round { peer: peer.clone(), number, context: None, ranges, asked: now, again: false };
         self.rounds.push(round);
         Some(peer)
     }

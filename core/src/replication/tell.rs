@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use crate::hub::Hub;
 use crate::hub::Step;
+use crate::hub::work::Job;
 use crate::id::{ChildId, NodeId};
 use crate::message::{Batch, HubMessage, Snapshot};
 use crate::registry::{Dot, Key};
@@ -94,15 +95,19 @@ impl Hub {
         if let Some(pause) = &self.pause {
             opening.pause(pause.clone());
         }
-        self.open_with(step, node, opening, (0, 0));
+        self.open_with(node, opening, (0, 0));
         self.open(step, node);
+        if self.grants.involve(node) {
+            // The old stream may have lost a grant, or the claim that came of one.
+            self.renew_view(step, self.view.epoch() + 1);
+        }
     }
 
     /// Goes on with what begins a stream, as far as there is room: open requests may be larger than any window.
     fn open(&mut self, step: &mut Step<'_>, node: &NodeId) {
         let out = self.peers.get(node).and_then(|peer| peer.out.as_ref());
         if let Some(from) = out.and_then(Outbound::restating_from) {
-            self.open_with(step, node, Outbox::of(&self.config), from);
+            self.open_with(node, Outbox::of(&self.config), from);
         }
         let next = |hub: &mut Self| hub.peers.get_mut(node)?.out.as_mut()?.next_opening();
         while let Some((batch, bytes, last)) = next(self) {
@@ -111,14 +116,9 @@ impl Hub {
         }
     }
 
-    /// Puts a slice of what begins a stream behind what there is of it: changes of requests, and at the end all that is settled among
-    /// members.
-    fn open_with(&mut self, step: &Step<'_>, node: &NodeId, mut opening: Outbox, from: (Number, usize)) {
+    /// Puts a slice of what begins a stream behind what there is of it: the changes of open requests.
+    fn open_with(&mut self, node: &NodeId, mut opening: Outbox, from: (Number, usize)) {
         let next = self.restate(&mut opening, from);
-        if next.is_none() {
-            self.restate_holds(&mut opening, step.now);
-            self.restate_words(&mut opening);
-        }
         let batches = opening.take().into_iter().map(|(mut batch, bytes)| {
             batch.snapshot = Snapshot::Part;
             (Arc::new(batch), bytes)
@@ -265,7 +265,6 @@ impl Hub {
     /// may have been missed, so the declared sets are compared.
     fn begin_listing(&mut self, step: &Step<'_>, from: &NodeId, epoch: u32) {
         let Some(peer) = self.peers.get_mut(from) else { return };
-        peer.heard_out = false;
         let had_installed = peer.inb.installed.is_some();
         let (member, minted) = (peer.member.clone(), peer.minted);
         let staged = self.registry.add_host(member.clone(), minted);
@@ -273,7 +272,7 @@ impl Hub {
         for gone in peer.inb.begin(epoch, staged, |host| registry.rows_of(host) == 0) {
             self.retire(gone, &member);
         }
-        self.pulls.want_anew(from);
+        self.pulls.want(from);
         if had_installed {
             self.doubt_view(step, from);
         }
@@ -306,6 +305,8 @@ impl Hub {
         let before = peer.heard_op();
         if peer.heard() {
             self.requests.acked(before, peer.heard_op());
+            let freed = self.grants.acknowledged(from, peer.heard_op());
+            self.work.add_ranges(freed.iter().map(|key| (key.hash, key.hash)), Job::Reconcile);
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod call;
 pub(crate) mod calls;
+mod copies;
 pub(crate) mod start;
 mod stop;
 

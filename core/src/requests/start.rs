@@ -200,7 +200,7 @@ impl Hub {
         if let Some(assignment) = assignment {
             // Ahead of the start, so that it is never seen without: a batch may end between the two, and this node with it.
             self.outbox.assign(&self.registry, &key.id, dot, assignment.clone());
-            self.registry.assign(&key, dot, assignment, step.now);
+            self.registry.assign(&key, dot, assignment);
         }
         // Told before it is known here: the owner may be this very node, and what it tells comes after the start.
         self.outbox.start(&self.registry, dot, spec.clone());
@@ -213,7 +213,7 @@ impl Hub {
     pub(crate) fn removed_of_late(&self, key: &Key) -> SmallVec<[Dot; 1]> {
         let record = self.registry.record(key);
         let run = record.map_or(&[][..], |record| record.rows()).iter().map(Row::dot);
-        let jobs = self.former_jobs.of(key).rev().take(JOBS).map(|removed| removed.dot);
+        let jobs = self.tombstones.of(key).rev().take(JOBS);
         let mut removed = SmallVec::new();
         for dot in run.chain(jobs) {
             let is_declared = record.is_some_and(|record| record.has(dot));

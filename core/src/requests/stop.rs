@@ -105,7 +105,7 @@ impl Hub {
                 continue;
             };
             if confirmed {
-                slot.nodes.extend((!slot.nodes.contains(&node)).then_some(node));
+                slot.nodes.extend((!row.is_waiting() && !slot.nodes.contains(&node)).then_some(node));
             } else {
                 slot.failure = Some((Some(node), ChildFailure::NodeDown));
             }

@@ -4,7 +4,6 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use crate::effect::{Effect, StopReason};
-use crate::handover::migrate::Entry;
 use crate::hub::Hub;
 use crate::hub::Step;
 use crate::spec::ChildSpec;
@@ -51,15 +50,17 @@ impl Hub {
             return false;
         }
         let Some(key) = self.supervisor.get(sequence).map(|local| local.key.clone()) else { return false };
-        let Some(record) = self.registry.record(&key) else { return false };
-        let owned = record.subject(&key).is_some_and(|subject| self.view.may_start(&subject));
-        let entry = record.subject(&key).and_then(|subject| self.entry(record, &subject));
-        let stands_by = self.migrations.stands_by(sequence);
-        let room = entry.is_some_and(|entry| stands_by || entry == Entry::Serving);
-        if owned && room && !self.quorum.locked {
+        let room = self.migrations.stands_by(sequence) || self.way(&key).hot || !self.is_crowded(&key);
+        let is_wanted = self.view.is_complete() || self.owns(&key) && !self.view.is_doubted();
+        if room && is_wanted && !self.quorum.locked {
             return true;
         }
-        self.stop_instance(step, &key, sequence, if owned { StopReason::Superseded } else { StopReason::Moved });
+        self.stop_instance(
+            step,
+            &key,
+            sequence,
+            if self.owns(&key) { StopReason::Superseded } else { StopReason::Moved },
+        );
         false
     }
 

@@ -10,14 +10,17 @@ use crate::hub::Step;
 use crate::id::Pid;
 use crate::input::{ChildEvent, ExitReason};
 use crate::message::RowState;
-use crate::registry::{Dot, Key, ME, Record, Row};
+use crate::registry::{Dot, Key, Record, Row};
 use crate::request::ChildFailure;
 use crate::requests::Outcome;
-use crate::spec::Restart;
-use crate::supervision::Local;
+use crate::spec::{Restart, Role};
 
 impl Hub {
     pub(crate) fn child(&mut self, step: &mut Step<'_>, sequence: u64, event: ChildEvent) {
+        if self.supervisor.get(sequence).is_some_and(|local| local.reserved) {
+            // The driver was never asked to start it.
+            return;
+        }
         match event {
             ChildEvent::Started => self.child_started(step, sequence),
             ChildEvent::StartFailed { reason } => self.child_start_failed(step, sequence, crate::hub::bounded(reason)),
@@ -46,13 +49,11 @@ impl Hub {
         if self.migrations.stands_by(sequence) {
             return self.standby_started(step, &key, sequence);
         }
-        self.registry.edit_mine(&key, |row| {
-            row.state = RowState::Running;
-            row.published = true;
-        });
-        let changed = self.take_due_role(&key);
-        let Some(row) = self.registry.record(&key).and_then(|record| record.mine()).cloned() else { return };
-        self.outbox.row(&self.registry, &key.id, &row);
+        self.registry.edit_mine(&key, |row| row.state = RowState::Running);
+        // A first owner that is the home, too, is never seen to be passive.
+        let changed = self.promotes_itself(&key) && self.take_role(&key, Role::Active);
+        let Some(row) = self.publish(&key) else { return };
+        step.look_at(&key);
         let pid = self.registry.pid(&row);
         self.announce_started(step, &key, row.dot(), Ok(pid.clone()));
         if changed || self.config.redundancy.signals(row.role) {
@@ -78,8 +79,12 @@ impl Hub {
         let key = local.key;
         let Some(dot) = self.registry.record(&key).and_then(Record::mine).map(Row::dot) else { return };
         let kept = self.leaves_inherited(&key, sequence);
-        if !kept {
+        if kept {
+            self.keep(step, &key, sequence);
+        } else if stood_by || local.stop.is_some() {
             self.end_instance(step, sequence);
+        } else {
+            self.end_failed(step, &key, sequence);
         }
         self.announce_started(step, &key, dot, Err(reason.clone()));
         if let Some(why) = local.stop {
@@ -88,7 +93,7 @@ impl Hub {
             {
                 step.forwarded.push((owner.clone(), key.id.clone()));
             }
-            return if kept { self.keep(step, &key, sequence) } else { self.reconcile(step, &key) };
+            return;
         }
         self.failing.note(&key, &self.me.node, reason.clone());
         let failure = ChildFailure::StartFailed(reason.clone());
@@ -96,12 +101,11 @@ impl Hub {
         self.plan_restart(step, &key, Some(dot));
         if stood_by {
             // The child runs, or its state waits: nobody else need know.
-            return if kept { self.keep(step, &key, sequence) } else { self.reconcile(step, &key) };
+            return;
         }
         let node = self.me.node.clone();
         if !self.copy_failed(step, &key, dot, node, failure) {
             self.outbox.failure(&self.registry, &key.id, dot, reason);
-            self.reconcile(step, &key);
         }
     }
 
@@ -135,7 +139,12 @@ impl Hub {
             self.answer_orphans(step, sequence, &key);
             return self.keep(step, &key, sequence);
         }
-        let Some((local, row)) = self.end_instance(step, sequence) else { return };
+        if !(is_over || stopped || stood_by || given) {
+            self.end_failed(step, &key, sequence);
+            self.failing.note(&key, &self.me.node, words(reason));
+            return self.plan_restart(step, &key, dot);
+        }
+        let Some((_, row)) = self.end_instance(step, sequence) else { return };
         // One that has yet to serve, or serves no more, is not its child's end.
         if is_over && !given {
             if row.state == RowState::Running {
@@ -147,39 +156,8 @@ impl Hub {
             // carried out.
             let starts = self.registry.record(&key).map_or(&[][..], |record| record.starts()).iter();
             let dots: SmallVec<[Dot; 1]> = starts.map(|start| start.dot).skip_while(|dot| *dot != row.dot()).collect();
-            return self.retract(step, &key, &dots);
+            self.retract(step, &key, &dots);
         }
-        if local.stop.is_none() && !stood_by && !given {
-            self.failing.note(&key, &self.me.node, words(reason));
-            self.plan_restart(step, &key, dot);
-        }
-        self.reconcile(step, &key);
-    }
-
-    /// Takes an instance that has ended out of all tables.
-    pub(crate) fn end_instance(&mut self, step: &mut Step<'_>, sequence: u64) -> Option<(Local, Row)> {
-        let key = self.supervisor.get(sequence)?.key.clone();
-        self.leave_source(step, &key, sequence);
-        self.migrations.end_source(sequence);
-        if self.migrations.has_stood_still(sequence) {
-            // What that copy was spared the next one need not wait for.
-            self.supervisor.release(&key);
-        }
-        self.migrations.forget(sequence);
-        let local = self.supervisor.remove(sequence)?;
-        self.answer_orphans(step, sequence, &local.key);
-        let row = self.registry.take_row(&local.key, ME, Some(sequence))?;
-        if !row.published {
-            // It may have used its token: the next copy, wherever that is, gets a higher one.
-            self.outbox.row(&self.registry, &local.key.id, &row);
-        }
-        #[cfg(feature = "sabotage")]
-        if self.is_sabotaged(crate::config::Sabotage::SilentEnd) {
-            return Some((local, row));
-        }
-        self.outbox.gone(&local.key.id, sequence);
-        self.claim_gone(step, &local.key, &row, true);
-        Some((local, row))
     }
 
     /// Whether an instance that ended by itself ends its child with it.

@@ -2,9 +2,13 @@
 
 mod alter;
 pub(crate) mod alters;
+mod announce;
 mod child;
 pub(crate) mod failing;
+mod instance;
 pub(crate) mod looks;
+mod restart;
+mod role;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use core::time::Duration;
@@ -16,7 +20,7 @@ use crate::registry::{Dot, Key};
 use crate::supervision::looks::Looks;
 use crate::time::Time;
 
-/// An instance that a start effect was given out for and whose end was not reported yet.
+/// An instance that this node claims.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Local {
     pub(crate) key: Key,
@@ -24,6 +28,15 @@ pub(crate) struct Local {
     pub(crate) stop: Option<StopReason>,
     /// It has ended; what is left of it is a state for its successor.
     pub(crate) kept: bool,
+    /// It has yet to be started: it waits for the end of a back-off.
+    pub(crate) reserved: bool,
+}
+
+impl Local {
+    /// Whether it is a claim for which the driver runs nothing.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.kept || self.reserved
+    }
 }
 
 /// When a child that failed is to be started again.
@@ -50,8 +63,8 @@ pub(crate) struct Supervisor {
     instances: BTreeMap<u64, Local>,
     /// Those that are not up yet.
     starting: BTreeSet<u64>,
-    /// How many have ended.
-    kept: usize,
+    /// For how many the driver runs nothing.
+    idle: usize,
     restarts: BTreeMap<Key, Restarts>,
     held: BTreeMap<Key, Time>,
     due: BTreeSet<(Time, Key)>,
@@ -63,9 +76,26 @@ impl Supervisor {
     /// A new instance; its sequence was never given before.
     pub(crate) fn add(&mut self, key: Key) -> u64 {
         self.sequence += 1;
-        self.instances.insert(self.sequence, Local { key, stop: None, kept: false });
+        self.instances.insert(self.sequence, Local { key, stop: None, kept: false, reserved: false });
         self.starting.insert(self.sequence);
         self.sequence
+    }
+
+    /// The same for an instance that is started later.
+    pub(crate) fn reserve(&mut self, key: Key) -> u64 {
+        self.sequence += 1;
+        self.instances.insert(self.sequence, Local { key, stop: None, kept: false, reserved: true });
+        self.idle += 1;
+        self.sequence
+    }
+
+    /// An instance that was reserved is started.
+    pub(crate) fn launch(&mut self, sequence: u64) -> u64 {
+        if self.instances.get_mut(&sequence).is_some_and(|local| core::mem::take(&mut local.reserved)) {
+            self.idle -= 1;
+            self.starting.insert(sequence);
+        }
+        sequence
     }
 
     pub(crate) fn get(&self, sequence: u64) -> Option<&Local> {
@@ -89,7 +119,7 @@ impl Supervisor {
         if let Some(local) = self.instances.get_mut(&sequence)
             && !core::mem::replace(&mut local.kept, true)
         {
-            self.kept += 1;
+            self.idle += 1;
         }
     }
 
@@ -113,7 +143,7 @@ impl Supervisor {
     pub(crate) fn remove(&mut self, sequence: u64) -> Option<Local> {
         self.starting.remove(&sequence);
         let local = self.instances.remove(&sequence)?;
-        self.kept -= usize::from(local.kept);
+        self.idle -= usize::from(local.is_idle());
         Some(local)
     }
 
@@ -124,12 +154,12 @@ impl Supervisor {
 
     /// Whether there is no instance, but for states of some that have ended.
     pub(crate) fn runs_none(&self) -> bool {
-        self.instances.len() == self.kept
+        self.instances.len() == self.idle
     }
 
     /// How many instances there are.
     pub(crate) fn len(&self) -> usize {
-        self.instances.len() - self.kept
+        self.instances.len() - self.idle
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &Local)> {

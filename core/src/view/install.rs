@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use crate::config::{Distribution, Migration};
+use crate::config::Migration;
 use crate::effect::Effect;
 use crate::hook::{HookEvent, TopologyChange};
 use crate::hub::Hub;
@@ -11,7 +11,6 @@ use crate::hub::work::Job;
 use crate::id::{Member, NodeId};
 use crate::members::peer::Peer;
 use crate::message::Phase;
-use crate::placement::moves::LastWords;
 use crate::registry::Key;
 use crate::view::{LAST_EPOCH, Marked, Members, Seat};
 
@@ -44,9 +43,6 @@ impl Hub {
         let went: Vec<Member> = before.iter().filter(|member| !after.contains(member)).cloned().collect();
         self.announce_change(step, &came, &went);
         let lost = self.lost_without(&members);
-        if self.gives_without(&members) {
-            self.last_words = LastWords::Coming;
-        }
         let ring = self.view.ring().clone();
         let is_new = |node: &NodeId| !self.view.members().contains_key(node);
         let acted = |node: &NodeId| self.peers.get(node).is_some_and(|peer| peer.has_acted);
@@ -81,9 +77,14 @@ impl Hub {
     pub(crate) fn follow_epoch(&mut self, step: &mut Step<'_>) {
         let epoch = self.marked().this.min(LAST_EPOCH);
         if epoch > self.view.epoch() {
-            self.view.follow(epoch, step.now + self.barrier());
-            self.begin_to_mark(step);
+            self.renew_view(step, epoch);
         }
+    }
+
+    /// Installs the same members under a higher epoch.
+    pub(crate) fn renew_view(&mut self, step: &mut Step<'_>, epoch: u64) {
+        self.view.follow(epoch, step.now + self.barrier());
+        self.begin_to_mark(step);
     }
 
     /// The epochs that the other members have marked.
@@ -96,8 +97,14 @@ impl Hub {
         marked
     }
 
-    /// Tells all claims, and behind them that the view is installed.
+    /// Ends the grants of the last view, and publishes all claims ahead of the mark of this one.
     fn begin_to_mark(&mut self, step: &mut Step<'_>) {
+        for (key, may_have_started) in self.grants.end() {
+            self.work.wait(&key);
+            if may_have_started {
+                self.view.leave_behind(&key);
+            }
+        }
         (self.quorum.marked, self.quorum.mark_at) = (None, None);
         self.claiming = Some(0);
         self.claim_starting(step);
@@ -125,18 +132,6 @@ impl Hub {
         lost.map(|(node, seat)| Member { node: node.clone(), boot: seat.boot }).collect()
     }
 
-    /// Whether a member of the installed view that is not among these may have given children to nodes. Nodes that act by
-    /// themselves wait for nobody's word.
-    fn gives_without(&self, members: &Members) -> bool {
-        if self.config.migration == Migration::Autonomous {
-            return false;
-        }
-        let gone = |node: &NodeId, seat: &Seat| members.get(node).is_none_or(|now| now.boot != seat.boot);
-        let balanced = matches!(self.config.distribution, Distribution::CentralizedLoadBalancer(_));
-        let any = balanced || self.registry.has_exceptions();
-        self.view.members().iter().any(|(node, seat)| gone(node, seat) && (any || seat.attributes.cordoned))
-    }
-
     fn announce_change(&mut self, step: &mut Step<'_>, came: &[Member], went: &[Member]) {
         for node in came {
             self.hook(step, HookEvent::PreNodeJoin { node: node.clone() });
@@ -160,7 +155,7 @@ impl Hub {
         let starting: Vec<(u64, Key)> = starting.map(|(sequence, key)| (sequence, key.clone())).collect();
         self.claiming = starting.last().filter(|_| starting.len() == self.config.slice()).map(|(last, _)| *last);
         for (_, key) in starting {
-            self.claim_unheard(&key);
+            self.publish_once(&key);
         }
         if self.claiming.is_none() {
             self.mark_view(step);
@@ -183,7 +178,6 @@ impl Hub {
         let all_have = self.claiming.is_none() && self.silent().next().is_none();
         if !self.view.is_complete() && all_have && self.confirms_view(step) {
             let ranges = self.view.completed(&self.registry.children(self.config.few()));
-            self.hear_out_survivors();
             let waiting = self.work.take_waiting().into_iter().chain(self.work.take_staying());
             self.work.add_ranges(ranges.into_iter().chain(waiting), Job::Reconcile);
             if self.config.redundancy.is_several() && self.requests.awaits_starts() {
@@ -191,9 +185,14 @@ impl Hub {
                 self.work.add_ranges([(0, u64::MAX)], Job::Reconcile);
             }
         }
-        if self.view.is_complete() && self.work.is_empty() && !(self.came.is_empty() && self.went.is_empty()) {
+        if self.view.is_complete() && self.work.is_empty() && self.is_redistributing() && !self.grants.are_expected() {
             self.announce_redistributed(step);
         }
+    }
+
+    /// Whether owners have come or gone, and the hooks that end the redistribution have yet to run.
+    pub(crate) fn is_redistributing(&self) -> bool {
+        !(self.came.is_empty() && self.went.is_empty())
     }
 
     fn announce_redistributed(&mut self, step: &mut Step<'_>) {

@@ -9,7 +9,7 @@ use core::fmt::Write as _;
 
 use smallvec::SmallVec;
 
-use crate::config::{Distribution, HubConfig, Migration, Redundancy};
+use crate::config::{Distribution, HubConfig, Redundancy};
 use crate::hashing::{Ring, Subject, moved_owners, stable_hash};
 use crate::id::{Boot, Member, NodeId};
 use crate::message::{Attributes, Mark, Pause, Phase};
@@ -68,21 +68,18 @@ pub(crate) type Owners<'a> = SmallVec<[&'a NodeId; 4]>;
 
 /// The installed view and the right to act on it.
 ///
-/// A node acts on a change of owners only once every member has said that it has installed the same view (and with
-/// that, has told all its rows): the view is then *complete* here. What a node owned in the last complete view and in
-/// every view since, it may start at once.
+/// Homes decide once every member has marked the same view, behind all its claims: the view is then *complete* here. Before that a
+/// node starts only what it has been the home of since the last complete view.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct View {
     me: NodeId,
     distribution: Distribution,
     redundancy: Redundancy,
-    /// An owner may start before the view is complete.
-    at_once: bool,
     members: Members,
     /// Those that can own children, for a distribution of somebody's own; else empty.
     candidates: Vec<Candidate>,
     hash: u64,
-    /// What was said last of pauses: who may start and lead what hangs on it, so that all have to agree on it, too.
+    /// The last pause or resume. Each makes another view, and so ends all grants at once.
     pub(crate) pause: Option<Pause>,
     /// Grows with each view that is installed here. Members that install the same set agree on one, so that what they have said of an
     /// earlier view of the same set counts for nothing.
@@ -98,16 +95,12 @@ pub(crate) struct View {
     continuous: bool,
     /// What this node owned so far counts for nothing until the view is complete once more.
     doubted: bool,
-    /// Children that members who are gone claimed when they went, since the last complete view, as far as this node may have
-    /// owned them.
+    /// Children that may run without a visible row until the view is complete.
     left_behind: BTreeSet<Key>,
     deadline: Time,
     /// A deliberate defect: owners by the order in which members were met.
     #[cfg(feature = "sabotage")]
     pub(crate) in_join_order: bool,
-    /// A deliberate defect: this node starts what it does not own.
-    #[cfg(feature = "sabotage")]
-    pub(crate) flips: bool,
     /// A deliberate defect: the nodes that were named for a child do not matter.
     #[cfg(feature = "sabotage")]
     unmapped: bool,
@@ -130,8 +123,6 @@ impl View {
             me,
             distribution: config.distribution.clone(),
             redundancy: config.redundancy.clone(),
-            // A quorum with leases promises that one side serves, which only a confirmed view can keep.
-            at_once: config.migration == Migration::Autonomous && !config.partition.is_leased(),
             members: Members::new(),
             candidates: Vec::new(),
             hash: 0,
@@ -147,8 +138,6 @@ impl View {
             deadline: Time::ZERO,
             #[cfg(feature = "sabotage")]
             in_join_order: false,
-            #[cfg(feature = "sabotage")]
-            flips: config.sabotage == Some(crate::config::Sabotage::FlipFlop),
             #[cfg(feature = "sabotage")]
             unmapped: config.sabotage == Some(crate::config::Sabotage::IgnoreMapping),
             #[cfg(feature = "sabotage")]
@@ -168,6 +157,11 @@ impl View {
         self.hash
     }
 
+    /// Hash and epoch: what a grant names its view by.
+    pub(crate) fn name(&self) -> (u64, u64) {
+        (self.hash, self.epoch)
+    }
+
     /// The epoch under which the view was installed, from 1.
     pub(crate) fn epoch(&self) -> u64 {
         self.epoch
@@ -180,9 +174,9 @@ impl View {
         self.epoch = epoch.min(LAST_EPOCH);
     }
 
-    /// Others have installed the same set under a higher epoch. So does this node: the view has to be completed anew.
+    /// Installs the same set under a higher epoch: the view has to be completed again.
     pub(crate) fn follow(&mut self, epoch: u64, deadline: Time) {
-        self.epoch = epoch;
+        self.epoch = epoch.min(LAST_EPOCH);
         self.complete = false;
         self.deadline = deadline;
     }
@@ -208,14 +202,13 @@ impl View {
         self.doubted
     }
 
-    /// A member that is gone claimed this child when it went.
+    /// A lost member claimed this child, or a grant to start it was pending as the view changed.
     pub(crate) fn leave_behind(&mut self, key: &Key) {
         if !self.complete {
             self.left_behind.insert(key.clone());
         }
     }
 
-    /// Whether a member that has gone since the last complete view claimed this child, as far as was seen yet.
     pub(crate) fn is_left_behind(&self, key: &Key) -> bool {
         !self.complete && self.left_behind.contains(key)
     }
@@ -229,6 +222,10 @@ impl View {
 
     pub(crate) fn has(&self, member: &Member) -> bool {
         self.members.get(&member.node).is_some_and(|seat| seat.boot == member.boot)
+    }
+
+    pub(crate) fn is_leaving(&self, node: &NodeId) -> bool {
+        self.members.get(node).is_some_and(|seat| seat.phase == Phase::Leaving)
     }
 
     pub(crate) fn is_complete(&self) -> bool {
@@ -292,7 +289,8 @@ impl View {
     pub(crate) fn moved_since(&self, before: &Ring, children: &Children) -> Vec<(u64, u64)> {
         let (was, is) = (self.copies_on(before), self.copies());
         match children {
-            _ if self.distribution != Distribution::ConsistentHashing => alloc::vec![(0, u64::MAX)],
+            // Without points any change of the members may change any home.
+            _ if self.ring.owner(0).is_none() || before.owner(0).is_none() => alloc::vec![(0, u64::MAX)],
             Children::Exceptions => alloc::vec![(0, u64::MAX)],
             Children::Few(hashes) => {
                 let moved = |hash: &&u64| !before.owners(**hash, was).eq(self.ring.owners(**hash, is));
@@ -422,11 +420,6 @@ impl View {
         owning.min_by_key(|(node, seat)| (seat.attributes.seniority, *node)).map(|(node, _)| node)
     }
 
-    /// Whether a child is about to be given to other nodes, so that no copy is to be started until it is.
-    pub(crate) fn is_held(&self, subject: &Subject<'_>) -> bool {
-        subject.assigned.is_some_and(|assigned| assigned.held && self.members.contains_key(&assigned.by))
-    }
-
     /// Whether a child's owners are a matter of the ring alone.
     fn is_by_ring(&self, subject: &Subject<'_>) -> bool {
         self.distribution == Distribution::ConsistentHashing
@@ -450,64 +443,32 @@ impl View {
         }
     }
 
-    /// Whether a child is not this node's in the installed view, and so cannot have been in every view since the last
-    /// complete one.
-    pub(crate) fn is_anothers(&self, subject: &Subject<'_>) -> bool {
-        self.is_by_ring(subject) && !self.is_owner(subject)
-    }
-
-    /// Whether this node may start a copy of a child of which fewer than enough are claimed by others.
-    pub(crate) fn may_start(&self, subject: &Subject<'_>) -> bool {
-        #[cfg(feature = "sabotage")]
-        if self.flips && subject.hash.is_multiple_of(8) {
-            return self.mine.is_some();
-        }
-        let since = || {
-            self.continuous
-                && !self.doubted
-                && self.is_by_ring(subject)
-                && self.since.iter().all(|ring| self.owned_on(ring, subject.hash, &self.me))
+    /// H1: the member that decides about a child. On the ring that is its first owner, which so needs no message to start it.
+    pub(crate) fn home(&self, hash: u64) -> Option<&NodeId> {
+        let first = match self.distribution {
+            // One scoreboard needs one reader.
+            Distribution::CentralizedLoadBalancer(_) => self.leader(),
+            _ => self.ring.owner(hash),
         };
-        self.is_owner(subject) && (self.complete || self.at_once || since()) && !self.is_held(subject)
+        let owning = self.ring.nodes();
+        first
+            .or_else(|| owning.get(usize::try_from(hash.checked_rem(owning.len() as u64)?).ok()?))
+            .or_else(|| self.members.keys().next())
     }
 
-    fn owned_on(&self, ring: &Ring, hash: u64, node: &NodeId) -> bool {
-        match self.copies_on(ring) {
-            1 => ring.owner(hash) == Some(node),
-            copies => ring.owners(hash, copies).any(|owner| owner == node),
-        }
+    pub(crate) fn is_home(&self, hash: u64) -> bool {
+        self.home(hash) == Some(&self.me)
     }
 
-    /// Whether `node` owned a child in the last complete view, so that the next one leads to a look at it if it does
-    /// not any more.
-    pub(crate) fn owned_before(&self, subject: &Subject<'_>, node: &NodeId) -> bool {
-        !self.continuous
-            || !self.is_by_ring(subject)
-            || self.since.first().is_some_and(|ring| self.owned_on(ring, subject.hash, node))
+    /// Whether this node is a child's home, or was by the ring of the last complete view.
+    pub(crate) fn is_or_was_home(&self, hash: u64) -> bool {
+        self.is_home(hash)
+            || !self.complete && self.since.first().is_some_and(|ring| ring.owner(hash) == Some(&self.me))
     }
 
-    /// The other members that may start a copy of a child, one of `owners`, without a look at whether this node does: the owners before
-    /// it, and until all agree on these whoever has owned the child since they last did.
-    pub(crate) fn ahead<'a>(&'a self, subject: &Subject<'_>, owners: &Owners<'a>) -> Owners<'a> {
-        if subject.assigned.is_some() {
-            // Others may have yet to hear of that.
-            return owners.iter().copied().filter(|node| **node != self.me).collect();
-        }
-        let mut ahead: Owners<'a> = owners.iter().copied().take_while(|node| **node != self.me).collect();
-        let former = match &*self.since {
-            _ if self.complete => &[],
-            // The last one is the present one.
-            [former @ .., _] if !former.is_empty() => former,
-            unchanged => unchanged,
-        };
-        for ring in former {
-            for node in ring.owners(subject.hash, self.copies_on(ring)) {
-                if *node != self.me && self.members.contains_key(node) && !ahead.contains(&node) {
-                    ahead.push(node);
-                }
-            }
-        }
-        ahead
+    /// Whether this node was a child's home in the last complete view and in every view since.
+    pub(crate) fn was_home_all_along(&self, hash: u64) -> bool {
+        self.continuous && !self.doubted && self.since.iter().all(|ring| ring.owner(hash) == Some(&self.me))
     }
 
     /// The ranges that `node` is the first owner of in the installed ring.
@@ -528,7 +489,7 @@ fn hash_of(members: &Members, pause: Option<&Pause>) -> u64 {
     for (node, seat) in members {
         let Seat { boot, attributes, .. } = seat;
         // Writing to a String cannot fail.
-        let _ = write!(text, "{}:{node}/{boot}/{}", node.as_str().len(), u8::from(seat.owns()));
+        let _ = write!(text, "{}:{node}/{boot}/{}", node.as_str().len(), seat.phase as u8);
         // The version, too: a view that comes back to what it was is another one, and what members have said of the
         // former counts no more.
         let _ = write!(text, "/{}/{}/{}", attributes.version, attributes.weight, attributes.seniority);

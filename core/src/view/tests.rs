@@ -59,16 +59,16 @@ fn given(by: &str, nodes: &[&str], held: bool) -> Assignment {
 #[test]
 fn only_what_was_owned_in_every_view_since_a_complete_one_is_started_before_the_next() {
     let mut view = view(&config(), plain(&["a"]));
-    assert!(view.is_owner(&child(1)) && !view.may_start(&child(1)), "nobody has confirmed any view");
+    assert!(view.is_owner(&child(1)) && !view.was_home_all_along(1), "nobody has confirmed any view");
     assert_eq!(view.deadline(), Some(Time::from_millis(5)));
     assert_eq!(view.completed(&Children::Many), [(0, u64::MAX)]);
-    assert!(view.may_start(&child(1)) && view.deadline().is_none());
+    assert!(view.was_home_all_along(1) && view.deadline().is_none());
 
     view.install(plain(&["a", "b"]), Time::from_millis(6));
     let (mine, theirs) = (child_of(&view, "a"), child_of(&view, "b"));
-    assert!(view.may_start(&mine) && !view.is_anothers(&mine));
-    assert!(!view.may_start(&theirs) && view.is_anothers(&theirs));
-    assert!(view.owned_before(&theirs, &name("a")) && !view.owned_before(&theirs, &name("b")));
+    assert!(view.was_home_all_along(mine.hash) && view.is_home(mine.hash));
+    assert!(!view.was_home_all_along(theirs.hash) && !view.is_home(theirs.hash));
+    assert!(view.is_or_was_home(theirs.hash));
     let few = view.clone().completed(&Children::Few(alloc::vec![mine.hash, theirs.hash]));
     assert_eq!(few, [(theirs.hash, theirs.hash)]);
     let moved = view.completed(&Children::Many);
@@ -76,13 +76,13 @@ fn only_what_was_owned_in_every_view_since_a_complete_one_is_started_before_the_
 
     // What is b's for a moment may have been started there.
     view.install(plain(&["a"]), Time::from_millis(7));
-    assert!(!view.may_start(&theirs) && view.may_start(&mine));
+    assert!(!view.was_home_all_along(theirs.hash) && view.was_home_all_along(mine.hash));
     view.doubt(Time::from_millis(8));
-    assert!(!view.may_start(&mine) && view.is_doubted());
+    assert!(!view.was_home_all_along(mine.hash) && view.is_doubted());
     view.completed(&Children::Many);
-    assert!(view.may_start(&theirs) && !view.is_doubted());
+    assert!(view.was_home_all_along(theirs.hash) && !view.is_doubted());
     view.forget();
-    assert!(!view.may_start(&mine) && view.owned_before(&theirs, &name("b")));
+    assert!(!view.was_home_all_along(mine.hash));
     assert_eq!(view.completed(&Children::Many), [(0, u64::MAX)], "every child is looked at");
 }
 
@@ -94,7 +94,7 @@ fn what_was_anothers_for_a_moment_is_not_started_before_a_complete_view() {
     view.install(plain(&["a", "b"]), Time::ZERO);
     let (mine, theirs) = (child_of(&view, "a"), child_of(&view, "b"));
     view.install(plain(&["a"]), Time::ZERO);
-    assert!(view.may_start(&mine) && view.is_owner(&theirs) && !view.may_start(&theirs));
+    assert!(view.was_home_all_along(mine.hash) && view.is_owner(&theirs) && !view.was_home_all_along(theirs.hash));
     view.extend(Time::from_millis(9));
     assert_eq!(view.deadline(), Some(Time::from_millis(9)));
 }
@@ -105,67 +105,25 @@ fn each_of_several_copies_has_its_owner() {
     view.completed(&Children::Many);
     for hash in (0..20).map(|at: u64| stable_hash(&at.to_le_bytes())) {
         let owners = view.owners(&child(hash));
-        for node in ["a", "b", "c"].map(name) {
-            assert_eq!(view.owned_before(&child(hash), &node), owners.contains(&&node));
-        }
+        assert_eq!(view.home(hash), Some(owners[0]));
         assert_eq!(view.takers(&child(hash))[..2], owners[..], "those that the ring prefers first");
     }
 }
 
-/// Found by simulation (S14, seed 76983).
 #[test]
-fn whoever_has_owned_a_child_may_start_it_until_all_agree_on_others() {
-    let mut view = view(&copies(Factor::Copies(2)), plain(&["a", "b", "c"]));
-    view.completed(&Children::Many);
-    view.install(plain(&["a", "b", "c", "d"]), Time::from_millis(6));
-    let b = name("b");
-    let mut lost = Vec::new();
-    for child in (0..100).map(|at: u64| child(stable_hash(&at.to_le_bytes()))) {
-        let owners = view.owners(&child);
-        if view.owned_before(&child, &b) && !owners.contains(&&b) {
-            assert!(view.ahead(&child, &owners).contains(&&b), "it may have yet to hear of the new view");
-            lost.push(child);
-        }
-    }
-    view.completed(&Children::Many);
-    assert!(!lost.is_empty() && lost.iter().all(|child| !view.ahead(child, &view.owners(child)).contains(&&b)));
+fn every_child_has_one_home_even_where_no_node_owns_it() {
+    let guided = view(&HubConfig { distribution: Distribution::Guided, ..config() }, plain(&["a", "b"]));
+    assert_eq!([0, 1].map(|hash| guided.is_home(hash)), [true, false]);
+    let leaving = ["a", "b"].map(|node| (name(node), seat(|seat| seat.phase = Phase::Leaving)));
+    assert_eq!(view(&config(), leaving.into()).home(1), Some(&name("a")));
 }
 
 #[test]
-fn until_all_agree_only_members_who_have_owned_a_child_go_before_a_later_owner() {
-    let of = |members: &[&str]| view(&copies(Factor::Copies(2)), plain(members));
-    let (mut view, next) = (of(&["a", "b"]), of(&["a", "b", "c"]));
-    let mut children = (0..999).map(|at: u64| child(stable_hash(&at.to_le_bytes())));
-    let owned = |view: &View, child: &Subject<'_>, owners: [&str; 2]| names(&view.owners(child)) == owners;
-    let child = children.find(|child| owned(&view, child, ["a", "b"]) && owned(&next, child, ["a", "c"])).unwrap();
-    let ahead = |view: &View| names(&view.ahead(&child, &view.owners(&child)));
-    view.completed(&Children::Many);
-    assert!(ahead(&view).is_empty());
-    view.reopen();
-    assert_eq!(ahead(&view), ["b"], "it may have started it");
-    view.completed(&Children::Many);
-    view.install(plain(&["a", "b", "c"]), Time::ZERO);
-    assert_eq!(ahead(&view), ["b"], "c has to look for others first");
-    view.install(plain(&["a", "c"]), Time::ZERO);
-    assert_eq!(ahead(&view), ["c"], "b is gone");
-}
-
-#[test]
-fn what_cannot_be_told_by_the_ring_alone_waits_for_a_complete_view_and_is_looked_at_in_each() {
+fn every_child_is_looked_at_in_each_view_once_some_are_pinned() {
     let mut view = view(&config(), plain(&["a"]));
     view.completed(&Children::Many);
     view.install(plain(&["a", "b"]), Time::ZERO);
-    let assigned = given("b", &["a"], false);
-    let chosen = Subject { assigned: Some(&assigned), ..child(1) };
-    assert!(view.is_owner(&chosen) && !view.may_start(&chosen) && !view.is_anothers(&chosen));
-    assert!(view.owned_before(&chosen, &name("b")));
     assert_eq!(view.completed(&Children::Exceptions), [(0, u64::MAX)]);
-    assert!(view.may_start(&chosen));
-    let held = given("b", &["a"], true);
-    let held = Subject { assigned: Some(&held), ..child(1) };
-    assert!(view.is_held(&held) && !view.may_start(&held), "it is about to be given to others");
-    view.install(plain(&["a"]), Time::ZERO);
-    assert!(!view.is_held(&held), "whoever held it is gone");
 }
 
 #[test]
@@ -182,13 +140,13 @@ fn beyond_so_many_views_without_a_complete_one_nothing_is_sure() {
     let mut view = view(&config(), plain(&["a"]));
     view.completed(&Children::Many);
     for changes in 1..=MAX_SINCE {
-        assert!(view.may_start(&child(1)), "after {} changes", changes - 1);
+        assert!(view.was_home_all_along(1), "after {} changes", changes - 1);
         let mut members = plain(&["a"]);
         members.extend((changes % 2 == 1).then(|| (name("b"), idle(0))));
         view.install(members.clone(), Time::ZERO);
         view.install(members, Time::ZERO);
     }
-    assert!(!view.may_start(&child(1)));
+    assert!(!view.was_home_all_along(1));
     assert_eq!(view.epoch(), 1 + 2 * MAX_SINCE as u64);
 }
 

@@ -53,6 +53,7 @@ fn assign(version: u64) -> WireAssign {
 fn batch() -> Batch {
     Batch {
         origins: vec![member("n1"), member("n2")],
+        grants: Vec::new(),
         starts: vec![WireEntry { dot: dot(1), spec: Arc::new(spec("c1", &[1, 2, 3])) }],
         stops: vec![WireStop { id: child("c2"), dots: vec![dot(2), dot(3)] }],
         rows: [RowState::Starting, RowState::Running, RowState::Stopping, RowState::Standby, RowState::Kept]

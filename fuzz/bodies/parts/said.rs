@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use process_hub_core::LoadSample;
 use process_hub_core::config::HubConfig;
 use process_hub_core::id::{Member, Token};
 use process_hub_core::message::{
-    Assignment, Attributes, Batch, HandoverStep, Hello, HubMessage, Known, Mark, Message, Pause, Phase, RowState,
-    Snapshot, Standing, StateUse, WireAssign, WireContext, WireDot, WireEntry, WireFailure, WireGone, WireLife,
-    WireLoss, WireMemory, WireRow, WireSeen, WireStop,
+    Act, Assignment, Attributes, Batch, HandoverStep, Hello, HubMessage, Known, Mark, Message, Pause, Phase, RowState,
+    Snapshot, Stamp, Standing, StateUse, WireAssign, WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant,
+    WireLife, WireLoss, WireMemory, WireRow, WireSeen, WireStop,
 };
 use process_hub_core::request::CallError;
 use process_hub_core::wire::encode;
+use process_hub_core::{LoadSample, StopReason};
 
 use super::draw::{Draw, hub};
 
@@ -256,6 +256,25 @@ impl Draw<'_> {
         }
     }
 
+    fn grant(&mut self) -> WireGrant {
+        let WireRow { id, dot, sequence, token, role, state, .. } = self.row();
+        let act = match self.below(11) {
+            0 => None,
+            1 => Some(Act::Run),
+            2 => Some(Act::Replace),
+            3 => Some(Act::StandBy { inherits: self.coin() }),
+            4 => Some(Act::Serve),
+            5 => Some(Act::End(self.one(&[StopReason::Moved, StopReason::Superseded, StopReason::Locked]))),
+            6 => Some(Act::Keep { yields: self.coin() }),
+            7 => Some(Act::HandOver(self.node(), self.number())),
+            8 => Some(Act::Merge(self.node(), self.number())),
+            9 => Some(Act::Promote),
+            _ => Some(Act::Demote),
+        };
+        let (view, claim) = ((self.number(), self.number()), self.coin().then_some(Stamp { sequence, state, role }));
+        WireGrant { id, dot, to: self.node(), view, number: self.number(), token, claim, act }
+    }
+
     fn batch(&mut self) -> Batch {
         let mark = |draw: &mut Self| Mark { view: draw.number(), number: draw.number(), ballot: draw.number() };
         Batch {
@@ -273,6 +292,7 @@ impl Draw<'_> {
             log: self.number(),
             token: self.number(),
             restarted: self.some(Self::number),
+            grants: self.some(Self::grant),
             pause: (self.byte() > 223).then(|| Pause { version: self.number(), by: self.node(), paused: self.coin() }),
         }
     }

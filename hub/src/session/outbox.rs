@@ -223,7 +223,8 @@ fn batch_weight(batch: &Batch) -> usize {
     let failures: usize = batch.failures.iter().map(|failure| ENTRY + failure.reason.len()).sum();
     let assigns: usize = batch.assigns.iter().map(|assign| assignment_weight(&assign.assignment)).sum();
     let attributes = batch.attributes.as_ref().map_or(0, |attributes| attributes.labels.size());
-    starts + stops + rows + gone + failures + assigns + attributes
+    let grants: usize = batch.grants.iter().map(|grant| ENTRY + grant.id.as_str().len()).sum();
+    grants + starts + stops + rows + gone + failures + assigns + attributes
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Everything nodes say to each other. No type here is recursive, and every list is bounded while it is decoded.
 
+mod batch;
+mod grant;
 mod quorum;
 mod seen;
 
@@ -16,6 +18,8 @@ use crate::request::CallError;
 use crate::spec::{ChildSpec, Labels, Role};
 use crate::wire::bounded;
 
+pub use batch::{Batch, Snapshot};
+pub use grant::{Act, Stamp, WireGrant};
 pub use quorum::{Known, Mark, Standing, WireLoss, WireMemory};
 pub use seen::{WireContext, WireLife, WireSeen};
 
@@ -405,7 +409,7 @@ pub struct Assignment {
     /// The nodes. Those that cannot own anything in a view are passed over in it.
     #[serde(with = "bounded::list")]
     pub nodes: Vec<NodeId>,
-    /// A change is about to follow: until then, as long as its writer is in the view, no new copy is started.
+    /// Has no effect. Data files may have it set, and it is a part of their format.
     pub held: bool,
 }
 
@@ -476,7 +480,7 @@ pub struct WireRow {
     pub sequence: u64,
     /// Its token's lineage.
     pub lineage: u32,
-    /// Its token's counter.
+    /// Its token's counter; 0 while the instance waits for the end of a back-off.
     pub token: u64,
     /// The part it plays.
     pub role: Role,
@@ -502,70 +506,4 @@ pub struct WireFailure {
     pub dot: WireDot,
     /// Why.
     pub reason: SmolStr,
-}
-
-/// Where a stream's first messages, which list all rows of the sender, begin and end.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Snapshot {
-    /// This batch has only changes.
-    #[default]
-    Not,
-    /// Part of the listing; more follows.
-    Part,
-    /// The last part: rows of older streams that no part named are gone.
-    Last,
-}
-
-/// Changes, in the order in which they are to be applied: starts, stops, rows, rows that are gone, failures, marks.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Batch {
-    /// The members that dots refer to.
-    #[serde(with = "bounded::list")]
-    pub origins: Vec<Member>,
-    /// Children declared.
-    #[serde(with = "bounded::list")]
-    pub starts: Vec<WireEntry>,
-    /// Children removed.
-    #[serde(with = "bounded::list")]
-    pub stops: Vec<WireStop>,
-    /// The sender's rows that appeared or changed.
-    #[serde(with = "bounded::list")]
-    pub rows: Vec<WireRow>,
-    /// The sender's rows that are gone.
-    #[serde(with = "bounded::list")]
-    pub gone: Vec<WireGone>,
-    /// Starts the sender could not carry out.
-    #[serde(with = "bounded::list")]
-    pub failures: Vec<WireFailure>,
-    /// Whether the rows are part of the stream's listing.
-    pub snapshot: Snapshot,
-    /// How far the sender is with the hub, where that has changed.
-    pub phase: Option<Phase>,
-    /// "With this, you have all my rows as of this view, which I have installed."
-    pub installed: Option<Mark>,
-    /// Starts, of this batch or before, that were given to nodes. Applied behind the starts and before the stops.
-    #[serde(with = "bounded::list")]
-    pub assigns: Vec<WireAssign>,
-    /// What the sender says of itself, where that has changed.
-    pub attributes: Option<Attributes>,
-    /// Under gossip, its place among the sender's changes, from 1, without gaps, the same for all members; in a listing, the
-    /// place up to which changes came before it. Else 0.
-    pub log: u64,
-    /// In a listing's last part, the highest token that the sender knows of: the copy that had it may be gone, and in no row.
-    /// Else 0.
-    pub token: u64,
-    /// The sequences of those of `rows` whose children ended by themselves and run again.
-    #[serde(with = "bounded::list")]
-    pub restarted: Vec<u64>,
-    /// Whether rebalancing is paused, where that has changed.
-    pub pause: Option<Pause>,
-}
-
-impl Batch {
-    /// How many changes of children it tells of.
-    #[must_use]
-    pub fn changes(&self) -> usize {
-        let declared = self.starts.len() + self.assigns.len() + self.stops.len() + self.failures.len();
-        declared + self.rows.len() + self.gone.len()
-    }
 }

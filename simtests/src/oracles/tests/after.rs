@@ -1,8 +1,9 @@
 //! What is left when all is over.
 
+use process_hub_core::message::Act;
 use process_hub_core::message::HubMessage;
 use process_hub_core::request::{StopOutcome, StopResult};
-use process_hub_core::{Act, Grant, Lane, Message};
+use process_hub_core::{Grant, Lane, Message};
 
 use super::*;
 
@@ -87,7 +88,7 @@ fn l2_a_child_that_belongs_to_fewer_nodes_than_could_have_it() {
 
 #[test]
 fn l11_a_child_that_the_new_placement_protocol_would_move() {
-    for grants in [vec![], vec![Grant { to: name(0), act: Act::End { keep: false } }]] {
+    for grants in [vec![], vec![Grant { to: name(0), claim: None, act: Act::Run }]] {
         let mut bench = one_child();
         let [mut first, second] = good();
         let differs = !grants.is_empty();

@@ -96,9 +96,7 @@ impl Hub {
 
     /// Whether an owner without a copy starts none: it is cordoned, and has nobody to pass it on to.
     pub(crate) fn is_idle(&self, node: &NodeId, subject: &Subject<'_>, owners: &Owners<'_>) -> bool {
-        self.is_cordoned(node)
-            && !subject.assigned.is_some_and(|assigned| assigned.nodes.contains(node))
-            && self.view.takers(subject).iter().all(|taker| owners.contains(taker))
+        self.is_barred(node, subject) && self.view.takers(subject).iter().all(|taker| owners.contains(taker))
     }
 
     /// The copies of a start that are up, in the order of the owners; `None` while some owner that is to have one has neither

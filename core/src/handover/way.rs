@@ -1,0 +1,72 @@
+//! How a child moves, where to, and whether there is room for one more move.
+
+use crate::config::{Redundancy, Way};
+use crate::handover::{Room, Target};
+use crate::hub::Hub;
+use crate::id::NodeId;
+use crate::message::RowState;
+use crate::registry::{Key, Record, Row};
+
+impl Hub {
+    /// How a child moves.
+    pub(crate) fn way(&self, key: &Key) -> Way {
+        self.way_of(|| self.registry.record(key))
+    }
+
+    pub(crate) fn way_of<'a>(&self, record: impl FnOnce() -> Option<&'a Record>) -> Way {
+        let mut way = self.config.migration.way(|| record()?.winner().map(|start| &*start.spec));
+        // A way of one's own cannot be checked when the hub is opened.
+        way.hands_over &= self.config.redundancy == Redundancy::Singularity;
+        way
+    }
+
+    pub(crate) fn target(&self, row: &Row) -> Target {
+        (self.registry.host(row.host).member.clone(), row.sequence)
+    }
+
+    /// The first owner of a child that has no copy yet.
+    pub(crate) fn heir(&self, key: &Key) -> Option<&NodeId> {
+        let record = self.registry.record(key)?;
+        let owners = self.view.owners(&record.subject(key)?);
+        let has = |node: &NodeId| record.theirs(&self.registry).any(|row| self.registry.node_of(row) == node);
+        owners.into_iter().find(|node| !has(node))
+    }
+
+    /// Where a child of this node goes: its first owner that has no copy yet, or else its first owner.
+    pub(crate) fn successor(&self, key: &Key) -> Option<NodeId> {
+        if let Some(heir) = self.heir(key) {
+            return Some(heir.clone());
+        }
+        let record = self.registry.record(key)?;
+        self.view.owner(&record.subject(key)?).filter(|node| **node != self.me.node).cloned()
+    }
+
+    /// Whether one more child may move, as far as that goes.
+    pub(crate) fn has_room_to(&self, room: Room) -> bool {
+        let most = self.config.concurrent_moves as usize;
+        match room {
+            Room::Take => self.migrations.may_take_one(most, false),
+            Room::Yield => self.migrations.may_take_one(most, true),
+            Room::StandBy => self.migrations.may_stand_by(most, false),
+            Room::Inherit => self.migrations.may_stand_by(most, true),
+            Room::Start => self.migrations.may_come(most),
+            Room::Leave => self.migrations.may_leave(most),
+        }
+    }
+
+    /// Whether children wait for room that there is.
+    pub(crate) fn has_moves_to_begin(&self) -> bool {
+        Room::ALL.into_iter().any(|room| self.migrations.has_waiting_for(room) && self.has_room_to(room))
+    }
+
+    pub(super) fn serves_elsewhere(&self, key: &Key) -> bool {
+        let serves = |row: &Row| row.state == RowState::Running;
+        self.registry.record(key).is_some_and(|record| record.theirs(&self.registry).any(serves))
+    }
+
+    /// The instance that a grant names, once its row is here and in this state.
+    pub(super) fn named(&self, key: &Key, (node, sequence): (&NodeId, u64), state: RowState) -> Option<Target> {
+        let its = |row: &&Row| (row.sequence, row.state) == (sequence, state) && self.registry.node_of(row) == node;
+        self.registry.record(key)?.theirs(&self.registry).find(its).map(|row| self.target(row))
+    }
+}

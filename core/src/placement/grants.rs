@@ -1,0 +1,174 @@
+//! The grants that stand in the installed view: those that this node has sent as a home, and those that it has yet to carry out.
+//!
+//! Both ends drop a grant by the same rule: when the claim that it names changes, when it is withdrawn, or with the view.
+
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::vec::Vec;
+
+use smallvec::SmallVec;
+
+use super::decide::{Grant, Several};
+use crate::config::limits;
+use crate::id::NodeId;
+use crate::message::{Act, Stamp};
+use crate::registry::{Dot, Key};
+
+/// A grant that its member may still carry out, or may have without the home's knowing yet.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Pending {
+    start: Dot,
+    grant: Grant,
+    /// The number of its withdrawal.
+    withdrawn: Option<u64>,
+}
+
+/// A grant as its member keeps it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Received {
+    pub(super) start: Dot,
+    pub(super) claim: Option<Stamp>,
+    pub(super) act: Act,
+}
+
+/// A member that this node has sent a grant to, or received one from.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Party {
+    /// The number of its last grant.
+    last: u64,
+    /// Withdrawals that it has not acknowledged, the oldest first.
+    withdrawals: VecDeque<(u64, Key)>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Grants {
+    pending: BTreeMap<Key, SmallVec<[Pending; 1]>>,
+    received: BTreeMap<Key, Received>,
+    parties: BTreeMap<NodeId, Party>,
+    /// Children of this node that the view moves, and whose homes have yet to say so.
+    expected: BTreeSet<Key>,
+}
+
+impl Grants {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.pending.is_empty() && self.received.is_empty() && self.expected.is_empty()
+    }
+
+    /// Whether a grant has passed between this node and another in this view.
+    pub(crate) fn involve(&self, node: &NodeId) -> bool {
+        self.parties.contains_key(node)
+    }
+
+    /// The starts that grants name.
+    pub(crate) fn starts(&self) -> impl Iterator<Item = Dot> {
+        let pending = self.pending.values().flatten().map(|pending| pending.start);
+        pending.chain(self.received.values().map(|received| received.start))
+    }
+
+    /// The view is over. Returns the children with pending grants, and whether one of these may have led to a new claim.
+    pub(crate) fn end(&mut self) -> impl Iterator<Item = (Key, bool)> + use<> {
+        let pending = core::mem::take(self).pending.into_iter();
+        pending.map(|(key, grants)| (key, grants.iter().any(|pending| pending.grant.claim.is_none())))
+    }
+
+    // ---- as a home
+
+    /// Records a grant. False if it stands already.
+    pub(super) fn issue(&mut self, key: &Key, start: Dot, grant: &Grant) -> bool {
+        let pending = self.pending.entry(key.clone()).or_default();
+        if pending.iter().any(|pending| pending.grant.to == grant.to) {
+            return false;
+        }
+        pending.push(Pending { start, grant: grant.clone(), withdrawn: None });
+        self.parties.entry(grant.to.clone()).or_default();
+        true
+    }
+
+    /// The pending grants that are no part of a decision: member, start, and whether each was withdrawn.
+    pub(super) fn against(&self, key: &Key, start: Option<Dot>, decision: &[Grant]) -> Several<(NodeId, Dot, bool)> {
+        let stands =
+            |one: &Pending| one.withdrawn.is_none() && Some(one.start) == start && decision.contains(&one.grant);
+        let others = self.pending.get(key).into_iter().flatten().filter(|one| !stands(one));
+        others.map(|one| (one.grant.to.clone(), one.start, one.withdrawn.is_some())).collect()
+    }
+
+    /// A grant stays pending until its member acknowledges the withdrawal of this number.
+    pub(super) fn withdraw(&mut self, key: &Key, from: &NodeId, number: u64) {
+        for pending in self.pending.get_mut(key).into_iter().flatten().filter(|pending| pending.grant.to == *from) {
+            pending.withdrawn = Some(number);
+        }
+        self.parties.entry(from.clone()).or_default().withdrawals.push_back((number, key.clone()));
+    }
+
+    /// Drops the grants whose withdrawals are acknowledged, and returns their children.
+    pub(crate) fn acknowledged(&mut self, by: &NodeId, upto: u64) -> Vec<Key> {
+        let mut keys = Vec::new();
+        while let Some(party) = self.parties.get_mut(by)
+            && let Some((number, key)) = party.withdrawals.pop_front_if(|(number, _)| *number <= upto)
+        {
+            if self.drop_pending(&key, |pending| pending.withdrawn == Some(number)) {
+                keys.push(key);
+            }
+        }
+        keys
+    }
+
+    /// A member's claim is this one now: a grant for another is over.
+    pub(crate) fn claimed(&mut self, key: &Key, by: &NodeId, claim: Stamp) {
+        self.drop_pending(key, |pending| pending.grant.to == *by && pending.grant.claim != Some(claim));
+    }
+
+    /// A member's claim is gone, and with it a grant for that claim.
+    pub(crate) fn unclaimed(&mut self, key: &Key, by: &NodeId, sequence: u64) {
+        let its = |grant: &Grant| grant.to == *by && grant.claim.is_some_and(|claim| claim.sequence == sequence);
+        self.drop_pending(key, |pending| its(&pending.grant));
+    }
+
+    fn drop_pending(&mut self, key: &Key, is_over: impl Fn(&Pending) -> bool) -> bool {
+        let Some(pending) = self.pending.get_mut(key) else { return false };
+        let Some(at) = pending.iter().position(is_over) else { return false };
+        pending.remove(at);
+        if pending.is_empty() {
+            self.pending.remove(key);
+        }
+        true
+    }
+
+    // ---- as a member
+
+    /// Takes a grant, or with `None` its withdrawal. False for one that came before.
+    pub(super) fn receive(&mut self, key: &Key, home: &NodeId, number: u64, grant: Option<Received>) -> bool {
+        let party = self.parties.entry(home.clone()).or_default();
+        if number <= party.last {
+            return false;
+        }
+        party.last = number;
+        // Honest homes ask for no more than to end all that a node may run, and to start as much.
+        match grant.filter(|_| self.received.len() < 2 * limits::ROWS) {
+            Some(grant) => self.received.insert(key.clone(), grant),
+            None => self.received.remove(key),
+        };
+        true
+    }
+
+    pub(super) fn received(&self, key: &Key) -> Option<&Received> {
+        self.received.get(key)
+    }
+
+    /// The grant for a child is over: this node's claim has changed.
+    pub(crate) fn done(&mut self, key: &Key) {
+        self.received.remove(key);
+    }
+
+    pub(super) fn set_expected(&mut self, key: &Key, is_expected: bool) {
+        if is_expected {
+            self.expected.insert(key.clone());
+        } else {
+            self.expected.remove(key);
+        }
+    }
+
+    /// Whether homes have yet to tell this node what the view moves away from it.
+    pub(crate) fn are_expected(&self) -> bool {
+        !self.expected.is_empty()
+    }
+}

@@ -1,0 +1,153 @@
+//! This node as the home of a child: it decides on the claims of all members, and sends its grants (H1 to H4).
+
+use super::decide::{Claim, Grant, How, Several, decide};
+use super::targets::{Wanted, targets};
+use crate::config::{Migration, Model, Partition};
+use crate::hashing::Subject;
+use crate::hub::{Hub, Step};
+use crate::id::NodeId;
+use crate::message::{Act, Stamp, WireGrant};
+use crate::registry::{Dot, Key, Record, Row};
+
+/// What a home comes to for one child.
+#[derive(Debug, Default)]
+pub(super) struct Decision {
+    /// The start that it is for; `None` if the child is not declared.
+    start: Option<Dot>,
+    grants: Several<Grant>,
+    /// The targets are not the owners, or too few: a pin may mend that, and so may a view with the same ring.
+    is_makeshift: bool,
+    /// A member that runs a start which this node has not seen.
+    knows_more: Option<NodeId>,
+}
+
+impl Decision {
+    pub(super) fn act_of(&self, node: &NodeId) -> Option<Act> {
+        self.grants.iter().find(|grant| grant.to == *node).map(|grant| grant.act.clone())
+    }
+}
+
+impl Hub {
+    /// Decides about a child of which this node is the home. Sends the grants to others, and returns that to itself.
+    pub(super) fn direct(&mut self, step: &mut Step<'_>, key: &Key) -> Option<Act> {
+        let mut decision = self.decision(key);
+        if self.config.migration == Migration::Autonomous {
+            // Members start and end their copies unasked.
+            decision.grants.retain(|grant| matches!(grant.act, Act::Promote | Act::Demote));
+        } else if let Some(node) = decision.knows_more.as_ref().filter(|_| self.view.is_complete()) {
+            self.pulls.want(node);
+        }
+        if decision.is_makeshift && self.view.is_complete() {
+            if self.pin(step, key) {
+                return None;
+            }
+            self.work.stay(key);
+        }
+        if !self.withdraw_others(key, &decision) {
+            return None;
+        }
+        let own = decision.act_of(&self.me.node);
+        if !self.view.is_complete() {
+            return own.filter(|act| *act == Act::Run && self.has_continuity(key));
+        }
+        let start = decision.start?;
+        for grant in decision.grants {
+            if grant.to != self.me.node && self.grants.issue(key, start, &grant) {
+                self.send_grant(key, start, grant.to, grant.claim, Some(grant.act));
+            }
+        }
+        own
+    }
+
+    /// Withdraws the pending grants that are no part of a decision. True if there are none: only then does the decision hold.
+    fn withdraw_others(&mut self, key: &Key, decision: &Decision) -> bool {
+        let others = self.grants.against(key, decision.start, &decision.grants);
+        for (member, start, _) in others.iter().filter(|(.., withdrawn)| !withdrawn) {
+            self.send_grant(key, *start, member.clone(), None, None);
+            self.grants.withdraw(key, member, self.op);
+        }
+        others.is_empty()
+    }
+
+    fn send_grant(&mut self, key: &Key, start: Dot, to: NodeId, claim: Option<Stamp>, act: Option<Act>) {
+        self.op += 1;
+        let (id, view, number, token) = (key.id.clone(), self.view.name(), self.op, self.token);
+        let grant = |dot| WireGrant { id, dot, to, view, number, token, claim, act };
+        self.outbox.grant(&self.registry, &key.id, start, grant);
+    }
+
+    /// H4: no other member can have been granted the child, although the view is not complete.
+    pub(super) fn has_continuity(&self, key: &Key) -> bool {
+        self.view.was_home_all_along(key.hash) && !self.may_run_unseen(key)
+    }
+
+    /// Whether this node, as the home, promotes its own copy now.
+    pub(crate) fn promotes_itself(&self, key: &Key) -> bool {
+        if self.config.redundancy.model() != Model::ActivePassive || !self.may_decide(key) {
+            return false;
+        }
+        let decision = self.decision(key);
+        decision.act_of(&self.me.node) == Some(Act::Promote)
+            && self.grants.against(key, decision.start, &decision.grants).is_empty()
+    }
+
+    fn may_decide(&self, key: &Key) -> bool {
+        self.view.is_complete() && self.view.is_home(key.hash) && !self.quorum.locked
+    }
+
+    /// What this node grants for a child as its home: nothing where all is at rest. `None` if another node decides, or the view is not
+    /// complete. Changes nothing.
+    #[cfg(any(test, feature = "buggify"))]
+    #[must_use]
+    pub fn decides(&self, id: &crate::id::ChildId) -> Option<alloc::vec::Vec<Grant>> {
+        let key = Key::new(id);
+        self.may_decide(&key).then(|| self.decision(&key).grants.into_vec())
+    }
+
+    /// What the home decides, if it knows what this node knows.
+    pub(super) fn decision(&self, key: &Key) -> Decision {
+        let Some(record) = self.registry.record(key) else { return Decision::default() };
+        let is_unknown = |row: &&Row| !record.has(row.dot()) && !self.registry.context().covers(row.dot());
+        let knows_more = record.theirs(&self.registry).find(is_unknown).map(|row| self.registry.node_of(row).clone());
+        let Some(subject) = record.subject(key) else { return Decision { knows_more, ..Decision::default() } };
+
+        let claims = self.claims(record);
+        let wanted = self.wanted(&subject, &claims);
+        let targets = targets(&wanted, &claims);
+        let grants = decide(&claims, &targets, self.how(record));
+        #[cfg(feature = "sabotage")]
+        let grants = self.decide_wrongly(&claims, &wanted, self.how(record)).unwrap_or(grants);
+        let is_makeshift = targets != wanted.owners || targets.len() < wanted.copies;
+        Decision { start: record.winner().map(|start| start.dot), grants, is_makeshift, knows_more }
+    }
+
+    pub(super) fn claims(&self, record: &Record) -> Several<Claim<'_>> {
+        let winner = record.winner().map(|start| start.dot);
+        let claim = |row: &Row| Claim {
+            node: self.registry.node_of(row),
+            stamp: row.stamp(),
+            token: (row.lineage, row.token),
+            backs_off: row.is_waiting(),
+            outdated: Some(row.dot()) != winner,
+        };
+        record.rows().iter().filter(|row| self.registry.is_visible(row.host)).map(claim).collect()
+    }
+
+    pub(super) fn wanted(&self, subject: &Subject<'_>, claims: &[Claim<'_>]) -> Wanted<'_> {
+        let owners = self.view.owners(subject);
+        let is_new = |node: &NodeId| claims.iter().all(|claim| claim.node != node || claim.outdated);
+        let cordoned = owners.iter().copied().filter(|node| is_new(node) && self.is_barred(node, subject)).collect();
+        Wanted { members: self.view.members(), owners, cordoned, copies: self.view.copies(), paused: self.is_paused() }
+    }
+
+    fn how(&self, record: &Record) -> How {
+        let way = self.way_of(|| Some(record));
+        How {
+            hot: way.hot,
+            hands_over: way.hands_over,
+            merges: self.config.partition == Partition::Divergence,
+            one_active: self.config.redundancy.model() == Model::ActivePassive,
+            autonomous: self.config.migration == Migration::Autonomous,
+        }
+    }
+}

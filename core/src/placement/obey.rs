@@ -1,0 +1,121 @@
+//! This node as a member: it receives the grants of homes, and carries each out when it can (M1 to M4).
+
+use super::grants::Received;
+use crate::config::Migration;
+use crate::effect::StopReason;
+use crate::handover::Room;
+use crate::hub::{Hub, Step};
+use crate::id::NodeId;
+use crate::message::{Act, RowState, WireGrant};
+use crate::registry::{Dot, Key, Record, Row};
+use crate::spec::Role;
+
+impl Hub {
+    /// A grant to this node, or a withdrawal, has come in a member's stream.
+    pub(crate) fn receive_grant(&mut self, step: &mut Step<'_>, from: &NodeId, start: Dot, grant: &WireGrant) {
+        let key = Key::new(&grant.id);
+        if grant.view != self.view.name() || self.view.home(key.hash) != Some(from) {
+            return;
+        }
+        let received = grant.act.clone().map(|act| Received { start, claim: grant.claim, act });
+        if !self.grants.receive(&key, from, grant.number, received) {
+            return;
+        }
+        // The acknowledgement of a withdrawal tells the home that it has seen all that came of the grant.
+        let is_news = |row: &Row| !row.published || row.state == RowState::Stopping;
+        if grant.act.is_none() && self.registry.record(&key).and_then(Record::mine).is_some_and(is_news) {
+            self.publish(&key);
+        }
+        step.look_at(&key);
+    }
+
+    /// What the home has granted, once this node may do it: it has the rows and tokens of the view, and knows the start.
+    pub(super) fn granted(&mut self, key: &Key, winner: Option<Dot>, mine: Option<&Row>) -> Option<Act> {
+        let grant = self.grants.received(key)?;
+        if grant.claim != mine.map(Row::stamp) {
+            self.grants.done(key);
+            return None;
+        }
+        (self.view.is_complete() && Some(grant.start) == winner).then(|| grant.act.clone())
+    }
+
+    /// Under `Autonomous` a node starts and ends its copies by its own view.
+    pub(super) fn unasked(&mut self, key: &Key) -> Option<Act> {
+        let owns = self.owns(key);
+        let mine = self.registry.record(key)?.mine().is_some();
+        #[cfg(feature = "sabotage")]
+        if !mine && key.hash.is_multiple_of(8) && self.is_sabotaged(crate::config::Sabotage::FlipFlop) {
+            return Some(Act::Run);
+        }
+        if owns == mine {
+            return None;
+        }
+        // A pause needs the rows of all, and leases promise that one side serves.
+        let is_sure = !self.is_paused() && (!self.config.partition.is_leased() || self.has_continuity(key));
+        match self.decision(key).act_of(&self.me.node) {
+            Some(Act::Run) if is_sure || self.view.is_complete() => Some(Act::Run),
+            Some(Act::End(why)) if !self.awaits_balancer(key) => Some(Act::End(why)),
+            _ => {
+                self.work.stay(key);
+                None
+            }
+        }
+    }
+
+    /// Does what is due for this node's claim of a child: what is granted, and what needs no grant.
+    pub(super) fn obey(&mut self, step: &mut Step<'_>, key: &Key, winner: Option<Dot>, mine: &Row, act: Option<Act>) {
+        let sequence = mine.sequence;
+        #[cfg(feature = "sabotage")]
+        if self.disobeys(winner, act.as_ref()) {
+            return;
+        }
+        if Some(mine.dot()) != winner {
+            let has_lost = self.registry.record(key).is_some_and(|record| record.has(mine.dot()));
+            let why = if has_lost { StopReason::Superseded } else { StopReason::Stopped };
+            return self.stop_instance(step, key, sequence, why);
+        }
+        if self.migrations.source(sequence).is_some() {
+            return self.follow(step, key, sequence, act);
+        }
+        match (mine.state, act) {
+            (_, Some(Act::End(why))) => self.end(step, key, mine, why),
+            (RowState::Running, Some(Act::Keep { yields })) => self.freeze(step, key, sequence, yields),
+            (RowState::Running, Some(Act::HandOver(node, to))) => self.freeze_for(step, key, sequence, (&node, to)),
+            (RowState::Running, Some(Act::Promote)) => self.change_role(step, key, Role::Active),
+            (RowState::Running, Some(Act::Demote)) => self.change_role(step, key, Role::Passive),
+            (RowState::Standby, Some(Act::Serve)) => self.succeed(step, key, sequence),
+            (RowState::Starting, _) if mine.is_waiting() => self.restart(step, key, sequence),
+            (RowState::Starting, _) => self.serve_inherited(step, key, sequence),
+            _ => {}
+        }
+    }
+
+    /// Starts a copy that was granted, unless it has to wait for a back-off or for room. The grant stands meanwhile.
+    pub(super) fn run(&mut self, step: &mut Step<'_>, key: &Key, act: &Act) {
+        let room = match act {
+            Act::Run => None,
+            Act::Replace => Some(Room::Start),
+            Act::StandBy { inherits: true } => Some(Room::Inherit),
+            Act::StandBy { inherits: false } => Some(Room::StandBy),
+            _ => return,
+        };
+        if self.quorum.locked || self.supervisor.is_held(key) {
+            return;
+        }
+        if let Some(room) = room.filter(|room| !self.has_room_to(*room)) {
+            return self.migrations.wait(room, key);
+        }
+        self.start_instance(step, key, act);
+    }
+
+    fn end(&mut self, step: &mut Step<'_>, key: &Key, mine: &Row, why: StopReason) {
+        let is_paced = self.config.migration != Migration::Autonomous && !self.way(key).hot;
+        if (mine.state, why) == (RowState::Running, StopReason::Moved) && is_paced {
+            if !self.has_room_to(Room::Leave) {
+                return self.migrations.wait(Room::Leave, key);
+            }
+            self.migrations.leaves(key, step.now + 2 * self.config.stop_timeout);
+        }
+        self.stop_instance(step, key, mine.sequence, why);
+    }
+}

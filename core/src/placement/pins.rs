@@ -1,0 +1,70 @@
+//! Pins: the nodes that a start is assigned to, by its caller, an operator, the load balancer, or to spare a cordoned node.
+//!
+//! A pin is a preference, which any member may write. A home that has yet to receive it moves the child once more; no copy is doubled.
+
+use alloc::vec::Vec;
+
+use crate::config::Distribution;
+use crate::hashing::Subject;
+use crate::hub::{Hub, Step};
+use crate::id::NodeId;
+use crate::message::Assignment;
+use crate::registry::{Assigned, Dot, Key, Record};
+
+impl Hub {
+    /// Applies a pin that was received, or written here.
+    pub(crate) fn assigned(&mut self, step: &mut Step<'_>, key: &Key, dot: Dot, assignment: Assignment) -> Assigned {
+        let taken = self.registry.assign(key, dot, assignment);
+        if taken == Assigned::Taken {
+            step.look_at(key);
+            // The row of a copy may have come before the pin that makes its node an owner.
+            self.recheck_start(step, key);
+        }
+        taken
+    }
+
+    /// Pins the winning start of a child to nodes, and broadcasts that.
+    pub(super) fn assign(&mut self, step: &mut Step<'_>, key: &Key, nodes: Vec<NodeId>) -> Option<Assignment> {
+        let start = self.registry.record(key).and_then(Record::winner)?;
+        let (dot, version) = (start.dot, start.assigned.as_ref().map_or(0, |assigned| assigned.version + 1));
+        let assignment = Assignment { version, by: self.me.node.clone(), nodes, held: false };
+        self.op += 1;
+        self.outbox.assign(&self.registry, &key.id, dot, assignment.clone());
+        self.assigned(step, key, dot, assignment.clone());
+        Some(assignment)
+    }
+
+    /// As the home, finds nodes for the copies that have none. Says whether it has found any.
+    pub(super) fn pin(&mut self, step: &mut Step<'_>, key: &Key) -> bool {
+        let nodes = match self.config.distribution {
+            Distribution::ConsistentHashing => self.past_cordons(key),
+            Distribution::CentralizedLoadBalancer(_) => self.balance(key),
+            Distribution::Guided | Distribution::Custom(_) => None,
+        };
+        nodes.and_then(|nodes| self.assign(step, key, nodes)).is_some()
+    }
+
+    /// The owners of a child with others in place of cordoned ones: nodes that run it already, then the next on the ring.
+    fn past_cordons(&self, key: &Key) -> Option<Vec<NodeId>> {
+        let record = self.registry.record(key)?;
+        let (subject, claims) = (record.subject(key)?, self.claims(record));
+        let wanted = Some(self.wanted(&subject, &claims)).filter(|wanted| !wanted.cordoned.is_empty())?;
+        let mut others = self.view.takers(&subject);
+        others.retain(|node| !wanted.owners.contains(node));
+        others.sort_by_key(|node| claims.iter().all(|claim| claim.node != *node));
+        others.truncate(wanted.cordoned.len());
+        let staying = wanted.owners.iter().copied().filter(|node| !wanted.cordoned.contains(node));
+        (!others.is_empty()).then(|| staying.chain(others).cloned().collect())
+    }
+
+    /// Whether a cordon keeps a node from starting a copy of a child. A pin overrides it.
+    pub(crate) fn is_barred(&self, node: &NodeId, subject: &Subject<'_>) -> bool {
+        #[cfg(feature = "sabotage")]
+        if self.is_sabotaged(crate::config::Sabotage::IgnoreCordon) {
+            return false;
+        }
+        self.config.distribution == Distribution::ConsistentHashing
+            && self.view.members().get(node).is_some_and(|seat| seat.attributes.cordoned)
+            && !subject.assigned.is_some_and(|assigned| assigned.nodes.contains(node))
+    }
+}

@@ -1,0 +1,50 @@
+//! The deliberate defects of placement.
+
+use super::decide::{Claim, Grant, How, Several, decide};
+use super::targets::{Wanted, targets};
+use crate::config::Sabotage;
+use crate::hub::Hub;
+use crate::message::Act;
+use crate::registry::Dot;
+use crate::spec::Role;
+use crate::view::Owners;
+
+impl Hub {
+    /// What a home with a defect decides.
+    pub(super) fn decide_wrongly<'a>(
+        &self,
+        claims: &[Claim<'a>],
+        wanted: &Wanted<'a>,
+        how: How,
+    ) -> Option<Several<Grant>> {
+        let mut targets = targets(wanted, claims);
+        Some(match self.config.sabotage? {
+            Sabotage::IgnoreClaims => decide(claims, &targets, How { autonomous: true, ..how }),
+            Sabotage::NeverPromote => decide(claims, &targets, How { one_active: false, ..how }),
+            Sabotage::PromoteEarly => {
+                let mut claims = claims.to_vec();
+                let others = claims.iter_mut().filter(|claim| targets.iter().skip(1).any(|node| *node == claim.node));
+                others.for_each(|claim| claim.stamp.role = Role::Passive);
+                decide(&claims, &targets, how)
+            }
+            Sabotage::EndUntaken => {
+                targets.retain(|node| wanted.owners.contains(node));
+                decide(claims, &targets, how)
+            }
+            Sabotage::KeepDrained => {
+                let drains = |node: &&_| wanted.members.get(*node).is_some_and(|seat| seat.attributes.draining);
+                let drained =
+                    claims.iter().map(|claim| claim.node).filter(|node| !targets.contains(node)).filter(drains);
+                let targets: Owners<'_> = drained.chain(targets.iter().copied()).take(wanted.copies).collect();
+                decide(claims, &targets, how)
+            }
+            _ => return None,
+        })
+    }
+
+    /// Whether a member with a defect leaves its copy as it is.
+    pub(super) fn disobeys(&self, winner: Option<Dot>, act: Option<&Act>) -> bool {
+        let yields = matches!(act, Some(Act::End(_) | Act::Keep { .. } | Act::HandOver(..)));
+        winner.is_none() && self.is_sabotaged(Sabotage::NeverStop) || yields && self.is_sabotaged(Sabotage::NeverYield)
+    }
+}

@@ -1,0 +1,57 @@
+//! Where the copies of a child belong: on its owners, with the exceptions of this table.
+//!
+//! | where | new copies | copies that run |
+//! |---|---|---|
+//! | a cordoned node | only if a pin names the node | stay |
+//! | a node that drains or has weight 0 | none | move; they stay while no node takes them |
+//! | a leaving node | none | move or end |
+//! | a paused hub | on the first owners without one, if too few run | stay, except on nodes that drain or leave |
+
+use core::cmp::Reverse;
+
+use super::decide::{Claim, Several};
+use crate::id::NodeId;
+use crate::message::{Phase, RowState};
+use crate::view::{Members, Owners, Seat};
+
+/// What decides where the copies of a child belong, beside its claims.
+#[derive(Clone, Debug)]
+pub(super) struct Wanted<'a> {
+    pub(super) members: &'a Members,
+    /// By pins and distribution, the first owner first.
+    pub(super) owners: Owners<'a>,
+    /// The owners that a cordon keeps from starting a copy.
+    pub(super) cordoned: Owners<'a>,
+    pub(super) copies: usize,
+    pub(super) paused: bool,
+}
+
+/// The nodes that are to have a copy, at most as many as are wanted. Where one copy is active, the first is preferred.
+pub(super) fn targets<'a>(wanted: &Wanted<'a>, claims: &[Claim<'a>]) -> Owners<'a> {
+    let mut targets: Owners<'a> =
+        wanted.owners.iter().copied().filter(|node| !wanted.cordoned.contains(node)).collect();
+    let (unowned, barred) = (targets.is_empty(), !wanted.cordoned.is_empty());
+    if !(wanted.paused || unowned || barred) {
+        return targets;
+    }
+
+    // A copy that is still starting may be a standby: it goes behind all that serve.
+    let runs = |claim: &&Claim<'a>| claim.is(RowState::Running) || claim.is(RowState::Starting);
+    let mut running: Several<&Claim<'a>> = claims.iter().filter(runs).collect();
+    running.sort_by_key(|claim| Reverse(claim.rank()));
+    let keeps = |seat: &Seat| {
+        let is_emptied = seat.attributes.draining || seat.attributes.weight == 0;
+        wanted.paused && seat.owns() || seat.phase == Phase::Ready && (barred || unowned && is_emptied)
+    };
+    for claim in &running {
+        if !targets.contains(&claim.node) && wanted.members.get(claim.node).is_some_and(keeps) {
+            targets.push(claim.node);
+        }
+    }
+    if wanted.paused && targets.len() > wanted.copies {
+        let claim = |node: &NodeId| running.iter().find(|claim| claim.node == node);
+        targets.sort_by_key(|node| Reverse(claim(node).map(|claim| claim.is(RowState::Running))));
+    }
+    targets.truncate(wanted.copies);
+    targets
+}

@@ -1,0 +1,57 @@
+//! The starts of jobs that were removed a moment ago. A node that starts such a job again broadcasts their removal with it.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::registry::{Dot, Key};
+use crate::time::Time;
+
+/// By then a member that has not received the removal is no member any more.
+const KEPT_FOR: Duration = Duration::from_secs(60);
+/// Tombstones that are kept at the most.
+const MOST: usize = 4_096;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Tombstones {
+    starts: BTreeMap<Key, Vec<(Time, Dot)>>,
+    order: VecDeque<(Time, Key)>,
+}
+
+impl Tombstones {
+    pub(crate) fn add(&mut self, key: &Key, dot: Dot, now: Time) {
+        if self.order.len() >= MOST {
+            self.drop_oldest();
+        }
+        self.starts.entry(key.clone()).or_default().push((now, dot));
+        self.order.push_back((now, key.clone()));
+    }
+
+    /// The removed starts of a child, the oldest first.
+    pub(crate) fn of(&self, key: &Key) -> impl DoubleEndedIterator<Item = Dot> {
+        self.starts.get(key).into_iter().flatten().map(|(_, dot)| *dot)
+    }
+
+    /// Drops starts whose origins may be given to other incarnations.
+    pub(crate) fn retain(&mut self, is_kept: impl Fn(Dot) -> bool) {
+        self.starts.retain(|_, removed| {
+            removed.retain(|(_, dot)| is_kept(*dot));
+            !removed.is_empty()
+        });
+    }
+
+    pub(crate) fn expire(&mut self, now: Time) {
+        while self.order.front().is_some_and(|(at, _)| *at + KEPT_FOR <= now) {
+            self.drop_oldest();
+        }
+    }
+
+    fn drop_oldest(&mut self) {
+        let Some((at, key)) = self.order.pop_front() else { return };
+        let Some(removed) = self.starts.get_mut(&key) else { return };
+        removed.retain(|(since, _)| *since > at);
+        if removed.is_empty() {
+            self.starts.remove(&key);
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! The hooks around starts, ends and moves. Those of one step are gathered into batches.
+
+use alloc::vec::Vec;
+
+use crate::effect::Effect;
+use crate::hook::{HookEvent, TopologyChange};
+use crate::hub::{Hub, Step};
+use crate::id::{ChildId, NodeId, Pid};
+use crate::registry::Key;
+
+impl Hub {
+    pub(super) fn note_moving(&mut self, step: &mut Step<'_>, key: &Key) {
+        let Some(owner) = self.successor(key) else { return };
+        if step.moving.is_empty() {
+            // The end of the redistribution may be told in this very step.
+            let event = match (self.came.is_empty(), self.went.is_empty()) {
+                (false, _) => Some(TopologyChange::NodeUp),
+                (true, false) => Some(TopologyChange::NodeDown),
+                (true, true) => None,
+            };
+            step.moving_at = (step.fx.len(), event);
+        }
+        step.moving.push((owner, key.id.clone()));
+    }
+
+    /// An instance of this node serves no longer, although it has yet to end.
+    pub(crate) fn child_is_hidden(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+        let pid = Pid { node: self.me.node.clone(), boot: self.minted, sequence };
+        self.changed(step, &key.id);
+        self.hook(step, HookEvent::ChildUnregistered { id: key.id.clone(), pid });
+    }
+
+    pub(super) fn announce_superseded(&mut self, step: &mut Step<'_>, key: &Key) {
+        let Some(record) = self.registry.record(key) else { return };
+        let Some(mine) = record.mine() else { return };
+        let pid = self.registry.pid(mine);
+        let winner = record.theirs(&self.registry).next().map(|row| self.registry.token(row));
+        self.hook(step, HookEvent::ChildSuperseded { id: key.id.clone(), pid, winner });
+    }
+
+    /// Gives out the starts of this step as one batch.
+    pub(crate) fn announce_starts(&mut self, step: &mut Step<'_>) {
+        if step.starting.is_empty() {
+            return;
+        }
+        let starting = core::mem::take(&mut step.starting);
+        let children = starting
+            .iter()
+            .filter_map(|effect| match effect {
+                Effect::Start { spec, .. } => Some(spec.id.clone()),
+                _ => None,
+            })
+            .collect();
+        #[cfg(feature = "sabotage")]
+        if self.is_sabotaged(crate::config::Sabotage::HookLate) {
+            self.give_out(step, starting);
+            return self.hook(step, HookEvent::PreChildrenStart { children });
+        }
+        self.hook(step, HookEvent::PreChildrenStart { children });
+        self.give_out(step, starting);
+    }
+
+    /// Tells of the children that are to end here, and of those that have ended, so that other nodes start them.
+    pub(crate) fn announce_moves(&mut self, step: &mut Step<'_>) {
+        let (at, event) = step.moving_at;
+        for (node, children) in by_node(&mut step.moving).into_iter().rev() {
+            let event = HookEvent::PreChildrenRedistribution { event, node, children };
+            step.fx.insert(at, Effect::Hook { hub: self.config.id.clone(), event });
+        }
+        for (node, children) in by_node(&mut step.delivered) {
+            self.hook(step, HookEvent::HandoverDelivered { node, children });
+        }
+        for (node, children) in by_node(&mut step.forwarded) {
+            self.hook(step, HookEvent::ChildrenForwarded { node, children });
+        }
+        for (node, children) in by_node(&mut step.moved) {
+            self.hook(step, HookEvent::MigrationCompleted { node, children });
+        }
+    }
+}
+
+/// The children that go to each node, sorted.
+fn by_node(going: &mut Vec<(NodeId, ChildId)>) -> Vec<(NodeId, Vec<ChildId>)> {
+    let mut going = core::mem::take(going);
+    going.sort();
+    let groups = going.chunk_by(|a, b| a.0 == b.0);
+    groups.map(|group| (group[0].0.clone(), group.iter().map(|(_, id)| id.clone()).collect())).collect()
+}

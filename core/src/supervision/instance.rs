@@ -1,0 +1,185 @@
+//! An instance of this node is started, told to end, and removed; its row is its claim.
+
+use smol_str::SmolStr;
+
+use crate::config::limits;
+use crate::effect::{Effect, StopReason};
+use crate::handover::Taker;
+use crate::hub::{Hub, Step};
+use crate::message::{Act, RowState};
+use crate::quorum::tokens;
+use crate::registry::{Key, ME, Record, Row};
+use crate::supervision::Local;
+
+impl Hub {
+    /// Starts a copy of the winning start, as `act` says, and returns its sequence. Other members learn of it when it is up, or ahead
+    /// of the next mark.
+    pub(crate) fn start_instance(&mut self, step: &mut Step<'_>, key: &Key, act: &Act) -> Option<u64> {
+        let record = self.registry.record(key)?;
+        let (dot, spec) = record.winner().map(|start| (start.dot, start.spec.clone()))?;
+        let reserved = record.mine().map(|row| row.sequence);
+        let token = self.take_token(key)?;
+        // A restart that the view held up counts from now, not from when it was planned.
+        self.supervisor.began(key, step.now);
+        let sequence = match reserved {
+            Some(sequence) => self.supervisor.launch(sequence),
+            None => {
+                self.grants.done(key);
+                self.supervisor.add(key.clone())
+            }
+        };
+        let until = step.now + 2 * self.config.stop_timeout;
+        match *act {
+            Act::StandBy { inherits } => {
+                let taker = Taker::new(key.clone(), true, self.view.epoch());
+                self.migrations.add_taker(sequence, Taker { inherits, patience: Some(until), ..taker });
+            }
+            Act::Replace => self.migrations.comes(sequence, until),
+            _ => {}
+        }
+        let mut row = Row::new(ME, dot, sequence, self.quorum.lineage, token);
+        let (role, standby) = (self.config.redundancy.first_role(), matches!(act, Act::StandBy { .. }));
+        row.role = role;
+        let (pid, token) = (self.registry.pid(&row), self.registry.token(&row));
+        self.registry.put_row(key, row);
+        if self.registry.rows_of(ME) > limits::ROWS {
+            let words = "this node runs 1,048,576 children, which is as many as one may: the hub needs more nodes";
+            self.child_start_failed(step, sequence, SmolStr::new_static(words));
+            return None;
+        }
+        step.starting.push(Effect::Start { hub: self.config.id.clone(), spec, pid, token, role, standby });
+        #[cfg(feature = "sabotage")]
+        self.start_wrongly(step, key);
+        Some(sequence)
+    }
+
+    /// The next token, for a child. None while somebody hands out later ones than this node may: then the view has to be
+    /// confirmed once more, and the child waits for that.
+    pub(crate) fn take_token(&mut self, key: &Key) -> Option<u64> {
+        #[cfg(feature = "sabotage")]
+        if self.is_sabotaged(crate::config::Sabotage::RepeatTokens) && self.token > 0 {
+            return Some(self.token);
+        }
+        if self.quorum.needed().is_some() && !self.quorum.is_leased() {
+            // No view has been confirmed yet that would say it: an earlier life may have known of a reset.
+            self.quorum.lineage = self.quorum.lineage.max(self.quorum.memory.known().lineage);
+        }
+        let token = self.next_token();
+        match token {
+            Some(token) => self.token = token,
+            None => {
+                self.view.reopen();
+                self.work.wait(key);
+            }
+        }
+        token
+    }
+
+    /// Gives this node's copy of a child the next token. False if it has to wait for one.
+    pub(crate) fn renew_token(&mut self, key: &Key) -> bool {
+        let Some(token) = self.take_token(key) else { return false };
+        let lineage = self.quorum.lineage;
+        self.registry.edit_mine(key, |row| (row.token, row.lineage) = (token, lineage));
+        true
+    }
+
+    /// The next token, if this node may hand one out.
+    pub(crate) fn next_token(&self) -> Option<u64> {
+        if !self.quorum.is_leased() {
+            return Some(self.token + 1);
+        }
+        // Tokens begin anew since an operator's reset: others may hand out such ones already.
+        let is_old = self.quorum.lineage < self.quorum.memory.known().lineage;
+        tokens::next(self.quorum.ballot, self.token).filter(|_| !is_old)
+    }
+
+    pub(crate) fn stop_instance(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, why: StopReason) {
+        if self.supervisor.get(sequence).is_some_and(Local::is_idle) {
+            return self.drop_claim(step, sequence);
+        }
+        if !self.supervisor.stop(sequence, why) {
+            return;
+        }
+        // The start must come before the stop, should both fall into one step.
+        self.announce_starts(step);
+        let (hub, id, deadline) = (self.config.id.clone(), key.id.clone(), self.config.stop_timeout);
+        let was_up = self
+            .registry
+            .record(key)
+            .and_then(|record| record.mine())
+            .is_some_and(|row| row.state == RowState::Running);
+        match why {
+            StopReason::Superseded => self.announce_superseded(step, key),
+            StopReason::Moved => self.note_moving(step, key),
+            _ => {}
+        }
+        // It serves no more, so that nothing of what it has yet to handle comes back to it.
+        self.registry.edit_mine(key, |row| row.state = RowState::Stopping);
+        self.leave_source(step, key, sequence);
+        self.publish_once(key);
+        if was_up {
+            self.child_is_hidden(step, key, sequence);
+        }
+        if self.alters.forget(sequence) {
+            return self.child_start_failed(step, sequence, SmolStr::new_static("was stopped before it was started"));
+        }
+        step.fx.push(Effect::Stop { hub, id, sequence, why, deadline });
+    }
+
+    /// Gives up a claim without an instance: a state that was kept, or a restart.
+    pub(crate) fn drop_claim(&mut self, step: &mut Step<'_>, sequence: u64) {
+        self.migrations.end_source(sequence);
+        self.end_instance(step, sequence);
+    }
+
+    /// Takes an instance that has ended out of all tables, and gives up its claim.
+    pub(crate) fn end_instance(&mut self, step: &mut Step<'_>, sequence: u64) -> Option<(Local, Row)> {
+        let (local, row) = self.remove_instance(step, sequence)?;
+        #[cfg(feature = "sabotage")]
+        if self.is_sabotaged(crate::config::Sabotage::SilentEnd) {
+            return Some((local, row));
+        }
+        self.outbox.gone(&local.key.id, sequence);
+        Some((local, row))
+    }
+
+    /// The same, but other members keep the row until the caller publishes that of the next instance.
+    pub(crate) fn remove_instance(&mut self, step: &mut Step<'_>, sequence: u64) -> Option<(Local, Row)> {
+        let key = self.supervisor.get(sequence)?.key.clone();
+        self.leave_source(step, &key, sequence);
+        self.migrations.end_source(sequence);
+        if self.migrations.has_stood_still(sequence) {
+            // The wait between two failed moves was for that copy alone.
+            self.supervisor.release(&key);
+        }
+        self.migrations.forget(sequence);
+        let local = self.supervisor.remove(sequence)?;
+        self.answer_orphans(step, sequence, &key);
+        let row = self.registry.take_row(&key, ME, Some(sequence))?;
+        if !row.published {
+            // The home waits for a claim to come of its grant, and the next copy needs a higher token.
+            self.outbox.row(&self.registry, &key.id, &row);
+        }
+        step.look_at(&key);
+        #[cfg(feature = "sabotage")]
+        if self.is_sabotaged(crate::config::Sabotage::SilentEnd) {
+            return Some((local, row));
+        }
+        self.claim_gone(step, &key, &row, true);
+        Some((local, row))
+    }
+
+    /// Broadcasts this node's claim of a child, and returns it.
+    pub(crate) fn publish(&mut self, key: &Key) -> Option<Row> {
+        let row = self.registry.edit_mine(key, |row| row.published = true)?.clone();
+        self.outbox.row(&self.registry, &key.id, &row);
+        Some(row)
+    }
+
+    /// The same, unless other members know of the instance.
+    pub(crate) fn publish_once(&mut self, key: &Key) {
+        if self.registry.record(key).and_then(Record::mine).is_some_and(|row| !row.published) {
+            self.publish(key);
+        }
+    }
+}

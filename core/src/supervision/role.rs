@@ -1,0 +1,43 @@
+//! A copy of this node becomes active or passive, as its home has granted.
+
+use crate::effect::Effect;
+use crate::hook::HookEvent;
+use crate::hub::{Hub, Step};
+use crate::registry::{Key, Row};
+use crate::spec::Role;
+
+impl Hub {
+    /// Promotes or demotes this node's running copy of a child, and broadcasts that.
+    pub(crate) fn change_role(&mut self, step: &mut Step<'_>, key: &Key, role: Role) {
+        if !self.take_role(key, role) {
+            return;
+        }
+        let Some(row) = self.publish(key) else { return };
+        self.tell_role(step, key, &row);
+        let (id, pid) = (key.id.clone(), self.registry.pid(&row));
+        self.hook(step, HookEvent::ChildRoleChanged { id, pid, role });
+        self.changed(step, &key.id);
+        if role == Role::Active {
+            self.retry_waiting(step, key);
+        }
+        self.grants.done(key);
+        step.look_at(key);
+    }
+
+    /// Writes a role into this node's row. False if a promotion has to wait for its new token.
+    pub(super) fn take_role(&mut self, key: &Key, role: Role) -> bool {
+        let may = role == Role::Passive || !self.quorum.locked && self.renew_token(key);
+        may && self.registry.edit_mine(key, |row| row.role = role).is_some()
+    }
+
+    /// Tells an instance of this node which part it plays.
+    pub(crate) fn tell_role(&self, step: &mut Step<'_>, key: &Key, row: &Row) {
+        step.fx.push(Effect::SetRole {
+            hub: self.config.id.clone(),
+            id: key.id.clone(),
+            sequence: row.sequence,
+            role: row.role,
+            token: self.registry.token(row),
+        });
+    }
+}

@@ -1,0 +1,125 @@
+//! One message of a member's stream of changes.
+
+use alloc::borrow::Cow;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::{
+    Attributes, Mark, Pause, Phase, WireAssign, WireEntry, WireFailure, WireGone, WireGrant, WireRow, WireStop,
+};
+use crate::id::Member;
+use crate::wire::bounded;
+
+/// Where a stream's first messages, which list all rows of the sender, begin and end.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum Snapshot {
+    /// This batch has only changes.
+    #[default]
+    Not,
+    /// Part of the listing; more follows.
+    Part,
+    /// The last part: rows of older streams that no part named are gone.
+    Last,
+}
+
+/// Changes, in the order in which they are to be applied: starts, stops, rows, rows that are gone, failures, marks, grants.
+///
+/// It gains fields with the protocol: end a literal with `..Batch::default()`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct Batch {
+    /// The members that dots refer to.
+    #[serde(with = "bounded::list")]
+    pub origins: Vec<Member>,
+    /// Children declared.
+    #[serde(with = "bounded::list")]
+    pub starts: Vec<WireEntry>,
+    /// Children removed.
+    #[serde(with = "bounded::list")]
+    pub stops: Vec<WireStop>,
+    /// The sender's rows that appeared or changed.
+    #[serde(with = "bounded::list")]
+    pub rows: Vec<WireRow>,
+    /// The sender's rows that are gone.
+    #[serde(with = "bounded::list")]
+    pub gone: Vec<WireGone>,
+    /// Starts the sender could not carry out.
+    #[serde(with = "bounded::list")]
+    pub failures: Vec<WireFailure>,
+    /// Whether the rows are part of the stream's listing.
+    pub snapshot: Snapshot,
+    /// How far the sender is with the hub, where that has changed.
+    pub phase: Option<Phase>,
+    /// "With this, you have all my rows as of this view, which I have installed."
+    pub installed: Option<Mark>,
+    /// Starts, of this batch or before, that were given to nodes. Applied behind the starts and before the stops.
+    #[serde(with = "bounded::list")]
+    pub assigns: Vec<WireAssign>,
+    /// What the sender says of itself, where that has changed.
+    pub attributes: Option<Attributes>,
+    /// Under gossip, its place among the sender's changes, from 1, without gaps, the same for all members; in a listing, the
+    /// place up to which changes came before it. Else 0.
+    pub log: u64,
+    /// In a listing's last part, the highest token that the sender knows of: the copy that had it may be gone, and in no row.
+    /// Else 0.
+    pub token: u64,
+    /// The sequences of those of `rows` whose children ended by themselves and run again.
+    #[serde(with = "bounded::list")]
+    pub restarted: Vec<u64>,
+    /// Whether rebalancing is paused, where that has changed.
+    #[serde(skip)]
+    pub pause: Option<Pause>,
+    /// What the sender grants as the home of children.
+    #[serde(skip)]
+    pub grants: Vec<WireGrant>,
+}
+
+impl Batch {
+    /// How many changes of children it tells of.
+    #[must_use]
+    pub fn changes(&self) -> usize {
+        let declared = self.starts.len() + self.assigns.len() + self.stops.len() + self.failures.len();
+        declared + self.rows.len() + self.gone.len() + self.grants.len()
+    }
+}
+
+/// The end of an encoded batch. Its first two variants have the bytes of an `Option<Pause>`, with which batches end in flight records
+/// from before grants.
+#[derive(Serialize, Deserialize)]
+enum Tail<'a> {
+    Empty,
+    Pause(Pause),
+    Grants(Option<Pause>, #[serde(deserialize_with = "grants")] Cow<'a, [WireGrant]>),
+}
+
+fn grants<'de, 'a, D: Deserializer<'de>>(from: D) -> Result<Cow<'a, [WireGrant]>, D::Error> {
+    bounded::list::deserialize(from).map(Cow::Owned)
+}
+
+impl Serialize for Batch {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        #[derive(Serialize)]
+        struct Parts<'a>(#[serde(with = "Batch")] &'a Batch, Tail<'a>);
+
+        let tail = match (self.pause.clone(), &self.grants[..]) {
+            (None, []) => Tail::Empty,
+            (Some(pause), []) => Tail::Pause(pause),
+            (pause, grants) => Tail::Grants(pause, Cow::Borrowed(grants)),
+        };
+        Parts(self, tail).serialize(to)
+    }
+}
+
+impl<'de> Deserialize<'de> for Batch {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        #[derive(Deserialize)]
+        struct Parts(#[serde(with = "Batch")] Batch, Tail<'static>);
+
+        Ok(match Parts::deserialize(from)? {
+            Parts(batch, Tail::Empty) => batch,
+            Parts(batch, Tail::Pause(pause)) => Batch { pause: Some(pause), ..batch },
+            Parts(batch, Tail::Grants(pause, grants)) => Batch { pause, grants: grants.into_owned(), ..batch },
+        })
+    }
+}
