@@ -27,10 +27,10 @@ use api::{input, time};
 pub use wire::message;
 
 pub use effect::{Effect, Effects, Lane, StopReason};
-pub use hub::readiness::NotReady;
 pub use hub::{Hub, HubInput};
 pub use input::{CallKey, ChildEvent, DialFailure, ExitReason, Input, LinkEvent, LoadSample, Queued};
 pub use members::apart::{LastCopies, Mismatch, NotTaking};
+pub use members::readiness::NotReady;
 pub use message::{Message, StateUse};
 pub use node::{MemberInfo, MemberState, Node};
 

@@ -384,7 +384,7 @@ impl Node {
     fn hub_input(&mut self, hub: &HubId, input: HubInput, effects: &mut Effects) {
         let Some(hub) = self.hubs.get_mut(hub) else { return };
         hub.handle(self.now, input, effects);
-        if let Some(known) = hub.outlived.take() {
+        if let Some(known) = hub.part.take_outlived() {
             self.with_membership(effects, |membership, now, facts| membership.outlived(now, known, facts));
         }
     }

@@ -9,8 +9,7 @@ use crate::config::limits;
 use crate::effect::{Effect, StopReason};
 use crate::handover::{REPEAT, RETRY, Room, Sending, Source, Stage, Target};
 use crate::hook::HookEvent;
-use crate::hub::Hub;
-use crate::hub::Step;
+use crate::hub::{Hub, Step};
 use crate::id::{Member, NodeId};
 use crate::input::Queued;
 use crate::message::{Act, HandoverStep, HubMessage, RowState, StateUse};
@@ -47,7 +46,7 @@ impl Hub {
         }
         let (attempt, deadline) = (self.migrations.next_attempt(), self.way(key).query_timeout);
         let mut source = Source::new(key.clone(), attempt, step.now, deadline);
-        source.yields = yields;
+        (source.yields, source.granted_in) = (yields, self.view.epoch());
         self.migrations.add_source(sequence, source);
         let (hub, id) = (self.config.id.clone(), key.id.clone());
         step.fx.push(Effect::TakeState { hub, id, sequence, attempt, deadline });
@@ -60,10 +59,16 @@ impl Hub {
         }
     }
 
-    /// The standby that a grant names, if it can be sent a state. One that may have an older state of this copy is told to end.
+    /// The standby that a grant names, if it can be sent a state. It is told to end if it may have an older state of this
+    /// copy, or took its token before this copy resumed with a new one.
     fn standby(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, named: (&NodeId, u64)) -> Option<Target> {
         let to = self.named(key, named, RowState::Standby)?;
-        if !self.migrations.is_burned(sequence, &to) {
+        let record = self.registry.record(key)?;
+        let serving = record.mine().filter(|row| row.state == RowState::Running);
+        let is_older = |row: &Row| {
+            self.target(row) == to && serving.is_some_and(|mine| row.lineage == mine.lineage && row.token <= mine.token)
+        };
+        if !self.migrations.is_burned(sequence, &to) && !record.theirs(&self.registry).any(is_older) {
             return Some(to);
         }
         if !self.supervisor.is_held(key) {
@@ -138,7 +143,9 @@ impl Hub {
         }
         match (source.stage, act) {
             (Stage::Freezing | Stage::Frozen, Some(Act::End(why))) => self.stop_instance(step, key, sequence, why),
-            (Stage::Freezing, act) => source.yields = act == Some(Act::Keep { yields: true }),
+            (Stage::Freezing, act) => {
+                (source.yields, source.granted_in) = (act == Some(Act::Keep { yields: true }), self.view.epoch());
+            }
             (Stage::Frozen, Some(Act::Keep { yields })) => {
                 (source.stage, source.until, source.yields) = (Stage::Ending, None, yields);
                 self.stop_instance(
@@ -178,7 +185,8 @@ impl Hub {
         let frozen = self.migrations.source(sequence).is_some_and(|source| source.stage == Stage::Frozen);
         let handover = sending.why == StateUse::Handover;
         match self.fate(key, sending) {
-            Fate::Pending => {}
+            // It may hang on a view that has yet to be installed here.
+            Fate::Pending => self.work.wait(key),
             // It is given the state while it serves.
             Fate::Served
                 if !handover && self.named(key, (&sending.to.0.node, sending.to.1), RowState::Running).is_some() => {}
@@ -211,6 +219,7 @@ impl Hub {
                 && (row.lineage, row.token) > sending.token
         };
         match record.theirs(&self.registry).find(its).map(|row| row.state) {
+            _ if sending.served == Some(true) => Fate::Served,
             Some(RowState::Running | RowState::Kept) => Fate::Served,
             Some(RowState::Starting | RowState::Standby) => Fate::Pending,
             Some(RowState::Stopping) if sending.committed => Fate::Pending,
@@ -220,9 +229,21 @@ impl Hub {
             None if !self.view.has(member) => Fate::Gone,
             // Its node's rows as of this view are not here yet.
             None if !self.tells_of_view(&member.node) => Fate::Pending,
-            None if sending.unserved => Fate::Gone,
+            None if sending.served == Some(false) => Fate::Gone,
             None if sending.committed && record.theirs(&self.registry).any(after) => Fate::Served,
             None => Fate::Gone,
+        }
+    }
+
+    /// An instance serves. Its row may say something else again before this node looks at the child.
+    pub(crate) fn receiver_serves(&mut self, key: &Key, row: &Row) {
+        if self.migrations.is_empty() {
+            return;
+        }
+        let (mine, it) = (self.registry.record(key).and_then(Record::mine), self.target(row));
+        let sending = mine.and_then(|mine| self.migrations.source_mut(mine.sequence)?.sending.as_mut());
+        if let Some(sending) = sending.filter(|sending| sending.to == it) {
+            sending.served = Some(true);
         }
     }
 
@@ -234,7 +255,7 @@ impl Hub {
         source.tried = true;
         let its = |sending: &&mut Sending| sending.to.1 == row.sequence && sending.to.0 == *from;
         if let Some(sending) = source.sending.as_mut().filter(its) {
-            sending.unserved = !matches!(row.state, RowState::Running | RowState::Kept);
+            sending.served.get_or_insert(matches!(row.state, RowState::Running | RowState::Kept));
         }
     }
 
@@ -253,7 +274,11 @@ impl Hub {
 
     /// The move is off: the copy serves again, and the child waits a while before it is tried once more.
     fn give_up(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        if self.migrations.source(sequence).is_some_and(|source| source.yields) {
+        if self
+            .migrations
+            .source(sequence)
+            .is_some_and(|source| source.yields && source.granted_in == self.view.epoch())
+        {
             return self.stop_instance(step, key, sequence, StopReason::Superseded);
         }
         let long = self.migrations.source(sequence).is_some_and(|source| source.since + RETRY <= step.now);

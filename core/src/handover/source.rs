@@ -40,6 +40,8 @@ pub(crate) struct Source {
     pub(crate) tried: bool,
     /// Another copy goes before it: its state is merged into that one's.
     pub(crate) yields: bool,
+    /// The epoch of the view in which its home said so.
+    pub(crate) granted_in: u64,
     pub(crate) sending: Option<Sending>,
     state: Option<Bytes>,
     checksum: u64,
@@ -60,6 +62,7 @@ impl Source {
             until: Some(now + limit),
             tried: false,
             yields: false,
+            granted_in: 0,
             sending: None,
             state: None,
             checksum: 0,
@@ -189,8 +192,8 @@ pub(crate) struct Sending {
     pub(crate) token: (u32, u64),
     /// The receiver was told to serve.
     pub(crate) committed: bool,
-    /// The receiver has ended, and had not served: its own word, told in order.
-    pub(crate) unserved: bool,
+    /// Whether the receiver has served, once its rows have shown that it does or that it never will.
+    pub(crate) served: Option<bool>,
     offered: bool,
     acked: usize,
     sent: usize,
@@ -206,7 +209,7 @@ impl Sending {
             token,
             why,
             committed: false,
-            unserved: false,
+            served: None,
             offered: false,
             acked: 0,
             sent: 0,

@@ -81,7 +81,9 @@ impl Hub {
         if self.is_paused() && !misplaced.is_empty() {
             obstacles.push(Obstacle::Paused);
         }
-        if let Some((node, reason)) = self.failing.of(key).filter(|(node, _)| self.view.members().contains_key(node)) {
+        if let Some((node, reason)) =
+            self.supervisor.failing.of(key).filter(|(node, _)| self.view.members().contains_key(node))
+        {
             obstacles.push(Obstacle::Failed { node: node.clone(), reason: reason.clone() });
         }
         obstacles.extend(misplaced.into_iter().cloned().map(Obstacle::Occupied));

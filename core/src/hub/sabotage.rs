@@ -1,17 +1,29 @@
 //! What the larger of the deliberate defects do.
 
+use alloc::collections::BTreeMap;
 use core::sync::atomic::{AtomicU64, Ordering};
 use core::time::Duration;
 
 use crate::config::{HubConfig, Sabotage, limits};
 use crate::effect::{Effect, StopReason};
-use crate::hub::Hub;
-use crate::hub::Step;
+use crate::hub::{Hub, Step};
 use crate::id::Member;
 use crate::message::HubMessage;
 use crate::node::Node;
 use crate::quorum::Spans;
 use crate::registry::{Dot, Key};
+
+/// What some of the defects remember.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Defects {
+    /// How far the streams of lost members had come.
+    pub(crate) retracted: BTreeMap<Member, crate::replication::stream::Inbound>,
+    /// The last rows of each member.
+    late: BTreeMap<crate::id::NodeId, (crate::id::Boot, alloc::sync::Arc<crate::message::Batch>)>,
+    pub(super) hoard: alloc::vec::Vec<HubMessage>,
+    /// Comparisons since the view last changed.
+    rests: u32,
+}
 
 impl Spans {
     /// The same, but what a node has granted is taken to be over a little too soon.
@@ -60,12 +72,14 @@ impl Hub {
             return true;
         }
         let known = peer.inb.rows.is_some();
-        if let Some((_, late)) = self.late.get(&from.node).filter(|(boot, _)| known && *boot != from.boot).cloned() {
-            self.late.remove(&from.node);
+        if let Some((_, late)) =
+            self.defects.late.get(&from.node).filter(|(boot, _)| known && *boot != from.boot).cloned()
+        {
+            self.defects.late.remove(&from.node);
             self.apply(step, &from.node, &late);
         }
         if !batch.rows.is_empty() {
-            self.late.insert(from.node.clone(), (from.boot, batch.clone()));
+            self.defects.late.insert(from.node.clone(), (from.boot, batch.clone()));
         }
         false
     }
@@ -98,21 +112,25 @@ impl Hub {
         }
     }
 
-    /// The time to compare with others has come.
-    pub(crate) fn compare_wrongly(&mut self, step: &mut Step<'_>) {
+    /// The time to compare with others has come. Says how much later the next time is.
+    pub(crate) fn compare_wrongly(&mut self, step: &mut Step<'_>) -> Duration {
         if self.is_sabotaged(Sabotage::OutsideState) {
             static COMPARISONS: AtomicU64 = AtomicU64::new(0);
-            self.sync_at += Duration::from_micros(COMPARISONS.fetch_add(1, Ordering::Relaxed));
+            return Duration::from_micros(COMPARISONS.fetch_add(1, Ordering::Relaxed));
         }
-        if !self.is_sabotaged(Sabotage::Unrest) {
-            return;
+        if self.is_sabotaged(Sabotage::Unrest) {
+            self.end_one_at_rest(step);
         }
-        self.rests = if self.is_settled() { self.rests + 1 } else { 0 };
+        Duration::ZERO
+    }
+
+    fn end_one_at_rest(&mut self, step: &mut Step<'_>) {
+        self.defects.rests = if self.is_settled() { self.defects.rests + 1 } else { 0 };
         let first = self.supervisor.iter().next().map(|(sequence, local)| (sequence, local.key.clone()));
-        if self.rests > 40
+        if self.defects.rests > 40
             && let Some((sequence, key)) = first
         {
-            self.rests = 0;
+            self.defects.rests = 0;
             self.stop_instance(step, &key, sequence, StopReason::Superseded);
         }
     }

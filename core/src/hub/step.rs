@@ -8,12 +8,11 @@ use alloc::vec::Vec;
 
 use smol_str::SmolStr;
 
-use crate::config::Migration;
 use crate::effect::{Effect, Effects, Lane};
 use crate::hook::{HookEvent, TopologyChange};
 use crate::hub::{Hub, HubInput};
 use crate::id::{ChildId, Member, NodeId, RequestId};
-use crate::message::{HubMessage, Message, Phase};
+use crate::message::{HubMessage, Message};
 use crate::registry::Key;
 use crate::request::{Reply, Request};
 use crate::time::Time;
@@ -104,7 +103,7 @@ impl Hub {
                 HubInput::Close => return self.close(step),
                 HubInput::Congested(member) => self.congested(&member),
                 HubInput::Drained(member) => self.drained(step, &member),
-                HubInput::Altering { wanted } => self.alters.set_wanted(wanted),
+                HubInput::Altering { wanted } => self.supervisor.alters.set_wanted(wanted),
             }
             self.reconcile_named(step);
         }
@@ -148,10 +147,7 @@ impl Hub {
         self.work_slice(step);
         self.reconcile_named(step);
         self.complete_view(step);
-        let acts = self.view.is_complete() || self.config.migration == Migration::Autonomous;
-        if self.acts_since.is_none() && self.phase != Phase::Joining && acts {
-            self.acts_since = Some(step.now);
-        }
+        self.note_acting(step.now);
         self.note_readiness();
         self.reconcile_queued(step);
         self.release_lease(step);
@@ -168,7 +164,7 @@ impl Hub {
             self.flush(step);
         }
         // After the telling: where nobody is left to acknowledge it, nothing else would come to look at it again.
-        self.part();
+        self.say_goodbye();
         self.begin_pull(step);
         self.migrations.count();
     }
@@ -180,10 +176,10 @@ impl Hub {
             return true;
         }
         let waiting = !self.work.is_empty() || self.has_requests_to_look_at() || self.has_moves_to_begin();
-        (!self.acks.is_empty() && self.outbox.is_empty())
-            || self.locking.is_some()
+        (self.replication.owes_acks() && self.outbox.is_empty())
+            || self.quorum.is_locking()
             || self.has_claims_to_tell()
-            || self.moves.on_the_way.has_more_to_look_at()
+            || self.placement.moves.on_the_way.has_more_to_look_at()
             || (waiting && !self.is_congested())
     }
 
@@ -199,13 +195,13 @@ impl Hub {
         }
         #[cfg(feature = "sabotage")]
         if self.is_sabotaged(crate::config::Sabotage::Hoard) {
-            self.hoard.push(body.clone());
+            self.defects.hoard.push(body.clone());
         }
         // A message of another life of that name, or of nobody we know to be up, is no message.
         if self.peers.get(&from.node).is_none_or(|peer| peer.member != from) {
             return;
         }
-        if self.lives.is_past(&from) {
+        if self.part.lives().is_past(&from) {
             return self.turn_away(step, &from, &body);
         }
         match body {

@@ -1,8 +1,7 @@
 //! A member comes, goes, or is within reach again.
 
-use crate::hub::Hub;
-use crate::hub::Step;
 use crate::hub::work::Job;
+use crate::hub::{Hub, Step};
 use crate::id::{Member, NodeId};
 use crate::members::lives::Life;
 use crate::members::peer::Peer;
@@ -17,7 +16,7 @@ impl Hub {
         if member.node == self.me.node {
             return;
         }
-        if self.is_aside {
+        if self.part.is_aside {
             return self.send(step, &member, HubMessage::Bye);
         }
         match self.peers.get(&member.node) {
@@ -31,6 +30,7 @@ impl Hub {
         let node = member.node.clone();
         #[cfg(feature = "sabotage")]
         let retracted = self
+            .defects
             .retracted
             .remove(&member)
             .map(|inbound| (inbound, self.registry.add_host(member.clone(), member.boot)));
@@ -67,17 +67,16 @@ impl Hub {
             return false;
         }
         let Some(peer) = self.peers.remove(&member.node) else { return false };
-        self.bereft |= self.phase == Phase::Leaving && peer.phase != Some(Phase::Leaving);
+        self.part.lost_peer_while_leaving |= self.phase == Phase::Leaving && peer.phase != Some(Phase::Leaving);
         #[cfg(feature = "sabotage")]
         if self.is_sabotaged(crate::config::Sabotage::RetractInsteadOfFilter) {
-            self.retracted.insert(member.clone(), peer.inb.clone());
+            self.defects.retracted.insert(member.clone(), peer.inb.clone());
         }
         self.doubt_stops(&member.node, peer.heard_op());
         self.forget_rows(&peer.inb, member);
-        self.pulls.forget(&member.node);
-        self.listing.remove(&member.node);
-        self.forgotten_by.remove(&member.node);
-        self.balancer.forget(&member.node);
+        self.replication.forget(&member.node);
+        self.part.forgotten_by.remove(&member.node);
+        self.placement.forget(&member.node);
         self.calls.caller_is_gone(member);
         self.abandon_calls(step, member);
         self.requests.recount();
@@ -112,13 +111,26 @@ impl Hub {
         }
     }
 
+    /// Sends again what members have not answered in time.
+    pub(crate) fn expire_peers(&mut self, step: &mut Step<'_>) {
+        let due = self.peers.values().filter(|peer| peer.deadline().is_some_and(|deadline| deadline <= step.now));
+        let due: alloc::vec::Vec<_> = due.map(|peer| (peer.member.node.clone(), peer.is_accepted())).collect();
+        for (node, is_accepted) in due {
+            if is_accepted {
+                self.expire_stream(step, &node);
+            } else {
+                self.say_hello(step, &node, true);
+            }
+        }
+    }
+
     /// A way to a member is open again: what was on its way is sent again at once.
     pub(crate) fn reachable(&mut self, step: &mut Step<'_>, member: &Member) {
         let Some(peer) = self.peers.get(&member.node).filter(|peer| peer.member == *member) else { return };
         if peer.is_accepted() {
             self.release(&member.node);
             self.resend(step, &member.node);
-            self.pulls.again(&member.node);
+            self.replication.pulls.again(&member.node);
             self.migrations.repeat_to(member, step.now);
             if self.quorum.needed().is_some() {
                 // New names are told once, as they come.
@@ -154,9 +166,9 @@ impl Hub {
     /// This node goes by a higher boot from now on. What it minted before keeps the one it was minted in.
     pub(crate) fn raised(&mut self, step: &mut Step<'_>, me: Member) {
         self.registry.rename_me(me.clone());
-        self.lives.meet(&me.node, Life { boot: me.boot, mints: self.mints, forgotten: false });
+        self.part.lives.meet(&me.node, Life { boot: me.boot, mints: self.part.mints, forgotten: false });
         self.me = me;
-        self.forgotten_by.clear();
+        self.part.forgotten_by.clear();
         self.refresh_view(step);
     }
 }

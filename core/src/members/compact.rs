@@ -5,9 +5,9 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use crate::hook::HookEvent;
-use crate::hub::Step;
-use crate::hub::{Hub, PATIENCE};
+use crate::hub::{Hub, Step};
 use crate::id::{Boot, Member, NodeId};
+use crate::members::SEARCH;
 use crate::members::lives::Life;
 use crate::members::peer::Peer;
 use crate::message::{HubMessage, WireContext, WireLife};
@@ -33,7 +33,7 @@ impl Hub {
                 _ => true,
             };
             if taken {
-                self.lives.meet(node, Life { boot: *boot, mints: *mints, forgotten: *forgotten });
+                self.part.lives.meet(node, Life { boot: *boot, mints: *mints, forgotten: *forgotten });
             }
         }
     }
@@ -41,9 +41,9 @@ impl Hub {
     /// The names with lives that are over and still count one by one, so many as are to count so left out: each with the last
     /// of these, and one number over what was seen of them.
     fn past(&self) -> Vec<(NodeId, Boot, u64)> {
-        let is_past = |member: &Member| self.lives.get(&member.node).is_some_and(|life| life.is_past(member.boot));
+        let is_past = |member: &Member| self.part.lives.get(&member.node).is_some_and(|life| life.is_past(member.boot));
         let spared = |node: &NodeId| {
-            let forgotten = self.lives.get(node).is_some_and(|life| life.forgotten);
+            let forgotten = self.part.lives.get(node).is_some_and(|life| life.forgotten);
             if forgotten || self.compacts_early() { 0 } else { self.config.past_lives as usize }
         };
         self.registry.past(spared, is_past)
@@ -60,7 +60,7 @@ impl Hub {
     /// A member has told what it has seen. Where that is what this node has seen of lives that are over, and both know of
     /// the same lives, it has acknowledged it.
     pub(crate) fn acknowledged(&mut self, from: &NodeId, theirs: &WireContext) {
-        if theirs.lives != self.lives.print() {
+        if theirs.lives != self.part.lives.print() {
             return;
         }
         let past = self.past();
@@ -79,7 +79,7 @@ impl Hub {
         }
         for (node, _, seen) in &past {
             if told.get(node) == Some(&(self.registry.context().closed(node), *seen)) {
-                self.lives.acknowledge(node, *seen, from);
+                self.part.lives.acknowledge(node, *seen, from);
             }
         }
     }
@@ -87,22 +87,22 @@ impl Hub {
     /// Of lives that are over, and of which all have seen the same, one number a name is kept.
     pub(crate) fn compact(&mut self) {
         for (node, upto, seen) in self.past() {
-            if self.compacts_early() || self.lives.is_acknowledged(&self.me.node, &node, seen) {
+            if self.compacts_early() || self.part.lives.is_acknowledged(&self.me.node, &node, seen) {
                 self.registry.close(&node, upto);
-                self.lives.settled(&node);
+                self.part.lives.settled(&node);
             }
         }
         // Calls name no starts. On a node that is never idle it is worth while to look which lives are named once there are many.
-        let idle = self.requests.len() + self.moves.len() == 0 && self.grants.is_empty();
-        if (idle || self.registry.lives() > MANY) && !self.pulls.keeps_context() {
+        let idle = self.requests.len() + self.placement.moves.len() == 0 && self.placement.grants.is_empty();
+        if (idle || self.registry.lives() > MANY) && !self.replication.pulls.keeps_context() {
             let named: BTreeSet<u16> = self
                 .requests
                 .dots()
-                .chain(self.moves.on_the_way.dots())
-                .chain(self.grants.starts())
+                .chain(self.placement.moves.on_the_way.dots())
+                .chain(self.placement.grants.starts())
                 .map(Dot::origin)
                 .collect();
-            self.tombstones.retain(|dot| !self.registry.is_closed(dot));
+            self.replication.tombstones.retain(|dot| !self.registry.is_closed(dot));
             // What a life was known by here is given to another one, and a batch in the making says what each stands for.
             self.outbox.close();
             self.registry.reclaim(|origin| named.contains(&origin));
@@ -113,16 +113,16 @@ impl Hub {
     /// clock was set back. What it has declared goes on under a boot above that.
     pub(crate) fn mint_above(&mut self, closed: Boot) {
         let member = |boot| Member { node: self.me.node.clone(), boot };
-        let former = member(self.mints);
+        let former = member(self.part.mints);
         // Each life by a stride of its own: the next one may begin with the same disk, and a clock as wrong.
         let stride = 1 + (self.me.boot.0 & 0xf_ffff);
         let new = member(Boot(closed.0.max(self.me.boot.0).saturating_add(stride)));
-        self.mints = new.boot;
-        self.lives.meet(&self.me.node, Life { boot: self.me.boot, mints: self.mints, forgotten: false });
+        self.part.mints = new.boot;
+        self.part.lives.meet(&self.me.node, Life { boot: self.me.boot, mints: self.part.mints, forgotten: false });
         self.outbox.close();
         let Some((live, known_as)) = self.registry.rename_origin(&former, &new) else { return };
         for (key, dot) in live {
-            self.op += 1;
+            self.replication.count_op();
             let Some(record) = self.registry.record(&key) else { continue };
             let Some(start) = record.starts().iter().find(|start| start.dot == dot) else { continue };
             self.outbox.start(&self.registry, dot, start.spec.clone());
@@ -134,7 +134,7 @@ impl Hub {
                 self.outbox.row(&self.registry, &key.id, row);
             }
         }
-        let op = self.op;
+        let op = self.replication.op();
         self.requests.restate(|open| {
             if let Open::Start(start) = open {
                 start.op = op;
@@ -157,23 +157,24 @@ impl Hub {
             return;
         }
         if known.member.boot > self.me.boot {
-            self.outlived = self.outlived.max(Some(known.member.boot));
-        } else if known.forgotten && !self.is_aside {
-            if self.forgotten_by.is_empty() {
-                self.forgotten_at = step.now;
+            self.part.outlived = self.part.outlived.max(Some(known.member.boot));
+        } else if known.forgotten && !self.part.is_aside {
+            if self.part.forgotten_by.is_empty() {
+                self.part.forgotten_at = step.now;
                 self.hook(step, HookEvent::NameForgotten { by: from.clone() });
             }
-            self.forgotten_by.insert(from.clone());
+            self.part.forgotten_by.insert(from.clone());
             // Some members may not run the hub, or have yet to speak.
-            let (by, waited) = (self.forgotten_by.len(), step.now.since(self.forgotten_at) >= PATIENCE);
-            let listens = |(node, peer): &(&NodeId, &Peer)| peer.is_accepted() && !self.forgotten_by.contains(*node);
+            let (by, waited) = (self.part.forgotten_by.len(), step.now.since(self.part.forgotten_at) >= SEARCH);
+            let listens =
+                |(node, peer): &(&NodeId, &Peer)| peer.is_accepted() && !self.part.forgotten_by.contains(*node);
             let listen = self.peers.iter().filter(listens).count();
             // One that lies must not have it go.
             if 2 * by > self.peers.len() || (waited && by > listen) {
-                self.is_aside = true;
+                self.part.is_aside = true;
                 self.step_aside(step);
             } else if waited {
-                self.outlived = self.outlived.max(Some(self.me.boot));
+                self.part.outlived = self.part.outlived.max(Some(self.me.boot));
             }
         }
     }
@@ -194,10 +195,10 @@ impl Hub {
         if *node == self.me.node || self.peers.contains_key(node) {
             return Err(SteerError::StillHere(node.clone()));
         }
-        if self.lives.get(node).is_none_or(|life| life.forgotten) {
+        if self.part.lives.get(node).is_none_or(|life| life.forgotten) {
             return Err(SteerError::UnknownName(node.clone()));
         }
-        self.lives.forget(node);
+        self.part.lives.forget(node);
         self.compact();
         Ok(())
     }

@@ -1,7 +1,6 @@
 //! Two members find out that they speak for the same hub, and where their streams stand.
 
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use crate::hook::HookEvent;
 use crate::hub::Hub;
@@ -10,10 +9,7 @@ use crate::id::NodeId;
 use crate::members::lives::Life;
 use crate::members::peer::Peer;
 use crate::members::terms::Difference;
-use crate::message::{Hello, HubMessage, Phase, Standing};
-
-/// How often a node with a configuration of its own looks whether those with another one are gone.
-const APART: Duration = Duration::from_secs(1);
+use crate::message::{Hello, HubMessage, Phase};
 
 impl Hub {
     pub(crate) fn say_hello(&mut self, step: &mut Step<'_>, to: &NodeId, answer: bool) {
@@ -24,16 +20,16 @@ impl Hub {
         // What came of all that it acknowledges by this may have yet to be told.
         let (member, position, told) = (peer.member.clone(), peer.inb.position(), peer.told_after(untold));
         let hello = Hello {
-            config: self.terms.digest,
-            fields: self.terms.fields.clone(),
+            config: self.part.terms.digest,
+            fields: self.part.terms.fields.clone(),
             phase,
-            minted: self.minted,
+            minted: self.part.minted,
             position,
             told,
             answer,
             attributes: self.attributes.clone(),
             memory: self.wire_memory(step.now),
-            known: self.lives.past(&member),
+            known: self.part.lives.past(&member),
         };
         self.send(step, &member, HubMessage::Hello(hello));
     }
@@ -42,7 +38,7 @@ impl Hub {
     /// nobody has to reckon with what it may have done before they met.
     pub(crate) fn phase_to_greet_with(&self) -> Phase {
         match self.phase {
-            Phase::Ready if self.acts_since.is_none() => Phase::Joining,
+            Phase::Ready if self.part.acts_since.is_none() => Phase::Joining,
             phase => phase,
         }
     }
@@ -53,10 +49,14 @@ impl Hub {
         }
         #[cfg(feature = "sabotage")]
         let hello = Hello {
-            config: if self.is_sabotaged(crate::config::Sabotage::LetIn) { self.terms.digest } else { hello.config },
+            config: if self.is_sabotaged(crate::config::Sabotage::LetIn) {
+                self.part.terms.digest
+            } else {
+                hello.config
+            },
             ..hello
         };
-        if let Some(differing) = self.terms.differing(&hello) {
+        if let Some(differing) = self.part.terms.differing(&hello) {
             return self.refuse(step, from, &hello, differing);
         }
         let Some(peer) = self.peers.get_mut(from) else { return };
@@ -64,7 +64,7 @@ impl Hub {
         peer.is_at(hello.phase, true);
         peer.minted = hello.minted;
         let life = Life { boot: peer.member.boot, mints: hello.minted, forgotten: false };
-        self.lives.meet(from, life);
+        self.part.lives.meet(from, life);
         match delivery {
             // What others have said in its name it cannot outbid: their version may be the highest there is.
             Delivery::Direct => peer.attributes = hello.attributes,
@@ -91,8 +91,8 @@ impl Hub {
             self.begin_epoch(step, from, hello.position.map_or(0, |(epoch, _)| epoch));
         }
         // What was asked of it before it had taken this node in, it has not heard.
-        self.pulls.again(from);
-        self.pulls.want(from);
+        self.replication.pulls.again(from);
+        self.replication.pulls.want(from);
         self.remember(step, from, &hello.memory);
         self.refuse_joiner(step, from);
         self.refresh_view(step);
@@ -132,44 +132,5 @@ impl Hub {
         let node = peer.member.clone();
         self.hook(step, HookEvent::ConfigMismatch { node, fields });
         self.say_hello(step, from, false);
-    }
-
-    /// While joining: takes part as soon as it knows what is declared, or knows that nobody can tell it.
-    pub(crate) fn join(&mut self, step: &mut Step<'_>) {
-        if self.phase != Phase::Joining || self.quorum.standing != Standing::Counted {
-            return;
-        }
-        let accepted = || self.peers.values().filter(|peer| peer.is_accepted());
-        let knowing = accepted().any(Peer::is_knowing);
-        let waited = self.patience.is_none_or(|until| until <= step.now);
-        let informed = if knowing {
-            accepted().any(|peer| peer.compared && peer.is_knowing())
-        } else {
-            // Whoever knows may have yet to be found, by all of them.
-            waited && accepted().count() > 0 && accepted().all(|peer| peer.compared)
-        };
-        // What was restored runs on members with another configuration, where these are not the few that are wrong.
-        let apart = self.peers.values().filter(|peer| peer.apart).count();
-        if self.grace.is_some() && apart > accepted().count() {
-            self.grace = self.grace.max(Some(step.now + APART));
-        }
-        // Those that know as little may be back soon, too, with what runs there.
-        self.grace = self.grace.filter(|until| *until > step.now && !knowing);
-        let alone = waited && accepted().count() == 0;
-        if self.grace.is_none() && (informed || alone) {
-            self.phase = Phase::Ready;
-            self.op += 1;
-            self.ready_op = self.op;
-            self.patience = None;
-            self.outbox.phase(Phase::Ready);
-            self.refuse_undeclared(step);
-            // Told with the phase, so that all that see this node in their view agree on who has been here for longest.
-            let highest = self.peers.values().map(|peer| peer.attributes.seniority).max().unwrap_or(0);
-            self.describe(step, |attributes| attributes.seniority = highest.saturating_add(1));
-            self.refresh_view(step);
-        } else if self.patience.is_some_and(|until| until <= step.now) {
-            // Somebody is there who has yet to answer; comparing goes on.
-            self.patience = None;
-        }
     }
 }

@@ -5,12 +5,10 @@ use alloc::vec::Vec;
 use smol_str::SmolStr;
 
 use crate::hook::HookEvent;
-use crate::hub::Hub;
-use crate::hub::Step;
+use crate::hub::{Hub, Step};
 use crate::id::Member;
 use crate::members::peer::Peer;
 use crate::message::{HubMessage, Phase};
-use crate::replication::outbox::Pace;
 use crate::time::Time;
 
 /// No deadline is later.
@@ -22,8 +20,8 @@ impl Hub {
             return;
         }
         // Until then it goes on as if nobody had asked, and its children move like any others.
-        self.is_to_leave = self.phase == Phase::Ready && self.is_needed();
-        if self.is_to_leave {
+        self.part.is_to_leave = self.phase == Phase::Ready && self.is_needed();
+        if self.part.is_to_leave {
             return;
         }
         let joining = core::mem::replace(&mut self.phase, Phase::Leaving) == Phase::Joining;
@@ -31,7 +29,7 @@ impl Hub {
         while let Some(number) = self.requests.next_busy().filter(|_| joining) {
             self.expire_untouched(step, number);
         }
-        self.patience = None;
+        self.part.searches_until = None;
         self.hook(step, HookEvent::CoordinatorShutdown { reason: SmolStr::new_static("leaving") });
         self.outbox.phase(Phase::Leaving);
         self.refresh_view(step);
@@ -39,7 +37,7 @@ impl Hub {
 
     /// Leaves once somebody else knows what is declared.
     pub(crate) fn leave_in_time(&mut self, step: &mut Step<'_>) {
-        if self.is_to_leave && !self.is_needed() {
+        if self.part.is_to_leave && !self.is_needed() {
             self.leave(step);
         }
     }
@@ -47,7 +45,7 @@ impl Hub {
     /// Whether somebody is about to learn what is declared, and nobody who stays could tell it but this node. Who waits for a quorum goes
     /// on joining when it has learnt that.
     fn is_needed(&self) -> bool {
-        let has_all = |peer: &Peer| self.quorum.locked && peer.was_in_sync && peer.heard_op() >= self.op;
+        let has_all = |peer: &Peer| self.quorum.locked && peer.was_in_sync && peer.heard_op() >= self.replication.op();
         let learns = |peer: &Peer| peer.phase == Some(Phase::Joining) && !has_all(peer);
         self.peers.values().any(learns) && !self.peers.values().any(|peer| peer.phase == Some(Phase::Ready))
     }
@@ -67,7 +65,7 @@ impl Hub {
         self.abandon_moves(step);
         self.reconcile_named(step);
         // What a roll-back has undone just now goes ahead of the goodbye, however much was told of late.
-        self.pace = Pace::default();
+        self.replication.hurry();
         self.flush(step);
         let members: Vec<Member> = self.peers.values().map(|peer| peer.member.clone()).collect();
         for member in members {
@@ -77,9 +75,9 @@ impl Hub {
 
     /// Nothing runs here any more, and the others have said that they know: they are told so once more. What they had sent
     /// to instances of this node has come before they said it, and is answered before they are told.
-    pub(crate) fn part(&mut self) {
-        if self.phase == Phase::Leaving && !self.parted && self.is_empty_for_all() {
-            self.parted = true;
+    pub(crate) fn say_goodbye(&mut self) {
+        if self.phase == Phase::Leaving && !self.part.parted && self.is_empty_for_all() {
+            self.part.parted = true;
             self.outbox.phase(Phase::Leaving);
         }
     }
@@ -88,7 +86,7 @@ impl Hub {
     #[must_use]
     pub fn has_left(&self) -> bool {
         let locked = self.phase == Phase::Leaving && self.quorum.locked && self.supervisor.is_empty();
-        locked || (self.parted && self.is_empty_for_all())
+        locked || (self.part.parted && self.is_empty_for_all())
     }
 
     /// Whether nothing runs here and nothing is left to tell or to be acknowledged.
@@ -102,7 +100,7 @@ impl Hub {
 
     /// Whether what this node was asked to start can come up nowhere: nobody else takes part and stays.
     fn has_nobody_to_undo_at(&self) -> bool {
-        !self.bereft && self.partners().all(|peer| peer.phase == Some(Phase::Leaving))
+        !self.part.lost_peer_while_leaving && self.partners().all(|peer| peer.phase == Some(Phase::Leaving))
     }
 
     /// Whether nothing runs on this node, which leaves, nor will, and nobody waits for a state that it keeps.
@@ -113,6 +111,6 @@ impl Hub {
 
     /// Whether all leave: nobody is left to agree with on a view, nor to take the states of copies that have ended.
     fn nobody_stays(&self) -> bool {
-        !self.bereft && self.peers.values().all(|peer| peer.phase == Some(Phase::Leaving))
+        !self.part.lost_peer_while_leaving && self.peers.values().all(|peer| peer.phase == Some(Phase::Leaving))
     }
 }

@@ -5,8 +5,7 @@ use alloc::vec::Vec;
 use crate::config::{Distribution, LoadBalancer};
 use crate::effect::Effect;
 use crate::hook::HookEvent;
-use crate::hub::Hub;
-use crate::hub::Step;
+use crate::hub::{Hub, Step};
 use crate::id::NodeId;
 use crate::input::LoadSample;
 use crate::message::HubMessage;
@@ -22,10 +21,10 @@ impl Hub {
 
     /// Once an interval, this node's load is asked for.
     pub(crate) fn ask_for_load(&mut self, step: &mut Step<'_>) {
-        let Some(at) = self.load_at.filter(|at| *at <= step.now) else { return };
+        let Some(at) = self.placement.load_at.filter(|at| *at <= step.now) else { return };
         if let Some(options) = self.balancing() {
             // A node that was stopped for long does not make up for what it missed.
-            self.load_at = Some((at + options.push_interval).max(step.now));
+            self.placement.load_at = Some((at + options.push_interval).max(step.now));
             step.fx.push(Effect::SampleLoad { hub: self.config.id.clone() });
         }
     }
@@ -45,10 +44,10 @@ impl Hub {
     /// The load of a node.
     pub(crate) fn load_told(&mut self, step: &mut Step<'_>, node: &NodeId, sample: &LoadSample) {
         let Some(options) = self.balancing() else { return };
-        self.balancer.sample(node, sample, &options);
+        self.placement.balancer.sample(node, sample, &options);
         if self.leads() {
             let nodes: Vec<NodeId> = self.view.members().keys().cloned().collect();
-            let scoreboard = self.balancer.scoreboard(&nodes, &options);
+            let scoreboard = self.placement.balancer.scoreboard(&nodes, &options);
             // Told in thousandths.
             let scoreboard = scoreboard.into_iter().map(|(node, score)| (node, score / 1_000)).collect();
             self.hook(step, HookEvent::ScoreboardUpdated { scoreboard, node: self.me.node.clone() });
@@ -94,7 +93,7 @@ impl Hub {
         let mut candidates = self.view.takers(&subject);
         while nodes.len() < self.view.copies() {
             candidates.retain(|candidate| !nodes.contains(candidate));
-            let Some(chosen) = self.balancer.choose(&candidates, &options) else { break };
+            let Some(chosen) = self.placement.balancer.choose(&candidates, &options) else { break };
             nodes.push(chosen);
         }
         (nodes.len() > owners).then_some(nodes)

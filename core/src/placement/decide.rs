@@ -139,8 +139,8 @@ impl<'a> Child<'a> {
 
     /// No copy serves: the next one begins with a state that was kept. The other states are merged into it later.
     fn pass_on(&mut self, latest: &Claim<'_>, older: &[&'a Claim<'a>]) {
-        if !self.how.merges {
-            self.end(older.iter().copied(), StopReason::Superseded);
+        if !self.how.merges && !older.is_empty() {
+            return self.end_surplus(older);
         }
         self.hand_over(latest);
     }
@@ -191,6 +191,9 @@ impl<'a> Child<'a> {
         }
         let mut candidates = self.targets.iter().map(|node| self.claim(node));
         let first = candidates.find(|claim| claim.is_none_or(|claim| !claim.backs_off)).flatten();
+        // A replacement is not waited for: as many copies serve as are wanted.
+        let serving = self.all(Running);
+        let first = if serving.len() >= self.targets.len() { serving.first().copied() } else { first };
         if let Some(first) = first.filter(|claim| claim.is(Running) && !self.claims.iter().any(is_active)) {
             self.grant(first.node, Act::Promote);
         }

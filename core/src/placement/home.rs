@@ -35,7 +35,7 @@ impl Hub {
             // Members start and end their copies unasked.
             decision.grants.retain(|grant| matches!(grant.act, Act::Promote | Act::Demote));
         } else if let Some(node) = decision.knows_more.as_ref().filter(|_| self.view.is_complete()) {
-            self.pulls.want(node);
+            self.replication.pulls.want(node);
         }
         if decision.is_makeshift && self.view.is_complete() {
             if self.pin(step, key) {
@@ -52,7 +52,7 @@ impl Hub {
         }
         let start = decision.start?;
         for grant in decision.grants {
-            if grant.to != self.me.node && self.grants.issue(key, start, &grant) {
+            if grant.to != self.me.node && self.placement.grants.issue(key, start, &grant) {
                 self.send_grant(key, start, grant.to, grant.claim, Some(grant.act));
             }
         }
@@ -61,17 +61,17 @@ impl Hub {
 
     /// Withdraws the pending grants that are no part of a decision. True if there are none: only then does the decision hold.
     fn withdraw_others(&mut self, key: &Key, decision: &Decision) -> bool {
-        let others = self.grants.against(key, decision.start, &decision.grants);
+        let others = self.placement.grants.against(key, decision.start, &decision.grants);
         for (member, start, _) in others.iter().filter(|(.., withdrawn)| !withdrawn) {
             self.send_grant(key, *start, member.clone(), None, None);
-            self.grants.withdraw(key, member, self.op);
+            self.placement.grants.withdraw(key, member, self.replication.op());
         }
         others.is_empty()
     }
 
     fn send_grant(&mut self, key: &Key, start: Dot, to: NodeId, claim: Option<Stamp>, act: Option<Act>) {
-        self.op += 1;
-        let (id, view, number, token) = (key.id.clone(), self.view.name(), self.op, self.token);
+        self.replication.count_op();
+        let (id, view, number, token) = (key.id.clone(), self.view.name(), self.replication.op(), self.quorum.token());
         let grant = |dot| WireGrant { id, dot, to, view, number, token, claim, act };
         self.outbox.grant(&self.registry, &key.id, start, grant);
     }
@@ -88,7 +88,7 @@ impl Hub {
         }
         let decision = self.decision(key);
         decision.act_of(&self.me.node) == Some(Act::Promote)
-            && self.grants.against(key, decision.start, &decision.grants).is_empty()
+            && self.placement.grants.against(key, decision.start, &decision.grants).is_empty()
     }
 
     fn may_decide(&self, key: &Key) -> bool {

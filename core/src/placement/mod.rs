@@ -27,4 +27,41 @@ mod targets;
 
 #[cfg(any(test, feature = "buggify"))]
 pub use decide::Grant;
-pub(crate) use grants::Grants;
+
+use crate::config::{Distribution, HubConfig};
+use crate::hashing::Balancer;
+use crate::id::NodeId;
+use crate::message::Pause;
+use crate::time::Time;
+
+/// What decides where children run, beside the view and the registry.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Placement {
+    pub(crate) grants: grants::Grants,
+    pub(crate) moves: moves::Moves,
+    balancer: Balancer,
+    load_at: Option<Time>,
+    pause: Option<Pause>,
+}
+
+impl Placement {
+    pub(crate) fn new(config: &HubConfig, now: Time) -> Self {
+        let load_at = matches!(config.distribution, Distribution::CentralizedLoadBalancer(_)).then_some(now);
+        Self { load_at, ..Self::default() }
+    }
+
+    /// When this node's load is sampled next, under the load balancer.
+    pub(crate) fn load_at(&self) -> Option<Time> {
+        self.load_at
+    }
+
+    /// The last pause or resume of rebalancing.
+    pub(crate) fn pause(&self) -> &Option<Pause> {
+        &self.pause
+    }
+
+    /// A member is gone.
+    pub(crate) fn forget(&mut self, node: &NodeId) {
+        self.balancer.forget(node);
+    }
+}

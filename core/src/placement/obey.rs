@@ -14,26 +14,23 @@ impl Hub {
     /// A grant to this node, or a withdrawal, has come in a member's stream.
     pub(crate) fn receive_grant(&mut self, step: &mut Step<'_>, from: &NodeId, start: Dot, grant: &WireGrant) {
         let key = Key::new(&grant.id);
-        if grant.view != self.view.name() || self.view.home(key.hash) != Some(from) {
-            return;
-        }
-        let received = grant.act.clone().map(|act| Received { start, claim: grant.claim, act });
-        if !self.grants.receive(&key, from, grant.number, received) {
-            return;
-        }
-        // The acknowledgement of a withdrawal tells the home that it has seen all that came of the grant.
+        // The acknowledgement of a withdrawal tells the home that it has seen all that came of the grant, whatever the view is here.
         let is_news = |row: &Row| !row.published || row.state == RowState::Stopping;
         if grant.act.is_none() && self.registry.record(&key).and_then(Record::mine).is_some_and(is_news) {
             self.publish(&key);
         }
-        step.look_at(&key);
+        let holds = grant.view == self.view.name() && self.view.home(key.hash) == Some(from);
+        let received = grant.act.clone().map(|act| Received { start, claim: grant.claim, act });
+        if holds && self.placement.grants.receive(&key, from, grant.number, received) {
+            step.look_at(&key);
+        }
     }
 
     /// What the home has granted, once this node may do it: it has the rows and tokens of the view, and knows the start.
     pub(super) fn granted(&mut self, key: &Key, winner: Option<Dot>, mine: Option<&Row>) -> Option<Act> {
-        let grant = self.grants.received(key)?;
+        let grant = self.placement.grants.received(key)?;
         if grant.claim != mine.map(Row::stamp) {
-            self.grants.done(key);
+            self.placement.grants.done(key);
             return None;
         }
         (self.view.is_complete() && Some(grant.start) == winner).then(|| grant.act.clone())

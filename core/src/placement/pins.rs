@@ -28,7 +28,7 @@ impl Hub {
         let start = self.registry.record(key).and_then(Record::winner)?;
         let (dot, version) = (start.dot, start.assigned.as_ref().map_or(0, |assigned| assigned.version + 1));
         let assignment = Assignment { version, by: self.me.node.clone(), nodes, held: false };
-        self.op += 1;
+        self.replication.count_op();
         self.outbox.assign(&self.registry, &key.id, dot, assignment.clone());
         self.assigned(step, key, dot, assignment.clone());
         Some(assignment)

@@ -34,7 +34,7 @@ impl Hub {
         } else if !is_home && self.is_redistributing() {
             // The hooks that end a redistribution come after those of the children that it moves.
             let is_expected = mine.is_some() && act.is_none() && self.decision(key).act_of(&self.me.node).is_some();
-            self.grants.set_expected(key, is_expected);
+            self.placement.grants.set_expected(key, is_expected);
         }
 
         match (mine, act) {
@@ -48,7 +48,7 @@ impl Hub {
     fn is_concerned(&self, key: &Key, record: &Record) -> bool {
         record.mine().is_some()
             || self.view.is_or_was_home(key.hash)
-            || self.grants.received(key).is_some()
+            || self.placement.grants.received(key).is_some()
             || self.config.migration == Migration::Autonomous
     }
 

@@ -35,7 +35,7 @@ impl Hub {
                 }
             }
             Steer::Drain { deadline } => match self.drain(step) {
-                Ok(()) => return self.moves.draining.push((id, step.now + deadline)),
+                Ok(()) => return self.placement.moves.draining.push((id, step.now + deadline)),
                 Err(error) => Err(error),
             },
             Steer::Cordon => {
@@ -134,10 +134,10 @@ impl Hub {
         if self.open_requests() >= limits::OPEN_REQUESTS {
             return Err(SteerError::Overloaded(self.open_requests()));
         }
-        self.op += 1;
+        self.replication.count_op();
         self.outbox.phase(self.phase);
-        let (dot, stage) = (start.dot, Stage::Probing(self.op));
-        if let Some(former) = self.moves.on_the_way.insert(Moving { caller, key, dot, to, stage, deadline }) {
+        let (dot, stage) = (start.dot, Stage::Probing(self.replication.op()));
+        if let Some(former) = self.placement.moves.on_the_way.insert(Moving { caller, key, dot, to, stage, deadline }) {
             answer(step, former.caller, Err(SteerError::Superseded(child.clone())));
         }
         Ok(())
@@ -146,15 +146,15 @@ impl Hub {
     /// Goes on with the moves that can, a few in a step, and answers those that are over. Each input may be what any of them waits for,
     /// and so may the time that has passed by a tick, unless that only goes on with the last.
     pub(crate) fn go_on_moving(&mut self, step: &mut Step<'_>, is_only_a_tick: bool) {
-        if !is_only_a_tick || !self.moves.on_the_way.has_more_to_look_at() {
-            self.moves.on_the_way.look_at_all();
+        if !is_only_a_tick || !self.placement.moves.on_the_way.has_more_to_look_at() {
+            self.placement.moves.on_the_way.look_at_all();
         }
-        for dot in self.moves.on_the_way.next(self.config.few()) {
-            let Some(mut moving) = self.moves.on_the_way.remove(dot) else { continue };
+        for dot in self.placement.moves.on_the_way.next(self.config.few()) {
+            let Some(mut moving) = self.placement.moves.on_the_way.remove(dot) else { continue };
             match self.move_on(step, &mut moving) {
                 Some(end) => answer(step, moving.caller, end),
                 None => {
-                    self.moves.on_the_way.insert(moving);
+                    self.placement.moves.on_the_way.insert(moving);
                 }
             }
         }
@@ -213,8 +213,8 @@ impl Hub {
 
     /// This node takes no part any more: moves go on without it, as far as they have been told.
     pub(crate) fn abandon_moves(&mut self, step: &mut Step<'_>) {
-        let moving = core::mem::take(&mut self.moves.on_the_way).into_callers();
-        let draining = core::mem::take(&mut self.moves.draining).into_iter().map(|(caller, _)| caller);
+        let moving = core::mem::take(&mut self.placement.moves.on_the_way).into_callers();
+        let draining = core::mem::take(&mut self.placement.moves.draining).into_iter().map(|(caller, _)| caller);
         for caller in moving.chain(draining) {
             answer(step, caller, Err(SteerError::Leaving));
         }
@@ -224,11 +224,11 @@ impl Hub {
         let over = !self.attributes.draining
             || (self.supervisor.is_empty() && self.view.is_complete() && self.work.is_empty());
         let left = self.supervisor.len() as u64;
-        for (caller, deadline) in core::mem::take(&mut self.moves.draining) {
+        for (caller, deadline) in core::mem::take(&mut self.placement.moves.draining) {
             if over || deadline <= step.now {
                 answer(step, caller, Ok(Steered::Drained(left)));
             } else {
-                self.moves.draining.push((caller, deadline));
+                self.placement.moves.draining.push((caller, deadline));
             }
         }
     }
@@ -237,14 +237,14 @@ impl Hub {
 
     /// Whether copies stay where they are although they belong elsewhere.
     pub(crate) fn is_paused(&self) -> bool {
-        self.pause.as_ref().is_some_and(|pause| pause.paused)
+        self.placement.pause.as_ref().is_some_and(|pause| pause.paused)
     }
 
     fn set_pause(&mut self, step: &mut Step<'_>, paused: bool) {
         if self.is_paused() == paused {
             return;
         }
-        let version = self.pause.as_ref().map_or(0, |pause| pause.version + 1);
+        let version = self.placement.pause.as_ref().map_or(0, |pause| pause.version + 1);
         self.pause_told(Pause { version, by: self.me.node.clone(), paused });
         self.refresh_view(step);
     }
@@ -252,12 +252,12 @@ impl Hub {
     /// Somebody has paused rebalancing, or resumed it. Everybody repeats it once: whoever says it may be gone before all have
     /// heard of it. Says whether this is news: then the view is another one.
     pub(crate) fn pause_told(&mut self, pause: Pause) -> bool {
-        if pause.version >= 1 << 48 || self.pause.as_ref().is_some_and(|known| *known >= pause) {
+        if pause.version >= 1 << 48 || self.placement.pause.as_ref().is_some_and(|known| *known >= pause) {
             return false;
         }
         let was = self.is_paused();
         self.outbox.pause(pause.clone());
-        self.pause = Some(pause);
+        self.placement.pause = Some(pause);
         if was != self.is_paused() {
             self.work.add_ranges([(0, u64::MAX)], Job::Reconcile);
         }

@@ -48,6 +48,12 @@ pub(super) fn targets<'a>(wanted: &Wanted<'a>, claims: &[Claim<'a>]) -> Owners<'
             targets.push(claim.node);
         }
     }
+    if targets.is_empty() {
+        // The taker was lost in the middle of a move: the child goes on where its state is.
+        let kept =
+            claims.iter().filter(|claim| claim.is(RowState::Kept) && wanted.members.get(claim.node).is_some_and(keeps));
+        targets.extend(kept.max_by_key(|claim| claim.rank()).map(|claim| claim.node));
+    }
     if wanted.paused && targets.len() > wanted.copies {
         let claim = |node: &NodeId| running.iter().find(|claim| claim.node == node);
         targets.sort_by_key(|node| Reverse(claim(node).map(|claim| claim.is(RowState::Running))));

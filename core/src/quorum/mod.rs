@@ -30,6 +30,9 @@ pub(crate) struct Quorum {
     pub(crate) custom: Verdict,
     /// Nothing may run here.
     pub(crate) locked: bool,
+    /// The instances behind this one have yet to be told to end for the lock.
+    locking: Option<u64>,
+    token: u64,
     /// A quorum was held at some time in this life.
     pub(crate) seen: bool,
     /// The members of some view of this life were enough for one.
@@ -71,6 +74,8 @@ impl Quorum {
         let waits = confirmed && !config.first_start;
         Self {
             partition,
+            locking: None,
+            token: 0,
             memory: Memory::new(size),
             lease: Lease::new(spans),
             connected: 0,
@@ -88,6 +93,19 @@ impl Quorum {
             #[cfg(feature = "sabotage")]
             halved: config.sabotage == Some(crate::config::Sabotage::HalfAQuorum),
         }
+    }
+
+    /// The highest token counter that this node has seen or handed out.
+    pub(crate) fn token(&self) -> u64 {
+        self.token
+    }
+
+    pub(crate) fn saw_token(&mut self, token: u64) {
+        self.token = self.token.max(token);
+    }
+
+    pub(crate) fn is_locking(&self) -> bool {
+        self.locking.is_some()
     }
 
     /// How large the cluster is taken to be: no smaller than it is known to be, even if an operator has said so too early.

@@ -5,8 +5,7 @@ use alloc::vec::Vec;
 use crate::config::{Partition, limits};
 use crate::effect::{Effect, StopReason};
 use crate::hook::HookEvent;
-use crate::hub::Hub;
-use crate::hub::Step;
+use crate::hub::{Hub, Step};
 use crate::id::{Member, NodeId, RequestId};
 use crate::members::peer::Peer;
 use crate::message::{HubMessage, Known, Mark, Phase, Standing, WireLoss, WireMemory};
@@ -23,21 +22,23 @@ impl Hub {
         self.quorum.lease.until()
     }
 
-    /// Locks or unlocks the hub by what is known now. Asked before a step does anything else, and whenever what it
-    /// depends on has changed.
-    pub(crate) fn review(&mut self, step: &mut Step<'_>) {
+    /// Locks or unlocks the hub by what is known now. Says whether it did: either changes the view, since a hub that locks becomes
+    /// another member, and one that unlocks admits new ones.
+    pub(crate) fn apply_verdict(&mut self, step: &mut Step<'_>) -> bool {
         if self.config.partition == Partition::Divergence {
-            return;
+            return false;
         }
         self.quorum.lease.expire(step.now);
-        let may_serve = self.quorum.may_serve(step.now);
-        match (may_serve, self.quorum.locked) {
+        match (self.quorum.may_serve(step.now), self.quorum.locked) {
             (false, false) => self.lock(step),
             #[cfg(feature = "sabotage")]
-            (true, true) if self.is_sabotaged(crate::config::Sabotage::NeverUnlock) && self.quorum.seen => {}
+            (true, true) if self.is_sabotaged(crate::config::Sabotage::NeverUnlock) && self.quorum.seen => {
+                return false;
+            }
             (true, true) => self.unlock(step),
-            _ => {}
+            _ => return false,
         }
+        true
     }
 
     /// Nothing may run here any more. Whatever this node knew of the others' rows may be out of date by the time it may
@@ -50,17 +51,16 @@ impl Hub {
         self.hook(step, HookEvent::QuorumLost { members, needed });
         step.fx.push(Effect::ViewChanged { hub: Some(self.config.id.clone()) });
         self.view.forget();
-        self.locking = Some(0);
+        self.quorum.locking = Some(0);
         self.stop_locked(step);
         self.attributes.term += 1;
         self.attributes.version += 1;
         self.outbox.attributes(self.attributes.clone());
-        self.refresh_view(step);
     }
 
     fn unlock(&mut self, step: &mut Step<'_>) {
         self.quorum.locked = false;
-        self.locking = None;
+        self.quorum.locking = None;
         let members = self.quorum.connected;
         self.hook(step, HookEvent::QuorumRegained { members });
         step.fx.push(Effect::ViewChanged { hub: Some(self.config.id.clone()) });
@@ -70,8 +70,6 @@ impl Hub {
             // A view that was completed while nothing could start is no view to look back on.
             self.view.forget();
         }
-        // A locked hub admits nobody who is new.
-        self.refresh_view(step);
     }
 
     /// Instances that this very step was about to start have never been.
@@ -85,17 +83,17 @@ impl Hub {
 
     /// Ends a bounded number of the instances of a locked hub.
     pub(crate) fn stop_locked(&mut self, step: &mut Step<'_>) {
-        let Some(from) = self.locking else { return };
+        let Some(from) = self.quorum.locking else { return };
         #[cfg(feature = "sabotage")]
         if self.is_sabotaged(crate::config::Sabotage::NeverLock) {
-            self.locking = None;
+            self.quorum.locking = None;
             return;
         }
         let some = self.supervisor.after(from).take(self.config.slice());
         let some: Vec<(u64, Option<Key>)> = some
             .map(|(sequence, local)| (sequence, (local.stop.is_none() || local.kept).then(|| local.key.clone())))
             .collect();
-        self.locking = some.last().filter(|_| some.len() == self.config.slice()).map(|(sequence, _)| *sequence);
+        self.quorum.locking = some.last().filter(|_| some.len() == self.config.slice()).map(|(sequence, _)| *sequence);
         for (sequence, key) in some {
             if let Some(key) = key {
                 self.stop_instance(step, &key, sequence, StopReason::Locked);
@@ -194,7 +192,7 @@ impl Hub {
         }
         let lineage = self.quorum.memory.known().lineage;
         // Whoever has seen later tokens goes on among them.
-        let ballot = (ballot.min(tokens::MOST) + 1).max(tokens::ballot(self.token));
+        let ballot = (ballot.min(tokens::MOST) + 1).max(tokens::ballot(self.quorum.token()));
         Some(Confirm { epoch: self.view.epoch(), ballot, lineage })
     }
 

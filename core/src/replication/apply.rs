@@ -7,8 +7,7 @@ use alloc::vec::Vec;
 use smallvec::SmallVec;
 
 use crate::hook::HookEvent;
-use crate::hub::Hub;
-use crate::hub::Step;
+use crate::hub::{Hub, Step};
 use crate::id::{ChildId, Member, NodeId, Pid};
 use crate::message::{Batch, Phase, RowState, Snapshot, WireAssign, WireDot, WireEntry, WireRow};
 use crate::registry::{Assigned, Declared, Dot, HostIx, Key, ME, Record, Row};
@@ -133,14 +132,12 @@ impl Hub {
         }
         let described = batch.attributes.as_ref().is_some_and(|attributes| peer.describes(attributes.clone()));
         // A phase is never taken back within a life: what opens a stream may be older than a rumor that came before it.
-        // Whom this node has met since it acts knows from the first hello on that it takes part, others once they have acknowledged it. A
-        // stream begins with that hello: who says there that it takes part did before.
-        let met_since = self.acts_since.is_some_and(|since| peer.since > since);
-        let knew = batch.snapshot == Snapshot::Not && (met_since || peer.heard_op() >= self.ready_op);
+        // A member that says in the opening of its stream that it takes part did so before it knew of this node.
+        let knew = batch.snapshot == Snapshot::Not && self.part.is_known_to(peer);
         let advanced = batch.phase.is_some_and(|phase| peer.is_at(phase, !knew));
         if advanced && self.phase == Phase::Joining {
-            self.pulls.again(from);
-            self.pulls.want(from);
+            self.replication.pulls.again(from);
+            self.replication.pulls.want(from);
         }
         if described || advanced || paused {
             self.refresh_view(step);
@@ -161,7 +158,7 @@ impl Hub {
         }
         if self.is_mine(dot) {
             // A start of ours that we forgot (no disk, and a boot given twice): never mint it again.
-            self.counter = self.counter.max(dot.counter());
+            self.replication.counter = self.replication.counter.max(dot.counter());
         }
         let losers: Vec<Dot> = match self.registry.record(key) {
             Some(record) if record.starts().len() > 1 => record.starts()[1..].iter().map(|start| start.dot).collect(),
@@ -189,7 +186,7 @@ impl Hub {
         self.supervisor.removed(key, dots);
         if !self.registry.record(key).is_some_and(|record| record.is_declared()) {
             self.supervisor.forget(key);
-            self.failing.forget(key);
+            self.supervisor.failing.forget(key);
             self.migrations.arrived(key);
             self.refuse_waiting(step, key);
         }
@@ -205,7 +202,7 @@ impl Hub {
         let removed = self.registry.remove(key, dot);
         let is_new = removed.is_some() || unheard_of;
         if is_new && removed.as_ref().is_none_or(|start| start.spec.restart != Restart::Permanent) {
-            self.tombstones.add(key, dot, now);
+            self.replication.tombstones.add(key, dot, now);
         }
         if removed.is_some() {
             self.is_decided(dot);
@@ -223,7 +220,7 @@ impl Hub {
 
     pub(crate) fn is_mine(&self, dot: Dot) -> bool {
         let origin = self.registry.origin_of(dot);
-        origin.node == self.me.node && origin.boot == self.mints
+        origin.node == self.me.node && origin.boot == self.part.mints()
     }
 
     /// What this node hands out from now on is higher.
@@ -232,7 +229,7 @@ impl Hub {
         if self.is_sabotaged(crate::config::Sabotage::IgnoreTokens) {
             return;
         }
-        self.token = self.token.max(token.min(1 << 62));
+        self.quorum.saw_token(token.min(1 << 62));
     }
 
     fn row_told(
@@ -259,7 +256,7 @@ impl Hub {
             row.host = host;
         }
         let before = self.registry.put_row(&key, row.clone()).or(replaced);
-        self.grants.claimed(&key, from, row.stamp());
+        self.placement.grants.claimed(&key, from, row.stamp());
         step.look_at(&key);
         let was_up = before.as_ref().is_some_and(|before| before.state == RowState::Running);
         let same = before.as_ref().is_some_and(|before| before.sequence == row.sequence);
@@ -295,6 +292,7 @@ impl Hub {
             peer.busy_at = step.now;
         }
         if row.state == RowState::Running {
+            self.receiver_serves(&key, &row);
             self.child_is_up(step, &key, &row);
             if restarted || replaced {
                 let pid = self.registry.pid(&row);
@@ -337,7 +335,7 @@ impl Hub {
     /// A copy serves, here or there.
     pub(crate) fn child_is_up(&mut self, step: &mut Step<'_>, key: &Key, row: &Row) {
         let pid = self.registry.pid(row);
-        self.failing.is_up(key, &pid.node);
+        self.supervisor.failing.is_up(key, &pid.node);
         self.changed(step, &key.id);
         #[cfg(feature = "sabotage")]
         if self.is_sabotaged(crate::config::Sabotage::HookTwice) {
@@ -361,19 +359,14 @@ impl Hub {
         step.look_at(key);
     }
 
-    /// A host's claim is no more: because the host said so (`confirmed`), or because it is gone itself.
+    /// Another member's claim is gone: by its own word (`confirmed`), or with the member.
     pub(crate) fn claim_gone(&mut self, step: &mut Step<'_>, key: &Key, row: &Row, confirmed: bool) {
-        if row.state == RowState::Running {
-            let pid = self.registry.pid(row);
-            self.changed(step, &key.id);
-            self.hook(step, HookEvent::ChildUnregistered { id: key.id.clone(), pid });
-        }
+        self.unregister(step, key, row, confirmed);
         if confirmed {
             let member = self.registry.host(row.host).member.clone();
-            self.grants.unclaimed(key, &member.node, row.sequence);
+            self.placement.grants.unclaimed(key, &member.node, row.sequence);
             self.giver_gone(step, key, &member, row);
         }
-        self.note_stopped(key, row, confirmed);
     }
 
     /// Whatever was declared first by a member that failed to start it: its request is told, and unless the user only
@@ -388,7 +381,7 @@ impl Hub {
     ) {
         let (key, reason) = (Key::new(id), crate::hub::bounded(reason));
         if self.registry.record(&key).is_some_and(|record| record.has(dot)) {
-            self.failing.note(&key, from, reason.clone());
+            self.supervisor.failing.note(&key, from, reason.clone());
         }
         self.copy_failed(step, &key, dot, from.clone(), ChildFailure::StartFailed(reason));
     }

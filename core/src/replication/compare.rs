@@ -8,13 +8,13 @@ use smallvec::SmallVec;
 
 use crate::config::limits;
 use crate::hashing::stable_hash;
-use crate::hub::Hub;
-use crate::hub::Step;
+use crate::hub::{Hub, Step};
 use crate::id::{Boot, Member, NodeId};
 use crate::message::{HubMessage, WireAssign, WireContext, WireDot, WireEntry, WireSeen};
 use crate::registry::{ALL, BUCKETS, Context, Dot, Key, RangeStart, Registry};
 use crate::replication::apply::resolve;
 use crate::replication::outbox::Table;
+use crate::replication::recipients::choose;
 
 /// Bytes of a listing after which it is cut (one more entry may add [`limits::SPEC`]).
 pub(crate) const LISTING_BYTES: usize = 192 << 10;
@@ -51,9 +51,31 @@ pub(crate) struct Taken {
 }
 
 impl Hub {
+    /// Once an interval, what was declared is compared with every member, or under gossip with some.
+    pub(crate) fn sync(&mut self, step: &mut Step<'_>) {
+        // A strategy of one's own that has changed its mind must not have members compare without a pause.
+        let sync_interval = self.config.synchronization.sync_interval().max(core::time::Duration::from_millis(1));
+        self.replication.sync_at = step.now + sync_interval;
+        #[cfg(feature = "sabotage")]
+        {
+            let late = self.compare_wrongly(step);
+            self.replication.sync_at += late;
+        }
+        let accepted = self.peers.iter().filter(|(_, peer)| peer.is_accepted()).map(|(node, _)| (node.clone(), ()));
+        let most = self.config.synchronization.recipients().unwrap_or(usize::MAX);
+        for (node, ()) in choose(accepted.collect(), &self.me.node, step.now.0, most) {
+            self.replication.pulls.want(&node);
+        }
+        // Who counts, and for what, may have changed in ways that no acknowledgement tells of.
+        self.requests.recount();
+        self.compact();
+        self.replication.tombstones.expire(step.now);
+        self.supervisor.prune(step.now, self.config.restart_window);
+    }
+
     /// Begins the next comparison that is wanted.
     pub(crate) fn begin_pull(&mut self, step: &mut Step<'_>) {
-        if let Some(peer) = self.pulls.begin(step.now) {
+        if let Some(peer) = self.replication.pulls.begin(step.now) {
             self.ask(step, &peer);
         }
     }
@@ -61,9 +83,11 @@ impl Hub {
     /// Asks a peer what comes next in the comparison with it: whether there is a difference, then for each range that differs.
     pub(crate) fn ask(&mut self, step: &mut Step<'_>, peer: &NodeId) {
         let to = self.peers.get(peer).filter(|peer| peer.is_accepted()).map(|peer| peer.member.clone());
-        let (Some(to), Some(round)) = (to, self.pulls.of(peer)) else { return self.pulls.forget(peer) };
+        let (Some(to), Some(round)) = (to, self.replication.pulls.of(peer)) else {
+            return self.replication.pulls.forget(peer);
+        };
         let body = match (round.number, round.ranges.front()) {
-            (round, None) => HubMessage::Pull { round, root: self.registry.root(), lives: self.lives.print() },
+            (round, None) => HubMessage::Pull { round, root: self.registry.root(), lives: self.part.lives().print() },
             (round, Some(&(from, to))) => {
                 let mut context = self.wire_context(round, |life| self.registry.carries(life));
                 self.claim_starts_at(&mut context, from);
@@ -81,8 +105,8 @@ impl Hub {
 
     pub(crate) fn pull_asked(&mut self, step: &mut Step<'_>, from: &Member, round: u32, (root, lives): (u64, u64)) {
         let mut context = self.wire_context(round, |life| self.registry.carries(life));
-        if lives != self.lives.print() {
-            context.names = self.lives.told();
+        if lives != self.part.lives().print() {
+            context.names = self.part.lives().told();
         }
         let body = if root == self.registry.root() {
             HubMessage::Same { round, context }
@@ -94,7 +118,7 @@ impl Hub {
 
     pub(crate) fn pull_same(&mut self, step: &mut Step<'_>, from: &Member, round: u32, context: &WireContext) {
         let context = self.answer_context(&from.node, context);
-        if let Some(round) = self.pulls.unanswered(&from.node, round) {
+        if let Some(round) = self.replication.pulls.unanswered(&from.node, round) {
             round.context = Some(context);
             round.ranges.clear();
             if let Some(peer) = self.peers.get_mut(&from.node) {
@@ -125,7 +149,7 @@ impl Hub {
                 _ => ranges.push((first, last)),
             }
         }
-        if let Some(round) = self.pulls.unanswered(&from.node, round) {
+        if let Some(round) = self.replication.pulls.unanswered(&from.node, round) {
             round.context = Some(context);
             round.ranges = ranges.into();
             self.next_range(step, from);
@@ -134,7 +158,7 @@ impl Hub {
 
     /// Asks for the next range that differs; after the last, all that the other had seen has been compared.
     fn next_range(&mut self, step: &mut Step<'_>, from: &Member) {
-        let Some(round) = self.pulls.take(&from.node) else { return };
+        let Some(round) = self.replication.pulls.take(&from.node) else { return };
         if round.ranges.is_empty() {
             if let Some(seen) = &round.context {
                 self.registry.join_context(seen);
@@ -145,7 +169,7 @@ impl Hub {
             }
             return self.join(step);
         }
-        self.pulls.go_on(round, step.now);
+        self.replication.pulls.go_on(round, step.now);
         self.ask(step, &from.node);
     }
 
@@ -184,14 +208,14 @@ impl Hub {
 
     pub(crate) fn pull_listing(&mut self, step: &mut Step<'_>, from: &Member, round: u32, listing: Listing) {
         let (first, last) = listing.range;
-        let Some(asked) = self.pulls.round(&from.node, round) else { return };
+        let Some(asked) = self.replication.pulls.round(&from.node, round) else { return };
         if !asked.ranges.front().is_some_and(|range| range.0 == first && first <= last && last <= range.1) {
             return;
         }
         let end = asked.ranges.pop_front().map_or(last, |range| range.1);
         let Taken { to: last, before, lacking } = self.take_listing(step, first, last, &listing);
         self.repeat_removals(&listing);
-        let Some(asked) = self.pulls.round(&from.node, round) else { return };
+        let Some(asked) = self.replication.pulls.round(&from.node, round) else { return };
         if last < end {
             asked.ranges.push_front((last + 1, end));
         }
@@ -216,7 +240,7 @@ impl Hub {
             let Some(dot) = resolve(&origins, entry.dot) else { continue };
             let declared = self.registry.record(&Key::new(&entry.spec.id)).is_some_and(|record| record.has(dot));
             if !declared && self.registry.context().covers(dot) {
-                self.op += 1;
+                self.replication.count_op();
                 self.outbox.stop(&self.registry, &entry.spec.id, &[dot]);
             }
         }
@@ -258,13 +282,14 @@ impl Hub {
             seen.truncate(limits::BATCH);
         }
         let seen = seen.into_iter().map(|(_, seen)| seen).collect();
-        WireContext { seen, lives: self.lives.print(), names: Vec::new() }
+        WireContext { seen, lives: self.part.lives().print(), names: Vec::new() }
     }
 
     /// All that this node has seen, in parts of which each fits into a message; the first has the lives of all names.
     pub(crate) fn whole_context(&self) -> VecDeque<WireContext> {
         let mut parts = VecDeque::new();
-        let mut part = WireContext { seen: Vec::new(), lives: self.lives.print(), names: self.lives.told() };
+        let mut part =
+            WireContext { seen: Vec::new(), lives: self.part.lives().print(), names: self.part.lives().told() };
         let mut bytes = 0;
         for (_, WireSeen { origin, upto, beyond }) in self.seen(usize::MAX) {
             let mut later = beyond.chunks(MOST_BEYOND);
@@ -335,7 +360,7 @@ impl Hub {
         let mut context = Context::default();
         for seen in &wire.seen {
             if seen.upto == ALL && seen.origin.boot <= Boot::MAX {
-                if seen.origin.node == self.me.node && seen.origin.boot >= self.mints {
+                if seen.origin.node == self.me.node && seen.origin.boot >= self.part.mints() {
                     self.mint_above(seen.origin.boot);
                 }
                 self.registry.close_in(&mut context, &seen.origin.node, seen.origin.boot);
@@ -348,10 +373,10 @@ impl Hub {
             for &counter in seen.beyond.iter().filter(|counter| **counter < Dot::END) {
                 context.insert(Dot::new(origin, counter));
             }
-            if seen.origin.node == self.me.node && seen.origin.boot == self.mints {
+            if seen.origin.node == self.me.node && seen.origin.boot == self.part.mints() {
                 // Starts of ours that we forgot (no disk, and a boot given twice): never mint their numbers again.
                 let last = seen.beyond.last().copied().unwrap_or(0).max(seen.upto);
-                self.counter = self.counter.max(last.min(Dot::END - 1));
+                self.replication.counter = self.replication.counter.max(last.min(Dot::END - 1));
             }
         }
         context

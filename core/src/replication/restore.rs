@@ -2,11 +2,8 @@
 
 use alloc::vec::Vec;
 
-use crate::hub::Hub;
-use crate::hub::Step;
-use crate::hub::readiness::WasReady;
+use crate::hub::{Hub, Step};
 use crate::id::{Boot, Member};
-use crate::message::Phase;
 use crate::registry::Context;
 use crate::replication::compare::{LISTING_BYTES, Listing};
 use crate::replication::outbox::Table;
@@ -19,7 +16,7 @@ impl Hub {
     /// Begins to save what is declared. Nothing changes.
     #[must_use]
     pub fn begin_saving(&self) -> Saving {
-        let by = Member { node: self.me.node.clone(), boot: self.mints };
+        let by = Member { node: self.me.node.clone(), boot: self.part.mints() };
         Saving { by, contexts: self.whole_context(), next: Some(0) }
     }
 
@@ -40,7 +37,7 @@ impl Hub {
         Some(SavedPart {
             hub: self.config.id.clone(),
             by: saving.by.clone(),
-            token: self.token,
+            token: self.quorum.token(),
             lineage: self.quorum.memory.known().lineage,
             range: (from, listing.to),
             context,
@@ -54,7 +51,7 @@ impl Hub {
     #[must_use]
     pub fn saved_print(&self) -> u64 {
         let lineage = u64::from(self.quorum.memory.known().lineage).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        self.registry.root() ^ self.registry.context().print() ^ self.lives.print() ^ lineage
+        self.registry.root() ^ self.registry.context().print() ^ self.part.lives().print() ^ lineage
     }
 
     pub(crate) fn restore(&mut self, step: &mut Step<'_>, part: SavedPart) -> Result<(), RestoreError> {
@@ -62,39 +59,32 @@ impl Hub {
             return Err(RestoreError::OtherHub { hub: self.config.id.clone(), of: part.hub });
         }
         let (from, to) = part.range;
-        if from > to || (from != 0 && from != self.restored_to) {
-            return Err(RestoreError::OutOfOrder { begins: from, expected: self.restored_to });
+        if from > to || (from != 0 && from != self.replication.restored_to) {
+            return Err(RestoreError::OutOfOrder { begins: from, expected: self.replication.restored_to });
         }
-        self.restored_to = to.wrapping_add(1);
+        self.replication.restored_to = to.wrapping_add(1);
         // The boots that this name went by: where one is not below, its clock was set back. It may have been raised above the one
         // that it minted with.
         let went_by = part.context.names.iter().map(|life| &life.member).chain([&part.by]);
         let earlier = went_by.filter(|by| by.node == self.me.node && by.boot <= Boot::MAX).map(|by| by.boot).max();
-        self.outlived = self.outlived.max(earlier.filter(|boot| *boot >= self.me.boot));
+        self.part.outlive(earlier.filter(|boot| *boot >= self.me.boot));
         if from == 0 {
-            self.token = self.token.max(part.token.saturating_add(TOKENS).min(1 << 62));
+            self.quorum.saw_token(part.token.saturating_add(TOKENS).min(1 << 62));
             self.quorum.memory.continue_lineage(part.lineage);
             self.lives_told(&self.me.node.clone(), &part.context.names);
         }
         if !part.entries.is_empty() {
-            self.grace = Some(step.now + self.config.recovery_grace);
-            if self.phase == Phase::Ready && self.peers.is_empty() && self.registry.is_empty() {
-                // It looks for nobody and takes part already: but others may look for it.
-                self.phase = Phase::Joining;
-                (self.acts_since, self.ready_op) = (None, u64::MAX);
-                self.was_ready = WasReady::default();
-                self.refresh_view(step);
-            }
+            self.await_recovery(step);
         }
         let last = part.is_last();
         let SavedPart { mut context, origins, entries, assigns, .. } = part;
         if from == 0 {
-            self.restored_context.clear();
+            self.replication.restored_context.clear();
         }
-        if !self.restored_context.ends_with(&context.seen) {
-            self.restored_context.append(&mut context.seen);
+        if !self.replication.restored_context.ends_with(&context.seen) {
+            self.replication.restored_context.append(&mut context.seen);
         }
-        context.seen = core::mem::take(&mut self.restored_context);
+        context.seen = core::mem::take(&mut self.replication.restored_context);
         let listing = Listing { range: (from, to), context, origins, dots: Vec::new(), entries, assigns };
         let mut next = Some(from);
         while let Some(from) = next {
@@ -104,7 +94,7 @@ impl Hub {
             let seen = self.context(&listing.context);
             self.registry.join_context(&seen);
         } else {
-            self.restored_context = listing.context.seen;
+            self.replication.restored_context = listing.context.seen;
         }
         Ok(())
     }
@@ -208,7 +198,7 @@ mod tests {
         // A boot that is none has no effect, and the starts are taken all the same.
         let by = Member { boot: Boot(u64::MAX), ..part.by.clone() };
         assert_eq!(restore(&mut later, &SavedPart { by, ..part }), Ok(()));
-        assert_eq!((later.registry().len(), later.outlived), (1, None));
+        assert_eq!((later.registry().len(), later.part.clone().take_outlived()), (1, None));
     }
 
     /// Found by reading: of thousands that had been stopped, those beyond what is removed in one step came back.
@@ -258,7 +248,7 @@ mod tests {
         }
         let told = |hub: &Hub| hub.whole_context().into_iter().flat_map(|part| part.seen).collect::<Vec<_>>();
         assert_eq!(told(&later), told(&hub));
-        assert_eq!(later.restored_context, []);
+        assert_eq!(later.replication.restored_context, []);
     }
 
     /// The hub goes on between two parts: what is stopped then is not restored, what is started is in a later part or unknown,

@@ -11,8 +11,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use crate::config::Synchronization;
-use crate::hub::Hub;
-use crate::hub::Step;
+use crate::hub::{Hub, Step};
 use crate::id::{Member, NodeId};
 use crate::message::{Batch, HubMessage};
 use crate::replication::recipients::{Told, choose};

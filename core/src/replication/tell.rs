@@ -3,9 +3,8 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use crate::hub::Hub;
-use crate::hub::Step;
 use crate::hub::work::Job;
+use crate::hub::{Hub, Step};
 use crate::id::{ChildId, NodeId};
 use crate::message::{Batch, HubMessage, Snapshot};
 use crate::registry::{Dot, Key};
@@ -18,20 +17,25 @@ impl Hub {
     /// Sends what the steps since the last time have gathered, goes on with listings under way, and acknowledges what
     /// has come: in this order, so that whoever is acknowledged knows what was made of it.
     pub(crate) fn flush(&mut self, step: &mut Step<'_>) {
-        if self.has_something_to_tell() && step.now >= self.pace.next() {
-            self.pace.told(step.now);
+        if self.has_something_to_tell() && step.now >= self.replication.pace.next() {
+            self.replication.pace.told(step.now);
             self.tell(step);
         }
         if !self.outbox.is_empty() {
             return;
         }
-        for node in core::mem::take(&mut self.acks) {
+        for node in core::mem::take(&mut self.replication.acks) {
             let Some(peer) = self.peers.get_mut(&node) else { continue };
             if let Some((epoch, number)) = peer.ack.take() {
                 let (to, told) = (peer.member.clone(), peer.told());
                 self.send(step, &to, HubMessage::BatchAck { epoch, number, told });
             }
         }
+    }
+
+    /// When the changes that wait are broadcast.
+    pub(crate) fn broadcast_at(&self) -> Option<Time> {
+        self.has_something_to_tell().then(|| self.replication.pace.next())
     }
 
     fn tell(&mut self, step: &mut Step<'_>) {
@@ -41,14 +45,14 @@ impl Hub {
             let batches = self.outbox.take();
             let last = batches.len().saturating_sub(1);
             for (at, (mut batch, bytes)) in batches.into_iter().enumerate() {
-                self.log += u64::from(gossip);
-                batch.log = self.log;
-                let op = if at == last { self.op } else { 0 };
+                self.replication.log += u64::from(gossip);
+                batch.log = self.replication.log;
+                let op = if at == last { self.replication.op() } else { 0 };
                 self.spread(step, &nodes, &Arc::new(batch), bytes, op);
             }
         }
-        if !self.listing.is_empty() {
-            for node in self.listing.clone() {
+        if !self.replication.listing.is_empty() {
+            for node in self.replication.listing.clone() {
                 self.list_rows(step, &node);
             }
         }
@@ -61,7 +65,7 @@ impl Hub {
     /// Whether a listing can go on at once.
     pub(crate) fn has_rows_to_list(&self) -> bool {
         let out = |node: &NodeId| self.peers.get(node).filter(|peer| peer.is_accepted())?.out.as_ref();
-        self.listing.iter().any(|node| out(node).is_some_and(|out| out.listing_from().is_some()))
+        self.replication.listing.iter().any(|node| out(node).is_some_and(|out| out.listing_from().is_some()))
     }
 
     /// Gives a member the next batch of its stream, by which it has all changes up to `op`: of several that belong together
@@ -82,9 +86,9 @@ impl Hub {
     pub(crate) fn begin_epoch(&mut self, step: &mut Step<'_>, node: &NodeId, above: u32) {
         let Some(peer) = self.peers.get_mut(node) else { return };
         // Nobody can have begun so many: a number near the end would leave no room for the next ones.
-        self.epoch = self.epoch.max(above.min(u32::MAX / 2)) + 1;
-        peer.out = Some(Outbound::new(self.epoch, self.config.window(), step.now));
-        self.listing.insert(node.clone());
+        self.replication.epoch = self.replication.epoch.max(above.min(u32::MAX / 2)) + 1;
+        peer.out = Some(Outbound::new(self.replication.epoch, self.config.window(), step.now));
+        self.replication.listing.insert(node.clone());
         let mut opening = Outbox::of(&self.config);
         let phase = self.phase_to_greet_with();
         opening.phase(phase);
@@ -92,12 +96,12 @@ impl Hub {
             self.outbox.phase(self.phase);
         }
         opening.attributes(self.attributes.clone());
-        if let Some(pause) = &self.pause {
+        if let Some(pause) = self.placement.pause() {
             opening.pause(pause.clone());
         }
         self.open_with(node, opening, (0, 0));
         self.open(step, node);
-        if self.grants.involve(node) {
+        if self.placement.grants.involve(node) {
             // The old stream may have lost a grant, or the claim that came of one.
             self.renew_view(step, self.view.epoch() + 1);
         }
@@ -111,7 +115,7 @@ impl Hub {
         }
         let next = |hub: &mut Self| hub.peers.get_mut(node)?.out.as_mut()?.next_opening();
         while let Some((batch, bytes, last)) = next(self) {
-            let op = if last { self.op } else { 0 };
+            let op = if last { self.replication.op() } else { 0 };
             self.push(step, node, &batch, bytes, op);
         }
     }
@@ -197,19 +201,19 @@ impl Hub {
         let mut batches = part.take();
         let end = batches.len().saturating_sub(1);
         for (at, (batch, _)) in batches.iter_mut().enumerate() {
-            (batch.snapshot, batch.log) = (Snapshot::Part, self.log);
+            (batch.snapshot, batch.log) = (Snapshot::Part, self.replication.log);
             if complete && at == end {
-                (batch.snapshot, batch.token) = (Snapshot::Last, self.token);
+                (batch.snapshot, batch.token) = (Snapshot::Last, self.quorum.token());
             }
         }
         for (batch, bytes) in batches {
-            self.push(step, node, &Arc::new(batch), bytes, self.op);
+            self.push(step, node, &Arc::new(batch), bytes, self.replication.op());
         }
         if let Some(out) = self.peers.get_mut(node).and_then(|peer| peer.out.as_mut()) {
             out.listed_to((!complete).then_some(last));
         }
         if complete {
-            self.listing.remove(node);
+            self.replication.listing.remove(node);
         }
     }
 
@@ -231,7 +235,7 @@ impl Hub {
             Arrival::Gap => return peer.inb.hold(epoch, number, batch),
             Arrival::Again(upto) => {
                 peer.ack = Some((epoch, upto));
-                self.acks.push(from.clone());
+                self.replication.acks.push(from.clone());
                 return;
             }
             Arrival::Lost => {
@@ -253,7 +257,7 @@ impl Hub {
                 return self.apply(step, from, &batch);
             }
             peer.ack = Some((epoch, number));
-            self.acks.push(from.clone());
+            self.replication.acks.push(from.clone());
             self.apply(step, from, &batch);
             // Applying may have dropped the member, or begun with another life of it.
             next = self.peers.get_mut(from).and_then(|peer| peer.inb.next_held());
@@ -272,7 +276,7 @@ impl Hub {
         for gone in peer.inb.begin(epoch, staged, |host| registry.rows_of(host) == 0) {
             self.retire(gone, &member);
         }
-        self.pulls.want(from);
+        self.replication.pulls.want(from);
         if had_installed {
             self.doubt_view(step, from);
         }
@@ -305,7 +309,7 @@ impl Hub {
         let before = peer.heard_op();
         if peer.heard() {
             self.requests.acked(before, peer.heard_op());
-            let freed = self.grants.acknowledged(from, peer.heard_op());
+            let freed = self.placement.grants.acknowledged(from, peer.heard_op());
             self.work.add_ranges(freed.iter().map(|key| (key.hash, key.hash)), Job::Reconcile);
         }
     }

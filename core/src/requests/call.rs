@@ -9,8 +9,7 @@ use smol_str::{SmolStr, format_smolstr};
 
 use crate::config::limits;
 use crate::effect::Effect;
-use crate::hub::Hub;
-use crate::hub::Step;
+use crate::hub::{Hub, Step};
 use crate::id::{ChildId, Member, NodeId, RequestId};
 use crate::input::{CallKey, Queued};
 use crate::message::{HubMessage, Phase, RowState};

@@ -3,8 +3,7 @@
 use smallvec::SmallVec;
 
 use crate::hashing::Subject;
-use crate::hub::Hub;
-use crate::hub::Step;
+use crate::hub::{Hub, Step};
 use crate::id::{NodeId, Pid};
 use crate::message::RowState;
 use crate::registry::{Dot, Key, Record, Row};

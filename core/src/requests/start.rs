@@ -8,8 +8,7 @@ use smol_str::format_smolstr;
 
 use crate::config::{Distribution, limits};
 use crate::effect::Effect;
-use crate::hub::Hub;
-use crate::hub::Step;
+use crate::hub::{Hub, Step};
 use crate::id::{Member, RequestId};
 use crate::members::peer::Peer;
 use crate::message::{Assignment, Phase};
@@ -145,7 +144,7 @@ impl Hub {
     }
 
     fn mint_slice(&mut self, step: &mut Step<'_>, number: Number, most: usize) -> usize {
-        let me = Member { node: self.me.node.clone(), boot: self.mints };
+        let me = Member { node: self.me.node.clone(), boot: self.part.mints() };
         let Some(origin) = self.registry.origin(&me) else { return most };
         let Some(Open::Start(start)) = self.requests.get_mut(number) else { return 0 };
         // What is told at one time has to fit into what a member can be sent.
@@ -179,10 +178,9 @@ impl Hub {
         if exists {
             return start.refused(spec.id, ChildFailure::AlreadyStarted);
         }
-        self.counter += 1;
-        self.op += 1;
-        let dot = Dot::new(origin, self.counter);
-        let at = start.minted(spec.id.clone(), dot, self.op);
+        self.replication.count_op();
+        let dot = Dot::new(origin, self.replication.mint());
+        let at = start.minted(spec.id.clone(), dot, self.replication.op());
         let nodes = start.mapping.remove(&spec.id);
         #[cfg(feature = "sabotage")]
         let nodes = nodes.map(|nodes| {
@@ -213,7 +211,7 @@ impl Hub {
     pub(crate) fn removed_of_late(&self, key: &Key) -> SmallVec<[Dot; 1]> {
         let record = self.registry.record(key);
         let run = record.map_or(&[][..], |record| record.rows()).iter().map(Row::dot);
-        let jobs = self.tombstones.of(key).rev().take(JOBS);
+        let jobs = self.replication.tombstones.of(key).rev().take(JOBS);
         let mut removed = SmallVec::new();
         for dot in run.chain(jobs) {
             let is_declared = record.is_some_and(|record| record.has(dot));
@@ -347,6 +345,18 @@ impl Hub {
     fn leave_rest(&mut self, number: Number) {
         if self.requests.is_undoing(number) || (self.phase != Phase::Leaving && !self.quorum.locked) {
             self.requests.leave_rest(number);
+        }
+    }
+
+    pub(crate) fn expire_requests(&mut self, step: &mut Step<'_>) {
+        for _ in 0..self.config.slice() {
+            let Some(number) = self.requests.next_expired(step.now) else { break };
+            if self.requests.is_rest(number) && (!self.quorum.locked || self.requests.is_undoing(number)) {
+                // Its caller was answered, and the rest is done without a deadline.
+                self.requests.put_off(number, step.now + core::time::Duration::from_secs(1));
+            } else {
+                self.expire_request(step, number);
+            }
         }
     }
 

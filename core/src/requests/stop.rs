@@ -6,8 +6,7 @@ use smallvec::SmallVec;
 
 use crate::config::limits;
 use crate::effect::Effect;
-use crate::hub::Hub;
-use crate::hub::Step;
+use crate::hub::{Hub, Step};
 use crate::id::{ChildId, NodeId, RequestId};
 use crate::message::Phase;
 use crate::registry::{Dot, Key, Row};
@@ -54,7 +53,7 @@ impl Hub {
             }
         }
         if let Some(Open::Stop(stop)) = self.requests.get_mut(number) {
-            stop.op = self.op;
+            stop.op = self.replication.op();
             if let Some(id) = stop.reply.take_if(|_| !stop.wait && !more) {
                 answer_stopped(step, id, StopOutcome::Initiated);
             }
@@ -82,7 +81,7 @@ impl Hub {
 
     /// This node removes starts of a child, for a user or because the child is done.
     pub(crate) fn retract(&mut self, step: &mut Step<'_>, key: &Key, dots: &[Dot]) {
-        self.op += 1;
+        self.replication.count_op();
         self.outbox.stop(&self.registry, &key.id, dots);
         self.undeclare(step, key, dots);
     }

@@ -4,8 +4,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use crate::effect::{Effect, StopReason};
-use crate::hub::Hub;
-use crate::hub::Step;
+use crate::hub::{Hub, Step};
 use crate::spec::ChildSpec;
 
 impl Hub {
@@ -13,8 +12,8 @@ impl Hub {
     pub(crate) fn give_out(&mut self, step: &mut Step<'_>, starting: Vec<Effect>) {
         for effect in starting {
             match effect {
-                Effect::Start { hub, spec, pid, .. } if self.alters.is_wanted() => {
-                    self.alters.ask(pid.sequence, spec.clone(), step.now);
+                Effect::Start { hub, spec, pid, .. } if self.supervisor.alters.is_wanted() => {
+                    self.supervisor.alters.ask(pid.sequence, spec.clone(), step.now);
                     step.fx.push(Effect::Alter { hub, pid, spec });
                 }
                 effect => step.fx.push(effect),
@@ -24,7 +23,7 @@ impl Hub {
 
     pub(crate) fn child_altered(&mut self, step: &mut Step<'_>, sequence: u64, answer: Arc<ChildSpec>) {
         if self.may_still_start(step, sequence)
-            && let Some(spec) = self.alters.answered(sequence, answer)
+            && let Some(spec) = self.supervisor.alters.answered(sequence, answer)
         {
             self.start_altered(step, sequence, spec);
         }
@@ -32,21 +31,21 @@ impl Hub {
 
     /// Handlers that take too long are not waited for.
     pub(crate) fn expire_alters(&mut self, step: &mut Step<'_>) {
-        while let Some(sequence) = self.alters.expired(step.now) {
+        while let Some(sequence) = self.supervisor.alters.expired(step.now) {
             if self.may_still_start(step, sequence)
-                && let Some(spec) = self.alters.take(sequence)
+                && let Some(spec) = self.supervisor.alters.take(sequence)
             {
                 self.start_altered(step, sequence, spec);
             }
             // Whatever became of it, it waits no longer.
-            self.alters.forget(sequence);
+            self.supervisor.alters.forget(sequence);
         }
     }
 
     /// Whether an instance that waits may be started now as it might have been when it was asked about. Much can have
     /// happened since: one that may not is given up, and is looked at again like any child that does not run.
     fn may_still_start(&mut self, step: &mut Step<'_>, sequence: u64) -> bool {
-        if !self.alters.is_asked(sequence) {
+        if !self.supervisor.alters.is_asked(sequence) {
             return false;
         }
         let Some(key) = self.supervisor.get(sequence).map(|local| local.key.clone()) else { return false };

@@ -3,29 +3,35 @@
 use alloc::vec::Vec;
 
 use crate::effect::Effect;
-use crate::hook::{HookEvent, TopologyChange};
+use crate::hook::HookEvent;
 use crate::hub::{Hub, Step};
 use crate::id::{ChildId, NodeId, Pid};
-use crate::registry::Key;
+use crate::message::RowState;
+use crate::registry::{Key, Row};
 
 impl Hub {
     pub(super) fn note_moving(&mut self, step: &mut Step<'_>, key: &Key) {
         let Some(owner) = self.successor(key) else { return };
         if step.moving.is_empty() {
             // The end of the redistribution may be told in this very step.
-            let event = match (self.came.is_empty(), self.went.is_empty()) {
-                (false, _) => Some(TopologyChange::NodeUp),
-                (true, false) => Some(TopologyChange::NodeDown),
-                (true, true) => None,
-            };
-            step.moving_at = (step.fx.len(), event);
+            step.moving_at = (step.fx.len(), self.topology_change());
         }
         step.moving.push((owner, key.id.clone()));
     }
 
+    /// A row is gone, here or elsewhere.
+    pub(crate) fn unregister(&mut self, step: &mut Step<'_>, key: &Key, row: &Row, confirmed: bool) {
+        if row.state == RowState::Running {
+            let pid = self.registry.pid(row);
+            self.changed(step, &key.id);
+            self.hook(step, HookEvent::ChildUnregistered { id: key.id.clone(), pid });
+        }
+        self.note_stopped(key, row, confirmed);
+    }
+
     /// An instance of this node serves no longer, although it has yet to end.
     pub(crate) fn child_is_hidden(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        let pid = Pid { node: self.me.node.clone(), boot: self.minted, sequence };
+        let pid = Pid { node: self.me.node.clone(), boot: self.part.minted(), sequence };
         self.changed(step, &key.id);
         self.hook(step, HookEvent::ChildUnregistered { id: key.id.clone(), pid });
     }

@@ -5,8 +5,7 @@ use smol_str::SmolStr;
 
 use crate::effect::StopReason;
 use crate::hook::{HookEvent, StartedChild};
-use crate::hub::Hub;
-use crate::hub::Step;
+use crate::hub::{Hub, Step};
 use crate::id::Pid;
 use crate::input::{ChildEvent, ExitReason};
 use crate::message::RowState;
@@ -95,7 +94,7 @@ impl Hub {
             }
             return;
         }
-        self.failing.note(&key, &self.me.node, reason.clone());
+        self.supervisor.failing.note(&key, &self.me.node, reason.clone());
         let failure = ChildFailure::StartFailed(reason.clone());
         self.hook(step, HookEvent::ChildStartFailed { id: key.id.clone(), reason: failure.clone() });
         self.plan_restart(step, &key, Some(dot));
@@ -141,7 +140,7 @@ impl Hub {
         }
         if !(is_over || stopped || stood_by || given) {
             self.end_failed(step, &key, sequence);
-            self.failing.note(&key, &self.me.node, words(reason));
+            self.supervisor.failing.note(&key, &self.me.node, words(reason));
             return self.plan_restart(step, &key, dot);
         }
         let Some((_, row)) = self.end_instance(step, sequence) else { return };

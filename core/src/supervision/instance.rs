@@ -2,7 +2,7 @@
 
 use smol_str::SmolStr;
 
-use crate::config::limits;
+use crate::config::{Way, limits};
 use crate::effect::{Effect, StopReason};
 use crate::handover::Taker;
 use crate::hub::{Hub, Step};
@@ -24,7 +24,7 @@ impl Hub {
         let sequence = match reserved {
             Some(sequence) => self.supervisor.launch(sequence),
             None => {
-                self.grants.done(key);
+                self.placement.grants.done(key);
                 self.supervisor.add(key.clone())
             }
         };
@@ -57,8 +57,8 @@ impl Hub {
     /// confirmed once more, and the child waits for that.
     pub(crate) fn take_token(&mut self, key: &Key) -> Option<u64> {
         #[cfg(feature = "sabotage")]
-        if self.is_sabotaged(crate::config::Sabotage::RepeatTokens) && self.token > 0 {
-            return Some(self.token);
+        if self.is_sabotaged(crate::config::Sabotage::RepeatTokens) && self.quorum.token() > 0 {
+            return Some(self.quorum.token());
         }
         if self.quorum.needed().is_some() && !self.quorum.is_leased() {
             // No view has been confirmed yet that would say it: an earlier life may have known of a reset.
@@ -66,7 +66,7 @@ impl Hub {
         }
         let token = self.next_token();
         match token {
-            Some(token) => self.token = token,
+            Some(token) => self.quorum.saw_token(token),
             None => {
                 self.view.reopen();
                 self.work.wait(key);
@@ -86,11 +86,11 @@ impl Hub {
     /// The next token, if this node may hand one out.
     pub(crate) fn next_token(&self) -> Option<u64> {
         if !self.quorum.is_leased() {
-            return Some(self.token + 1);
+            return Some(self.quorum.token() + 1);
         }
         // Tokens begin anew since an operator's reset: others may hand out such ones already.
         let is_old = self.quorum.lineage < self.quorum.memory.known().lineage;
-        tokens::next(self.quorum.ballot, self.token).filter(|_| !is_old)
+        tokens::next(self.quorum.ballot, self.quorum.token()).filter(|_| !is_old)
     }
 
     pub(crate) fn stop_instance(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, why: StopReason) {
@@ -116,11 +116,17 @@ impl Hub {
         // It serves no more, so that nothing of what it has yet to handle comes back to it.
         self.registry.edit_mine(key, |row| row.state = RowState::Stopping);
         self.leave_source(step, key, sequence);
-        self.publish_once(key);
+        // A later home must not take it for the copy that goes on, and end the other one. Stops and plain cold moves have no other.
+        let is_plain = |way: Way| !way.hot && !way.hands_over;
+        if why == StopReason::Stopped || why == StopReason::Moved && is_plain(self.way(key)) {
+            self.publish_once(key);
+        } else {
+            self.publish(key);
+        }
         if was_up {
             self.child_is_hidden(step, key, sequence);
         }
-        if self.alters.forget(sequence) {
+        if self.supervisor.alters.forget(sequence) {
             return self.child_start_failed(step, sequence, SmolStr::new_static("was stopped before it was started"));
         }
         step.fx.push(Effect::Stop { hub, id, sequence, why, deadline });
@@ -165,7 +171,7 @@ impl Hub {
         if self.is_sabotaged(crate::config::Sabotage::SilentEnd) {
             return Some((local, row));
         }
-        self.claim_gone(step, &key, &row, true);
+        self.unregister(step, &key, &row, true);
         Some((local, row))
     }
 

@@ -68,6 +68,8 @@ pub(crate) struct Supervisor {
     restarts: BTreeMap<Key, Restarts>,
     held: BTreeMap<Key, Time>,
     due: BTreeSet<(Time, Key)>,
+    pub(crate) failing: failing::Failing,
+    pub(crate) alters: alters::Alters,
     /// Instances that were looked at among others.
     pub(crate) looks: Looks,
 }

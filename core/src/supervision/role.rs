@@ -20,7 +20,7 @@ impl Hub {
         if role == Role::Active {
             self.retry_waiting(step, key);
         }
-        self.grants.done(key);
+        self.placement.grants.done(key);
         step.look_at(key);
     }
 

@@ -5,9 +5,8 @@ use alloc::vec::Vec;
 use crate::config::Migration;
 use crate::effect::Effect;
 use crate::hook::{HookEvent, TopologyChange};
-use crate::hub::Hub;
-use crate::hub::Step;
 use crate::hub::work::Job;
+use crate::hub::{Hub, Step};
 use crate::id::{Member, NodeId};
 use crate::members::peer::Peer;
 use crate::message::Phase;
@@ -18,6 +17,18 @@ impl Hub {
     /// Installs the view anew if its members have changed, or rebalancing was paused or resumed, and tells the others. Nothing
     /// is started or stopped for it before all have done the same.
     pub(crate) fn refresh_view(&mut self, step: &mut Step<'_>) {
+        while self.install_view(step) && self.apply_verdict(step) {}
+    }
+
+    /// Asks for the quorum's verdict: before a step does anything else, and whenever what it depends on has changed.
+    pub(crate) fn review(&mut self, step: &mut Step<'_>) {
+        if self.apply_verdict(step) {
+            self.refresh_view(step);
+        }
+    }
+
+    /// Says whether the members or the pause have changed.
+    fn install_view(&mut self, step: &mut Step<'_>) -> bool {
         let mut members = Members::new();
         let mut new = 0;
         for Peer { member, phase, attributes, .. } in self.peers.values().filter(|peer| peer.takes_part()) {
@@ -30,9 +41,10 @@ impl Hub {
         }
         let mine = Seat { boot: self.me.boot, phase: self.phase, attributes: self.attributes.clone() };
         members.insert(self.me.node.clone(), mine);
-        if members == *self.view.members() && self.pause == self.view.pause {
+        if members == *self.view.members() && *self.placement.pause() == self.view.pause {
             self.follow_epoch(step);
-            return self.hear_admitted(step);
+            self.hear_admitted(step);
+            return false;
         }
         let owners = |members: &Members| -> Vec<Member> {
             let owning = members.iter().filter(|(_, seat)| seat.owns());
@@ -47,7 +59,7 @@ impl Hub {
         let is_new = |node: &NodeId| !self.view.members().contains_key(node);
         let acted = |node: &NodeId| self.peers.get(node).is_some_and(|peer| peer.has_acted);
         let meets = members.keys().any(|node| is_new(node) && acted(node));
-        self.view.pause.clone_from(&self.pause);
+        self.view.pause.clone_from(self.placement.pause());
         self.view.install(members, step.now + self.barrier());
         self.view.meet(self.marked());
         if meets {
@@ -64,13 +76,13 @@ impl Hub {
         }
         step.installed = true;
         self.note_members(step, &lost);
-        self.came.extend(came);
-        self.went.extend(went);
+        self.view.came.extend(came);
+        self.view.went.extend(went);
         step.fx.push(Effect::ViewChanged { hub: Some(self.config.id.clone()) });
         self.begin_to_mark(step);
         self.requests.recount();
         self.hear_admitted(step);
-        self.review(step);
+        true
     }
 
     /// A member may have installed the same set under a higher epoch.
@@ -99,14 +111,14 @@ impl Hub {
 
     /// Ends the grants of the last view, and publishes all claims ahead of the mark of this one.
     fn begin_to_mark(&mut self, step: &mut Step<'_>) {
-        for (key, may_have_started) in self.grants.end() {
+        for (key, may_have_started) in self.placement.grants.end() {
             self.work.wait(&key);
             if may_have_started {
                 self.view.leave_behind(&key);
             }
         }
         (self.quorum.marked, self.quorum.mark_at) = (None, None);
-        self.claiming = Some(0);
+        self.view.claiming = Some(0);
         self.claim_starting(step);
     }
 
@@ -150,21 +162,21 @@ impl Hub {
     /// Instances that are still starting are claims, too: whoever counts on "all rows as of this view" must know. So the view is marked
     /// when all are told, a slice at a time.
     fn claim_starting(&mut self, step: &mut Step<'_>) {
-        let Some(from) = self.claiming else { return };
+        let Some(from) = self.view.claiming else { return };
         let starting = self.supervisor.starting_after(from).take(self.config.slice());
         let starting: Vec<(u64, Key)> = starting.map(|(sequence, key)| (sequence, key.clone())).collect();
-        self.claiming = starting.last().filter(|_| starting.len() == self.config.slice()).map(|(last, _)| *last);
+        self.view.claiming = starting.last().filter(|_| starting.len() == self.config.slice()).map(|(last, _)| *last);
         for (_, key) in starting {
             self.publish_once(&key);
         }
-        if self.claiming.is_none() {
+        if self.view.claiming.is_none() {
             self.mark_view(step);
         }
     }
 
     /// Whether more of them can be told at once.
     pub(crate) fn has_claims_to_tell(&self) -> bool {
-        self.claiming.is_some() && !self.outbox.is_full()
+        self.view.claiming.is_some() && !self.outbox.is_full()
     }
 
     pub(crate) fn go_on_claiming(&mut self, step: &mut Step<'_>) {
@@ -175,7 +187,7 @@ impl Hub {
 
     /// Every member has installed this view: what it moves can be moved.
     pub(crate) fn complete_view(&mut self, step: &mut Step<'_>) {
-        let all_have = self.claiming.is_none() && self.silent().next().is_none();
+        let all_have = self.view.claiming.is_none() && self.silent().next().is_none();
         if !self.view.is_complete() && all_have && self.confirms_view(step) {
             let ranges = self.view.completed(&self.registry.children(self.config.few()));
             let waiting = self.work.take_waiting().into_iter().chain(self.work.take_staying());
@@ -185,18 +197,28 @@ impl Hub {
                 self.work.add_ranges([(0, u64::MAX)], Job::Reconcile);
             }
         }
-        if self.view.is_complete() && self.work.is_empty() && self.is_redistributing() && !self.grants.are_expected() {
+        if self.view.is_complete()
+            && self.work.is_empty()
+            && self.is_redistributing()
+            && !self.placement.grants.are_expected()
+        {
             self.announce_redistributed(step);
         }
     }
 
+    /// Which way the owners have changed, while children are redistributed for that.
+    pub(crate) fn topology_change(&self) -> Option<TopologyChange> {
+        let change = if self.view.came.is_empty() { TopologyChange::NodeDown } else { TopologyChange::NodeUp };
+        self.is_redistributing().then_some(change)
+    }
+
     /// Whether owners have come or gone, and the hooks that end the redistribution have yet to run.
     pub(crate) fn is_redistributing(&self) -> bool {
-        !(self.came.is_empty() && self.went.is_empty())
+        !(self.view.came.is_empty() && self.view.went.is_empty())
     }
 
     fn announce_redistributed(&mut self, step: &mut Step<'_>) {
-        let (came, went) = (core::mem::take(&mut self.came), core::mem::take(&mut self.went));
+        let (came, went) = (core::mem::take(&mut self.view.came), core::mem::take(&mut self.view.went));
         for (event, nodes) in [(TopologyChange::NodeUp, &came), (TopologyChange::NodeDown, &went)] {
             if !nodes.is_empty() {
                 self.hook(step, HookEvent::PostRedistribution { event, nodes: names(nodes) });

@@ -80,7 +80,7 @@ pub(crate) struct View {
     candidates: Vec<Candidate>,
     hash: u64,
     /// The last pause or resume. Each makes another view, and so ends all grants at once.
-    pub(crate) pause: Option<Pause>,
+    pause: Option<Pause>,
     /// Grows with each view that is installed here. Members that install the same set agree on one, so that what they have said of an
     /// earlier view of the same set counts for nothing.
     epoch: u64,
@@ -98,6 +98,11 @@ pub(crate) struct View {
     /// Children that may run without a visible row until the view is complete.
     left_behind: BTreeSet<Key>,
     deadline: Time,
+    /// The instances behind this one that were starting as the view was installed have yet to be published.
+    claiming: Option<u64>,
+    /// The owners that came and went since the last redistribution was over.
+    came: Vec<Member>,
+    went: Vec<Member>,
     /// A deliberate defect: owners by the order in which members were met.
     #[cfg(feature = "sabotage")]
     pub(crate) in_join_order: bool,
@@ -136,6 +141,9 @@ impl View {
             doubted: false,
             left_behind: BTreeSet::new(),
             deadline: Time::ZERO,
+            claiming: None,
+            came: Vec::new(),
+            went: Vec::new(),
             #[cfg(feature = "sabotage")]
             in_join_order: false,
             #[cfg(feature = "sabotage")]

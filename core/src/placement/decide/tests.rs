@@ -143,12 +143,14 @@ fn the_states_of_two_sides_are_merged_or_one_is_dropped() {
             ("a:serves b:kept", "a", "b End(Superseded)"),
             ("a:serves b:kept", "c", "a End(Superseded)"),
             ("a:kept b:kept", "a", "a End(Superseded)"),
+            ("a:kept b:kept c:standby", "c", "a End(Superseded), c End(NotNeeded)"),
         ],
     );
 }
 
 #[test]
 fn one_copy_is_active() {
+    check(How { hot: true, ..ROLES }, &[("a:serves b:serves", "ca", "c Replace, a Promote")]);
     check(
         ROLES,
         &[
@@ -218,5 +220,8 @@ fn copies_stay_in_a_pause_and_where_no_node_takes_them() {
             (owners.len().max(1), nodes.named(owners).into(), nodes.named(cordoned).into());
         let wanted = Wanted { members: &members, owners, cordoned, copies, paused };
         assert_eq!(targets(&wanted, &nodes.claims("a:serves")).to_vec(), nodes.named(expected), "{wanted:?}");
+        if !paused {
+            assert_eq!(targets(&wanted, &nodes.claims("a:kept")).to_vec(), nodes.named(expected), "{wanted:?}");
+        }
     }
 }

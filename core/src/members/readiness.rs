@@ -77,13 +77,13 @@ impl Hub {
     /// # Errors
     /// The reason why not.
     pub fn readiness(&self) -> Result<(), NotReady> {
-        if self.phase == Phase::Leaving || self.is_to_leave || self.is_aside {
+        if self.phase == Phase::Leaving || self.part.is_to_leave || self.part.is_aside {
             return Err(NotReady::Leaving);
         }
-        if self.quorum.locked && (self.was_ready.0 || self.lacks_members()) {
+        if self.quorum.locked && (self.part.was_ready.0 || self.lacks_members()) {
             return Err(NotReady::Locked);
         }
-        if self.was_ready.0 {
+        if self.part.was_ready.0 {
             return Ok(());
         }
         if self.peers.values().any(|peer| peer.apart) {
@@ -109,8 +109,8 @@ impl Hub {
     pub(crate) fn note_readiness(&mut self) {
         let serves = self.phase == Phase::Ready && self.view.is_complete() && !self.quorum.locked;
         // Whoever comes later with other settings is the one that is not ready.
-        if serves && !self.was_ready.0 {
-            self.was_ready.0 = !self.peers.values().any(|peer| peer.apart);
+        if serves && !self.part.was_ready.0 {
+            self.part.was_ready.0 = !self.peers.values().any(|peer| peer.apart);
         }
     }
 }

@@ -1,0 +1,88 @@
+//! This node joins a hub: it takes part once it knows what is declared, or that no member can send it that.
+
+use core::time::Duration;
+
+use super::SEARCH;
+use super::peer::Peer;
+use super::readiness::WasReady;
+use crate::config::Migration;
+use crate::hub::{Hub, Step};
+use crate::message::{Phase, Standing};
+use crate::time::Time;
+
+/// How often a node that has restored children looks whether the members with other settings are gone.
+const APART: Duration = Duration::from_secs(1);
+
+impl Hub {
+    /// While joining: takes part as soon as it knows what is declared, or knows that nobody can tell it.
+    pub(crate) fn join(&mut self, step: &mut Step<'_>) {
+        if self.phase != Phase::Joining || self.quorum.standing != Standing::Counted {
+            return;
+        }
+        let accepted = || self.peers.values().filter(|peer| peer.is_accepted());
+        let knowing = accepted().any(Peer::is_knowing);
+        let waited = self.part.searches_until.is_none_or(|until| until <= step.now);
+        let informed = if knowing {
+            accepted().any(|peer| peer.compared && peer.is_knowing())
+        } else {
+            // Whoever knows may have yet to be found, by all of them.
+            waited && accepted().count() > 0 && accepted().all(|peer| peer.compared)
+        };
+        // What was restored runs on members with another configuration, where these are not the few that are wrong.
+        let apart = self.peers.values().filter(|peer| peer.apart).count();
+        if self.part.grace.is_some() && apart > accepted().count() {
+            self.part.grace = self.part.grace.max(Some(step.now + APART));
+        }
+        // Those that know as little may be back soon, too, with what runs there.
+        self.part.grace = self.part.grace.filter(|until| *until > step.now && !knowing);
+        let alone = waited && accepted().count() == 0;
+        if self.part.grace.is_none() && (informed || alone) {
+            self.phase = Phase::Ready;
+            self.replication.count_op();
+            self.part.ready_op = self.replication.op();
+            self.part.searches_until = None;
+            self.outbox.phase(Phase::Ready);
+            self.refuse_undeclared(step);
+            // Told with the phase, so that all that see this node in their view agree on who has been here for longest.
+            let highest = self.peers.values().map(|peer| peer.attributes.seniority).max().unwrap_or(0);
+            self.describe(step, |attributes| attributes.seniority = highest.saturating_add(1));
+            self.refresh_view(step);
+        } else if self.part.searches_until.is_some_and(|until| until <= step.now) {
+            // Somebody is there who has yet to answer; comparing goes on.
+            self.part.searches_until = None;
+        }
+    }
+
+    /// Others are there, though this node has yet to be let in: it does not take itself to be alone before it has looked on for as long again.
+    pub(crate) fn look_on(&mut self, now: Time) {
+        if self.phase == Phase::Joining {
+            self.part.searches_until = Some(now + SEARCH);
+        }
+    }
+
+    /// When a joining node stops waiting for others.
+    pub(crate) fn join_deadline(&self) -> Option<Time> {
+        let grace = self.part.grace.filter(|_| self.phase == Phase::Joining);
+        self.part.searches_until.into_iter().chain(grace).min().filter(|_| self.quorum.standing == Standing::Counted)
+    }
+
+    /// Children were restored from a disk: the nodes that went down with this one may be back soon.
+    pub(crate) fn await_recovery(&mut self, step: &mut Step<'_>) {
+        self.part.grace = Some(step.now + self.config.recovery_grace);
+        if self.phase == Phase::Ready && self.peers.is_empty() && self.registry.is_empty() {
+            // It looks for no other node and takes part already, but others may look for it.
+            self.phase = Phase::Joining;
+            (self.part.acts_since, self.part.ready_op) = (None, u64::MAX);
+            self.part.was_ready = WasReady::default();
+            self.refresh_view(step);
+        }
+    }
+
+    /// Notes from when on this node may have started something.
+    pub(crate) fn note_acting(&mut self, now: Time) {
+        let acts = self.view.is_complete() || self.config.migration == Migration::Autonomous;
+        if self.part.acts_since.is_none() && self.phase != Phase::Joining && acts {
+            self.part.acts_since = Some(now);
+        }
+    }
+}
