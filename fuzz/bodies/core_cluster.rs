@@ -138,6 +138,7 @@ impl Draw<'_> {
             seeds: usize::from(seed % 17 == 16),
             window: (seed % 11 == 10).then_some(4 << 10),
             slice: (seed % 6 == 5).then_some(1 + usize::from(seed.is_multiple_of(5))),
+            part: (seed % 16 == 7).then_some(1),
             apart: if seed % 13 == 12 { 500 } else { 0 },
             insider: None,
             mailbox: (seed % 5 == 4).then_some(2),

@@ -14,6 +14,7 @@ use crate::sim::world::World;
 
 mod expected;
 mod long;
+mod midway;
 mod rolling;
 
 pub(crate) use expected::{EXPECTED, EXPECTED_AT_LENGTH, EXPECTED_OF_INSIDERS, EXPECTED_OF_STRATEGIES};
@@ -172,6 +173,8 @@ impl Chaos {
                 }
                 if aimed.is_none() && family == Family::Leader {
                     self.armed.push((family, Moment::Declaration));
+                } else if aimed.is_none() && family == Family::Midway {
+                    self.await_parts();
                 } else if aimed.is_none() && self.random.chance(self.aim) {
                     let moment = self.moments.pick(&Moment::ALL).unwrap_or(Moment::View);
                     self.armed.push((family, moment));
@@ -260,6 +263,7 @@ impl Chaos {
                     self.restart(now + back, host);
                 }
             }
+            Family::Midway => self.midway(world, now, host, until),
             Family::Rotate => self.rotate(world, now),
             Family::Leader => self.lose_leader(world, now, until),
             Family::Lease | Family::Detour if now < self.busy => {}

@@ -261,6 +261,8 @@ impl Focus {
             plan.client.every *= 4;
         }
         let most = match self {
+            // What is saved in several parts.
+            Focus::Disks if random.coin() => 30,
             Focus::Names | Focus::Disks => 3,
             Focus::Sides if random.coin() => 60,
             _ => 12,

@@ -14,6 +14,7 @@ mod history;
 mod oracles;
 mod own;
 mod panics;
+mod parts;
 mod plan;
 mod profile;
 mod rarer;

@@ -94,6 +94,8 @@ pub(crate) enum Family {
     Detour,
     /// The load balancer's leader is lost while children wait for it.
     Leader,
+    /// A host is lost after the first of several parts of what it says, or saves.
+    Midway,
 }
 
 impl Family {
@@ -396,7 +398,7 @@ impl Plan {
         self.disks = random.coin();
         // And these later still.
         let mut random = Random::keyed(self.world.seed, Purpose::Faults, [u64::MAX - 1]);
-        self.disks_lag = random.chance(300_000) && self.disks;
+        self.disks_lag = random.coin() && self.disks;
         self.mailbox = random.chance(300_000).then(|| random.log_between(1, 64) as usize);
         if self.world.bounds.hands_over && random.coin() {
             self.child_faults.take_slow = u32::try_from(random.log_between(30_000, 500_000)).unwrap_or(0);
@@ -418,6 +420,7 @@ impl Plan {
             self.child_faults.sick = u32::try_from(random.log_between(30_000, 500_000)).unwrap_or(0);
         }
         self.draw_rarer(hell);
+        self.draw_parts(hell);
     }
 
     /// In some seeds nodes look for others where those do not say that they listen.

@@ -20,6 +20,8 @@ pub(crate) struct Rarer {
     pub(crate) window: Option<usize>,
     /// How many children one step looks at, where that is few.
     pub(crate) slice: Option<usize>,
+    /// How many starts a part of what is saved has, where disks take time for each.
+    pub(crate) part: Option<usize>,
     /// How long after another a frame comes on the same link, in microseconds.
     pub(crate) apart: u64,
     /// How many of the nodes, from the first on, all others look for; 0 where everybody looks for everybody.

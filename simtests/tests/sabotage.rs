@@ -141,6 +141,10 @@ defects! {
     tokens_that_are_not_taken_note_of_are_caught: IgnoreTokens, "a node takes no note of the tokens that others hand out", "", Each(&["S5"]);
     a_copy_that_is_given_to_nobody_is_caught: OneOfMapping, "of the nodes that were named for a child only the first counts",
         "guided active-active", Each(&["S19"]);
+    a_saving_that_claims_what_it_lacks_is_caught: ClaimLater, "the last part of what is saved claims what was seen since the first was made", "",
+        AnyOf(&["L2", "R6", "S7", "S8"]);
+    a_comparison_that_was_broken_off_and_counts_is_caught: CountBrokenOff, "a member that is lost in the middle of a comparison counts as compared", "",
+        AnyOf(&["L2", "R6", "S7", "S8"]);
 }
 
 /// A failing run of hundreds of events is made one of a few that violates the same, and the same one each time.

@@ -78,7 +78,8 @@ pub enum Request {
     Restore {
         /// Which hub.
         hub: HubId,
-        /// A part of it: all parts, in the order in which they were made.
+        /// A part of it: all parts, in the order in which they were made. Until the last one was handed over, what others say of the hub has
+        /// to wait, but for what [is urgent](crate::Message::is_urgent): they may declare what the saving knows to be stopped.
         part: Box<SavedPart>,
     },
     /// Steer where children run. Answered by [`Reply::Steered`].

@@ -74,6 +74,10 @@ pub struct HubConfig {
     #[cfg(feature = "buggify")]
     #[serde(skip)]
     pub slice: Option<usize>,
+    /// How many starts a part of what is saved has, in place of some thousand.
+    #[cfg(feature = "buggify")]
+    #[serde(skip)]
+    pub part: Option<usize>,
     /// A deliberate defect.
     #[cfg(feature = "sabotage")]
     #[serde(skip)]
@@ -211,12 +215,16 @@ pub enum Sabotage {
     IgnoreTokens,
     /// Of the nodes that were named for a child only the first counts.
     OneOfMapping,
+    /// The last part of what is saved claims all that was seen by then, and not only what was seen as the first was made.
+    ClaimLater,
+    /// What a member had seen that was lost in the middle of a comparison counts as compared.
+    CountBrokenOff,
 }
 
 #[cfg(feature = "sabotage")]
 impl Sabotage {
     /// All of them.
-    pub const ALL: [Sabotage; 63] = [
+    pub const ALL: [Sabotage; 65] = [
         Sabotage::ForgetRemoval,
         Sabotage::RingInJoinOrder,
         Sabotage::AcceptOldBoot,
@@ -280,6 +288,8 @@ impl Sabotage {
         Sabotage::MissLeader,
         Sabotage::IgnoreTokens,
         Sabotage::OneOfMapping,
+        Sabotage::ClaimLater,
+        Sabotage::CountBrokenOff,
     ];
 }
 
@@ -298,6 +308,15 @@ impl HubConfig {
         return self.slice.unwrap_or(limits::SLICE);
         #[cfg(not(feature = "buggify"))]
         limits::SLICE
+    }
+
+    /// How many starts a part of what is saved has.
+    pub(crate) fn part(&self) -> usize {
+        let usual = self.slice().div_ceil(2);
+        #[cfg(feature = "buggify")]
+        return self.part.unwrap_or(usual);
+        #[cfg(not(feature = "buggify"))]
+        usual
     }
 
     /// How many children a change of the view is worked out for one by one.
@@ -342,6 +361,8 @@ impl HubConfig {
             window: None,
             #[cfg(feature = "buggify")]
             slice: None,
+            #[cfg(feature = "buggify")]
+            part: None,
             #[cfg(feature = "sabotage")]
             sabotage: None,
         }

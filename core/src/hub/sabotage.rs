@@ -7,8 +7,8 @@ use core::time::Duration;
 use crate::config::{HubConfig, Sabotage, limits};
 use crate::effect::{Effect, StopReason};
 use crate::hub::{Hub, Step};
-use crate::id::Member;
-use crate::message::HubMessage;
+use crate::id::{Member, NodeId};
+use crate::message::{HubMessage, WireContext};
 use crate::node::Node;
 use crate::quorum::Spans;
 use crate::registry::{Dot, Key};
@@ -93,6 +93,22 @@ impl Hub {
         let others: alloc::vec::Vec<Dot> = starts.iter().map(|start| start.dot).filter(|other| *other != dot).collect();
         for other in others {
             self.registry.remove(key, other);
+        }
+    }
+
+    /// A part is saved, with what had been seen as the first was made.
+    pub(crate) fn claim_later(&self, context: WireContext) -> WireContext {
+        match self.whole_context().pop_back().filter(|_| self.is_sabotaged(Sabotage::ClaimLater)) {
+            Some(now) => WireContext { seen: now.seen, ..context },
+            None => context,
+        }
+    }
+
+    /// A member is lost.
+    pub(crate) fn count_broken_off(&mut self, node: &NodeId) {
+        let round = self.replication.pulls.of(node).filter(|_| self.is_sabotaged(Sabotage::CountBrokenOff));
+        if let Some(seen) = round.and_then(|round| round.context.clone()) {
+            self.registry.join_context(&seen);
         }
     }
 

@@ -74,6 +74,8 @@ impl Hub {
         }
         self.doubt_stops(&member.node, peer.heard_op());
         self.forget_rows(&peer.inb, member);
+        #[cfg(feature = "sabotage")]
+        self.count_broken_off(&member.node);
         self.replication.forget(&member.node);
         self.part.forgotten_by.remove(&member.node);
         self.placement.forget(&member.node);

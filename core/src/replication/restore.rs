@@ -28,8 +28,9 @@ impl Hub {
             0 | 1 => (saving.contexts.front().cloned().unwrap_or_default(), u64::MAX),
             _ => (saving.contexts.pop_front().unwrap_or_default(), from),
         };
-        let slice = self.config.slice().div_ceil(2);
-        let listing = self.registry.listing(from, to, &Context::default(), LISTING_BYTES, slice);
+        #[cfg(feature = "sabotage")]
+        let context = self.claim_later(context);
+        let listing = self.registry.listing(from, to, &Context::default(), LISTING_BYTES, self.config.part());
         saving.next = listing.to.checked_add(1);
         let mut table = Table::default();
         let entries = listing.unseen.into_iter().map(|start| table.entry(&self.registry, start)).collect();

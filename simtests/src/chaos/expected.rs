@@ -1,7 +1,7 @@
 //! The faults that a sweep must have seen, so that none is drawn in vain.
 
 /// The faults that a sweep must have seen, by the names under which they are counted.
-pub(crate) const EXPECTED: [&str; 67] = [
+pub(crate) const EXPECTED: [&str; 68] = [
     "crash",
     "silent_crash",
     "restart",
@@ -57,6 +57,7 @@ pub(crate) const EXPECTED: [&str; 67] = [
     "small_window",
     "rotation",
     "hinge",
+    "midway",
     "rolling_restart",
     "roll_out",
     "rolled_out",
@@ -88,7 +89,7 @@ pub(crate) const EXPECTED_OF_STRATEGIES: [&str; 12] = [
 ];
 
 /// The same for those that come up in one seed in some hundred.
-pub(crate) const EXPECTED_AT_LENGTH: [&str; 20] = [
+pub(crate) const EXPECTED_AT_LENGTH: [&str; 23] = [
     "alter_handler_hangs",
     "call_fails",
     "child_altered_badly",
@@ -98,8 +99,11 @@ pub(crate) const EXPECTED_AT_LENGTH: [&str; 20] = [
     "mailbox_full",
     "pause_too_long",
     "reconfigured",
+    "restored_by_and_by",
     "rolling_upgrade",
+    "save_cut_short",
     "save_failed",
+    "save_not_put_in_place",
     "state_big",
     "state_hangs",
     "state_refused",

@@ -132,6 +132,9 @@ impl Decisions {
         if let Some(slice) = setup.slice {
             let _ = writeln!(code, "        setup.slice = Some({slice});");
         }
+        if let Some(part) = setup.part {
+            let _ = writeln!(code, "        setup.part = Some({part});");
+        }
         if setup.apart > 0 {
             let _ = writeln!(code, "        setup.apart = {};", setup.apart);
         }

@@ -77,6 +77,7 @@ impl Script {
             neighbour: false,
             window: None,
             slice: None,
+            part: None,
             apart: 0,
             insider: None,
             calm: false,

@@ -86,6 +86,9 @@ pub struct Setup {
     /// How many children one step of a node looks at, where that is few.
     #[serde(default)]
     pub slice: Option<usize>,
+    /// How many starts a part of what is saved has, where disks take time for each; `None` where all of it is saved, and restored, at once.
+    #[serde(default)]
+    pub part: Option<usize>,
     /// How long after another a frame comes on the same link.
     #[serde(default)]
     pub apart: u64,
@@ -145,6 +148,7 @@ impl Setup {
             neighbour: plan.neighbour,
             window: plan.rarer.window,
             slice: plan.rarer.slice,
+            part: plan.rarer.part.filter(|_| plan.disks),
             apart: plan.rarer.apart,
             insider: plan.insider,
             prompt: false,
@@ -187,7 +191,7 @@ impl Setup {
                 hub.set(field, value).map_err(|error| error.to_string())?;
             }
         }
-        (hub.window, hub.slice) = (self.window, self.slice);
+        (hub.window, hub.slice, hub.part) = (self.window, self.slice, self.part);
         sabotage(&mut hub, self.sabotage.as_deref())?;
         hub.check().map_err(|error| error.to_string())?;
         let longest = self.delay + self.delay.saturating_mul(self.jitter) / 1_000_000;
@@ -245,6 +249,7 @@ impl Setup {
         world.net_faults = NetFaults { jitter: self.jitter, codec: self.codec, ..NetFaults::default() };
         world.altering = self.altering;
         (world.disks, world.disks_lag, world.clocks_jump) = (self.disks, self.disks_lag, self.clocks_jump);
+        world.slow_disks = self.part.is_some();
         world.has_neighbour = self.neighbour;
         (world.apart, world.steered) = (self.apart, self.steered);
         if self.apart > 0 {

@@ -31,7 +31,9 @@ pub(crate) enum Seen<'a> {
     Input { host: HostId, input: &'a Input },
     /// A node is about to carry out a stop, and knows of these starts of the children.
     Observed { host: HostId, id: RequestId, starts: &'a [(ChildId, u64)] },
-    /// What a node knows of the declared children is on its disk from now on.
+    /// A node begins to save what it knows of the declared children.
+    Saving { host: HostId },
+    /// What it knew of them as it began is on its disk from now on.
     Saved { host: HostId },
     /// A node wants something done.
     Effect { host: HostId, effect: &'a Effect },
@@ -133,7 +135,7 @@ impl Seen<'_> {
     #[must_use]
     pub(crate) fn kind(&self) -> u32 {
         match self {
-            Seen::Booted { .. } | Seen::Saved { .. } => kind::BOOTED,
+            Seen::Booted { .. } | Seen::Saving { .. } | Seen::Saved { .. } => kind::BOOTED,
             Seen::Died { .. } => kind::DIED,
             Seen::Stalled { .. } | Seen::Cut { .. } | Seen::Disturbed { .. } | Seen::Speaks { .. } => kind::FAULT,
             Seen::Input { input, .. } => kind::of_input(input),

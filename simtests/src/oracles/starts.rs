@@ -37,7 +37,8 @@ impl Oracle for OnePerNode {
 pub(super) struct NoResurrection {
     /// For each host: what its registry showed, and what it stopped showing although nothing took its place.
     hosts: BTreeMap<usize, Known>,
-    /// Starts that each host knew to be stopped when it saved last.
+    /// Starts that each host knew to be stopped as it began to save, and when it began what is on its disk.
+    saving: BTreeMap<usize, BTreeSet<u64>>,
     saved: BTreeMap<usize, BTreeSet<u64>>,
     names: Names,
 }
@@ -124,8 +125,12 @@ impl Oracle for NoResurrection {
             Seen::Booted { host, .. } => {
                 self.hosts.insert(host, Known::default());
             }
-            Seen::Saved { host } => {
+            Seen::Saving { host } => {
                 let gone = self.hosts.get(&host).map(|known| known.gone.clone()).unwrap_or_default();
+                self.saving.insert(host, gone);
+            }
+            Seen::Saved { host } => {
+                let gone = self.saving.remove(&host).unwrap_or_default();
                 self.saved.insert(host, gone);
             }
             // What was on the disk is known once all of it is restored.

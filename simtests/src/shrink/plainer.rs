@@ -41,6 +41,7 @@ impl Shrinker {
         self.change(|run| run.setup.mailbox = None);
         self.change(|run| run.setup.window = None);
         self.change(|run| run.setup.slice = None);
+        self.change(|run| run.setup.part = None);
         self.change(|run| run.setup.apart = 0);
         self.change(|run| run.setup.aliases.clear());
         self.change(|run| run.setup.jitter = 0);

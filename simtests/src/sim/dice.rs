@@ -69,6 +69,7 @@ pub(crate) enum Occasion {
     Tell,
     Boot,
     Save,
+    Part,
 }
 
 /// One time that something was out of the ordinary.

@@ -33,6 +33,10 @@ pub(crate) enum Event {
     Late { index: usize },
     /// A congested queue has drained.
     Drain { link: u32, dir: usize },
+    /// The disk of a host takes the next part of what is being saved.
+    Save { host: HostId, life: u32 },
+    /// It gives the next part of what is being restored.
+    Restore { host: HostId, life: u32 },
 }
 
 /// What happens to an instance at a planned time.

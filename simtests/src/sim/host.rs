@@ -10,6 +10,7 @@ use process_hub_core::id::{Boot, ChildId, HubId, Member, RequestId};
 use process_hub_core::request::Request;
 use process_hub_core::{ChildEvent, DialFailure, LoadSample, Node, Queued, Time};
 
+use super::disk::Unfinished;
 use super::event::HostId;
 use super::moving::SimState;
 use super::net::Letter;
@@ -173,6 +174,8 @@ pub(crate) struct Life {
     /// What instances have said and the node has yet to hear, and when it hears the last of it.
     pub(crate) told: VecDeque<Arrival>,
     pub(crate) told_until: u64,
+    /// What was saved by earlier lives and is yet to be restored.
+    pub(crate) to_restore: VecDeque<Vec<u8>>,
 }
 
 /// One simulated host.
@@ -202,6 +205,8 @@ pub(crate) struct Host {
     pub(crate) disk: Vec<Vec<u8>>,
     /// Which life has saved last, and the print of what it saved.
     pub(crate) saved: Option<(u32, u64)>,
+    /// What is being saved.
+    pub(crate) unfinished: Option<Unfinished>,
     pub(crate) inbox: VecDeque<Arrival>,
     /// Until when it handles nothing: paused, or slow and still at work.
     pub(crate) busy_until: u64,
@@ -230,6 +235,7 @@ impl Host {
             boots: Vec::new(),
             disk: Vec::new(),
             saved: None,
+            unfinished: None,
             inbox: VecDeque::new(),
             busy_until: 0,
             service: 0,

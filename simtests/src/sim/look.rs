@@ -9,6 +9,15 @@ use crate::oracles::ledger;
 use crate::oracles::seen::Seen;
 
 impl World {
+    /// How many steps a host has done in a row at one moment.
+    pub(super) fn spin(&mut self, host: HostId) -> u32 {
+        let this = &mut self.hosts[host];
+        let (time, spins) = this.spins;
+        // Steps within a microsecond of each other count as one moment.
+        this.spins = if self.now <= time + 1 { (self.now, spins + 1) } else { (self.now, 0) };
+        this.spins.1
+    }
+
     /// Shows the oracles the view that a step's effects were decided on, if it is another than before.
     pub(super) fn look_at_view(&mut self, host: HostId) -> bool {
         let Some(life) = self.hosts[host].life.as_mut() else { return false };

@@ -16,6 +16,7 @@ pub(crate) mod moving;
 mod neighbour;
 pub(crate) mod net;
 pub(crate) mod newcomer;
+mod parts;
 pub(crate) mod random;
 mod rollout;
 mod size;

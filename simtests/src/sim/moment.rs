@@ -15,10 +15,12 @@ pub(crate) enum Moment {
     Leave,
     /// A member is told of a new start. No fault waits for it but those that are about starts.
     Declaration,
+    /// The first of several parts is done, sent or written, and the others are not.
+    Part,
 }
 
 impl Moment {
-    pub(crate) const ALL: [Moment; 10] = [
+    pub(crate) const ALL: [Moment; 11] = [
         Moment::Batch,
         Moment::Hello,
         Moment::Stop,
@@ -29,12 +31,14 @@ impl Moment {
         Moment::Answer,
         Moment::Boot,
         Moment::Leave,
+        Moment::Part,
     ];
 
     /// For how long it stays interesting, in microseconds.
     pub(crate) fn lasts(self) -> u64 {
         match self {
             Moment::Boot | Moment::Leave => 2_000_000,
+            Moment::Part => 200,
             _ => 5_000,
         }
     }

@@ -35,6 +35,16 @@ enum Step {
 }
 
 impl World {
+    /// Ends all processes, and sets the hub up for the next ones as it is to be from then on.
+    pub(crate) fn reconfigure(&mut self) {
+        let Some(later) = self.config.later.take() else { return };
+        self.count("reconfigured");
+        self.up().into_iter().for_each(|host| self.crash(host, false));
+        (self.config.hub, self.config.bounds) = *later;
+        self.watch.truth.bounds = self.config.bounds;
+        self.watch.truth.settings += 1;
+    }
+
     /// Begins to restart these hosts one after the other.
     pub(crate) fn roll_out(&mut self, order: &[HostId], deadline: u64, setting: Option<u8>) {
         self.count("roll_out");

@@ -18,8 +18,8 @@ use super::moment::Moment;
 use super::net::{Letter, Net};
 use super::random::{Purpose, Random};
 use super::rollout::{Rollout, change_own_setting};
-use super::size;
 use super::trace::Trace;
+use super::{parts, size};
 use crate::history::Tap;
 use crate::oracles::seen::{Seen, StepSize};
 use crate::oracles::{Watch, truth::Bounds};
@@ -83,6 +83,8 @@ pub(crate) struct World {
     pub(crate) disks: bool,
     /// Whether they do so now and then, rather than as they crash.
     pub(crate) disks_lag: bool,
+    /// Whether it takes time to write and to read them, part by part.
+    pub(crate) slow_disks: bool,
     /// How often what is on a disk cannot be read when a process starts, in millionths.
     pub(crate) disk_fails: u32,
     pub(crate) clocks_jump: bool,
@@ -165,6 +167,7 @@ impl World {
             altering: false,
             disks: false,
             disks_lag: false,
+            slow_disks: false,
             disk_fails: 0,
             clocks_jump: false,
             mailbox: usize::MAX,
@@ -281,6 +284,7 @@ impl World {
             leaving: None,
             told: VecDeque::new(),
             told_until: 0,
+            to_restore: VecDeque::new(),
         });
         self.tell(&Seen::Booted { host, member: &member, skewed });
         self.trace.mark(self.now, host, "boot", boot.0);
@@ -304,24 +308,15 @@ impl World {
         }
     }
 
-    /// Ends all processes, and sets the hub up for the next ones as it is to be from then on.
-    pub(crate) fn reconfigure(&mut self) {
-        let Some(later) = self.config.later.take() else { return };
-        self.count("reconfigured");
-        self.up().into_iter().for_each(|host| self.crash(host, false));
-        (self.config.hub, self.config.bounds) = *later;
-        self.watch.truth.bounds = self.config.bounds;
-        self.watch.truth.settings += 1;
-    }
-
     /// Ends the process of a host at once. A silent machine answers nothing; else its sockets close.
     pub(crate) fn crash(&mut self, host: HostId, silent: bool) {
         if !self.is_up(host) {
             return;
         }
         if self.disks && !self.disks_lag {
-            self.save(host);
+            self.save_last(host);
         }
+        self.cut_short(host);
         self.tell(&Seen::Died { host });
         self.trace.mark(self.now, host, "crash", u64::from(silent));
         let this = &mut self.hosts[host];
@@ -401,6 +396,8 @@ impl World {
             Event::Late { index } => self.late_due(index),
             Event::Drain { link, dir } => self.drain(link, dir),
             Event::Told { host, life } => self.told_due(host, life),
+            Event::Save { host, life } => self.save_due(host, life),
+            Event::Restore { host, life } => self.restore_due(host, life),
         }
         self.go_on_rolling();
     }
@@ -410,8 +407,11 @@ impl World {
         if !self.is_up(host) {
             return;
         }
+        let restores = self.restores(host);
         let this = &mut self.hosts[host];
-        if this.busy_until > self.now || !this.inbox.is_empty() {
+        let is_urgent = matches!(&arrival, Arrival::Frame { letter, .. } if letter.message.is_urgent());
+        let waits = if restores { !is_urgent } else { !this.inbox.is_empty() };
+        if this.busy_until > self.now || waits {
             this.inbox.push_back(arrival);
             let at = this.busy_until.max(self.now);
             self.wake_at(host, at);
@@ -449,6 +449,9 @@ impl World {
         if self.watch.truth.hosts[host].stalled {
             self.tell(&Seen::Stalled { host, on: false });
             self.plan_tick(host);
+        }
+        if self.restores(host) {
+            return;
         }
         while self.hosts[host].busy_until <= self.now {
             if self.is_overdue(host) {
@@ -525,8 +528,12 @@ impl World {
         let mut effects = std::mem::take(&mut self.effects);
         let of_hub = |hub: &Hub| (hub.looked(), hub.held_changes(), hub.waiting().0);
         let (before, held, unacknowledged) = self.hub(host).map_or((0, 0, 0), of_hub);
+        let lister = parts::lister(&input).filter(|_| self.want_moments);
         let Some(life) = self.hosts[host].life.as_mut() else { return };
         life.node.handle(time, input, &mut effects);
+        if self.want_moments {
+            self.look_for_parts(host, lister.as_ref(), &effects);
+        }
         let looked = self.hub(host).map_or(0, Hub::looked).saturating_sub(before);
         let mut tells = 0;
         let count = effects.len();
@@ -576,14 +583,6 @@ impl World {
 
     pub(crate) fn hub(&self, host: HostId) -> Option<&Hub> {
         self.node(host)?.hub(&self.config.hub.id)
-    }
-
-    fn spin(&mut self, host: HostId) -> u32 {
-        let this = &mut self.hosts[host];
-        let (time, spins) = this.spins;
-        // Steps within a microsecond of each other count as one moment.
-        this.spins = if self.now <= time + 1 { (self.now, spins + 1) } else { (self.now, 0) };
-        this.spins.1
     }
 
     /// The member that a host is at present.

@@ -1,7 +1,8 @@
 //! What registries say.
 
+use process_hub_core::config::HubConfig;
 use process_hub_core::message::{Batch, HubMessage, RowState, WireDot, WireEntry, WireRow, WireStop};
-use process_hub_core::{Lane, Message};
+use process_hub_core::{Hub, Lane, Message, Time};
 
 use super::*;
 
@@ -26,6 +27,29 @@ fn s7_what_was_stopped_is_declared_again() {
     bench.assert_quiet();
     bench.show(0, Some(&row(10, &[])), 0);
     bench.assert_fired("S7");
+}
+
+/// What was stopped before a saving began stays stopped once that is restored. What was stopped while it was written may be back.
+#[test]
+fn s7_what_was_stopped_as_it_was_saved_is_back() {
+    for stopped_before in [false, true] {
+        let mut bench = Bench::settled(2);
+        bench.show(0, Some(&row(10, &[])), 0);
+        if stopped_before {
+            bench.show(0, None, 0);
+        }
+        bench.see(&Seen::Saving { host: 0 });
+        bench.show(0, None, 0);
+        bench.see(&Seen::Saved { host: 0 });
+        bench.see(&Seen::Died { host: 0 });
+        bench.see(&Seen::Booted { host: 0, member: &lived(0, 2), skewed: false });
+        let hub = Hub::new(HubConfig::new(hub_id()), lived(0, 1), true, Time::ZERO).expect("the defaults");
+        let part = Box::new(hub.save_part(&mut hub.begin_saving()).expect("there is a first part"));
+        bench.input(0, &Input::Request { id: RequestId(1), request: Request::Restore { hub: hub_id(), part } });
+        bench.assert_quiet();
+        bench.show(0, Some(&row(10, &[])), 0);
+        assert_eq!(bench.fired().contains(&"S7"), stopped_before);
+    }
 }
 
 /// The stop came before the start that it removes: whoever has acknowledged it runs that no more.

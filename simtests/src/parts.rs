@@ -1,0 +1,26 @@
+//! Work that is done in several parts: how small these are, and how often somebody is lost after the first.
+
+use crate::plan::{Family, Plan, SECOND};
+use crate::sim::random::{Purpose, Random};
+
+impl Plan {
+    /// Draws it.
+    pub(crate) fn draw_parts(&mut self, hell: bool) {
+        let mut random = Random::keyed(self.world.seed, Purpose::Faults, [u64::MAX - 7]);
+        self.rarer.part = random.chance(800_000).then(|| random.log_between(1, 4) as usize);
+        let (on, every) = (random.chance(250_000), random.log_between(SECOND / 2, 5 * SECOND));
+        if !on && !hell {
+            return;
+        }
+        self.families.insert(Family::Midway, every);
+        // What fits into one batch, or is done in one look, has no parts.
+        let (window, slice) = (random.log_between(4 << 10, 16 << 10), random.log_between(1, 16));
+        let which = random.below(3);
+        if which != 0 {
+            self.rarer.window.get_or_insert(window as usize);
+        }
+        if which != 1 {
+            self.rarer.slice.get_or_insert(slice as usize);
+        }
+    }
+}
