@@ -73,7 +73,8 @@ fn is_right(cluster: &Cluster, state: &State) -> bool {
             let declared = found.as_ref().is_some_and(|found| found.spec.is_some()) && !side.hub.is_locked();
             let runs = if declared { owners(side, child) } else { 0 };
             let rows = found.map_or(0, |found| found.placements.len());
-            serving(state, child) == runs && rows == runs
+            let agreed = state.alive().all(|(_, other)| other.hub.owners(child) == side.hub.owners(child));
+            agreed && serving(state, child) == runs && rows == runs
         })
     })
 }
