@@ -6,38 +6,15 @@
     reason = "the bodies of fuzz targets share parts, and each is a program of its own elsewhere"
 )]
 
-mod again;
-mod alter;
-mod answers;
-mod assignments;
-mod calls;
 mod config_text;
-mod corners;
-mod embed;
 mod handover;
-mod handshake;
-mod hooks;
-mod hostile;
 mod hub;
-mod idle;
-mod joining;
-mod kept;
-mod leaving;
-mod limits;
-mod lives;
-mod lost;
-mod merge;
+mod members;
 mod messages;
-mod moves;
-mod nodes;
-mod operators;
-mod order;
+mod placement;
 mod quorum;
-mod readiness;
-mod ring;
-mod rows;
-mod sequence;
-mod shared;
-mod signals;
+mod replication;
+mod requests;
+mod supervision;
 mod wire;
 mod world;

@@ -1,0 +1,140 @@
+//! States that are kept for the next owner of their child, when that owner, or the way to it, is lost.
+
+use process_hub_core::message::{HandoverStep, HubMessage};
+use process_hub_core::{ChildEvent, ExitReason, HubInput};
+
+use crate::handover::steps::{Moving, cold};
+use crate::world::{id, node};
+
+/// Waits until something is wanted of the child: after how many milliseconds, and what.
+fn wanted_next(moving: &mut Moving) -> (u64, Vec<String>) {
+    for after in (0..100_000).step_by(500) {
+        let words = moving.wanted();
+        if !words.is_empty() {
+            return (after, words);
+        }
+        moving.wait(500);
+    }
+    panic!("nothing is wanted of the child any more");
+}
+
+fn state(state: Vec<u8>) -> ChildEvent {
+    ChildEvent::State { attempt: 1, state: Ok(state.into()), queued: Vec::new() }
+}
+
+const ENDED: ChildEvent = ChildEvent::Exited { reason: ExitReason::Shutdown };
+
+#[test]
+fn a_kept_state_comes_back_when_who_took_it_leaves_before_it_serves() {
+    for lost in [false, true] {
+        let mut moving = Moving::new(cold());
+        moving.state(1, b"state", Vec::new());
+        moving.old(ENDED);
+        moving.new_copy(ChildEvent::Started);
+        let (from, to) = (moving.from.clone(), moving.to.clone());
+        let (way, sequence) = ((node(&from), node(&to)), moving.world.hubs[&node(&to)].local().next().unwrap().1);
+        if lost {
+            // The word to serve is lost on its way.
+            moving.world.cut.insert(way.clone());
+            moving.child(&to, sequence, ChildEvent::StateTaken { result: Ok(()) });
+            moving.world.cut.remove(&way);
+        }
+        moving.input(&to, HubInput::Leave);
+        moving.run();
+        moving.wanted();
+        moving.child(&to, sequence, ENDED);
+        assert_eq!(wanted_next(&mut moving), (0, vec!["old: start standby".to_owned()]), "lost: {lost}");
+    }
+}
+
+/// A child runs on `from`, and again on a node that was cut off. One of the two has failed so often since that it goes before the
+/// other.
+struct Apart {
+    moving: Moving,
+    third: String,
+}
+
+impl Apart {
+    fn new(before: bool) -> Self {
+        let names = ["n1", "n2", "n3"];
+        let mut moving = Moving::at_rest(&names, cold());
+        let third = names.into_iter().find(|name| *name != moving.from && *name != moving.to).unwrap().to_owned();
+        let [old, taker, cut_off] = [&moving.from, &moving.to, &third].map(|name| moving.world.member(name).unwrap());
+        moving.part(&[&old, &taker], &[&cut_off]);
+        moving.run();
+        moving.child(&third, 1, ChildEvent::Started);
+        let fails = if before { moving.from.clone() } else { third.clone() };
+        for sequence in 1..3 {
+            moving.child(&fails, sequence, ChildEvent::Exited { reason: ExitReason::Error("failed".into()) });
+            moving.wait(1_000);
+            moving.child(&fails, sequence + 1, ChildEvent::Started);
+        }
+        moving.go();
+        Self { moving, third }
+    }
+
+    /// These see the third node again.
+    fn heal(&mut self, with: &[String]) {
+        let cut_off = self.moving.world.member(&self.third).unwrap();
+        self.moving.world.cut.clear();
+        for name in with {
+            let one = self.moving.world.member(name).unwrap();
+            self.moving.input(name, HubInput::MemberUp(cut_off.clone()));
+            self.moving.input(&self.third, HubInput::MemberUp(one));
+        }
+    }
+}
+
+#[test]
+fn a_state_that_will_not_come_takes_no_room_from_the_next() {
+    for len in [1_000, 3 << 20] {
+        let mut apart = Apart::new(true);
+        let (from, to) = (apart.moving.from.clone(), apart.moving.to.clone());
+        apart.moving.child(&from, 3, state(vec![7; len]));
+        apart.moving.child(&from, 3, ENDED);
+        apart.heal(&[from.clone(), to.clone()]);
+        let Apart { mut moving, third } = apart;
+        moving.run();
+        moving.child(&third, 1, state(vec![7; len]));
+        moving.child(&third, 1, ENDED);
+        // The first is offered, and lost with its node before it has come.
+        moving.deaf = true;
+        let sequence = moving.world.hubs[&node(&to)].local().next().unwrap().1;
+        moving.child(&to, sequence, ChildEvent::Started);
+        moving.wanted();
+        let [old, taker, other] = [&from, &to, &third].map(|name| moving.world.member(name).unwrap());
+        moving.part(&[&old], &[&taker, &other]);
+        moving.deaf = false;
+        moving.run();
+        moving.seen.retain(|(name, _)| *name != from);
+        assert_eq!(wanted_next(&mut moving), (0, vec![format!("new: give {len}")]));
+    }
+}
+
+/// The owner has kept a state, and a copy that a partition has made, which goes before it, comes home to it.
+#[test]
+fn an_owner_with_a_kept_state_takes_that_of_a_copy_that_goes_before_it() {
+    let mut apart = Apart::new(false);
+    let (from, to) = (apart.moving.from.clone(), apart.moving.to.clone());
+    apart.moving.child(&from, 1, state(b"state".to_vec()));
+    apart.moving.child(&from, 1, ENDED);
+    apart.moving.wait(5_000);
+    // The taker is lost, and the one that was cut off is back.
+    apart.heal(std::slice::from_ref(&from));
+    let Apart { mut moving, third } = apart;
+    let [old, taker] = [&from, &to].map(|name| moving.world.member(name).unwrap());
+    moving.part(&[&old], &[&taker]);
+    moving.run();
+    assert_eq!(moving.wanted().last().unwrap(), "new: give 5 merge");
+    // A refusal of the state as it was offered for a handover is no answer to the offer to merge it.
+    let step = HandoverStep::Taken(Err("the instance was given another state".into()));
+    let body = HubMessage::Handover { id: id("c"), source: 1, to: 3, attempt: 1, step };
+    moving.input(&from, HubInput::Message { from: moving.world.member(&third).unwrap(), body });
+    assert_eq!(moving.world.hubs[&node(&from)].migrations(), 1, "the state is still kept");
+    moving.child(&third, 3, ChildEvent::StateTaken { result: Ok(()) });
+    moving.child(&third, 3, state(b"both states".to_vec()));
+    moving.child(&third, 3, ENDED);
+    moving.child(&from, 2, ChildEvent::Started);
+    moving.child(&from, 2, ChildEvent::StateTaken { result: Ok(()) });
+    assert_eq!(moving.wanted(), ["new: take", "new: stop Moved", "old: start standby", "old: give 11", "old: serve"]);
+}

@@ -1,0 +1,392 @@
+//! Moves in which one side takes the other for lost, or a word between them is.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use process_hub_core::config::{HubConfig, Migration};
+use process_hub_core::id::{RequestId, Token};
+use process_hub_core::message::{HandoverStep, Hello, HubMessage, Message};
+use process_hub_core::request::{Request, StartOptions, StopOptions, Target};
+use process_hub_core::spec::{ChildSpec, Restart};
+use process_hub_core::steering::Steer;
+use process_hub_core::{ChildEvent, Effect, Effects, ExitReason, Hub, HubInput, StateUse, StopReason};
+
+use crate::handover::steps::{Moving, cold, hot};
+use crate::world::{World, hub_id, id, node, spec};
+
+/// Found by reading: the repeated offer of a state that had been merged was not answered while its copy ended, and the next copy, which
+/// was given the state of that one, merged it once more.
+#[test]
+fn a_copy_that_ends_still_says_whose_state_it_has_merged() {
+    let mut moving = Moving::new(cold());
+    let (from, other) = (moving.from.clone(), moving.world.member(&moving.to).unwrap());
+    moving.old(ChildEvent::State { attempt: 1, state: Err("not now".into()), queued: Vec::new() });
+    let token = Token { lineage: 0, counter: 1, node: other.node.clone(), boot: other.boot };
+    let checksum = process_hub_core::hashing::stable_hash(b"lost");
+    let offer = HandoverStep::Offer { len: 4, checksum, why: StateUse::Merge { token } };
+    let say = |moving: &mut Moving, step: HandoverStep| {
+        let body = HubMessage::Handover { id: id("c"), source: 90, to: 1, attempt: 7, step };
+        moving.input(&from, HubInput::Message { from: other.clone(), body });
+    };
+    say(&mut moving, offer.clone());
+    say(&mut moving, HandoverStep::Chunk { offset: 0, bytes: "lost".into() });
+    moving.old(ChildEvent::StateTaken { result: Ok(()) });
+    moving.wait(2_000);
+    moving.state(2, b"state with what was lost", Vec::new());
+    assert_eq!(moving.wanted().last().unwrap(), "old: stop Moved");
+    say(&mut moving, offer);
+    let taken =
+        |body: &HubMessage| matches!(body, HubMessage::Handover { source: 90, step: HandoverStep::Taken(Ok(())), .. });
+    assert!(moving.world.wires.iter().any(|(_, _, body)| taken(body)));
+}
+
+/// Found by reading: a copy that was told to serve, and taken for lost before it heard that, stood by for ever, and served what it had
+/// been given long ago when its predecessor, which had gone on, failed.
+#[test]
+fn a_copy_that_was_taken_for_lost_does_not_stand_by_any_longer() {
+    let mut moving = Moving::new(hot());
+    moving.new_copy(ChildEvent::Started);
+    moving.state(1, b"state", Vec::new());
+    let (from, to) = (moving.from.clone(), moving.to.clone());
+    moving.world.cut.insert((node(&from), node(&to)));
+    moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
+    let lost = moving.world.member(&to).unwrap();
+    moving.input(&from, HubInput::MemberDown(lost.clone()));
+    moving.wait(100);
+    assert_eq!(moving.wanted().last().unwrap(), "old: serve");
+    moving.world.cut.clear();
+    moving.input(&from, HubInput::MemberUp(lost));
+    moving.wait(3_000);
+    assert_eq!(moving.wanted(), [format!("new: stop {:?}", StopReason::NotNeeded)]);
+}
+
+/// Found by reading: a copy that had given its state and was taken for lost came back beside one that had gone on without, and its state
+/// was dropped.
+#[test]
+fn what_a_copy_has_done_that_could_not_be_waited_for_is_merged() {
+    let mut moving = Moving::new(hot());
+    moving.new_copy(ChildEvent::Started);
+    let (from, to) = (moving.from.clone(), moving.to.clone());
+    moving.world.cut.insert((node(&from), node(&to)));
+    moving.state(1, b"state", Vec::new());
+    let old = moving.world.member(&from).unwrap();
+    moving.input(&to, HubInput::MemberDown(old.clone()));
+    moving.run();
+    // It has yet to be given the state, and may have read too early what the child keeps elsewhere.
+    assert_eq!(moving.wanted().last().unwrap(), "new: stop NotNeeded");
+    moving.new_copy(ChildEvent::Exited { reason: ExitReason::Shutdown });
+    moving.run();
+    assert_eq!(moving.wanted(), ["new: start"]);
+    moving.new_copy(ChildEvent::Started);
+    moving.world.cut.clear();
+    moving.input(&to, HubInput::MemberUp(old));
+    moving.run();
+    assert_eq!(moving.wanted(), [format!("old: stop {:?}", StopReason::Superseded)]);
+    moving.old(ChildEvent::Exited { reason: ExitReason::Shutdown });
+    moving.wait(1_000);
+    assert_eq!(moving.wanted(), ["new: give 5 merge"]);
+}
+
+/// Found by reading: what was cast to one instance while its state was taken was handled by its successor.
+#[test]
+fn what_is_cast_to_an_instance_goes_to_no_other() {
+    let mut moving = Moving::new(hot());
+    moving.new_copy(ChildEvent::Started);
+    assert_eq!(moving.wanted().last().unwrap(), "old: take");
+    let (from, to) = (moving.from.clone(), moving.to.clone());
+    let pid = moving.world.hubs[&node(&from)].registry().lookup(&id("c")).unwrap().placements[0].pid.clone();
+    for (at, request) in [(&from, 900), (&to, 901)] {
+        let (to, payload) = (Target::Pid(id("c"), pid.clone()), "to that one".into());
+        let request = HubInput::Request {
+            id: process_hub_core::id::RequestId(request),
+            request: Request::Cast { hub: hub_id(), to, payload },
+        };
+        moving.input(at, request);
+        moving.run();
+    }
+    moving.state(1, b"state", Vec::new());
+    moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
+    moving.wait(1_000);
+    assert_eq!(moving.wanted(), ["new: give 5", "new: serve", "old: stop Moved"]);
+}
+
+/// Has the two nodes lose each other, and meet again.
+fn apart(moving: &mut Moving, meanwhile: impl FnOnce(&mut Moving)) {
+    let [old, new] = [&moving.from, &moving.to].map(|name| moving.world.member(name).unwrap());
+    moving.part(&[&old], &[&new]);
+    moving.run();
+    meanwhile(moving);
+    moving.world.cut.clear();
+    moving.input(old.node.as_str(), HubInput::MemberUp(new.clone()));
+    moving.input(new.node.as_str(), HubInput::MemberUp(old));
+    moving.run();
+}
+
+/// Found by reading: the state of a copy that had been given away once, and went on, counted as one that the other copy had merged.
+#[test]
+fn what_a_copy_has_done_since_it_gave_its_state_is_merged() {
+    let mut moving = Moving::new(hot());
+    moving.new_copy(ChildEvent::Started);
+    moving.state(1, b"state", Vec::new());
+    let way = (node(&moving.to), node(&moving.from));
+    moving.world.cut.insert(way);
+    moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
+    apart(&mut moving, |_| {});
+    assert_eq!(moving.wanted().last().unwrap(), "old: take");
+    moving.state(2, b"state and more", Vec::new());
+    moving.old(ChildEvent::Exited { reason: ExitReason::Shutdown });
+    moving.wait(1_000);
+    assert_eq!(moving.wanted(), ["old: stop Superseded", "new: give 14 merge"]);
+}
+
+/// Found by reading: a job that was done while its node was told that it belongs elsewhere was done there once more.
+#[test]
+fn a_job_that_is_done_as_it_moves_is_not_started_again() {
+    for restart in [Restart::Temporary, Restart::Transient, Restart::Permanent] {
+        let child = ChildSpec { restart, ..spec("c") };
+        let mut moving = Moving::of(&["n1", "n2"], Migration::cold_swap(), child);
+        moving.go();
+        assert_eq!(moving.wanted(), ["old: stop Moved"]);
+        moving.old(ChildEvent::Exited { reason: ExitReason::Normal });
+        moving.wait(1_000);
+        let goes_on = restart == Restart::Permanent;
+        assert_eq!(moving.wanted(), if goes_on { vec!["new: start"] } else { Vec::new() }, "{restart:?}");
+        assert!(moving.world.hubs.values().all(|hub| hub.registry().lookup(&id("c")).is_some() == goes_on));
+    }
+}
+
+/// Of a child that goes on elsewhere nothing has failed.
+#[test]
+fn a_copy_that_fails_when_its_successor_serves_takes_nobody_with_it() {
+    let child = ChildSpec { restart: Restart::Temporary, ..spec("c") };
+    let mut moving = Moving::of(&["n1", "n2"], Migration::hot_swap(), child);
+    moving.go();
+    moving.new_copy(ChildEvent::Started);
+    assert_eq!(moving.wanted(), ["new: start", "old: stop Moved"]);
+    moving.old(ChildEvent::Exited { reason: ExitReason::Error("failed".into()) });
+    moving.wait(1_000);
+    assert_eq!(moving.wanted(), [""; 0]);
+}
+
+/// Found by reading: it was run once more on the next node.
+#[test]
+fn a_temporary_child_that_fails_as_it_moves_is_over() {
+    for restart in [Restart::Temporary, Restart::Transient, Restart::Permanent] {
+        let child = ChildSpec { restart, ..spec("c") };
+        let mut moving = Moving::of(&["n1", "n2"], Migration::cold_swap(), child);
+        moving.go();
+        assert_eq!(moving.wanted(), ["old: stop Moved"]);
+        moving.old(ChildEvent::Exited { reason: ExitReason::Error("failed".into()) });
+        moving.wait(1_000);
+        let goes_on = restart != Restart::Temporary;
+        assert_eq!(moving.wanted(), if goes_on { vec!["new: start"] } else { Vec::new() }, "{restart:?}");
+    }
+}
+
+/// Found by reading: a state that was to be merged was dropped where its receiver had no room for it for some seconds.
+#[test]
+fn a_state_waits_for_a_receiver_that_is_busy() {
+    let mut moving = Moving::at_rest(&["n1", "n2"], hot());
+    apart(&mut moving, |moving| moving.new_copy(ChildEvent::Started));
+    let taken = moving.wanted();
+    let loser = taken.iter().find(|word| word.ends_with("take")).unwrap()[..3].to_owned();
+    let at = if loser == "old" { moving.from.clone() } else { moving.to.clone() };
+    moving.busy = true;
+    let sequence = moving.world.hubs[&node(&at)].local().next().unwrap().1;
+    moving.child(&at, sequence, ChildEvent::State { attempt: 1, state: Ok("state".into()), queued: Vec::new() });
+    moving.child(&at, sequence, ChildEvent::Exited { reason: ExitReason::Shutdown });
+    moving.wait(60_000);
+    moving.busy = false;
+    moving.wanted();
+    moving.wait(1_000);
+    let winner = if loser == "old" { "new" } else { "old" };
+    assert_eq!(moving.wanted(), [format!("{winner}: give 5 merge")]);
+}
+
+/// Found by reading: a child whose next node never took its state in time was frozen again a second after it had been let go, for ever.
+#[test]
+fn a_move_that_fails_again_and_again_is_tried_ever_more_rarely() {
+    let mut moving = Moving::new(hot());
+    let (mut asked, end) = (0, moving.world.now + Duration::from_secs(300));
+    while moving.world.now < end {
+        for (name, effect) in std::mem::take(&mut moving.seen) {
+            let (sequence, event) = match effect {
+                Effect::Start { pid, .. } => (pid.sequence, ChildEvent::Started),
+                Effect::Stop { sequence, .. } => (sequence, ChildEvent::Exited { reason: ExitReason::Shutdown }),
+                Effect::TakeState { sequence, attempt, .. } => {
+                    asked += 1;
+                    (sequence, ChildEvent::State { attempt, state: Ok("state".into()), queued: Vec::new() })
+                }
+                _ => continue,
+            };
+            moving.child(&name, sequence, event);
+        }
+        moving.wait(50);
+    }
+    assert!((4..=12).contains(&asked), "{asked} times");
+}
+
+/// Found by reading: a node was lost while a child gave its state so as to move there, and the child was ended for nobody.
+#[test]
+fn a_copy_is_not_ended_for_a_move_that_is_not_agreed_on_any_more() {
+    let mut moving = Moving::among(&["n1", "n2", "n3"], cold());
+    assert_eq!(moving.wanted(), ["old: take"]);
+    let (from, lost) = (moving.from.clone(), moving.world.member(&moving.to).unwrap());
+    moving.input(&from, HubInput::MemberDown(lost));
+    let state = ChildEvent::State { attempt: 1, state: Ok("state".into()), queued: Vec::new() };
+    moving.input(&from, HubInput::Child { sequence: 1, event: state });
+    assert_eq!(moving.wanted(), ["old: serve"]);
+}
+
+/// Found by reading: that a move was off was said once. Where that was lost, the copy that had been given the state served with it much
+/// later, when the one that had gone on failed.
+#[test]
+fn a_copy_that_was_given_a_state_in_vain_is_ended() {
+    let mut moving = Moving::new(hot());
+    moving.new_copy(ChildEvent::Started);
+    moving.state(1, b"state", Vec::new());
+    let (from, to) = (node(&moving.from), node(&moving.to));
+    moving.world.cut.extend([(from.clone(), to.clone()), (to, from)]);
+    moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
+    moving.wait(12_000);
+    moving.world.cut.clear();
+    moving.wanted();
+    moving.wait(5_000);
+    assert_eq!(moving.wanted().first().map(String::as_str), Some("new: stop NotNeeded"));
+}
+
+/// Found by reading: a copy that was offered a state for which there was no room, and whose giver was lost then, could not move any more.
+#[test]
+fn a_copy_moves_although_a_state_that_it_was_offered_never_came() {
+    let mut moving = Moving::at_rest(&["n1", "n2", "n3"], cold());
+    let at = moving.from.clone();
+    moving.world.start_ok_named("n1", "d", 20);
+    let (full, its) = moving.world.live.iter().find(|((name, on), _)| *name != id("c") && on.as_str() == at).unwrap();
+    let (full, its) = (full.0.clone(), *its);
+    let others = ["n1", "n2", "n3"].into_iter().filter(|name| *name != at);
+    let [one, other]: [_; 2] =
+        others.map(|name| moving.world.member(name).unwrap()).collect::<Vec<_>>().try_into().unwrap();
+    let token = Token { lineage: 0, counter: 1, node: one.node.clone(), boot: one.boot };
+    let offers = |moving: &mut Moving, from: &process_hub_core::id::Member, name, to, len| {
+        let step = HandoverStep::Offer { len, checksum: 1, why: StateUse::Merge { token: token.clone() } };
+        let body = HubMessage::Handover { id: name, source: 90, to, attempt: 7, step };
+        moving.input(&at, HubInput::Message { from: from.clone(), body });
+    };
+    offers(&mut moving, &other, full, its, 3 << 20);
+    offers(&mut moving, &one, id("c"), 1, 1 << 20);
+    let lost = |moving: &mut Moving, gone: &process_hub_core::id::Member| {
+        moving.input(&at, HubInput::MemberDown(gone.clone()));
+    };
+    lost(&mut moving, &one);
+    offers(&mut moving, &other, id("c"), 1, 2 << 20);
+    moving.input(&at, HubInput::MemberUp(one));
+    moving.wait(5_000);
+    moving.wanted();
+    moving.go();
+    moving.wait(5_000);
+    assert_eq!(moving.wanted().first().map(String::as_str), Some("old: take"));
+}
+
+/// Found by reading: a copy that was still coming up when nobody was to take its child any more stood by for ever.
+#[test]
+fn a_copy_that_comes_up_for_nobody_is_ended() {
+    let config = HubConfig { migration: hot(), ..HubConfig::new(hub_id()) };
+    let mut world = World::with(&["n1", "n2"], config);
+    world.states = Some(Default::default());
+    world.start_ok("n1", 20);
+    world.takes = Duration::from_secs(2);
+    world.request("n1", Request::Steer { hub: hub_id(), act: Steer::Drain { deadline: Duration::from_secs(60) } });
+    world.run_for(500);
+    world.request("n2", Request::Steer { hub: hub_id(), act: Steer::Weight(0) });
+    world.run_for(10_000);
+    assert_eq!((world.live.len(), world.hubs["n2"].migrations()), (20, 0));
+}
+
+/// Found by reading: a copy that hung as it came up kept others from moving to its node.
+#[test]
+fn a_start_that_hangs_does_not_hold_up_other_moves_for_ever() {
+    let config = HubConfig { migration: Migration::hot_swap(), concurrent_moves: 1, ..HubConfig::new(hub_id()) };
+    let mut world = World::with(&["n1"], config);
+    world.start_ok("n1", 60);
+    world.takes = Duration::from_secs(1_000_000);
+    world.join("n2", 1, false);
+    world.run_for(500);
+    world.takes = Duration::ZERO;
+    world.run_for(30_000);
+    assert!(world.count("n2") > 10, "{} have moved", world.count("n2"));
+}
+
+/// Found by reading: a copy that had merged what a partition had left moved on before whoever had kept that heard of it, and it was merged
+/// into the next copy, too.
+#[test]
+fn what_was_merged_once_is_not_merged_into_the_next_copy() {
+    let mut world = World::with(&["n1", "n2", "n3"], HubConfig { migration: hot(), ..HubConfig::new(hub_id()) });
+    let apart = World::new(&["n2", "n3"]);
+    let owner = |world: &World, name: &str| world.hubs["n2"].owner(&id(name)).cloned();
+    let mut names = (0..).map(|at| format!("c{at}"));
+    let child = names.find(|name| owner(&world, name) == Some(node("n1")) && owner(&apart, name) == Some(node("n2")));
+    let child = child.unwrap();
+    world.states = Some(BTreeMap::new());
+    world.start("n1", vec![spec(&child)], StartOptions::default()).unwrap();
+    world.partition(&["n1"], &["n2", "n3"]);
+    world.run_for(2_000);
+    // Of the two the owner's has the later token.
+    for _ in 0..3 {
+        let sequence = world.live.remove(&(id(&child), node("n1"))).unwrap();
+        let event = ChildEvent::Exited { reason: ExitReason::Error("again".into()) };
+        world.input("n1", HubInput::Child { sequence, event });
+        world.run_for(500);
+    }
+    assert_eq!(world.live.len(), 2);
+    world.states.iter_mut().flat_map(|states| states.values_mut()).for_each(|state| *state = "done".into());
+    // Its last word to whoever has kept the state is lost.
+    world.loses = Some(|from, to, body| {
+        let taken = matches!(body, HubMessage::Handover { step: HandoverStep::Taken(_), .. });
+        taken && (from.as_str(), to.as_str()) == ("n1", "n2")
+    });
+    world.heal();
+    let merged = |world: &World| world.given.keys().filter(|(at, _)| at.as_str() == "n1").count();
+    assert_eq!(merged(&world), 1);
+    let act = Steer::Migrate { id: id(&child), to: node("n3"), timeout: Duration::from_secs(20) };
+    world.request("n1", Request::Steer { hub: hub_id(), act });
+    world.run_for(400);
+    world.loses = None;
+    world.run_for(5_000);
+    assert_eq!(world.live.keys().map(|(_, at)| at.as_str()).collect::<Vec<_>>(), ["n3"]);
+    let last = world.live.values().next().unwrap();
+    assert_eq!(world.given[&(node("n3"), *last)], 1, "the state of its predecessor, which had all of it");
+}
+
+/// Found by reading: a hello that came late was answered by one that acknowledged a stop, before what came of that was told.
+#[test]
+fn a_hello_acknowledges_nothing_of_which_the_outcome_is_untold() {
+    let mut world = World::new(&["n1", "n2"]);
+    let mut names = (0..).map(|count| format!("c{count}"));
+    let child = names.find(|name| world.hubs["n1"].owner(&id(name)) == Some(&node("n2"))).unwrap();
+    world.takes = Duration::from_secs(10);
+    world.hangs.insert(id(&child));
+    let options = StartOptions { wait: false, ..StartOptions::default() };
+    world.request("n1", Request::Start { hub: hub_id(), children: vec![spec(&child)], options });
+    world.run_for(100);
+    // Its hello is on its way still, behind the stop.
+    let mut hello = None;
+    let (n1, n2) = (world.member("n1").unwrap(), world.member("n2").unwrap());
+    let mut other = Hub::new(world.config.clone(), n1.clone(), true, world.now).unwrap();
+    let mut effects = Effects::new();
+    other.handle(world.now, HubInput::MemberUp(n2.clone()), &mut effects);
+    for effect in effects {
+        if let Effect::Send { message: Message::Hub { body: HubMessage::Hello(said), .. }, .. } = effect {
+            hello = Some(Hello { answer: true, ..said });
+        }
+    }
+    world.next += 1;
+    let stop = RequestId(world.next);
+    let request = Request::Stop { hub: hub_id(), ids: vec![id(&child)], options: StopOptions::default() };
+    world.input("n1", HubInput::Request { id: stop, request });
+    world.input("n1", HubInput::Tick);
+    assert!(!world.wires.is_empty());
+    world.wires.push_back((n1, n2, HubMessage::Hello(hello.unwrap())));
+    world.run();
+    assert!(world.live.contains_key(&(id(&child), node("n2"))));
+    assert_eq!(world.replies.get(&stop), None);
+}

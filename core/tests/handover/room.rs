@@ -1,0 +1,56 @@
+//! Moves that wait for each other, or for a slow node.
+
+use crate::world::{World, hub_id, node};
+use bytes::Bytes;
+use process_hub_core::config::{HubConfig, Migration};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A node that takes five seconds to start a child joins others, two moves at a time. Returns how many it has in the end.
+fn keeps_states_for_a_slow_joiner(names: &[&str], children: usize) -> usize {
+    let migration = Migration::cold_swap().with_handover();
+    let config = HubConfig { migration, concurrent_moves: 2, ..HubConfig::new(hub_id()) };
+    let mut world = World::with(names, config);
+    world.states = Some(BTreeMap::new());
+    world.start_ok("n1", children);
+    world.states.iter_mut().flatten().for_each(|(_, state)| *state = Bytes::from_static(b"state"));
+    world.takes = Duration::from_secs(5);
+    world.join("late", 1, false);
+    world.run_for(300_000);
+    world.assert_converged(children);
+    let states = world.states.as_ref().unwrap();
+    assert_eq!(world.live.keys().filter(|copy| states[copy].is_empty()).count(), 0, "states were lost");
+    world.count("late")
+}
+
+/// Children that take long to come up, few of which move at a time: each state waits for its turn, and not for those of all
+/// whose names come before.
+#[test]
+fn states_are_taken_over_in_the_order_in_which_they_came_to_wait() {
+    assert!(keeps_states_for_a_slow_joiner(&["n1", "n2", "n3"], 300) > 50);
+}
+
+/// Many nodes have children for one that takes long to start each, and few at a time: no copy ends long before there is room for the
+/// next one.
+#[test]
+fn states_for_a_node_that_is_busy_are_not_dropped() {
+    assert!(keeps_states_for_a_slow_joiner(&["n1", "n2", "n3", "n4", "n5", "n6", "n7", "n8"], 400) > 20);
+}
+
+/// One child that never gives its state holds up the others that are to move to the same node only for a while.
+#[test]
+fn children_that_refuse_their_state_do_not_hold_up_all_others() {
+    let migration = Migration::hot_swap().with_handover();
+    let config = HubConfig { migration, concurrent_moves: 1, ..HubConfig::new(hub_id()) };
+    let mut both = World::new(&["n1", "n2"]);
+    both.start_ok("n1", 60);
+    let moving: Vec<_> = both.live.keys().filter(|(_, at)| at.as_str() == "n2").map(|(id, _)| id.clone()).collect();
+    let mut world = World::with(&["n1"], config);
+    world.states = Some(BTreeMap::new());
+    world.start_ok("n1", 60);
+    world.refuses.insert(moving[0].clone());
+    world.join("n2", 1, false);
+    world.run_for(30_000);
+    assert_eq!(world.count("n2"), moving.len(), "one of them stands by");
+    assert!(world.live.contains_key(&(moving[0].clone(), node("n1"))));
+}

@@ -1,0 +1,597 @@
+//! The move of a child between two hubs, step by step: what each is told, and what it wants done.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use process_hub_core::config::{HubConfig, Migration, Redundancy, limits};
+use process_hub_core::id::{Boot, Member, NodeId, Token};
+use process_hub_core::message::{HandoverStep, HubMessage};
+use process_hub_core::request::{CallError, Reply, Request, Target};
+use process_hub_core::spec::ChildSpec;
+use process_hub_core::steering::Steer;
+use process_hub_core::{ChildEvent, Effect, Effects, ExitReason, HubInput, Message, Queued, StateUse, StopReason};
+
+use crate::world::{World, hub_id, id, node, spec};
+
+/// Two hubs and one child whose instances are driven by hand; what the hubs want done with it is written down.
+pub(crate) struct Moving {
+    pub(crate) world: World,
+    /// Effects that concern the child, by node.
+    pub(crate) seen: Vec<(String, Effect)>,
+    /// What receivers say of how far they are is lost.
+    pub(crate) deaf: bool,
+    /// Receivers have no room for what they are offered.
+    pub(crate) busy: bool,
+    pub(crate) from: String,
+    pub(crate) to: String,
+}
+
+impl Moving {
+    /// The child runs on `from`, and an operator has given it to `to`.
+    pub(crate) fn new(migration: Migration) -> Self {
+        Self::among(&["n1", "n2"], migration)
+    }
+
+    pub(crate) fn among(names: &[&str], migration: Migration) -> Self {
+        let mut moving = Self::at_rest(names, migration);
+        moving.go();
+        moving
+    }
+
+    /// The child runs on `from`, where it belongs.
+    pub(crate) fn at_rest(names: &[&str], migration: Migration) -> Self {
+        Self::of(names, migration, spec("c"))
+    }
+
+    /// The same with this recipe of the child.
+    pub(crate) fn of(names: &[&str], migration: Migration, child: ChildSpec) -> Self {
+        let config = HubConfig { migration, ..HubConfig::new(hub_id()) };
+        let mut world = World::with(names, config);
+        world.start("n1", vec![child], Default::default()).unwrap();
+        let from = world.live.keys().next().unwrap().1.as_str().to_owned();
+        let to = if from == "n1" { "n2" } else { "n1" }.to_owned();
+        Self { world, seen: Vec::new(), deaf: false, busy: false, from, to }
+    }
+
+    /// An operator gives the child to `to`.
+    pub(crate) fn go(&mut self) {
+        let act = Steer::Migrate { id: id("c"), to: node(&self.to), timeout: Duration::from_secs(60) };
+        self.world.next += 1;
+        let request = process_hub_core::id::RequestId(self.world.next);
+        let from = self.from.clone();
+        self.input(&from, HubInput::Request { id: request, request: Request::Steer { hub: hub_id(), act } });
+        self.run();
+    }
+
+    /// Hands a hub an input; messages go on their way, and the rest is written down.
+    pub(crate) fn input(&mut self, name: &str, input: HubInput) {
+        let mut effects = Effects::new();
+        let now = self.world.now;
+        let Some(hub) = self.world.hubs.get_mut(&node(name)) else { return };
+        hub.handle(now, input, &mut effects);
+        let me = self.world.member(name).unwrap();
+        for effect in effects {
+            match effect {
+                Effect::Send { to, message: Message::Hub { body, .. }, .. } => {
+                    if self.deaf && matches!(body, HubMessage::Handover { step: HandoverStep::Ack { .. }, .. }) {
+                        continue;
+                    }
+                    self.world.wires.push_back((me.clone(), to, body));
+                }
+                Effect::Reply { id, reply } => drop(self.world.replies.insert(id, reply)),
+                effect => self.seen.push((name.to_owned(), effect)),
+            }
+        }
+    }
+
+    /// Delivers until nothing moves at this moment.
+    pub(crate) fn run(&mut self) {
+        loop {
+            if let Some((from, to, body)) = self.world.wires.pop_front() {
+                if self.busy
+                    && let HubMessage::Handover { id, source, to: at, attempt, step: HandoverStep::Offer { .. } } =
+                        &body
+                {
+                    let step = HandoverStep::Ack { upto: 0, granted: 0 };
+                    let none =
+                        HubMessage::Handover { id: id.clone(), source: *source, to: *at, attempt: *attempt, step };
+                    self.world.wires.push_back((to, from, none));
+                    continue;
+                }
+                if !self.world.cut.contains(&(from.node.clone(), to.node.clone())) {
+                    let to = to.node.as_str().to_owned();
+                    self.input(&to, HubInput::Message { from, body });
+                }
+                continue;
+            }
+            let now = self.world.now;
+            let due: Vec<NodeId> = self
+                .world
+                .hubs
+                .iter()
+                .filter(|(_, hub)| hub.next_timeout().is_some_and(|at| at <= now))
+                .map(|(name, _)| name.clone())
+                .collect();
+            if due.is_empty() {
+                let soon = self.world.hubs.values().filter_map(process_hub_core::Hub::next_timeout).min();
+                match soon.filter(|at| at.since(now) <= Duration::from_millis(1)) {
+                    Some(at) => self.world.now = at,
+                    None => return,
+                }
+                continue;
+            }
+            for name in due {
+                self.input(name.as_str(), HubInput::Tick);
+            }
+        }
+    }
+
+    /// Cuts members off from each other, and each is told that the other is lost.
+    pub(crate) fn part(&mut self, some: &[&Member], others: &[&Member]) {
+        for (one, other) in some.iter().flat_map(|one| others.iter().map(move |other| (*one, *other))) {
+            for (at, gone) in [(one, other), (other, one)] {
+                self.world.cut.insert((at.node.clone(), gone.node.clone()));
+                self.input(at.node.as_str(), HubInput::MemberDown(gone.clone()));
+            }
+        }
+    }
+
+    pub(crate) fn wait(&mut self, millis: u64) {
+        for _ in 0..millis.div_ceil(50) {
+            self.world.now += Duration::from_millis(50);
+            self.run();
+        }
+    }
+
+    pub(crate) fn child(&mut self, name: &str, sequence: u64, event: ChildEvent) {
+        self.input(name, HubInput::Child { sequence, event });
+        self.run();
+    }
+
+    /// What was wanted of the child since the last look, in words.
+    pub(crate) fn wanted(&mut self) -> Vec<String> {
+        let mut words = Vec::new();
+        for (name, effect) in self.seen.drain(..) {
+            let word = match effect {
+                Effect::Start { standby, .. } => format!("start{}", if standby { " standby" } else { "" }),
+                Effect::Stop { why, .. } => format!("stop {why:?}"),
+                Effect::TakeState { .. } => "take".to_owned(),
+                Effect::GiveState { state, why, .. } => {
+                    format!("give {}{}", state.len(), if why == StateUse::Handover { "" } else { " merge" })
+                }
+                Effect::Serve { .. } => "serve".to_owned(),
+                Effect::Deliver { payload, .. } => format!("deliver {}", String::from_utf8_lossy(&payload)),
+                _ => continue,
+            };
+            let side = if name == self.from { "old" } else { "new" };
+            words.push(format!("{side}: {word}"));
+        }
+        words
+    }
+
+    pub(crate) fn old(&mut self, event: ChildEvent) {
+        let (from, sequence) = (self.from.clone(), 1);
+        self.child(&from, sequence, event);
+    }
+
+    pub(crate) fn new_copy(&mut self, event: ChildEvent) {
+        let to = self.to.clone();
+        let sequence = self.world.hubs[&node(&to)].local().next().unwrap().1;
+        self.child(&to, sequence, event);
+    }
+
+    pub(crate) fn state(&mut self, attempt: u32, state: &[u8], queued: Vec<Queued>) {
+        self.old(ChildEvent::State { attempt, state: Ok(Bytes::copy_from_slice(state)), queued });
+    }
+
+    pub(crate) fn call(&mut self, at: &str, payload: &'static str) -> process_hub_core::id::RequestId {
+        self.call_to(at, Target::Child(id("c")), payload)
+    }
+
+    pub(crate) fn call_to(&mut self, at: &str, to: Target, payload: &'static str) -> process_hub_core::id::RequestId {
+        self.world.next += 1;
+        let request = process_hub_core::id::RequestId(self.world.next);
+        let call = Request::Call { hub: hub_id(), to, payload: payload.into(), timeout: Duration::from_secs(30) };
+        self.input(at, HubInput::Request { id: request, request: call });
+        self.run();
+        request
+    }
+}
+
+pub(crate) fn hot() -> Migration {
+    Migration::hot_swap().with_handover()
+}
+
+pub(crate) fn cold() -> Migration {
+    Migration::cold_swap().with_handover()
+}
+
+#[test]
+fn handover_with_replication_is_refused_at_configuration() {
+    let redundancy = Redundancy::Replication {
+        factor: process_hub_core::config::Factor::Copies(2),
+        model: process_hub_core::config::Model::ActiveActive,
+        signal: process_hub_core::config::Signal::None,
+    };
+    for migration in [hot(), cold()] {
+        let config = HubConfig { migration, redundancy: redundancy.clone(), ..HubConfig::new(hub_id()) };
+        let error = config.check().unwrap_err().to_string();
+        assert!(error.contains("handover moves the state of one copy"), "{error}");
+    }
+}
+
+#[test]
+fn hot_swap_goes_step_by_step() {
+    let mut moving = Moving::new(hot());
+    assert_eq!(moving.wanted(), ["new: start standby"]);
+    moving.new_copy(ChildEvent::Started);
+    assert_eq!(moving.wanted(), ["old: take"]);
+    moving.state(1, b"state", Vec::new());
+    assert_eq!(moving.wanted(), ["new: give 5"]);
+    moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
+    assert_eq!(moving.wanted(), ["new: serve", "old: stop Moved"]);
+    moving.old(ChildEvent::Exited { reason: ExitReason::Shutdown });
+    moving.wait(1_000);
+    assert_eq!(moving.wanted(), [""; 0]);
+    assert!(moving.world.hubs.values().all(|hub| hub.migrations() == 0));
+}
+
+#[test]
+fn cold_swap_ends_the_old_copy_before_the_new_one_starts() {
+    let mut moving = Moving::new(cold());
+    assert_eq!(moving.wanted(), ["old: take"]);
+    moving.state(1, b"state", Vec::new());
+    assert_eq!(moving.wanted(), ["old: stop Moved"]);
+    moving.old(ChildEvent::Exited { reason: ExitReason::Shutdown });
+    assert_eq!(moving.wanted(), ["new: start standby"]);
+    moving.new_copy(ChildEvent::Started);
+    assert_eq!(moving.wanted(), ["new: give 5"]);
+    moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
+    assert_eq!(moving.wanted(), ["new: serve"]);
+    moving.wait(1_000);
+    assert!(moving.world.hubs.values().all(|hub| hub.migrations() == 0));
+}
+
+/// A state that was left on the node which owns the child again is there until a copy serves with it.
+#[test]
+fn a_state_that_a_copy_has_inherited_and_not_served_with_is_given_to_the_next() {
+    let mut moving = Moving::new(cold());
+    moving.state(1, b"state", Vec::new());
+    moving.old(ChildEvent::Exited { reason: ExitReason::Shutdown });
+    moving.wanted();
+    let (from, to) = (moving.from.clone(), moving.to.clone());
+    let gone = moving.world.member(&to).unwrap();
+    moving.input(&from, HubInput::MemberDown(gone));
+    moving.run();
+    assert_eq!(moving.wanted(), ["old: start standby"]);
+    moving.child(&from, 2, ChildEvent::StartFailed { reason: "not now".into() });
+    assert_eq!(moving.wanted(), ["old: start standby"]);
+    moving.child(&from, 3, ChildEvent::Started);
+    assert_eq!(moving.wanted(), ["old: give 5"]);
+    moving.child(&from, 3, ChildEvent::StateTaken { result: Err("not now".into()) });
+    assert_eq!(moving.wanted(), ["old: stop NotNeeded"]);
+    moving.child(&from, 3, ChildEvent::Exited { reason: ExitReason::Shutdown });
+    moving.wait(1_100);
+    assert_eq!(moving.wanted(), ["old: start standby"]);
+    moving.child(&from, 4, ChildEvent::Started);
+    moving.child(&from, 4, ChildEvent::StateTaken { result: Ok(()) });
+    assert_eq!(moving.wanted(), ["old: give 5", "old: serve"]);
+    moving.wait(1_000);
+    assert_eq!(moving.world.hubs[&node(&from)].migrations(), 0);
+}
+
+/// Found by simulation (seed 11305): a copy that a partition had made ended because an older one's state went before it, whose
+/// node dropped that state because a copy ran. The child began from nothing. Where a copy had begun with that state already, it
+/// stood by until the other's was dropped.
+#[test]
+fn a_copy_that_ends_for_a_state_does_not_end_that_state() {
+    for has_begun in [false, true] {
+        let mut moving = Moving::at_rest(&["n1", "n2", "n3"], cold());
+        let (from, to) = (moving.from.clone(), moving.to.clone());
+        let third = ["n1", "n2", "n3"].into_iter().find(|name| *name != from && *name != to).unwrap();
+        let [old, taker, cut_off] = [&from, &to, third].map(|name| moving.world.member(name).unwrap());
+        moving.part(&[&old, &taker], &[&cut_off]);
+        moving.run();
+        moving.child(third, 1, ChildEvent::Started);
+        // The old copy fails twice: the one after that goes before the copy of the one that was cut off.
+        for sequence in 1..3 {
+            moving.child(&from, sequence, ChildEvent::Exited { reason: ExitReason::Error("failed".into()) });
+            moving.wait(1_000);
+            moving.child(&from, sequence + 1, ChildEvent::Started);
+        }
+        moving.go();
+        let state =
+            |state: &'static [u8]| ChildEvent::State { attempt: 1, state: Ok(state.into()), queued: Vec::new() };
+        moving.child(&from, 3, state(b"state"));
+        moving.child(&from, 3, ChildEvent::Exited { reason: ExitReason::Shutdown });
+        moving.wanted();
+
+        // The taker is lost, and the one that was cut off is back.
+        moving.world.cut.clear();
+        if has_begun {
+            moving.part(&[&old], &[&taker]);
+        }
+        for (at, back) in [(&old, &cut_off), (&cut_off, &old)] {
+            moving.input(at.node.as_str(), HubInput::MemberUp(back.clone()));
+        }
+        moving.part(&[&old], &[&taker]);
+        moving.run();
+        moving.child(third, 1, state(b"another"));
+        moving.child(third, 1, ChildEvent::Exited { reason: ExitReason::Shutdown });
+        let [begins, ends] = ["old: start standby", if has_begun { "new: stop Moved" } else { "new: stop Superseded" }];
+        let steps = if has_begun { [begins, "new: take", ends] } else { ["new: take", ends, begins] };
+        assert_eq!(moving.wanted(), steps);
+        moving.child(&from, 4, ChildEvent::Started);
+        assert_eq!(moving.wanted(), ["old: give 5"]);
+        moving.child(&from, 4, ChildEvent::StateTaken { result: Ok(()) });
+        assert_eq!(moving.wanted(), ["old: serve", "old: give 7 merge"]);
+    }
+}
+
+/// One that nobody can take is dropped when its time is up, however often it was tried.
+#[test]
+fn a_state_that_no_copy_takes_is_not_kept_for_ever() {
+    let mut moving = Moving::new(cold());
+    moving.state(1, b"state", Vec::new());
+    moving.old(ChildEvent::Exited { reason: ExitReason::Shutdown });
+    let (from, to) = (moving.from.clone(), moving.to.clone());
+    let gone = moving.world.member(&to).unwrap();
+    moving.input(&from, HubInput::MemberDown(gone));
+    moving.run();
+    for _ in 0..400 {
+        moving.wait(100);
+        let Some((_, sequence)) = moving.world.hubs[&node(&from)].local().next() else { continue };
+        for word in moving.wanted() {
+            match word.as_str() {
+                "old: start standby" => moving.child(&from, sequence, ChildEvent::Started),
+                "old: start" => return,
+                "old: stop NotNeeded" => {
+                    moving.child(&from, sequence, ChildEvent::Exited { reason: ExitReason::Shutdown });
+                }
+                word if word.starts_with("old: give") => {
+                    moving.child(&from, sequence, ChildEvent::StateTaken { result: Err("never".into()) });
+                }
+                _ => {}
+            }
+        }
+    }
+    panic!("no copy begins without the state");
+}
+
+/// What waited too long for a frozen copy comes back to its caller, who can send it nowhere: not until that copy serves again.
+#[test]
+fn a_call_from_elsewhere_goes_to_a_copy_that_was_resumed() {
+    let mut moving = Moving::among(&["n1", "n2", "n3"], hot());
+    let (from, to) = (moving.from.clone(), moving.to.clone());
+    let caller = ["n1", "n2", "n3"].into_iter().find(|name| *name != from && *name != to).unwrap();
+    moving.new_copy(ChildEvent::Started);
+    moving.state(1, b"state", Vec::new());
+    moving.call(caller, "x");
+    moving.world.cut.insert((node(&from), node(&to)));
+    moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
+    moving.wait(10_000);
+    moving.wanted();
+    let gone = moving.world.member(&to).unwrap();
+    for name in [&*from, caller] {
+        moving.input(name, HubInput::MemberDown(gone.clone()));
+    }
+    moving.wait(100);
+    assert_eq!(moving.wanted(), ["old: serve", "old: deliver x"]);
+}
+
+#[test]
+fn a_copy_that_refuses_serves_on_and_is_asked_again() {
+    let mut moving = Moving::new(hot());
+    moving.new_copy(ChildEvent::Started);
+    moving.wanted();
+    moving.old(ChildEvent::State { attempt: 1, state: Err("not now".into()), queued: Vec::new() });
+    assert_eq!(moving.wanted(), ["old: serve"]);
+    moving.wait(1_100);
+    assert_eq!(moving.wanted(), ["old: take"]);
+}
+
+/// An answer that comes after it was called off gives back what it had not handled, and its state is not used.
+#[test]
+fn a_late_answer_changes_nothing() {
+    let mut moving = Moving::new(hot());
+    moving.new_copy(ChildEvent::Started);
+    moving.wanted();
+    moving.wait(5_100);
+    assert_eq!(moving.wanted(), ["old: serve"]);
+    let queued = vec![Queued { call: None, payload: "late".into() }];
+    moving.state(1, b"state", queued);
+    assert_eq!(moving.wanted(), ["old: deliver late"]);
+    moving.wait(1_100);
+    assert_eq!(moving.wanted(), ["old: take"], "under another mark");
+    moving.state(1, b"state", Vec::new());
+    assert_eq!(moving.wanted(), [""; 0], "an answer to what was called off");
+    moving.state(2, b"state", Vec::new());
+    assert_eq!(moving.wanted(), ["new: give 5"]);
+}
+
+#[test]
+fn messages_wait_and_follow() {
+    let mut moving = Moving::new(hot());
+    moving.new_copy(ChildEvent::Started);
+    let (from, to) = (moving.from.clone(), moving.to.clone());
+    moving.wanted();
+    let here = moving.call(&from, "here");
+    let there = moving.call(&to, "there");
+    assert_eq!(moving.wanted(), [""; 0], "the old copy is handed nothing");
+    let queued = vec![Queued { call: None, payload: "cast".into() }];
+    moving.state(1, b"state", queued);
+    moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
+    let wanted = moving.wanted();
+    assert_eq!(wanted[..3], ["new: give 5", "new: serve", "old: stop Moved"]);
+    let mut delivered: Vec<&str> = wanted[3..].iter().map(String::as_str).collect();
+    delivered.sort_unstable();
+    assert_eq!(delivered, ["new: deliver cast", "new: deliver here", "new: deliver there"]);
+    assert!([here, there].iter().all(|request| !moving.world.replies.contains_key(request)));
+}
+
+#[test]
+fn more_messages_than_can_wait_are_refused() {
+    let mut moving = Moving::new(hot());
+    moving.new_copy(ChildEvent::Started);
+    let from = moving.from.clone();
+    let calls: Vec<_> = (0..=limits::WAITING_MESSAGES).map(|_| moving.call(&from, "x")).collect();
+    let last = calls.last().unwrap();
+    assert_eq!(moving.world.replies.remove(last), Some(Reply::Call(Err(CallError::Overloaded(id("c"))))));
+    assert!(calls[..limits::WAITING_MESSAGES].iter().all(|call| !moving.world.replies.contains_key(call)));
+}
+
+/// Until Commit a timeout has the old copy serve again, and what waited is handed to it.
+#[test]
+fn a_move_that_takes_too_long_is_given_up() {
+    let mut moving = Moving::new(hot());
+    moving.new_copy(ChildEvent::Started);
+    let from = moving.from.clone();
+    moving.call(&from, "x");
+    moving.state(1, b"state", Vec::new());
+    moving.wanted();
+    moving.wait(5_100);
+    assert_eq!(moving.wanted(), ["new: stop NotNeeded", "old: serve", "old: deliver x"]);
+}
+
+/// After Commit the old copy waits for what has become of the new one, for as long as that takes.
+#[test]
+fn an_old_copy_is_never_ended_on_an_unknown_outcome() {
+    let mut moving = Moving::new(hot());
+    moving.new_copy(ChildEvent::Started);
+    moving.state(1, b"state", Vec::new());
+    let (from, to) = (moving.from.clone(), moving.to.clone());
+    moving.wanted();
+    moving.world.cut.insert((node(&from), node(&to)));
+    let taken = ChildEvent::StateTaken { result: Ok(()) };
+    moving.new_copy(taken);
+    moving.wait(3_000);
+    assert_eq!(moving.wanted(), [""; 0], "it stays frozen");
+    let gone = moving.world.member(&to).unwrap();
+    moving.input(&from, HubInput::MemberDown(gone));
+    moving.wait(100);
+    assert_eq!(moving.wanted(), ["old: serve"], "the new copy's node counts as crashed");
+}
+
+/// What is for an old copy whose successor's fate is unknown waits for `retention`; then its caller is told that it was not
+/// handled. (Where it is for whatever copy serves, the caller's hub sends it on.)
+#[test]
+fn messages_wait_for_an_unknown_outcome_for_the_retention() {
+    let hot = |retention| match hot() {
+        Migration::HotSwap { handover, state_query_timeout, child_migration_timeout, .. } => {
+            Migration::HotSwap { handover, state_query_timeout, child_migration_timeout, retention }
+        }
+        other => other,
+    };
+    for retention in [2, 8] {
+        let mut moving = Moving::new(hot(Duration::from_secs(retention)));
+        moving.new_copy(ChildEvent::Started);
+        moving.state(1, b"state", Vec::new());
+        let (from, to) = (moving.from.clone(), moving.to.clone());
+        let pid = moving.world.hubs[&node(&from)].registry().lookup(&id("c")).unwrap().placements[0].pid.clone();
+        let call = moving.call_to(&from, Target::Pid(id("c"), pid), "x");
+        moving.world.cut.insert((node(&from), node(&to)));
+        moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
+        moving.wanted();
+        moving.wait(retention * 1_000 - 100);
+        assert!(!moving.world.replies.contains_key(&call), "{retention} s are not over");
+        moving.wait(200);
+        let told = moving.world.replies.remove(&call);
+        assert_eq!(told, Some(Reply::Call(Err(CallError::NotFound(id("c"))))), "it was not handled");
+        assert_eq!(moving.wanted(), [""; 0], "the copy itself stays frozen");
+    }
+}
+
+#[test]
+fn a_state_that_is_too_large_or_damaged_is_not_given() {
+    let mut moving = Moving::new(hot());
+    moving.new_copy(ChildEvent::Started);
+    moving.wanted();
+    let (from, to) = (moving.from.clone(), moving.to.clone());
+    let source = moving.world.member(&from).unwrap();
+    let at = moving.world.hubs[&node(&to)].local().next().unwrap().1;
+    let say = |moving: &mut Moving, from: &Member, step: HandoverStep| {
+        let body = HubMessage::Handover { id: id("c"), source: 1, to: at, attempt: 7, step };
+        moving.input(&to, HubInput::Message { from: from.clone(), body });
+        moving.run();
+    };
+    let offer = |len: u64| HandoverStep::Offer { len, checksum: 1, why: StateUse::Handover };
+    say(&mut moving, &source, offer(limits::STATE as u64 + 1));
+    say(&mut moving, &source, HandoverStep::Commit);
+    say(&mut moving, &source, HandoverStep::Chunk { offset: 0, bytes: "x".into() });
+    let stranger = Member { node: node("n9"), boot: Boot(1) };
+    say(&mut moving, &stranger, offer(1));
+    assert_eq!(moving.wanted(), [""; 0]);
+    say(&mut moving, &source, offer(4));
+    say(&mut moving, &source, HandoverStep::Chunk { offset: 2, bytes: "te".into() });
+    say(&mut moving, &source, HandoverStep::Chunk { offset: 0, bytes: "state".into() });
+    assert_eq!(moving.wanted(), [""; 0], "parts that do not fit are dropped");
+    say(&mut moving, &source, HandoverStep::Chunk { offset: 0, bytes: "stat".into() });
+    assert_eq!(moving.wanted(), [format!("new: stop {:?}", StopReason::NotNeeded)], "its checksum is wrong");
+}
+
+/// Found by simulation (seed 9068): a copy that was about to merge a loser's state was asked for its own, and what it merged
+/// meanwhile was missing from the state that its successor was given.
+#[test]
+fn a_copy_gives_its_state_only_after_what_it_merges() {
+    let mut moving = Moving::new(hot());
+    moving.wanted();
+    let (from, to) = (moving.from.clone(), moving.to.clone());
+    let other = moving.world.member(&to).unwrap();
+    let token = Token { lineage: 0, counter: 1, node: other.node.clone(), boot: other.boot };
+    let offer = |moving: &mut Moving, source: u64| {
+        for step in [
+            HandoverStep::Offer {
+                len: 4,
+                checksum: process_hub_core::hashing::stable_hash(b"lost"),
+                why: StateUse::Merge { token: token.clone() },
+            },
+            HandoverStep::Chunk { offset: 0, bytes: "lost".into() },
+        ] {
+            let body = HubMessage::Handover { id: id("c"), source, to: 1, attempt: 7, step };
+            moving.input(&from, HubInput::Message { from: other.clone(), body });
+        }
+        moving.run();
+    };
+    offer(&mut moving, 90);
+    assert_eq!(moving.wanted(), ["old: give 4 merge"]);
+    moving.new_copy(ChildEvent::Started);
+    assert_eq!(moving.wanted(), [""; 0], "its state would lack what it is given");
+    moving.old(ChildEvent::StateTaken { result: Ok(()) });
+    assert_eq!(moving.wanted(), ["old: take"]);
+    offer(&mut moving, 91);
+    moving.state(1, b"state", Vec::new());
+    offer(&mut moving, 92);
+    assert_eq!(moving.wanted(), ["new: give 5"], "a loser keeps its state until somebody can take it");
+}
+
+/// Found by simulation (seed 2361): of three states that were offered to one copy at a time, one was offered again only after
+/// 500 ms, and its owner had dropped it by then.
+#[test]
+fn a_state_that_is_offered_while_another_is_merged_is_merged_next() {
+    let mut moving = Moving::new(hot());
+    moving.wanted();
+    let (from, to) = (moving.from.clone(), moving.to.clone());
+    let other = moving.world.member(&to).unwrap();
+    let token = Token { lineage: 0, counter: 1, node: other.node.clone(), boot: other.boot };
+    let say = |moving: &mut Moving, source: u64, step: HandoverStep| {
+        let body = HubMessage::Handover { id: id("c"), source, to: 1, attempt: 7, step };
+        moving.input(&from, HubInput::Message { from: other.clone(), body });
+        moving.run();
+    };
+    let checksum = process_hub_core::hashing::stable_hash(b"lost");
+    let offer = HandoverStep::Offer { len: 4, checksum, why: StateUse::Merge { token: token.clone() } };
+    let chunk = HandoverStep::Chunk { offset: 0, bytes: "lost".into() };
+    say(&mut moving, 90, offer.clone());
+    for source in [91, 92, 91] {
+        say(&mut moving, source, offer.clone());
+        say(&mut moving, source, chunk.clone());
+    }
+    assert_eq!(moving.wanted(), [""; 0], "each waits until the first has come");
+    say(&mut moving, 90, chunk.clone());
+    assert_eq!(moving.wanted(), ["old: give 4 merge"]);
+    for source in [91, 92] {
+        moving.old(ChildEvent::StateTaken { result: Ok(()) });
+        say(&mut moving, source, chunk.clone());
+        assert_eq!(moving.wanted(), ["old: give 4 merge"], "{source} is next");
+    }
+}

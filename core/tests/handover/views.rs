@@ -1,0 +1,80 @@
+//! Handovers and merges while the view changes.
+
+use crate::world::World;
+use crate::world::build::{handing_over, steer, way};
+use process_hub_core::hook::HookKind;
+use process_hub_core::message::{HandoverStep, HubMessage};
+use process_hub_core::steering::Steer;
+use process_hub_core::{ChildEvent, ExitReason, HubInput};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Seed 302075: nobody looked at it again.
+#[test]
+fn a_copy_that_stands_by_serves_though_it_was_up_before_all_had_agreed_on_the_view() {
+    let mut world = World::with(&["n1", "n2"], handing_over());
+    world.states = Some(BTreeMap::new());
+    world.start_ok("n1", 60);
+    world.takes = Duration::from_millis(500);
+    world.join("n3", 1, false);
+    let (new, old): (Vec<_>, Vec<_>) = world.live.clone().into_iter().partition(|((_, at), _)| at.as_str() == "n3");
+    assert!(!new.is_empty());
+    // Those that they are to succeed fail meanwhile.
+    for ((child, at), sequence) in old.into_iter().filter(|((child, _), _)| new.iter().any(|((id, _), _)| id == child))
+    {
+        world.live.remove(&(child, at.clone()));
+        let event = ChildEvent::Exited { reason: ExitReason::Error("it fails".into()) };
+        world.input(at.as_str(), HubInput::Child { sequence, event });
+    }
+    world.run();
+    world.waits.insert(way("n1", "n3"));
+    world.request("n2", steer(Steer::Labels(["new"].into_iter().collect())));
+    world.run_for(1_000);
+    assert!(!world.hubs["n3"].is_settled(), "it waits for n1");
+    world.release();
+    world.run_for(5_000);
+    world.assert_converged(60);
+}
+
+/// Two nodes that are cut off from each other, and have both run all children for a while.
+fn two_that_were_apart() -> World {
+    let mut world = World::with(&["n1", "n2"], handing_over());
+    world.states = Some(BTreeMap::new());
+    world.start_ok("n1", 20);
+    world.partition(&["n1"], &["n2"]);
+    world.run_for(2_000);
+    world
+}
+
+/// Seed 540191.
+#[test]
+fn a_state_is_merged_once_though_the_boot_of_its_giver_is_raised() {
+    let mut world = two_that_were_apart();
+    assert_eq!(world.live.len(), 40);
+    // n1 never hears that its states were taken, and offers them again.
+    world.loses = Some(|_, _, body| matches!(body, HubMessage::Handover { step: HandoverStep::Taken(_), .. }));
+    world.heal();
+    world.run_for(50);
+    world.raise("n1", 2);
+    world.loses = None;
+    world.run_for(5_000);
+    world.assert_converged(20);
+    let at_n2 = world.given.iter().filter(|((at, _), _)| at.as_str() == "n2");
+    let times: Vec<usize> = at_n2.map(|(_, times)| *times).collect();
+    assert!(!times.is_empty() && times.iter().all(|times| *times == 1), "{times:?}");
+}
+
+/// Seed 1380: its giver was told that the state had been taken when it asked again.
+#[test]
+fn a_state_that_was_refused_is_never_told_to_be_delivered() {
+    let mut world = two_that_were_apart();
+    world.takes_no_state = true;
+    world.loses = Some(|_, _, body| matches!(body, HubMessage::Handover { step: HandoverStep::Taken(_), .. }));
+    world.heal();
+    world.run_for(50);
+    world.loses = None;
+    world.run_for(5_000);
+    let told = |kind| world.hooks.iter().filter(|(_, event)| event.kind() == kind).count();
+    assert_eq!(told(HookKind::HandoverDelivered), 0);
+    assert!(told(HookKind::MigrationFailed) > 0);
+}

@@ -1,0 +1,6 @@
+//! Whole hubs and nodes.
+
+mod any_input;
+mod cluster;
+mod embed;
+mod hostile;

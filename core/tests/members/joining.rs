@@ -1,0 +1,121 @@
+//! Nodes that have yet to learn what is declared, while others join, leave, or ask.
+
+use std::time::Duration;
+
+use process_hub_core::hook::HookKind;
+use process_hub_core::id::{Boot, ChildId, Member, NodeId, RequestId};
+use process_hub_core::request::{Reply, Request, StartError, StartOptions};
+use process_hub_core::{ChildEvent, ExitReason, Hub, HubInput};
+
+use crate::world::{World, hub_id, id, node, spec};
+
+/// The last node that knew what was declared left while a newcomer was comparing, and took all children with it.
+#[test]
+fn who_knows_what_is_declared_stays_until_a_newcomer_does() {
+    let mut world = World::new(&["n1"]);
+    world.start_ok("n1", 40);
+    world.behind.insert((node("n2"), node("n1")), Duration::from_millis(50));
+    world.join("n2", 1, false);
+    world.input("n1", HubInput::Leave);
+    world.run();
+    for _ in 0..1_000 {
+        if world.hubs["n1"].local_len() + world.hubs["n1"].in_flight() == 0 {
+            break;
+        }
+        world.run_for(50);
+    }
+    world.crash("n1");
+    world.run_for(5_000);
+    world.assert_converged(40);
+}
+
+/// Two nodes that join at once, and meet each other before they have heard what runs.
+struct TwoJoin {
+    world: World,
+    all: [Member; 3],
+}
+
+impl TwoJoin {
+    fn new() -> Self {
+        let mut world = World::new(&["n1"]);
+        world.start_ok("n1", 5);
+        let joining = ["n2", "n3"].map(|name| Member { node: node(name), boot: Boot(1) });
+        for me in &joining {
+            let hub = Hub::new(world.config.clone(), me.clone(), false, world.now).unwrap();
+            world.hubs.insert(me.node.clone(), hub);
+        }
+        let [n2, n3] = joining;
+        let options = StartOptions::default();
+        let start = Request::Start { hub: hub_id(), children: vec![spec("c4")], options };
+        world.input("n2", HubInput::Request { id: RequestId(700), request: start });
+        let n1 = world.member("n1").unwrap();
+        Self { world, all: [n1, n2, n3] }
+    }
+
+    fn meet(&mut self, one: usize, other: usize) {
+        let (one, other) = (self.all[one].clone(), self.all[other].clone());
+        self.world.input(one.node.as_str(), HubInput::MemberUp(other.clone()));
+        self.world.input(other.node.as_str(), HubInput::MemberUp(one));
+    }
+
+    /// What was asked of the newcomer is refused, and what runs goes on.
+    fn assert_nothing_is_started_anew(mut self) {
+        self.world.run_for(10_000);
+        let existing = StartError::AlreadyStarted(vec![id("c4")]);
+        assert_eq!(self.world.replies.remove(&RequestId(700)), Some(Reply::Start(Err(existing))));
+        assert_eq!(self.world.hooks_of(HookKind::ChildSuperseded), []);
+        self.world.assert_converged(5);
+    }
+}
+
+/// A newcomer that had compared only with another one took part as soon as that one did.
+#[test]
+fn who_has_compared_only_with_another_newcomer_does_not_take_part() {
+    let mut two = TwoJoin::new();
+    two.world.behind.insert((node("n1"), node("n2")), Duration::from_millis(500));
+    two.meet(1, 2);
+    two.meet(1, 0);
+    two.meet(2, 0);
+    two.assert_nothing_is_started_anew();
+}
+
+/// Two newcomers that had found only each other took part at once.
+#[test]
+fn newcomers_that_have_found_only_each_other_look_on() {
+    let mut two = TwoJoin::new();
+    two.meet(1, 2);
+    two.world.run_for(500);
+    two.meet(1, 0);
+    two.meet(2, 0);
+    two.assert_nothing_is_started_anew();
+}
+
+/// Found by reading: whoever joined over one member held up what all others had to start, until all of them had met.
+#[test]
+fn children_are_restarted_while_somebody_joins_that_has_yet_to_meet_all() {
+    let mut world = World::new(&["n1", "n2", "n3"]);
+    world.start_ok("n1", 40);
+    world.run_for(1_000);
+    let [n1, n3] = ["n1", "n3"].map(|name| world.member(name).unwrap());
+    let n4 = Member { node: node("n4"), boot: Boot(1) };
+    let hub = Hub::new(world.config.clone(), n4.clone(), false, world.now).unwrap();
+    world.hubs.insert(n4.node.clone(), hub);
+    for met in [n1, n3] {
+        world.input("n4", HubInput::MemberUp(met.clone()));
+        world.input(met.node.as_str(), HubInput::MemberUp(n4.clone()));
+        world.run();
+        let knows = |hub: &Hub| hub.view().contains(&n4);
+        assert!(knows(&world.hubs["n4"]) && knows(&world.hubs[met.node.as_str()]));
+    }
+    let (restarted, starts) = (world.hubs["n3"].local_len(), world.starts);
+    let here: Vec<((ChildId, NodeId), u64)> =
+        world.live.iter().filter(|((_, host), _)| *host == node("n3")).map(|(key, at)| (key.clone(), *at)).collect();
+    for (key, sequence) in here {
+        world.live.remove(&key);
+        let event = ChildEvent::Exited { reason: ExitReason::Error("broken".into()) };
+        world.input("n3", HubInput::Child { sequence, event });
+    }
+    world.run_for(500);
+    // Some are the newcomer's by now, or will be.
+    assert!(world.starts - starts > restarted / 2, "{} of {restarted}", world.starts - starts);
+}

@@ -1,0 +1,9 @@
+//! Nodes that join, leave and come back.
+
+mod incarnations;
+mod joining;
+mod leaving;
+mod nodes;
+mod readiness;
+mod restoring;
+mod settings;

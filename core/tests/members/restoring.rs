@@ -1,0 +1,139 @@
+//! What a node does before it knows what is declared, with and without a disk, and as it leaves.
+
+use crate::world::{World, hub_id, id, node, spec};
+use process_hub_core::config::{HubConfig, Migration, NodeConfig};
+use process_hub_core::hook::HookKind;
+use process_hub_core::id::{Boot, HubId, Member, RequestId};
+use process_hub_core::request::{
+    CallError, Reply, Request, StartError, StartOptions, StopOptions, StopOutcome, Target,
+};
+use process_hub_core::{Effect, Effects, Hub, HubInput, Input, Node, Time};
+use std::time::Duration;
+
+/// A program opens a hub and starts and stops children at once: its node has yet to hear what there is.
+#[test]
+fn what_is_asked_of_a_node_that_joins_waits_until_it_knows_what_is_declared() {
+    let mut world = World::new(&["n1"]);
+    world.start_ok("n1", 5);
+    let (n1, n2) = (world.member("n1").unwrap(), Member { node: node("n2"), boot: Boot(1) });
+    let hub = Hub::new(world.config.clone(), n2.clone(), false, world.now).unwrap();
+    world.hubs.insert(n2.node.clone(), hub);
+    let options = StartOptions::default();
+    let start = world.request("n2", Request::Start { hub: hub_id(), children: vec![spec("c4")], options });
+    let options = StopOptions::default();
+    let stop = world.request("n2", Request::Stop { hub: hub_id(), ids: vec![id("c3")], options });
+    let calls = ["c2", "nobody"].map(|child| {
+        let (to, timeout) = (Target::Child(id(child)), Duration::from_secs(5));
+        world.request("n2", Request::Call { hub: hub_id(), to, payload: "hi".into(), timeout })
+    });
+    world.input("n1", HubInput::MemberUp(n2));
+    world.input("n2", HubInput::MemberUp(n1));
+    world.run();
+    let answers = calls.map(|call| world.replies.remove(&call));
+    let nobody = CallError::NotFound(id("nobody"));
+    assert_eq!(answers, [Some(Reply::Call(Ok("hi".into()))), Some(Reply::Call(Err(nobody)))]);
+    let existing = StartError::AlreadyStarted(vec![id("c4")]);
+    assert_eq!(world.replies.remove(&start), Some(Reply::Start(Err(existing))));
+    match world.replies.remove(&stop) {
+        Some(Reply::Stop(Ok(StopOutcome::Done(result)))) => assert_eq!(result.errors, []),
+        other => panic!("{other:?}"),
+    }
+    assert!(!world.live.keys().any(|(child, _)| *child == id("c3")));
+    assert_eq!(world.hooks_of(HookKind::ChildSuperseded), []);
+    world.run_for(1_000);
+    world.assert_converged(4);
+}
+
+/// Two nodes join at once, and hear each other before anybody who runs the children.
+#[test]
+fn who_has_heard_only_another_that_joins_starts_nothing() {
+    let mut world = World::new(&["n1"]);
+    world.start_ok("n1", 20);
+    let joining = ["n2", "n3"].map(|name| Member { node: node(name), boot: Boot(1) });
+    for me in &joining {
+        let hub = Hub::new(world.config.clone(), me.clone(), false, world.now).unwrap();
+        world.hubs.insert(me.node.clone(), hub);
+        world.cut.extend([(node("n1"), me.node.clone()), (me.node.clone(), node("n1"))]);
+    }
+    let all = [&joining[..], &[world.member("n1").unwrap()]].concat();
+    for (at, other) in
+        all.iter().flat_map(|at| all.iter().filter(move |other| *other != at).map(move |other| (at, other)))
+    {
+        world.input(at.node.as_str(), HubInput::MemberUp(other.clone()));
+    }
+    world.run_for(1_000);
+    assert!(world.live.keys().all(|(_, at)| *at == node("n1")), "{:?}", world.live);
+    world.cut.clear();
+    world.run_for(10_000);
+    assert_eq!(world.hooks_of(HookKind::ChildSuperseded), []);
+    world.assert_converged(20);
+}
+
+/// Nodes are started anew with another configuration, one after the other, and have disks.
+#[test]
+fn what_was_restored_is_not_started_beside_members_with_another_configuration() {
+    let mut world = World::new(&["n1", "n2"]);
+    world.start_ok("n1", 30);
+    let mut saving = world.hubs["n1"].begin_saving();
+    let part = Box::new(world.hubs["n1"].save_part(&mut saving).unwrap());
+    let members = ["n1", "n2"].map(|name| world.member(name).unwrap());
+    let config = HubConfig { migration: Migration::hot_swap(), ..world.config.clone() };
+    let n3 = Member { node: node("n3"), boot: Boot(2) };
+    world.hubs.insert(n3.node.clone(), Hub::new(config, n3.clone(), false, world.now).unwrap());
+    for member in &members {
+        world.input("n3", HubInput::MemberUp(member.clone()));
+        world.input(member.node.as_str(), HubInput::MemberUp(n3.clone()));
+    }
+    let restored = world.request("n3", Request::Restore { hub: hub_id(), part });
+    assert_eq!(world.replies.remove(&restored), Some(Reply::Restored(Ok(()))));
+    world.run_for(30_000);
+    assert_eq!((world.live.len(), world.count("n3")), (30, 0));
+    world.crash("n1");
+    world.crash("n2");
+    world.run_for(3_000);
+    assert_eq!(world.count("n3"), 30);
+}
+
+/// The first node of a cluster is told of no others, and the others look for it: after a loss of power it waits for them, too.
+#[test]
+fn a_first_node_that_has_restored_something_waits_for_those_that_died_with_it() {
+    for returns in [false, true] {
+        let mut world = World::new(&["n1", "n2"]);
+        world.start_ok("n1", 10);
+        let save = |world: &World, at: &str| {
+            let mut saving = world.hubs[at].begin_saving();
+            Request::Restore { hub: hub_id(), part: Box::new(world.hubs[at].save_part(&mut saving).unwrap()) }
+        };
+        let older = save(&world, "n1");
+        world.stop("n2", &["c1", "c2"]);
+        let newer = save(&world, "n2");
+        world.crash("n1");
+        world.crash("n2");
+        world.join("n1", 2, true);
+        world.request("n1", older);
+        world.run_for(5_000);
+        assert_eq!(world.live.len(), 0);
+        if returns {
+            world.join("n2", 2, false);
+            world.request("n2", newer);
+        }
+        world.run_for(20_000);
+        world.assert_converged(if returns { 8 } else { 10 });
+    }
+}
+
+/// A node is told to end while its program still opens hubs.
+#[test]
+fn a_hub_that_is_opened_while_the_node_leaves_does_not_hold_it_up() {
+    let mut at = Node::new(NodeConfig::new(node("n1"), "n1:1"), Boot(1), 1).unwrap();
+    let mut effects = Effects::new();
+    let mut ask = |id, request| {
+        at.handle(Time::from_millis(id), Input::Request { id: RequestId(id), request }, &mut effects);
+    };
+    ask(1, Request::OpenHub(HubConfig::new(hub_id())));
+    ask(2, Request::Leave { deadline: Duration::from_secs(60) });
+    ask(3, Request::OpenHub(HubConfig::new(HubId::new("late").unwrap())));
+    (3..1_000).for_each(|now| at.handle(Time::from_millis(now), Input::Tick, &mut effects));
+    let left = |effect: &Effect| matches!(effect, Effect::Reply { reply: Reply::Left(0), .. });
+    assert!(effects.iter().any(left));
+}

@@ -1,0 +1,108 @@
+//! The home of a child, and the members that obey it.
+
+use std::time::Duration;
+
+use process_hub_core::config::{Distribution, HubConfig};
+use process_hub_core::id::ChildId;
+use process_hub_core::message::HubMessage;
+use process_hub_core::request::{Request, StartOptions, StopOptions};
+use process_hub_core::{ChildEvent, ExitReason, HubInput};
+
+use crate::handover::steps::{Moving, hot};
+use crate::world::build::way;
+use crate::world::{World, hub_id, id, node, spec};
+
+/// A guided hub, and a child whose home is n1.
+fn guided() -> (World, ChildId) {
+    let (distribution, restart_backoff) = (Distribution::Guided, Duration::from_secs(1));
+    let world =
+        World::with(&["n1", "n2", "n3"], HubConfig { distribution, restart_backoff, ..HubConfig::new(hub_id()) });
+    let mut children = (0..).map(|at| id(format!("c{at}")));
+    let child =
+        children.find(|child| process_hub_core::hashing::stable_hash(child.as_str().as_bytes()).is_multiple_of(3));
+    (world, child.unwrap())
+}
+
+fn start_on(world: &mut World, asked: &str, child: &ChildId, on: &str) {
+    let options =
+        StartOptions { child_mapping: Some([(child.clone(), vec![node(on)])].into()), ..StartOptions::default() };
+    world.request(asked, Request::Start { hub: hub_id(), children: vec![spec(child.as_str())], options });
+}
+
+fn hosts(world: &World) -> Vec<&str> {
+    world.live.keys().map(|(_, host)| host.as_str()).collect()
+}
+
+#[test]
+fn two_starts_with_different_mappings_never_run_side_by_side() {
+    let (mut world, child) = guided();
+    world.waits.extend([way("n2", "n3"), way("n3", "n2")]);
+    start_on(&mut world, "n3", &child, "n3");
+    start_on(&mut world, "n2", &child, "n2");
+    assert_eq!(hosts(&world), ["n3"]);
+    world.release();
+    assert_eq!(hosts(&world), ["n2"]);
+}
+
+#[test]
+fn a_home_grants_nothing_else_until_a_withdrawal_is_acknowledged() {
+    let (mut world, child) = guided();
+    world.waits.insert(way("n1", "n2"));
+    start_on(&mut world, "n1", &child, "n2");
+    world.request("n1", Request::Stop { hub: hub_id(), ids: vec![child.clone()], options: StopOptions::default() });
+    start_on(&mut world, "n1", &child, "n3");
+    assert_eq!(world.starts, 0, "n2 may have obeyed");
+    world.release();
+    assert_eq!(hosts(&world), ["n3"]);
+}
+
+#[test]
+fn a_grant_that_was_lost_with_its_stream_is_given_again() {
+    let (mut world, child) = guided();
+    world.cut.insert(way("n1", "n2"));
+    start_on(&mut world, "n3", &child, "n2");
+    assert_eq!(world.starts, 0);
+    world.cut.clear();
+    world.input("n1", HubInput::Message { from: world.member("n2").unwrap(), body: HubMessage::Resync { epoch: 9 } });
+    world.run();
+    assert_eq!((hosts(&world), world.starts), (vec!["n2"], 1));
+}
+
+#[test]
+fn a_child_restarts_while_its_home_is_silent() {
+    let (mut world, child) = guided();
+    start_on(&mut world, "n2", &child, "n2");
+    world.waits.insert(way("n1", "n2"));
+    while let Some((_, sequence)) = world.live.pop_first() {
+        world.input("n2", HubInput::Child { sequence, event: ChildEvent::Exited { reason: ExitReason::Killed } });
+        world.run();
+    }
+    assert_eq!((world.starts, world.hubs["n2"].local_len()), (2, 0), "the second restart waits");
+    world.run_for(1_100);
+    assert_eq!(hosts(&world), ["n2"]);
+}
+
+#[test]
+fn a_standby_with_an_older_token_than_its_source_is_replaced() {
+    // The child moves away and then back, so that the home is the node of the standby.
+    let mut moving = Moving::new(hot());
+    let ended = || ChildEvent::Exited { reason: ExitReason::Killed };
+    for back in [false, true] {
+        moving.new_copy(ChildEvent::Started);
+        moving.state(1, b"state", Vec::new());
+        moving.world.cut.extend(back.then(|| way(&moving.from, &moving.to)));
+        moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
+        if !back {
+            moving.old(ended());
+            std::mem::swap(&mut moving.from, &mut moving.to);
+            moving.go();
+        }
+    }
+    // The commit is lost, and the standby fails: the next one starts as the source resumes.
+    moving.world.cut.clear();
+    moving.wanted();
+    moving.new_copy(ended());
+    moving.new_copy(ChildEvent::Started);
+    moving.wait(1_100);
+    assert_eq!(moving.wanted(), ["new: start standby", "old: serve", "new: stop NotNeeded"]);
+}

@@ -1,0 +1,9 @@
+//! Where children run.
+
+mod cordons;
+mod grants;
+mod operators;
+mod pins;
+mod races;
+mod ring;
+mod roles;

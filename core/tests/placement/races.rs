@@ -1,0 +1,323 @@
+//! Placement where messages of different members overtake each other, or are lost.
+
+use crate::world::build::{balanced, children, start, steer, way};
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use process_hub_core::config::{Distribution, Factor, HubConfig, LoadBalancer, Model, Redundancy, Signal};
+use process_hub_core::id::{ChildId, NodeId, RequestId};
+use process_hub_core::message::{Batch, HubMessage};
+use process_hub_core::request::{Request, StartOptions, StopOptions};
+use process_hub_core::spec::Role;
+use process_hub_core::steering::Steer;
+use process_hub_core::strategy::Replicate;
+use process_hub_core::{ChildEvent, ExitReason, HubInput};
+
+use crate::world::{World, hub_id, id, node, spec};
+
+#[test]
+fn two_starts_of_a_balanced_child_leave_two_copies_and_one_active() {
+    for (first, second) in [("n2", "n3"), ("n3", "n2")] {
+        let redundancy =
+            Redundancy::Replication { factor: Factor::Copies(2), model: Model::ActivePassive, signal: Signal::None };
+        let mut world = World::with(&["n1", "n2", "n3", "n4"], HubConfig { redundancy, ..balanced() });
+        // The second one has not heard of the first start.
+        for from in ["n1", "n4", first] {
+            world.waits.insert(way(from, second));
+        }
+        world.request(first, start(children(20)));
+        let owners = |world: &World| -> Vec<Vec<NodeId>> {
+            let of = |at| world.hubs["n1"].owners(&id(format!("c{at}"))).into_iter().cloned().collect();
+            (0..20).map(of).collect()
+        };
+        let before = owners(&world);
+        assert!(before.iter().all(|owners| owners.len() == 2));
+        world.request(second, start(children(20)));
+        world.release();
+        world.run_for(2_000);
+        assert_eq!(world.live.len(), 40, "{first} and then {second}");
+        for (child, found) in world.hubs["n1"].registry().iter() {
+            let roles: Vec<Role> = found.placements.iter().map(|copy| copy.role).collect();
+            assert_eq!(roles, [Role::Active, Role::Passive], "{child}");
+        }
+    }
+}
+
+/// Seed 3579.
+#[test]
+fn a_pause_outlives_who_said_it_though_not_all_had_heard_of_it() {
+    let mut world = World::new(&["n1", "n2", "n3"]);
+    world.waits.insert(way("n1", "n3"));
+    world.request("n1", steer(Steer::Pause));
+    world.crash("n1");
+    world.release();
+    world.run_for(1_000);
+    let paused = |name: &str| world.hubs[name].steering().paused;
+    assert_eq!((paused("n2"), paused("n3")), (true, true));
+}
+
+/// Seed 217408 of `hell`: the copy went on until all had been compared with, and the other start was given to somebody.
+#[test]
+fn a_copy_whose_start_was_stopped_ends_though_another_start_is_yet_to_be_given() {
+    let distribution = Distribution::CentralizedLoadBalancer(LoadBalancer::default());
+    let mut world = World::with(&["n1", "n2", "n3"], HubConfig { distribution, ..HubConfig::new(hub_id()) });
+    // n3 hears of no start, and n1 never ends its comparison with n3.
+    world.loses = Some(|_, to, body| match body {
+        HubMessage::Same { .. } | HubMessage::Digests { .. } | HubMessage::Listing { .. } => to.as_str() != "n2",
+        HubMessage::Batch { .. } => to.as_str() == "n3",
+        _ => false,
+    });
+    world.request("n2", start(children(20)));
+    world.partition(&["n1"], &["n3"]);
+    world.heal();
+    world.run_for(100);
+    let first = world.live.clone();
+    world.waits.insert(way("n3", "n2"));
+    world.request("n3", start(children(20)));
+    let here = |world: &World| {
+        first.iter().filter(|(at, sequence)| at.1 == node("n1") && world.live.get(at) == Some(sequence)).count()
+    };
+    assert!(here(&world) > 0);
+    let ids = children(20).into_iter().map(|spec| spec.id).collect();
+    world.request("n2", Request::Stop { hub: hub_id(), ids, options: StopOptions::default() });
+    assert_eq!(here(&world), 0);
+}
+
+/// Seed 248107 of `hell`: what a node had given away fell to the next of the ring, who had not heard of it, beside whom it was given to.
+#[test]
+fn what_a_lost_node_gave_away_is_its_new_owners_though_only_some_had_heard_of_it() {
+    let restart_backoff = Duration::from_secs(1);
+    let mut world = World::with(&["n1", "n2"], HubConfig { restart_backoff, ..HubConfig::new(hub_id()) });
+    world.start_ok("n1", 60);
+    let on = |world: &World, name: &str| -> Vec<ChildId> {
+        world.live.keys().filter(|(_, at)| at.as_str() == name).map(|(child, _)| child.clone()).collect()
+    };
+    let before = on(&world, "n1");
+    world.join("n3", 1, false);
+    world.run_for(1_000);
+    let child = on(&world, "n3").into_iter().find(|child| before.contains(child)).expect("some come from n1");
+    world.loses = Some(|from, to, body| {
+        let gives = |batch: &Batch| batch.assigns.iter().any(|assign| !assign.assignment.held);
+        from.as_str() == "n3" && to.as_str() == "n1" && matches!(body, HubMessage::Batch { batch, .. } if gives(batch))
+    });
+    world.request("n3", steer(Steer::Migrate { id: child.clone(), to: node("n2"), timeout: Duration::from_secs(5) }));
+    let at = (child.clone(), node("n2"));
+    assert!(world.live.contains_key(&at));
+    // The first restart comes at once.
+    while let Some(sequence) = world.live.remove(&at) {
+        let event = ChildEvent::Exited { reason: ExitReason::Error("it fails".into()) };
+        world.input("n2", HubInput::Child { sequence, event });
+        world.run();
+    }
+    world.crash("n3");
+    // The new home may move it once in vain, until a comparison brings it the pin.
+    for _ in 0..400 {
+        world.run_for(50);
+        assert!(!(on(&world, "n1").contains(&child) && world.live.contains_key(&at)), "it runs twice");
+    }
+    assert!(world.live.contains_key(&at));
+}
+
+/// Four nodes, and a child that an operator has moved: who is lost may have given others away.
+fn four_with_a_child_that_was_moved() -> World {
+    let mut world = World::new(&["n1", "n2", "n3", "n4"]);
+    world.start_ok("n1", 60);
+    let child = world.live.keys().find(|(_, at)| at.as_str() == "n3").expect("it has some").0.clone();
+    world.request("n3", steer(Steer::Migrate { id: child, to: node("n2"), timeout: Duration::from_secs(5) }));
+    world
+}
+
+/// A question was given up after two seconds, and its answer ignored when it came: that went on for as long as the link was busy.
+#[test]
+fn what_a_lost_node_has_left_is_started_though_survivors_answer_late_and_the_view_changes_meanwhile() {
+    let mut world = four_with_a_child_that_was_moved();
+    world.behind.insert(way("n4", "n1"), Duration::from_secs(3));
+    world.crash("n3");
+    for second in 0..6 {
+        world.request("n2", steer(Steer::Weight(if second % 2 == 0 { 2 } else { 1 })));
+        world.run_for(1_000);
+    }
+    world.assert_converged(60);
+}
+
+#[test]
+fn who_owned_a_child_all_along_restarts_it_though_a_survivor_has_yet_to_confirm_the_view() {
+    let mut world = four_with_a_child_that_was_moved();
+    let (at, sequence) = world.live.iter().find(|((_, at), _)| at.as_str() == "n1").expect("it has some");
+    let (at, sequence) = (at.clone(), *sequence);
+    world.loses =
+        Some(|from, to, body| from.as_str() == "n4" && to.as_str() == "n1" && matches!(body, HubMessage::Batch { .. }));
+    world.crash("n3");
+    world.live.remove(&at);
+    let event = ChildEvent::Exited { reason: ExitReason::Error("it fails".into()) };
+    world.input("n1", HubInput::Child { sequence, event });
+    world.run_for(500);
+    assert!(world.live.contains_key(&at), "it waits for n4");
+}
+
+#[derive(Debug)]
+struct OnHalfOfThem;
+
+impl Replicate for OnHalfOfThem {
+    fn name(&self) -> &str {
+        "on half of them"
+    }
+
+    fn copies(&self, members: usize) -> usize {
+        members / 2
+    }
+
+    fn model(&self) -> Model {
+        Model::ActivePassive
+    }
+}
+
+/// Seeds 2184, 12892 and 15200: the node that came to own a child led it beside one that was promoted in the pause.
+#[test]
+fn who_gets_its_copy_after_a_pause_knows_who_was_promoted_in_it() {
+    let redundancy = Redundancy::Custom(Arc::new(OnHalfOfThem));
+    let names = ["n1", "n2", "n3", "n4", "n5", "n6"];
+    let mut world = World::with(&names, HubConfig { redundancy, ..HubConfig::new(hub_id()) });
+    world.start_ok("n1", 200);
+    world.request("n3", steer(Steer::Pause));
+    world.run_for(100);
+    // What n1 leads and n2 comes next for, n6 is given, and gets once the pause is over.
+    let led = |id: &ChildId| {
+        let owners = world.hubs["n3"].owners(id);
+        owners[..2] == [&node("n1"), &node("n2")] && *owners[2] != node("n6")
+    };
+    let given: Vec<ChildId> = children(200).into_iter().map(|spec| spec.id).filter(led).collect();
+    for id in &given {
+        let (to, timeout) = (node("n6"), Duration::from_secs(5));
+        world.request("n3", steer(Steer::Migrate { id: id.clone(), to, timeout }));
+    }
+    world.run_for(5_000);
+    // All agree on who is left when n1 is lost, and n2 has yet to hear the others out.
+    world.loses = Some(|_, to, body| matches!(body, HubMessage::Same { .. }) && to.as_str() == "n2");
+    world.crash("n1");
+    world.run_for(20);
+    // From here on n6 hears of no change at n2.
+    world.loses =
+        Some(|from, to, body| from.as_str() == "n2" && to.as_str() == "n6" && matches!(body, HubMessage::Batch { .. }));
+    world.run_for(3_000);
+    let leads = |world: &World, id: &ChildId, at: &str| {
+        let last = world.roles.iter().rfind(|(of, on, _)| of == id && *on == node(at));
+        world.live.contains_key(&(id.clone(), node(at))) && last.is_some_and(|(_, _, role)| *role == Role::Active)
+    };
+    let led_by = |world: &World, at: &str| given.iter().filter(|id| leads(world, id, at)).count();
+    world.request("n3", steer(Steer::Resume));
+    world.run_for(1_000);
+    assert_eq!((led_by(&world, "n2"), led_by(&world, "n6")), (given.len(), 0));
+    world.loses = None;
+    world.run_for(5_000);
+    assert_eq!(led_by(&world, "n2") + led_by(&world, "n6"), given.len());
+}
+
+/// Seed 19937: a copy that came to lead its child had the token of the one that had led it before, of which its node had yet to hear.
+#[test]
+fn who_leads_the_next_start_of_a_child_has_heard_of_who_led_it_before() {
+    let (factor, model, signal) = (Factor::Copies(3), Model::ActivePassive, Signal::None);
+    let redundancy = Redundancy::Replication { factor, model, signal };
+    let config = HubConfig { redundancy, distribution: Distribution::Guided, ..HubConfig::new(hub_id()) };
+    let mut world = World::with(&["n1", "n2", "n3"], config);
+    let start = |nodes: [&str; 3]| {
+        let mapping = [(id("c"), nodes.into_iter().map(node).collect())].into_iter().collect();
+        let options = StartOptions { child_mapping: Some(mapping), ..StartOptions::default() };
+        Request::Start { hub: hub_id(), children: vec![spec("c")], options }
+    };
+    let leader = |world: &World| {
+        let copies = world.hubs["n3"].registry().lookup(&id("c")).unwrap().placements;
+        copies.into_iter().find(|copy| copy.role == Role::Active).map(|copy| (copy.pid.node, copy.token.counter))
+    };
+    world.run_for(1_000);
+    world.waits.insert(way("n1", "n2"));
+    world.request("n3", start(["n1", "n3", "n2"]));
+    world.run_for(10);
+    let (first, before) = leader(&world).unwrap();
+    world.request("n3", Request::Stop { hub: hub_id(), ids: vec![id("c")], options: StopOptions::default() });
+    world.request("n3", start(["n2", "n3", "n1"]));
+    world.run_for(100);
+    assert_eq!((first, leader(&world)), (node("n1"), None), "n2 has heard nothing from n1");
+    world.release();
+    world.run_for(100);
+    let (second, after) = leader(&world).unwrap();
+    assert!(second == node("n2") && after > before, "{after} after {before}");
+}
+
+/// Found by reading: whoever heard of a start only as it was stopped carried out the next one of that name beside its copy.
+#[test]
+fn a_start_waits_for_copies_of_one_that_is_heard_of_only_as_it_is_stopped() {
+    for hangs in [true, false] {
+        let mut world = World::new(&["n1", "n2"]);
+        for (name, label) in [("n1", "left"), ("n2", "right")] {
+            world.request(name, steer(Steer::Labels([label].into_iter().collect())));
+        }
+        world.run_for(1_000);
+        if hangs {
+            world.hangs.insert(id("c"));
+        }
+        let quick = StartOptions { wait: false, ..StartOptions::default() };
+        let mut ask = |request| {
+            world.next += 1;
+            world.input("n1", HubInput::Request { id: RequestId(world.next), request });
+        };
+        let start = |children| Request::Start { hub: hub_id(), children, options: quick.clone() };
+        // After a few changes at one time, what comes next is told together.
+        (0..6).for_each(|at| ask(start(vec![spec(format!("other{at}"))])));
+        ask(start(vec![spec("c").requires(["left"])]));
+        ask(Request::Stop {
+            hub: hub_id(),
+            ids: vec![id("c")],
+            options: StopOptions { wait: false, ..StopOptions::default() },
+        });
+        ask(start(vec![spec("c").requires(["right"])]));
+        world.run_for(2_000);
+        let hosts: Vec<&NodeId> =
+            world.live.keys().filter(|(child, _)| *child == id("c")).map(|(_, host)| host).collect();
+        assert_eq!(hosts, [&node(if hangs { "n1" } else { "n2" })]);
+    }
+}
+
+/// The stop reaches the node of the first copy only by anti-entropy.
+#[test]
+fn a_child_that_is_started_again_elsewhere_waits_for_the_end_of_its_first_copy() {
+    let mut world = World::new(&["n1", "n2", "n3"]);
+    for (name, label) in [("n2", "right"), ("n3", "left")] {
+        world.request(name, steer(Steer::Labels([label].into_iter().collect())));
+    }
+    world.run_for(1_000);
+    let quick = StartOptions { wait: false, ..StartOptions::default() };
+    let start =
+        |label| Request::Start { hub: hub_id(), children: vec![spec("c").requires([label])], options: quick.clone() };
+    world.waits.insert(way("n3", "n2"));
+    world.takes = Duration::from_millis(300);
+    world.request("n3", start("left"));
+    world.run_for(100);
+    world.loses =
+        Some(|from, to, body| *from == node("n1") && *to == node("n3") && !matches!(body, HubMessage::Hello(_)));
+    let stop = Request::Stop {
+        hub: hub_id(),
+        ids: vec![id("c")],
+        options: StopOptions { wait: false, ..StopOptions::default() },
+    };
+    // After a few changes at one time, what comes next is told together.
+    let others = (0..6).map(|at| Request::Start {
+        hub: hub_id(),
+        children: vec![spec(format!("other{at}")).requires(["right"])],
+        options: quick.clone(),
+    });
+    for request in others.chain([stop, start("right")]) {
+        world.next += 1;
+        world.input("n1", HubInput::Request { id: RequestId(world.next), request });
+    }
+    world.run_for(100);
+    world.release();
+    for _ in 0..400 {
+        world.run_for(50);
+        let hosts: Vec<&NodeId> =
+            world.live.keys().filter(|(child, _)| *child == id("c")).map(|(_, host)| host).collect();
+        assert!(hosts.len() < 2, "it runs on {hosts:?}");
+    }
+    assert!(world.live.contains_key(&(id("c"), node("n2"))));
+}

@@ -1,0 +1,56 @@
+//! Nodes that do not count for a quorum, or not yet.
+
+use crate::world::build::steer;
+use crate::world::{World, hub_id};
+use process_hub_core::HubInput;
+use process_hub_core::config::{HubConfig, Partition, Synchronization};
+use process_hub_core::id::RequestId;
+use process_hub_core::message::HubMessage;
+use process_hub_core::steering::Steer;
+use std::time::Duration;
+
+/// Seed 517: as nobody takes it over, it would be news to all each time it came round.
+#[test]
+fn under_gossip_nobody_passes_on_what_a_node_says_that_is_not_admitted() {
+    let partition = Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true };
+    let synchronization = Synchronization::Gossip { sync_interval: Duration::from_secs(15), recipients: 1 };
+    let names = ["n1", "n2", "n3", "n4", "n5"];
+    let mut world = World::with(&names, HubConfig { partition, synchronization, ..HubConfig::new(hub_id()) });
+    world.run_for(60_000);
+    // It joins, and never gets to know what is declared; meanwhile the others lose their majority.
+    world.loses = Some(|_, to, body| {
+        let declared =
+            matches!(body, HubMessage::Same { .. } | HubMessage::Digests { .. } | HubMessage::Listing { .. });
+        to.as_str() == "n6" && declared
+    });
+    world.join("n6", 1, false);
+    ["n3", "n4", "n5"].iter().for_each(|name| world.crash(name));
+    world.run_for(60_000);
+    assert!(world.hubs["n1"].is_locked() && world.hubs["n2"].is_locked());
+
+    world.input("n6", HubInput::Request { id: RequestId(1_000), request: steer(Steer::Weight(7)) });
+    world.now += Duration::from_millis(1);
+    world.input("n6", HubInput::Tick);
+    let (from, to, body) = world.wires.pop_front().expect("it says so");
+    assert!(matches!(body, HubMessage::Rumor { .. }) && world.wires.is_empty(), "to one of them");
+    world.input(to.node.as_str(), HubInput::Message { from, body });
+    assert_eq!(world.wires, []);
+}
+
+/// Seed 550689: it asked anew with each answer.
+#[test]
+fn a_node_that_has_yet_to_count_again_asks_for_leases_once_a_round() {
+    let partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: true };
+    let mut world = World::with(&["n1", "n2", "n3"], HubConfig { partition, ..HubConfig::new(hub_id()) });
+    world.run_for(60_000);
+    world.crash("n3");
+    // One that counts is not enough to tell it what it has forgotten.
+    world.loses = Some(|from, to, body| {
+        from.as_str() == "n2" && to.as_str() == "n3" && matches!(body, HubMessage::LeaseGrant { .. })
+    });
+    world.join("n3", 2, false);
+    world.input("n3", HubInput::Leave);
+    let before = world.messages;
+    world.run_for(60_000);
+    assert!(world.messages - before < 2_000, "{} messages", world.messages - before);
+}

@@ -1,0 +1,6 @@
+//! How all members come to know the same.
+
+mod idle;
+mod large_starts;
+mod merge;
+mod rows;

@@ -1,0 +1,222 @@
+//! What callers are told of starts.
+
+use std::time::Duration;
+
+use process_hub_core::config::{Factor, HubConfig, Model, Partition, Redundancy, Signal};
+use process_hub_core::request::{
+    OnFailure, Reply, Request, StartOptions, StartOutcome, StartResult, Status, StopOptions,
+};
+use process_hub_core::spec::{ChildSpec, Restart};
+use process_hub_core::steering::Steer;
+use process_hub_core::{ChildEvent, ExitReason, Hub, HubInput};
+
+use crate::world::{World, hub_id, id, node, spec};
+
+/// A name that belongs to a node.
+fn of(world: &World, at: &str) -> String {
+    let mut names = (0..).map(|count| format!("c{count}"));
+    names.find(|name| world.hubs["n1"].owner(&id(name)) == Some(&node(at))).unwrap()
+}
+
+fn ask(world: &mut World, child: ChildSpec, options: StartOptions) -> process_hub_core::id::RequestId {
+    world.request("n1", Request::Start { hub: hub_id(), children: vec![child], options })
+}
+
+fn answer(world: &mut World, request: process_hub_core::id::RequestId) -> Option<StartResult> {
+    match world.replies.remove(&request)? {
+        Reply::Start(Ok(StartOutcome::Done(result))) => Some(result),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// A job that was done on another node before its node had told of it counted as stopped by somebody else, and undid its batch.
+#[test]
+fn a_job_that_is_done_at_once_has_started() {
+    for restart in [Restart::Temporary, Restart::Transient] {
+        let mut world = World::new(&["n1", "n2"]);
+        let job = of(&world, "n2");
+        world.takes = Duration::from_millis(10);
+        let options = StartOptions { on_failure: OnFailure::Rollback, ..StartOptions::default() };
+        let request = ask(&mut world, ChildSpec { restart, ..spec(&job) }, options);
+        let sequence = world.live.remove(&(id(&job), node("n2"))).unwrap();
+        let done = HubInput::Child { sequence, event: ChildEvent::Exited { reason: ExitReason::Normal } };
+        let at = world.later[0].0;
+        world.later.push((at, node("n2"), done));
+        world.run_for(1_000);
+        let result = answer(&mut world, request).unwrap();
+        assert_eq!((result.status, result.errors.as_slice(), result.rollback), (Status::Ok, [].as_slice(), false));
+        assert_eq!(result.started.len(), 1);
+        world.assert_converged(0);
+    }
+}
+
+/// Found by reading: with several copies it counted as stopped when one of them was done before all were up.
+#[test]
+fn a_job_that_is_done_before_all_its_copies_are_up_has_started() {
+    for asked in ["n1", "n2"] {
+        let factor = Factor::Copies(2);
+        let redundancy = Redundancy::Replication { factor, model: Model::ActiveActive, signal: Signal::None };
+        let mut world = World::with(&["n1", "n2"], HubConfig { redundancy, ..HubConfig::new(hub_id()) });
+        let job = ChildSpec { restart: Restart::Transient, ..spec("job") };
+        let options = StartOptions { on_failure: OnFailure::Rollback, ..StartOptions::default() };
+        // n2's copies are slow, and n1's are not.
+        if asked == "n1" {
+            world.waits.insert((node("n2"), node("n1")));
+        } else {
+            world.takes = Duration::from_millis(100);
+        }
+        let children = vec![job, spec("other")];
+        let request = world.request(asked, Request::Start { hub: hub_id(), children, options });
+        if asked == "n2" {
+            let slow = world.later.extract_if(.., |(_, at, _)| *at == node("n2")).collect::<Vec<_>>();
+            world.run_for(100);
+            world.later.extend(slow.into_iter().map(|(at, name, event)| (at + Duration::from_secs(1), name, event)));
+        }
+        let sequence = world.live.remove(&(id("job"), node("n1"))).unwrap();
+        let event = ChildEvent::Exited { reason: ExitReason::Normal };
+        world.input("n1", HubInput::Child { sequence, event });
+        world.release();
+        world.run_for(2_000);
+        let result = answer(&mut world, request).unwrap();
+        assert_eq!((result.status, result.errors.as_slice(), result.rollback), (Status::Ok, [].as_slice(), false));
+        assert_eq!(world.live.keys().filter(|(child, _)| *child == id("other")).count(), 2);
+    }
+}
+
+/// Found by reading: it was run again once its node might serve, or by the next life of the last node of all.
+#[test]
+fn a_job_that_is_done_as_its_node_is_locked_or_leaves_is_over() {
+    for leaves in [false, true] {
+        let partition = Partition::DynamicQuorum { quorum_size: 80, threshold_time: Duration::from_secs(100) };
+        let names = if leaves { &["n1"][..] } else { &["n1", "n2", "n3"] };
+        let mut world = World::with(names, HubConfig { partition, ..HubConfig::new(hub_id()) });
+        let job = of(&world, "n1");
+        world.hangs.insert(id(&job));
+        ask(&mut world, spec(&job).restart(Restart::Temporary), StartOptions::default());
+        let sequence = world.live.remove(&(id(&job), node("n1"))).unwrap();
+        if leaves {
+            world.input("n1", HubInput::Leave);
+        } else {
+            world.partition(&["n1"], &["n2", "n3"]);
+            assert!(world.hubs.values().all(Hub::is_locked));
+        }
+        let done = ChildEvent::Exited { reason: ExitReason::Normal };
+        world.input("n1", HubInput::Child { sequence, event: done });
+        world.heal();
+        world.run_for(10_000);
+        assert!(world.live.is_empty() && world.hubs.values().all(|hub| hub.registry().is_empty()), "{leaves}");
+    }
+}
+
+/// Found by reading: it was told after its whole time that the child had not started in time, which ran.
+#[test]
+fn a_start_before_any_quorum_was_seen_is_answered_at_once() {
+    let partition = Partition::StaticQuorum { quorum_size: 3, startup_confirm: false };
+    let mut world = World::with(&["n1", "n2"], HubConfig { partition, ..HubConfig::new(hub_id()) });
+    let options = StartOptions { on_failure: OnFailure::Rollback, ..StartOptions::default() };
+    let request = ask(&mut world, spec("c"), options);
+    assert_eq!(answer(&mut world, request).map(|result| result.status), Some(Status::Ok));
+}
+
+/// Children that had come up, and were stopped since nobody else had heard of them in time, were told to run.
+#[test]
+fn a_batch_that_was_undone_is_no_success() {
+    let mut world = World::new(&["n1", "n2"]);
+    world.cut.insert((node("n1"), node("n2")));
+    let child = of(&world, "n1");
+    let timeout = Duration::from_secs(1);
+    let options = StartOptions { on_failure: OnFailure::Rollback, timeout, ..StartOptions::default() };
+    let request = ask(&mut world, spec(child), options);
+    world.run_for(2_000);
+    let result = answer(&mut world, request).unwrap();
+    assert_eq!((result.status, result.errors.len(), result.rollback, world.live.len()), (Status::Error, 1, true, 0));
+}
+
+/// A member that leaves was enough for a start to count as one that survives its node.
+#[test]
+fn what_only_a_member_that_leaves_has_heard_of_is_not_recorded() {
+    let mut world = World::new(&["n1", "n2", "n3"]);
+    world.input("n2", HubInput::Leave);
+    world.run_for(100);
+    world.cut.insert((node("n1"), node("n3")));
+    let child = of(&world, "n1");
+    let request = ask(&mut world, spec(child), StartOptions::default());
+    world.run_for(200);
+    assert_eq!(answer(&mut world, request), None);
+    world.cut.clear();
+    world.run_for(2_000);
+    assert_eq!(answer(&mut world, request).unwrap().status, Status::Ok);
+}
+
+/// In a pause a node that had joined meanwhile was waited for, which started no copy since enough ran elsewhere.
+#[test]
+fn in_a_pause_a_start_is_over_when_as_many_copies_run_as_are_wanted() {
+    let redundancy =
+        Redundancy::Replication { factor: Factor::Copies(2), model: Model::ActiveActive, signal: Signal::None };
+    let config = HubConfig { redundancy, ..HubConfig::new(hub_id()) };
+    let all = World::with(&["n1", "n2", "n3", "n4"], config.clone());
+    let mut world = World::with(&["n1", "n2", "n3"], config);
+    let mut names = (0..).map(|at| format!("c{at}"));
+    let child = names.find(|name| all.hubs["n1"].owners(&id(name)).contains(&&node("n4"))).unwrap();
+    world.request("n1", Request::Steer { hub: hub_id(), act: Steer::Pause });
+    world.run_for(500);
+    world.takes = Duration::from_secs(3);
+    let request = ask(&mut world, spec(child), StartOptions::default());
+    world.run_for(1_000);
+    world.join("n4", 1, false);
+    world.run_for(4_000);
+    let result = answer(&mut world, request).unwrap();
+    assert_eq!((result.status, result.started[0].1.len()), (Status::Ok, 2));
+}
+
+/// A job that had been stopped, and was done before its node heard of that, took its next start with it.
+#[test]
+fn a_job_that_is_done_as_it_is_stopped_ends_no_later_start() {
+    // Its copy is up and known, or has yet to come up.
+    for (restart, takes) in [(Restart::Temporary, 0), (Restart::Transient, 0), (Restart::Temporary, 200)] {
+        let mut world = World::new(&["n1", "n2", "n3"]);
+        world.takes = Duration::from_millis(takes);
+        let job = of(&world, "n1");
+        let here = (id(&job), node("n1"));
+        let start = |job: &str| Request::Start {
+            hub: hub_id(),
+            children: vec![ChildSpec { restart, ..spec(job) }],
+            options: StartOptions::default(),
+        };
+        world.request("n2", start(&job));
+        let first = world.live[&here];
+        world.waits.insert((node("n2"), node("n1")));
+        world.request("n2", Request::Stop { hub: hub_id(), ids: vec![id(&job)], options: StopOptions::default() });
+        world.request("n3", start(&job));
+        world.run_for(takes);
+        if world.live.get(&here) == Some(&first) {
+            world.live.remove(&here);
+            let event = ChildEvent::Exited { reason: ExitReason::Normal };
+            world.input("n1", HubInput::Child { sequence: first, event });
+            world.run();
+        }
+        world.release();
+        world.run_for(1_000);
+        assert!(world.live.get(&here).is_some_and(|sequence| *sequence != first), "{restart:?}, {takes}");
+        world.assert_converged(1);
+    }
+}
+
+/// Found by simulation (S8, seed 66): whoever knew of a copy and had yet to hear of its start told all that it was stopped.
+#[test]
+fn a_start_that_is_yet_to_be_heard_of_is_not_taken_to_be_stopped() {
+    let mut world = World::new(&["n1", "n2", "n3"]);
+    let child = of(&world, "n1");
+    let start = |arg: u8| {
+        let children = vec![ChildSpec { args: vec![arg].into(), ..spec(&child) }];
+        Request::Start { hub: hub_id(), children, options: StartOptions::default() }
+    };
+    world.waits.insert((node("n2"), node("n3")));
+    world.request("n2", start(2));
+    world.request("n3", start(3));
+    world.release();
+    world.run_for(1_000);
+    world.assert_converged(1);
+    let spec = world.hubs["n1"].registry().lookup(&id(&child)).unwrap().spec.unwrap();
+    assert_eq!(spec.args[0], 2, "the first one is carried out");
+}

@@ -1,0 +1,130 @@
+//! Messages to children that come more than once.
+
+use std::time::Duration;
+
+use process_hub_core::id::{Boot, Member, NodeId, RequestId};
+use process_hub_core::message::HubMessage;
+use process_hub_core::request::{CallError, Reply, Request, StopOptions, Target};
+use process_hub_core::{ChildEvent, Effect, Effects, ExitReason, HubInput};
+
+use crate::handover::steps::{Moving, cold};
+use crate::world::{World, hub_id, id, node};
+
+/// How often a host hands a message that comes now to its child `c0`.
+fn delivered(world: &mut World, host: &NodeId, from: &Member, number: u64) -> usize {
+    let sequence = world.live[&(id("c0"), host.clone())];
+    let body = HubMessage::Call { number, id: id("c0"), sequence, reply: false, payload: "x".into() };
+    let mut effects = Effects::new();
+    let input = HubInput::Message { from: from.clone(), body };
+    world.hubs.get_mut(host).unwrap().handle(world.now, input, &mut effects);
+    effects.into_iter().filter(|effect| matches!(effect, Effect::Deliver { .. })).count()
+}
+
+/// Found by simulation (AMO, seed 71243): a frame that a relay had passed on came a second time after the host had lost
+/// its caller and met it again, in the same life.
+#[test]
+fn a_message_that_comes_again_after_its_caller_was_away_is_not_delivered_again() {
+    let mut world = World::new(&["n1", "n2"]);
+    world.start_ok("n1", 1);
+    let host = world.live.keys().next().unwrap().1.clone();
+    let other = if host == node("n1") { "n2" } else { "n1" };
+    let caller = world.member(other).unwrap();
+    for number in [101, 103] {
+        assert_eq!(delivered(&mut world, &host, &caller, number), 1);
+    }
+    assert_eq!(delivered(&mut world, &host, &caller, 101), 0);
+
+    world.input(host.as_str(), HubInput::MemberDown(caller.clone()));
+    world.input(host.as_str(), HubInput::MemberUp(caller.clone()));
+    world.run();
+    for number in [101, 103] {
+        assert_eq!(delivered(&mut world, &host, &caller, number), 0, "message {number} comes again");
+    }
+    assert_eq!(delivered(&mut world, &host, &caller, 104), 1, "a new one is none that comes again");
+
+    // Another life of the caller numbers its messages anew.
+    world.hubs.remove(&caller.node);
+    world.join(other, caller.boot.0 + 1, false);
+    let next = world.member(other).unwrap();
+    assert!(next.boot > caller.boot);
+    assert_eq!(delivered(&mut world, &host, &next, 101), 1);
+    assert_eq!(delivered(&mut world, &host, &next, 101), 0);
+}
+
+/// A call that came while its caller had lost sight of the copy's node goes there as soon as it sees it again.
+#[test]
+fn a_call_that_waits_goes_to_a_copy_that_comes_into_sight_again() {
+    let mut world = World::new(&["n1", "n2", "n3"]);
+    world.start_ok("n1", 1);
+    let host = world.live.keys().next().unwrap().1.clone();
+    let caller = ["n1", "n2", "n3"].into_iter().find(|name| node(name) != host).unwrap();
+    let member = world.member(host.as_str()).unwrap();
+    world.input(caller, HubInput::MemberDown(member.clone()));
+    let asked = RequestId(77);
+    call(&mut world, caller, asked);
+    assert!(!world.replies.contains_key(&asked), "nobody is in sight");
+    world.input(caller, HubInput::MemberUp(member));
+    world.run_for(1);
+    assert!(matches!(world.replies.get(&asked), Some(Reply::Call(Ok(_)))), "{:?}", world.replies.get(&asked));
+}
+
+fn call(world: &mut World, caller: &str, asked: RequestId) {
+    let (to, timeout) = (Target::Child(id("c0")), Duration::from_secs(60));
+    let request = Request::Call { hub: hub_id(), to, payload: "x".into(), timeout };
+    world.input(caller, HubInput::Request { id: asked, request });
+}
+
+/// What is sent to a node that takes nothing is dropped: its caller is told so, and need not wait.
+#[test]
+fn a_call_to_a_node_that_takes_nothing_is_refused_at_once() {
+    let mut world = World::new(&["n1", "n2"]);
+    world.start_ok("n1", 1);
+    let host = world.live.keys().next().unwrap().1.clone();
+    let caller = if host == node("n1") { "n2" } else { "n1" };
+    let member = world.member(host.as_str()).unwrap();
+    world.input(caller, HubInput::Congested(member.clone()));
+    call(&mut world, caller, RequestId(77));
+    assert_eq!(world.replies.get(&RequestId(77)), Some(&Reply::Call(Err(CallError::Overloaded(id("c0"))))));
+    world.input(caller, HubInput::Drained(member));
+    call(&mut world, caller, RequestId(78));
+    world.run();
+    assert!(matches!(world.replies.get(&RequestId(78)), Some(Reply::Call(Ok(_)))), "{:?}", world.replies);
+}
+
+/// A node whose changes come late has to say hello anew; what its children have answered meanwhile counts.
+#[test]
+fn an_answer_counts_though_its_node_is_not_taken_in_again_yet() {
+    let mut world = World::new(&["n1", "n2"]);
+    world.start_ok("n1", 1);
+    let host = world.live.keys().next().unwrap().1.clone();
+    let caller = if host == node("n1") { "n2" } else { "n1" };
+    world.cut.insert((host.clone(), node(caller)));
+    call(&mut world, caller, RequestId(77));
+    world.run();
+    world.join("n3", 1, false);
+    world.run_for(6_000);
+    assert!(!world.hubs[caller].view().iter().any(|member| member.node == host), "it was left out");
+    let from = world.member(host.as_str()).unwrap();
+    for number in 1..4 {
+        let body = HubMessage::CallReply { number, reply: Ok("y".into()) };
+        world.input(caller, HubInput::Message { from: from.clone(), body });
+    }
+    assert_eq!(world.replies.get(&RequestId(77)), Some(&Reply::Call(Ok("y".into()))));
+}
+
+/// Found by reading: it was no answer from whom the call had been sent to.
+#[test]
+fn a_call_that_waited_while_its_node_got_another_boot_is_answered() {
+    let mut moving = Moving::new(cold());
+    assert_eq!(moving.wanted(), ["old: take"]);
+    let from = moving.from.clone();
+    let call = moving.call(&from, "hi");
+    let before = moving.world.member(&from).unwrap();
+    moving.input(&from, HubInput::Raised(Member { boot: Boot(9), ..before }));
+    let stop = Request::Stop { hub: hub_id(), ids: vec![id("c")], options: StopOptions::default() };
+    moving.input(&from, HubInput::Request { id: RequestId(1_000), request: stop });
+    moving.wait(1_000);
+    moving.old(ChildEvent::Exited { reason: ExitReason::Shutdown });
+    moving.wait(1_000);
+    assert_eq!(moving.world.replies.get(&call), Some(&Reply::Call(Err(CallError::NotFound(id("c"))))));
+}

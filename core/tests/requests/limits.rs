@@ -1,0 +1,235 @@
+//! What is more than a limit allows: it waits, is refused at once, or is cut; nothing that was promised is lost.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use process_hub_core::id::{Boot, ChildId, Kind, Member, RequestId};
+use process_hub_core::message::{Batch, HubMessage, Phase, WireDot, WireStop};
+use process_hub_core::request::{
+    Reply, Request, StartOptions, StartOutcome, Status, StopError, StopOptions, StopOutcome,
+};
+use process_hub_core::spec::ChildSpec;
+use process_hub_core::steering::{Steer, Steered};
+use process_hub_core::{Effect, Effects, Hub, HubInput, Message};
+
+use crate::world::{World, hub_id, id, node};
+
+fn large(name: &str, bytes: usize) -> ChildSpec {
+    ChildSpec::new(ChildId::new(name).unwrap(), Kind::new("counter").unwrap(), vec![7; bytes])
+}
+
+/// One request within all limits, on two nodes without any fault: 1,000 children with 12 KiB of arguments each.
+#[test]
+fn a_start_of_more_bytes_than_the_window_is_carried_out() {
+    let mut world = World::new(&["n1", "n2"]);
+    let children: Vec<ChildSpec> = (0..1_000).map(|at| large(&format!("c{at}"), 12 << 10)).collect();
+    let begun = world.now;
+    let result = world.start("n1", children, StartOptions::default()).unwrap();
+    assert_eq!((result.status, result.started.len()), (Status::Ok, 1_000), "errors: {}", result.errors.len());
+    assert!(world.now.since(begun).as_millis() < 500, "nobody fell behind");
+    world.assert_converged(1_000);
+}
+
+/// What open requests wait for is said again to whoever joins, however much it is.
+#[test]
+fn a_node_joins_while_a_start_of_more_bytes_than_the_window_is_open() {
+    let mut world = World::new(&["n1", "n2"]);
+    let children: Vec<ChildSpec> = (0..1_000).map(|at| large(&format!("c{at}"), 12 << 10).requires(["gpu"])).collect();
+    let begun = world.now;
+    // Nobody has what they ask for: the request stays open.
+    let request = Request::Start { hub: hub_id(), children, options: StartOptions::default() };
+    let request = world.request("n1", request);
+    world.join("n3", 1, false);
+    world.run_for(1_000);
+    assert!(!world.replies.contains_key(&request), "still open after {:?}", world.now.since(begun));
+    assert!(world.hubs.values().all(|hub| hub.view().len() == 3 && hub.is_settled()));
+}
+
+/// Nothing arrives between two nodes, and neither has noticed yet.
+fn silence(world: &mut World, one: &str, other: &str) {
+    world.cut.extend([(node(one), node(other)), (node(other), node(one))]);
+}
+
+/// Children that nobody runs: they take 60 KiB each of what can be sent to a member that does not answer.
+fn fill(world: &mut World, at: &str, count: usize) {
+    let children = (0..count).map(|at| large(&format!("fill{at}"), 60 << 10).requires(["gpu"])).collect();
+    let options = StartOptions { wait: false, ..StartOptions::default() };
+    world.request(at, Request::Start { hub: hub_id(), children, options });
+}
+
+fn stop(world: &mut World, ids: Vec<ChildId>, wait: bool, timeout: u64) -> RequestId {
+    let options = StopOptions { wait, timeout: Duration::from_secs(timeout) };
+    world.request("n1", Request::Stop { hub: hub_id(), ids, options })
+}
+
+/// "The children are no longer declared": a caller is told so once it is true; or that nothing was done, where it cannot be in
+/// time. (The simulator found callers who had been told too early, and such whose stop had been dropped: S7, seeds 455 and 549.)
+#[test]
+fn a_stop_that_a_slow_member_holds_up_is_answered_by_what_was_done() {
+    let mut world = World::new(&["n1", "n2"]);
+    world.start_ok("n1", 3);
+    silence(&mut world, "n1", "n2");
+    fill(&mut world, "n1", 60);
+    let in_vain = [false, true].map(|wait| stop(&mut world, vec![id("c1")], wait, 1));
+    let later = stop(&mut world, vec![id("c2")], false, 60);
+    assert!(in_vain.iter().chain([&later]).all(|stop| !world.replies.contains_key(stop)));
+    world.run_for(1_500);
+    for stop in in_vain {
+        let reply = world.replies.remove(&stop).unwrap();
+        assert!(matches!(reply, Reply::Stop(Err(StopError::Overloaded(_)))), "{reply:?}");
+    }
+    assert!(world.hubs["n1"].registry().lookup(&id("c1")).is_some());
+    world.cut.clear();
+    world.run_for(15_000);
+    assert_eq!(world.replies.remove(&later), Some(Reply::Stop(Ok(StopOutcome::Initiated))));
+    assert!(world.hubs.values().all(|hub| hub.registry().lookup(&id("c2")).is_none()));
+    assert!(world.hubs.values().all(|hub| hub.registry().lookup(&id("c1")).is_some()));
+}
+
+/// One that was begun is brought to its end, whoever still waits for it.
+#[test]
+fn a_stop_that_was_begun_is_carried_out_though_its_time_is_over() {
+    let mut world = World::new(&["n1", "n2"]);
+    let name = |at: usize| ChildId::new(format!("{at:0250}")).unwrap();
+    let children = (0..16_000).map(|at| ChildSpec::new(name(at), Kind::new("counter").unwrap(), vec![1])).collect();
+    world.start("n1", children, StartOptions::default()).unwrap();
+    silence(&mut world, "n1", "n2");
+    fill(&mut world, "n1", 30);
+    let stop = stop(&mut world, (0..16_000).map(name).collect(), true, 1);
+    world.run_for(1_500);
+    let left = world.hubs["n1"].registry().len();
+    assert!((31..16_030).contains(&left), "{left}");
+    let Some(Reply::Stop(Ok(StopOutcome::Done(result)))) = world.replies.remove(&stop) else { panic!("no answer") };
+    assert_eq!((result.status, result.errors.len()), (Status::Error, 16_000));
+    world.cut.clear();
+    world.run_for(15_000);
+    assert!(world.hubs.values().all(|hub| hub.registry().len() == 30));
+}
+
+/// The same for starts: what was declared in part is declared in whole.
+#[test]
+fn a_start_that_was_begun_is_carried_out_though_a_member_is_slow() {
+    for wait in [false, true] {
+        let mut world = World::new(&["n1", "n2"]);
+        silence(&mut world, "n1", "n2");
+        let children = (0..5_000).map(|at| large(&format!("c{at}"), 1 << 10)).collect();
+        let options = StartOptions { wait, timeout: Duration::from_secs(1), ..StartOptions::default() };
+        let start = world.request("n1", Request::Start { hub: hub_id(), children, options });
+        // Who does not wait for the outcome does so until all is declared.
+        assert_eq!(world.replies.remove(&start), None);
+        world.run_for(1_500);
+        let timed_out = |reply: &Reply| matches!(reply, Reply::Start(Ok(StartOutcome::Done(result))) if result.status == Status::Error);
+        assert_eq!(world.replies.remove(&start).as_ref().map(timed_out), Some(true));
+        world.cut.clear();
+        world.run_for(15_000);
+        world.assert_converged(5_000);
+    }
+}
+
+#[test]
+fn two_operators_that_move_thousands_at_once_move_them_all() {
+    let mut world = World::new(&["n1", "n2", "n3"]);
+    world.start_ok("n1", 7_000);
+    let (mut begun, mut at) = (Vec::new(), 0);
+    for name in ["n1", "n2"] {
+        let others = world.live.keys().filter(|(_, at)| at.as_str() != "n3").map(|(child, _)| child.clone());
+        let some: Vec<ChildId> = others.skip(at).take(2_200).collect();
+        at += 2_200;
+        for child in some {
+            world.next += 1;
+            let act = Steer::Migrate { id: child, to: node("n3"), timeout: Duration::from_secs(30) };
+            let request = Request::Steer { hub: hub_id(), act };
+            world.input(name, HubInput::Request { id: RequestId(world.next), request });
+            begun.push(RequestId(world.next));
+        }
+    }
+    world.run_for(40_000);
+    let moved = |id: &RequestId| matches!(world.replies.get(id), Some(Reply::Steered(Ok(Steered::Migrated(_)))));
+    assert_eq!(begun.iter().filter(|id| moved(id)).count(), 4_400);
+    assert_eq!(world.live.len(), 7_000);
+    world.assert_converged(7_000);
+}
+
+/// A member of the hub that takes no part tells `at` of a removal of starts of these lives, and is gone.
+fn tell_of_lives(world: &mut World, at: &str, lives: &[Member], counters: &[u64]) {
+    let (now, to) = (world.now, world.member(at).unwrap());
+    world.next += 1;
+    let me = Member { node: node("x"), boot: Boot(world.next) };
+    let mut hub = Hub::new(world.config.clone(), me.clone(), false, now).unwrap();
+    let mut effects = Effects::new();
+    hub.handle(now, HubInput::MemberUp(to), &mut effects);
+    world.input(at, HubInput::MemberUp(me.clone()));
+    for effect in effects {
+        if let Effect::Send { message: Message::Hub { body, .. }, .. } = effect {
+            world.input(at, HubInput::Message { from: me.clone(), body });
+        }
+    }
+    for (number, lives) in lives.chunks(1_000).enumerate() {
+        let stop = |origin: u16| {
+            let dots = counters.iter().map(|counter| WireDot { origin, counter: *counter }).collect();
+            WireStop { id: id("gone"), dots }
+        };
+        let stops = (0..lives.len() as u16).map(stop).collect();
+        let batch = Arc::new(Batch { origins: lives.to_vec(), stops, ..Batch::default() });
+        let body = HubMessage::Batch { epoch: 1, number: number as u64, batch };
+        world.input(at, HubInput::Message { from: me.clone(), body });
+    }
+    world.input(at, HubInput::MemberDown(me));
+    world.run();
+}
+
+/// All know of 4,200 lives; what `n3` had started is stopped, and `n2` is cut off and has not heard of that.
+fn stopped_beside_thousands_of_lives() -> World {
+    let mut world = World::new(&["n1", "n2"]);
+    let lives: Vec<Member> =
+        (0..4_200).map(|at| Member { node: node(&format!("m{}", at % 100)), boot: Boot(1 + at / 100) }).collect();
+    tell_of_lives(&mut world, "n1", &lives, &[1]);
+    tell_of_lives(&mut world, "n2", &lives, &[1]);
+    world.join("n3", 1, false);
+    world.start_ok("n3", 20);
+    world.partition(&["n1", "n3"], &["n2"]);
+    let all: Vec<String> = (0..20).map(|at| format!("c{at}")).collect();
+    world.stop("n1", &all.iter().map(String::as_str).collect::<Vec<_>>());
+    world
+}
+
+/// 100 nodes were started anew 42 times since one was lost whose name nobody has forgotten: nothing was compacted since.
+#[test]
+fn what_was_stopped_on_one_side_stays_stopped_after_four_thousand_restarts() {
+    let mut world = stopped_beside_thousands_of_lives();
+    world.heal();
+    world.run_for(60_000);
+    assert_eq!(world.live.len(), 0, "{:?}", world.live);
+    world.assert_converged(0);
+}
+
+/// Found by reading: whoever started anew heard of only so many lives, of the same ones from everybody, and took for new what had been stopped
+/// of another.
+#[test]
+fn what_was_stopped_stays_stopped_though_all_who_saw_it_start_anew() {
+    let mut world = stopped_beside_thousands_of_lives();
+    for name in ["n1", "n3"] {
+        world.crash(name);
+        world.run_for(1_000);
+        world.join(name, 2, false);
+        world.partition(&["n1", "n3"], &["n2"]);
+        world.run_for(120_000);
+    }
+    world.heal();
+    world.run_for(60_000);
+    assert_eq!(world.live.len(), 0, "{:?}", world.live);
+    world.assert_converged(0);
+}
+
+/// What a node has seen beyond gaps while it joins is much if many lives have declared much.
+#[test]
+fn what_was_seen_fits_into_a_message() {
+    let mut world = World::new(&["n1"]);
+    let lives: Vec<Member> = (0..600).map(|at| Member { node: node(&format!("m{at}")), boot: Boot(1) }).collect();
+    let counters: Vec<u64> = (0..600).map(|at| 100_000 + 2 * at).collect();
+    tell_of_lives(&mut world, "n1", &lives, &counters);
+    // Each message that arrives is encoded.
+    world.join("n2", 1, false);
+    world.run_for(1_000);
+    assert_eq!(world.hubs["n2"].phase(), Phase::Ready);
+}

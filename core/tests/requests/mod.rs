@@ -1,0 +1,7 @@
+//! Starts, stops and calls.
+
+mod answers;
+mod calls;
+mod limits;
+mod races;
+mod restarted_names;

@@ -1,0 +1,66 @@
+//! Requests whose answers hang on messages that overtake each other.
+
+use crate::world::build::{balanced, children, start, way};
+use crate::world::{World, hub_id, node};
+use process_hub_core::config::{HubConfig, Migration};
+use process_hub_core::id::ChildId;
+use process_hub_core::message::HubMessage;
+use process_hub_core::request::{Reply, Request, StopOptions, StopOutcome};
+use process_hub_core::spec::ChildSpec;
+use std::time::Duration;
+
+/// Seed 2821.
+#[test]
+fn a_start_is_answered_though_its_copies_are_heard_of_before_whose_they_are() {
+    let mut world = World::with(&["n1", "n2", "n3", "n4", "n5"], balanced());
+    world.waits.insert(way("n1", "n5"));
+    let request = world.request("n5", start(children(20)));
+    assert!(!world.replies.contains_key(&request), "it has heard of no assignment");
+    world.release();
+    assert!(world.replies.contains_key(&request), "it waits for what has come");
+}
+
+/// Seed 12123.
+#[test]
+fn a_stop_does_not_count_a_child_as_ended_whose_copy_has_come_up_again() {
+    let config = HubConfig { migration: Migration::Autonomous, ..HubConfig::new(hub_id()) };
+    let mut world = World::with(&["n1", "n2", "n3"], config);
+    world.start_ok("n1", 60);
+    let on = |world: &World, name: &str| -> Vec<ChildId> {
+        world.live.keys().filter(|(_, at)| at.as_str() == name).map(|(child, _)| child.clone()).collect()
+    };
+    let (slow, ended) = (on(&world, "n3")[0].clone(), on(&world, "n2"));
+    world.hangs.insert(slow.clone());
+    // n1 has yet to hear of the stop when n2 is lost, and starts what was n2's.
+    world.waits.insert(way("n3", "n1"));
+    let ids = ended.iter().cloned().chain([slow]).collect();
+    let options = StopOptions { timeout: Duration::from_secs(3), ..StopOptions::default() };
+    let request = world.request("n3", Request::Stop { hub: hub_id(), ids, options });
+    assert_eq!(world.count("n2"), 0);
+    world.crash("n2");
+    let again: Vec<ChildId> = on(&world, "n1").into_iter().filter(|child| ended.contains(child)).collect();
+    assert!(!again.is_empty(), "n1 has started none of them");
+    world.hangs.extend(again.iter().cloned());
+    world.release();
+    world.run_for(4_000);
+    let Some(Reply::Stop(Ok(StopOutcome::Done(result)))) = world.replies.remove(&request) else { panic!("no answer") };
+    let stopped = |child: &&ChildId| result.stopped.iter().any(|(id, _)| id == *child);
+    assert_eq!(again.iter().find(stopped), None, "it runs on n1");
+}
+
+/// Seed 222711 of `hell`: it went to and fro between them until its time was over.
+#[test]
+fn a_call_that_two_copies_refuse_goes_to_neither_again() {
+    let redundancy = balanced().redundancy;
+    let mut world = World::with(&["n1", "n2", "n3"], HubConfig { redundancy, ..HubConfig::new(hub_id()) });
+    world.start_ok("n1", 20);
+    let elsewhere = |child: &ChildSpec| !world.live.contains_key(&(child.id.clone(), node("n1")));
+    let child = children(20).into_iter().find(elsewhere).expect("one of them").id;
+    // Both are told to end and take their time, and n1 does not hear of it.
+    world.hangs.insert(child.clone());
+    world.loses = Some(|_, to, body| to.as_str() == "n1" && matches!(body, HubMessage::Batch { .. }));
+    world.request("n2", Request::Stop { hub: hub_id(), ids: vec![child.clone()], options: StopOptions::default() });
+    let before = world.messages;
+    assert!(world.call("n1", child.as_str()).is_err());
+    assert!(world.messages - before < 100, "{} messages", world.messages - before);
+}

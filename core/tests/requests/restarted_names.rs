@@ -1,0 +1,113 @@
+//! A name that is started, stopped and started again.
+
+use std::time::Duration;
+
+use process_hub_core::config::HubConfig;
+use process_hub_core::id::RequestId;
+use process_hub_core::request::{
+    ChildFailure, OnFailure, Reply, Request, StartOptions, StartOutcome, Status, StopOptions,
+};
+use process_hub_core::{ChildEvent, ExitReason, HubInput};
+
+use crate::world::{World, hub_id, id, node, spec};
+
+/// A name that belongs to a node.
+fn of(world: &World, at: &str) -> String {
+    let mut names = (0..).map(|count| format!("c{count}"));
+    names.find(|name| world.hubs["n1"].owner(&id(name)) == Some(&node(at))).unwrap()
+}
+
+fn start(child: &str, wait: bool) -> Request {
+    let options = StartOptions { wait, ..StartOptions::default() };
+    Request::Start { hub: hub_id(), children: vec![spec(child)], options }
+}
+
+/// Hands a request over and lets nothing else happen.
+fn ask(world: &mut World, at: &str, request: Request) -> RequestId {
+    world.next += 1;
+    let request_id = RequestId(world.next);
+    world.input(at, HubInput::Request { id: request_id, request });
+    request_id
+}
+
+#[test]
+fn a_stop_waits_for_the_copy_of_a_start_that_was_stopped_before() {
+    let mut world = World::new(&["n1", "n2"]);
+    let child = of(&world, "n2");
+    world.request("n1", start(&child, true));
+    world.hangs.insert(id(&child));
+    assert_eq!(world.stop("n1", &[&child]).status, Status::Error);
+    world.request("n1", start(&child, false));
+    let result = world.stop("n1", &[&child]);
+    assert_eq!((result.status, world.live.len()), (Status::Error, 1), "{result:?}");
+}
+
+#[test]
+fn a_start_does_not_wait_for_the_failures_of_the_one_before() {
+    let config = HubConfig { max_restarts: 1, restart_window: Duration::from_secs(60), ..HubConfig::new(hub_id()) };
+    let mut world = World::with(&["n1", "n2"], config);
+    let child = of(&world, "n2");
+    world.request("n1", start(&child, true));
+    for _ in 0..2 {
+        let sequence = world.live.remove(&(id(&child), node("n2"))).unwrap();
+        let event = ChildEvent::Exited { reason: ExitReason::Error("failed".into()) };
+        world.input("n2", HubInput::Child { sequence, event });
+        world.run_for(1_000);
+    }
+    assert_eq!(world.live.len(), 0, "it is held back for a while");
+    let stop = Request::Stop {
+        hub: hub_id(),
+        ids: vec![id(&child)],
+        options: StopOptions { wait: false, ..StopOptions::default() },
+    };
+    ask(&mut world, "n1", stop);
+    ask(&mut world, "n1", start(&child, true));
+    world.run_for(1_000);
+    assert_eq!(world.live.len(), 1);
+}
+
+#[test]
+fn of_two_starts_at_once_that_both_fail_neither_is_left() {
+    let mut world = World::new(&["n1", "n2"]);
+    let child = of(&world, "n1");
+    world.broken.insert(id(&child));
+    // What is told to end before it is up fails to come up.
+    world.hangs.insert(id(&child));
+    world.takes = Duration::from_millis(100);
+    world.waits.extend([(node("n1"), node("n2")), (node("n2"), node("n1"))]);
+    let requests = ["n1", "n2"].map(|at| world.request(at, start(&child, true)));
+    world.release();
+    world.run_for(15_000);
+    let failures = requests.map(|request| match world.replies.remove(&request) {
+        Some(Reply::Start(Ok(StartOutcome::Done(result)))) => result.errors[0].reason.clone(),
+        other => panic!("{other:?}"),
+    });
+    assert!(failures.contains(&ChildFailure::Superseded), "{failures:?}");
+    let before = world.starts;
+    world.run_for(60_000);
+    assert_eq!(world.starts, before);
+    world.assert_converged(0);
+}
+
+/// It stood still, and the loss of a member and the end of the request's time were both due.
+#[test]
+fn a_start_that_is_complete_as_its_time_ends_is_not_undone() {
+    let mut world = World::new(&["n1", "n2"]);
+    let child = of(&world, "n1");
+    world.cut.extend([(node("n1"), node("n2")), (node("n2"), node("n1"))]);
+    let timeout = Duration::from_secs(5);
+    let options = StartOptions { on_failure: OnFailure::Rollback, timeout, ..StartOptions::default() };
+    let request = world.request("n1", Request::Start { hub: hub_id(), children: vec![spec(&child)], options });
+    let act = process_hub_core::steering::Steer::Pause;
+    world.request("n1", Request::Steer { hub: hub_id(), act });
+    world.now += Duration::from_secs(6);
+    world.run();
+    world.run_for(1_000);
+    match world.replies.remove(&request) {
+        Some(Reply::Start(Ok(StartOutcome::Done(result)))) => {
+            assert_eq!(result.status == Status::Ok, world.count("n1") == 1, "{result:?}");
+            assert_eq!(result.status == Status::Ok, !result.rollback, "{result:?}");
+        }
+        other => panic!("{other:?}"),
+    }
+}

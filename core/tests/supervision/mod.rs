@@ -1,0 +1,4 @@
+//! Instances, and the hooks around them.
+
+mod alter;
+mod hooks;

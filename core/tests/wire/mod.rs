@@ -1,0 +1,4 @@
+//! Bytes on a link.
+
+mod codec;
+mod handshake;

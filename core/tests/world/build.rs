@@ -1,0 +1,36 @@
+//! Requests and configurations that many tests need.
+
+use crate::world::{hub_id, node, spec};
+use process_hub_core::config::{Distribution, Factor, HubConfig, LoadBalancer, Migration, Model, Redundancy, Signal};
+use process_hub_core::id::NodeId;
+use process_hub_core::request::{Request, StartOptions};
+use process_hub_core::spec::ChildSpec;
+use process_hub_core::steering::Steer;
+
+pub(crate) fn way(from: &str, to: &str) -> (NodeId, NodeId) {
+    (node(from), node(to))
+}
+
+pub(crate) fn children(count: usize) -> Vec<ChildSpec> {
+    (0..count).map(|at| spec(format!("c{at}"))).collect()
+}
+
+pub(crate) fn start(children: Vec<ChildSpec>) -> Request {
+    Request::Start { hub: hub_id(), children, options: StartOptions::default() }
+}
+
+pub(crate) fn steer(act: Steer) -> Request {
+    Request::Steer { hub: hub_id(), act }
+}
+
+/// Two copies of each child, on nodes that the load balancer chooses.
+pub(crate) fn balanced() -> HubConfig {
+    let (factor, model, signal) = (Factor::Copies(2), Model::ActiveActive, Signal::None);
+    let redundancy = Redundancy::Replication { factor, model, signal };
+    let distribution = Distribution::CentralizedLoadBalancer(LoadBalancer::default());
+    HubConfig { redundancy, distribution, ..HubConfig::new(hub_id()) }
+}
+
+pub(crate) fn handing_over() -> HubConfig {
+    HubConfig { migration: Migration::hot_swap().with_handover(), ..HubConfig::new(hub_id()) }
+}
