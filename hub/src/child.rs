@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use smol_str::SmolStr;
 
 use crate::context::Context;
+use crate::resources::Needs;
 use crate::state::State;
 
 /// A sort of child: a value with a mailbox, started and stopped by the hub, wherever in the cluster it belongs.
@@ -66,6 +67,11 @@ pub trait Child: Sized + Send + 'static {
 
     /// Handles one message. The reply to a cast, or to a message of its own timers, is dropped.
     fn handle(&mut self, message: Self::Message, ctx: &mut Context<Self>) -> impl Future<Output = Self::Reply> + Send;
+
+    /// The resources that this kind gets from [`Context::resource`]. A hub that lacks one of them does not start. Default: none.
+    fn needs() -> Needs {
+        Needs::default()
+    }
 
     /// Its part has changed, or it is told its part as it comes up (where the hub's redundancy says so): `ctx.role()` says
     /// the same from here on, and `ctx.token()` is a new one where it was promoted.

@@ -1,5 +1,6 @@
 //! What a child can know and do from within its callbacks.
 
+use std::any::Any;
 use std::fmt;
 use std::sync::Arc;
 use std::task::{self, Poll};
@@ -12,6 +13,7 @@ use process_hub_core::spec::{ChildSpec, Metadata, Role};
 use crate::child::{Child, ChildError, StopCause};
 use crate::handle::Hub;
 use crate::instance::timers::{TimerKey, Timers};
+use crate::resources::MissingResource;
 
 /// A child's view of itself and its hub, handed to every callback.
 pub struct Context<C: Child> {
@@ -73,6 +75,14 @@ impl<C: Child> Context<C> {
     #[must_use]
     pub fn hub(&self) -> &Hub {
         &self.hub
+    }
+
+    /// The value of the type `T` that [`HubBuilder::resource`](crate::HubBuilder::resource) was given on this node.
+    ///
+    /// # Errors
+    /// When there is none. That cannot happen for a type that [`Child::needs`] lists.
+    pub fn resource<T: Any + Send + Sync>(&self) -> Result<Arc<T>, MissingResource> {
+        self.hub.shared().resources.get(C::KIND)
     }
 
     /// The runtime's monotonic clock; virtual in a simulation.

@@ -11,6 +11,7 @@ use process_hub_core::wire::CookieError;
 
 use crate::codec::CodecError;
 use crate::hooks::HookError;
+use crate::resources::MissingResource;
 
 /// The node was shut down, or has left: no operation is possible any more. What is asked from now on is not done; a
 /// call that was under way may have been handled.
@@ -70,6 +71,9 @@ pub enum OpenHubError {
     /// Two kinds have one name.
     #[error("the kind `{0}` was registered twice: give each its own name")]
     DuplicateKind(Kind),
+    /// A kind needs a resource that the hub was not given.
+    #[error(transparent)]
+    MissingResource(#[from] MissingResource),
     /// Two handlers have one id, or one cannot handle what it is registered for.
     #[error(transparent)]
     Hook(#[from] HookError),

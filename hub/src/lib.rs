@@ -27,6 +27,7 @@ mod instance;
 mod kinds;
 mod options;
 pub mod record;
+mod resources;
 mod runtime;
 pub mod saved;
 mod session;
@@ -57,6 +58,7 @@ pub use handle::{
 pub use hooks::{HandlerInfo, HookError, HookHandler};
 pub use instance::timers::TimerKey;
 pub use options::{LinkLimits, NodeOptions};
+pub use resources::{MissingResource, Needs};
 pub use runtime::Runtime;
 pub use spec::SpecExt;
 pub use state::State;

@@ -71,6 +71,7 @@ impl Alone {
             view: ReadView::new(7, node.member.clone()),
             node,
             kinds: Kinds::default(),
+            resources: Default::default(),
             events: broadcast::channel(8).0,
             hooks: Hooks::default(),
             timing: Timing::new(&NodeId::new("n1").unwrap(), &HubId::new("hub").unwrap()),

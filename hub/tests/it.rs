@@ -18,6 +18,7 @@ mod options;
 mod overflow;
 mod own_strategies;
 mod record;
+mod resources;
 mod results;
 mod runtime_free;
 mod saved;

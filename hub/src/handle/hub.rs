@@ -1,4 +1,4 @@
-//! The handle of one hub on this node, and its making.
+//! The handle of one hub on this node.
 
 use std::collections::{BTreeMap, btree_map};
 use std::fmt;
@@ -18,22 +18,19 @@ use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
 use crate::child::Child;
 use crate::codec;
-use crate::contain::contained;
 use crate::driver::ChildReport;
-use crate::error::{CallError, Closed, OpenHubError, StartError, StopError};
+use crate::error::{CallError, Closed, StartError, StopError};
 use crate::events::{Events, HubEvent};
 use crate::handle::{ChildList, ChildLookup, Command, NodeShared, StartChildren, StopChildren, answered, ask};
 use crate::hooks::{Change, HandlerInfo, HookError, HookHandler, Hooks};
 use crate::kinds::Kinds;
+use crate::resources::Resources;
 use crate::runtime::AnyRuntime;
 use crate::timing::Timing;
 use crate::view::ReadView;
 
 /// How long a call waits for its reply unless it says otherwise.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// How many events a slow receiver may be behind before it misses some.
-const EVENT_ROOM: usize = 4_096;
 
 /// One hub as seen from this node. Cheap to clone; lookups never wait for anything.
 #[derive(Clone)]
@@ -44,6 +41,7 @@ pub(crate) struct HubShared {
     pub(crate) config: HubConfig,
     pub(crate) node: Arc<NodeShared>,
     pub(crate) kinds: Kinds,
+    pub(crate) resources: Resources,
     pub(crate) view: ReadView,
     pub(crate) events: broadcast::Sender<HubEvent>,
     pub(crate) hooks: Hooks,
@@ -430,104 +428,6 @@ impl Hub {
 impl fmt::Debug for Hub {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Hub").field("id", self.id()).field("member", self.member()).finish_non_exhaustive()
-    }
-}
-
-/// A hub in the making: register kinds, then start it.
-#[derive(Debug)]
-#[must_use = "the hub does not exist until it is started"]
-pub struct HubBuilder {
-    node: Arc<NodeShared>,
-    config: HubConfig,
-    kinds: Result<Kinds, OpenHubError>,
-    hooks: Vec<Change>,
-    children: Vec<ChildSpec>,
-}
-
-impl HubBuilder {
-    pub(crate) fn new(node: Arc<NodeShared>, config: HubConfig) -> Self {
-        let config = contained(config);
-        Self { node, config, kinds: Ok(Kinds::default()), hooks: Vec::new(), children: Vec::new() }
-    }
-
-    /// Registers a kind of child: recipes that name [`Child::KIND`] can be started on this node from the hub's start.
-    pub fn child<C: Child>(mut self) -> Self {
-        self.kinds = self.kinds.and_then(|kinds| kinds.with::<C>());
-        self
-    }
-
-    /// Registers handlers of one kind of hook event that miss nothing from the hub's start on.
-    pub fn hook_handlers(mut self, kind: HookKind, handlers: impl IntoIterator<Item = HookHandler>) -> Self {
-        self.hooks.push(Change::Register(kind, handlers.into_iter().collect()));
-        self
-    }
-
-    /// Children that every node that opens the hub wants to run: they are started once this node takes part in the
-    /// hub and it has a quorum, those that exist already are left alone. What fails is logged, and told as hook events.
-    ///
-    /// A node that is given nobody to join, and that others cannot know, takes itself to be the first and starts them at once: see
-    /// [`NodeOptions::awaits_others`](crate::NodeOptions::awaits_others).
-    pub fn static_children(mut self, children: impl IntoIterator<Item = ChildSpec>) -> Self {
-        self.children.extend(children);
-        self
-    }
-
-    /// Has this node take part in the hub.
-    ///
-    /// # Errors
-    /// See [`OpenHubError`]; the node is as it was.
-    pub async fn start(self) -> Result<Hub, OpenHubError> {
-        let Self { node, config, kinds, hooks: changes, children } = self;
-        config.check()?;
-        let hooks = Hooks::default();
-        changes.into_iter().try_for_each(|change| hooks.change(change))?;
-        let view = ReadView::new(node.map_seed, node.member.clone());
-        let (events, _) = broadcast::channel(EVENT_ROOM);
-        let phase = watch::Sender::new(Some(Phase::Joining));
-        let readiness = watch::Sender::new(Err(NotReady::Joining));
-        let timing = Timing::new(&node.member.node, &config.id);
-        let hub =
-            Hub(Arc::new(HubShared { config, node, kinds: kinds?, view, events, hooks, timing, phase, readiness }));
-        let (answer, opened) = oneshot::channel();
-        hub.commands().send(Command::Open { hub: hub.clone(), answer }).await.map_err(|_| Closed)?;
-        if children.is_empty() {
-            answered(hub.commands(), opened).await??;
-            return Ok(hub);
-        }
-        // The hub is open from here on, also for who waits no longer. Who does can listen to its events first.
-        let (told, outcome) = oneshot::channel();
-        let (_waits, over) = oneshot::channel::<()>();
-        let again = hub.clone();
-        hub.runtime().spawn(Box::pin(async move {
-            let opened = answered(again.commands(), opened).await.unwrap_or_else(|closed| Err(closed.into()));
-            let is_open = opened.is_ok();
-            let _ = told.send(opened);
-            let _ = over.await;
-            if is_open {
-                start_static(again, children).await;
-            }
-        }));
-        outcome.await.map_err(|_| Closed)??;
-        Ok(hub)
-    }
-}
-
-/// Starts a hub's static children that do not exist yet.
-async fn start_static(hub: Hub, children: Vec<ChildSpec>) {
-    if hub.joined().await.is_err() {
-        return;
-    }
-    let start = hub.start_children(children).check_existing(false).wait_for_quorum(true);
-    let started = start.disable_logging(true).await;
-    match started {
-        Ok(result) => {
-            let failed = |failure: &&Failure| failure.reason != ChildFailure::AlreadyStarted;
-            for failure in result.errors.iter().filter(failed) {
-                let (id, reason) = (&failure.id, &failure.reason);
-                tracing::error!(hub = %hub.id(), %id, %reason, "a static child does not run");
-            }
-        }
-        Err(error) => tracing::error!(hub = %hub.id(), %error, "the static children were not started"),
     }
 }
 

@@ -1,5 +1,6 @@
 //! What a program holds: a node, its hubs, and the operations on them.
 
+mod builder;
 mod hub;
 mod lookup;
 mod members;
@@ -10,7 +11,8 @@ mod start;
 mod steer;
 mod stop;
 
-pub use hub::{Hub, HubBuilder, ListScope};
+pub use builder::HubBuilder;
+pub use hub::{Hub, ListScope};
 pub use lookup::{ChildList, ChildLookup};
 pub use members::WatchMembers;
 pub use node::NodeHandle;
@@ -18,9 +20,7 @@ pub use pending::Pending;
 pub use start::StartChildren;
 pub use stop::StopChildren;
 
-#[cfg(test)]
-pub(crate) use hub::HubShared;
-pub(crate) use hub::HubSlot;
+pub(crate) use hub::{HubShared, HubSlot};
 pub(crate) use node::NodeShared;
 
 use process_hub_core::LastCopies;
