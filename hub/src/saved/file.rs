@@ -5,12 +5,15 @@
 use std::io::{self, Write};
 
 use process_hub_core::saved::SavedPart;
-use process_hub_core::wire::{DecodeError, ENCODING};
+use process_hub_core::wire::DecodeError;
 
 use crate::blocks::{self, BadBlock};
 
 const MARK: &[u8; 8] = b"PHSAVED\0";
 const VERSION: u8 = 1;
+/// The version of the layout of a [`SavedPart`], independent of the wire's. A new layout gets a new number and a new fixture, and
+/// this module goes on reading the old ones.
+const PARTS: u8 = 4;
 /// The mark, the version of this format, and that of what is in it.
 const PREAMBLE: usize = 10;
 
@@ -31,7 +34,7 @@ pub enum SavedFileError {
     #[error("it holds nothing that was saved of a hub: it does not begin with PHSAVED")]
     Mark,
     /// It was written by another version.
-    #[error("it has format {file}.{encoding}, and this program reads {VERSION}.{ENCODING}")]
+    #[error("it has format {file}.{encoding}, and this program reads {VERSION}.{PARTS}")]
     Version {
         /// The version of the file's format.
         file: u8,
@@ -66,7 +69,7 @@ impl SavedFile {
     /// Reads a file with this content.
     ///
     /// # Errors
-    /// When it is not, from its first to its last byte, one that was written by this version.
+    /// When it is not, from its first to its last byte, one that was written in a known format.
     pub fn read(bytes: &[u8]) -> Result<Self, SavedFileError> {
         let Some((&[ref mark @ .., file, encoding], _)) = bytes.split_first_chunk::<PREAMBLE>() else {
             return Err(SavedFileError::Mark);
@@ -74,7 +77,7 @@ impl SavedFile {
         if mark != MARK {
             return Err(SavedFileError::Mark);
         }
-        if (file, encoding) != (VERSION, ENCODING) {
+        if (file, encoding) != (VERSION, PARTS) {
             return Err(SavedFileError::Version { file, encoding });
         }
         let (head, mut at) = block(bytes, PREAMBLE)?;
@@ -121,7 +124,7 @@ impl<W: Write> SavedWriter<W> {
     /// When it cannot be written; it may hold a part then.
     pub fn begin(mut to: W, cluster: &str) -> io::Result<Self> {
         to.write_all(MARK)?;
-        to.write_all(&[VERSION, ENCODING])?;
+        to.write_all(&[VERSION, PARTS])?;
         blocks::write(&mut to, cluster.as_bytes())?;
         Ok(Self { to })
     }
