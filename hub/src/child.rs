@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use smol_str::SmolStr;
 
+use crate::codec::{Encoding, OldArgs};
 use crate::context::Context;
 use crate::resources::Needs;
 use crate::state::State;
@@ -58,6 +59,16 @@ pub trait Child: Sized + Send + 'static {
     type Message: Serialize + DeserializeOwned + Send + 'static;
     /// What it answers.
     type Reply: Serialize + DeserializeOwned + Send + 'static;
+    /// How its arguments, messages and replies are written. The default lets these types change between releases.
+    const ENCODING: Encoding = Encoding::MessagePack;
+
+    /// Converts stored arguments that `Args` cannot read, usually by [`OldArgs::read`] with an earlier type. The stored arguments
+    /// stay as they are, so an earlier release can still start the child. With `None`, the default, the start fails on this node.
+    #[must_use]
+    fn migrate_args(old: OldArgs<'_>) -> Option<Self::Args> {
+        let _ = old;
+        None
+    }
 
     /// Brings an instance up. It serves, and can be found, as soon as this returns.
     ///

@@ -42,7 +42,7 @@ mod trouble;
 mod view;
 
 pub use child::{Child, ChildError, StopCause};
-pub use codec::CodecError;
+pub use codec::{CodecError, Encoding, OldArgs};
 pub use context::Context;
 pub use driver::start;
 #[cfg(feature = "json")]

@@ -18,6 +18,6 @@ pub trait SpecExt: Sized {
 
 impl SpecExt for ChildSpec {
     fn of<C: Child>(id: impl AsRef<str>, args: C::Args) -> Result<Self, SpecError> {
-        Ok(ChildSpec::new(ChildId::new(id)?, Kind::new(C::KIND)?, codec::encode(&args)?))
+        Ok(ChildSpec::new(ChildId::new(id)?, Kind::new(C::KIND)?, codec::encode_args::<C>(&args)?))
     }
 }

@@ -6,13 +6,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::child::ChildError;
-use crate::codec;
+use crate::codec::{self, Encoding};
 
 /// The state of a child on its way to its successor: any value that serde can write and read, or bytes of the child's own
 /// making. At most [`State::MAX_LEN`] bytes encoded.
 ///
-/// A successor may run a newer program. It reads what an older one wrote by trying: [`State::read`] of one type after the
-/// other, the newest first.
+/// A successor may run a newer program. Fields are matched by name, so its type may have new ones with defaults. After a larger
+/// change it tries [`State::read`] with one type after the other, the newest first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct State(Bytes);
 
@@ -25,7 +25,15 @@ impl State {
     /// # Errors
     /// When serde cannot write the value, or it has more than [`State::MAX_LEN`] bytes encoded.
     pub fn of<T: Serialize + ?Sized>(value: &T) -> Result<State, ChildError> {
-        Ok(State(codec::encode_state(value)?))
+        Self::encoded(value, Encoding::default())
+    }
+
+    /// The same in the given encoding. [`State::read`] reads either.
+    ///
+    /// # Errors
+    /// As [`State::of`].
+    pub fn encoded<T: Serialize + ?Sized>(value: &T, encoding: Encoding) -> Result<State, ChildError> {
+        Ok(State(codec::encode_state(value, encoding)?))
     }
 
     /// A state that is these bytes, without another copy of them.

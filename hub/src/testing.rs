@@ -116,7 +116,7 @@ impl Alone {
     /// A call of `message` with this number, put into a mailbox.
     pub(crate) fn call<C: Child>(&self, mailbox: &Mailbox, number: u64, message: &C::Message) {
         let call = Some(process_hub_core::CallKey { caller: member("n1", 1), number });
-        let payload = crate::codec::encode(message).unwrap();
+        let payload = crate::codec::encode_state(message, crate::Encoding::default()).unwrap();
         mailbox.push(Envelope { payload, call }, 100).unwrap();
     }
 }

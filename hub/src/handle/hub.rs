@@ -237,7 +237,7 @@ impl Hub {
         message: C::Message,
         timeout: Duration,
     ) -> Result<C::Reply, CallError> {
-        let payload = codec::encode(&message)?;
+        let payload = codec::encode(&message, C::ENCODING)?;
         let reply = self.call_raw(to, payload, timeout).await?;
         Ok(codec::decode(&reply)?)
     }
@@ -262,7 +262,7 @@ impl Hub {
     /// # Errors
     /// When it was certainly not sent. Success says that it was sent, not that it arrived.
     pub async fn cast<C: Child>(&self, id: &ChildId, message: C::Message) -> Result<(), CallError> {
-        self.cast_raw(Target::Child(id.clone()), codec::encode(&message)?).await
+        self.cast_raw(Target::Child(id.clone()), codec::encode(&message, C::ENCODING)?).await
     }
 
     /// The same for one very instance.
@@ -270,7 +270,7 @@ impl Hub {
     /// # Errors
     /// As [`Hub::cast`].
     pub async fn cast_pid<C: Child>(&self, id: &ChildId, pid: &Pid, message: C::Message) -> Result<(), CallError> {
-        self.cast_raw(Target::Pid(id.clone(), pid.clone()), codec::encode(&message)?).await
+        self.cast_raw(Target::Pid(id.clone(), pid.clone()), codec::encode(&message, C::ENCODING)?).await
     }
 
     /// The same with bytes in the kind's own encoding.

@@ -19,7 +19,7 @@ use process_hub_core::{CallKey, ChildEvent, ExitReason};
 use smol_str::SmolStr;
 
 use crate::child::{Child, ChildError, StopCause, shortened};
-use crate::codec::{self, CodecError};
+use crate::codec::{self, CodecError, Encoding};
 use crate::context::Context;
 use crate::handle::Hub;
 use crate::instance::mailbox::{Envelope, Mailbox, Next};
@@ -92,7 +92,7 @@ struct Alive<C: Child> {
 /// Starts an instance; reports if that fails.
 async fn begin<C: Child>(job: Job) -> Option<Alive<C>> {
     let Job { hub, spec, sequence, token, role, mailbox, standby } = job;
-    let args = caught(|| codec::decode::<C::Args>(&spec.args));
+    let args = caught(|| codec::decode_args::<C>(&spec.args));
     let mut ctx = Context::<C>::new(hub, spec, sequence, token, role);
     let started = match args {
         Ok(Ok(args)) => guarded(&mailbox, async { C::start(args, &mut ctx).await }).await,
@@ -208,7 +208,9 @@ impl<C: Child> Alive<C> {
                 outcome(ctx, cut)
             }),
             Todo::Inbox(Next::Message(envelope)) => match codec::decode::<C::Message>(&envelope.payload) {
-                Ok(message) => Box::pin(answer(child, ctx, mailbox, message, envelope.call)),
+                Ok(message) => {
+                    Box::pin(answer(child, ctx, mailbox, message, envelope.call, Encoding::of(&envelope.payload)))
+                }
                 Err(error) => {
                     refuse(ctx, envelope, &error);
                     Box::pin(async {
@@ -289,13 +291,14 @@ async fn answer<C: Child>(
     mailbox: &Mailbox,
     message: C::Message,
     call: Option<CallKey>,
+    asked_in: Encoding,
 ) -> Outcome {
     let handled = guarded(mailbox, async { child.handle(message, ctx).await }).await;
     let reply = match (call, &handled) {
         (None, _) | (_, Err(Cut::Killed { .. })) => None,
         (Some(call), Ok(reply)) => {
             let unsent = |error| shortened(&format!("it was handled, but its reply cannot be sent: {error}"));
-            Some((call, codec::encode(reply).map_err(unsent)))
+            Some((call, codec::encode_reply::<C>(reply, asked_in).map_err(unsent)))
         }
         (Some(call), Err(Cut::Panicked(text))) => Some((call, Err(text.clone()))),
     };

@@ -19,7 +19,7 @@ pub(crate) trait AnyJson: Send + Sync {
     fn reply_to(&self, reply: &[u8]) -> Result<Value, Problem>;
 }
 
-/// What went wrong; the kind is added by whoever knows it.
+/// What went wrong; the caller adds the kind.
 pub(crate) enum Problem {
     Json(serde_json::Error),
     Codec(codec::CodecError),
@@ -27,27 +27,25 @@ pub(crate) enum Problem {
 
 impl<C: Child> AnyJson for Typed<C> {
     fn args_from(&self, json: &Value) -> Result<Bytes, Problem> {
-        from_json::<C::Args>(json)
+        codec::encode_args::<C>(&from_json(json)?).map_err(Problem::Codec)
     }
     fn args_to(&self, args: &[u8]) -> Result<Value, Problem> {
-        to_json::<C::Args>(args)
+        to_json(codec::decode_args::<C>(args))
     }
     fn message_from(&self, json: &Value) -> Result<Bytes, Problem> {
-        from_json::<C::Message>(json)
+        codec::encode::<C::Message>(&from_json(json)?, C::ENCODING).map_err(Problem::Codec)
     }
     fn reply_to(&self, reply: &[u8]) -> Result<Value, Problem> {
-        to_json::<C::Reply>(reply)
+        to_json(codec::decode::<C::Reply>(reply))
     }
 }
 
-fn from_json<T: Serialize + DeserializeOwned>(json: &Value) -> Result<Bytes, Problem> {
-    let value = T::deserialize(json).map_err(Problem::Json)?;
-    codec::encode(&value).map_err(Problem::Codec)
+fn from_json<T: DeserializeOwned>(json: &Value) -> Result<T, Problem> {
+    T::deserialize(json).map_err(Problem::Json)
 }
 
-fn to_json<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<Value, Problem> {
-    let value: T = codec::decode(bytes).map_err(Problem::Codec)?;
-    serde_json::to_value(value).map_err(Problem::Json)
+fn to_json(decoded: Result<impl Serialize, codec::CodecError>) -> Result<Value, Problem> {
+    serde_json::to_value(decoded.map_err(Problem::Codec)?).map_err(Problem::Json)
 }
 
 /// The conversions of one kind, with its name for the errors.

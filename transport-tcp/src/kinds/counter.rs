@@ -1,6 +1,6 @@
 //! A number that can be added to.
 
-use process_hub::{Child, ChildError, Context, State};
+use process_hub::{Child, ChildError, Context, Encoding, State};
 use serde::{Deserialize, Serialize};
 
 /// A child that counts. Its argument is where it begins (0 if absent). The count lives as long as the instance, and goes
@@ -30,6 +30,8 @@ impl Child for Counter {
     type Args = Option<i64>;
     type Message = CounterMessage;
     type Reply = Count;
+    // Every release can then start it from a data directory that any other wrote.
+    const ENCODING: Encoding = Encoding::Bincode;
 
     async fn start(args: Option<i64>, _: &mut Context<Self>) -> Result<Self, ChildError> {
         Ok(Counter(args.unwrap_or(0)))

@@ -1,6 +1,6 @@
 //! A child that answers with what it was sent.
 
-use process_hub::{Child, ChildError, Context};
+use process_hub::{Child, ChildError, Context, Encoding};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use serde_json::Value;
 
@@ -36,6 +36,8 @@ impl Child for Echo {
     type Args = ();
     type Message = AnyJson;
     type Reply = AnyJson;
+    // Every release can then start it from a data directory that any other wrote.
+    const ENCODING: Encoding = Encoding::Bincode;
 
     async fn start((): (), _: &mut Context<Self>) -> Result<Self, ChildError> {
         Ok(Echo)

@@ -90,7 +90,7 @@ fn handover(mailbox: &Mailbox, state: &Bytes) {
 }
 
 fn prepared(attempt: u32, state: Result<u64, &str>) -> ChildEvent {
-    let state = state.map(|total| codec::encode_state(&total).unwrap()).map_err(Into::into);
+    let state = state.map(|total| State::of(&total).unwrap().into_bytes()).map_err(Into::into);
     Prepared { attempt, state, queued: Vec::new() }
 }
 
@@ -137,7 +137,7 @@ async fn one_that_stands_by_takes_the_state_first_and_serves_when_it_is_told() {
     let mailbox = alone.stand_by::<Sum>(1, Mood::Ticking);
     assert_eq!(alone.event().await, Started);
     alone.call::<Sum>(&mailbox, 1, &1_000);
-    handover(&mailbox, &codec::encode_state(&70_u64).unwrap());
+    handover(&mailbox, &State::of(&70_u64).unwrap().into_bytes());
     assert_eq!(alone.event().await, StateTaken { result: Ok(()) });
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert!(alone.reports.try_recv().is_err(), "neither messages nor timers");
@@ -186,7 +186,7 @@ async fn a_panic_on_either_side_is_told_and_ends_that_copy_alone() {
     assert_eq!(alone.event().await, Exited { reason: ExitReason::Error("panicked: no state".into()) });
     let new = alone.stand_by::<Sum>(2, Mood::Panicking);
     assert_eq!(alone.event().await, Started);
-    handover(&new, &codec::encode_state(&70_u64).unwrap());
+    handover(&new, &State::of(&70_u64).unwrap().into_bytes());
     assert_eq!(alone.event().await, StateTaken { result: Err("panicked: no thanks".into()) });
     assert_eq!(alone.event().await, Exited { reason: ExitReason::Error("panicked: no thanks".into()) });
 }
@@ -201,7 +201,7 @@ async fn a_state_that_makes_no_sense_or_takes_too_long_to_take_is_refused() {
     assert_eq!(why, "the bytes are not such a value: 3 bytes are left over");
     let slow = alone.stand_by::<Sum>(2, Mood::Hanging);
     assert_eq!(alone.event().await, Started);
-    handover(&slow, &codec::encode_state(&70_u64).unwrap());
+    handover(&slow, &State::of(&70_u64).unwrap().into_bytes());
     assert_eq!(alone.event().await, StateTaken { result: Err("it took too long".into()) });
     slow.stop(StopReason::Superseded);
     assert_eq!(alone.event().await, Exited { reason: ExitReason::Shutdown });
@@ -215,7 +215,7 @@ async fn a_serving_copy_takes_in_what_another_had_done_between_two_messages() {
     alone.call::<Sum>(&mailbox, 1, &5);
     assert_eq!(reply(alone.event().await), (1, 5));
     let why = StateUse::Merge { token: token(4) };
-    mailbox.take(Take { state: codec::encode_state(&100_u64).unwrap(), why, until: soon() });
+    mailbox.take(Take { state: State::of(&100_u64).unwrap().into_bytes(), why, until: soon() });
     alone.call::<Sum>(&mailbox, 2, &1);
     assert_eq!(alone.event().await, StateTaken { result: Ok(()) });
     assert_eq!(reply(alone.event().await), (2, 106));

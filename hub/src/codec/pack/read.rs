@@ -1,0 +1,291 @@
+//! MessagePack to values. A claimed length reserves no more elements than bytes are left.
+
+use rmp::Marker;
+use serde::de::value::{BorrowedStrDeserializer, MapAccessDeserializer};
+use serde::de::{Deserialize, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
+
+use super::{DEPTH, Error, I128, SOME_NIL, U128};
+
+type Read<T> = Result<T, Error>;
+
+/// The value that is all of `bytes`.
+pub(crate) fn read<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Read<T> {
+    let mut reader = Reader { rest: bytes, depth: 0, somes: 0 };
+    let value = T::deserialize(&mut reader)?;
+    match reader.rest.len() {
+        0 => Ok(value),
+        left => Err(Error::new(format_args!("{left} bytes are left over"))),
+    }
+}
+
+struct Reader<'de> {
+    rest: &'de [u8],
+    depth: usize,
+    /// Options entered since the last token. They take no bytes, so a type that is an option of itself would recurse without end.
+    somes: u8,
+}
+
+/// A scalar, or the header of an array or a map.
+enum Token<'de> {
+    Nil(Nil),
+    Bool(bool),
+    Unsigned(u64),
+    Signed(i64),
+    U128([u8; 16]),
+    I128([u8; 16]),
+    F32(f32),
+    F64(f64),
+    Text(&'de str),
+    Bytes(&'de [u8]),
+    Array(usize),
+    Map(usize),
+}
+
+fn cut_short() -> Error {
+    Error::new("the value is cut short")
+}
+
+impl<'de> Reader<'de> {
+    #[inline]
+    fn take<const N: usize>(&mut self) -> Read<[u8; N]> {
+        let (taken, rest) = self.rest.split_first_chunk().ok_or_else(cut_short)?;
+        self.rest = rest;
+        Ok(*taken)
+    }
+
+    /// A length of `N` bytes.
+    fn length<const N: usize>(&mut self) -> Read<usize> {
+        Ok(self.take::<N>()?.into_iter().fold(0, |length, byte| length << 8 | usize::from(byte)))
+    }
+
+    #[inline]
+    fn bytes(&mut self, len: usize) -> Read<&'de [u8]> {
+        self.rest.split_off(..len).ok_or_else(cut_short)
+    }
+
+    #[inline]
+    fn text(&mut self, len: usize) -> Read<Token<'de>> {
+        str::from_utf8(self.bytes(len)?).map(Token::Text).map_err(Error::new)
+    }
+
+    fn token(&mut self) -> Read<Token<'de>> {
+        self.somes = 0;
+        let [marker] = self.take()?;
+        let unknown = || Error::new(format_args!("unknown MessagePack type {marker:#04x}"));
+        Ok(match Marker::from_u8(marker) {
+            Marker::Null => Token::Nil(Nil { somes: 0 }),
+            Marker::True => Token::Bool(true),
+            Marker::False => Token::Bool(false),
+            Marker::FixPos(value) => Token::Unsigned(value.into()),
+            Marker::U8 => Token::Unsigned(u8::from_be_bytes(self.take()?).into()),
+            Marker::U16 => Token::Unsigned(u16::from_be_bytes(self.take()?).into()),
+            Marker::U32 => Token::Unsigned(u32::from_be_bytes(self.take()?).into()),
+            Marker::U64 => Token::Unsigned(u64::from_be_bytes(self.take()?)),
+            Marker::FixNeg(value) => Token::Signed(value.into()),
+            Marker::I8 => Token::Signed(i8::from_be_bytes(self.take()?).into()),
+            Marker::I16 => Token::Signed(i16::from_be_bytes(self.take()?).into()),
+            Marker::I32 => Token::Signed(i32::from_be_bytes(self.take()?).into()),
+            Marker::I64 => Token::Signed(i64::from_be_bytes(self.take()?)),
+            Marker::F32 => Token::F32(f32::from_be_bytes(self.take()?)),
+            Marker::F64 => Token::F64(f64::from_be_bytes(self.take()?)),
+            Marker::FixStr(len) => self.text(len.into())?,
+            Marker::Str8 => self.length::<1>().and_then(|len| self.text(len))?,
+            Marker::Str16 => self.length::<2>().and_then(|len| self.text(len))?,
+            Marker::Str32 => self.length::<4>().and_then(|len| self.text(len))?,
+            Marker::Bin8 => Token::Bytes(self.length::<1>().and_then(|len| self.bytes(len))?),
+            Marker::Bin16 => Token::Bytes(self.length::<2>().and_then(|len| self.bytes(len))?),
+            Marker::Bin32 => Token::Bytes(self.length::<4>().and_then(|len| self.bytes(len))?),
+            Marker::FixArray(len) => Token::Array(len.into()),
+            Marker::Array16 => Token::Array(self.length::<2>()?),
+            Marker::Array32 => Token::Array(self.length::<4>()?),
+            Marker::FixMap(len) => Token::Map(len.into()),
+            Marker::Map16 => Token::Map(self.length::<2>()?),
+            Marker::Map32 => Token::Map(self.length::<4>()?),
+            Marker::FixExt1 => match self.take()? {
+                [SOME_NIL, somes] => Token::Nil(Nil { somes }),
+                _ => return Err(unknown()),
+            },
+            Marker::FixExt16 => match self.take()? {
+                [U128] => Token::U128(self.take()?),
+                [I128] => Token::I128(self.take()?),
+                _ => return Err(unknown()),
+            },
+            _ => return Err(unknown()),
+        })
+    }
+
+    fn visit<V: Visitor<'de>>(&mut self, token: Token<'de>, visitor: V) -> Read<V::Value> {
+        match token {
+            Token::Nil(nil) => nil.deserialize_any(visitor),
+            Token::Bool(value) => visitor.visit_bool(value),
+            Token::Unsigned(value) => visitor.visit_u64(value),
+            Token::Signed(value) => visitor.visit_i64(value),
+            Token::U128(bytes) => visitor.visit_u128(u128::from_be_bytes(bytes)),
+            Token::I128(bytes) => visitor.visit_i128(i128::from_be_bytes(bytes)),
+            Token::F32(value) => visitor.visit_f32(value),
+            Token::F64(value) => visitor.visit_f64(value),
+            Token::Text(text) => visitor.visit_borrowed_str(text),
+            Token::Bytes(bytes) => visitor.visit_borrowed_bytes(bytes),
+            Token::Array(len) => self.items(len, |items| visitor.visit_seq(items)),
+            Token::Map(len) => self.items(len, |items| visitor.visit_map(items)),
+        }
+    }
+
+    /// Lets `visit` read the `len` items of an array or a map, all of them.
+    fn items<T>(&mut self, len: usize, visit: impl FnOnce(&mut Items<'_, 'de>) -> Read<T>) -> Read<T> {
+        if self.depth == DEPTH {
+            return Err(Error::too_deep());
+        }
+        if len > self.rest.len() {
+            return Err(cut_short());
+        }
+        self.depth += 1;
+        let mut items = Items { reader: self, left: len };
+        let value = visit(&mut items)?;
+        if items.left > 0 {
+            return Err(Error::new(format_args!("{len} elements, expected {}", len - items.left)));
+        }
+        self.depth -= 1;
+        Ok(value)
+    }
+}
+
+/// A hand-written visitor may accept only the very type that it asks for.
+macro_rules! integers {
+    ($($method:ident => $visit:ident,)*) => {$(
+        #[inline]
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Read<V::Value> {
+            let token = match *self.rest {
+                // The two forms of a byte, since a `Vec<u8>` comes here for each.
+                [value @ ..0x80, ref rest @ ..] | [0xcc, value, ref rest @ ..] => {
+                    (self.rest, self.somes) = (rest, 0);
+                    Token::Unsigned(value.into())
+                }
+                _ => self.token()?,
+            };
+            let exact = match token {
+                Token::Unsigned(value) => value.try_into().ok(),
+                Token::Signed(value) => value.try_into().ok(),
+                _ => None,
+            };
+            match exact {
+                Some(value) => visitor.$visit(value),
+                None => self.visit(token, visitor),
+            }
+        }
+    )*};
+}
+
+impl<'de> Deserializer<'de> for &mut Reader<'de> {
+    type Error = Error;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Read<V::Value> {
+        let token = self.token()?;
+        self.visit(token, visitor)
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Read<V::Value> {
+        if matches!(self.rest.first().copied().map(Marker::from_u8), Some(Marker::Null | Marker::FixExt1))
+            && let Token::Nil(nil) = self.token()?
+        {
+            return nil.deserialize_option(visitor);
+        }
+        self.somes = self.somes.checked_add(1).ok_or_else(Error::too_deep)?;
+        visitor.visit_some(self)
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &str, visitor: V) -> Read<V::Value> {
+        visitor.visit_newtype_struct(self)
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Read<V::Value> {
+        match self.token()? {
+            Token::Text(name) => visitor.visit_enum(BorrowedStrDeserializer::new(name)),
+            Token::Map(1) => self.items(1, |entry| visitor.visit_enum(MapAccessDeserializer::new(entry))),
+            other => self.visit(other, visitor),
+        }
+    }
+
+    integers! {
+        deserialize_u8 => visit_u8,
+        deserialize_u16 => visit_u16,
+        deserialize_u32 => visit_u32,
+        deserialize_u64 => visit_u64,
+        deserialize_u128 => visit_u128,
+        deserialize_i8 => visit_i8,
+        deserialize_i16 => visit_i16,
+        deserialize_i32 => visit_i32,
+        deserialize_i64 => visit_i64,
+        deserialize_i128 => visit_i128,
+    }
+
+    serde::forward_to_deserialize_any! {
+        bool f32 f64 char str string bytes byte_buf unit unit_struct seq tuple tuple_struct map struct identifier ignored_any
+    }
+}
+
+/// An array or a map that is being read.
+struct Items<'a, 'de> {
+    reader: &'a mut Reader<'de>,
+    left: usize,
+}
+
+impl<'de> SeqAccess<'de> for Items<'_, 'de> {
+    type Error = Error;
+
+    #[inline]
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Read<Option<S::Value>> {
+        let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
+        self.left = left;
+        seed.deserialize(&mut *self.reader).map(Some)
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        Some(self.left)
+    }
+}
+
+impl<'de> MapAccess<'de> for Items<'_, 'de> {
+    type Error = Error;
+
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Read<Option<S::Value>> {
+        self.next_element_seed(seed)
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Read<S::Value> {
+        seed.deserialize(&mut *self.reader)
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        Some(self.left)
+    }
+}
+
+/// `None` or a unit, inside so many `Some`.
+struct Nil {
+    somes: u8,
+}
+
+impl<'de> Deserializer<'de> for Nil {
+    type Error = Error;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Read<V::Value> {
+        if self.somes == 0 { visitor.visit_unit() } else { self.deserialize_option(visitor) }
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Read<V::Value> {
+        match self.somes.checked_sub(1) {
+            Some(somes) => visitor.visit_some(Self { somes }),
+            None => visitor.visit_none(),
+        }
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &str, visitor: V) -> Read<V::Value> {
+        visitor.visit_newtype_struct(self)
+    }
+
+    serde::forward_to_deserialize_any! {
+        bool u8 u16 u32 u64 u128 i8 i16 i32 i64 i128 f32 f64 char str string bytes byte_buf unit unit_struct seq tuple
+        tuple_struct map struct enum identifier ignored_any
+    }
+}

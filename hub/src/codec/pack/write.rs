@@ -1,0 +1,275 @@
+//! Values to MessagePack.
+
+use rmp::encode::{self, ValueWriteError};
+use serde::ser::{self, Serialize};
+
+use super::{DEPTH, Error, I128, SOME_NIL, U128};
+
+const NIL: u8 = 0xc0;
+const EXT_1: u8 = 0xd4;
+const EXT_16: u8 = 0xd8;
+
+type Written<T = ()> = Result<T, Error>;
+
+/// Appends `value` to `out`.
+pub(crate) fn write<T: Serialize + ?Sized>(value: &T, out: Vec<u8>) -> Written<Vec<u8>> {
+    let mut writer = Writer { out, depth: 0 };
+    value.serialize(&mut writer)?;
+    Ok(writer.out)
+}
+
+struct Writer {
+    out: Vec<u8>,
+    depth: usize,
+}
+
+#[derive(Clone, Copy)]
+enum Shape {
+    Array,
+    Map,
+}
+
+impl Shape {
+    #[inline]
+    fn header(self, len: usize, out: &mut Vec<u8>) -> Written {
+        let len = u32::try_from(len).map_err(Error::new)?;
+        let written: Result<_, ValueWriteError> = match self {
+            Self::Array => encode::write_array_len(out, len),
+            Self::Map => encode::write_map_len(out, len),
+        };
+        written.map(drop).map_err(Error::new)
+    }
+}
+
+impl Writer {
+    /// Begins an array or a map.
+    #[inline]
+    fn open(&mut self, shape: Shape, announced: usize) -> Written<Items<'_>> {
+        let (start, outer_depth) = (self.out.len(), self.depth);
+        if outer_depth == DEPTH {
+            return Err(Error::too_deep());
+        }
+        self.depth += 1;
+        shape.header(announced, &mut self.out)?;
+        Ok(Items { header: start..self.out.len(), writer: self, shape, announced, count: 0, outer_depth })
+    }
+
+    /// Begins an array or a map that is the content of a variant.
+    #[inline]
+    fn open_variant(&mut self, variant: &str, shape: Shape, len: usize) -> Written<Items<'_>> {
+        let outer_depth = self.depth;
+        self.open(Shape::Map, 1)?.item(variant)?;
+        Ok(Items { outer_depth, ..self.open(shape, len)? })
+    }
+
+    fn wide(&mut self, extension: u8, bytes: [u8; 16]) -> Written {
+        self.out.extend([EXT_16, extension]);
+        self.out.extend(bytes);
+        Ok(())
+    }
+}
+
+/// An array or a map that is being written.
+struct Items<'a> {
+    writer: &'a mut Writer,
+    shape: Shape,
+    header: std::ops::Range<usize>,
+    announced: usize,
+    count: usize,
+    outer_depth: usize,
+}
+
+impl Items<'_> {
+    /// Writes an element of an array, or a key of a map.
+    #[inline]
+    fn item<T: Serialize + ?Sized>(&mut self, value: &T) -> Written {
+        self.count += 1;
+        value.serialize(&mut *self.writer)
+    }
+
+    #[inline]
+    fn field<T: Serialize + ?Sized>(&mut self, name: &str, value: &T) -> Written {
+        self.item(name)?;
+        value.serialize(&mut *self.writer)
+    }
+
+    #[inline]
+    fn close(self) -> Written {
+        self.writer.depth = self.outer_depth;
+        // Flattened structs and iterators do not know their length beforehand.
+        if self.count != self.announced {
+            let mut header = Vec::new();
+            self.shape.header(self.count, &mut header)?;
+            self.writer.out.splice(self.header, header);
+        }
+        Ok(())
+    }
+}
+
+macro_rules! scalars {
+    ($($method:ident($type:ty) => $write:ident,)*) => {$(
+        #[inline]
+        fn $method(self, value: $type) -> Written {
+            encode::$write(&mut self.out, value.into()).map(drop).map_err(Error::new)
+        }
+    )*};
+}
+
+impl<'a> ser::Serializer for &'a mut Writer {
+    type Ok = ();
+    type Error = Error;
+    type SerializeSeq = Items<'a>;
+    type SerializeTuple = Items<'a>;
+    type SerializeTupleStruct = Items<'a>;
+    type SerializeTupleVariant = Items<'a>;
+    type SerializeMap = Items<'a>;
+    type SerializeStruct = Items<'a>;
+    type SerializeStructVariant = Items<'a>;
+
+    scalars! {
+        serialize_bool(bool) => write_bool,
+        serialize_u8(u8) => write_uint8,
+        serialize_u16(u16) => write_uint,
+        serialize_u32(u32) => write_uint,
+        serialize_u64(u64) => write_uint,
+        serialize_i8(i8) => write_sint,
+        serialize_i16(i16) => write_sint,
+        serialize_i32(i32) => write_sint,
+        serialize_i64(i64) => write_sint,
+        serialize_f32(f32) => write_f32,
+        serialize_f64(f64) => write_f64,
+        serialize_str(&str) => write_str,
+        serialize_bytes(&[u8]) => write_bin,
+    }
+
+    fn serialize_u128(self, value: u128) -> Written {
+        match u64::try_from(value) {
+            Ok(value) => self.serialize_u64(value),
+            Err(_) => self.wide(U128, value.to_be_bytes()),
+        }
+    }
+
+    fn serialize_i128(self, value: i128) -> Written {
+        match i64::try_from(value) {
+            Ok(value) => self.serialize_i64(value),
+            Err(_) => self.wide(I128, value.to_be_bytes()),
+        }
+    }
+
+    fn serialize_char(self, value: char) -> Written {
+        self.serialize_str(value.encode_utf8(&mut [0; 4]))
+    }
+
+    fn serialize_unit(self) -> Written {
+        self.out.push(NIL);
+        Ok(())
+    }
+
+    fn serialize_none(self) -> Written {
+        self.serialize_unit()
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Written {
+        let start = self.out.len();
+        value.serialize(&mut *self)?;
+        let somes = match self.out[start..] {
+            [NIL] => 1,
+            [EXT_1, SOME_NIL, somes] => somes.checked_add(1).ok_or_else(Error::too_deep)?,
+            _ => return Ok(()),
+        };
+        self.out.truncate(start);
+        self.out.extend([EXT_1, SOME_NIL, somes]);
+        Ok(())
+    }
+
+    fn serialize_unit_struct(self, _: &str) -> Written {
+        self.serialize_unit()
+    }
+
+    fn serialize_unit_variant(self, _: &str, _: u32, variant: &str) -> Written {
+        self.serialize_str(variant)
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &str, value: &T) -> Written {
+        value.serialize(self)
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(self, _: &str, _: u32, variant: &str, value: &T) -> Written {
+        let mut map = self.open(Shape::Map, 1)?;
+        map.field(variant, value)?;
+        map.close()
+    }
+
+    fn serialize_seq(self, len: Option<usize>) -> Written<Items<'a>> {
+        self.open(Shape::Array, len.unwrap_or(0))
+    }
+
+    fn serialize_tuple(self, len: usize) -> Written<Items<'a>> {
+        self.open(Shape::Array, len)
+    }
+
+    fn serialize_tuple_struct(self, _: &str, len: usize) -> Written<Items<'a>> {
+        self.open(Shape::Array, len)
+    }
+
+    fn serialize_tuple_variant(self, _: &str, _: u32, variant: &str, len: usize) -> Written<Items<'a>> {
+        self.open_variant(variant, Shape::Array, len)
+    }
+
+    fn serialize_map(self, len: Option<usize>) -> Written<Items<'a>> {
+        self.open(Shape::Map, len.unwrap_or(0))
+    }
+
+    fn serialize_struct(self, _: &str, len: usize) -> Written<Items<'a>> {
+        self.open(Shape::Map, len)
+    }
+
+    fn serialize_struct_variant(self, _: &str, _: u32, variant: &str, len: usize) -> Written<Items<'a>> {
+        self.open_variant(variant, Shape::Map, len)
+    }
+}
+
+macro_rules! compounds {
+    ($($compound:ident::$method:ident($($name:ident)?) => $write:ident,)*) => {$(
+        impl ser::$compound for Items<'_> {
+            type Ok = ();
+            type Error = Error;
+
+            #[inline]
+            fn $method<T: Serialize + ?Sized>(&mut self, $($name: &'static str,)? value: &T) -> Written {
+                self.$write($($name,)? value)
+            }
+
+            #[inline]
+            fn end(self) -> Written {
+                self.close()
+            }
+        }
+    )*};
+}
+
+compounds! {
+    SerializeSeq::serialize_element() => item,
+    SerializeTuple::serialize_element() => item,
+    SerializeTupleStruct::serialize_field() => item,
+    SerializeTupleVariant::serialize_field() => item,
+    SerializeStruct::serialize_field(name) => field,
+    SerializeStructVariant::serialize_field(name) => field,
+}
+
+impl ser::SerializeMap for Items<'_> {
+    type Ok = ();
+    type Error = Error;
+
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Written {
+        self.item(key)
+    }
+
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Written {
+        value.serialize(&mut *self.writer)
+    }
+
+    fn end(self) -> Written {
+        self.close()
+    }
+}
