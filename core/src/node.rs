@@ -16,7 +16,7 @@ use crate::saved::RestoreError;
 use crate::steering::SteerError;
 use crate::time::Time;
 
-/// What a member is to this node.
+/// A member's state, as this node sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberState {
@@ -24,20 +24,20 @@ pub enum MemberState {
     Up,
     /// It did not answer lately and has yet to refute that it is down.
     Suspect,
-    /// It is taken to be dead; it is tried again for ever.
+    /// It is considered dead. The node keeps dialling it.
     Down,
-    /// It said goodbye.
+    /// It left gracefully.
     Left,
 }
 
 /// What this node knows of a member.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct MemberInfo {
-    /// Who.
+    /// The member.
     pub member: Member,
     /// Where it listens.
     pub addr: Addr,
-    /// What it is.
+    /// Its state.
     pub state: MemberState,
 }
 
@@ -53,7 +53,7 @@ pub struct Node {
     /// Whether it looks for others.
     seeks: bool,
     leaving: Option<Leaving>,
-    /// Hubs that are being left, and those that were: this life takes no part in them again.
+    /// Hubs that are being left, and those that were: this incarnation takes no part in them again.
     closing: BTreeMap<HubId, Leaving>,
     closed: BTreeSet<HubId>,
     now: Time,
@@ -68,7 +68,7 @@ struct Leaving {
 }
 
 impl Node {
-    /// A node in the life `boot`, which must be higher than that of any earlier life of its name as far as the
+    /// A node in the incarnation `boot`, which must be higher than that of any earlier incarnation of its name as far as the
     /// embedder can tell (wall-clock milliseconds and random bits will do). `seed` feeds its random decisions.
     ///
     /// # Errors
@@ -76,8 +76,7 @@ impl Node {
     pub fn new(config: NodeConfig, boot: Boot, seed: u64) -> Result<Node, ConfigError> {
         config.check()?;
         if boot > Boot::MAX {
-            let problem =
-                "a boot is less than 2^62: is the clock right? Name a boot above that of the node's last life";
+            let problem = "a boot is less than 2^62: check the clock, or name a boot above the node's previous one";
             return Err(ConfigError::new("boot", boot, problem));
         }
         Ok(Node {
@@ -93,7 +92,7 @@ impl Node {
         })
     }
 
-    /// Takes one input and appends what is to be done. Total: any input is fine in any state.
+    /// Handles one input and appends the resulting effects. Any input is valid in any state.
     pub fn handle(&mut self, now: Time, input: Input, effects: &mut Effects) {
         self.now = self.now.max(now);
         let begin = effects.len();
@@ -270,11 +269,11 @@ impl Node {
             return Err(ConfigError::new("id", id, "this node takes part in that hub already: choose another name"));
         }
         if self.closed.contains(&id) {
-            let problem = "this life of the node has left that hub: start the node anew, or choose another name";
+            let problem = "this node has left that hub: restart the node, or choose another name";
             return Err(ConfigError::new("id", id, problem));
         }
         if self.leaving.is_some() {
-            return Err(ConfigError::new("id", id, "this node is leaving the cluster: start it anew"));
+            return Err(ConfigError::new("id", id, "this node is leaving the cluster: restart it"));
         }
         if self.hubs.len() >= limits::HUBS {
             return Err(ConfigError::new("id", id, "this node takes part in too many hubs already"));
@@ -424,7 +423,7 @@ impl Node {
         None
     }
 
-    /// When [`Input::Tick`] is wanted next; a time that has passed means at once.
+    /// When the next [`Input::Tick`] is due. A time in the past means at once.
     #[must_use]
     pub fn next_timeout(&self) -> Option<Time> {
         let hubs = self.hubs.values().filter_map(Hub::next_timeout).min();
@@ -433,7 +432,7 @@ impl Node {
         [self.membership.next_timeout(), hubs, leaving, closing].into_iter().flatten().min()
     }
 
-    /// Itself, in its present life.
+    /// This node in its current incarnation.
     #[must_use]
     pub fn member(&self) -> &Member {
         self.membership.me()
@@ -458,19 +457,19 @@ impl Node {
         self.membership.timeout_factor()
     }
 
-    /// How many datagrams of the membership protocol were refused: malformed, or not from whom they claim.
+    /// How many membership datagrams were rejected as malformed or for a false sender.
     #[must_use]
     pub fn refused_datagrams(&self) -> u64 {
         self.membership.refused_datagrams()
     }
 
-    /// A hub it takes part in.
+    /// An open hub.
     #[must_use]
     pub fn hub(&self, id: &HubId) -> Option<&Hub> {
         self.hubs.get(id)
     }
 
-    /// The hubs it takes part in, sorted by name.
+    /// The open hubs, sorted by name.
     pub fn hubs(&self) -> impl Iterator<Item = &Hub> {
         self.hubs.values()
     }

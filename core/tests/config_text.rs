@@ -153,15 +153,19 @@ fn every_field_that_nodes_agree_on_can_be_set() {
 fn what_is_wrong_is_said_with_a_way_out() {
     for (field, text, words) in [
         ("distribution", "ring", "use one of consistent-hashing, guided, load-balancer"),
-        ("distribution", "guided:x", "`guided` does not know what to make of `x`: it has no options"),
-        ("redundancy", "replication:many", "factor: `many` is no whole number from 0 to 4294967295, or cluster-size"),
+        ("distribution", "guided:x", "`guided` does not accept `x`: it has no options"),
+        (
+            "redundancy",
+            "replication:many",
+            "factor: `many` is not a whole number from 0 to 4294967295, or cluster-size",
+        ),
         ("redundancy", "replication:2:signal=loud", "signal: `loud` is not one of none, active, passive, all"),
         ("migration", "cold:retention=5s", "`cold` has no option `retention`: its options are handover, state_ttl"),
         ("migration", "autonomous:handover", "it has no options"),
-        ("synchronization", "gossip:sync_interval=15", "`15` is no time: write it as 10s, 500ms, 2m or 1h"),
-        ("partition", "static:half", "quorum_size: `half` is no whole number"),
-        ("stop_timeout", "-1s", "is no time"),
-        ("stop_timeout", "99999999999999h", "is no time"),
+        ("synchronization", "gossip:sync_interval=15", "`15` is not a duration: write it as 10s, 500ms, 2m or 1h"),
+        ("partition", "static:half", "quorum_size: `half` is not a whole number"),
+        ("stop_timeout", "-1s", "is not a duration"),
+        ("stop_timeout", "99999999999999h", "is not a duration"),
         ("colour", "red", "there is no such option: use distribution, redundancy"),
     ] {
         let problem = config().set(field, text).unwrap_err().to_string();

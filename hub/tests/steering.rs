@@ -219,7 +219,7 @@ async fn a_hub_is_left_while_its_node_stays() {
     let unknown = second.start_children(counters(1)).await;
     assert_eq!(unknown, Err(request::StartError::UnknownHub(config().id).into()));
     let anew = nodes[1].0.hub(config()).child::<Counter>().start().await.unwrap_err();
-    assert!(anew.to_string().contains("start the node anew"), "{anew}");
+    assert!(anew.to_string().contains("restart the node"), "{anew}");
     // Whoever comes later does not wait for it either.
     let fourth = hub(&node(&network, "n4", &["n1"]).await).await;
     until("the fourth has its share", || here(&fourth) > 5 && all(&fourth) == 60).await;

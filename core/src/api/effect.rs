@@ -1,4 +1,4 @@
-//! Everything a node can want done. Effects are carried out in order.
+//! The actions that a node asks of its driver. The driver carries them out in order.
 
 use alloc::sync::Arc;
 use alloc::vec::{self, Vec};
@@ -17,26 +17,26 @@ use crate::message::{Message, StateUse};
 use crate::request::Reply;
 use crate::spec::{ChildSpec, Role};
 
-/// One thing to do.
+/// An action for the driver.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// Send on the open link to `to`; where there is none (any more), drop it.
+    /// Send a message on the link to `to`. Drop it if no link is open.
     Send {
-        /// To whom.
+        /// The recipient.
         to: Member,
-        /// In which queue.
+        /// The link's queue.
         lane: Lane,
-        /// What.
+        /// The message.
         message: Message,
     },
     /// Try once to open a link. Answered by [`crate::LinkEvent::Up`] or [`crate::LinkEvent::Failed`].
     Dial {
-        /// Where.
+        /// The address.
         addr: Addr,
     },
     /// Close the link to `member`, if one is open. Answered by [`crate::LinkEvent::Down`] if it was.
     Hangup {
-        /// To whom.
+        /// The peer.
         member: Member,
         /// For the log of both ends.
         reason: SmolStr,
@@ -45,25 +45,23 @@ pub enum Effect {
     Start {
         /// Its hub.
         hub: HubId,
-        /// Its recipe.
+        /// Its spec.
         spec: Arc<ChildSpec>,
-        /// What it is: `pid.sequence` is its key in both directions.
+        /// Its identity. Later effects and events refer to it by `pid.sequence`.
         pid: Pid,
-        /// Its ownership token.
+        /// Its fencing token.
         token: Token,
-        /// The part it plays.
+        /// Its role.
         role: Role,
-        /// Whether it stands by: it comes up and handles nothing, neither messages nor timers of its own, until an
-        /// [`Effect::Serve`]. It is given nothing to deliver before that, but maybe a state ([`Effect::GiveState`]).
+        /// If true, the instance starts but handles neither messages nor timers until [`Effect::Serve`]. It may receive
+        /// a state before that ([`Effect::GiveState`]).
         standby: bool,
     },
-    /// Freeze a running instance and take its state: once it has handled the message in hand, it prepares its state for
-    /// a successor, and handles nothing more until an [`Effect::Serve`]. Answered by [`crate::ChildEvent::State`] with
-    /// what waits in its mailbox; from then on nothing is delivered to it.
+    /// Freeze an instance and take a snapshot of its state. The instance finishes its current message, then handles
+    /// nothing until [`Effect::Serve`]. Answered by [`crate::ChildEvent::State`], which includes its mailbox.
     ///
-    /// An instance stays frozen whatever it answers; it may be told to end (by an [`Effect::Stop`]) like any other. An
-    /// `Effect::Serve` calls off what has not been answered: an answer that is on its way nevertheless is heard, and its
-    /// state not used.
+    /// The instance stays frozen even if the snapshot fails, and [`Effect::Stop`] can still end it. `Effect::Serve`
+    /// cancels a pending snapshot: the core accepts a late answer but ignores its state.
     TakeState {
         /// Its hub.
         hub: HubId,
@@ -73,11 +71,11 @@ pub enum Effect {
         sequence: u64,
         /// To be repeated in the answer.
         attempt: u32,
-        /// How long the core waits for the answer; then it has the instance serve again.
+        /// How long the core waits for the answer before it resumes the instance.
         deadline: Duration,
     },
-    /// Hand an instance that stands by the state of its predecessor, or a serving one that of a copy which lost to it.
-    /// Answered by [`crate::ChildEvent::StateTaken`]. There is one at a time for an instance.
+    /// Pass a state to an instance: its predecessor's to a standby, or a superseded copy's to a serving instance.
+    /// Answered by [`crate::ChildEvent::StateTaken`]. An instance receives one state at a time.
     GiveState {
         /// Its hub.
         hub: HubId,
@@ -85,14 +83,14 @@ pub enum Effect {
         id: ChildId,
         /// Its sequence.
         sequence: u64,
-        /// What the other copy's [`crate::ChildEvent::State`] held.
+        /// The state from the other copy's [`crate::ChildEvent::State`].
         state: Bytes,
-        /// What it is to do with it.
+        /// Whether to adopt or merge it.
         why: StateUse,
         /// How long the core waits for the answer; then the state counts as refused.
         deadline: Duration,
     },
-    /// An instance that stands by, or was frozen, handles messages from here on.
+    /// Let a standby or frozen instance handle messages.
     Serve {
         /// Its hub.
         hub: HubId,
@@ -100,22 +98,23 @@ pub enum Effect {
         id: ChildId,
         /// Its sequence.
         sequence: u64,
-        /// Its ownership token: maybe another than before.
+        /// Its fencing token, which may have changed.
         token: Token,
     },
-    /// Ask the user's alter handlers what an instance is to be started with. Only told while there are such handlers
-    /// ([`crate::Input::Altering`]). Answered by [`crate::ChildEvent::Altered`]; without an answer in time the instance
-    /// is started as it was declared, and a later answer changes nothing.
+    /// Run the user's alter handlers on the spec of a new instance. Emitted only while such handlers exist
+    /// ([`crate::Input::Altering`]). Answered by [`crate::ChildEvent::Altered`]. After a timeout the instance starts
+    /// with its declared spec, and a late answer is ignored.
     Alter {
         /// Its hub.
         hub: HubId,
-        /// What the instance will be: `pid.sequence` is the key of the answer.
+        /// The future instance. The answer refers to it by `pid.sequence`.
         pid: Pid,
-        /// The recipe as it was declared.
+        /// The spec as it was declared.
         spec: Arc<ChildSpec>,
     },
-    /// End an instance, also one that is still starting. Answered by [`crate::ChildEvent::Exited`] (or `StartFailed`,
-    /// where it never came up), at the latest `deadline` from now: one that does not end is abandoned as `Killed`.
+    /// Stop an instance, even one that is still starting. Answer within `deadline` with [`crate::ChildEvent::Exited`],
+    /// or with `StartFailed` if it never came up. Abandon an instance that misses the deadline and report it as
+    /// `Killed`.
     Stop {
         /// Its hub.
         hub: HubId,
@@ -128,7 +127,7 @@ pub enum Effect {
         /// How long it may take.
         deadline: Duration,
     },
-    /// Tell a running instance which part it plays from here on (or, as it starts, from the beginning).
+    /// Notify an instance of its initial or changed role.
     SetRole {
         /// Its hub.
         hub: HubId,
@@ -136,9 +135,9 @@ pub enum Effect {
         id: ChildId,
         /// Its sequence.
         sequence: u64,
-        /// Its part.
+        /// Its role.
         role: Role,
-        /// Its ownership token: a new one where it was promoted.
+        /// Its fencing token. A promotion issues a new one.
         token: Token,
     },
     /// Hand a message to a running instance. When `call` is given, answered by [`crate::ChildEvent::Replied`].
@@ -149,45 +148,45 @@ pub enum Effect {
         id: ChildId,
         /// Its sequence.
         sequence: u64,
-        /// The mark to answer under, if an answer is wanted.
+        /// The key for the reply; `None` for a cast.
         call: Option<CallKey>,
         /// The message.
         payload: Bytes,
     },
     /// Answer a caller on this node.
     Reply {
-        /// The caller's mark.
+        /// The request's id.
         id: RequestId,
         /// The answer.
         reply: Reply,
     },
-    /// Tell the user.
+    /// Report an event to the user's hooks.
     Hook {
-        /// In which hub.
+        /// The hub.
         hub: HubId,
-        /// What happened.
+        /// The event.
         event: HookEvent,
     },
-    /// What `hub(hub).lookup(id)` answers may have changed: mirror it.
+    /// The result of `hub(hub).lookup(id)` may have changed: update any mirror of the registry.
     RegistryChanged {
-        /// In which hub.
+        /// The hub.
         hub: HubId,
-        /// Of which child.
+        /// The child.
         id: ChildId,
     },
-    /// This node takes no part in a hub any more: abandon the instances of it that are left, without an answer.
+    /// This node has left the hub. Abandon its remaining instances without reporting them.
     HubClosed {
-        /// Which hub.
+        /// The hub.
         hub: HubId,
     },
-    /// Find out how busy this node is. Answered by [`crate::Input::Load`]; without an answer the hub's load balancer
-    /// takes the node to be half busy.
+    /// Measure this node's load. Answered by [`crate::Input::Load`]. Without an answer the load balancer assumes half
+    /// load.
     SampleLoad {
-        /// The hub that wants to know.
+        /// The requesting hub.
         hub: HubId,
     },
-    /// What `members()`, or what the view or the `steering()` of hub `hub`, answers has changed. Rows of members that are
-    /// no longer in the view must not be served from a mirror from here on.
+    /// The node's `members()`, or a hub's view or `steering()`, has changed. A mirror must stop serving rows of members
+    /// that have left the view.
     ViewChanged {
         /// In which hub; `None` for the node's own list of members.
         hub: Option<HubId>,
@@ -203,22 +202,22 @@ pub enum Lane {
     Bulk,
 }
 
-/// Why an instance is told to end.
+/// Why an instance is stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum StopReason {
     /// The child was stopped by a user (or is a temporary or transient one that is done).
     Stopped,
     /// It belongs to another node now.
     Moved,
-    /// Another copy of the child is to live instead.
+    /// Another copy of the child replaces it.
     Superseded,
     /// Its start was rolled back.
     RolledBack,
     /// The hub has lost its quorum.
     Locked,
-    /// The node is going away and nobody is left to take it.
+    /// The node is leaving, and no other node can take the child.
     Leaving,
-    /// It stood by for another copy, which goes on instead.
+    /// It was a standby for a copy that keeps serving.
     NotNeeded,
 }
 
@@ -227,13 +226,13 @@ pub enum StopReason {
 pub struct Effects(Vec<Effect>);
 
 impl Effects {
-    /// None yet.
+    /// An empty list.
     #[must_use]
     pub const fn new() -> Self {
         Self(Vec::new())
     }
 
-    /// One more, after the others.
+    /// Appends an effect.
     pub fn push(&mut self, effect: Effect) {
         self.0.push(effect);
     }
@@ -248,12 +247,12 @@ impl Effects {
         self.0.insert(at.min(self.0.len()), effect);
     }
 
-    /// Takes them out in order; the room stays for the next step.
+    /// Removes the effects in order and keeps the allocation.
     pub fn drain(&mut self) -> vec::Drain<'_, Effect> {
         self.0.drain(..)
     }
 
-    /// Those there are, in order.
+    /// Iterates in order.
     pub fn iter(&self) -> core::slice::Iter<'_, Effect> {
         self.0.iter()
     }
@@ -287,7 +286,7 @@ impl IntoIterator for Effects {
     }
 }
 
-/// A rolling hash over effects: equal exactly if all of them were, in practice.
+/// A rolling hash over effects, for comparing two runs.
 #[derive(Clone, Default)]
 pub struct Fingerprint(Xxh3);
 
@@ -298,7 +297,7 @@ impl fmt::Debug for Fingerprint {
 }
 
 impl Fingerprint {
-    /// The effects of one more step.
+    /// Adds the effects of one step.
     pub fn add(&mut self, effects: &Effects) {
         self.0.write_u64(effects.len() as u64);
         for effect in effects {

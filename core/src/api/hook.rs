@@ -1,4 +1,4 @@
-//! The events a hub tells its users: the names of the reference, as types.
+//! The events that a hub reports, named as in ProcessHub for Elixir.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -14,88 +14,88 @@ use crate::spec::{ChildSpec, Role};
 /// Which way the view of a hub changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TopologyChange {
-    /// A member came.
+    /// A member joined.
     NodeUp,
-    /// A member went.
+    /// A member left or was lost.
     NodeDown,
 }
 
-/// How the start of one child on this node came out.
+/// The outcome of one child's start on this node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct StartedChild {
-    /// Which child.
+    /// The child.
     pub id: ChildId,
-    /// The recipe, metadata included, as it was declared; `None` if the child was stopped meanwhile.
+    /// The spec, metadata included, as it was declared; `None` if the child was stopped meanwhile.
     pub spec: Option<Arc<ChildSpec>>,
     /// Its instance, or why there is none.
     pub outcome: Result<Pid, SmolStr>,
 }
 
-/// Something that happened in a hub on this node. Each is told once a node.
+/// An event of a hub. A node reports each event once.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum HookEvent {
     /// A member is about to enter the view.
     PreNodeJoin {
-        /// Who.
+        /// The member.
         node: Member,
     },
     /// A member has entered the view and redistribution has been planned.
     PostNodeJoin {
-        /// Who.
+        /// The member.
         node: Member,
     },
-    /// A member is about to go from the view.
+    /// A member is about to leave the view.
     PreNodeLeave {
-        /// Who.
+        /// The member.
         node: Member,
     },
-    /// A member has gone from the view and redistribution has been planned.
+    /// A member has left the view and redistribution has been planned.
     PostNodeLeave {
-        /// Who.
+        /// The member.
         node: Member,
     },
     /// Children are about to be moved because of a change of the view.
     PreRedistribution {
         /// Which way it changed.
         event: TopologyChange,
-        /// Whose coming or going it was.
+        /// The nodes that joined or left.
         nodes: Vec<NodeId>,
     },
-    /// All that a change of the view moves from or to this node has been set going.
+    /// All moves from or to this node that a view change causes have begun.
     PostRedistribution {
         /// Which way it changed.
         event: TopologyChange,
-        /// Whose coming or going it was.
+        /// The nodes that joined or left.
         nodes: Vec<NodeId>,
     },
     /// A batch of children is about to be started on this node.
     PreChildrenStart {
-        /// Which.
+        /// The children.
         children: Vec<ChildId>,
     },
-    /// Starts of children on this node came to an end. Told as each of them does: a batch does not wait for its slowest.
+    /// Starts on this node have finished. Each is reported as it finishes, without waiting for the rest of its batch.
     PostChildrenStart {
-        /// Which, and how.
+        /// The outcomes.
         children: Vec<StartedChild>,
     },
     /// A row of the registry appeared or changed.
     ChildRegistered {
-        /// Of which child.
+        /// The child.
         id: ChildId,
         /// The instance.
         pid: Pid,
     },
-    /// A row of the registry went.
+    /// A row of the registry was removed.
     ChildUnregistered {
-        /// Of which child.
+        /// The child.
         id: ChildId,
         /// The instance that ran.
         pid: Pid,
     },
-    /// A child that ended by itself has a new instance on its node. Told on every node.
+    /// A child was restarted on its node. Every node reports this.
     ChildPidUpdated {
-        /// Which child.
+        /// The child.
         id: ChildId,
         /// The new instance.
         pid: Pid,
@@ -104,29 +104,28 @@ pub enum HookEvent {
     PreChildrenRedistribution {
         /// Which way the view changed; `None` if it is not because of a change of the view.
         event: Option<TopologyChange>,
-        /// Whose they are.
+        /// The new owner.
         node: NodeId,
-        /// Which.
+        /// The children.
         children: Vec<ChildId>,
     },
-    /// These children were to be started here, and were passed on before they were up: they belong to another node by
-    /// now.
+    /// These children got another owner before they were up on this node.
     ChildrenForwarded {
-        /// Whose they are.
+        /// The new owner.
         node: NodeId,
-        /// Which.
+        /// The children.
         children: Vec<ChildId>,
     },
     /// This node's copies of these children were ended so that their new owners start them.
     MigrationCompleted {
-        /// To which node.
+        /// The target node.
         node: NodeId,
-        /// Which.
+        /// The children.
         children: Vec<ChildId>,
     },
     /// This node's copy lost to another one and is ended.
     ChildSuperseded {
-        /// Which child.
+        /// The child.
         id: ChildId,
         /// The losing instance.
         pid: Pid,
@@ -135,65 +134,65 @@ pub enum HookEvent {
     },
     /// A child could not be started here; it stays declared and is tried again unless a request still waits for it.
     ChildStartFailed {
-        /// Which child.
+        /// The child.
         id: ChildId,
-        /// Why.
+        /// The reason.
         reason: ChildFailure,
     },
     /// A child failed so often that its next restart waits until the window of its restart intensity has room again.
     RestartIntensityReached {
-        /// Which child.
+        /// The child.
         id: ChildId,
     },
     /// The state of these children, which ran on this node, has been taken over by their new copies.
     HandoverDelivered {
         /// Where they run now.
         node: NodeId,
-        /// Which.
+        /// The children.
         children: Vec<ChildId>,
     },
-    /// A child should move away from this node and does not yet.
+    /// A child's move away from this node is delayed.
     MigrationDeferred {
-        /// Which child.
+        /// The child.
         id: ChildId,
-        /// Where to.
+        /// The target node.
         node: NodeId,
         /// Why not yet.
         reason: SmolStr,
     },
-    /// A move of a child was given up: it goes on where it was, and is tried again.
+    /// A move was aborted. The child stays where it was, and the move is retried.
     MigrationFailed {
-        /// Which child.
+        /// The child.
         id: ChildId,
-        /// Where to; this node itself if nobody was left to take the state that it kept.
+        /// The target, or this node if no other node was left to take the state.
         node: NodeId,
-        /// Why.
+        /// The reason.
         reason: SmolStr,
     },
-    /// A copy of a child plays another part from here on.
+    /// A copy's role has changed.
     ChildRoleChanged {
-        /// Of which child.
+        /// The child.
         id: ChildId,
-        /// Which copy.
+        /// The copy.
         pid: Pid,
-        /// What it is now.
+        /// The new role.
         role: Role,
     },
-    /// The load of the members was scored anew.
+    /// The load of the members was scored again.
     ScoreboardUpdated {
-        /// By whom.
+        /// The node that computed the scores.
         node: NodeId,
         /// Each member's score: 0 idle, 1,000 full.
         scoreboard: Vec<(NodeId, u32)>,
     },
     /// This node is leaving the hub, or its node is shut down.
     CoordinatorShutdown {
-        /// Why.
+        /// The reason.
         reason: SmolStr,
     },
-    /// A member speaks for this hub with another configuration and is kept out of the view.
+    /// A member runs this hub with another configuration and is kept out of the view.
     ConfigMismatch {
-        /// Who.
+        /// The member.
         node: Member,
         /// The fields that differ: name, ours, theirs.
         fields: Vec<(SmolStr, SmolStr, SmolStr)>,
@@ -202,30 +201,30 @@ pub enum HookEvent {
     QuorumLost {
         /// How many members the view has.
         members: u32,
-        /// How many are needed, where that is a number.
+        /// How many are needed, if the strategy has a fixed number.
         needed: Option<u32>,
     },
-    /// This node's part of the cluster has its quorum (again): what belongs here is started.
+    /// This node's part of the cluster has a quorum, and the node starts its children.
     QuorumRegained {
         /// How many members the view has.
         members: u32,
     },
-    /// A member was not admitted: with one name more two quorums need no member in common.
+    /// A member was rejected because one more name would allow two disjoint quorums.
     JoinerRefused {
-        /// Who.
+        /// The member.
         node: Member,
         /// How many names there are already.
         names: u32,
     },
-    /// An operator has forgotten this node while it was away: those who have do not listen to it. Where most have, it takes no part any
-    /// more until it is started anew; else it goes on as another life.
+    /// An operator ran `forget` on this node while it was away. If most members have forgotten it, it stays out until
+    /// it is restarted. Otherwise it rejoins as a new incarnation.
     NameForgotten {
-        /// Who says so.
+        /// The member that reported it.
         by: NodeId,
     },
 }
 
-/// What a hook is about: the sorts of [`HookEvent`], and the one hook that can change something.
+/// The kinds of [`HookEvent`], and the alter hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum HookKind {
@@ -233,25 +232,25 @@ pub enum HookKind {
     PreNodeJoin,
     /// A member has entered the view.
     PostNodeJoin,
-    /// A member is about to go from the view.
+    /// A member is about to leave the view.
     PreNodeLeave,
-    /// A member has gone from the view.
+    /// A member has left the view.
     PostNodeLeave,
     /// Children are about to be moved because of a change of the view.
     PreRedistribution,
-    /// What a change of the view moves here has been set going.
+    /// The moves that a view change causes here have begun.
     PostRedistribution,
     /// Children are about to move away from this node.
     PreChildrenRedistribution,
     /// Children are about to be started on this node.
     PreChildrenStart,
-    /// What an instance is started with may be altered. No event: see [`crate::Effect::Alter`].
+    /// Handlers may alter the spec of a new instance. This is not an event: see [`crate::Effect::Alter`].
     ChildDataAlter,
-    /// Starts of children on this node came to an end.
+    /// Starts on this node have finished.
     PostChildrenStart,
     /// A row of the registry appeared or changed.
     ChildRegistered,
-    /// A row of the registry went.
+    /// A row of the registry was removed.
     ChildUnregistered,
     /// A restarted child has a new instance.
     ChildPidUpdated,
@@ -259,13 +258,13 @@ pub enum HookKind {
     ChildrenForwarded,
     /// Children of this node were ended so that others start them.
     MigrationCompleted,
-    /// A child should move and does not yet.
+    /// A move is delayed.
     MigrationDeferred,
     /// A move of a child was given up.
     MigrationFailed,
     /// State of children was taken over by their new copies.
     HandoverDelivered,
-    /// A copy plays another part.
+    /// A copy's role has changed.
     ChildRoleChanged,
     /// A copy lost to another one.
     ChildSuperseded,
@@ -273,7 +272,7 @@ pub enum HookKind {
     ChildStartFailed,
     /// A child failed so often that its next restart waits.
     RestartIntensityReached,
-    /// The load of the members was scored anew.
+    /// The load of the members was scored again.
     ScoreboardUpdated,
     /// The hub has lost its quorum.
     QuorumLost,
@@ -283,7 +282,7 @@ pub enum HookKind {
     JoinerRefused,
     /// This node was forgotten while it was away.
     NameForgotten,
-    /// A member speaks for this hub with another configuration.
+    /// A member runs this hub with another configuration.
     ConfigMismatch,
     /// This node is leaving the hub.
     CoordinatorShutdown,
@@ -323,7 +322,7 @@ impl HookKind {
         HookKind::CoordinatorShutdown,
     ];
 
-    /// Its key, as the reference spells it.
+    /// Its key, as in ProcessHub for Elixir.
     #[must_use]
     pub fn key(self) -> &'static str {
         match self {
@@ -380,7 +379,7 @@ impl FromStr for HookKind {
 }
 
 impl HookEvent {
-    /// What it is about.
+    /// The event's kind.
     #[must_use]
     pub fn kind(&self) -> HookKind {
         match self {
@@ -415,7 +414,7 @@ impl HookEvent {
         }
     }
 
-    /// The event's key, as the reference spells it.
+    /// The event's key, as in ProcessHub for Elixir.
     #[must_use]
     pub fn key(&self) -> &'static str {
         self.kind().key()

@@ -1,4 +1,4 @@
-//! Names and lives: who is who, and which of a name's lives is meant.
+//! Identifiers of nodes, incarnations, hubs, children and instances.
 
 use core::fmt;
 use core::str::FromStr;
@@ -13,7 +13,7 @@ pub enum IdError {
     /// The text has no bytes.
     #[error("a {what} must not be empty: give it 1 to {limit} bytes of UTF-8")]
     Empty {
-        /// Which name was wanted.
+        /// The type of name.
         what: &'static str,
         /// Its limit in bytes.
         limit: usize,
@@ -21,7 +21,7 @@ pub enum IdError {
     /// The text has too many bytes.
     #[error("a {what} is at most {limit} bytes long, this one has {len}: shorten it")]
     TooLong {
-        /// Which name was wanted.
+        /// The type of name.
         what: &'static str,
         /// Its limit in bytes.
         limit: usize,
@@ -31,9 +31,9 @@ pub enum IdError {
     /// The text holds a control character.
     #[error("a {what} must not hold control characters: remove the one at byte {at}")]
     Control {
-        /// Which name was wanted.
+        /// The type of name.
         what: &'static str,
-        /// The byte at which the character stands.
+        /// The character's byte offset.
         at: usize,
     },
 }
@@ -128,7 +128,7 @@ fn check(what: &'static str, limit: usize, text: &str) -> Result<(), IdError> {
 }
 
 name!(
-    /// The name of a node. It outlives the process; one life of it is a [`Boot`].
+    /// The name of a node. It outlives the process; one incarnation of it is a [`Boot`].
     NodeId, "node name", 128
 );
 name!(
@@ -140,19 +140,19 @@ name!(
     ChildId, "child id", 256
 );
 name!(
-    /// The name under which a node's program registered how to run a sort of child.
+    /// The name under which a program registers a type of child.
     Kind, "kind", 128
 );
 
-/// One life of a node name. A later life of the same name has the higher boot.
+/// One incarnation of a node name. A later incarnation of the same name has the higher boot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Boot(pub u64);
 
 impl Boot {
-    /// The highest that a node can have: 2⁶² - 1. Membership refuses what a peer says of a higher one, so that no claim of a
-    /// life can stand above all that its name may come to. A driver's boots, milliseconds since 1970 with 20 bits more,
-    /// come to it in the year 2109.
+    /// The highest boot, 2⁶² - 1. Membership rejects higher ones, so that a peer cannot claim an incarnation that no
+    /// restart can supersede. The driver's boots (milliseconds since 1970, shifted by 20 bits) reach it in the year
+    /// 2109.
     pub const MAX: Boot = Boot((1 << 62) - 1);
 }
 
@@ -162,12 +162,12 @@ impl fmt::Display for Boot {
     }
 }
 
-/// A node in one of its lives.
+/// A node in one of its incarnations.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Member {
     /// The name.
     pub node: NodeId,
-    /// The life.
+    /// The incarnation.
     pub boot: Boot,
 }
 
@@ -188,9 +188,9 @@ impl fmt::Debug for Member {
 pub struct Pid {
     /// The node that runs it.
     pub node: NodeId,
-    /// The life of that node in which it was started.
+    /// The incarnation of that node in which it was started.
     pub boot: Boot,
-    /// The how-manieth instance of that life it is.
+    /// The instance's number within that incarnation.
     pub sequence: u64,
 }
 
@@ -227,12 +227,12 @@ impl FromStr for Pid {
     }
 }
 
-/// The text is no pid.
+/// The text is not a pid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a pid is written node/boot/sequence, such as n1/1763841600000/7")]
 pub struct PidError;
 
-/// The ownership token of an instance: a later owner of a child holds a greater one.
+/// The fencing token of an instance: a later owner of a child holds a greater one.
 ///
 /// Under `Divergence` tokens are unique and grow along every chain of owners that knew of each other, and promise no
 /// more: two sides of a partition may each hold one. Ordered by lineage, then counter, then node and boot.
@@ -242,9 +242,9 @@ pub struct Token {
     pub lineage: u32,
     /// One hub-wide counter; an issuer takes one more than the highest it has seen.
     pub counter: u64,
-    /// Who issued it.
+    /// The issuing node.
     pub node: NodeId,
-    /// In which life.
+    /// The issuer's incarnation.
     pub boot: Boot,
 }
 
@@ -263,6 +263,6 @@ impl fmt::Debug for Token {
 /// Where a node can be reached: text such as `127.0.0.1:7401`, given meaning by the transport alone.
 pub type Addr = SmolStr;
 
-/// A caller's mark on a request, echoed in the reply. The driver must not use one twice while it is open.
+/// Identifies a request and its reply. The driver must not reuse the id of an open request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RequestId(pub u64);

@@ -16,16 +16,16 @@ use crate::wire::bounded;
 /// One thing that happened. Its encoding is that of [`crate::wire::record`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Input {
-    /// The time that [`crate::Node::next_timeout`] named has come. Too early or too often does no harm.
+    /// The deadline from [`crate::Node::next_timeout`] has passed. Early or extra ticks are harmless.
     Tick,
     /// A message arrived on the link to `from`.
     Message {
         /// The member at the other end of the link, as authenticated by the handshake.
         from: Member,
-        /// What it sent.
+        /// The message.
         message: Message,
     },
-    /// The same, not decoded yet. Bytes that do not decode are counted, and the link is hung up.
+    /// An undecoded message arrived. If it does not decode, the node counts it and closes the link.
     Frame {
         /// The member at the other end of the link, as authenticated by the handshake.
         from: Member,
@@ -33,36 +33,36 @@ pub enum Input {
         #[serde(deserialize_with = "bounded::any")]
         bytes: Bytes,
     },
-    /// A link came, went, or could not be made.
+    /// A link opened, closed or failed to open.
     Link(LinkEvent),
     /// A caller asks for something.
     Request {
-        /// The caller's mark.
+        /// The request's id.
         id: RequestId,
-        /// What it asks.
+        /// The request.
         request: Request,
     },
-    /// Something happened to an instance that an [`crate::Effect::Start`] told the driver to run.
+    /// An event of an instance that [`crate::Effect::Start`] created.
     Child {
         /// Its hub.
         hub: HubId,
         /// Its sequence: the `pid.sequence` of the effect.
         sequence: u64,
-        /// What happened.
+        /// The event.
         event: ChildEvent,
     },
-    /// Whether this node's user has handlers that may alter what instances are started with. Default not.
+    /// Whether the user has registered alter handlers. Initially false.
     Altering {
-        /// Of which hub.
+        /// The hub.
         hub: HubId,
         /// Whether there are any.
         wanted: bool,
     },
     /// How busy this node is: the answer to an [`crate::Effect::SampleLoad`].
     Load {
-        /// The hub that wants to know.
+        /// The requesting hub.
         hub: HubId,
-        /// How busy.
+        /// The measurement.
         sample: LoadSample,
     },
 }
@@ -83,10 +83,10 @@ pub struct LoadSample {
 /// What can happen to the links of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum LinkEvent {
-    /// An authenticated link to `member` is open, whoever opened it. The driver keeps at most one a member: of two,
-    /// the one that the smaller name opened. It replaces, silently, an older link to the same name.
+    /// An authenticated link to `member` is open. It silently replaces an older link to the same name. If both ends
+    /// dial at once, the driver keeps the link that the smaller name opened.
     Up {
-        /// Who is at the other end.
+        /// The peer.
         member: Member,
         /// Where it listens.
         addr: Addr,
@@ -98,28 +98,29 @@ pub enum LinkEvent {
     },
     /// The open link to `member` is lost; frames on their way may be lost with it.
     Down {
-        /// Who was at the other end.
+        /// The peer.
         member: Member,
     },
     /// A dial that [`crate::Effect::Dial`] asked for gave no link.
     Failed {
-        /// Where.
+        /// The address.
         addr: Addr,
-        /// Why.
+        /// The reason.
         reason: DialFailure,
-        /// Who answered there, where that is known: it is after [`DialFailure::Duplicate`]. After [`DialFailure::Rejected`], this
-        /// node's own name says that a member refuses it, since another process goes by that name: for now this node is not alone.
+        /// The node that answered, if known; always set for [`DialFailure::Duplicate`]. With [`DialFailure::Rejected`],
+        /// this node's own name means that another process holds the name, so this node must not assume that it is
+        /// alone.
         node: Option<NodeId>,
     },
-    /// The queue of the link to `member` is over its mark, and what is sent on it is dropped: changes are held back until
-    /// it has drained, or the link is no more.
+    /// The link's send queue is full and drops messages. The core holds changes back until the queue drains or the link
+    /// closes.
     Congested {
-        /// Who is at the other end.
+        /// The peer.
         member: Member,
     },
     /// The queue of the link to `member` has drained.
     Drained {
-        /// Who is at the other end.
+        /// The peer.
         member: Member,
     },
 }
@@ -127,13 +128,13 @@ pub enum LinkEvent {
 /// Why a dial gave no link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum DialFailure {
-    /// The host answered that nobody listens there: the process is gone, the host is not.
+    /// The host refused the connection: it is up, but the process is gone.
     Refused,
     /// No answer in time, or none possible.
     Unreachable,
-    /// Somebody answered and the handshake failed (another cluster, another secret, not us at all).
+    /// The handshake failed: another cluster, cookie or protocol.
     Rejected,
-    /// It turned out to be this very node.
+    /// The address is this node's own.
     Myself,
     /// A link to the member that answered was open already and was kept.
     Duplicate,
@@ -146,48 +147,46 @@ pub enum ChildEvent {
     Started,
     /// Its start failed: there is no instance.
     StartFailed {
-        /// The child's own words.
+        /// The child's error message.
         reason: SmolStr,
     },
     /// It ended, by itself or because it was stopped. Exactly one such event follows each `Started`.
     Exited {
-        /// How.
+        /// The reason.
         reason: ExitReason,
     },
     /// Its answer to the call `call` of an [`crate::Effect::Deliver`].
     Replied {
-        /// The effect's mark.
+        /// The value from the effect.
         call: CallKey,
         /// What it answered, or why it could not.
         #[serde(deserialize_with = "bounded::any_or_words")]
         reply: Result<Bytes, SmolStr>,
     },
-    /// What it is to be started with, in answer to an [`crate::Effect::Alter`]. A recipe of another child, or one
-    /// beyond the limits, counts as the declared one.
+    /// The answer to [`crate::Effect::Alter`]. The core ignores a spec that has another id or exceeds the limits.
     Altered {
-        /// The recipe for this one instance; what is declared stays as it is.
+        /// The spec for this instance only. The declared spec does not change.
         spec: Arc<ChildSpec>,
     },
     /// It is frozen, in answer to an [`crate::Effect::TakeState`].
     State {
-        /// The effect's mark.
+        /// The value from the effect.
         attempt: u32,
-        /// Its state, of at most [`crate::config::limits::STATE`] bytes, or why it gives none: then it goes on where it
-        /// is, and is asked again some time later.
+        /// Its state, at most [`crate::config::limits::STATE`] bytes. After an error the instance resumes, and the move
+        /// is retried later.
         #[serde(deserialize_with = "bounded::any_or_words")]
         state: Result<Bytes, SmolStr>,
-        /// What lay in its mailbox, oldest first. None of it was handled, nor will be unless it is delivered again.
+        /// The unhandled messages from its mailbox, oldest first. They are handled only if they are delivered again.
         queued: Vec<Queued>,
     },
-    /// It has taken over the state of an [`crate::Effect::GiveState`], or why it could not.
+    /// The answer to [`crate::Effect::GiveState`].
     StateTaken {
-        /// How that went.
+        /// Whether the instance accepted the state.
         result: Result<(), SmolStr>,
     },
-    /// Too many messages wait for it already: that of the call `call` of an [`crate::Effect::Deliver`] was not handled, nor
-    /// will be.
+    /// The mailbox is full: the call of an [`crate::Effect::Deliver`] was dropped unhandled.
     Refused {
-        /// The effect's mark.
+        /// The value from the effect.
         call: CallKey,
     },
 }
@@ -195,7 +194,7 @@ pub enum ChildEvent {
 /// A message that an instance has not handled.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Queued {
-    /// The mark to answer under, if an answer is wanted.
+    /// The key for the reply; `None` for a cast.
     pub call: Option<CallKey>,
     /// The message.
     #[serde(deserialize_with = "bounded::any")]
@@ -207,7 +206,7 @@ pub struct Queued {
 pub enum ExitReason {
     /// It was done.
     Normal,
-    /// It was told to stop.
+    /// The node stopped it.
     Shutdown,
     /// It failed or panicked; the text says how.
     Error(SmolStr),
@@ -215,11 +214,11 @@ pub enum ExitReason {
     Killed,
 }
 
-/// The mark of a call on its way to an instance: who asks, and its number there.
+/// Identifies a call by its caller and number.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct CallKey {
     /// The node where the caller is.
     pub caller: Member,
-    /// Its number there; never used twice in that life.
+    /// Its number there; never used twice in that incarnation.
     pub number: u64,
 }

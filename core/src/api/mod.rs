@@ -1,4 +1,4 @@
-//! What goes into a node and comes out of it: the names, the inputs, the effects, and what users and operators ask for.
+//! A node's interface: identifiers, inputs, effects and requests.
 
 pub mod effect;
 pub mod hook;

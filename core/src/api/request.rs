@@ -1,4 +1,4 @@
-//! What a caller can ask of a node, and the one answer it gets.
+//! Requests to a node, and their replies.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -17,38 +17,38 @@ use crate::spec::ChildSpec;
 use crate::steering::{Change, Explanation, Plan, Steer, SteerError, Steered};
 use crate::wire::bounded;
 
-/// What a caller asks of a node. Exactly one [`Reply`] answers it.
+/// A request to a node. Exactly one [`Reply`] answers it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Request {
-    /// Take part in one more hub.
+    /// Open a hub on this node.
     OpenHub(HubConfig),
     /// Declare children and have their owners start them.
     Start {
-        /// In which hub.
+        /// The hub.
         hub: HubId,
-        /// Their recipes.
+        /// Their specs.
         children: Vec<ChildSpec>,
-        /// How to go about it.
+        /// The options.
         options: StartOptions,
     },
     /// Remove children from the declared set and have their hosts stop them.
     Stop {
-        /// In which hub.
+        /// The hub.
         hub: HubId,
-        /// Which.
+        /// The children.
         ids: Vec<ChildId>,
-        /// How to go about it.
+        /// The options.
         options: StopOptions,
     },
     /// Hand a message to a child and wait for its reply. At most once: after an error other than [`CallError::NotFound`],
     /// [`CallError::UnknownHub`], [`CallError::Locked`], [`CallError::Overloaded`] and [`CallError::TooLarge`] the child may have
     /// handled it.
     Call {
-        /// In which hub.
+        /// The hub.
         hub: HubId,
         /// To which child or instance.
         to: Target,
-        /// The message, bytes to the core.
+        /// The message, opaque to the core.
         #[serde(deserialize_with = "bounded::any")]
         payload: Bytes,
         /// How long to wait in all, moves and retries included.
@@ -56,57 +56,56 @@ pub enum Request {
     },
     /// Hand a message to a child and wait for nothing. At most once. Answered as soon as it was sent or dropped.
     Cast {
-        /// In which hub.
+        /// The hub.
         hub: HubId,
         /// To which child or instance.
         to: Target,
-        /// The message, bytes to the core.
+        /// The message, opaque to the core.
         #[serde(deserialize_with = "bounded::any")]
         payload: Bytes,
     },
-    /// Say how large the cluster is, under a quorum: all members of the view take it over, whatever they remember. For
-    /// a cluster that has become smaller for good, or whose members have all forgotten what they knew; on a part of a
-    /// cluster whose other part still serves it makes two that serve.
+    /// Set the cluster size of a quorum on all members of the view. Use it after the cluster has shrunk for good, or
+    /// after all members have lost their state. If another part of the cluster still serves, both parts serve
+    /// afterwards.
     ResetClusterSize {
-        /// Of which hub.
+        /// The hub.
         hub: HubId,
         /// How many nodes it has.
         size: u32,
     },
-    /// Take over what was declared when this was saved, like what another member tells: what was stopped since, as far as anybody
-    /// remembers, stays stopped. Answered by [`Reply::Restored`].
+    /// Merge saved declarations into the hub. Children that any member knows to be stopped stay stopped. Answered by
+    /// [`Reply::Restored`].
     Restore {
-        /// Which hub.
+        /// The hub.
         hub: HubId,
-        /// A part of it: all parts, in the order in which they were made.
+        /// One part. Restore all parts in the order in which they were saved.
         part: Box<SavedPart>,
     },
     /// Steer where children run. Answered by [`Reply::Steered`].
     Steer {
-        /// In which hub.
+        /// The hub.
         hub: HubId,
         /// What to do.
         act: Steer,
     },
-    /// Say why a child is where it is. Answered by [`Reply::Explained`]; nothing changes.
+    /// Explain a child's placement. Answered by [`Reply::Explained`]; nothing changes.
     Explain {
-        /// In which hub.
+        /// The hub.
         hub: HubId,
-        /// Which child.
+        /// The child.
         id: ChildId,
     },
-    /// Say what a change would move. Answered by [`Reply::Planned`]; nothing changes.
+    /// List the moves that a change would cause. Answered by [`Reply::Planned`]; nothing changes.
     Plan {
-        /// In which hub.
+        /// The hub.
         hub: HubId,
-        /// Which change.
+        /// The change.
         change: Change,
     },
-    /// Hand the children of one hub on this node to others, then take no part in that hub any more; the node stays. A
-    /// life of a node that has left a hub cannot enter it again. Answered by [`Reply::HubLeft`] when none of the hub's
-    /// children runs here any more, or when `deadline` has passed.
+    /// Move this node's children of one hub to other nodes, then leave that hub. The node cannot rejoin it until it
+    /// restarts. Answered by [`Reply::HubLeft`] when none of those children runs here, or after `deadline`.
     LeaveHub {
-        /// Which hub.
+        /// The hub.
         hub: HubId,
         /// How long to wait for the children to end, at most.
         deadline: Duration,
@@ -122,14 +121,14 @@ pub enum Request {
 /// The address of a message to a child.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Target {
-    /// Whatever instance serves under this name; follows moves and restarts.
+    /// The instance that serves under this id, across moves and restarts.
     Child(ChildId),
-    /// This very instance and no other.
+    /// This instance only.
     Pid(ChildId, Pid),
 }
 
 impl Target {
-    /// The child that is meant.
+    /// The child's id.
     #[must_use]
     pub fn id(&self) -> &ChildId {
         match self {
@@ -149,7 +148,7 @@ pub enum OnFailure {
     Rollback,
 }
 
-/// How to go about a start.
+/// The options of a start.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartOptions {
     /// Wait for the outcome (else the answer is [`StartOutcome::Initiated`], once they are declared). Default true.
@@ -181,7 +180,7 @@ impl Default for StartOptions {
     }
 }
 
-/// How to go about a stop.
+/// The options of a stop.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StopOptions {
     /// Wait for the outcome (else the answer is [`StopOutcome::Initiated`], once they are not declared any more). Default true.
@@ -207,7 +206,7 @@ pub enum Reply {
     Stop(Result<StopOutcome, StopError>),
     /// To [`Request::Call`]: the child's reply.
     Call(Result<Bytes, CallError>),
-    /// To [`Request::Cast`]. Ok says that it was sent, not that it arrived.
+    /// To [`Request::Cast`]. `Ok` means sent, not delivered.
     Cast(Result<(), CallError>),
     /// To [`Request::ResetClusterSize`].
     Reset(Result<(), ResetError>),
@@ -225,7 +224,7 @@ pub enum Reply {
     Planned(Result<Plan, SteerError>),
 }
 
-/// What came of a start that was not refused.
+/// The outcome of a start that was not refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StartOutcome {
     /// The children are declared; nothing was waited for.
@@ -234,7 +233,7 @@ pub enum StartOutcome {
     Done(StartResult),
 }
 
-/// What came of a stop that was not refused.
+/// The outcome of a stop that was not refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StopOutcome {
     /// The children are no longer declared; nothing was waited for.
@@ -243,7 +242,7 @@ pub enum StopOutcome {
     Done(StopResult),
 }
 
-/// A whole start was refused. But for [`StartError::TimedOut`] nothing changed.
+/// A whole start was refused. Except after [`StartError::TimedOut`] nothing changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
@@ -253,10 +252,10 @@ pub enum StartError {
     /// Some ids are declared already and `check_existing` is on.
     #[error("{} of the children exist already, the first is `{}`: stop them first, or start with check_existing = false", .0.len(), First(.0))]
     AlreadyStarted(Vec<ChildId>),
-    /// A recipe breaks a limit.
+    /// A spec breaks a limit.
     #[error("child `{id}`: its {what} has {len} bytes, the limit is {limit}: make it smaller")]
     TooLarge {
-        /// Which child.
+        /// The child.
         id: ChildId,
         /// What is too large.
         what: &'static str,
@@ -268,72 +267,68 @@ pub enum StartError {
     /// The hub's distribution is guided, and no mapping was given.
     #[error("hub `{0}` places children by their caller's mapping, and none was given: name each child's nodes")]
     MissingChildMapping(HubId),
-    /// The mapping makes no sense: it was given to a hub that is not guided, or names a node twice for a child, or too
-    /// many nodes.
+    /// The hub is not guided, or the mapping names a node twice or too many nodes for a child.
     #[error("the mapping is invalid: {0}")]
     InvalidChildMapping(SmolStr),
     /// A child of the batch is not in the mapping.
     #[error("child `{0}` is not in the mapping: name its nodes, too")]
     ChildMappingMismatch(ChildId),
-    /// A child is given to another number of nodes than copies of it are to run.
+    /// The number of nodes mapped to a child differs from its number of copies.
     #[error("child `{id}` is mapped to {nodes} nodes, and {copies} copies of it are to run: name as many nodes")]
     ChildReplicationMismatch {
-        /// Which child.
+        /// The child.
         id: ChildId,
         /// How many nodes the mapping names for it.
         nodes: usize,
         /// How many copies are to run.
         copies: usize,
     },
-    /// The node does not take part in that hub.
+    /// The hub is not open on this node.
     #[error("this node does not take part in hub `{0}`: name one that it runs")]
     UnknownHub(HubId),
     /// The hub has lost its quorum.
     #[error("hub `{0}` is locked: it has lost its quorum; try again when enough nodes are back")]
     Locked(HubId),
-    /// The time was over before the node knew what is declared. Nothing changed.
-    #[error("this node joins hub `{0}` and has yet to hear what is declared: ask again once it takes part")]
+    /// The deadline passed while the node was still joining. Nothing changed.
+    #[error("this node is still joining hub `{0}`: try again once it is ready")]
     Joining(HubId),
     /// The node is leaving.
     #[error("this node is leaving the cluster: ask another one")]
     Leaving,
-    /// Too many requests are open on this node, or it has more to tell than some member can take in.
-    #[error("this node has too much to do ({0} requests are open): wait for some to be answered, and try again")]
+    /// Too many requests are open on this node, or its backlog for a member is full.
+    #[error("this node is overloaded ({0} requests are open): wait for some to be answered, and try again")]
     Overloaded(usize),
-    /// The time was over before all of the children were declared. Those that were not follow as soon as others can take them in, unless the hub loses its quorum; with
-    /// [`OnFailure::Rollback`] all of it is undone.
-    #[error(
-        "the time was over before all of the children were declared: look them up, and allow more time for so many"
-    )]
+    /// The deadline passed before all children were declared. The rest follow as the other members catch up, unless the
+    /// hub loses its quorum. With [`OnFailure::Rollback`] the whole start is undone.
+    #[error("timed out before all children were declared: look them up, and allow more time")]
     TimedOut,
 }
 
-/// A whole stop was refused. But for [`StopError::TimedOut`] nothing changed.
+/// A whole stop was refused. Except after [`StopError::TimedOut`] nothing changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StopError {
     /// No ids were given.
     #[error("no ids were given: name at least one child")]
     NoChildren,
-    /// The node does not take part in that hub.
+    /// The hub is not open on this node.
     #[error("this node does not take part in hub `{0}`: name one that it runs")]
     UnknownHub(HubId),
     /// The hub has lost its quorum.
     #[error("hub `{0}` is locked: it has lost its quorum; try again when enough nodes are back")]
     Locked(HubId),
-    /// The time was over before the node knew what is declared. Nothing changed.
-    #[error("this node joins hub `{0}` and has yet to hear what is declared: ask again once it takes part")]
+    /// The deadline passed while the node was still joining. Nothing changed.
+    #[error("this node is still joining hub `{0}`: try again once it is ready")]
     Joining(HubId),
     /// The node is leaving.
     #[error("this node is leaving the cluster: ask another one")]
     Leaving,
-    /// Too many requests are open on this node, or it has more to tell than some member can take in.
-    #[error("this node has too much to do ({0} requests are open): wait for some to be answered, and try again")]
+    /// Too many requests are open on this node, or its backlog for a member is full.
+    #[error("this node is overloaded ({0} requests are open): wait for some to be answered, and try again")]
     Overloaded(usize),
-    /// The time was over before all of the children were declared no more. The rest follows as soon as others can take that in, unless the hub loses its quorum.
-    #[error(
-        "the time was over while some of the children were still declared: look them up, and allow more time for so many"
-    )]
+    /// The deadline passed before all children were removed. The rest follow as the other members catch up, unless the
+    /// hub loses its quorum.
+    #[error("timed out while some children were still declared: look them up, and allow more time")]
     TimedOut,
 }
 
@@ -341,14 +336,14 @@ pub enum StopError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ResetError {
-    /// The node does not take part in that hub.
+    /// The hub is not open on this node.
     #[error("this node does not take part in hub `{0}`: name one that it runs")]
     UnknownHub(HubId),
     /// The hub's partition tolerance remembers no size.
     #[error("hub `{0}` has no quorum of a known size: there is nothing to reset")]
     NoQuorum(HubId),
-    /// No cluster has no nodes, and none has so many.
-    #[error("a cluster of {0} nodes cannot be: name a size from 1 to 1024")]
+    /// The size is 0 or above the limit of members.
+    #[error("a cluster of {0} nodes is out of range: name a size from 1 to 1024")]
     OutOfRange(u32),
 }
 
@@ -356,19 +351,19 @@ pub enum ResetError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LeaveHubError {
-    /// The node does not take part in that hub.
+    /// The hub is not open on this node.
     #[error("this node does not take part in hub `{0}`: name one that it runs")]
     UnknownHub(HubId),
 }
 
-/// A message could not be handed over, or no reply came.
+/// A message was not delivered, or no reply arrived.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum CallError {
     /// No such child is declared, or that instance is gone. It was not handled.
-    #[error("no child `{0}` runs: start it first, or look it up anew")]
+    #[error("no child `{0}` runs: start it first, or look it up again")]
     NotFound(ChildId),
-    /// The node does not take part in that hub. It was not handled.
+    /// The hub is not open on this node. It was not handled.
     #[error("this node does not take part in hub `{0}`: name one that it runs")]
     UnknownHub(HubId),
     /// Too many messages wait already (for this child's next instance, or on this node). It was not handled.
@@ -388,7 +383,7 @@ pub enum CallError {
     /// The instance ended, or its node was lost, before it replied. It may or may not have handled the message.
     #[error("child `{0}` ended before it replied; it may or may not have handled the message")]
     Gone(ChildId),
-    /// The instance refused the message: its bytes made no sense to it, or it panicked. The text says why.
+    /// The instance could not decode the message, or panicked. The text has the reason.
     #[error("child `{0}` failed on the message: {1}")]
     Failed(ChildId, SmolStr),
     /// The hub has lost its quorum. It was not handled.
@@ -410,21 +405,21 @@ pub enum Status {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ChildFailure {
-    /// It is declared already (or stands twice in the batch).
+    /// It is already declared, or occurs twice in the batch.
     #[error("already_started")]
     AlreadyStarted,
     /// Its own start failed; the text is the child's.
     #[error("start_failed: {0}")]
     StartFailed(SmolStr),
-    /// The request's deadline passed. A child of a start stays declared and may still come up; one of a stop is not declared any
-    /// more and has yet to end everywhere.
+    /// The deadline passed. After a start, the child stays declared and may still come up. After a stop, it is no
+    /// longer declared but may still run.
     #[error("timeout")]
     Timeout,
     /// Another request stopped it meanwhile.
     #[error("stopped")]
     Stopped,
-    /// A concurrent start of the same id won. Should that one fail to come up, this one is carried out after all: a lookup says
-    /// what runs.
+    /// A concurrent start of the same id won. If that start fails, this one takes effect: look the child up to see
+    /// which runs.
     #[error("superseded")]
     Superseded,
     /// No such child is declared.
@@ -438,15 +433,15 @@ pub enum ChildFailure {
 /// One child that did not start or stop.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Failure {
-    /// Which child.
+    /// The child.
     pub id: ChildId,
     /// The node concerned, where one is known.
     pub node: Option<NodeId>,
-    /// Why.
+    /// The reason.
     pub reason: ChildFailure,
 }
 
-/// What came of an awaited start. Order: as in the request.
+/// The outcome of an awaited start. Order: as in the request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct StartResult {
     /// [`Status::Ok`] when there are no errors.
@@ -465,7 +460,7 @@ impl StartResult {
     pub fn status(&self) -> Status {
         self.status
     }
-    /// `Ok` with what started, or `Err` with the errors and what started in spite of them.
+    /// `Ok` with the started children, or `Err` with the errors and the started children.
     ///
     /// # Errors
     /// When at least one child did not start.
@@ -512,7 +507,7 @@ impl StartResult {
 /// Children that started, and where.
 pub type Started = Vec<(ChildId, Vec<Pid>)>;
 
-/// What came of an awaited stop. Order: as in the request.
+/// The outcome of an awaited stop. Order: as in the request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct StopResult {
     /// [`Status::Ok`] when there are no errors.
@@ -529,7 +524,7 @@ impl StopResult {
     pub fn status(&self) -> Status {
         self.status
     }
-    /// `Ok` with what was stopped, or `Err` with the errors and what was stopped in spite of them.
+    /// `Ok` with the stopped children, or `Err` with the errors and the stopped children.
     ///
     /// # Errors
     /// When at least one child was not stopped.

@@ -1,8 +1,7 @@
-//! What a hub has declared, in parts that a driver can keep on a disk and hand back to a later life of the node.
+//! A hub's declared children, in parts that a driver can save and restore.
 //!
-//! To the hub, what was saved is one more member that is compared with: a member that stood still when it was saved. So it may be
-//! old, and it may be handed back at any time and to any node of the hub: what was stopped since, as anybody remembers, stays stopped.
-//! See `docs/ALGORITHM.md`, section 3.
+//! The hub merges a snapshot as it would the listing of a member that had stalled. A snapshot may therefore be old, and
+//! any node of the hub may restore it at any time. Children that any member knows to be stopped stay stopped.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -18,7 +17,7 @@ use crate::wire::{DecodeError, EncodeError, bounded, record};
 /// [`crate::wire::ENCODING`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedPart {
-    /// Of which hub.
+    /// The hub.
     pub(crate) hub: HubId,
     /// Who saved it, as the starts that it minted name it.
     pub(crate) by: Member,
@@ -42,19 +41,19 @@ pub struct SavedPart {
 }
 
 impl SavedPart {
-    /// Of which hub.
+    /// The hub.
     #[must_use]
     pub fn hub(&self) -> &HubId {
         &self.hub
     }
 
-    /// Who saved it, in the life that minted its starts.
+    /// The member that saved it, in the incarnation that issued its starts.
     #[must_use]
     pub fn by(&self) -> &Member {
         &self.by
     }
 
-    /// The recipes of its starts.
+    /// The specs of its starts.
     pub fn children(&self) -> impl Iterator<Item = &ChildSpec> {
         self.entries.iter().map(|entry| &*entry.spec)
     }
@@ -65,19 +64,19 @@ impl SavedPart {
         self.entries.len()
     }
 
-    /// Whether it has none: it says what was seen all the same.
+    /// Whether it has no starts. An empty part still records which starts the node had seen.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Whether it is the first of those that were saved at a time.
+    /// Whether it is the first part of its snapshot.
     #[must_use]
     pub fn is_first(&self) -> bool {
         self.range.0 == 0
     }
 
-    /// Whether it is the next one after `before`, of the same saving.
+    /// Whether it directly follows `before` in the same snapshot.
     #[must_use]
     pub fn follows(&self, before: &SavedPart) -> bool {
         let begins = before.range.1.checked_add(1);
@@ -85,7 +84,7 @@ impl SavedPart {
             && (&self.hub, &self.by, &self.context.lives) == (&before.hub, &before.by, &before.context.lives)
     }
 
-    /// Whether none comes after it.
+    /// Whether it is the last part of its snapshot.
     #[must_use]
     pub fn is_last(&self) -> bool {
         self.range.1 == u64::MAX
@@ -102,7 +101,7 @@ impl SavedPart {
     /// Reads a part, all of `bytes`.
     ///
     /// # Errors
-    /// When the bytes are none.
+    /// When the bytes are not a valid part.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         match record::decode(bytes)? {
             (part, used) if used == bytes.len() => Ok(part),
@@ -111,10 +110,10 @@ impl SavedPart {
     }
 }
 
-/// How far the saving of a hub has come: from [`crate::Hub::begin_saving`], for [`crate::Hub::save_part`].
+/// The progress of a save: from [`crate::Hub::begin_saving`], for [`crate::Hub::save_part`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Saving {
-    /// Who saves. It may come to mint in a later life before the last part; what it mints then is in no part, or new.
+    /// Who saves. It may come to mint in a later incarnation before the last part; what it mints then is in no part, or new.
     pub(crate) by: Member,
     /// What had been seen at the beginning, as much as one part tells each; the last is told by all that come after it. To claim less
     /// than has been seen by the time of a later part is safe: what came since counts as unseen, and is in the part or is new.
@@ -123,19 +122,19 @@ pub struct Saving {
     pub(crate) next: Option<u64>,
 }
 
-/// A part of what was saved was not taken; nothing changed.
+/// A saved part was rejected; nothing changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RestoreError {
-    /// The node does not take part in that hub.
+    /// The hub is not open on this node.
     #[error("this node does not take part in hub `{0}`: open it first")]
     UnknownHub(HubId),
-    /// It is of another hub.
-    #[error("this was saved of hub `{of}` and not of `{hub}`: restore it there")]
+    /// The part belongs to another hub.
+    #[error("this snapshot belongs to hub `{of}`, not `{hub}`: restore it there")]
     OtherHub {
         /// The hub that was asked.
         hub: HubId,
-        /// The hub that it is of.
+        /// The hub that saved it.
         of: HubId,
     },
     /// A part is missing before it.

@@ -1,4 +1,4 @@
-//! The recipe of a child and what is remembered beside it.
+//! Child specs, with their metadata, labels and restart rules.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -34,9 +34,9 @@ pub enum MetaValue {
     Json(SmolStr),
 }
 
-/// What a user attaches to a child; replicated with it. The key `tag` can be queried.
+/// User data that is replicated with a child's spec. The key `tag` can be queried.
 ///
-/// One word where it is empty, which it is for most children.
+/// Empty metadata takes one machine word.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[expect(clippy::box_collection, reason = "one word where there is none")]
 pub struct Metadata(Option<Box<BTreeMap<SmolStr, MetaValue>>>);
@@ -55,7 +55,7 @@ impl Metadata {
         self
     }
 
-    /// One more entry, or another value for a key; gives the value it had.
+    /// Sets a key and returns its previous value.
     pub fn insert(&mut self, key: SmolStr, value: MetaValue) -> Option<MetaValue> {
         self.0.get_or_insert_default().insert(key, value)
     }
@@ -118,7 +118,7 @@ impl<'de> Deserialize<'de> for Metadata {
     }
 }
 
-/// Labels: of a node, what it has; of a child, what its nodes must have. Sorted, each once; one word where there are none.
+/// A sorted set of labels that a node has or a child requires. An empty set takes one machine word.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[expect(clippy::box_collection, reason = "one word where there is none")]
 pub struct Labels(Option<Box<Vec<SmolStr>>>);
@@ -163,8 +163,8 @@ impl Labels {
         self.len() <= limits::LABELS && self.iter().all(|label| label.len() <= limits::LABEL)
     }
 
-    /// Their size against [`crate::config::limits::SPEC`], in bytes: 15 for each beside its text, so that no spec within
-    /// that limit has more of them than a list of a message may hold.
+    /// Their size against [`crate::config::limits::SPEC`], in bytes. Each label counts 15 bytes beyond its text, which
+    /// keeps their number within the limit for lists on the wire.
     #[must_use]
     pub fn size(&self) -> usize {
         self.iter().map(|label| label.len() + 15).sum()
@@ -194,22 +194,22 @@ impl<'de> Deserialize<'de> for Labels {
     }
 }
 
-/// The recipe to start a child: a kind that the hosting node has registered, and that kind's arguments.
+/// Describes how to start a child: a registered kind and its arguments.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ChildSpec {
     /// The child's name, unique in its hub.
     pub id: ChildId,
     /// The registered kind.
     pub kind: Kind,
-    /// The kind's own arguments, bytes to the core.
+    /// The kind's own arguments, opaque to the core.
     #[serde(with = "bounded::boxed")]
     pub args: Box<[u8]>,
     /// What to do when an instance ends by itself.
     pub restart: Restart,
-    /// What the user attached.
+    /// The user's metadata.
     #[serde(deserialize_with = "bounded::metadata")]
     pub metadata: Metadata,
-    /// Labels that a node must have to own it. Nodes without them are passed over.
+    /// The labels that a node must have to own the child.
     pub requires: Labels,
 }
 
@@ -221,21 +221,21 @@ impl ChildSpec {
         Self { id, kind, args: args.into().into_boxed_slice(), restart: Restart::Permanent, metadata, requires }
     }
 
-    /// The same with another restart rule.
+    /// Sets the restart rule.
     #[must_use]
     pub fn restart(mut self, restart: Restart) -> Self {
         self.restart = restart;
         self
     }
 
-    /// The same with this metadata.
+    /// Sets the metadata.
     #[must_use]
     pub fn metadata(mut self, metadata: Metadata) -> Self {
         self.metadata = metadata;
         self
     }
 
-    /// The same for nodes with these labels only.
+    /// Restricts the child to nodes with all of these labels.
     #[must_use]
     pub fn requires(mut self, labels: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
         self.requires = labels.into_iter().collect();
@@ -250,7 +250,7 @@ impl ChildSpec {
     }
 }
 
-/// What part a running copy plays.
+/// The role of a running copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {

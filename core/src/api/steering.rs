@@ -1,4 +1,4 @@
-//! What an operator can do about where children run, and what an operator can ask about it.
+//! Operator commands and queries about placement.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -13,95 +13,93 @@ use crate::id::{ChildId, HubId, NodeId, Pid};
 use crate::members::terms::Difference;
 use crate::spec::{Labels, Role};
 
-/// What to do about where the children of a hub run.
+/// An operator's command about placement.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Steer {
-    /// Give a child to a node, for as long as that node is there. Answered by [`Steered::Migrated`] once a copy runs
-    /// there.
+    /// Move a child to a node and keep it there while that node is available. Answered by [`Steered::Migrated`] once a
+    /// copy runs there.
     Migrate {
-        /// Which child.
+        /// The child.
         id: ChildId,
-        /// To which node.
+        /// The target node.
         to: NodeId,
-        /// How long to wait. A move that takes longer goes on all the same.
+        /// How long to wait. The move continues after a timeout.
         timeout: Duration,
     },
-    /// This node is given nothing new from now on; what it has it keeps.
+    /// Place no new children on this node. Its current children stay.
     Cordon,
-    /// Undoes a cordon. What was placed elsewhere meanwhile stays there.
+    /// Undoes a cordon. Children placed elsewhere meanwhile stay there.
     Uncordon,
-    /// Move all children of this node to others, and be given none, as long as it is not undone. Unlike a leave, the node
-    /// stays a member and takes requests. Answered by [`Steered::Drained`].
+    /// Move all children away and place none here until [`Steer::Undrain`]. The node stays a member and accepts
+    /// requests. Answered by [`Steered::Drained`].
     Drain {
-        /// How long to wait until nothing runs here any more. Children that take longer move all the same.
+        /// How long to wait until the node is empty. Moves continue after the deadline.
         deadline: Duration,
     },
-    /// Undoes a drain: this node is given children again.
+    /// Undoes a drain: this node owns children again.
     Undrain,
-    /// This node's share of the children relative to the others', where that is by consistent hashing: 0 is given
-    /// nothing, at most [`crate::hashing::MAX_WEIGHT`]. Children move for it.
+    /// Set this node's relative share under consistent hashing, from 0 (no children) to [`crate::hashing::MAX_WEIGHT`].
+    /// Children move accordingly.
     Weight(u32),
-    /// What this node has that children can ask for, in place of what it had. Children that ask for what it has no more
-    /// move, or wait for a node that has it.
+    /// Replace this node's labels. Children that require a removed label move, or wait for a node that has it.
     Labels(Labels),
-    /// In the whole hub: copies stay where they are, even if they belong elsewhere. Children that have lost their node,
-    /// and new ones, are started all the same, and nodes that drain or leave are emptied.
+    /// Suspend rebalancing in the whole hub. New and lost children still start, and nodes that drain or leave are still
+    /// emptied.
     Pause,
-    /// Undoes a pause: what belongs elsewhere moves.
+    /// Resume rebalancing.
     Resume,
-    /// A node that is down will not come back in the life it was in, with what it knew then: nobody keeps anything for its
-    /// sake any more. If it does come back, it is not listened to until it is started anew, empty. In the whole hub, as
-    /// far as it learns of it: one member tells another when they compare what they have declared.
+    /// Remove a node that is gone for good, so that the hub can compact the history kept for it. If the node returns,
+    /// members ignore it until it is restarted with empty state. The removal spreads by anti-entropy.
     Forget {
         /// Its name.
         node: NodeId,
     },
 }
 
-/// What came of a [`Steer`] that was not refused.
+/// The outcome of a [`Steer`] that was not refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Steered {
-    /// It holds.
+    /// The command has taken effect.
     Done,
     /// The child runs there.
     Migrated(Pid),
-    /// How many children still run here: 0, or what is left at the deadline.
+    /// How many children still ran here at the deadline; 0 if the drain finished.
     Drained(u64),
 }
 
-/// Steering was refused or did not come to its end.
+/// A steering command was rejected or did not finish.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SteerError {
-    /// The node does not take part in that hub. Nothing changed.
+    /// The hub is not open on this node. Nothing changed.
     #[error("this node does not take part in hub `{0}`: name one that it runs")]
     UnknownHub(HubId),
     /// No such child is declared. Nothing changed.
     #[error("no child `{0}` is declared: start it first")]
     NotFound(ChildId),
-    /// The node is not in the view, gives its children away, or lacks a label that the child asks for. Nothing changed.
+    /// The node is not in the view, is draining or leaving, or lacks a required label. Nothing changed.
     #[error(
-        "node `{0}` is not a member that this can belong to: name one that is up, does not drain or leave, and has the \
-         labels that are asked for"
+        "node `{0}` is not a member that can own the child: name one that is up, does not drain or leave, and has the \
+         required labels"
     )]
     NotAMember(NodeId),
     /// The child belongs to that node already. Nothing changed.
     #[error("child `{id}` belongs to node `{node}` already: name another one")]
     SameNode {
-        /// Which child.
+        /// The child.
         id: ChildId,
-        /// Which node.
+        /// The node.
         node: NodeId,
     },
-    /// This node drains already. Nothing changed.
-    #[error("this node drains already: wait for that, or undrain it first")]
+    /// This node is already draining. Nothing changed.
+    #[error("this node is already draining: wait for that, or undrain it first")]
     Draining,
-    /// This node has yet to hear what is declared. Nothing changed.
-    #[error("this node joins hub `{0}` and has yet to hear what is declared: ask again once it takes part")]
+    /// This node is still joining the hub. Nothing changed.
+    #[error("this node is still joining hub `{0}`: try again once it is ready")]
     Joining(HubId),
-    /// This node leaves. Nothing changed.
+    /// This node is leaving. Nothing changed.
     #[error("this node is leaving the cluster: ask another one")]
     Leaving,
     /// There is no other node that could take the children. Nothing changed.
@@ -110,20 +108,20 @@ pub enum SteerError {
     /// The hub has lost its quorum. Nothing changed.
     #[error("hub `{0}` is locked: it has lost its quorum; try again when enough nodes are back")]
     Locked(HubId),
-    /// It did not come to its end in time, and goes on.
-    #[error("child `{0}` does not run there yet: it still moves; look it up later")]
+    /// The move did not finish in time, and continues.
+    #[error("child `{0}` does not run there yet: it is still moving; look it up later")]
     Timeout(ChildId),
     /// Not all members have agreed to the move in time: the child stays where it is. Nothing changed.
     #[error("child `{0}` stays where it is: not every member answered in time; try again, or wait until all do")]
     Unanswered(ChildId),
     /// The weight is out of its range. Nothing changed.
-    #[error("a weight of {0} cannot be: name one from 0 to {MAX_WEIGHT}")]
+    #[error("a weight of {0} is out of range: name one from 0 to {MAX_WEIGHT}")]
     TooHeavy(u32),
     /// The labels are out of their limits. Nothing changed.
     #[error("too many labels, or too long ones: give at most {} of 1 to {} bytes", limits::LABELS, limits::LABEL)]
     BadLabels,
-    /// Somebody else gave the child to another node meanwhile, or stopped it.
-    #[error("child `{0}` was given to another node, or stopped, meanwhile: look it up and decide anew")]
+    /// Another request moved or stopped the child meanwhile.
+    #[error("child `{0}` was moved or stopped by another request: look it up before you try again")]
     Superseded(ChildId),
     /// The node is a member and up. Nothing changed.
     #[error("node `{0}` is up: stop it, and forget it when it is down")]
@@ -136,25 +134,25 @@ pub enum SteerError {
     Overloaded(usize),
 }
 
-/// What operators have said about where the children of a hub run, as one node knows.
+/// A hub's steering settings, as one node knows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Steering {
-    /// Whether copies stay where they are although they belong elsewhere.
+    /// Whether rebalancing is paused.
     pub paused: bool,
     /// Every member of the view.
     pub nodes: BTreeMap<NodeId, NodeSteering>,
 }
 
-/// What a member is to be given.
+/// One member's steering settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeSteering {
-    /// Its share relative to the others', where that is by consistent hashing.
+    /// Its relative share under consistent hashing.
     pub weight: u32,
-    /// What children can ask for.
+    /// Its labels.
     pub labels: Labels,
-    /// Whether it is given nothing new.
+    /// Whether it takes no new children.
     pub cordoned: bool,
-    /// Whether it gives its children away and is given none.
+    /// Whether it moves its children away and takes none.
     pub draining: bool,
 }
 
@@ -167,9 +165,9 @@ pub struct Explanation {
     pub rule: Rule,
     /// The nodes it belongs to, first owner first.
     pub owners: Vec<NodeId>,
-    /// The copies there are, as this node knows, those that are starting or ending included.
+    /// The copies that this node knows of, including those that are starting or stopping.
     pub copies: Vec<Copy>,
-    /// What keeps it from being where it belongs, in the order of weight; empty when it is there and all members share the hub.
+    /// Why it does not run on its owners, most important first. Empty if it does and all members share the hub.
     pub obstacles: Vec<Obstacle>,
 }
 
@@ -186,12 +184,12 @@ pub enum Rule {
     Mapping(Vec<NodeId>),
     /// The load balancer chose its nodes.
     Balancer(Vec<NodeId>),
-    /// It was given to nodes, by an operator or to spare a cordoned node; where none of them is there, the hub's
-    /// distribution decides.
+    /// An operator or a cordon assigned it to these nodes. If none of them is available, the hub's distribution
+    /// decides.
     Assigned {
-        /// Which nodes.
+        /// The nodes.
         nodes: Vec<NodeId>,
-        /// By which node.
+        /// The assigning node.
         by: NodeId,
     },
     /// The load balancer has yet to choose.
@@ -205,7 +203,7 @@ pub enum Rule {
 pub struct Copy {
     /// The instance, and with it the node.
     pub pid: Pid,
-    /// The part it plays.
+    /// Its role.
     pub role: Role,
     /// Whether it serves: it is neither starting nor ending.
     pub serves: bool,
@@ -217,7 +215,7 @@ pub struct Copy {
 pub enum Obstacle {
     /// The hub is locked on this node, which cannot know what runs elsewhere.
     Locked,
-    /// None of the nodes that could own it is there (or has the labels it asks for).
+    /// No eligible node is up and has the required labels.
     NoOwner,
     /// Members have yet to install this node's view.
     ViewIncomplete(Vec<NodeId>),
@@ -231,20 +229,20 @@ pub enum Obstacle {
     BackOff,
     /// Its copy on this node refused to be moved, or its move failed: that is tried again in a second.
     Deferred,
-    /// It waits until fewer children are on their way from this node, or to it.
+    /// It waits for the limit on concurrent moves from or to this node.
     Queued,
     /// Its owner has yet to start it.
     Starting(NodeId),
     /// It could not be started on this node, or failed there, and has not come up since.
     Failed {
-        /// On which node.
+        /// The node.
         node: NodeId,
-        /// Why, in the child's own words where it has any.
+        /// The reason: the child's own error, if there is one.
         reason: SmolStr,
     },
     /// A member runs the hub with other settings: the two do not share it, and it may run copies of its own.
     OtherSettings {
-        /// Which member.
+        /// The member.
         node: NodeId,
         /// What differs.
         fields: Vec<Difference>,
@@ -261,7 +259,7 @@ pub enum Change {
         node: NodeId,
         /// Its weight, 1 is normal.
         weight: u32,
-        /// What children can ask for.
+        /// Its labels.
         labels: Vec<SmolStr>,
     },
     /// A node goes: it leaves, drains or is lost.
@@ -275,10 +273,10 @@ pub enum Change {
     },
 }
 
-/// What a change would move.
+/// The moves that a change would cause.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
-    /// The children whose owners would be others, in the order of their hashes: the first [`Plan::MOST`].
+    /// The first [`Plan::MOST`] children whose owners would change, in hash order.
     pub moves: Vec<Move>,
     /// How many there are in all.
     pub total: u64,
@@ -289,13 +287,13 @@ impl Plan {
     pub const MOST: usize = 4_096;
 }
 
-/// One child whose owners would be others.
+/// A child whose owners would change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
     /// The child.
     pub id: ChildId,
-    /// To whom it belongs.
+    /// Its current owners.
     pub from: Vec<NodeId>,
-    /// To whom it would belong. Fewer than before, or none, where it would wait for a node or for the load balancer.
+    /// Its new owners. Fewer or none if it would wait for a node or for the load balancer.
     pub to: Vec<NodeId>,
 }

@@ -1,8 +1,10 @@
-//! Strategies of one's own: a trait an axis.
+//! Traits for custom strategies.
 //!
-//! A strategy is a pure function of what it is given: it is asked again and again, on every node, and all nodes must
-//! come to the same answer. It is compared by its name and version, here and between nodes, so a change of what it
-//! answers is a new version. It must not panic (the async face of a hub contains it if it does; the core alone does not).
+//! A strategy must be a pure function of its arguments: every node calls it repeatedly, and all must get the same
+//! result. Nodes compare strategies by name and version, so raise the version when the results change.
+//!
+//! A strategy must not panic. The crate `process-hub` catches and logs a panic, with the fallback that each method
+//! names. The core alone does not catch it.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -20,13 +22,13 @@ pub struct Candidate {
     pub node: NodeId,
     /// Its share relative to the others': 1 is normal.
     pub weight: u32,
-    /// What it has.
+    /// Its labels.
     pub labels: Labels,
 }
 
 /// Which nodes a child belongs to.
 pub trait Distribute: Send + Sync {
-    /// Its name: with its version, what it is known by.
+    /// Its name. Nodes compare strategies by name and version.
     fn name(&self) -> &str;
 
     /// Its version. Default 1.
@@ -34,15 +36,15 @@ pub trait Distribute: Send + Sync {
         1
     }
 
-    /// The nodes that a child belongs to, the first owner first, from `members`, which are sorted by name. Of more than
-    /// `copies` the first count. A node that is no member, or lacks a label that the child asks for, is passed over, and
-    /// one that is named twice counts once; while nobody is left the child runs nowhere.
+    /// Chooses a child's owners from `members`, which are sorted by name. The first `copies` entries count, first owner
+    /// first. Duplicates, non-members and nodes without a required label are skipped. If no entry remains, or after a
+    /// panic, the child waits.
     fn owners(&self, child: &ChildSpec, members: &[Candidate], copies: usize) -> Vec<NodeId>;
 }
 
 /// How many copies of a child run, and which of them serve.
 pub trait Replicate: Send + Sync {
-    /// Its name: with its version, what it is known by.
+    /// Its name. Nodes compare strategies by name and version.
     fn name(&self) -> &str;
 
     /// Its version. Default 1.
@@ -50,8 +52,8 @@ pub trait Replicate: Send + Sync {
         1
     }
 
-    /// How many copies run where so many members can own children. 0 counts as 1; more than there are members, as that
-    /// many.
+    /// The number of copies, given how many members can own children. It is clamped to between 1 and `members`. After a
+    /// panic one copy runs.
     fn copies(&self, members: usize) -> usize;
 
     /// Which copies serve. Default all.
@@ -59,7 +61,7 @@ pub trait Replicate: Send + Sync {
         Model::ActiveActive
     }
 
-    /// Which copies are told their role when they start. Default none.
+    /// Which copies are notified of their role when they start. Default none.
     fn signal(&self) -> Signal {
         Signal::None
     }
@@ -67,7 +69,7 @@ pub trait Replicate: Send + Sync {
 
 /// Whether a part of a cluster may serve.
 pub trait Tolerate: Send + Sync {
-    /// Its name: with its version, what it is known by.
+    /// Its name. Nodes compare strategies by name and version.
     fn name(&self) -> &str;
 
     /// Its version. Default 1.
@@ -75,19 +77,19 @@ pub trait Tolerate: Send + Sync {
         1
     }
 
-    /// Whether the part of the cluster that has these members may serve. `lost` are those that went without a goodbye and
-    /// have not come back, as far as this node knows. Both are sorted by name. There are no leases behind such a rule:
-    /// for as long as two parts have not found out about each other, both may serve.
+    /// Whether the part of the cluster with these members may serve. `lost` lists members that vanished without leaving
+    /// and have not returned. Both are sorted by name. After a panic the part does not serve.
+    ///
+    /// A custom rule has no leases: two parts may both serve until they notice the partition.
     fn holds(&self, members: &[Member], lost: &[Member]) -> bool;
 }
 
 /// How changes reach the other members.
 ///
-/// A change is a batch of what has happened on one node: it is told by that node to some members, and by each of them to
-/// some that have not been told. Whoever is left out hears of it from its origin after a while, and once an interval every
-/// member compares what it knows with every other: so whatever such a strategy answers can make changes slow, and loses none.
+/// A node sends each batch of changes to some members, which forward it. The origin later resends it to members that
+/// missed it, and anti-entropy runs once an interval. A strategy can therefore delay changes but not lose them.
 pub trait Synchronize: Send + Sync {
-    /// Its name: with its version, what it is known by.
+    /// Its name. Nodes compare strategies by name and version.
     fn name(&self) -> &str;
 
     /// Its version. Default 1.
@@ -95,20 +97,20 @@ pub trait Synchronize: Send + Sync {
         1
     }
 
-    /// How often every member compares what it knows with the others. Always the same, and more than nothing. Default 15 s.
+    /// The interval of anti-entropy: constant and above zero. Default 15 s.
     fn sync_interval(&self) -> Duration {
         Duration::from_secs(15)
     }
 
-    /// Whom `teller`, which is this node, tells of a change: some of `open`, which are the members that it does not know to
-    /// have been told, sorted by name. `change` is another number for each change of a node. A node that is not in `open`
-    /// is passed over, and one that is named twice is told once.
+    /// Chooses the members to which this node, `teller`, sends a change. `open` lists, by name, the members not known
+    /// to have it. `change` differs for each change of a node. Duplicates and nodes outside `open` are skipped. After a
+    /// panic the node sends to no member.
     fn recipients(&self, teller: &Candidate, change: u64, open: &[Candidate]) -> Vec<NodeId>;
 }
 
 /// How each child moves.
 pub trait Migrate: Send + Sync {
-    /// Its name: with its version, what it is known by.
+    /// Its name. Nodes compare strategies by name and version.
     fn name(&self) -> &str;
 
     /// Its version. Default 1.
@@ -116,8 +118,8 @@ pub trait Migrate: Send + Sync {
         1
     }
 
-    /// How this child moves: one of `ColdSwap` and `HotSwap`, with what options it likes. What is answered instead of one of
-    /// these two counts as cold swap without handover, no time as a millisecond, and handover where several copies run as none.
+    /// How this child moves: `ColdSwap` or `HotSwap`, with any options. Any other result, or a panic, means cold swap
+    /// without handover. A zero timeout counts as one millisecond. Handover is ignored if several copies run.
     fn way(&self, child: &ChildSpec) -> Migration;
 }
 

@@ -30,9 +30,8 @@ impl Time {
     }
 }
 
-/// Hashed as a signed number, which nothing else in a hub is: a hasher of one's own can so tell times from counters, and
-/// take them relative to the present. Two states that differ only by when they are then hash alike, as a model checker
-/// needs it.
+/// Hashes as a signed number, unlike any other field of a hub. A model checker's hasher can thus recognise times and
+/// make them relative to the present.
 impl Hash for Time {
     fn hash<H: Hasher>(&self, state: &mut H) {
         state.write_i64(self.0.cast_signed());

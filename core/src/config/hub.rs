@@ -1,4 +1,4 @@
-//! What a hub is told at its start.
+//! The configuration of a hub.
 
 use alloc::format;
 use alloc::string::ToString;
@@ -30,11 +30,11 @@ pub struct HubConfig {
     /// How changes reach the other members.
     #[serde(with = "as_text")]
     pub synchronization: Synchronization,
-    /// What happens while the cluster is in parts.
+    /// What happens during a partition.
     #[serde(with = "as_text")]
     pub partition: Partition,
-    /// How many children may be on their way from this node to others at one time, at least 1: each until it serves elsewhere.
-    /// Default 256. Lower it where a move is dear. Children of a node that is lost, and moves under `Autonomous`, wait for nobody.
+    /// How many children may be moving away from this node at once, at least 1. A move counts until the child serves
+    /// elsewhere. Default 256; lower it if moves are expensive. It does not limit failover or `Autonomous` moves.
     pub concurrent_moves: u32,
     /// How many restarts of one child are allowed within `restart_window`. Default 100.
     pub max_restarts: u32,
@@ -42,35 +42,35 @@ pub struct HubConfig {
     pub restart_window: Duration,
     /// The first restart of a child is immediate; later ones within the window wait this long, doubling. Default 10 ms.
     pub restart_backoff: Duration,
-    /// How long an instance has to end when it is told to. Default 5 s.
+    /// How long an instance may take to stop. Default 5 s.
     pub stop_timeout: Duration,
     /// How long a member may keep a view from completing before it leaves this hub's view until it answers again.
     /// Default 5 s.
     pub barrier_timeout: Duration,
-    /// How long a node may serve after it has asked a quorum, under a quorum that has leases. Default 3 s. A member that
-    /// is lost is replaced after this, `stop_timeout` and `pause_bound` together; a third of it must be enough for a
-    /// message and its answer.
+    /// The duration of a quorum's lease, counted from its request. Default 3 s. A third of it must cover a round trip.
+    /// A lost member is replaced after `lease` + `stop_timeout` + `pause_bound`.
     pub lease: Duration,
     /// The longest time that a node's process may stand still without two nodes serving one child. Default 1 s.
     pub pause_bound: Duration,
     /// How much faster or slower than another a node's clock may run, in millionths. Default 200.
     pub clock_drift_ppm: u32,
-    /// Whether no node of this name was ever a member of the hub before. A node that was and has forgotten all counts in
-    /// no quorum before it has waited and been told; and where it looks for nobody, it waits for the others to find it.
-    /// Default false.
+    /// Declares that no node of this name was ever a member of the hub. Default false.
+    ///
+    /// Without it, the node counts in a quorum only after it has waited out old leases and recovered the quorum's
+    /// state. If it has no addresses to join, it also waits for other nodes to find it.
     pub first_start: bool,
-    /// How many earlier lives of a node's name, of those in which it has declared children, are remembered start by start; what
-    /// was seen of older ones becomes one number. A start that was told only to nodes which the others meet for the first
-    /// time after so many more lives is lost. Some 30 bytes each. Default 8.
+    /// For how many earlier incarnations of a node, among those that declared children, the hub tracks single starts
+    /// (about 30 bytes each). Older ones are compacted. A start is lost if the only nodes that know it first meet the
+    /// others after more incarnations than this. Default 8.
     pub past_lives: u32,
-    /// How long a node that has restored what was declared waits for the others to be back, before it starts children; it
-    /// waits for nothing where a member takes part. Default 10 s.
+    /// How long a node that has restored children waits for other nodes before it starts them. The wait ends when it
+    /// finds an active member. Default 10 s.
     pub recovery_grace: Duration,
-    /// In place of [`limits::WINDOW`], for what exceeds that to come up with little work. Batches are the smaller, too.
+    /// Overrides [`limits::WINDOW`] and shrinks batches, so that small simulations reach the limit.
     #[cfg(feature = "buggify")]
     #[serde(skip)]
     pub window: Option<usize>,
-    /// In place of [`limits::SLICE`] and [`limits::PASS`], for what takes several steps with many children to take several with few.
+    /// Overrides [`limits::SLICE`] and [`limits::PASS`], so that small simulations need several steps.
     #[cfg(feature = "buggify")]
     #[serde(skip)]
     pub slice: Option<usize>,
@@ -376,8 +376,7 @@ impl HubConfig {
         Ok(())
     }
 
-    /// The fields that nodes tell each other, by name, with values as text. Those that must be equal are the
-    /// [`HubConfig::shared_fields`].
+    /// The fields that nodes exchange, as names and text. Only the [`HubConfig::shared_fields`] must be equal.
     #[must_use]
     pub fn fields(&self) -> Vec<(SmolStr, SmolStr)> {
         let field = |name: &str, value: alloc::string::String| (SmolStr::new(name), SmolStr::new(value));
@@ -399,7 +398,7 @@ impl HubConfig {
         ]
     }
 
-    /// One number for all of [`HubConfig::fields`].
+    /// A hash of [`HubConfig::fields`].
     #[must_use]
     pub fn digest(&self) -> u64 {
         self.fields().iter().fold(0, |digest, (name, value)| {

@@ -1,4 +1,4 @@
-//! What a node and its hubs are told at the start.
+//! The configuration of nodes and hubs.
 
 mod hub;
 mod node;
@@ -21,7 +21,9 @@ pub use strategy::{
     Distribution, Factor, LoadBalancer, Migration, Model, Partition, Redundancy, Signal, Synchronization,
 };
 
-/// Sizes beyond which something is refused. They bound what one peer can make another hold.
+/// Fixed size limits. They bound the memory that a peer can make a node use.
+///
+/// The limits of frames, specs, metadata, messages and lists must be equal at both ends of a link.
 pub mod limits {
     /// A frame's payload, in bytes.
     pub const FRAME: usize = 1 << 20;
@@ -41,7 +43,7 @@ pub mod limits {
     pub const SLICE: usize = 4_096;
     /// Children that one step of a node looks at because the view has changed: about two milliseconds' worth.
     pub const PASS: usize = 1_024;
-    /// Children up to which, when a view changes, each is looked at rather than two rings compared: that costs less.
+    /// Up to this many children, a view change checks each child, which is cheaper than comparing two rings.
     pub const FEW: usize = 256;
     /// Labels of a node.
     pub const LABELS: usize = 64;
@@ -49,16 +51,17 @@ pub mod limits {
     pub const LABEL: usize = 128;
     /// Members of a cluster.
     pub const MEMBERS: usize = 1_024;
-    /// Children that one node runs of a hub, those included that start and end. Further ones fail to start there, and what a
-    /// member claims beyond that is passed over.
+    /// Children of one hub on one node, including those that are starting or stopping. Further ones fail to start
+    /// there, and a member's further claims are ignored.
     pub const ROWS: usize = 1 << 20;
     /// Hubs on one node.
     pub const HUBS: usize = 256;
-    /// Requests and calls of this node's callers that are open at one time, a hub.
+    /// Open requests and calls of this node's callers, per hub.
     pub const OPEN_REQUESTS: usize = 65_536;
     /// Messages that wait for one child to come up.
     pub const WAITING_MESSAGES: usize = 1_024;
-    /// Bytes sent to one member and not yet acknowledged, a hub.
+    /// Unacknowledged bytes sent to one member, per hub. New work waits at half of this. At twice this, the member is
+    /// brought up to date by a listing instead.
     pub const WINDOW: usize = 4 << 20;
 }
 
@@ -80,8 +83,7 @@ impl ConfigError {
     }
 }
 
-/// Strategies are written down as their text. One of somebody's own can be written, and not read back: what it does is
-/// not in the text.
+/// Serializes strategies as their text. A custom strategy can be written but not read back.
 mod as_text {
     use alloc::string::ToString;
     use core::str::FromStr;

@@ -1,4 +1,4 @@
-//! What a node is told at its start.
+//! The configuration of a node.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -12,27 +12,26 @@ use crate::id::{Addr, NodeId};
 use crate::message::Attributes;
 use crate::spec::Labels;
 
-/// What a node is told at its start.
+/// The configuration of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeConfig {
     /// Its name, unique in the cluster.
     pub name: NodeId,
     /// Where others reach it.
     pub advertise: Addr,
-    /// Where it looks for others; tried for ever, at a bounded rate. Its own address is never tried: where that is the only one, the node
-    /// looks for nobody, but others may know it from before it was restarted, and it waits for them to find it.
+    /// Addresses of other nodes, retried forever at a bounded rate. The node skips its own address. If that is the only
+    /// one, it waits for nodes that knew it before a restart to find it.
     pub join: Vec<Addr>,
-    /// How it watches the others.
+    /// The timing of failure detection.
     pub membership: MembershipConfig,
-    /// Its share of the children relative to the others', where that is by consistent hashing: 1 is normal, 0 is given
-    /// nothing, at most [`MAX_WEIGHT`]. Default 1.
+    /// Its relative share of the children under consistent hashing, from 0 (none) to [`MAX_WEIGHT`]. Default 1.
     pub weight: u32,
-    /// What it has that children can ask for with [`crate::spec::ChildSpec::requires`]. Default none.
+    /// The labels that children can require with [`crate::spec::ChildSpec::requires`]. Default none.
     pub labels: Labels,
 }
 
 impl NodeConfig {
-    /// A node that looks for nobody, with default timing.
+    /// A configuration with default timing and no addresses to join.
     #[must_use]
     pub fn new(name: NodeId, advertise: impl AsRef<str>) -> Self {
         let membership = MembershipConfig::default();
@@ -55,7 +54,7 @@ impl NodeConfig {
         self.membership.check()
     }
 
-    /// What it says of itself when it starts.
+    /// The attributes that the node announces when it starts.
     #[must_use]
     pub fn attributes(&self) -> Attributes {
         Attributes { weight: self.weight, labels: self.labels.clone(), ..Attributes::default() }

@@ -10,10 +10,10 @@ use super::{Distribution, HubConfig, LoadBalancer, Migration, Partition, Redunda
 
 impl HubConfig {
     /// What two nodes must agree on to share the hub, by the names of the fields, with values as text: where children run, how many
-    /// copies, how they move, how changes spread, and who serves while the cluster is in parts. Of a strategy's options only those are in
+    /// copies, how they move, how changes spread, and who serves during a partition. Of a strategy's options only those are in
     /// the text that decide this.
     ///
-    /// Under a quorum with leases, a node that takes over children reckons with the spans of the node that had them. So these are
+    /// Under a quorum with leases, a node that takes over children relies on the timeouts of the node that had them. So these are
     /// shared there, and nowhere else.
     #[must_use]
     pub fn shared_fields(&self) -> Vec<(SmolStr, SmolStr)> {

@@ -1,4 +1,4 @@
-//! The five axes on which hubs differ: one enum each, with every option of the reference and its default.
+//! A hub's five strategies, with their options and defaults.
 
 use alloc::sync::Arc;
 use core::time::Duration;
@@ -20,18 +20,21 @@ pub enum Distribution {
     /// The longest-lived member scores the load of all and assigns each child when it is declared, and again when it
     /// has lost its node.
     CentralizedLoadBalancer(LoadBalancer),
-    /// One's own.
+    /// A custom strategy.
     Custom(Arc<dyn Distribute>),
 }
 
 /// The options of [`Distribution::CentralizedLoadBalancer`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct LoadBalancer {
-    /// How many samples a node are remembered. Default 30.
+    /// How many samples are kept per node. Default 30.
     pub max_history_size: u32,
     /// The weight of a sample relative to the one after it, in thousandths. Default 900.
     pub weight_decay_permille: u32,
-    /// How often each node tells its load. Default 10 s.
+    /// How often each node reports its load. Default 10 s.
+    ///
+    /// On tokio a sample holds the process's CPU time since the last sample, its queued tasks, its memory and the
+    /// number of instances. Simulations count instances only.
     pub push_interval: Duration,
 }
 
@@ -69,17 +72,17 @@ pub enum Redundancy {
         factor: Factor,
         /// Which of them serve. Default all.
         model: Model,
-        /// Which of them are told their role when they start. Default none. (A change of role is always told.)
+        /// Which copies are notified of their role when they start. Default none. Role changes are always reported.
         signal: Signal,
     },
-    /// One's own.
+    /// A custom strategy.
     Custom(Arc<dyn Replicate>),
 }
 
 /// How many copies of a child [`Redundancy::Replication`] runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Factor {
-    /// So many, or one a member where there are fewer members.
+    /// This many, or one per member if there are fewer members.
     Copies(u32),
     /// One on each member.
     ClusterSize,
@@ -95,7 +98,7 @@ pub enum Model {
     ActivePassive,
 }
 
-/// Which copies are told their role when they start.
+/// Which copies are notified of their role when they start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Signal {
     /// None.
@@ -110,13 +113,13 @@ pub enum Signal {
 }
 
 impl Redundancy {
-    /// Replication with the defaults of the reference and so many copies.
+    /// Replication with this many copies and default options.
     #[must_use]
     pub fn replication(copies: u32) -> Self {
         Redundancy::Replication { factor: Factor::Copies(copies), model: Model::default(), signal: Signal::default() }
     }
 
-    /// How many copies of a child run in a view with so many owners.
+    /// How many copies of a child run in a view with this many owners.
     #[must_use]
     pub fn copies(&self, members: usize) -> usize {
         match self {
@@ -152,7 +155,7 @@ impl Redundancy {
         }
     }
 
-    /// Whether a copy that starts in this role is told so.
+    /// Whether a copy that starts in this role is notified.
     #[must_use]
     pub fn signals(&self, role: Role) -> bool {
         let signal = match self {
@@ -173,7 +176,7 @@ impl Redundancy {
     pub fn check(&self) -> Result<(), ConfigError> {
         match self {
             Redundancy::Replication { factor: Factor::Copies(copies), .. } => {
-                between("redundancy.replication_factor", *copies, 1, 64)
+                between("redundancy.factor", *copies, 1, 64)
             }
             Redundancy::Singularity
             | Redundancy::Replication { factor: Factor::ClusterSize, .. }
@@ -192,27 +195,26 @@ pub enum Migration {
         handover: bool,
         /// How long the state of an ended copy is kept for a new owner to take it. Default 30 s.
         state_ttl: Duration,
-        /// How long a copy has to give its state; beyond, it stays where it is and is asked again. Default 5 s.
+        /// How long a copy may take to provide its state. After that it stays, and the move is retried. Default 5 s.
         state_query_timeout: Duration,
     },
     /// The new copy is up before the old one stops.
     HotSwap {
         /// Whether the old copy's state, and the messages it has not handled, go to the new one. Default false.
         handover: bool,
-        /// How long a copy has to give its state; beyond, it goes on serving. Default 5 s.
+        /// How long a copy may take to provide its state. After that it resumes serving. Default 5 s.
         state_query_timeout: Duration,
-        /// With handover, how long a move may take until it is committed; beyond, it is given up, the old copy goes on
-        /// serving, and it is tried again. Default 10 s. Without, there is nothing to give up: the old copy serves until the
-        /// new one does.
+        /// How long a move with handover may take to commit. After that the old copy resumes, and the move is retried.
+        /// Default 10 s. Without handover the old copy serves until the new one does.
         child_migration_timeout: Duration,
-        /// How long an old copy whose successor's fate is unknown keeps its messages; beyond, their callers are told
-        /// that they are not handled. Default 5 s.
+        /// How long the old copy buffers messages while the outcome of its move is unknown. After that they fail as not
+        /// handled. Default 5 s.
         retention: Duration,
     },
-    /// Each node starts what belongs to it and ends what does not, without a word to the others: for a moment there may
-    /// be no copy, or two.
+    /// Each node starts the children that it owns and stops the others, without coordination. A child may briefly have
+    /// no copy, or two.
     Autonomous,
-    /// One's own: it chooses a way for each child.
+    /// A custom strategy, which chooses for each child.
     Custom(Arc<dyn Migrate>),
 }
 
@@ -260,7 +262,7 @@ impl Migration {
         }
     }
 
-    /// The same with handover. Autonomous has none, and one's own says that itself.
+    /// Turns handover on. Has no effect on `Autonomous` and `Custom`.
     #[must_use]
     pub fn with_handover(mut self) -> Self {
         if let Migration::ColdSwap { handover, .. } | Migration::HotSwap { handover, .. } = &mut self {
@@ -269,7 +271,7 @@ impl Migration {
         self
     }
 
-    /// Whether every child's state moves with it. What one's own does is a matter of the child.
+    /// Whether every child's state moves with it. A custom strategy decides for each child.
     #[must_use]
     pub fn hands_over(&self) -> bool {
         matches!(self, Migration::ColdSwap { handover: true, .. } | Migration::HotSwap { handover: true, .. })
@@ -349,20 +351,20 @@ impl Way {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Synchronization {
-    /// Every change goes to every member; every interval, whatever was missed is repaired.
+    /// Every change is broadcast. Periodic anti-entropy repairs losses.
     PubSub {
         /// How often. Default 15 s.
         sync_interval: Duration,
     },
-    /// A change goes to some members, who pass it on; every interval, each member compares with some others and repairs
-    /// what it has missed. (A comparison is between two members, so there is no round that only one may begin.)
+    /// A change goes to some members, which forward it. Each member periodically compares with some others and repairs
+    /// losses.
     Gossip {
         /// How often. Default 15 s.
         sync_interval: Duration,
-        /// How many members each member tells of a change. Default 3.
+        /// To how many members each member sends a change. Default 3.
         recipients: u32,
     },
-    /// One's own: it chooses whom each member tells of a change; every interval, each member compares with all others.
+    /// A custom strategy chooses the recipients of each change. Each member periodically compares with all others.
     Custom(Arc<dyn Synchronize>),
 }
 
@@ -373,14 +375,14 @@ impl Default for Synchronization {
 }
 
 impl Synchronization {
-    /// Gossip with the options of the reference at their defaults.
+    /// Gossip with default options.
     #[must_use]
     pub const fn gossip() -> Self {
         Synchronization::Gossip { sync_interval: Duration::from_secs(15), recipients: 3 }
     }
 
-    /// How many members each member tells of a change, and compares with; `None` is no fixed number: all under
-    /// [`Synchronization::PubSub`], and where the strategy is one's own, whom it chooses, and all.
+    /// With how many members each member shares changes and compares. `None` for [`Synchronization::PubSub`] and custom
+    /// strategies.
     #[must_use]
     pub fn recipients(&self) -> Option<usize> {
         match self {
@@ -389,13 +391,13 @@ impl Synchronization {
         }
     }
 
-    /// Whether those who are told of a change tell others.
+    /// Whether recipients forward changes.
     #[must_use]
     pub fn passes_on(&self) -> bool {
         !matches!(self, Synchronization::PubSub { .. })
     }
 
-    /// How often whatever was missed is repaired.
+    /// The interval of anti-entropy.
     #[must_use]
     pub fn sync_interval(&self) -> Duration {
         match self {
@@ -415,7 +417,7 @@ impl Synchronization {
     }
 }
 
-/// What a hub does while the cluster is in parts.
+/// What a hub does during a partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Partition {
@@ -445,7 +447,7 @@ pub enum Partition {
         /// Whether the size grows with the cluster. If not, further members are not admitted. Default true.
         track_max_size: bool,
     },
-    /// A rule of one's own.
+    /// A custom rule.
     Custom(Arc<dyn Tolerate>),
 }
 

@@ -50,9 +50,9 @@ fn read<T: Text>(text: &str) -> Result<T, ConfigError> {
         let wrong = |problem: &str| ConfigError::new(T::FIELD, text, problem);
         let (option, value) = match word.split_once('=') {
             Some((option, value)) => (option.trim(), SmolStr::new(value.trim())),
-            None => strategy.argument(word).ok_or_else(|| {
-                wrong(&format!("`{name}` does not know what to make of `{word}`: {}", options_of(&strategy)))
-            })?,
+            None => strategy
+                .argument(word)
+                .ok_or_else(|| wrong(&format!("`{name}` does not accept `{word}`: {}", options_of(&strategy))))?,
         };
         set(&mut strategy, name, option, &value).map_err(|problem| wrong(&problem))?;
     }
@@ -423,7 +423,7 @@ impl HubConfig {
         "clock_drift_ppm",
     ];
 
-    /// Those that [`HubConfig::set`] knows, too, and that nodes do not compare.
+    /// Further fields of [`HubConfig::set`], which nodes do not exchange.
     pub const LOCAL_SETTINGS: &[&str] = &["first_start", "past_lives", "recovery_grace"];
 
     /// Sets one field from text: a strategy as `name:option=value:...`, a time as `500ms` or `10s`. Ranges are
@@ -469,7 +469,7 @@ impl MembershipConfig {
     /// Sets one field from text, a time such as `500ms` or `10s`. Ranges are [`MembershipConfig::check`]'s affair.
     ///
     /// # Errors
-    /// When there is no such field or the text is no time; nothing was changed then.
+    /// When there is no such field or the text is not a duration; nothing was changed then.
     pub fn set(&mut self, field: &str, value: &str) -> Result<(), ConfigError> {
         let (known, place) = match field {
             "probe_period" => ("membership.probe_period", &mut self.probe_period),
@@ -494,7 +494,7 @@ fn unless<T: fmt::Display + PartialEq>(f: &mut fmt::Formatter<'_>, name: &str, v
 }
 
 fn number(text: &str) -> Result<u32, String> {
-    text.parse().map_err(|_| format!("`{text}` is no whole number from 0 to {}", u32::MAX))
+    text.parse().map_err(|_| format!("`{text}` is not a whole number from 0 to {}", u32::MAX))
 }
 
 fn truth(text: &str) -> Result<bool, String> {
@@ -524,7 +524,9 @@ fn span(text: &str) -> Result<Duration, String> {
     let (count, unit) = text.split_at(digits);
     let nanos = UNITS.iter().find(|(name, _)| *name == unit.trim()).map(|(_, nanos)| *nanos);
     let nanos = count.parse::<u64>().ok().zip(nanos).and_then(|(count, nanos)| count.checked_mul(nanos));
-    nanos.map(Duration::from_nanos).ok_or_else(|| format!("`{text}` is no time: write it as 10s, 500ms, 2m or 1h"))
+    nanos
+        .map(Duration::from_nanos)
+        .ok_or_else(|| format!("`{text}` is not a duration: write it as 10s, 500ms, 2m or 1h"))
 }
 
 /// A span of time as it is read.

@@ -183,8 +183,8 @@ fn strategies_that_make_no_sense_start_nothing() {
     let node = |args: &[&'static str]| [&["node", "--name", "n1", "--admin", "off"], args].concat();
     for (args, words) in [
         (&["--distribution", "ring"][..], &["--distribution", "use one of consistent-hashing, guided"][..]),
-        (&["--redundancy", "replication:many"], &["--redundancy", "`many` is no whole number"]),
-        (&["--redundancy", "replication:65"], &["redundancy.replication_factor = 65", "from 1 to 64"]),
+        (&["--redundancy", "replication:many"], &["--redundancy", "`many` is not a whole number"]),
+        (&["--redundancy", "replication:65"], &["redundancy.factor = 65", "from 1 to 64"]),
         (&["--migration", "warm"], &["--migration", "use one of cold, hot, autonomous"]),
         (&["--migration", "autonomous", "--handover"], &["has none: use cold or hot"]),
         (

@@ -1,4 +1,4 @@
-//! Why a handshake failed, in words for this node's own log; the other side learns none of it.
+//! Why a handshake failed. The reason is for the local log; the peer does not learn it.
 
 use core::ops::RangeInclusive;
 
@@ -10,10 +10,10 @@ use crate::id::{Addr, Boot, Member, NodeId};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum HandshakeError {
-    /// What arrived is not of this protocol at all.
+    /// The peer uses another protocol.
     #[error("the other side does not speak this protocol: is another service listening there?")]
     Stranger,
-    /// No version of the protocol is spoken by both.
+    /// The nodes have no protocol version in common.
     #[error(
         "the other side speaks protocol versions {} to {}, this node {} to {}: upgrade the older one",
         theirs.start(), theirs.end(), ours.start(), ours.end()
@@ -35,35 +35,35 @@ pub enum HandshakeError {
         theirs: SmolStr,
     },
     /// It was built with other limits, and would refuse what this node sends, or the reverse.
-    #[error("node `{node}` was built with other limits of sizes: run the same build on both")]
+    #[error("node `{node}` was built with other size limits: run the same build on both")]
     Limits {
         /// The other node, as it calls itself.
         node: NodeId,
     },
-    /// It does not hold a cookie of this node's, or somebody between the two changed what was said.
+    /// The peer has none of this node's cookies, or the handshake was altered in transit.
     #[error("node `{node}` does not know this cluster's cookie: give both nodes the same one")]
     Cookie {
         /// The other node, as it calls itself.
         node: NodeId,
     },
-    /// Its certificate is for other names than the one it goes by.
+    /// The peer's certificate does not cover its name.
     #[error("node `{node}` has a certificate for another name or cluster: have one made for it")]
     Certificate {
         /// The other node, as it calls itself.
         node: NodeId,
     },
-    /// The other side is this very node, in this life.
+    /// The other side is this very node, in this incarnation.
     #[error("the other side is this node itself")]
     Myself,
-    /// Another process goes by this node's name.
+    /// Another process uses this node's name.
     #[error("another process is called `{node}` too (boot {boot}): give each node of a cluster a name of its own")]
     SameName {
         /// The name.
         node: NodeId,
-        /// The other's life.
+        /// The other's incarnation.
         boot: Boot,
     },
-    /// Another process has had this node's name for longer, says a member that has proved itself.
+    /// An authenticated member reports that an older process holds this node's name.
     #[error(
         "the name `{}` belongs to another process, at {addr}: give this node another name, or stop that process first",
         holder.node
@@ -73,27 +73,27 @@ pub enum HandshakeError {
         holder: Member,
         /// Where it is reached.
         addr: Addr,
-        /// Who says so: the other process itself, or a member that knows it.
+        /// The reporting member, which may be the holder.
         by: Member,
     },
-    /// What this node said came back to it.
-    #[error("the other side repeats what this node said: something on the way reflects it")]
+    /// This node's own message was reflected.
+    #[error("the other side echoes this node's handshake: check the address and any proxy in between")]
     Reflected,
     /// The other side refused, and says why in its own log only.
     #[error(
         "the other side refused this node: the cluster name, the cookie or the certificate is not the right one, its log says which"
     )]
     Refused,
-    /// It is out of its turn or makes no sense.
-    #[error("the other side broke the opening of the link: {0}")]
+    /// A message is malformed or out of order.
+    #[error("the other side sent an invalid handshake: {0}")]
     Malformed(&'static str),
-    /// The handshake has ended before.
-    #[error("the opening of the link is over")]
+    /// The handshake has already ended.
+    #[error("the handshake has already ended")]
     Over,
 }
 
 impl HandshakeError {
-    /// Whether the other side speaks this protocol, and is kept out by what one of the two was told at its start.
+    /// Whether the cause is a difference in the two nodes' settings.
     #[must_use]
     pub fn is_setting(&self) -> bool {
         use HandshakeError::{Certificate, Cluster, Cookie, Limits, NameTaken, SameName, Version};

@@ -48,7 +48,7 @@ pub const VERSIONS: RangeInclusive<u16> = {
 /// Random bytes that no handshake uses twice.
 pub type Nonce = [u8; HASH];
 
-/// What a node brings into every handshake.
+/// A node's identity and secrets for a handshake.
 #[derive(Clone, Debug)]
 pub struct HandshakeConfig {
     member: Member,
@@ -91,7 +91,7 @@ impl HandshakeConfig {
         })
     }
 
-    /// Accepts one more cookie, the one before: while cookies are changed node by node, old and new nodes meet.
+    /// Also accepts the previous cookie, so that cookies can be rotated node by node.
     #[must_use]
     pub fn previous(mut self, cookie: &Cookie) -> Self {
         self.keys.truncate(1);
@@ -106,14 +106,14 @@ impl HandshakeConfig {
         self
     }
 
-    /// Takes only a node of one of these names: those that the other side's certificate gives it in this cluster.
+    /// Accepts only a peer with one of these names, taken from its certificate.
     #[must_use]
     pub fn certified(mut self, names: Vec<NodeId>) -> Self {
         self.certified = Some(names);
         self
     }
 
-    /// For how long this process has gone by its name: of two of one name the younger is refused. Default not at all.
+    /// How long this process has held its name. Of two processes with one name, the younger is rejected. Default zero.
     #[must_use]
     pub fn age(mut self, age: Duration) -> Self {
         self.age = age;
@@ -140,10 +140,10 @@ impl HandshakeConfig {
     }
 }
 
-/// The other node, proved.
+/// The authenticated peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
-    /// Who it is.
+    /// Its identity.
     pub member: Member,
     /// Where it can be reached.
     pub addr: Addr,
@@ -160,9 +160,9 @@ pub enum Step {
     Send(Vec<u8>),
     /// Send this, if there is anything; the link is open.
     Done {
-        /// What the other side still waits for.
+        /// The last message for the peer.
         send: Option<Vec<u8>>,
-        /// Who is at the other end.
+        /// The peer.
         peer: Peer,
     },
 }
@@ -220,8 +220,8 @@ impl Handshake {
         Self { config, nonce, state: State::Listening, refusal: None, agreed: None }
     }
 
-    /// Takes the next thing the other side said. `known` answers with the highest boot known of a name; it is asked at
-    /// most once, for the name that the other side claims.
+    /// Handles the peer's next message. `known` returns the highest known boot of a name; it is called at most once,
+    /// with the name that the peer claims.
     ///
     /// # Errors
     /// The handshake failed and is over; see [`Handshake::refusal`].
@@ -234,18 +234,18 @@ impl Handshake {
         step
     }
 
-    /// After a failure: what to send before the stream is closed, if anything. It tells a stranger nothing.
+    /// The bytes to send after a failure, before closing the stream. They do not reveal the reason.
     #[must_use]
     pub fn refusal(&self) -> Option<&[u8]> {
         self.refusal.as_deref()
     }
 
-    /// What to send in place of all else once the other side has proved itself, if its name belongs to `holder`, which is reached at `addr`.
-    /// Close the stream after it. The other side, whichever it was, finds [`HandshakeError::NameTaken`] when it hands this to
-    /// [`Handshake::handle`]; a responder does that with the first frame after its own proof.
+    /// Builds the message that rejects an authenticated peer because `holder`, at `addr`, has its name. Send only this,
+    /// then close the stream. The peer's [`Handshake::handle`] returns [`HandshakeError::NameTaken`] for it; a
+    /// responder passes in the first frame after its own proof.
     ///
     /// # Errors
-    /// When the other side has not proved itself.
+    /// When the peer is not authenticated.
     pub fn name_taken(&self, holder: &Member, addr: &Addr) -> Result<Vec<u8>, HandshakeError> {
         let Some(Agreed { key, transcript, prover }) = &self.agreed else { return Err(HandshakeError::Over) };
         let beside = holding(&said::head(&self.config.versions, Sort::Taken), holder, addr);
@@ -303,7 +303,7 @@ impl Handshake {
                 Err(self.heard_taken(Prover::Initiator, peer, &transcript, said, body)?)
             }
             (State::Open { .. }, _) => Err(HandshakeError::Over),
-            (_, Sort::Hello | Sort::Proof | Sort::Taken) => Err(HandshakeError::Malformed("it is out of its turn")),
+            (_, Sort::Hello | Sort::Proof | Sort::Taken) => Err(HandshakeError::Malformed("a message is out of order")),
         }
     }
 

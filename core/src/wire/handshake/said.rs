@@ -1,4 +1,4 @@
-//! What is said in a handshake, as bytes: a fixed head that every version understands, then the body.
+//! The encoding of handshake messages: a fixed header that every version understands, then the body.
 
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
@@ -13,7 +13,7 @@ use crate::hashing::stable_hash;
 use crate::id::{Addr, Boot, Member};
 use crate::wire::{bounded, codec};
 
-/// The most bytes that anything said before a link is authenticated may have.
+/// The largest message before a link is authenticated, in bytes.
 pub const HANDSHAKE_LIMIT: usize = 4 << 10;
 
 const MAGIC: [u8; 4] = *b"PHUB";
@@ -95,14 +95,14 @@ pub(super) fn read_head<'a>(
     bytes: &'a [u8],
 ) -> Result<(u16, Sort, &'a [u8]), HandshakeError> {
     if bytes.len() > HANDSHAKE_LIMIT {
-        return Err(HandshakeError::Malformed("it says too much"));
+        return Err(HandshakeError::Malformed("a message is too large"));
     }
     let Some((magic, rest)) = bytes.split_first_chunk() else { return Err(HandshakeError::Stranger) };
     if *magic != MAGIC {
         return Err(HandshakeError::Stranger);
     }
     let Some((&[a, b, c, d, sort], body)) = rest.split_first_chunk() else {
-        return Err(HandshakeError::Malformed("its head is cut short"));
+        return Err(HandshakeError::Malformed("the header is truncated"));
     };
     let theirs = u16::from_be_bytes([a, b])..=u16::from_be_bytes([c, d]);
     let version = *ours.end().min(theirs.end());
@@ -114,12 +114,12 @@ pub(super) fn read_head<'a>(
         2 => Sort::Proof,
         3 => Sort::Taken,
         255 => Sort::Refusal,
-        _ => return Err(HandshakeError::Malformed("it is of an unknown sort")),
+        _ => return Err(HandshakeError::Malformed("unknown message type")),
     };
     Ok((version, sort, body))
 }
 
 /// The body that is the whole of `bytes`.
 pub(super) fn read<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, HandshakeError> {
-    codec::decode_body(bytes).map_err(|_| HandshakeError::Malformed("its body makes no sense"))
+    codec::decode_body(bytes).map_err(|_| HandshakeError::Malformed("the body does not decode"))
 }

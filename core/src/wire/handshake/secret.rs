@@ -12,10 +12,9 @@ use zeroize::Zeroizing;
 /// The size of hashes, proofs and nonces, in bytes.
 pub(super) const HASH: usize = 32;
 
-/// The secret that the nodes of a cluster share. Wiped from memory when dropped, never shown.
+/// The secret that the nodes of a cluster share. It is wiped from memory when dropped, and never printed.
 ///
-/// Its strength is all that a cluster without TLS has: who watches a handshake can try guesses at leisure. Make it of
-/// 32 random bytes.
+/// Use 32 random bytes: without TLS, an eavesdropper can test guesses against a handshake offline.
 #[derive(Clone)]
 pub struct Cookie(Zeroizing<Vec<u8>>);
 
@@ -45,7 +44,7 @@ impl Cookie {
         Ok(Cookie(Zeroizing::new(secret.to_vec())))
     }
 
-    /// Whether it is so short that it should be warned of: it keeps clusters apart, and nobody out.
+    /// Whether it is too short to resist guessing.
     #[must_use]
     pub fn is_weak(&self) -> bool {
         self.0.len() < Self::STRONG_LEN
