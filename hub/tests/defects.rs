@@ -1,4 +1,4 @@
-//! Defects of the original, set up as they happen there: `docs/parity.md` names them by their numbers.
+//! Defects of the original, set up as they happen there: `docs/conformance.md` names them by their numbers.
 
 use std::time::Duration;
 

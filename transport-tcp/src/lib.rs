@@ -39,7 +39,6 @@ mod guide {
         configuration = "docs/configuration.md",
         custom_strategies = "docs/custom-strategies.md",
         embedding = "docs/embedding.md",
-        first_program = "docs/first-program.md",
         flight_recorder = "docs/flight-recorder.md",
         handover = "docs/handover.md",
         hooks = "docs/hooks.md",

@@ -20,14 +20,10 @@ fn read(path: &str) -> String {
 }
 
 #[test]
-fn the_guide_shows_the_examples() {
+fn the_tutorial_shows_its_example() {
     // The pages are compiled as documentation; an example's first line is for its readers only.
-    let first = (include_str!("../examples/two_nodes.rs"), "docs/first-program.md");
-    let tutorial = (include_str!("../examples/scores.rs"), "docs/tutorial.md");
-    for (example, page) in [first, tutorial] {
-        let (_, code) = example.split_once("\n\n").unwrap();
-        assert!(read(page).contains(code), "{page} does not hold its example in transport-tcp/examples as it is");
-    }
+    let (_, code) = include_str!("../examples/scores.rs").split_once("\n\n").unwrap();
+    assert!(read("docs/tutorial.md").contains(code), "docs/tutorial.md differs from transport-tcp/examples/scores.rs");
 }
 
 #[test]
@@ -67,12 +63,12 @@ fn the_parity_table_names_tests_that_exist() {
     let mut all = String::new();
     sources(&repository(), &mut all);
     let tests = tests(&all);
-    let page = read("docs/parity.md");
+    let page = read("docs/parity.md") + &read("docs/conformance.md");
     let mut named = 0;
     for row in page.lines().filter(|line| line.starts_with("| ")) {
         let Some(last) = row.trim_end_matches('|').rsplit('|').next() else { continue };
         for name in last.split('`').skip(1).step_by(2) {
-            assert!(tests.contains(name), "docs/parity.md: there is no test {name}");
+            assert!(tests.contains(name), "docs/parity.md or conformance.md: there is no test {name}");
             named += 1;
         }
     }

@@ -1,4 +1,4 @@
-//! What the commands are told that ask a running node.
+//! Arguments of the commands that call a running node.
 
 use std::path::PathBuf;
 
@@ -11,8 +11,7 @@ pub(crate) struct ClientArgs {
     /// [default: $PROCESS_HUB_ADMIN, or else 7501]
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) admin: Option<String>,
-    /// A file with the certificate of the authority to believe where --admin is https://; the system's are believed
-    /// without it
+    /// The CA certificate to trust if --admin is https:// [default: the system's]
     #[arg(long, value_name = "FILE")]
     pub(crate) admin_ca: Option<PathBuf>,
     /// A file with the token that the node asks for [default: $PROCESS_HUB_TOKEN_FILE]
@@ -238,7 +237,7 @@ pub(crate) struct DrainArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct LeaveHubArgs {
-    /// Leave although children end by that which no other node takes
+    /// Leave even if that stops children that no other node can take
     #[arg(long)]
     pub(crate) force: bool,
     #[command(flatten)]

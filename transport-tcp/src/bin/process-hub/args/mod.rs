@@ -55,7 +55,7 @@ pub(crate) enum Command {
     Node(NodeArgs),
     /// Run a cluster on this machine for a few seconds: nodes start, join, crash and are replaced
     Demo(DemoArgs),
-    /// Say whether a node is ready: it takes part in its hubs and can be sent requests, and the next node can be restarted
+    /// Check whether a node has joined its hubs and accepts requests
     Ready(ReadyArgs),
     /// List the nodes that a node knows
     Members(ClientArgs),

@@ -18,8 +18,8 @@ pub(crate) struct NodeArgs {
     /// Where other nodes reach this one [default: where it listens]
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) advertise: Option<String>,
-    /// Where other nodes of the cluster may be: one or several, separated by commas; can be given several times. A name that stands for
-    /// several nodes, this one too, is looked up for as long as the node runs
+    /// Addresses of other nodes, separated by commas; can be given several times. A DNS name may stand for several nodes,
+    /// including this one
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     pub(crate) join: Vec<String>,
     /// A hub to join; can be given several times [default: demo]
@@ -44,15 +44,15 @@ pub(crate) struct NodeArgs {
     /// A label of the node, which children can require; can be given several times
     #[arg(long, value_name = "LABEL")]
     pub(crate) label: Vec<String>,
-    /// How long children may take to move or end when the node leaves, in seconds; whatever stops the node has to wait longer before it
-    /// kills it (Docker waits 10 s, unless told otherwise with --stop-timeout)
+    /// How long children may take to move or end when the node leaves, in seconds. The service manager must wait longer
+    /// than this (Docker's --stop-timeout defaults to 10)
     #[arg(long, value_name = "SECONDS", default_value_t = 15)]
     pub(crate) leave_timeout: u64,
-    /// How long the node goes on serving when it is told to stop, in seconds, so that callers that go by /v1/ready can turn to
-    /// others; no time at all if nobody has asked there in the last minute
+    /// How long to keep serving after a signal, in seconds, so that load balancers can switch nodes. Skipped if /v1/ready
+    /// was not polled in the last minute
     #[arg(long, value_name = "SECONDS", default_value_t = 2)]
     pub(crate) leave_delay: u64,
-    /// A directory of its own, from which the node restores the hub's children if all nodes have ended
+    /// This node's data directory, from which it restores children after all nodes have stopped
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
     /// A directory for flight records, from which `process-hub replay` repeats what the node did
