@@ -9,7 +9,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use smol_str::SmolStr;
 
+use crate::codec::{Encoding, OldArgs};
 use crate::context::Context;
+use crate::resources::Needs;
 use crate::state::State;
 
 /// A sort of child: a value with a mailbox, started and stopped by the hub, wherever in the cluster it belongs.
@@ -57,6 +59,16 @@ pub trait Child: Sized + Send + 'static {
     type Message: Serialize + DeserializeOwned + Send + 'static;
     /// What it answers.
     type Reply: Serialize + DeserializeOwned + Send + 'static;
+    /// How its arguments, messages and replies are written. The default lets these types change between releases.
+    const ENCODING: Encoding = Encoding::MessagePack;
+
+    /// Converts stored arguments that `Args` cannot read, usually by [`OldArgs::read`] with an earlier type. The stored arguments
+    /// stay as they are, so an earlier release can still start the child. With `None`, the default, the start fails on this node.
+    #[must_use]
+    fn migrate_args(old: OldArgs<'_>) -> Option<Self::Args> {
+        let _ = old;
+        None
+    }
 
     /// Brings an instance up. It serves, and can be found, as soon as this returns.
     ///
@@ -66,6 +78,11 @@ pub trait Child: Sized + Send + 'static {
 
     /// Handles one message. The reply to a cast, or to a message of its own timers, is dropped.
     fn handle(&mut self, message: Self::Message, ctx: &mut Context<Self>) -> impl Future<Output = Self::Reply> + Send;
+
+    /// The resources that this kind gets from [`Context::resource`]. A hub that lacks one of them does not start. Default: none.
+    fn needs() -> Needs {
+        Needs::default()
+    }
 
     /// Its part has changed, or it is told its part as it comes up (where the hub's redundancy says so): `ctx.role()` says
     /// the same from here on, and `ctx.token()` is a new one where it was promoted.

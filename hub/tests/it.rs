@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
+mod changed_types;
 mod cluster;
 mod defects;
 mod ends;
@@ -18,6 +19,7 @@ mod options;
 mod overflow;
 mod own_strategies;
 mod record;
+mod resources;
 mod results;
 mod runtime_free;
 mod saved;

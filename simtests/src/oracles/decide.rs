@@ -1,9 +1,9 @@
-//! The new placement protocol in shadow: L11.
+//! Homes at rest: L11.
 
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
 
-/// L11: at rest the home of a child, by the new placement protocol, grants nothing: both decide alike.
+/// L11: at rest the home of a child has nothing to grant: no decision was missed.
 #[derive(Debug)]
 pub(super) struct SameDecisions;
 
