@@ -1,4 +1,4 @@
-//! Where children end up after operators and faults, by the rules in force: the new placement protocol has nothing to add.
+//! Where children end up after operators and faults, with nothing left to grant.
 
 use std::sync::Arc;
 use std::time::Duration;

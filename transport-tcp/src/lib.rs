@@ -34,7 +34,6 @@ mod guide {
     }
     pages!(
         admin_api = "docs/admin-api.md",
-        architecture = "docs/architecture.md",
         children = "docs/children.md",
         configuration = "docs/configuration.md",
         custom_strategies = "docs/custom-strategies.md",

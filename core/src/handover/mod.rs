@@ -1,5 +1,5 @@
 //! Moves under way at this node: copies that are given away (`source`), and copies that take over (`taker`). The argument
-//! is in `docs/ALGORITHM.md`, section 9.
+//! is in `docs/ALGORITHM.md`, "Handover".
 
 mod give;
 mod line;

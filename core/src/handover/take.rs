@@ -384,8 +384,8 @@ impl Hub {
         }
         self.migrations.end_taker(sequence);
         self.registry.edit_mine(key, |row| row.state = RowState::Running);
-        let Some(row) = self.registry.record(key).and_then(Record::mine).cloned() else { return };
-        self.outbox.row(&self.registry, &key.id, &row);
+        let Some(row) = self.publish(key) else { return };
+        self.registry.succeeded_by(key, &row);
         let (hub, id, token) = (self.config.id.clone(), key.id.clone(), self.registry.token(&row));
         step.fx.push(Effect::Serve { hub, id, sequence, token });
         self.child_is_up(step, key, &row);

@@ -1,5 +1,5 @@
 //! What was seen of lives that are gone is compacted once all have seen the same, and operators forget names
-//! (`docs/ALGORITHM.md`, section 3).
+//! (`docs/ALGORITHM.md`, "Closing incarnations").
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;

@@ -1,5 +1,5 @@
 //! The names that take part in a hub, each in its newest life, and who has acknowledged what was seen of older ones: what a
-//! node must know before it may forget which starts of a gone life it has seen, one by one (`docs/ALGORITHM.md`, 3).
+//! node must know before it may forget which starts of a gone life it has seen, one by one (`docs/ALGORITHM.md`).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;

@@ -260,6 +260,11 @@ impl Hub {
         step.look_at(&key);
         let was_up = before.as_ref().is_some_and(|before| before.state == RowState::Running);
         let same = before.as_ref().is_some_and(|before| before.sequence == row.sequence);
+        if row.state == RowState::Running
+            && before.as_ref().is_some_and(|before| same && before.state == RowState::Standby)
+        {
+            self.registry.succeeded_by(&key, &row);
+        }
         let before_role = before.as_ref().map(|before| before.role);
         // It was resumed, or promoted and demoted again before that could be told.
         let renewed = before.as_ref().is_some_and(|before| (before.lineage, before.token) != (row.lineage, row.token));

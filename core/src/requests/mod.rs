@@ -1,9 +1,10 @@
 //! Starts and stops that wait for their outcome: one deadline each, exactly one answer.
 
+mod answer;
 mod call;
 pub(crate) mod calls;
 mod copies;
-pub(crate) mod start;
+mod start;
 mod stop;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};

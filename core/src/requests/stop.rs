@@ -11,7 +11,7 @@ use crate::id::{ChildId, NodeId, RequestId};
 use crate::message::Phase;
 use crate::registry::{Dot, Key, Row};
 use crate::request::{ChildFailure, Reply, StopError, StopOptions, StopOutcome};
-use crate::requests::start::{answer_rolled_back, answer_stopped};
+use crate::requests::answer::{answer_rolled_back, answer_stopped};
 use crate::requests::{Number, Open, StopRequest, StopSlot};
 
 impl Hub {

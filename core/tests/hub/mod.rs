@@ -4,3 +4,4 @@ mod any_input;
 mod cluster;
 mod embed;
 mod hostile;
+mod walks;

@@ -188,7 +188,7 @@ pub(crate) struct Census {
     pub(crate) copies: usize,
     /// Children that belong to fewer nodes than they should and could: how many, and how many it should be.
     pub(crate) lacking: Vec<(ChildId, usize, usize)>,
-    /// What the new placement protocol would grant for each child of which this node is the home.
+    /// What this node would grant for each child of which it is the home.
     pub(crate) decides: Vec<(ChildId, Vec<Grant>)>,
     /// What operators have said about nodes.
     pub(crate) steering: Steering,

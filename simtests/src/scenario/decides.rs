@@ -1,4 +1,4 @@
-//! Scripts that ask what the new placement protocol would decide.
+//! Scripts that ask what homes would decide.
 
 use std::time::Duration;
 

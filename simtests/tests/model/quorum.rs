@@ -101,7 +101,7 @@ fn of_all_graphs_at_most_one_component_holds_a_safe_quorum() {
 }
 
 /// Counting whom one can hear is no quorum: on these graphs two nodes that do not hear each other count a majority. That is
-/// why nobody counts so; see section 8 of `docs/ALGORITHM.md`.
+/// why nobody counts so; see "Quorum" in `docs/ALGORITHM.md`.
 #[test]
 fn counting_whom_one_hears_is_no_quorum_from_three_nodes_on() {
     let majority = |nodes| Partition::MajorityQuorum { initial_cluster_size: nodes, track_max_size: true };

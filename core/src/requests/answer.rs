@@ -1,0 +1,201 @@
+//! A start or a stop is answered once: when it has what it waits for, or at its deadline.
+
+use alloc::vec::Vec;
+
+use smallvec::SmallVec;
+
+use crate::effect::Effect;
+use crate::hub::{Hub, Step};
+use crate::id::RequestId;
+use crate::members::peer::Peer;
+use crate::message::Phase;
+use crate::registry::{Dot, Key};
+use crate::request::{OnFailure, Reply, StartError, StartOutcome, StartResult, StopError, StopOutcome};
+use crate::requests::{Number, Open, StopRequest, StopSlot};
+
+impl Hub {
+    /// Answers every request that has what it waits for.
+    pub(crate) fn answer_requests(&mut self, step: &mut Step<'_>) {
+        while let Some(number) = self.requests.next_touched() {
+            match self.requests.get(number) {
+                Some(Open::Start(start)) if start.is_resolved() => {
+                    let rollback = start.on_failure == OnFailure::Rollback && start.has_failed();
+                    let recorded = start.reply.is_none() || self.is_recorded(start.op);
+                    match (rollback, recorded) {
+                        (true, _) => self.roll_back(step, number),
+                        (false, true) => self.answer_start(step, number),
+                        (false, false) => self.requests.awaits_ack(number),
+                    }
+                }
+                Some(Open::Stop(stop)) if stop.is_resolved() => {
+                    if !self.is_confirmed(stop.op) {
+                        self.requests.awaits_ack(number);
+                    } else if !self.recheck_stop(number) {
+                        self.answer_stop(step, number, true);
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Whether a change of this node's survives its loss: some other member of the view, if there is one, has it;
+    /// under a quorum with leases, a quorum.
+    fn is_recorded(&self, op: u64) -> bool {
+        #[cfg(feature = "sabotage")]
+        if self.is_sabotaged(crate::config::Sabotage::AnswerAlone) {
+            return true;
+        }
+        if let Some(needed) = self.quorum.needed().filter(|_| self.quorum.is_leased()) {
+            let others = self.partners();
+            let have = others.filter(|peer| peer.heard_op() >= op).count();
+            return have + 1 >= needed as usize;
+        }
+        // What only those know that leave may be gone with them.
+        let stays = |peer: &&Peer| peer.phase == Some(Phase::Ready);
+        let some_stay = self.partners().any(|peer| stays(&peer));
+        let mut others = self.partners().filter(|peer| !some_stay || stays(peer)).peekable();
+        others.peek().is_none() || others.any(|peer| peer.heard_op() >= op)
+    }
+
+    /// Whether every other member of the view has a change of this node's.
+    pub(crate) fn is_confirmed(&self, op: u64) -> bool {
+        self.partners().all(|peer| peer.heard_op() >= op)
+    }
+
+    /// The other members of the view. Whoever takes part and was not admitted is none.
+    pub(crate) fn partners(&self) -> impl Iterator<Item = &Peer> {
+        self.peers.values().filter(|peer| peer.takes_part() && self.view.has(&peer.member))
+    }
+
+    fn answer_start(&mut self, step: &mut Step<'_>, number: Number) {
+        let Some(Open::Start(start)) = self.requests.remove(number) else { return };
+        if let Some(id) = start.reply {
+            let result = start.result(false);
+            #[cfg(feature = "sabotage")]
+            if self.is_sabotaged(crate::config::Sabotage::AnswerTwice) {
+                answer(step, id, Ok(StartOutcome::Done(result.clone())));
+            }
+            step.fx.push(Effect::Reply { id, reply: Reply::Start(Ok(StartOutcome::Done(result))) });
+        }
+    }
+
+    /// A start has failed in part and is undone in whole, in slices like any stop. Answered when none of it runs any more.
+    fn roll_back(&mut self, step: &mut Step<'_>, number: Number) {
+        let Some(Open::Start(mut start)) = self.requests.remove(number) else { return };
+        if !start.has_failed() && !self.is_recorded(start.op) {
+            start.unrecorded();
+        }
+        // One deadline for the whole request: what is not known to have ended by then is stopped all the same.
+        let deadline = start.deadline.max(step.now);
+        let undo = self.requests.insert_first(Open::Stop(StopRequest::undoing(start, deadline)));
+        if self.requests.is_undoing(undo) {
+            self.stop_slice(step, undo, self.config.slice());
+        }
+    }
+
+    pub(crate) fn await_stopped(&mut self, number: Number, key: &Key, dots: SmallVec<[Dot; 1]>) {
+        let pending = self.is_claimed(key, &dots);
+        let slot = StopSlot { id: key.id.clone(), dots, nodes: Vec::new(), failure: None, pending };
+        let Some(Open::Stop(stop)) = self.requests.get_mut(number) else { return };
+        let at = stop.push(slot);
+        self.requests.await_key(key, number, at);
+    }
+
+    /// The time of a request is over and nothing of it was done: this node has yet to know what is declared, or has more to tell
+    /// than others can take in.
+    pub(crate) fn expire_untouched(&mut self, step: &mut Step<'_>, number: Number) {
+        let (hub, open) = (self.config.id.clone(), self.open_requests());
+        let (id, reply) = match self.requests.remove(number) {
+            Some(Open::Start(start)) => {
+                let error = match self.phase {
+                    Phase::Joining => StartError::Joining(hub),
+                    Phase::Ready if self.quorum.locked => StartError::Locked(hub),
+                    Phase::Leaving => StartError::Leaving,
+                    Phase::Ready => StartError::Overloaded(open),
+                };
+                (start.reply, Reply::Start(Err(error)))
+            }
+            Some(Open::Stop(stop)) => {
+                let error = match self.phase {
+                    Phase::Joining => StopError::Joining(hub),
+                    Phase::Ready if self.quorum.locked => StopError::Locked(hub),
+                    Phase::Leaving => StopError::Leaving,
+                    Phase::Ready => StopError::Overloaded(open),
+                };
+                (stop.reply, Reply::Stop(Err(error)))
+            }
+            None => return,
+        };
+        if let Some(id) = id {
+            step.fx.push(Effect::Reply { id, reply });
+        }
+    }
+
+    /// What was not looked at of a request that is answered is done all the same, unless this node goes, or is locked: by the time that it
+    /// serves again a child may be declared anew that a stop was not for. Whatever undoes a start names it, and is always done.
+    fn leave_rest(&mut self, number: Number) {
+        if self.requests.is_undoing(number) || (self.phase != Phase::Leaving && !self.quorum.locked) {
+            self.requests.leave_rest(number);
+        }
+    }
+
+    pub(crate) fn expire_requests(&mut self, step: &mut Step<'_>) {
+        for _ in 0..self.config.slice() {
+            let Some(number) = self.requests.next_expired(step.now) else { break };
+            if self.requests.is_rest(number) && (!self.quorum.locked || self.requests.is_undoing(number)) {
+                // Its caller was answered, and the rest is done without a deadline.
+                self.requests.put_off(number, step.now + core::time::Duration::from_secs(1));
+            } else {
+                self.expire_request(step, number);
+            }
+        }
+    }
+
+    /// A request's time is over: answered as it stands.
+    pub(crate) fn expire_request(&mut self, step: &mut Step<'_>, number: Number) {
+        match self.requests.get(number) {
+            Some(open) if open.is_untouched() => self.expire_untouched(step, number),
+            Some(Open::Start(start)) if start.checked.is_none() && start.on_failure == OnFailure::Rollback => {
+                if start.is_resolved() && !start.has_failed() && self.is_recorded(start.op) {
+                    // All that it waited for has come in this very step.
+                    self.answer_start(step, number);
+                } else {
+                    self.roll_back(step, number);
+                }
+            }
+            Some(Open::Start(start)) => {
+                let recorded = self.is_recorded(start.op);
+                self.leave_rest(number);
+                if let Some(Open::Start(start)) = self.requests.get_mut(number)
+                    && !recorded
+                {
+                    start.unrecorded();
+                }
+                self.answer_start(step, number);
+            }
+            Some(Open::Stop(stop)) => {
+                let confirmed = self.is_confirmed(stop.op);
+                self.leave_rest(number);
+                // A claim may have come up after the last one had gone.
+                self.recheck_stop(number);
+                self.answer_stop(step, number, confirmed);
+            }
+            None => {}
+        }
+    }
+}
+
+pub(super) fn answer(step: &mut Step<'_>, id: RequestId, outcome: Result<StartOutcome, StartError>) {
+    step.fx.push(Effect::Reply { id, reply: Reply::Start(outcome) });
+}
+
+/// Answers the caller whose start was undone.
+pub(crate) fn answer_rolled_back(step: &mut Step<'_>, id: RequestId, result: StartResult) {
+    answer(step, id, Ok(StartOutcome::Done(result)));
+}
+
+/// Answers the caller of a stop.
+pub(crate) fn answer_stopped(step: &mut Step<'_>, id: RequestId, outcome: StopOutcome) {
+    step.fx.push(Effect::Reply { id, reply: Reply::Stop(Ok(outcome)) });
+}

@@ -1,0 +1,39 @@
+//! The walks of `docs/architecture.md` are true: each function is where it is said to be, and leads to the next.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+fn read(path: &str) -> String {
+    std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).expect(path)
+}
+
+fn body(file: &str, method: &str) -> String {
+    let source = read(&format!("src/{file}"));
+    let (_, rest) = source.split_once(&format!("fn {method}(")).unwrap_or_else(|| panic!("{file} has no {method}"));
+    rest.split("\n    }").next().unwrap().to_owned()
+}
+
+#[test]
+fn each_walk_leads_through_at_most_five_files_and_never_back() {
+    let page = read("../docs/architecture.md");
+    let walks: Vec<&str> = page.split("\n### ").skip(1).collect();
+    assert_eq!(walks.len(), 4);
+    for walk in walks {
+        let (mut files, mut caller) = (BTreeSet::new(), None);
+        for station in walk.lines().filter(|line| line.starts_with(|first: char| first.is_ascii_digit())) {
+            let (names, words) = station.split_once(": ").unwrap();
+            let mut names = names.split('`').skip(1).step_by(2);
+            let file = names.next().unwrap();
+            assert!(files.insert(file), "back in {file}");
+            if words.starts_with("later") {
+                caller = None;
+            }
+            for method in names {
+                let calls = |caller: String| caller.contains(&format!("self.{method}("));
+                assert!(caller.replace(body(file, method)).is_none_or(calls), "{method} is not called there");
+            }
+        }
+        assert!((3..=5).contains(&files.len()), "{files:?}");
+        assert!(caller.is_some_and(|last| last.contains("Effect::")), "no effect at the end of {files:?}");
+    }
+}
