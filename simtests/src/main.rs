@@ -13,6 +13,14 @@ use process_hub_simtests::{
 };
 use process_hub_viewer::About;
 
+/// In place of the standard one, which panics once a reader such as `head` has had enough. The exit status still tells the outcome.
+macro_rules! println {
+    ($($what:tt)*) => {{
+        use std::io::Write as _;
+        let _ = writeln!(std::io::stdout(), $($what)*);
+    }};
+}
+
 /// A simulation allocates all the time: this takes a tenth off a sweep.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

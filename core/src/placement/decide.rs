@@ -54,6 +54,8 @@ pub(super) struct How {
     pub(super) one_active: bool,
     /// A new copy waits for no other to end.
     pub(super) autonomous: bool,
+    /// Each instance is to have a higher token than those before it.
+    pub(super) leased: bool,
 }
 
 /// The next grants for a declared child, at most one a member; none once all is as wanted.
@@ -90,7 +92,12 @@ impl<'a> Child<'a> {
         self.end(serving.into_iter().skip(placed + replaced), why);
         self.end(self.misplaced(Starting), self.why());
 
-        let taken = if self.how.autonomous { 0 } else { self.claims.len() - replaced };
+        let taken = match (self.how.autonomous, self.how.leased) {
+            (false, _) => self.claims.len() - replaced,
+            // A copy that is starting may have yet to be handed its token.
+            (true, true) => placed + self.claims.iter().filter(|claim| claim.stamp.state == Starting).count(),
+            (true, false) => 0,
+        };
         let act = if replaced > 0 { Act::Replace } else { Act::Run };
         for node in self.free().into_iter().take(wanted.saturating_sub(taken)) {
             self.grant(node, act.clone());

@@ -31,7 +31,7 @@ impl Hub {
     /// Decides about a child of which this node is the home. Sends the grants to others, and returns that to itself.
     pub(super) fn direct(&mut self, step: &mut Step<'_>, key: &Key) -> Option<Act> {
         let mut decision = self.decision(key);
-        if self.config.migration == Migration::Autonomous {
+        if self.acts_alone() {
             // Members start and end their copies unasked.
             decision.grants.retain(|grant| matches!(grant.act, Act::Promote | Act::Demote));
         } else if let Some(node) = decision.knows_more.as_ref().filter(|_| self.view.is_complete()) {
@@ -77,7 +77,7 @@ impl Hub {
     }
 
     /// H4: no other member can have been granted the child, although the view is not complete.
-    pub(super) fn has_continuity(&self, key: &Key) -> bool {
+    pub(crate) fn has_continuity(&self, key: &Key) -> bool {
         self.view.was_home_all_along(key.hash) && !self.may_run_unseen(key)
     }
 
@@ -91,7 +91,7 @@ impl Hub {
             && self.placement.grants.against(key, decision.start, &decision.grants).is_empty()
     }
 
-    fn may_decide(&self, key: &Key) -> bool {
+    pub(crate) fn may_decide(&self, key: &Key) -> bool {
         self.view.is_complete() && self.view.is_home(key.hash) && !self.quorum.locked
     }
 
@@ -148,6 +148,7 @@ impl Hub {
             hands_over: way.hands_over,
             merges: self.config.partition == Partition::Divergence,
             one_active: self.config.redundancy.model() == Model::ActivePassive,
+            leased: self.config.partition.is_leased(),
             autonomous: self.config.migration == Migration::Autonomous,
         }
     }

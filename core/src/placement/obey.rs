@@ -36,7 +36,13 @@ impl Hub {
         (self.view.is_complete() && Some(grant.start) == winner).then(|| grant.act.clone())
     }
 
-    /// Under `Autonomous` a node starts and ends its copies by its own view.
+    /// Under `Autonomous` a node starts and ends its copies by its own view. With leases it does not: tokens grow only if one home
+    /// orders the starts.
+    pub(crate) fn acts_alone(&self) -> bool {
+        self.config.migration == Migration::Autonomous && !self.config.partition.is_leased()
+    }
+
+    /// What a node that acts alone does about a child.
     pub(super) fn unasked(&mut self, key: &Key) -> Option<Act> {
         let owns = self.owns(key);
         let mine = self.registry.record(key)?.mine().is_some();
@@ -47,10 +53,9 @@ impl Hub {
         if owns == mine {
             return None;
         }
-        // A pause needs the rows of all, and leases promise that one side serves.
-        let is_sure = !self.is_paused() && (!self.config.partition.is_leased() || self.has_continuity(key));
         match self.decision(key).act_of(&self.me.node) {
-            Some(Act::Run) if is_sure || self.view.is_complete() => Some(Act::Run),
+            // What stays for a pause is known only with the rows of all.
+            Some(Act::Run) if !self.is_paused() || self.view.is_complete() => Some(Act::Run),
             Some(Act::End(why)) if !self.awaits_balancer(key) => Some(Act::End(why)),
             _ => {
                 self.work.stay(key);

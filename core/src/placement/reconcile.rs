@@ -3,7 +3,7 @@
 
 use alloc::vec::Vec;
 
-use crate::config::{Migration, limits};
+use crate::config::limits;
 use crate::handover::Room;
 use crate::hub::work::{Job, Pass};
 use crate::hub::{Hub, Step};
@@ -29,7 +29,7 @@ impl Hub {
 
         let is_home = self.view.is_home(key.hash);
         let mut act = if is_home { self.direct(step, key) } else { self.granted(key, winner, mine.as_ref()) };
-        if self.config.migration == Migration::Autonomous {
+        if self.acts_alone() {
             act = self.unasked(key).or(act);
         } else if !is_home && self.is_redistributing() {
             // The hooks that end a redistribution come after those of the children that it moves.
@@ -49,7 +49,7 @@ impl Hub {
         record.mine().is_some()
             || self.view.is_or_was_home(key.hash)
             || self.placement.grants.received(key).is_some()
-            || self.config.migration == Migration::Autonomous
+            || self.acts_alone()
     }
 
     /// Looks at children that have waited for room to move.

@@ -35,7 +35,18 @@ impl Hub {
 
     /// To give a claim up is always safe: the home grants the child again.
     fn may_keep_claim(&self, key: &Key) -> bool {
-        !self.quorum.locked && self.owns(key) && !self.is_crowded(key)
+        !self.quorum.locked && self.owns(key) && !self.is_crowded(key) && !self.may_race_for_token(key)
+    }
+
+    /// Whether a home may be starting a second copy that serves, where leases promise that the later copy has the higher token.
+    fn may_race_for_token(&self, key: &Key) -> bool {
+        let way = self.way(key);
+        let overlaps = way.hot && !way.hands_over || self.config.migration == Migration::Autonomous;
+        overlaps
+            && self.quorum.is_leased()
+            && self.view.copies() == 1
+            && !self.may_decide(key)
+            && !self.has_continuity(key)
     }
 
     /// Whether other members claim as many copies as are wanted, as they may after a partition.

@@ -2,7 +2,6 @@
 
 use alloc::vec::Vec;
 
-use crate::config::Migration;
 use crate::effect::Effect;
 use crate::hook::{HookEvent, TopologyChange};
 use crate::hub::work::Job;
@@ -69,7 +68,7 @@ impl Hub {
             // From here on it is looked whether more comes.
             let _ = peer.lists_on();
         }
-        if self.config.migration == Migration::Autonomous {
+        if self.acts_alone() {
             // Nobody is waited for.
             let ranges = self.view.moved_since(&ring, &self.registry.children(self.config.few()));
             self.work.add_ranges(ranges, Job::Reconcile);

@@ -12,7 +12,8 @@ use crate::message::{Attributes, Phase};
 use crate::placement::targets::{Wanted, targets};
 use crate::view::{Members, Seat};
 
-const COLD: How = How { hot: false, hands_over: false, merges: true, one_active: false, autonomous: false };
+const COLD: How =
+    How { hot: false, hands_over: false, merges: true, one_active: false, autonomous: false, leased: false };
 const HOT: How = How { hot: true, ..COLD };
 const COLD_STATE: How = How { hands_over: true, ..COLD };
 const HOT_STATE: How = How { hands_over: true, ..HOT };
@@ -98,6 +99,16 @@ fn a_hot_swap_ends_a_copy_when_its_replacement_serves() {
             ("a:serves b:serves", "b", "a End(Moved)"),
             ("a:serves b:serves", "c", "a End(Moved)"),
         ],
+    );
+}
+
+#[test]
+fn an_autonomous_start_waits_only_for_the_order_of_tokens() {
+    let autonomous = How { autonomous: true, ..COLD };
+    check(autonomous, &[("a:starts", "b", "a End(Moved), b Run")]);
+    check(
+        How { leased: true, ..autonomous },
+        &[("a:serves", "b", "a End(Moved), b Run"), ("a:starts", "b", "a End(Moved)")],
     );
 }
 
