@@ -1,5 +1,5 @@
-//! Runs whose traces are written down, so that whoever changes what nodes do sees it, and a machine, a compiler or a level
-//! of optimisation on which they do something else is found out.
+//! The traces of a fixed set of runs. Two machines, compilers or levels of optimisation must give the same ones, and so must a
+//! change that is to leave behaviour as it is.
 
 use std::fmt::Write as _;
 

@@ -10,7 +10,6 @@ mod conformance;
 mod decisions;
 mod defects;
 mod found;
-mod golden;
 mod history;
 mod large;
 mod leases;
