@@ -11,7 +11,7 @@ use crate::config::limits;
 use crate::effect::Effect;
 use crate::hub::Hub;
 use crate::hub::Step;
-use crate::id::{ChildId, Member, NodeId, RequestId};
+use crate::id::{ChildId, Member, NodeId, Pid, RequestId};
 use crate::input::{CallKey, Queued};
 use crate::message::{HubMessage, Phase, RowState};
 use crate::registry::{Key, ME, Row};
@@ -58,8 +58,19 @@ impl Hub {
             return Self::answer_call(step, &call, Err(CallError::Overloaded(child)));
         }
         let number = self.calls.number();
+        let driver = call.pid.as_ref().filter(|pid| reply && pid.sequence == Pid::DRIVER).map(Pid::member);
         self.calls.insert(number, call);
-        self.dispatch(step, number);
+        match driver.filter(|to| self.peers.get(&to.node).is_some_and(|peer| peer.member == *to && !peer.held)) {
+            Some(to) => self.call_driver(step, &to, number),
+            None => self.dispatch(step, number),
+        }
+    }
+
+    fn call_driver(&mut self, step: &mut Step<'_>, to: &Member, number: u64) {
+        let Some(call) = self.calls.get_mut(number) else { return };
+        let (id, sequence, payload) = (call.key.id.clone(), Pid::DRIVER, call.payload.clone());
+        call.send(Sent { to: to.clone(), sequence, token: 0 });
+        self.send(step, to, HubMessage::Call { number, id, sequence, reply: true, payload });
     }
 
     /// Hands a message to the copy that serves, or lets it wait for one.

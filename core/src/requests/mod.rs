@@ -3,6 +3,7 @@
 mod call;
 pub(crate) mod calls;
 pub(crate) mod start;
+mod starter;
 mod stop;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
