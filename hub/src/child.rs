@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::future::Future;
+use std::time::Duration;
 
 use process_hub_core::StopReason;
 use process_hub_core::spec::Role;
@@ -91,6 +92,10 @@ pub trait Child: Sized + Send + 'static {
         async {}
     }
 
+    /// How long a handover waits for the replies of [`Context::reply_later`], up to half of the migration's query timeout. Timers
+    /// and the results of tasks are handled meanwhile; new messages wait for the successor.
+    const REPLY_GRACE: Duration = Duration::from_secs(1);
+
     /// Another copy of the child is about to take its place: says what that one is to go on from. After this call it
     /// handles nothing more, neither messages nor its timers: messages that wait, and those that come, follow to the
     /// successor. Called only where the hub's migration hands states over. Default: it has no state to hand over, and its
@@ -139,6 +144,22 @@ pub trait Child: Sized + Send + 'static {
         let _ = (cause, ctx);
         async {}
     }
+}
+
+/// Why an instance starts, as far as its node has seen the child's history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum StartCause {
+    /// It replaces no instance: the child was just started, or gets one more replica.
+    New,
+    /// The previous instance ran on this node and has ended.
+    Restarted,
+    /// The node of the previous instance was lost. That instance had no chance to save anything.
+    TakenOver,
+    /// The child moves here from a node that is alive or has left in order.
+    Moved,
+    /// The child existed before this node joined, and this node has seen no instance of it: as after a restart from disk.
+    Recovered,
 }
 
 /// Why an instance ends.

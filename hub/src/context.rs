@@ -10,9 +10,11 @@ use process_hub_core::Time;
 use process_hub_core::id::{ChildId, Pid, Token};
 use process_hub_core::spec::{ChildSpec, Metadata, Role};
 
-use crate::child::{Child, ChildError, StopCause};
+use crate::child::{Child, ChildError, StartCause, StopCause};
 use crate::handle::Hub;
-use crate::instance::timers::{TimerKey, Timers};
+use crate::instance::background::{Background, Event, SelfSender, Tasks};
+use crate::instance::reply::{Deferred, Responder};
+use crate::instance::timers::TimerKey;
 use crate::resources::MissingResource;
 
 /// A child's view of itself and its hub, handed to every callback.
@@ -22,14 +24,22 @@ pub struct Context<C: Child> {
     sequence: u64,
     token: Token,
     role: Role,
+    cause: StartCause,
     end: Option<Box<StopCause>>,
-    // Most children have no timers, so they pay a pointer for them.
-    timers: Option<Box<Timers<C::Message>>>,
+    // Most children have none, so they pay a pointer for it.
+    pub(crate) background: Option<Box<Background<C>>>,
 }
 
 impl<C: Child> Context<C> {
-    pub(crate) fn new(hub: Hub, spec: Arc<ChildSpec>, sequence: u64, token: Token, role: Role) -> Self {
-        Self { spec, hub, sequence, token, role, end: None, timers: None }
+    pub(crate) fn new(
+        hub: Hub,
+        spec: Arc<ChildSpec>,
+        sequence: u64,
+        token: Token,
+        role: Role,
+        cause: StartCause,
+    ) -> Self {
+        Self { spec, hub, sequence, token, role, cause, end: None, background: None }
     }
 
     /// The child's name.
@@ -70,6 +80,12 @@ impl<C: Child> Context<C> {
         self.role
     }
 
+    /// Why this instance was started.
+    #[must_use]
+    pub fn start_cause(&self) -> StartCause {
+        self.cause
+    }
+
     /// The hub it lives in, on this node: to look up and call other children. A child that *calls itself* waits for
     /// its own mailbox and gets a timeout.
     #[must_use]
@@ -92,7 +108,7 @@ impl<C: Child> Context<C> {
     }
 
     /// Waits. No message is handled meanwhile: to be called back instead, use [`Context::send_after`].
-    pub fn sleep(&self, span: Duration) -> impl Future<Output = ()> + Send + 'static {
+    pub fn sleep(&self, span: Duration) -> impl Future<Output = ()> + Send + 'static + use<C> {
         let runtime = self.hub.runtime();
         runtime.sleep_until(runtime.now() + span)
     }
@@ -100,22 +116,85 @@ impl<C: Child> Context<C> {
     /// Has `message` handled when `span` has passed. Timers end with the instance.
     pub fn send_after(&mut self, span: Duration, message: C::Message) -> TimerKey {
         let at = self.now() + span;
-        self.timers.get_or_insert_default().once(at, message)
+        self.background.get_or_insert_default().timers.once(at, Event::Message(message))
     }
 
     /// Has a message made and handled whenever `period` has passed, first after one period. Periods missed because
     /// the child was busy are skipped. A period below 1 ms counts as 1 ms.
-    pub fn interval(&mut self, period: Duration, make: impl FnMut() -> C::Message + Send + 'static) -> TimerKey {
+    pub fn interval(&mut self, period: Duration, mut make: impl FnMut() -> C::Message + Send + 'static) -> TimerKey {
+        self.every(period, move || Event::Message(make()))
+    }
+
+    /// [`Context::send_after`] with a closure on the child in place of a message: nothing is encoded, and nobody else can send it.
+    pub fn run_after(&mut self, span: Duration, run: impl FnOnce(&mut C, &mut Self) + Send + 'static) -> TimerKey {
+        let at = self.now() + span;
+        self.background.get_or_insert_default().timers.once(at, Event::Run(Box::new(run)))
+    }
+
+    /// [`Context::interval`] with a closure on the child in place of a message.
+    pub fn run_every(
+        &mut self,
+        period: Duration,
+        run: impl Fn(&mut C, &mut Self) + Clone + Send + 'static,
+    ) -> TimerKey {
+        self.every(period, move || Event::Run(Box::new(run.clone())))
+    }
+
+    fn every(&mut self, period: Duration, make: impl FnMut() -> Event<C> + Send + 'static) -> TimerKey {
         let period = period.max(Duration::from_millis(1));
         let now = self.now();
-        self.timers.get_or_insert_default().every(now, period, Box::new(make))
+        self.background.get_or_insert_default().timers.every(now, period, Box::new(make))
     }
 
     /// Ends a timer; does nothing if it is over.
     pub fn cancel(&mut self, timer: TimerKey) {
-        if let Some(timers) = &mut self.timers {
-            timers.cancel(timer);
+        if let Some(background) = &mut self.background {
+            background.timers.cancel(timer);
         }
+    }
+
+    /// Runs `work` as a task of the hub's runtime, then runs `then` on the child with its result, between two messages. Results
+    /// arrive in the order in which their tasks finish.
+    ///
+    /// The task is dropped when the instance ends, before the hub learns of that end. A panic in it fails the instance.
+    pub fn spawn<T: Send + 'static>(
+        &mut self,
+        work: impl Future<Output = T> + Send + 'static,
+        then: impl FnOnce(&mut C, T, &mut Self) + Send + 'static,
+    ) {
+        self.spawn_event(async {
+            let result = work.await;
+            Event::Run(Box::new(|child, ctx| then(child, result, ctx)))
+        });
+    }
+
+    /// [`Context::spawn`] for a task whose result is a message for [`Child::handle`]. The message is not encoded.
+    pub fn spawn_message(&mut self, work: impl Future<Output = C::Message> + Send + 'static) {
+        self.spawn_event(async { Event::Message(work.await) });
+    }
+
+    fn spawn_event(&mut self, work: impl Future<Output = Event<C>> + Send + 'static) {
+        let task = self.tasks().task(work);
+        self.hub.runtime().spawn(task);
+    }
+
+    /// A sender of closures to this instance, for a task with many results, such as the reader of a socket.
+    pub fn self_sender(&mut self) -> SelfSender<C> {
+        self.tasks().sender()
+    }
+
+    fn tasks(&mut self) -> &Tasks<C> {
+        let capacity = self.hub.shared().node.mailbox_capacity;
+        self.background.get_or_insert_default().tasks.get_or_insert_with(|| Tasks::new(capacity))
+    }
+
+    /// Takes over the reply to the call that [`Child::handle`] is handling: the value that `handle` returns is dropped, and the
+    /// caller waits for the responder while the child handles other messages. See also [`Child::REPLY_GRACE`].
+    ///
+    /// Outside a call the responder does nothing. Of two responders for one call, the second counts.
+    pub fn reply_later(&mut self) -> Responder<C::Reply> {
+        let deferred = &mut self.background.get_or_insert_default().deferred;
+        deferred.get_or_insert_with(|| Arc::new(Deferred::new(self.hub.clone(), self.sequence))).responder()
     }
 
     /// Ends this instance after the present callback: it is done. A permanent child is started again, another is
@@ -147,15 +226,18 @@ impl<C: Child> Context<C> {
         self.token = token;
     }
 
-    /// Whether it ever had a timer.
-    pub(crate) fn has_timers(&self) -> bool {
-        self.timers.is_some()
+    pub(crate) fn deferred(&self) -> Option<&Deferred<C>> {
+        self.background.as_ref()?.deferred.as_deref()
     }
 
-    /// The message of a timer whose time has come.
-    pub(crate) fn poll_timers(&mut self, cx: &mut task::Context<'_>) -> Poll<C::Message> {
-        match &mut self.timers {
-            Some(timers) => timers.poll_due(self.hub.runtime(), cx),
+    pub(crate) fn tasks_ended(&self) -> Option<impl Future<Output = ()> + Send + use<C>> {
+        self.background.as_ref()?.tasks.as_ref()?.ended()
+    }
+
+    /// A timer that is due, or the result of a task.
+    pub(crate) fn poll_event(&mut self, cx: &mut task::Context<'_>) -> Poll<Event<C>> {
+        match &mut self.background {
+            Some(background) => background.poll_event(self.hub.runtime(), cx),
             None => Poll::Pending,
         }
     }

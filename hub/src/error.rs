@@ -4,7 +4,7 @@ use std::{fmt, io};
 
 use process_hub_core::LastCopies;
 use process_hub_core::config::ConfigError;
-use process_hub_core::id::{Addr, HubId, IdError, Kind, NodeId};
+use process_hub_core::id::{Addr, ChildId, HubId, IdError, Kind, NodeId};
 use process_hub_core::request;
 use process_hub_core::steering;
 use process_hub_core::wire::CookieError;
@@ -179,6 +179,42 @@ pub enum CallError {
     #[error(transparent)]
     Codec(#[from] CodecError),
     /// The node was shut down.
+    #[error(transparent)]
+    Closed(#[from] Closed),
+}
+
+/// [`Hub::get_or_start`](crate::Hub::get_or_start) has no running child to return.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum GetOrStartError {
+    /// The name or the arguments are invalid. Nothing changed.
+    #[error(transparent)]
+    Spec(#[from] SpecError),
+    /// The name belongs to a child of another kind. Nothing changed.
+    #[error("child `{id}` is of kind `{found}`, not `{expected}`: use another name, or that kind")]
+    OtherKind {
+        /// The child.
+        id: ChildId,
+        /// Its kind.
+        found: Kind,
+        /// The kind that the caller named.
+        expected: &'static str,
+    },
+    /// The hub rejected the start, or the child's own `start` failed.
+    #[error("child `{id}` could not be started: {reason}")]
+    Failed {
+        /// The child.
+        id: ChildId,
+        /// Why.
+        reason: String,
+    },
+    /// The child did not run in time. It may be declared, and come up later.
+    #[error("child `{0}` did not come up in time: try again, or ask `explain` why")]
+    Timeout(ChildId),
+    /// The hub has no quorum. The child may be declared.
+    #[error("hub `{0}` is locked: it has lost its quorum; try again when enough nodes are back")]
+    Locked(HubId),
+    /// The node was shut down or has left the hub. The child may be declared.
     #[error(transparent)]
     Closed(#[from] Closed),
 }

@@ -18,6 +18,7 @@ mod child;
 mod codec;
 mod contain;
 mod context;
+mod direct;
 mod driver;
 mod error;
 mod events;
@@ -25,6 +26,7 @@ mod handle;
 mod hooks;
 mod instance;
 mod kinds;
+mod messages;
 mod options;
 pub mod record;
 mod resources;
@@ -41,22 +43,26 @@ mod transport;
 mod trouble;
 mod view;
 
-pub use child::{Child, ChildError, StopCause};
+pub use child::{Child, ChildError, StartCause, StopCause};
 pub use codec::{CodecError, Encoding, OldArgs};
 pub use context::Context;
-pub use driver::start;
+pub use driver::{OnBlocked, start};
 #[cfg(feature = "json")]
 pub use error::JsonError;
 pub use error::{
-    CallError, Closed, LeaveError, LeaveHubError, NodeFailure, OpenHubError, ResetError, SpecError, StartError,
-    StartNodeError, SteerError, StopError,
+    CallError, Closed, GetOrStartError, LeaveError, LeaveHubError, NodeFailure, OpenHubError, ResetError, SpecError,
+    StartError, StartNodeError, SteerError, StopError,
 };
 pub use events::{Events, HubEvent};
 pub use handle::{
-    ChildList, ChildLookup, Hub, HubBuilder, ListScope, NodeHandle, Pending, StartChildren, StopChildren, WatchMembers,
+    ChildList, ChildLookup, ChildRef, Hub, HubBuilder, ListScope, NodeHandle, Pending, StartChildren, StopChildren,
+    WatchMembers,
 };
 pub use hooks::{HandlerInfo, HookError, HookHandler};
+pub use instance::background::{InstanceEnded, SelfSender};
+pub use instance::reply::Responder;
 pub use instance::timers::TimerKey;
+pub use messages::MessageFor;
 pub use options::{LinkLimits, NodeOptions};
 pub use resources::{MissingResource, Needs};
 pub use runtime::Runtime;
@@ -70,3 +76,24 @@ pub use trouble::Trouble;
 pub use process_hub_core as core;
 pub use process_hub_core::NotReady;
 pub use process_hub_core::wire::{Cookie, CookieError};
+
+pub use process_hub_core::StopReason;
+pub use process_hub_core::config::{Distribution, HubConfig, Migration, Partition, Redundancy, Synchronization};
+pub use process_hub_core::id::{ChildId, HubId, IdError, NodeId, Pid, Token};
+pub use process_hub_core::request::{ChildFailure, Failure, Target};
+pub use process_hub_core::spec::{ChildSpec, MetaValue, Metadata, Restart, Role};
+
+// What the `Refused` variants of this crate's errors hold, under names that differ from those errors.
+pub use process_hub_core::request::{
+    CallError as CallRefusal, LeaveHubError as LeaveHubRefusal, ResetError as ResetRefusal, StartError as StartRefusal,
+    StopError as StopRefusal,
+};
+pub use process_hub_core::steering::SteerError as SteerRefusal;
+
+/// What most programs need, for `use process_hub::prelude::*`. Unlike a glob of the crate's root, it does not hide Rust's `core`.
+pub mod prelude {
+    pub use crate::{
+        CallError, CallRefusal, Child, ChildError, ChildId, ChildRef, ChildSpec, Context, Hub, HubConfig, HubId,
+        Migration, Needs, Responder, SpecExt, StartCause, State, StopCause,
+    };
+}

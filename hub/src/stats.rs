@@ -77,6 +77,8 @@ counters! {
     children_ended,
     /// Panics of children, in whatever of theirs.
     children_panicked,
+    /// Instances that still ran after their time to stop, because they blocked their thread.
+    children_blocked,
     /// Messages refused because a mailbox was full.
     mailbox_full,
     /// Handlers of hooks that panicked, took too long, or answered nonsense.

@@ -1,8 +1,7 @@
 //! A hub without a driver, for the tests of the parts around one.
 
-#[path = "../tests/support/runtime.rs"]
-#[allow(unreachable_pub, dead_code, reason = "the integration tests that share it use all of it")]
-mod runtime;
+#[path = "../tests/support/mod.rs"]
+pub(crate) mod support;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -15,8 +14,8 @@ use process_hub_core::{ChildEvent, StopReason};
 use smol_str::SmolStr;
 use tokio::sync::{broadcast, mpsc, watch};
 
-pub(crate) use self::runtime::TestRuntime;
-use crate::child::Child;
+pub(crate) use self::support::TestRuntime;
+use crate::child::{Child, StartCause};
 use crate::driver::ChildReport;
 use crate::handle::{Command, Hub, HubShared, NodeShared};
 use crate::hooks::Hooks;
@@ -71,6 +70,10 @@ impl Alone {
             view: ReadView::new(7, node.member.clone()),
             node,
             kinds: Kinds::default(),
+            routes: crate::direct::Routes::new(7),
+            watchdog: Default::default(),
+            direct: true,
+            on_blocked: Default::default(),
             resources: Default::default(),
             events: broadcast::channel(8).0,
             hooks: Hooks::default(),
@@ -95,7 +98,7 @@ impl Alone {
         let spec = Arc::new(ChildSpec::of::<C>("c1", args).unwrap());
         let mailbox = Arc::new(Mailbox::default());
         let (hub, token, role) = (self.hub.clone(), token(1), Role::Active);
-        let job = Job { hub, spec, sequence, token, role, mailbox: mailbox.clone(), standby };
+        let job = Job { hub, spec, sequence, token, role, mailbox: mailbox.clone(), standby, cause: StartCause::New };
         TestRuntime::current().spawn(crate::instance::run::<C>(job));
         mailbox
     }
@@ -104,7 +107,16 @@ impl Alone {
     pub(crate) fn size<C: Child>(&self, args: C::Args) -> usize {
         let spec = Arc::new(ChildSpec::of::<C>("c1", args).unwrap());
         let (hub, mailbox) = (self.hub.clone(), Arc::new(Mailbox::default()));
-        let job = Job { hub, spec, sequence: 1, token: token(1), role: Role::Active, mailbox, standby: false };
+        let job = Job {
+            hub,
+            spec,
+            sequence: 1,
+            token: token(1),
+            role: Role::Active,
+            mailbox,
+            standby: false,
+            cause: StartCause::New,
+        };
         size_of_val(&crate::instance::run::<C>(job)) + size_of::<Mailbox>()
     }
 

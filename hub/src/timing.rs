@@ -1,8 +1,8 @@
 //! How long things take, for the recorder of the `metrics` crate. Without the feature of that name there is nothing here to keep or to do.
 
-use std::future::Future;
 use std::time::Duration;
 
+use process_hub_core::Time;
 use process_hub_core::id::{HubId, NodeId};
 
 use crate::runtime::AnyRuntime;
@@ -32,18 +32,11 @@ impl Timing {
     }
 
     /// A call, from its sending to its reply.
-    pub(crate) async fn call<T, E>(
-        &self,
-        runtime: &AnyRuntime,
-        call: impl Future<Output = Result<T, E>>,
-    ) -> Result<T, E> {
-        let began = runtime.now();
-        let result = call.await;
+    pub(crate) fn called(&self, runtime: &AnyRuntime, began: Time, succeeded: bool) {
         self.calls.record(runtime.now().since(began));
-        if result.is_err() {
+        if !succeeded {
             self.failed_calls.increment(1);
         }
-        result
     }
 
     /// For how long a child stood still while its state was taken elsewhere.
@@ -63,9 +56,7 @@ impl Timing {
         Self {}
     }
 
-    pub(crate) fn call<F: Future>(&self, _: &AnyRuntime, call: F) -> F {
-        call
-    }
+    pub(crate) fn called(&self, _: &AnyRuntime, _: Time, _: bool) {}
 
     pub(crate) fn paused(&self, _: Duration) {}
 

@@ -56,6 +56,8 @@ struct Placed {
     role: Role,
     /// It runs there no more, and no other copy has taken its place yet. Readers do not see it.
     gone: bool,
+    /// It belongs to an earlier start of this name, so it is no predecessor.
+    former: bool,
 }
 
 /// A member as rows refer to it. Once dead it stays dead: a member that returns gets a new one.
@@ -120,6 +122,7 @@ impl ReadView {
             (Some(old), Some(mut new)) => {
                 let wanted = self.wanted.load(Ordering::Relaxed);
                 let before = old.left_by(&new, &self.local, wanted);
+                new.mark_former(old);
                 new.remember(old, wanted);
                 *old = new;
                 return before;
@@ -145,7 +148,16 @@ impl ReadView {
         let Some(row) = shard.find_mut(hash, |row| row.id == *id) else { return };
         if row.placed.len() < self.wanted.load(Ordering::Relaxed) && !row.is_on(&pid.node) {
             let (sequence, role) = (pid.sequence, Role::Active);
-            row.placed.push(Placed { member, sequence, counter: 0, issuer: None, lineage: 0, role, gone: true });
+            row.placed.push(Placed {
+                member,
+                sequence,
+                counter: 0,
+                issuer: None,
+                lineage: 0,
+                role,
+                gone: true,
+                former: false,
+            });
         }
     }
 
@@ -178,7 +190,16 @@ impl ReadView {
         let issuer = Member { node: token.node, boot: token.boot };
         let member = self.cell(pid.member());
         let issuer = (issuer != member.member).then(|| Box::new(issuer));
-        Placed { member, sequence, counter: token.counter, issuer, lineage: token.lineage, role, gone: false }
+        Placed {
+            member,
+            sequence,
+            counter: token.counter,
+            issuer,
+            lineage: token.lineage,
+            role,
+            gone: false,
+            former: false,
+        }
     }
 
     fn cell(&self, member: Member) -> Arc<MemberCell> {
@@ -201,6 +222,24 @@ impl ReadView {
         let hash = self.hash(id);
         let shard = self.read(hash);
         shard.find(hash, |row| row.id == *id)?.live().next().map(Placed::pid)
+    }
+
+    /// The spec of a declared child, and whether an instance of it runs.
+    pub(crate) fn declared(&self, id: &ChildId) -> Option<(Arc<ChildSpec>, bool)> {
+        let hash = self.hash(id);
+        let shard = self.read(hash);
+        let row = shard.find(hash, |row| row.id == *id)?;
+        Some((row.spec.clone()?, row.live().next().is_some()))
+    }
+
+    /// The member whose instance a new one on this node replaces.
+    pub(crate) fn predecessor(&self, id: &ChildId) -> Option<Member> {
+        let hash = self.hash(id);
+        let shard = self.read(hash);
+        let known = shard.find(hash, |row| row.id == *id)?.placed.iter().filter(|placed| !placed.former);
+        let all_run = known.clone().count() >= self.wanted.load(Ordering::Relaxed);
+        let replaced = known.filter(|placed| all_run || !placed.is_live());
+        Some(replaced.min_by_key(|placed| (*placed.node() != self.local, placed.is_live()))?.member.member.clone())
     }
 
     pub(crate) fn pids(&self, id: &ChildId) -> Vec<Pid> {
@@ -306,7 +345,7 @@ impl ReadView {
 
 impl Row {
     fn live(&self) -> impl Iterator<Item = &Placed> {
-        self.placed.iter().filter(|placed| !placed.gone && placed.member.alive.load(Ordering::Acquire))
+        self.placed.iter().filter(|placed| placed.is_live())
     }
 
     fn is_on(&self, node: &NodeId) -> bool {
@@ -321,6 +360,18 @@ impl Row {
         }
         let replaced = self.placed.iter().find(|placed| !next.is_on(placed.node()));
         replaced.or_else(|| self.placed.first().filter(|_| wanted == 1)).map(|placed| placed.node().clone())
+    }
+
+    /// Marks the copies of a start that was removed, in both rows.
+    fn mark_former(&mut self, before: &mut Row) {
+        let removed =
+            before.spec.as_ref().is_some_and(|old| self.spec.as_ref().is_none_or(|new| !Arc::ptr_eq(old, new)));
+        for old in before.placed.iter_mut().filter(|old| removed || old.former) {
+            old.former = true;
+            for new in &mut self.placed {
+                new.former |= new.sequence == old.sequence && new.member.member == old.member.member;
+            }
+        }
     }
 
     /// Copies that have gone are remembered until others run in their place.
@@ -344,6 +395,10 @@ impl Row {
 }
 
 impl Placed {
+    fn is_live(&self) -> bool {
+        !self.gone && self.member.alive.load(Ordering::Acquire)
+    }
+
     fn node(&self) -> &NodeId {
         &self.member.member.node
     }

@@ -2,10 +2,14 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
+mod background;
+mod blocked;
 mod changed_types;
 mod cluster;
 mod defects;
+mod direct;
 mod ends;
+mod get_or_start;
 mod handover;
 mod hooks;
 mod journal;
@@ -23,6 +27,7 @@ mod resources;
 mod results;
 mod runtime_free;
 mod saved;
+mod start_cause;
 mod starts;
 mod steering;
 mod support;

@@ -251,3 +251,19 @@ proptest! {
         saved_load::run(&noise);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_child_that_comes_back_from_the_disk_knows_it() {
+    use crate::start_cause::Why;
+
+    let disk = Disk::default();
+    for (boot, cause) in [(1, "New"), (2, "Recovered")] {
+        let mut options = options("n1", &[]);
+        (options.store, options.boot) = (Some(Store::new(disk.clone())), Some(process_hub::core::id::Boot(boot)));
+        let node = process_hub::start(options, TestRuntime::current(), Network::default()).await.unwrap();
+        let hub = node.hub(crate::support::config()).child::<Why>().start().await.unwrap();
+        hub.ready().await.unwrap();
+        assert_eq!(hub.get_or_start::<Why>("c", ()).await.unwrap().call(false).await.unwrap(), cause);
+        node.shutdown().await;
+    }
+}

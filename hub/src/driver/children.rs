@@ -5,11 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use process_hub_core::hook::HookEvent;
-use process_hub_core::id::{HubId, Pid, Token};
+use process_hub_core::id::{ChildId, HubId, Pid, Token};
 use process_hub_core::spec::{ChildSpec, Role};
+use process_hub_core::steering::{Explanation, SteerError};
 use process_hub_core::{CallKey, ChildEvent, ExitReason, StopReason, Time};
 use smol_str::{SmolStr, format_smolstr};
 
+use crate::child::StartCause;
+use crate::driver::blocked::{Blocked, OnBlocked};
 use crate::handle::Hub;
 use crate::hooks::Queue;
 use crate::instance::mailbox::{Envelope, Freeze, Mailbox, Take};
@@ -19,7 +22,7 @@ use crate::instance::{Job, KILLED_EARLY};
 #[derive(Debug, Default)]
 pub(crate) struct Children {
     hubs: BTreeMap<HubId, Local>,
-    deadlines: BTreeMap<(Time, HubId, u64), ()>,
+    deadlines: BTreeMap<(Time, HubId, u64), ChildId>,
 }
 
 #[derive(Debug)]
@@ -27,11 +30,16 @@ struct Local {
     hub: Hub,
     hooks: Queue,
     instances: HashMap<u64, Instance>,
+    /// The instances that a direct route leads to.
+    routed: HashMap<u64, ChildId>,
+    blocked: Blocked,
 }
 
 #[derive(Debug)]
 struct Instance {
     mailbox: Arc<Mailbox>,
+    /// The position of its kind among the hub's. An alter handler may have changed the declared kind.
+    kind: u32,
     started: bool,
     /// The attempt for which its state was asked, if it has not been told to serve since.
     frozen: Option<u32>,
@@ -53,10 +61,21 @@ struct Ending {
 const LAST_MOMENTS: Duration = Duration::from_millis(50);
 
 impl Local {
+    fn close_route(&mut self, sequence: u64) {
+        if let Some(id) = self.routed.remove(&sequence) {
+            self.hub.shared().routes.close(&id);
+        }
+    }
+
     fn kill(self) {
+        for id in self.routed.values() {
+            self.hub.shared().routes.close(id);
+        }
         let stats = &self.hub.shared().node.stats;
-        for instance in self.instances.values() {
+        // In a defined order: a simulation repeats the order in which callers wake.
+        for instance in self.instances.iter().collect::<BTreeMap<_, _>>().into_values() {
             instance.mailbox.kill();
+            instance.mailbox.close();
             if instance.started {
                 stats.children_ended.one();
             }
@@ -67,7 +86,10 @@ impl Local {
 impl Children {
     pub(crate) fn open(&mut self, hub: Hub) {
         let hooks = Queue::open(hub.clone());
-        self.hubs.insert(hub.id().clone(), Local { hub, hooks, instances: HashMap::new() });
+        self.hubs.insert(
+            hub.id().clone(),
+            Local { hub, hooks, instances: HashMap::new(), routed: HashMap::new(), blocked: Blocked::default() },
+        );
     }
 
     pub(crate) fn hub(&self, id: &HubId) -> Option<&Hub> {
@@ -98,6 +120,7 @@ impl Children {
         pid: &Pid,
         (token, role): (Token, Role),
         standby: bool,
+        cause: StartCause,
     ) -> Result<(), SmolStr> {
         let Some(local) = self.hubs.get_mut(id) else {
             return Err(format_smolstr!("this node does not take part in hub `{id}`"));
@@ -108,26 +131,42 @@ impl Children {
         };
         let mailbox = Arc::new(Mailbox::default());
         let sequence = pid.sequence;
-        let instance = Instance { mailbox: mailbox.clone(), started: false, frozen: None, ending: None };
+        let instance = Instance {
+            mailbox: mailbox.clone(),
+            kind: shared.kinds.position(&spec.kind),
+            started: false,
+            frozen: None,
+            ending: None,
+        };
         local.instances.insert(sequence, instance);
-        let task = kind.task(Job { hub: local.hub.clone(), spec, sequence, token, role, mailbox, standby });
+        let task = kind.task(Job { hub: local.hub.clone(), spec, sequence, token, role, mailbox, standby, cause });
         shared.node.runtime.spawn(task);
         Ok(())
     }
 
     /// Tells an instance to end by `deadline`.
-    pub(crate) fn stop(&mut self, hub: &HubId, sequence: u64, why: StopReason, now: Time, within: Duration) {
+    pub(crate) fn stop(
+        &mut self,
+        hub: &HubId,
+        id: ChildId,
+        sequence: u64,
+        why: StopReason,
+        now: Time,
+        within: Duration,
+    ) {
+        self.close_route(hub, sequence);
         let Some(instance) = self.instance(hub, sequence) else { return };
         if instance.ending.is_none() {
             let next = now + (within - LAST_MOMENTS.min(within / 4));
             instance.ending = Some(Ending { next, last: now + within });
             instance.mailbox.stop(why);
-            self.deadlines.insert((next, hub.clone(), sequence), ());
+            self.deadlines.insert((next, hub.clone(), sequence), id);
         }
     }
 
     /// Tells an instance which part it plays, and under which token.
     pub(crate) fn set_role(&mut self, hub: &HubId, sequence: u64, role: Role, token: Token) {
+        self.close_route(hub, sequence);
         if let Some(instance) = self.instance(hub, sequence) {
             instance.mailbox.set_role(role, token);
         }
@@ -135,6 +174,13 @@ impl Children {
 
     /// Freezes an instance and asks it for its state by `until`.
     pub(crate) fn freeze(&mut self, hub: &HubId, sequence: u64, attempt: u32, until: Time) {
+        #[cfg(test)]
+        let closes = !crate::direct::tests::OPEN_WHILE_FROZEN.get();
+        #[cfg(not(test))]
+        let closes = true;
+        if closes {
+            self.close_route(hub, sequence);
+        }
         if let Some(instance) = self.instance(hub, sequence) {
             instance.frozen = Some(attempt);
             instance.mailbox.freeze(Freeze { attempt, until });
@@ -173,11 +219,56 @@ impl Children {
         })
     }
 
+    /// Opens a direct route to an instance if it has none and serves as the active copy. The driver must have carried out all
+    /// effects, so that the messages that waited in the core are in the mailbox.
+    pub(crate) fn open_route(&mut self, core: &process_hub_core::Hub, sequence: u64) -> Option<()> {
+        let local = self.hubs.get_mut(&core.config().id)?;
+        let shared = local.hub.shared();
+        if !shared.direct || local.routed.contains_key(&sequence) {
+            return None;
+        }
+        let instance = local.instances.get(&sequence).filter(|it| it.frozen.is_none() && it.ending.is_none())?;
+        let id = core.child_of(sequence)?;
+        let is_it = |pid: &Pid| pid.sequence == sequence && pid.node == shared.node.member.node;
+        core.registry().lookup(id)?.placements.iter().find(|copy| is_it(&copy.pid) && copy.role == Role::Active)?;
+        let child = shared.kinds.child_type(instance.kind)?;
+        shared
+            .routes
+            .open(id, child, sequence, &instance.mailbox)
+            .then(|| drop(local.routed.insert(sequence, id.clone())))
+    }
+
+    /// The registry's entry of a child has changed, so the core decides where its next message goes.
+    pub(crate) fn close_route_to(&mut self, hub: &HubId, id: &ChildId) {
+        if let Some(local) = self.hubs.get_mut(hub).filter(|local| !local.routed.is_empty())
+            && let Some(sequence) = local.hub.shared().routes.close(id)
+        {
+            local.routed.remove(&sequence);
+        }
+    }
+
+    fn close_route(&mut self, hub: &HubId, sequence: u64) {
+        if let Some(local) = self.hubs.get_mut(hub) {
+            local.close_route(sequence);
+        }
+    }
+
+    /// Adds what only the driver knows to the core's explanation.
+    pub(crate) fn explain(&self, hub: &HubId, why: Result<Explanation, SteerError>) -> Result<Explanation, SteerError> {
+        match self.hubs.get(hub) {
+            Some(local) => local.blocked.explain(&local.hub, why),
+            None => why,
+        }
+    }
+
     /// Takes note of what an instance reports; whether the core is to hear of it.
     pub(crate) fn report(&mut self, hub: &HubId, sequence: u64, event: &mut ChildEvent) -> bool {
         let Some(local) = self.hubs.get_mut(hub) else { return false };
         if matches!(event, ChildEvent::Altered { .. }) {
             return true;
+        }
+        if matches!(event, ChildEvent::StartFailed { .. } | ChildEvent::Exited { .. }) {
+            local.blocked.ended(&local.hub, sequence);
         }
         let Some(instance) = local.instances.get_mut(&sequence) else { return false };
         match event {
@@ -197,21 +288,21 @@ impl Children {
 
     /// When the next instance must have ended.
     pub(crate) fn next_deadline(&self) -> Option<Time> {
-        self.deadlines.first_key_value().map(|((at, ..), ())| *at)
+        self.deadlines.first_key_value().map(|((at, ..), _)| *at)
     }
 
     /// Kills instances that should have ended by now. Abandons one that did not even end by that, and says what the core is to
     /// hear of it.
     pub(crate) fn overdue(&mut self, now: Time) -> Option<(HubId, u64, ChildEvent)> {
         while self.next_deadline()? <= now {
-            let ((_, hub, sequence), ()) = self.deadlines.pop_first()?;
+            let ((_, hub, sequence), id) = self.deadlines.pop_first()?;
             let Some(instance) = self.instance(&hub, sequence) else { continue };
             let Some(ending) = &mut instance.ending else { continue };
             instance.mailbox.kill();
             if ending.next < ending.last {
                 let last = ending.last;
                 ending.next = last;
-                self.deadlines.insert((last, hub, sequence), ());
+                self.deadlines.insert((last, hub, sequence), id);
                 continue;
             }
             let event = if instance.started {
@@ -219,6 +310,11 @@ impl Children {
             } else {
                 ChildEvent::StartFailed { reason: KILLED_EARLY }
             };
+            let Some(local) = self.hubs.get_mut(&hub) else { continue };
+            local.blocked.insert(&local.hub, sequence, id);
+            if local.hub.shared().on_blocked == OnBlocked::Wait {
+                continue;
+            }
             self.remove(&hub, sequence);
             return Some((hub, sequence, event));
         }
@@ -238,7 +334,7 @@ impl Children {
         if let Some(local) = self.hubs.remove(id) {
             local.kill();
         }
-        self.deadlines.retain(|(_, hub, _), ()| hub != id);
+        self.deadlines.retain(|(_, hub, _), _| hub != id);
     }
 
     /// How many instances there are, in all hubs.
@@ -253,6 +349,8 @@ impl Children {
     fn remove(&mut self, hub: &HubId, sequence: u64) {
         let Some(local) = self.hubs.get_mut(hub) else { return };
         let Some(instance) = local.instances.remove(&sequence) else { return };
+        local.close_route(sequence);
+        instance.mailbox.close();
         if instance.started {
             local.hub.shared().node.stats.children_ended.one();
         }

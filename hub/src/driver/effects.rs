@@ -42,7 +42,8 @@ impl Driver {
                 self.children.serve(&hub, sequence, token);
             }
             Effect::Start { hub, spec, pid, token, role, standby } => {
-                if let Err(reason) = self.children.start(&hub, spec, &pid, (token, role), standby) {
+                let cause = self.start_cause(&hub, &spec.id, standby);
+                if let Err(reason) = self.children.start(&hub, spec, &pid, (token, role), standby, cause) {
                     self.later.push_back(Input::Child {
                         hub,
                         sequence: pid.sequence,
@@ -55,16 +56,19 @@ impl Driver {
                 if why == StopReason::Leaving {
                     self.ends_untaken(now, &hub, &id);
                 }
-                self.children.stop(&hub, sequence, why, now, deadline);
+                self.children.stop(&hub, id, sequence, why, now, deadline);
             }
             Effect::SetRole { hub, sequence, role, token, .. } => self.children.set_role(&hub, sequence, role, token),
             Effect::Deliver { hub, sequence, call, payload, .. } => {
                 if let Err(Some(call)) = self.children.deliver(&hub, sequence, payload, call) {
                     let event = ChildEvent::Refused { call };
                     self.later.push_back(Input::Child { hub, sequence, event });
+                } else if self.tape.is_none() {
+                    // A flight record would lack direct messages.
+                    self.delivered.push((hub, sequence));
                 }
             }
-            Effect::Reply { id, reply } => self.reply(id, reply),
+            Effect::Reply { id, reply } => self.reply(now, id, reply),
             Effect::Alter { hub, pid, spec } => self.alter(now, hub, pid.sequence, spec),
             Effect::Hook { hub, event } => {
                 if let Some(core) = self.node.hub(&hub) {
@@ -91,6 +95,7 @@ impl Driver {
 
     /// Shows readers what is known of a child.
     fn mirror(&mut self, now: Time, id: &HubId, child: &ChildId) {
+        self.children.close_route_to(id, child);
         let (Some(hub), Some(core)) = (self.children.hub(id), self.node.hub(id)) else { return };
         let view = &hub.shared().view;
         if core.is_locked() {
@@ -100,12 +105,13 @@ impl Driver {
         if lookup.is_none() {
             self.journal.forget(id, child);
         }
+        self.unseen.update(hub, child, lookup.as_ref());
         if let Some(from) = view.apply(child, lookup) {
             self.journal.came(now, id, from);
         }
     }
 
-    fn send(&mut self, now: Time, to: Member, lane: Lane, message: Message) {
+    pub(super) fn send(&mut self, now: Time, to: Member, lane: Lane, message: Message) {
         match self.links.send(&to, lane, message) {
             Some(Pushed::Queued) => {}
             Some(Pushed::Overflowed) => {
@@ -122,6 +128,7 @@ impl Driver {
         let Some(core) = self.node.hub(id) else { return };
         let members = core.view();
         if let Some(hub) = self.children.hub(id) {
+            hub.shared().routes.serve_until(serves_until(core));
             let shown: Vec<_> = core.registry().shown().collect();
             let view = &hub.shared().view;
             if core.is_locked() {
@@ -140,11 +147,12 @@ impl Driver {
         self.tell(id, || HubEvent::View(members));
     }
 
-    /// Tells whoever waits for it in which hubs this node is ready.
+    /// Tells whoever waits for it in which hubs this node is ready, and direct callers how long its leases last.
     pub(super) fn tell_readiness(&self) {
         for core in self.node.hubs() {
             if let Some(hub) = self.children.hub(&core.config().id) {
                 hub.shared().tell_readiness(core.readiness());
+                hub.shared().routes.serve_until(serves_until(core));
             }
         }
     }
@@ -152,6 +160,7 @@ impl Driver {
     /// Ends what is left of a hub that this node has left; its handles answer that it is gone.
     fn close_hub(&mut self, id: &HubId) {
         self.children.close(id);
+        self.unseen.close(id);
         let Some(hub) = self.hubs_mut().remove(id) else { return };
         hub.shared().view.close();
         hub.shared().end();
@@ -209,7 +218,7 @@ impl Driver {
         }
     }
 
-    fn reply(&mut self, id: RequestId, reply: Reply) {
+    fn reply(&mut self, now: Time, id: RequestId, reply: Reply) {
         // Whoever asked for it may not wait any more.
         self.stopping |= matches!(reply, Reply::Left(_));
         match (self.callers.remove(&id), reply) {
@@ -217,6 +226,10 @@ impl Driver {
             (Some(Caller::Handle(answer)), reply @ Reply::Left(_)) => drop(answer.send(self.leave_reply(None, reply))),
             (Some(Caller::Handle(answer)), reply) => drop(answer.send(reply)),
             (Some(Caller::LeaveHub(hub, answer)), reply) => drop(answer.send(self.leave_reply(Some(&hub), reply))),
+            (Some(Caller::StartOnce(to)), reply) => self.send_decision(now, *to, reply.into()),
+            (Some(Caller::Explain(hub, answer)), Reply::Explained(why)) => {
+                drop(answer.send(Reply::Explained(self.children.explain(&hub, why))));
+            }
             (Some(Caller::Open(hub, answer)), Reply::Opened(Ok(()))) => {
                 // A hub that has yet to find its quorum is locked from its first step on, and no view tells of that.
                 hub.shared().view.lock(self.node.hub(hub.id()).is_some_and(process_hub_core::Hub::is_locked));
@@ -235,7 +248,7 @@ impl Driver {
                     saver.spoil(hub);
                 }
             }
-            (Some(Caller::Open(..) | Caller::Restore(_)), _) | (None, _) => {
+            (Some(Caller::Open(..) | Caller::Explain(..) | Caller::Restore(_)), _) | (None, _) => {
                 tracing::error!(request = id.0, "a reply that nobody asked for")
             }
         }
@@ -243,5 +256,14 @@ impl Driver {
 
     pub(super) fn hubs_mut(&self) -> RwLockWriteGuard<'_, HubSlot> {
         self.shared.hubs.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Until when the core would deliver messages if it received no further input.
+fn serves_until(core: &process_hub_core::Hub) -> Time {
+    match (core.is_locked(), core.config().partition.is_leased()) {
+        (true, _) => Time::ZERO,
+        (false, true) => core.leased_until().unwrap_or(Time::ZERO),
+        (false, false) => Time(u64::MAX),
     }
 }

@@ -1,8 +1,10 @@
 //! The loop that drives one core node: inputs in, effects carried out in order, one sleep.
 
 mod apart;
+mod blocked;
 mod children;
 mod effects;
+mod history;
 mod inbox;
 mod journal;
 mod links;
@@ -12,6 +14,7 @@ mod name;
 mod news;
 mod parting;
 mod saving;
+mod start_once;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -30,12 +33,14 @@ use tracing::Instrument;
 
 use crate::driver::apart::Apart;
 use crate::driver::children::Children;
+use crate::driver::history::Unseen;
 use crate::driver::inbox::{Inbox, Woken};
 use crate::driver::journal::Journal;
 use crate::driver::links::Links;
 use crate::driver::name::Contest;
 use crate::driver::parting::Parting;
 use crate::driver::saving::Saver;
+use crate::driver::start_once::Requester;
 use crate::error::{OpenHubError, StartNodeError};
 use crate::handle::{Command, Hub, NodeHandle, NodeShared};
 use crate::instance::yield_now;
@@ -46,7 +51,9 @@ use crate::session::{self, Credentials, News, Stop};
 use crate::stats::Stats;
 use crate::transport::{Listener, Transport};
 
+pub use crate::driver::blocked::OnBlocked;
 pub(crate) use crate::driver::inbox::{ChildReport, ChildReports};
+pub(crate) use crate::driver::start_once::Decision;
 
 /// Requests that may wait for the driver; callers beyond wait in line.
 const COMMANDS: usize = 1_024;
@@ -170,6 +177,9 @@ struct Driver {
     effects: Effects,
     // What carrying out an effect has brought about, for the core to hear after the present step.
     later: VecDeque<Input>,
+    // The instances that got a message in the present step: a direct route may open to them after it.
+    delivered: Vec<(HubId, u64)>,
+    unseen: Unseen,
     // When the timers and the links were last looked after, or there was nothing to do.
     looked_after: Time,
     // When the core last learnt who was heard.
@@ -194,6 +204,8 @@ enum Caller {
     Handle(oneshot::Sender<Reply>),
     /// One that has asked to leave this hub.
     LeaveHub(HubId, oneshot::Sender<Reply>),
+    Explain(HubId, oneshot::Sender<Reply>),
+    StartOnce(Box<Requester>),
     Open(Hub, oneshot::Sender<Result<(), OpenHubError>>),
     /// Nobody: what was saved of this hub is restored.
     Restore(HubId),
@@ -229,6 +241,8 @@ impl Driver {
             next_request: 0,
             effects: Effects::new(),
             later: VecDeque::new(),
+            delivered: Vec::new(),
+            unseen: Unseen::default(),
             looked_after: Time::ZERO,
             heard: Time::ZERO,
             gave_way: Time::ZERO,
@@ -353,6 +367,16 @@ impl Driver {
                 let caller = Caller::LeaveHub(hub.clone(), answer);
                 self.request(now, Request::LeaveHub { hub, deadline }, caller);
             }
+            Command::Request { request: Request::Explain { hub, id }, answer } => {
+                self.request(now, Request::Explain { hub: hub.clone(), id }, Caller::Explain(hub, answer));
+            }
+            Command::Message { request, ticket, answer } => {
+                drop(ticket);
+                self.request(now, request, Caller::Handle(answer));
+            }
+            Command::StartOnce { hub, spec, timeout, answer } => {
+                self.start_once(now, hub, spec, timeout, Requester::Local(answer))
+            }
             Command::Request { request, answer } => self.request(now, request, Caller::Handle(answer)),
             Command::LastCopies { hub, answer } => drop(answer.send(self.last_copies(hub.as_ref()))),
             Command::Open { hub, answer } => self.open(now, hub, answer),
@@ -435,6 +459,11 @@ impl Driver {
             self.carry_out(now, effect);
         }
         self.effects = effects;
+        for (hub, sequence) in self.delivered.drain(..) {
+            if let Some(core) = self.node.hub(&hub) {
+                self.children.open_route(core, sequence);
+            }
+        }
     }
 
     /// Tells the core what carrying out its effects has brought about.

@@ -17,7 +17,9 @@ impl Driver {
                     if !self.links.is_open(link, &from) {
                         break;
                     }
-                    self.handle(now, Input::Message { from: from.clone(), message });
+                    if !self.forwarded_start(now, &from, &message) {
+                        self.handle(now, Input::Message { from: from.clone(), message });
+                    }
                 }
             }
             News::Urgent => self.hear(),

@@ -13,6 +13,8 @@ use tokio::sync::{broadcast, oneshot, watch};
 
 use crate::child::Child;
 use crate::contain::contained;
+use crate::direct::Routes;
+use crate::driver::OnBlocked;
 use crate::error::{Closed, OpenHubError};
 use crate::handle::{Command, Hub, HubShared, NodeShared, answered};
 use crate::hooks::{Change, HookHandler, Hooks};
@@ -35,6 +37,8 @@ pub struct HubBuilder {
     children: Vec<ChildSpec>,
     resources: Resources,
     needs: Vec<(&'static str, Needs)>,
+    direct: bool,
+    on_blocked: OnBlocked,
 }
 
 impl HubBuilder {
@@ -48,6 +52,8 @@ impl HubBuilder {
             children: Vec::new(),
             resources: Resources::default(),
             needs: Vec::new(),
+            direct: true,
+            on_blocked: OnBlocked::default(),
         }
     }
 
@@ -62,6 +68,19 @@ impl HubBuilder {
     /// [`Context::resource`](crate::Context::resource) by its type. A second value of one type replaces the first.
     pub fn resource<T: Any + Send + Sync>(mut self, resource: T) -> Self {
         self.resources.insert(resource);
+        self
+    }
+
+    /// Whether messages to children on this node may go straight to the mailbox, unencoded. Default: yes, unless the node has a
+    /// flight recorder. Turn it off in a test on one node to find the messages that could not travel to another.
+    pub fn direct_messages(mut self, direct: bool) -> Self {
+        self.direct = direct;
+        self
+    }
+
+    /// What this node does about a child that blocks its thread beyond `stop_timeout`. Default: [`OnBlocked::Abandon`].
+    pub fn on_blocked(mut self, on_blocked: OnBlocked) -> Self {
+        self.on_blocked = on_blocked;
         self
     }
 
@@ -86,7 +105,7 @@ impl HubBuilder {
     /// # Errors
     /// See [`OpenHubError`]; the node is as it was.
     pub async fn start(self) -> Result<Hub, OpenHubError> {
-        let Self { node, config, kinds, hooks: changes, children, resources, needs } = self;
+        let Self { node, config, kinds, hooks: changes, children, resources, needs, direct, on_blocked } = self;
         config.check()?;
         needs.iter().try_for_each(|(kind, needs)| resources.check(kind, needs))?;
         let hooks = Hooks::default();
@@ -97,6 +116,10 @@ impl HubBuilder {
         let readiness = watch::Sender::new(Err(NotReady::Joining));
         let timing = Timing::new(&node.member.node, &config.id);
         let hub = Hub(Arc::new(HubShared {
+            routes: Routes::new(node.map_seed),
+            watchdog: Default::default(),
+            direct,
+            on_blocked,
             config,
             node,
             kinds: kinds?,

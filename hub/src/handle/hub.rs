@@ -3,34 +3,31 @@
 use std::collections::{BTreeMap, btree_map};
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
+#[cfg(feature = "json")]
 use bytes::Bytes;
 use process_hub_core::config::HubConfig;
 use process_hub_core::hook::HookKind;
 use process_hub_core::id::{ChildId, HubId, Kind, Member, NodeId, Pid};
 use process_hub_core::message::Phase;
-use process_hub_core::request::{ChildFailure, Failure, Reply, Request, Target};
+use process_hub_core::request::{ChildFailure, Failure};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{ChildEvent, NotReady};
 use smol_str::SmolStr;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
-use crate::child::Child;
-use crate::codec;
-use crate::driver::ChildReport;
-use crate::error::{CallError, Closed, StartError, StopError};
+use crate::direct::Routes;
+use crate::direct::watchdog::Watchdog;
+use crate::driver::{ChildReport, OnBlocked};
+use crate::error::{Closed, StartError, StopError};
 use crate::events::{Events, HubEvent};
-use crate::handle::{ChildList, ChildLookup, Command, NodeShared, StartChildren, StopChildren, answered, ask};
+use crate::handle::{ChildList, ChildLookup, Command, NodeShared, StartChildren, StopChildren, answered};
 use crate::hooks::{Change, HandlerInfo, HookError, HookHandler, Hooks};
 use crate::kinds::Kinds;
 use crate::resources::Resources;
 use crate::runtime::AnyRuntime;
 use crate::timing::Timing;
 use crate::view::ReadView;
-
-/// How long a call waits for its reply unless it says otherwise.
-pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One hub as seen from this node. Cheap to clone; lookups never wait for anything.
 #[derive(Clone)]
@@ -43,6 +40,11 @@ pub(crate) struct HubShared {
     pub(crate) kinds: Kinds,
     pub(crate) resources: Resources,
     pub(crate) view: ReadView,
+    pub(crate) routes: Routes,
+    pub(crate) watchdog: Watchdog,
+    /// Whether the driver opens routes.
+    pub(crate) direct: bool,
+    pub(crate) on_blocked: OnBlocked,
     pub(crate) events: broadcast::Sender<HubEvent>,
     pub(crate) hooks: Hooks,
     pub(crate) timing: Timing,
@@ -201,88 +203,6 @@ impl Hub {
         let command = Command::Hooks { hub: self.id().clone(), change, answer };
         self.commands().send(command).await.map_err(|_| Closed)?;
         answered(self.commands(), changed).await?
-    }
-
-    // ---- messages
-
-    /// Hands a message to a child, wherever it runs, and waits up to 5 s for its reply. The child must be of the kind
-    /// `C`: bytes that make no sense to it are an error. At most once.
-    ///
-    /// # Errors
-    /// See [`CallError`]; each case says whether the child may have handled the message.
-    pub async fn call<C: Child>(&self, id: &ChildId, message: C::Message) -> Result<C::Reply, CallError> {
-        self.call_within::<C>(Target::Child(id.clone()), message, CALL_TIMEOUT).await
-    }
-
-    /// The same for one very instance: an error if it is gone, even if another has taken its place.
-    ///
-    /// # Errors
-    /// See [`CallError`].
-    pub async fn call_pid<C: Child>(
-        &self,
-        id: &ChildId,
-        pid: &Pid,
-        message: C::Message,
-    ) -> Result<C::Reply, CallError> {
-        self.call_within::<C>(Target::Pid(id.clone(), pid.clone()), message, CALL_TIMEOUT).await
-    }
-
-    /// The same with a timeout of the caller's choosing, moves and retries included.
-    ///
-    /// # Errors
-    /// See [`CallError`].
-    pub async fn call_within<C: Child>(
-        &self,
-        to: Target,
-        message: C::Message,
-        timeout: Duration,
-    ) -> Result<C::Reply, CallError> {
-        let payload = codec::encode(&message, C::ENCODING)?;
-        let reply = self.call_raw(to, payload, timeout).await?;
-        Ok(codec::decode(&reply)?)
-    }
-
-    /// The same with bytes in the kind's own encoding.
-    ///
-    /// # Errors
-    /// See [`CallError`].
-    pub async fn call_raw(&self, to: Target, payload: Bytes, timeout: Duration) -> Result<Bytes, CallError> {
-        let request = Request::Call { hub: self.id().clone(), to, payload, timeout };
-        let call = async {
-            match ask(self.commands(), request).await? {
-                Reply::Call(reply) => Ok(reply?),
-                _ => Err(Closed.into()),
-            }
-        };
-        self.0.timing.call(self.runtime(), call).await
-    }
-
-    /// Hands a message to a child, wherever it runs, and waits for nothing but its sending. At most once.
-    ///
-    /// # Errors
-    /// When it was certainly not sent. Success says that it was sent, not that it arrived.
-    pub async fn cast<C: Child>(&self, id: &ChildId, message: C::Message) -> Result<(), CallError> {
-        self.cast_raw(Target::Child(id.clone()), codec::encode(&message, C::ENCODING)?).await
-    }
-
-    /// The same for one very instance.
-    ///
-    /// # Errors
-    /// As [`Hub::cast`].
-    pub async fn cast_pid<C: Child>(&self, id: &ChildId, pid: &Pid, message: C::Message) -> Result<(), CallError> {
-        self.cast_raw(Target::Pid(id.clone(), pid.clone()), codec::encode(&message, C::ENCODING)?).await
-    }
-
-    /// The same with bytes in the kind's own encoding.
-    ///
-    /// # Errors
-    /// As [`Hub::cast`].
-    pub async fn cast_raw(&self, to: Target, payload: Bytes) -> Result<(), CallError> {
-        let request = Request::Cast { hub: self.id().clone(), to, payload };
-        match ask(self.commands(), request).await? {
-            Reply::Cast(sent) => Ok(sent?),
-            _ => Err(Closed.into()),
-        }
     }
 
     // ---- reading: from a mirror of this node's registry, without waiting

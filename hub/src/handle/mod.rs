@@ -1,6 +1,9 @@
 //! What a program holds: a node, its hubs, and the operations on them.
 
 mod builder;
+mod call;
+mod child_ref;
+mod get_or_start;
 mod hub;
 mod lookup;
 mod members;
@@ -12,6 +15,7 @@ mod steer;
 mod stop;
 
 pub use builder::HubBuilder;
+pub use child_ref::ChildRef;
 pub use hub::{Hub, ListScope};
 pub use lookup::{ChildList, ChildLookup};
 pub use members::WatchMembers;
@@ -23,11 +27,16 @@ pub use stop::StopChildren;
 pub(crate) use hub::{HubShared, HubSlot};
 pub(crate) use node::NodeShared;
 
+use std::time::Duration;
+
 use process_hub_core::LastCopies;
 use process_hub_core::id::HubId;
 use process_hub_core::request::{Reply, Request};
+use process_hub_core::spec::ChildSpec;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::direct::Ticket;
+use crate::driver::Decision;
 use crate::error::Closed;
 use crate::hooks::{Change, HookError};
 use crate::session::wait::unless;
@@ -37,6 +46,10 @@ use crate::session::wait::unless;
 pub(crate) enum Command {
     /// Something for the core.
     Request { request: Request, answer: oneshot::Sender<Reply> },
+    /// A call or a cast.
+    Message { request: Request, ticket: Option<Ticket>, answer: oneshot::Sender<Reply> },
+    /// The start of a get-or-start.
+    StartOnce { hub: HubId, spec: ChildSpec, timeout: Duration, answer: oneshot::Sender<Decision> },
     /// A new hub on this node.
     Open { hub: Hub, answer: oneshot::Sender<Result<(), crate::error::OpenHubError>> },
     /// Other handlers of hook events.

@@ -14,6 +14,17 @@ use crate::instance::mailbox::{Freeze, Mailbox, Take};
 use crate::instance::{Cut, Outcome, guarded_until, outcome, report, yield_now};
 use crate::state::State;
 
+/// Puts a handover off until the child has sent its deferred replies. Hands it back if the child defers none.
+pub(super) fn wait_for_replies<C: Child>(ctx: &mut Context<C>, freeze: Freeze) -> Option<Freeze> {
+    if ctx.deferred().is_none() {
+        return Some(freeze);
+    }
+    // The other half is for `prepare_handover`.
+    let wait = ctx.sleep(C::REPLY_GRACE.min(freeze.until.since(ctx.now()) / 2));
+    ctx.background.get_or_insert_default().handover = Some(Box::new((freeze, Box::pin(wait))));
+    None
+}
+
 /// Has a child say what its successor is to go on from. The messages that wait are added by the driver, after which none
 /// is delivered any more.
 pub(super) async fn prepare<C: Child>(

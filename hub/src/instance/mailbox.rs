@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
@@ -10,6 +10,20 @@ use process_hub_core::id::Token;
 use process_hub_core::message::StateUse;
 use process_hub_core::spec::Role;
 use process_hub_core::{CallKey, Queued, StopReason, Time};
+
+use crate::direct::message::{AnyCall, AnyCast};
+use crate::instance::caught;
+
+/// Direct casts to one mailbox after which their sender yields, so that the child gets a turn on the same thread.
+const CASTS_IN_A_ROW: u8 = 32;
+
+/// An entry of the queue: a message from the driver, or one that came the [direct](crate::direct) way.
+#[derive(Debug)]
+pub(crate) enum Letter {
+    Encoded(Envelope),
+    Call(Arc<dyn AnyCall>),
+    Cast(Box<dyn AnyCast>),
+}
 
 /// One message on its way to a child.
 #[derive(Debug)]
@@ -32,7 +46,7 @@ pub(crate) enum Next {
     /// Take the state of another copy.
     Take(Take),
     /// Handle a message.
-    Message(Envelope),
+    Message(Letter),
     /// Drop everything.
     Killed,
 }
@@ -52,7 +66,7 @@ pub(crate) struct Take {
     pub(crate) until: Time,
 }
 
-/// Written by the driver, read by the instance's task. A queue of the runtime's own would reserve room for messages
+/// Written by the driver and by local callers, read by the instance's task. A queue of the runtime's own would reserve room for messages
 /// that most children never get; with a hundred thousand children that room is what counts.
 #[derive(Debug, Default)]
 pub(crate) struct Mailbox {
@@ -63,13 +77,18 @@ pub(crate) struct Mailbox {
 
 #[derive(Debug, Default)]
 struct State {
-    queue: VecDeque<Envelope>,
+    queue: VecDeque<Letter>,
     stop: Option<StopReason>,
     // Most children are never told any of it, so they pay a pointer for it.
     told: Option<Box<Told>>,
     // Set only while the task waits for what comes next, or (for the kill) for a callback.
     waker: Option<Waker>,
     waits_for: WaitsFor,
+    /// The direct call that the task is handling.
+    in_hand: Option<Arc<dyn AnyCall>>,
+    /// Whether the watchdog has this mailbox on its list.
+    watched: bool,
+    casts: u8,
 }
 
 /// What wakes the task; each of these does what those behind it do, too.
@@ -100,9 +119,59 @@ impl Mailbox {
         if state.queue.len() >= capacity {
             return Err(envelope);
         }
-        state.queue.push_back(envelope);
+        state.queue.push_back(Letter::Encoded(envelope));
         wake(state, WaitsFor::Message);
         Ok(())
+    }
+
+    /// Appends a direct call, and says whether the watchdog has yet to be given this mailbox. `None` when it is full.
+    pub(crate) fn push_call(&self, call: Arc<dyn AnyCall>, capacity: usize) -> Option<bool> {
+        let mut state = self.state();
+        if state.queue.len() >= capacity {
+            return None;
+        }
+        state.queue.push_back(Letter::Call(call));
+        let watched = std::mem::replace(&mut state.watched, true);
+        wake(state, WaitsFor::Message);
+        Some(!watched)
+    }
+
+    /// Appends a direct cast, and says whether its sender should yield. Hands it back when `capacity` messages wait.
+    pub(crate) fn push_cast<T: AnyCast>(&self, cast: Box<T>, capacity: usize) -> Result<bool, Box<T>> {
+        let mut state = self.state();
+        if state.queue.len() >= capacity {
+            return Err(cast);
+        }
+        state.queue.push_back(Letter::Cast(cast));
+        state.casts = (state.casts + 1) % CASTS_IN_A_ROW;
+        let yields = state.casts == 0;
+        wake(state, WaitsFor::Message);
+        Ok(yields)
+    }
+
+    /// Has the callers of all unanswered direct calls watch their deadlines.
+    pub(crate) fn mark_calls_slow(&self) {
+        let mut state = self.state();
+        state.watched = false;
+        state.in_hand.iter().for_each(|call| call.mark_slow());
+        for letter in &state.queue {
+            if let Letter::Call(call) = letter {
+                call.mark_slow();
+            }
+        }
+    }
+
+    /// The instance has ended and has no route: aborts its direct calls and drops the other messages.
+    pub(crate) fn close(&self) {
+        let mut state = self.state();
+        let (in_hand, queue) = (state.in_hand.take(), std::mem::take(&mut state.queue));
+        drop(state);
+        for letter in in_hand.map(Letter::Call).into_iter().chain(queue) {
+            if let Letter::Call(call) = &letter {
+                call.abort();
+            }
+            let _ = caught(|| drop(letter));
+        }
     }
 
     /// Has the instance end after the present callback.
@@ -153,15 +222,19 @@ impl Mailbox {
         self.killed.load(Ordering::Acquire)
     }
 
-    /// Takes the messages that wait, oldest first.
+    /// Takes the messages that wait, oldest first. Direct calls go back to their callers, who send them again.
     pub(crate) fn drain(&self) -> Vec<Queued> {
         let queue = std::mem::take(&mut self.state().queue);
-        queue.into_iter().map(|Envelope { payload, call }| Queued { call, payload }).collect()
+        // This runs in the driver, which must survive a user's `Serialize` and `Drop`.
+        queue.into_iter().filter_map(|letter| caught(|| letter.forward()).ok()?).collect()
     }
 
     /// What comes next; pending until something does. Messages are kept back unless `serving`.
     pub(crate) fn poll_next(&self, serving: bool, cx: &mut Context<'_>) -> Poll<Next> {
+        // Dropped after the lock: it may hold a user's reply.
+        let _handled;
         let mut state = self.state();
+        _handled = state.in_hand.take();
         if self.is_killed() {
             return Poll::Ready(Next::Killed);
         }
@@ -172,12 +245,15 @@ impl Mailbox {
             return Poll::Ready(next);
         }
         state.told = None;
-        if serving && let Some(envelope) = state.queue.pop_front() {
+        if serving && let Some(letter) = state.queue.pop_front() {
+            if let Letter::Call(call) = &letter {
+                state.in_hand = Some(call.clone());
+            }
             // An idle child keeps no room.
             if state.queue.is_empty() && state.queue.capacity() > 4 {
                 state.queue = VecDeque::new();
             }
-            return Poll::Ready(Next::Message(envelope));
+            return Poll::Ready(Next::Message(letter));
         }
         state.waits_for = if serving { WaitsFor::Message } else { WaitsFor::Order };
         register(&mut state, cx);
@@ -198,6 +274,20 @@ impl Mailbox {
     fn state(&self) -> MutexGuard<'_, State> {
         // No code that can panic runs under the lock.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Letter {
+    fn forward(self) -> Option<Queued> {
+        match self {
+            Letter::Encoded(Envelope { payload, call }) => return Some(Queued { call, payload }),
+            Letter::Call(call) => call.abort(),
+            Letter::Cast(cast) => match cast.encode() {
+                Ok(payload) => return Some(Queued { call: None, payload }),
+                Err(error) => tracing::warn!(%error, "a cast is dropped: it cannot follow its child to another node"),
+            },
+        }
+        None
     }
 }
 

@@ -1,7 +1,9 @@
 //! One running child: its mailbox, and the task that runs its callbacks.
 
+pub(crate) mod background;
 mod handover;
 pub(crate) mod mailbox;
+pub(crate) mod reply;
 #[cfg(test)]
 mod tests;
 pub(crate) mod timers;
@@ -15,14 +17,17 @@ use std::task::{self, Poll};
 
 use process_hub_core::id::Token;
 use process_hub_core::spec::{ChildSpec, Role};
-use process_hub_core::{CallKey, ChildEvent, ExitReason};
+use process_hub_core::{ChildEvent, ExitReason};
 use smol_str::SmolStr;
 
-use crate::child::{Child, ChildError, StopCause, shortened};
+use crate::child::{Child, ChildError, StartCause, StopCause, shortened};
 use crate::codec::{self, CodecError, Encoding};
 use crate::context::Context;
+use crate::direct::message::{Call, Cast};
 use crate::handle::Hub;
-use crate::instance::mailbox::{Envelope, Mailbox, Next};
+use crate::instance::background::Event;
+use crate::instance::mailbox::{Envelope, Freeze, Letter, Mailbox, Next};
+use crate::instance::reply::Caller;
 
 /// All it takes to run an instance.
 #[derive(Debug)]
@@ -34,10 +39,11 @@ pub(crate) struct Job {
     pub(crate) role: Role,
     pub(crate) mailbox: Arc<Mailbox>,
     pub(crate) standby: bool,
+    pub(crate) cause: StartCause,
 }
 
-/// Messages handled in a row before others get a turn.
-const TURN: u32 = 64;
+/// Messages handled without a wait before others get a turn.
+const TURN: u8 = 64;
 
 /// What kept a callback from returning.
 enum Cut {
@@ -87,20 +93,22 @@ struct Alive<C: Child> {
     serving: bool,
     // The last thing that it did was to handle a message: a timer that is due comes next.
     has_heard: bool,
+    // Callbacks since it last waited or yielded.
+    turn: u8,
 }
 
 /// Starts an instance; reports if that fails.
 async fn begin<C: Child>(job: Job) -> Option<Alive<C>> {
-    let Job { hub, spec, sequence, token, role, mailbox, standby } = job;
+    let Job { hub, spec, sequence, token, role, mailbox, standby, cause } = job;
     let args = caught(|| codec::decode_args::<C>(&spec.args));
-    let mut ctx = Context::<C>::new(hub, spec, sequence, token, role);
+    let mut ctx = Context::<C>::new(hub, spec, sequence, token, role, cause);
     let started = match args {
         Ok(Ok(args)) => guarded(&mailbox, async { C::start(args, &mut ctx).await }).await,
         Ok(Err(error)) => Ok(Err(ChildError::new(format!("its arguments do not fit: {error}")))),
         Err(text) => Err(Cut::Panicked(text)),
     };
     let reason = match started {
-        Ok(Ok(child)) => return Some(Alive { child, ctx, mailbox, serving: !standby, has_heard: false }),
+        Ok(Ok(child)) => return Some(Alive { child, ctx, mailbox, serving: !standby, has_heard: false, turn: 0 }),
         Ok(Err(error)) => error.into_text(),
         Err(Cut::Panicked(text)) => {
             note_panic(&ctx);
@@ -113,23 +121,35 @@ async fn begin<C: Child>(job: Job) -> Option<Alive<C>> {
             KILLED_EARLY
         }
     };
-    let (hub, sequence) = (ctx.hub().clone(), ctx.sequence());
+    let (hub, sequence, tasks) = (ctx.hub().clone(), ctx.sequence(), ctx.tasks_ended());
     let_go(&hub, ctx);
-    hub.shared().report(sequence, ChildEvent::StartFailed { reason });
+    report_end(&hub, sequence, tasks, ChildEvent::StartFailed { reason });
     None
 }
 
 /// Lets go of an instance and of what its timers hold, then reports its end: another instance may need that.
 fn end<C: Child>(alive: Option<Alive<C>>, reason: ExitReason) {
-    let Some(Alive { child, ctx, .. }) = alive else { return };
-    let (hub, sequence) = (ctx.hub().clone(), ctx.sequence());
+    let Some(Alive { child, mut ctx, .. }) = alive else { return };
+    let (hub, sequence, tasks) = (ctx.hub().clone(), ctx.sequence(), ctx.tasks_ended());
+    // First, so that callers learn that the instance is gone rather than that it has dropped their responders.
+    let_go(&hub, ctx.background.as_mut().and_then(|background| background.deferred.take()));
     let panicked = let_go(&hub, child).or(let_go(&hub, ctx));
     let reason = match (panicked, reason) {
         // It was not this that ended it.
         (_, reason @ (ExitReason::Shutdown | ExitReason::Killed)) | (None, reason) => reason,
         (Some(text), _) => ExitReason::Error(text),
     };
-    hub.shared().report(sequence, ChildEvent::Exited { reason });
+    report_end(&hub, sequence, tasks, ChildEvent::Exited { reason });
+}
+
+/// Reports the end of an instance once its spawned tasks have ended, too.
+fn report_end(hub: &Hub, sequence: u64, tasks: Option<impl Future<Output = ()> + Send + 'static>, end: ChildEvent) {
+    let Some(tasks) = tasks else { return hub.shared().report(sequence, end) };
+    let shared = hub.shared().clone();
+    hub.runtime().spawn(Box::pin(async move {
+        tasks.await;
+        shared.report(sequence, end);
+    }));
 }
 
 /// Drops something of a child's. The text of its panic, if it does.
@@ -156,17 +176,16 @@ enum Outcome {
 impl<C: Child> Alive<C> {
     /// Runs callbacks until the instance ends.
     async fn serve(&mut self) -> ExitReason {
-        let mut turn = 0;
         loop {
-            turn += 1;
-            if turn == TURN {
-                turn = 0;
+            self.turn += 1;
+            if self.turn == TURN {
+                self.turn = 0;
                 yield_now().await;
             }
             let outcome = match self.ctx.take_end() {
                 Some(cause) => Box::pin(stop(&mut self.child, &mut self.ctx, &self.mailbox, cause)),
                 None => {
-                    let todo = self.next().await;
+                    let todo = poll_fn(|cx| self.poll_todo(cx)).await;
                     self.has_heard = matches!(todo, Todo::Inbox(Next::Message(_)));
                     self.callback(todo)
                 }
@@ -178,46 +197,51 @@ impl<C: Child> Alive<C> {
         }
     }
 
-    /// Waits for the next thing. What it is told to do comes first, so that neither messages nor its own timers keep a child from
-    /// stopping; then messages and timers that are due take turns. Unless it is serving, both wait.
-    async fn next(&mut self) -> Todo<C::Message> {
-        let Self { ctx, mailbox, serving, has_heard, .. } = self;
-        poll_fn(|cx| {
-            if *serving && *has_heard && ctx.has_timers() {
-                if let Poll::Ready(order) = mailbox.poll_next(false, cx) {
-                    return Poll::Ready(Todo::Inbox(order));
-                }
-                if let Poll::Ready(message) = ctx.poll_timers(cx) {
-                    return Poll::Ready(Todo::Handle(message));
-                }
+    /// The next thing to do. Orders come first, so that nothing keeps a child from stopping; then messages and the child's own
+    /// events take turns. Unless it is serving, both wait, but events go on while a handover waits for deferred replies.
+    fn poll_todo(&mut self, cx: &mut task::Context<'_>) -> Poll<Todo<C>> {
+        let Self { ctx, mailbox, serving, has_heard, turn, .. } = self;
+        if *serving && *has_heard && ctx.background.is_some() {
+            if let Poll::Ready(order) = mailbox.poll_next(false, cx) {
+                return Poll::Ready(Todo::Inbox(order));
             }
-            if let Poll::Ready(next) = mailbox.poll_next(*serving, cx) {
-                return Poll::Ready(Todo::Inbox(next));
+            if let Poll::Ready(event) = ctx.poll_event(cx) {
+                return Poll::Ready(Todo::Own(event));
             }
-            if *serving { ctx.poll_timers(cx).map(Todo::Handle) } else { Poll::Pending }
-        })
-        .await
+        }
+        if let Poll::Ready(next) = mailbox.poll_next(*serving, cx) {
+            return Poll::Ready(Todo::Inbox(next));
+        }
+        if let Some(background) = &mut ctx.background {
+            if let Some(freeze) = background.due_handover(cx) {
+                return Poll::Ready(Todo::Prepare(freeze));
+            }
+            if (*serving || background.handover.is_some())
+                && let Poll::Ready(event) = ctx.poll_event(cx)
+            {
+                return Poll::Ready(Todo::Own(event));
+            }
+        }
+        *turn = 0;
+        Poll::Pending
     }
 
     /// What is to be done, being done.
-    fn callback(&mut self, todo: Todo<C::Message>) -> Pin<Box<dyn Future<Output = Outcome> + Send + '_>> {
+    fn callback(&mut self, todo: Todo<C>) -> Pin<Box<dyn Future<Output = Outcome> + Send + '_>> {
         let Self { child, ctx, mailbox, serving, .. } = self;
         match todo {
-            Todo::Handle(message) => Box::pin(async move {
-                let cut = guarded(mailbox, async { child.handle(message, ctx).await }).await.err();
-                outcome(ctx, cut)
-            }),
-            Todo::Inbox(Next::Message(envelope)) => match codec::decode::<C::Message>(&envelope.payload) {
-                Ok(message) => {
-                    Box::pin(answer(child, ctx, mailbox, message, envelope.call, Encoding::of(&envelope.payload)))
-                }
-                Err(error) => {
-                    refuse(ctx, envelope, &error);
-                    Box::pin(async {
-                        yield_now().await;
-                        Outcome::Done
-                    })
-                }
+            Todo::Own(Event::Message(message)) => Box::pin(answer(child, ctx, mailbox, message, None)),
+            Todo::Own(Event::Run(run)) => {
+                let cut = caught(|| run(child, ctx)).err().map(Cut::Panicked);
+                Box::pin(ready(outcome(ctx, cut)))
+            }
+            Todo::Own(Event::Panicked(text)) => Box::pin(ready(outcome(ctx, Some(Cut::Panicked(text))))),
+            Todo::Inbox(Next::Message(letter)) => match open(ctx, letter) {
+                Some((message, caller)) => Box::pin(answer(child, ctx, mailbox, message, caller)),
+                None => Box::pin(async {
+                    yield_now().await;
+                    Outcome::Done
+                }),
             },
             Todo::Inbox(Next::Role(role, token)) => {
                 ctx.set_role(role, token);
@@ -228,12 +252,19 @@ impl<C: Child> Alive<C> {
             }
             Todo::Inbox(Next::Freeze(freeze)) => {
                 *serving = false;
-                Box::pin(handover::prepare(child, ctx, mailbox, freeze))
+                match handover::wait_for_replies(ctx, freeze) {
+                    Some(freeze) => Box::pin(handover::prepare(child, ctx, mailbox, freeze)),
+                    None => Box::pin(ready(Outcome::Done)),
+                }
             }
+            Todo::Prepare(freeze) => Box::pin(handover::prepare(child, ctx, mailbox, freeze)),
             Todo::Inbox(Next::Take(take)) => Box::pin(handover::take(child, ctx, mailbox, take)),
             Todo::Inbox(Next::Serve(token)) => {
                 *serving = true;
                 ctx.set_token(token);
+                if let Some(background) = &mut ctx.background {
+                    background.handover = None;
+                }
                 Box::pin(ready(Outcome::Done))
             }
             Todo::Inbox(Next::Stop(why)) => Box::pin(stop(child, ctx, mailbox, StopCause::Told(why))),
@@ -279,38 +310,61 @@ fn outcome<C: Child>(ctx: &Context<C>, cut: Option<Cut>) -> Outcome {
 }
 
 /// What the task does next.
-enum Todo<M> {
+enum Todo<C: Child> {
     Inbox(Next),
-    Handle(M),
+    Own(Event<C>),
+    Prepare(Freeze),
 }
 
-/// Handles a message that came from outside, and answers it if it was a call.
+/// The message in a letter, and its caller; `None` if there is nothing to handle.
+fn open<C: Child>(ctx: &Context<C>, letter: Letter) -> Option<(C::Message, Option<Caller<C>>)> {
+    // A route checks the child's type, so the downcasts succeed.
+    match letter {
+        Letter::Call(call) => {
+            let call = (call as Arc<dyn Any + Send + Sync>).downcast::<Call<C>>().ok()?;
+            Some((call.take()?, Some(Caller::Direct(call))))
+        }
+        Letter::Cast(cast) => Some(((cast as Box<dyn Any>).downcast::<Cast<C>>().ok()?.0, None)),
+        Letter::Encoded(envelope) => match codec::decode(&envelope.payload) {
+            Ok(message) => {
+                Some((message, envelope.call.map(|call| Caller::Encoded(call, Encoding::of(&envelope.payload)))))
+            }
+            Err(error) => {
+                refuse(ctx, envelope, &error);
+                None
+            }
+        },
+    }
+}
+
+/// Handles a message, and answers its caller unless the child replies later.
 async fn answer<C: Child>(
     child: &mut C,
     ctx: &mut Context<C>,
     mailbox: &Mailbox,
     message: C::Message,
-    call: Option<CallKey>,
-    asked_in: Encoding,
+    mut caller: Option<Caller<C>>,
 ) -> Outcome {
-    let handled = guarded(mailbox, async { child.handle(message, ctx).await }).await;
-    let reply = match (call, &handled) {
-        (None, _) | (_, Err(Cut::Killed { .. })) => None,
-        (Some(call), Ok(reply)) => {
-            let unsent = |error| shortened(&format!("it was handled, but its reply cannot be sent: {error}"));
-            Some((call, codec::encode_reply::<C>(reply, asked_in).map_err(unsent)))
-        }
-        (Some(call), Err(Cut::Panicked(text))) => Some((call, Err(text.clone()))),
+    if let Some(deferred) = ctx.deferred() {
+        deferred.discard_unbound();
+    }
+    let through_driver = matches!(caller, Some(Caller::Encoded(..)));
+    let (reply, cut) = match guarded(mailbox, async { child.handle(message, ctx).await }).await {
+        Ok(reply) => (Ok(reply), None),
+        Err(Cut::Panicked(text)) => (Err(text.clone()), Some(Cut::Panicked(text))),
+        Err(killed) => return outcome(ctx, Some(killed)),
     };
     // A panic counts by the time the caller hears of it.
-    let (value, cut) = handled.map_or_else(|cut| (None, Some(cut)), |value| (Some(value), None));
     let outcome = outcome(ctx, cut);
-    if let Some((call, reply)) = reply {
-        report(ctx, ChildEvent::Replied { call, reply });
+    if let Some(deferred) = ctx.deferred().filter(|_| reply.is_ok()) {
+        caller = caller.and_then(|caller| deferred.bind(caller));
+    }
+    if let Some(caller) = caller {
+        caller.reply(ctx.hub(), ctx.sequence(), reply);
+    }
+    if through_driver {
         yield_now().await;
     }
-    // It may panic as it goes, which is none of the caller's.
-    drop(value);
     outcome
 }
 

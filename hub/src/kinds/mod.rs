@@ -3,6 +3,7 @@
 #[cfg(feature = "json")]
 pub(crate) mod json;
 
+use std::any::TypeId;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
@@ -20,6 +21,9 @@ pub(crate) trait AnyKind: Send + Sync {
     /// The task of one instance, from its start to its end.
     fn task(&self, job: Job) -> BoxFuture<()>;
 
+    /// The type that implements [`Child`].
+    fn child_type(&self) -> TypeId;
+
     #[cfg(feature = "json")]
     fn json(&self) -> &dyn json::AnyJson;
 }
@@ -29,6 +33,10 @@ pub(crate) struct Typed<C>(PhantomData<fn() -> C>);
 impl<C: Child> AnyKind for Typed<C> {
     fn task(&self, job: Job) -> BoxFuture<()> {
         Box::pin(run::<C>(job))
+    }
+
+    fn child_type(&self) -> TypeId {
+        TypeId::of::<C>()
     }
 
     #[cfg(feature = "json")]
@@ -57,6 +65,14 @@ impl Kinds {
 
     pub(crate) fn get(&self, kind: &Kind) -> Option<&dyn AnyKind> {
         self.0.get(kind).map(Arc::as_ref)
+    }
+
+    pub(crate) fn position(&self, kind: &Kind) -> u32 {
+        self.0.keys().take_while(|known| *known != kind).count() as u32
+    }
+
+    pub(crate) fn child_type(&self, position: u32) -> Option<TypeId> {
+        self.0.values().nth(position as usize).map(|kind| kind.child_type())
     }
 
     /// The known kinds, as a list for people.

@@ -4,6 +4,7 @@
 
 pub mod log;
 mod memory;
+pub mod moves;
 mod runtime;
 
 use std::time::Duration;
@@ -116,6 +117,19 @@ pub async fn cluster_with(network: &Network, size: usize, config: HubConfig) -> 
         nodes.push((node, hub));
     }
     until("all views are complete", || nodes.iter().all(|(_, hub)| hub.nodes(true).len() == size)).await;
+    nodes
+}
+
+/// Nodes `n1`, `n2` ... whose hubs know the kind `C`; returns once all are ready.
+pub async fn cluster_of<C: Child>(network: &Network, size: usize, config: HubConfig) -> Vec<(NodeHandle, Hub)> {
+    let mut nodes = Vec::new();
+    for number in 1..=size {
+        let node = node(network, &format!("n{number}"), &["n1"]).await;
+        let hub = node.hub(config.clone()).child::<C>().start().await.unwrap();
+        nodes.push((node, hub));
+    }
+    until("all are ready", || nodes.iter().all(|(_, hub)| hub.readiness().is_ok() && hub.nodes(true).len() == size))
+        .await;
     nodes
 }
 

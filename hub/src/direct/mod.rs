@@ -1,0 +1,111 @@
+//! The direct path: from a handle to the mailbox of a child on the same node, without the driver and without encoding.
+//!
+//! The core still decides which instance serves. The driver opens a route after the core has delivered a message to an active
+//! instance, and closes it before that instance is frozen, stopped or given another role. A caller pushes while it holds the
+//! route's lock, so no message arrives once [`Routes::close`] has returned. Without a route, a message goes through the driver.
+
+pub(crate) mod message;
+#[cfg(test)]
+pub(crate) mod tests;
+pub(crate) mod watchdog;
+
+use std::any::TypeId;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
+
+use hashbrown::HashTable;
+use process_hub_core::Time;
+use process_hub_core::id::ChildId;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::child::Child;
+use crate::instance::mailbox::Mailbox;
+
+const SHARDS: usize = 256;
+
+/// The open routes of one hub. Only the driver writes.
+pub(crate) struct Routes {
+    seed: u64,
+    shards: Box<[Shard]>,
+    /// The end of the lease, which callers check themselves: the driver may be late.
+    until: AtomicU64,
+}
+
+/// A cache line each, so that callers of different children share none.
+#[derive(Default)]
+#[repr(align(64))]
+struct Shard {
+    routes: RwLock<HashTable<Route>>,
+    /// Its reference count is that of the shard's [`Ticket`]s, plus one.
+    tickets: Arc<()>,
+}
+
+struct Route {
+    id: ChildId,
+    child: TypeId,
+    sequence: u64,
+    mailbox: Arc<Mailbox>,
+}
+
+/// Goes with a message to the driver. No route to its child opens meanwhile, or the caller's next message could overtake it.
+#[derive(Debug)]
+pub(crate) struct Ticket {
+    _counted: Arc<()>,
+}
+
+impl Routes {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self { seed, shards: (0..SHARDS).map(|_| Shard::default()).collect(), until: AtomicU64::new(0) }
+    }
+
+    /// Routes may be used before this time.
+    pub(crate) fn serve_until(&self, until: Time) {
+        // Every caller reads this line: do not take it from their caches for nothing.
+        if self.until.load(Ordering::Relaxed) != until.0 {
+            self.until.store(until.0, Ordering::Release);
+        }
+    }
+
+    /// Opens the route to a child that has none. Returns false while a [`Ticket`] prevents that.
+    pub(crate) fn open(&self, id: &ChildId, child: TypeId, sequence: u64, mailbox: &Arc<Mailbox>) -> bool {
+        let (hash, shard) = self.shard(id);
+        let mut routes = shard.routes.write().unwrap_or_else(PoisonError::into_inner);
+        if Arc::strong_count(&shard.tickets) > 1 {
+            return false;
+        }
+        let route = Route { id: id.clone(), child, sequence, mailbox: mailbox.clone() };
+        routes.insert_unique(hash, route, |route| self.shard(&route.id).0);
+        true
+    }
+
+    /// Closes the route to a child, and returns the sequence of the instance that it led to.
+    pub(crate) fn close(&self, id: &ChildId) -> Option<u64> {
+        let (hash, shard) = self.shard(id);
+        let mut routes = shard.routes.write().unwrap_or_else(PoisonError::into_inner);
+        Some(routes.find_entry(hash, |route| route.id == *id).ok()?.remove().0.sequence)
+    }
+
+    /// Runs `push` on the child's mailbox if a route leads there and the child is a `C`. Otherwise hands the message back.
+    pub(crate) fn send<C: Child, T>(
+        &self,
+        id: &ChildId,
+        now: Time,
+        message: C::Message,
+        push: impl FnOnce(&Arc<Mailbox>, C::Message) -> T,
+    ) -> Result<T, (C::Message, Ticket)> {
+        let (hash, shard) = self.shard(id);
+        let routes = shard.routes.read().unwrap_or_else(PoisonError::into_inner);
+        match routes.find(hash, |route| route.id == *id) {
+            Some(route) if route.child == TypeId::of::<C>() && now.0 < self.until.load(Ordering::Acquire) => {
+                Ok(push(&route.mailbox, message))
+            }
+            _ => Err((message, Ticket { _counted: shard.tickets.clone() })),
+        }
+    }
+
+    fn shard(&self, id: &ChildId) -> (u64, &Shard) {
+        let hash = xxh3_64_with_seed(id.as_str().as_bytes(), self.seed);
+        // The table uses the low bits and the top seven: take others.
+        (hash, &self.shards[(hash >> 32) as usize % SHARDS])
+    }
+}

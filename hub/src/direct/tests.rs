@@ -1,0 +1,35 @@
+use std::cell::Cell;
+
+use super::*;
+use crate::Migration;
+use crate::testing::support::{Ask, Counter, id, moves};
+
+thread_local! {
+    /// A planted defect: the driver freezes an instance and leaves its route open.
+    pub(crate) static OPEN_WHILE_FROZEN: Cell<bool> = const { Cell::new(false) };
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_mailbox_that_accepts_messages_while_it_is_frozen_is_caught() {
+    assert_eq!(moves::lost_notes(Migration::hot_swap(), 0).await, 0);
+    OPEN_WHILE_FROZEN.set(true);
+    let lost = moves::lost_notes(Migration::hot_swap(), 0).await;
+    OPEN_WHILE_FROZEN.set(false);
+    assert!(lost > 0);
+}
+
+#[test]
+fn a_route_opens_behind_queued_messages_and_is_used_only_within_the_lease() {
+    let routes = Routes::new(7);
+    let open = || routes.open(&id("c"), TypeId::of::<Counter>(), 1, &Arc::default());
+    let send = |now| routes.send::<Counter, _>(&id("c"), Time(now), Ask::Get, |_, _| ());
+    routes.serve_until(Time(10));
+    let queued = send(0).unwrap_err();
+    assert!(!open());
+    drop(queued);
+    assert!(open());
+    assert!(send(9).is_ok());
+    assert!(send(10).is_err());
+    assert_eq!(routes.close(&id("c")), Some(1));
+    assert!(send(9).is_err());
+}

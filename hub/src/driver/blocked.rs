@@ -1,0 +1,72 @@
+//! Instances that did not end when they were killed: a task cannot be interrupted while it blocks its thread.
+
+use std::collections::BTreeMap;
+
+use process_hub_core::id::ChildId;
+use process_hub_core::steering::{Explanation, Obstacle, Rule, SteerError};
+use smol_str::format_smolstr;
+
+use crate::handle::Hub;
+
+/// Beyond so many at once the runtime is overloaded, and the log gets a line only when their number has doubled.
+const LOGGED: usize = 64;
+
+/// What a node does when an instance still runs after its `stop_timeout`, because it blocks its thread. In both cases the node
+/// logs an error, counts it in `children_blocked`, and shows it in [`Hub::explain`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum OnBlocked {
+    /// Treats it as ended. Its successor starts on time, and may run beside the blocked callback.
+    #[default]
+    Abandon,
+    /// Waits for its real end. Its stop, and a successor that needs this end, wait as long: perhaps for ever.
+    Wait,
+}
+
+/// The blocked instances of one hub, by sequence.
+#[derive(Debug, Default)]
+pub(super) struct Blocked(BTreeMap<u64, ChildId>);
+
+impl Blocked {
+    pub(super) fn insert(&mut self, hub: &Hub, sequence: u64, id: ChildId) {
+        hub.shared().node.stats.children_blocked.one();
+        let blocked = self.0.len() + 1;
+        if blocked <= LOGGED || blocked.is_power_of_two() {
+            tracing::error!(
+                hub = %hub.id(), %id, sequence, blocked,
+                "a child blocks its thread, or the runtime is overloaded: it has not ended in time, and {}. Move blocking work to a thread of its own",
+                consequence(hub)
+            );
+        }
+        self.0.insert(sequence, id);
+    }
+
+    /// An instance, blocked or not, has really ended.
+    pub(super) fn ended(&mut self, hub: &Hub, sequence: u64) {
+        if let Some(id) = self.0.remove(&sequence).filter(|_| self.0.len() < LOGGED) {
+            tracing::info!(hub = %hub.id(), %id, sequence, "a blocked child has ended");
+        }
+    }
+
+    /// Adds the blocked instances of a child to the core's explanation, also where the core has forgotten the child.
+    pub(super) fn explain(&self, hub: &Hub, core: Result<Explanation, SteerError>) -> Result<Explanation, SteerError> {
+        let mut why = match core {
+            Err(SteerError::NotFound(id)) if self.0.values().any(|blocked| *blocked == id) => {
+                Explanation { id, rule: Rule::Other, owners: Vec::new(), copies: Vec::new(), obstacles: Vec::new() }
+            }
+            other => other?,
+        };
+        for (sequence, _) in self.0.iter().filter(|(_, id)| **id == why.id) {
+            let reason = format_smolstr!("instance {sequence} blocks its thread, and {}", consequence(hub));
+            why.obstacles.insert(0, Obstacle::Failed { node: hub.member().node.clone(), reason });
+        }
+        Ok(why)
+    }
+}
+
+fn consequence(hub: &Hub) -> &'static str {
+    match hub.shared().on_blocked {
+        OnBlocked::Abandon => "the hub treats it as ended while it still runs",
+        OnBlocked::Wait => "the hub waits for it",
+    }
+}

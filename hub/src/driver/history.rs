@@ -1,0 +1,52 @@
+//! Why an instance starts, from what this node has seen of its child.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use process_hub_core::MemberState;
+use process_hub_core::id::{ChildId, HubId, Member};
+use process_hub_core::message::Phase;
+use process_hub_core::registry::Lookup;
+
+use crate::child::StartCause;
+use crate::driver::Driver;
+use crate::handle::Hub;
+
+/// The children that were declared before this node joined and that it has not seen running. The read view remembers the others.
+#[derive(Debug, Default)]
+pub(super) struct Unseen(BTreeMap<HubId, BTreeSet<ChildId>>);
+
+impl Unseen {
+    pub(super) fn update(&mut self, hub: &Hub, id: &ChildId, lookup: Option<&Lookup>) {
+        if lookup.is_none_or(|lookup| !lookup.placements.is_empty()) {
+            if let Some(ids) = self.0.get_mut(hub.id()) {
+                ids.remove(id);
+            }
+        } else if *hub.shared().phase.borrow() == Some(Phase::Joining) {
+            self.0.entry(hub.id().clone()).or_default().insert(id.clone());
+        }
+    }
+
+    pub(super) fn close(&mut self, hub: &HubId) {
+        self.0.remove(hub);
+    }
+}
+
+impl Driver {
+    pub(super) fn start_cause(&self, hub: &HubId, id: &ChildId, standby: bool) -> StartCause {
+        if standby {
+            return StartCause::Moved;
+        }
+        match self.children.hub(hub).and_then(|hub| hub.shared().view.predecessor(id)) {
+            Some(member) if member == self.shared.member => StartCause::Restarted,
+            Some(member) if self.is_lost(hub, &member) => StartCause::TakenOver,
+            Some(_) => StartCause::Moved,
+            None if self.unseen.0.get(hub).is_some_and(|ids| ids.contains(id)) => StartCause::Recovered,
+            None => StartCause::New,
+        }
+    }
+
+    fn is_lost(&self, hub: &HubId, member: &Member) -> bool {
+        let in_view = self.node.hub(hub).is_some_and(|core| core.registry().shown().any(|shown| shown == *member));
+        !in_view && !self.shared.members.borrow().iter().any(|it| it.member == *member && it.state == MemberState::Left)
+    }
+}

@@ -1,0 +1,210 @@
+//! Calls and casts: the [direct](crate::direct) way where a route is open, else through the driver.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+use process_hub_core::Time;
+use process_hub_core::id::{ChildId, Pid};
+use process_hub_core::request::{CallError as Refusal, Reply, Request, Target};
+use tokio::sync::oneshot;
+
+use crate::child::Child;
+use crate::codec;
+use crate::direct::message::{Answer, Call, Cast};
+use crate::direct::{Ticket, watchdog};
+use crate::error::{CallError, Closed};
+use crate::handle::{Command, Hub, answered};
+use crate::instance::yield_now;
+
+/// How long a call waits for its reply unless it says otherwise.
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Hub {
+    /// Hands a message to a child, wherever it runs, and waits up to 5 s for its reply. The child must be of the kind
+    /// `C`: bytes that make no sense to it are an error. At most once.
+    ///
+    /// # Errors
+    /// See [`CallError`]; each case says whether the child may have handled the message.
+    pub async fn call<C: Child>(&self, id: &ChildId, message: C::Message) -> Result<C::Reply, CallError> {
+        self.call_child::<C>(id, message, CALL_TIMEOUT).await
+    }
+
+    /// The same for one very instance: an error if it is gone, even if another has taken its place.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn call_pid<C: Child>(
+        &self,
+        id: &ChildId,
+        pid: &Pid,
+        message: C::Message,
+    ) -> Result<C::Reply, CallError> {
+        self.call_within::<C>(Target::Pid(id.clone(), pid.clone()), message, CALL_TIMEOUT).await
+    }
+
+    /// The same with a timeout of the caller's choosing, moves and retries included.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn call_within<C: Child>(
+        &self,
+        to: Target,
+        message: C::Message,
+        timeout: Duration,
+    ) -> Result<C::Reply, CallError> {
+        if let Target::Child(id) = &to {
+            return self.call_child::<C>(id, message, timeout).await;
+        }
+        let payload = codec::encode(&message, C::ENCODING)?;
+        let reply = self.call_raw(to, payload, timeout).await?;
+        Ok(codec::decode(&reply)?)
+    }
+
+    /// The same with bytes in the kind's own encoding.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn call_raw(&self, to: Target, payload: Bytes, timeout: Duration) -> Result<Bytes, CallError> {
+        let now = self.runtime().now();
+        let result = self.call_by_driver(to, payload, timeout, None).await;
+        self.0.timing.called(self.runtime(), now, result.is_ok());
+        result
+    }
+
+    /// Hands a message to a child, wherever it runs, and waits for nothing but its sending. At most once.
+    ///
+    /// # Errors
+    /// When it was certainly not sent. Success says that it was sent, not that it arrived.
+    pub async fn cast<C: Child>(&self, id: &ChildId, message: C::Message) -> Result<(), CallError> {
+        // A full mailbox drops casts. From half of that on they go through the driver, which slows their sender down.
+        let room = self.0.node.mailbox_capacity / 2;
+        let sent = self.0.routes.send::<C, _>(id, self.runtime().now(), message, |mailbox, message| {
+            mailbox.push_cast(Box::new(Cast::<C>(message)), room)
+        });
+        let (message, ticket) = match sent {
+            Ok(Ok(yields)) => {
+                if yields {
+                    yield_now().await;
+                }
+                return Ok(());
+            }
+            Ok(Err(cast)) => (cast.0, None),
+            Err((message, ticket)) => (message, Some(ticket)),
+        };
+        let payload = codec::encode(&message, C::ENCODING)?;
+        Box::pin(self.cast_by_driver(Target::Child(id.clone()), payload, ticket)).await
+    }
+
+    /// The same for one very instance.
+    ///
+    /// # Errors
+    /// As [`Hub::cast`].
+    pub async fn cast_pid<C: Child>(&self, id: &ChildId, pid: &Pid, message: C::Message) -> Result<(), CallError> {
+        self.cast_raw(Target::Pid(id.clone(), pid.clone()), codec::encode(&message, C::ENCODING)?).await
+    }
+
+    /// The same with bytes in the kind's own encoding.
+    ///
+    /// # Errors
+    /// As [`Hub::cast`].
+    pub async fn cast_raw(&self, to: Target, payload: Bytes) -> Result<(), CallError> {
+        self.cast_by_driver(to, payload, None).await
+    }
+
+    pub(super) async fn call_child<C: Child>(
+        &self,
+        id: &ChildId,
+        message: C::Message,
+        timeout: Duration,
+    ) -> Result<C::Reply, CallError> {
+        let now = self.runtime().now();
+        let result = self.route_call::<C>(id, message, now, timeout).await;
+        self.0.timing.called(self.runtime(), now, result.is_ok());
+        result
+    }
+
+    async fn route_call<C: Child>(
+        &self,
+        id: &ChildId,
+        message: C::Message,
+        now: Time,
+        timeout: Duration,
+    ) -> Result<C::Reply, CallError> {
+        let sent = self.0.routes.send::<C, _>(id, now, message, |mailbox, message| {
+            let call = Arc::new(Call::<C>::new(message, timeout <= watchdog::PERIOD));
+            let pushed = mailbox.push_call(call.clone(), self.0.node.mailbox_capacity);
+            (call, pushed.map(|unwatched| unwatched.then(|| mailbox.clone())))
+        });
+        let (message, ticket, timeout) = match sent {
+            Err((message, ticket)) => (message, Some(ticket), timeout),
+            Ok((_, None)) => {
+                self.0.node.stats.mailbox_full.one();
+                // A caller that retries at once must not starve the child.
+                yield_now().await;
+                return Err(Refusal::Overloaded(id.clone()).into());
+            }
+            Ok((call, Some(unwatched))) => {
+                if let Some(mailbox) = unwatched {
+                    self.0.watchdog.watch(mailbox, self.runtime(), now);
+                }
+                let deadline = now + timeout;
+                match self.answer(&call, deadline).await {
+                    Some(Answer::Reply(reply)) => return Ok(reply),
+                    Some(Answer::Returned(message)) => (message, None, deadline.since(self.runtime().now())),
+                    Some(Answer::Failed(text)) => return Err(Refusal::Failed(id.clone(), text).into()),
+                    Some(Answer::Gone) if self.is_alive() => return Err(Refusal::Gone(id.clone()).into()),
+                    Some(Answer::Gone) => return Err(Closed.into()),
+                    None => return Err(Refusal::Timeout(id.clone()).into()),
+                }
+            }
+        };
+        let payload = codec::encode(&message, C::ENCODING)?;
+        // Boxed, so that a direct call does not carry the room for it.
+        let reply = Box::pin(self.call_by_driver(Target::Child(id.clone()), payload, timeout, ticket)).await?;
+        Ok(codec::decode(&reply)?)
+    }
+
+    /// Waits for the answer to a direct call; `None` after the deadline.
+    async fn answer<C: Child>(&self, call: &Call<C>, deadline: Time) -> Option<Answer<C>> {
+        let mut timer = None;
+        poll_fn(|cx| {
+            match call.poll(cx) {
+                Poll::Ready(Some(answer)) => return Poll::Ready(Some(answer)),
+                Poll::Ready(None) if timer.is_none() => timer = Some(self.runtime().sleep_until(deadline)),
+                _ => {}
+            }
+            timer.as_mut().map_or(Poll::Pending, |timer| timer.as_mut().poll(cx).map(|()| None))
+        })
+        .await
+    }
+
+    async fn call_by_driver(
+        &self,
+        to: Target,
+        payload: Bytes,
+        timeout: Duration,
+        ticket: Option<Ticket>,
+    ) -> Result<Bytes, CallError> {
+        match self.ask_driver(Request::Call { hub: self.id().clone(), to, payload, timeout }, ticket).await? {
+            Reply::Call(reply) => Ok(reply?),
+            _ => Err(Closed.into()),
+        }
+    }
+
+    async fn cast_by_driver(&self, to: Target, payload: Bytes, ticket: Option<Ticket>) -> Result<(), CallError> {
+        match self.ask_driver(Request::Cast { hub: self.id().clone(), to, payload }, ticket).await? {
+            Reply::Cast(sent) => Ok(sent?),
+            _ => Err(Closed.into()),
+        }
+    }
+
+    async fn ask_driver(&self, request: Request, ticket: Option<Ticket>) -> Result<Reply, Closed> {
+        let (answer, reply) = oneshot::channel();
+        let permit = self.commands().reserve().await.map_err(|_| Closed)?;
+        permit.send(Command::Message { request, ticket, answer });
+        answered(self.commands(), reply).await
+    }
+}

@@ -1,0 +1,142 @@
+//! What an instance does beside handling messages: timers, spawned tasks and deferred replies.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{self, Poll};
+
+use smol_str::SmolStr;
+use tokio::sync::{mpsc, watch};
+
+use crate::child::Child;
+use crate::context::Context;
+use crate::instance::caught;
+use crate::instance::mailbox::Freeze;
+use crate::instance::reply::Deferred;
+use crate::instance::timers::Timers;
+use crate::runtime::{AnyRuntime, BoxFuture};
+use crate::session::wait::unless;
+
+type Closure<C> = Box<dyn FnOnce(&mut C, &mut Context<C>) + Send>;
+
+/// What an instance sends to itself. It is never encoded and never follows the child to another instance.
+pub(crate) enum Event<C: Child> {
+    Message(C::Message),
+    Run(Closure<C>),
+    /// A spawned task has panicked.
+    Panicked(SmolStr),
+}
+
+pub(crate) struct Background<C: Child> {
+    pub(crate) timers: Timers<Event<C>>,
+    pub(crate) tasks: Option<Tasks<C>>,
+    pub(crate) deferred: Option<Arc<Deferred<C>>>,
+    /// A handover that waits for deferred replies, and the end of that wait.
+    pub(crate) handover: Option<Box<(Freeze, BoxFuture<()>)>>,
+    timers_next: bool,
+}
+
+impl<C: Child> Default for Background<C> {
+    fn default() -> Self {
+        Self { timers: Timers::default(), tasks: None, deferred: None, handover: None, timers_next: false }
+    }
+}
+
+impl<C: Child> Background<C> {
+    /// The next event. Timers and tasks take turns.
+    pub(crate) fn poll_event(&mut self, runtime: &AnyRuntime, cx: &mut task::Context<'_>) -> Poll<Event<C>> {
+        let Some(tasks) = &mut self.tasks else { return self.timers.poll_due(runtime, cx) };
+        for timers in [self.timers_next, !self.timers_next] {
+            let polled = if timers { self.timers.poll_due(runtime, cx).map(Some) } else { tasks.events.poll_recv(cx) };
+            if let Poll::Ready(Some(event)) = polled {
+                self.timers_next = !timers;
+                return Poll::Ready(event);
+            }
+        }
+        Poll::Pending
+    }
+
+    /// Takes the waiting handover once all deferred replies are sent or their time is over.
+    pub(crate) fn due_handover(&mut self, cx: &mut task::Context<'_>) -> Option<Freeze> {
+        let deferred = self.deferred.as_ref()?;
+        let due =
+            self.handover.take_if(|it| deferred.poll_answered(cx).is_ready() || it.1.as_mut().poll(cx).is_ready());
+        due.map(|handover| handover.0)
+    }
+}
+
+/// The tasks that an instance has spawned. Dropping this cancels them.
+pub(crate) struct Tasks<C: Child> {
+    sender: mpsc::Sender<Event<C>>,
+    events: mpsc::Receiver<Event<C>>,
+    /// Each task holds a receiver until it has dropped its future.
+    running: watch::Sender<()>,
+}
+
+impl<C: Child> Tasks<C> {
+    pub(crate) fn new(capacity: usize) -> Self {
+        let (sender, events) = mpsc::channel(capacity.min(tokio::sync::Semaphore::MAX_PERMITS));
+        Self { sender, events, running: watch::Sender::new(()) }
+    }
+
+    pub(crate) fn sender(&self) -> SelfSender<C> {
+        SelfSender(self.sender.clone())
+    }
+
+    /// A task that runs `work` and sends its result to the instance.
+    pub(crate) fn task(&self, work: impl Future<Output = Event<C>> + Send + 'static) -> BoxFuture<()> {
+        let (sender, running) = (self.sender.clone(), self.running.subscribe());
+        Box::pin(async move {
+            let mut work = pin!(Some(work));
+            let polled = poll_fn(|cx| {
+                let step = caught(|| work.as_mut().as_pin_mut().map_or(Poll::Pending, |work| work.poll(cx)));
+                step.unwrap_or_else(|text| Poll::Ready(Event::Panicked(text)))
+            });
+            let unsent = match unless(sender.closed(), polled).await {
+                Ok(event) => sender.send(event).await.err(),
+                Err(()) => None,
+            };
+            // Only a task of an instance that has ended has something left here, so a panic has nothing to fail.
+            let _ = caught(|| work.set(None));
+            let _ = caught(|| drop(unsent));
+            drop(running);
+        })
+    }
+
+    /// Ends when no task is left; `None` if none runs now.
+    pub(crate) fn ended(&self) -> Option<impl Future<Output = ()> + Send + use<C>> {
+        let running = self.running.clone();
+        (!running.is_closed()).then_some(async move { running.closed().await })
+    }
+}
+
+/// Runs closures on one instance from other tasks: see [`Context::self_sender`]. Cheap to clone.
+pub struct SelfSender<C: Child>(mpsc::Sender<Event<C>>);
+
+/// The instance has ended. The closure was not run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the instance has ended: stop sending to it")]
+pub struct InstanceEnded;
+
+impl<C: Child> SelfSender<C> {
+    /// Queues a closure, which the instance runs between two messages. Waits while `mailbox_capacity` closures are queued.
+    ///
+    /// # Errors
+    /// When the instance has ended. It also drops the closures that are queued at its end.
+    pub async fn send(&self, run: impl FnOnce(&mut C, &mut Context<C>) + Send + 'static) -> Result<(), InstanceEnded> {
+        self.0.send(Event::Run(Box::new(run))).await.map_err(|_| InstanceEnded)
+    }
+}
+
+impl<C: Child> Clone for SelfSender<C> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<C: Child> fmt::Debug for SelfSender<C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SelfSender").finish_non_exhaustive()
+    }
+}

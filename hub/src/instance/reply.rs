@@ -1,0 +1,190 @@
+//! Replies to calls: when `handle` returns, or later.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+
+use process_hub_core::{CallKey, ChildEvent};
+use smol_str::SmolStr;
+
+use crate::child::{Child, ChildError, shortened};
+use crate::codec::{self, Encoding};
+use crate::direct::message::{AnyCall, Call};
+use crate::handle::Hub;
+
+/// A reply, or why there is none.
+type Outcome<R> = Result<R, SmolStr>;
+
+/// Answers one call, from any task: see [`Context::reply_later`](crate::Context::reply_later).
+///
+/// If it is dropped unused, the call fails with `Failed`. If the instance ends first, the call fails with `Gone` and the
+/// responder does nothing.
+#[must_use = "the call fails if its responder is dropped"]
+pub struct Responder<R>(Option<Box<dyn FnOnce(Outcome<R>) + Send + Sync>>);
+
+impl<R> Responder<R> {
+    /// Sends the reply. A caller that has timed out does not get it.
+    pub fn send(mut self, reply: R) {
+        self.finish(Ok(reply));
+    }
+
+    /// Fails the call with `Failed` and this text. The child goes on.
+    pub fn fail(mut self, error: impl Into<ChildError>) {
+        self.finish(Err(error.into().into_text()));
+    }
+
+    /// A responder for a narrower type, such as the content of one variant of the reply.
+    pub fn map<T>(mut self, wrap: impl FnOnce(T) -> R + Send + Sync + 'static) -> Responder<T>
+    where
+        R: 'static,
+    {
+        Responder(Some(Box::new(move |reply| self.finish(reply.map(wrap)))))
+    }
+
+    fn finish(&mut self, reply: Outcome<R>) {
+        if let Some(send) = self.0.take() {
+            send(reply);
+        }
+    }
+}
+
+impl<R> Drop for Responder<R> {
+    fn drop(&mut self) {
+        self.finish(Err(SmolStr::new_static("it was handled, but the child dropped its responder without a reply")));
+    }
+}
+
+impl<R> fmt::Debug for Responder<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Responder").finish_non_exhaustive()
+    }
+}
+
+/// Where a reply goes.
+pub(crate) enum Caller<C: Child> {
+    /// Through the driver, to a caller that used this encoding.
+    Encoded(CallKey, Encoding),
+    Direct(Arc<Call<C>>),
+}
+
+impl<C: Child> Caller<C> {
+    pub(crate) fn reply(self, hub: &Hub, sequence: u64, outcome: Outcome<C::Reply>) {
+        match self {
+            Caller::Direct(call) => call.reply(outcome),
+            Caller::Encoded(call, asked_in) => {
+                let unsent = |error| shortened(&format!("it was handled, but its reply cannot be sent: {error}"));
+                // The value is dropped after the report: a panic in its `drop` does not concern the caller.
+                let reply = match &outcome {
+                    Ok(value) => codec::encode_reply::<C>(value, asked_in).map_err(unsent),
+                    Err(text) => Err(text.clone()),
+                };
+                hub.shared().report(sequence, ChildEvent::Replied { call, reply });
+            }
+        }
+    }
+}
+
+/// The calls that an instance has handled and not answered.
+pub(crate) struct Deferred<C: Child> {
+    hub: Hub,
+    sequence: u64,
+    state: Mutex<State<C>>,
+}
+
+struct State<C: Child> {
+    /// The number of the newest responder.
+    last: u64,
+    /// Set while the newest responder has no caller, which it gets when `handle` returns. Holds its reply if that came first.
+    unbound: Option<Option<Outcome<C::Reply>>>,
+    callers: BTreeMap<u64, Caller<C>>,
+    /// Woken when no caller is left.
+    waker: Option<Waker>,
+}
+
+impl<C: Child> Deferred<C> {
+    pub(crate) fn new(hub: Hub, sequence: u64) -> Self {
+        let state = State { last: 0, unbound: None, callers: BTreeMap::new(), waker: None };
+        Self { hub, sequence, state: Mutex::new(state) }
+    }
+
+    pub(crate) fn responder(self: &Arc<Self>) -> Responder<C::Reply> {
+        self.discard_unbound();
+        let mut state = self.state();
+        state.last += 1;
+        state.unbound = Some(None);
+        let (deferred, number) = (Arc::downgrade(self), state.last);
+        Responder(Some(Box::new(move |outcome| {
+            if let Some(deferred) = deferred.upgrade() {
+                deferred.reply(number, outcome);
+            }
+        })))
+    }
+
+    /// Forgets a responder that was made outside a call.
+    pub(crate) fn discard_unbound(&self) {
+        let unbound = self.state().unbound.take();
+        drop(unbound);
+    }
+
+    /// Gives the caller to the responder that `handle` has made. Returns the caller if there is none.
+    pub(crate) fn bind(&self, caller: Caller<C>) -> Option<Caller<C>> {
+        let mut state = self.state();
+        match state.unbound.take() {
+            None => return Some(caller),
+            Some(None) => {
+                if let Caller::Direct(call) = &caller {
+                    // The watchdog sees only the calls in a mailbox.
+                    call.mark_slow();
+                }
+                let number = state.last;
+                state.callers.insert(number, caller);
+            }
+            Some(Some(outcome)) => {
+                drop(state);
+                caller.reply(&self.hub, self.sequence, outcome);
+            }
+        }
+        None
+    }
+
+    /// Ready when every call is answered.
+    pub(crate) fn poll_answered(&self, cx: &Context<'_>) -> Poll<()> {
+        let mut state = self.state();
+        if state.callers.is_empty() {
+            return Poll::Ready(());
+        }
+        state.waker = Some(cx.waker().clone());
+        Poll::Pending
+    }
+
+    fn reply(&self, number: u64, outcome: Outcome<C::Reply>) {
+        let mut state = self.state();
+        if let Some(caller) = state.callers.remove(&number) {
+            let waker = if state.callers.is_empty() { state.waker.take() } else { None };
+            drop(state);
+            caller.reply(&self.hub, self.sequence, outcome);
+            waker.into_iter().for_each(Waker::wake);
+        } else if number == state.last
+            && let Some(early) = &mut state.unbound
+        {
+            *early = Some(outcome);
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State<C>> {
+        // No code that can panic runs under the lock.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<C: Child> Drop for Deferred<C> {
+    /// The core answers the other callers when it learns that the instance has ended.
+    fn drop(&mut self) {
+        for caller in self.state().callers.values() {
+            if let Caller::Direct(call) = caller {
+                call.abort();
+            }
+        }
+    }
+}

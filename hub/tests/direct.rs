@@ -1,0 +1,154 @@
+//! Messages to a child on the caller's node bypass the driver and keep its guarantees.
+
+use std::time::Duration;
+
+use process_hub::prelude::*;
+use process_hub::{Closed, NodeHandle, Partition};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use crate::support::{Ask, Counter, Network, cluster_of, config, id, moves, node, until};
+
+struct Probe(u32);
+
+#[derive(Serialize, Deserialize)]
+enum Do {
+    /// Replies 1 if the flag has survived, which it does only unencoded.
+    Flag(#[serde(skip)] bool),
+    /// Counts if this is its count, so that a message out of order stops it.
+    Count(u32),
+    Sleep(u64),
+    Panic,
+}
+
+impl Child for Probe {
+    const KIND: &'static str = "probe";
+    type Args = ();
+    type Message = Do;
+    type Reply = u32;
+
+    async fn start((): (), _: &mut Context<Self>) -> Result<Self, ChildError> {
+        Ok(Probe(0))
+    }
+
+    async fn handle(&mut self, message: Do, ctx: &mut Context<Self>) -> u32 {
+        match message {
+            Do::Flag(flag) => return flag.into(),
+            Do::Count(count) => self.0 += u32::from(count == self.0),
+            Do::Sleep(seconds) => ctx.sleep(Duration::from_secs(seconds)).await,
+            Do::Panic => panic!("asked to"),
+        }
+        self.0
+    }
+}
+
+async fn is_direct(child: &ChildRef<Probe>) -> bool {
+    child.call(Do::Flag(true)).await.unwrap();
+    child.call(Do::Flag(true)).await == Ok(1)
+}
+
+async fn routed() -> (NodeHandle, Hub, ChildRef<Probe>) {
+    let (node, hub) = cluster_of::<Probe>(&Network::default(), 1, config()).await.remove(0);
+    let child = hub.get_or_start("p", ()).await.unwrap();
+    assert!(is_direct(&child).await);
+    (node, hub, child)
+}
+
+#[tokio::test(start_paused = true)]
+async fn casts_and_calls_arrive_in_order_without_the_driver() {
+    let (node, _, child) = routed().await;
+    let before = node.stats().inputs;
+    // More than the mailbox holds, without a pause.
+    for count in 0..5_000 {
+        child.cast(Do::Count(count)).await.unwrap();
+    }
+    assert_eq!(child.call(Do::Count(5_000)).await, Ok(5_001));
+    assert_eq!(node.stats().inputs, before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn it_can_be_turned_off() {
+    let builder = node(&Network::default(), "n1", &[]).await.hub(config()).child::<Probe>();
+    let hub = builder.direct_messages(false).start().await.unwrap();
+    assert!(!is_direct(&hub.get_or_start("p", ()).await.unwrap()).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_time_out_on_time_in_the_callback_and_in_the_queue() {
+    let (_, _, child) = routed().await;
+    for timeout in [700, 10, 101, 5_000].map(Duration::from_millis) {
+        let began = Instant::now();
+        let result = child.clone().with_timeout(timeout).call(Do::Sleep(60)).await;
+        assert_eq!((result, began.elapsed()), (Err(CallRefusal::Timeout(id("p")).into()), timeout));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_mailbox_rejects_calls() {
+    let (node, _, child) = routed().await;
+    for _ in 0..1_025 {
+        child.cast(Do::Sleep(60)).await.unwrap();
+    }
+    assert_eq!(child.call(Do::Count(0)).await, Err(CallRefusal::Overloaded(id("p")).into()));
+    assert_eq!(node.stats().mailbox_full, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_behind_a_panic_goes_to_the_next_instance() {
+    let (_, _, child) = routed().await;
+    let (panicked, behind) = tokio::join!(child.call(Do::Panic), child.call(Do::Count(0)));
+    assert_eq!(panicked, Err(CallRefusal::Failed(id("p"), "panicked: asked to".into()).into()));
+    assert_eq!(behind, Ok(1));
+    assert!(is_direct(&child).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_of_a_killed_child_learn_whether_it_has_seen_their_message() {
+    let (_, hub, child) = routed().await;
+    let child = child.with_timeout(Duration::from_secs(30));
+    let stop = async {
+        sleep(Duration::from_secs(1)).await;
+        hub.stop_child(id("p")).await.unwrap().unwrap();
+    };
+    let (seen, unseen, ()) = tokio::join!(child.call(Do::Sleep(60)), child.call(Do::Count(0)), stop);
+    assert_eq!(seen, Err(CallRefusal::Gone(id("p")).into()));
+    assert_eq!(unseen, Err(CallRefusal::NotFound(id("p")).into()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_end_with_the_node() {
+    let (node, _, child) = routed().await;
+    let (first, second, ()) = tokio::join!(child.call(Do::Sleep(60)), child.call(Do::Count(0)), node.shutdown());
+    assert_eq!((first, second), (Err(Closed.into()), Err(Closed.into())));
+    assert_eq!(child.cast(Do::Count(0)).await, Err(Closed.into()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_of_another_kind_is_rejected() {
+    let (_, hub, _) = routed().await;
+    let error = hub.call::<Counter>(&id("p"), Ask::Get).await.unwrap_err().to_string();
+    assert!(error.contains("none of kind `probe`"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn it_works_under_a_lease_and_ends_with_the_quorum() {
+    let partition: Partition = "static:2".parse().unwrap();
+    let mut nodes = cluster_of::<Probe>(&Network::default(), 2, HubConfig { partition, ..config() }).await;
+    let host = nodes[0].1.get_or_start::<Probe>("p", ()).await.unwrap().pid().unwrap().node;
+    nodes.sort_by_key(|(node, _)| node.member().node != host);
+    let (hub, child) = (&nodes[0].1, nodes[0].1.child_ref("p").unwrap());
+    sleep(Duration::from_secs(30)).await;
+    assert!(is_direct(&child).await);
+    nodes[1].0.shutdown().await;
+    until("the hub is locked", || hub.is_locked()).await;
+    assert_eq!(child.call(Do::Count(0)).await, Err(CallRefusal::Locked(hub.id().clone()).into()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn random_moves_lose_no_message_and_repeat_none() {
+    for seed in 0..4 {
+        for migration in [Migration::hot_swap(), Migration::cold_swap()] {
+            assert_eq!(moves::lost_notes(migration.clone(), seed).await, 0, "seed {seed}, {migration}");
+        }
+    }
+}

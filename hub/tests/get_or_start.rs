@@ -1,0 +1,103 @@
+//! Many callers get or start one child at once.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use process_hub::GetOrStartError;
+use process_hub::prelude::*;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::support::{Ask, Counter, Network, Slow, cluster_of, config, hub_with, id, node};
+
+/// Has each hub get or start each child at the same instant and add 1. Every sum must be answered once, by one instance.
+async fn race(hubs: &[Hub], numbers: std::ops::Range<usize>) {
+    let mut callers = JoinSet::new();
+    for (number, hub) in numbers.flat_map(|number| hubs.iter().map(move |hub| (number, hub.clone()))) {
+        callers.spawn(async move {
+            let child = hub.get_or_start::<Counter>(format!("c{number}"), 0).await.unwrap();
+            (number, child.call(Ask::Add(1)).await.unwrap().0)
+        });
+    }
+    let mut sums = callers.join_all().await;
+    sums.sort_unstable();
+    for child in sums.chunks(hubs.len()) {
+        assert!(child.iter().map(|(_, sum)| *sum).eq(1..=hubs.len() as i64), "{child:?}");
+    }
+}
+
+async fn each_runs_once(network: Network, config: HubConfig, count: usize) {
+    let (nodes, hubs): (Vec<_>, Vec<_>) = cluster_of::<Counter>(&network, 3, config).await.into_iter().unzip();
+    race(&hubs, 0..count).await;
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(nodes.iter().map(|node| node.stats().children_started).sum::<u64>(), count as u64);
+    assert!(nodes.iter().all(|node| node.stats().children_ended == 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn ten_thousand_children_that_three_nodes_want_at_once_run_once() {
+    each_runs_once(Network::default(), config(), 10_000).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_same_holds_under_other_strategies_on_slow_links() {
+    for (option, value) in [("distribution", "load-balancer"), ("synchronization", "gossip"), ("partition", "static:2")]
+    {
+        let mut config = config();
+        config.set(option, value).unwrap();
+        each_runs_once(Network::slow(Duration::from_millis(3)), config, 50).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_start_is_carried_out_while_a_node_joins() {
+    use process_hub::HubEvent::Hook;
+    use process_hub::core::hook::HookEvent::PostChildrenStart;
+
+    let network = Network::slow(Duration::from_millis(3));
+    let mut hubs: Vec<_> = cluster_of::<Counter>(&network, 3, config()).await.into_iter().map(|(_, hub)| hub).collect();
+    hubs.push(hub_with(&node(&network, "n4", &["n1"]).await, config()).await);
+    let (mut callers, mut watchers) = (JoinSet::new(), JoinSet::new());
+    for mut events in hubs.iter().map(Hub::events) {
+        watchers.spawn(async move {
+            let mut specs = Vec::new();
+            while let Ok(Some(event)) = timeout(Duration::from_secs(5), events.next()).await {
+                if let Hook(PostChildrenStart { children }) = event {
+                    specs.extend(children.into_iter().filter_map(|child| child.spec));
+                }
+            }
+            specs
+        });
+    }
+    for number in (0..).take_while(|number| *number < 150 || hubs[3].readiness().is_err()) {
+        // Children move meanwhile, so instances cannot be counted. Their arguments show whose start they belong to.
+        for (args, hub) in (0..).zip(hubs.clone()) {
+            callers.spawn(async move { hub.get_or_start::<Counter>(format!("c{number}"), args).await.unwrap() });
+        }
+        sleep(Duration::from_millis(1)).await;
+    }
+    let (calls, mut first) = (callers.join_all().await.len(), BTreeMap::new());
+    for spec in watchers.join_all().await.concat() {
+        assert_eq!(*first.entry(spec.id.clone()).or_insert(spec.clone()), spec);
+    }
+    assert_eq!(first.len() * hubs.len(), calls);
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_try_another_node_when_the_starter_is_lost() {
+    let (nodes, hubs): (Vec<_>, Vec<_>) =
+        cluster_of::<Counter>(&Network::default(), 3, config()).await.into_iter().unzip();
+    tokio::join!(nodes[2].shutdown(), race(&hubs[..2], 0..30));
+}
+
+#[tokio::test(start_paused = true)]
+async fn errors_say_why_on_every_node() {
+    for (_, hub) in cluster_of::<Slow>(&Network::default(), 2, config()).await {
+        let failed = hub.get_or_start::<Slow>("bad", None).await.unwrap_err();
+        assert_eq!(failed.to_string(), "child `bad` could not be started: never");
+        let slow = hub.get_or_start::<Slow>("slow", Some(60_000)).await;
+        assert_eq!(slow.unwrap_err(), GetOrStartError::Timeout(id("slow")));
+        assert!(matches!(hub.get_or_start::<Counter>("slow", 0).await, Err(GetOrStartError::OtherKind { .. })));
+        assert!(matches!(hub.get_or_start::<Slow>("", None).await, Err(GetOrStartError::Spec(_))));
+    }
+}

@@ -1,0 +1,88 @@
+//! An instance learns why it starts.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use process_hub::ListScope;
+use process_hub::prelude::*;
+use tokio::time::sleep;
+
+use crate::support::{Network, cluster_of, config, id, node};
+
+pub(crate) struct Why;
+
+impl Child for Why {
+    const KIND: &'static str = "why";
+    type Args = ();
+    /// Whether it fails after its reply.
+    type Message = bool;
+    type Reply = String;
+
+    async fn start((): (), _: &mut Context<Self>) -> Result<Self, ChildError> {
+        Ok(Why)
+    }
+
+    async fn handle(&mut self, fail: bool, ctx: &mut Context<Self>) -> String {
+        if fail {
+            ctx.fail(ChildError::new("asked to"));
+        }
+        format!("{:?}", ctx.start_cause())
+    }
+}
+
+fn local(hub: &Hub) -> Vec<ChildId> {
+    hub.process_list(ListScope::Local).into_iter().map(|(id, _)| id).collect()
+}
+
+async fn causes(hub: &Hub, ids: &[ChildId]) -> Vec<String> {
+    sleep(Duration::from_secs(10)).await;
+    let mut causes = BTreeSet::new();
+    for id in ids {
+        causes.insert(hub.call::<Why>(id, false).await.unwrap());
+    }
+    causes.into_iter().collect()
+}
+
+async fn through_a_clusters_life(migration: Migration) {
+    let (network, config) = (Network::slow(Duration::from_millis(2)), HubConfig { migration, ..config() });
+    let nodes = cluster_of::<Why>(&network, 3, config.clone()).await;
+    let hub = &nodes[0].1;
+    let all: Vec<_> = (0..40).map(|n| id(&format!("c{n}"))).collect();
+    let specs = || all.iter().map(|id| ChildSpec::of::<Why>(id, ()).unwrap());
+    hub.start_children(specs()).await.unwrap();
+    assert_eq!(causes(hub, &all).await, ["New"]);
+
+    hub.call::<Why>(&all[0], true).await.unwrap();
+    assert_eq!(causes(hub, &all[..1]).await, ["Restarted"]);
+
+    hub.stop_children(all.clone()).initiate().await.unwrap();
+    hub.start_children(specs()).await.unwrap();
+    assert_eq!(causes(hub, &all).await, ["New"]);
+
+    let joined = node(&network, "n4", &["n1"]).await.hub(config).child::<Why>().start().await.unwrap();
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(causes(hub, &local(&joined)).await, ["Moved"]);
+
+    let left = local(&nodes[1].1);
+    nodes[1].0.leave(Duration::from_secs(20)).await.unwrap();
+    assert_eq!(causes(hub, &left).await, ["Moved"]);
+
+    let lost = local(&nodes[2].1);
+    nodes[2].0.shutdown().await;
+    assert_eq!(causes(hub, &lost).await, ["TakenOver"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn under_cold_swap() {
+    through_a_clusters_life(Migration::cold_swap()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn under_hot_swap() {
+    through_a_clusters_life(Migration::hot_swap()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_handover() {
+    through_a_clusters_life(Migration::cold_swap().with_handover()).await;
+}
