@@ -226,6 +226,10 @@ impl<C: Child> Context<C> {
         self.token = token;
     }
 
+    pub(crate) fn waits_only_for_messages(&self) -> bool {
+        self.end.is_none() && self.background.is_none()
+    }
+
     pub(crate) fn deferred(&self) -> Option<&Deferred<C>> {
         self.background.as_ref()?.deferred.as_deref()
     }

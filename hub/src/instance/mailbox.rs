@@ -260,6 +260,16 @@ impl Mailbox {
         Poll::Pending
     }
 
+    /// Wakes the task as soon as there is something to do. A plain yield would wake it in any case, and an idle thread with it.
+    pub(crate) fn park(&self, cx: &Context<'_>) {
+        let mut state = self.state();
+        state.waits_for = WaitsFor::Message;
+        register(&mut state, cx);
+        if self.is_killed() || state.stop.is_some() || state.told.is_some() || !state.queue.is_empty() {
+            wake(state, WaitsFor::Message);
+        }
+    }
+
     /// Ready once the instance was killed. Whatever else arrives meanwhile does not wake the task.
     pub(crate) fn poll_killed(&self, cx: &mut Context<'_>) -> Poll<()> {
         let mut state = self.state();

@@ -95,6 +95,7 @@ struct Alive<C: Child> {
     has_heard: bool,
     // Callbacks since it last waited or yielded.
     turn: u8,
+    gives_way: bool,
 }
 
 /// Starts an instance; reports if that fails.
@@ -108,7 +109,9 @@ async fn begin<C: Child>(job: Job) -> Option<Alive<C>> {
         Err(text) => Err(Cut::Panicked(text)),
     };
     let reason = match started {
-        Ok(Ok(child)) => return Some(Alive { child, ctx, mailbox, serving: !standby, has_heard: false, turn: 0 }),
+        Ok(Ok(child)) => {
+            return Some(Alive { child, ctx, mailbox, serving: !standby, has_heard: false, turn: 0, gives_way: false });
+        }
         Ok(Err(error)) => error.into_text(),
         Err(Cut::Panicked(text)) => {
             note_panic(&ctx);
@@ -169,6 +172,8 @@ fn note_panic<C: Child>(ctx: &Context<C>) {
 enum Outcome {
     /// Go on.
     Done,
+    /// Go on once the driver, which a reply has woken, has had a turn on this thread.
+    Reported,
     /// The instance has ended like this.
     Ended(ExitReason),
 }
@@ -192,6 +197,7 @@ impl<C: Child> Alive<C> {
             };
             match outcome.await {
                 Outcome::Done => {}
+                Outcome::Reported => self.gives_way = true,
                 Outcome::Ended(reason) => return reason,
             }
         }
@@ -200,7 +206,12 @@ impl<C: Child> Alive<C> {
     /// The next thing to do. Orders come first, so that nothing keeps a child from stopping; then messages and the child's own
     /// events take turns. Unless it is serving, both wait, but events go on while a handover waits for deferred replies.
     fn poll_todo(&mut self, cx: &mut task::Context<'_>) -> Poll<Todo<C>> {
-        let Self { ctx, mailbox, serving, has_heard, turn, .. } = self;
+        let Self { ctx, mailbox, serving, has_heard, turn, gives_way, .. } = self;
+        if std::mem::take(gives_way) {
+            *turn = 0;
+            mailbox.park(cx);
+            return Poll::Pending;
+        }
         if *serving && *has_heard && ctx.background.is_some() {
             if let Poll::Ready(order) = mailbox.poll_next(false, cx) {
                 return Poll::Ready(Todo::Inbox(order));
@@ -363,6 +374,9 @@ async fn answer<C: Child>(
         caller.reply(ctx.hub(), ctx.sequence(), reply);
     }
     if through_driver {
+        if matches!(outcome, Outcome::Done) && ctx.waits_only_for_messages() {
+            return Outcome::Reported;
+        }
         yield_now().await;
     }
     outcome
