@@ -183,6 +183,21 @@ pub enum CallError {
     Closed(#[from] Closed),
 }
 
+/// [`Hub::save`](crate::Hub::save) cannot confirm that the hub is saved.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum SaveError {
+    /// The node has no store, or could not restore the hub from it.
+    #[error("this node does not save hub `{0}`: give it a data directory that it can read")]
+    NoStore(HubId),
+    /// The node keeps trying.
+    #[error("hub `{0}` was not saved in time: check whether the disk is slow or full")]
+    Timeout(HubId),
+    /// The node was shut down or has left the hub.
+    #[error(transparent)]
+    Closed(#[from] Closed),
+}
+
 /// [`Hub::get_or_start`](crate::Hub::get_or_start) has no running child to return.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]

@@ -50,8 +50,8 @@ pub use driver::{OnBlocked, start};
 #[cfg(feature = "json")]
 pub use error::JsonError;
 pub use error::{
-    CallError, Closed, GetOrStartError, LeaveError, LeaveHubError, NodeFailure, OpenHubError, ResetError, SpecError,
-    StartError, StartNodeError, SteerError, StopError,
+    CallError, Closed, GetOrStartError, LeaveError, LeaveHubError, NodeFailure, OpenHubError, ResetError, SaveError,
+    SpecError, StartError, StartNodeError, SteerError, StopError,
 };
 pub use events::{Events, HubEvent};
 pub use handle::{

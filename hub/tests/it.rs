@@ -19,6 +19,7 @@ mod leaving;
 mod links;
 mod names;
 mod one_node;
+mod opening;
 mod options;
 mod overflow;
 mod own_strategies;

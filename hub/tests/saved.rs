@@ -267,3 +267,20 @@ async fn a_child_that_comes_back_from_the_disk_knows_it() {
         node.shutdown().await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_save_is_answered_once_the_disk_has_it() {
+    use process_hub::SaveError;
+
+    let (disk, soon) = (Disk::default(), Duration::from_millis(200));
+    let (_, saving) = node_on(&Network::default(), "n1", &[], &disk).await;
+    for (count, loses, timeout) in [(1, 0, soon), (2, 0, soon), (3, 2, Duration::from_secs(5))] {
+        disk.0.lock().unwrap().loses = loses;
+        saving.start_children(counters(count - 1..count)).await.unwrap();
+        assert_eq!((saving.save(timeout).await, disk.kept()), (Ok(()), count));
+    }
+    disk.0.lock().unwrap().is_pending = true;
+    assert_eq!(saving.save(soon).await, Err(SaveError::Timeout(saving.id().clone())));
+    let diskless = hub(&crate::support::node(&Network::default(), "n1", &[]).await).await;
+    assert_eq!(diskless.save(soon).await, Err(SaveError::NoStore(diskless.id().clone())));
+}

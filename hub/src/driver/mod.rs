@@ -41,7 +41,7 @@ use crate::driver::name::Contest;
 use crate::driver::parting::Parting;
 use crate::driver::saving::Saver;
 use crate::driver::start_once::Requester;
-use crate::error::{OpenHubError, StartNodeError};
+use crate::error::{OpenHubError, SaveError, StartNodeError};
 use crate::handle::{Command, Hub, NodeHandle, NodeShared};
 use crate::instance::yield_now;
 use crate::options::NodeOptions;
@@ -379,6 +379,10 @@ impl Driver {
             }
             Command::Request { request, answer } => self.request(now, request, Caller::Handle(answer)),
             Command::LastCopies { hub, answer } => drop(answer.send(self.last_copies(hub.as_ref()))),
+            Command::Save { hub, answer } => match &mut self.saver {
+                Some(saver) => saver.save_now(now, hub, answer),
+                None => drop(answer.send(Err(SaveError::NoStore(hub)))),
+            },
             Command::Open { hub, answer } => self.open(now, hub, answer),
             Command::Hooks { hub, change, answer } => drop(answer.send(self.change_hooks(now, hub, change))),
             #[cfg(feature = "metrics")]

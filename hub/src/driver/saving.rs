@@ -6,7 +6,9 @@ use std::time::Duration;
 use process_hub_core::id::HubId;
 use process_hub_core::saved::{SavedPart, Saving};
 use process_hub_core::{Hub, Node, Time};
+use tokio::sync::oneshot;
 
+use crate::error::SaveError;
 use crate::runtime::AnyRuntime;
 use crate::saved::{Outcome, Store};
 
@@ -18,6 +20,8 @@ const AGAIN: Duration = Duration::from_millis(20);
 const HANGS: Duration = Duration::from_secs(10);
 /// The making of parts may take one part in so many of the driver's time.
 const SHARE: u32 = 5;
+
+type Answer = oneshot::Sender<Result<(), SaveError>>;
 
 /// Saves the hubs of one node.
 pub(super) struct Saver {
@@ -44,6 +48,10 @@ struct Kept {
     failures: u64,
     /// Since when something has changed that is not saved.
     changed: Option<Time>,
+    /// Callers that wait for a save that has yet to begin.
+    next_callers: Vec<Answer>,
+    /// Callers that wait for the save that began last.
+    callers: Vec<Answer>,
 }
 
 /// How the saving of a hub goes.
@@ -106,6 +114,15 @@ impl Saver {
         whole
     }
 
+    /// Answers once a save that begins after this is written.
+    pub(super) fn save_now(&mut self, now: Time, hub: HubId, answer: Answer) {
+        let Some(kept) = self.hubs.get_mut(&hub) else { return drop(answer.send(Err(SaveError::NoStore(hub)))) };
+        if kept.under_way.is_none() && kept.callers.is_empty() && kept.next_callers.is_empty() {
+            kept.due = now;
+        }
+        kept.next_callers.push(answer);
+    }
+
     /// When there is something to do.
     pub(super) fn next_due(&self) -> Option<Time> {
         self.hubs.values().map(|kept| kept.due).min()
@@ -122,6 +139,11 @@ impl Saver {
             let Some(hub) = node.hub(id) else { continue };
             let mut outcome = self.store.0.outcome(id);
             kept.check(self.store.0.outcome(id), runtime);
+            if let Some(pause) = kept.answer_callers(outcome) {
+                kept.due = now + pause;
+                kept.watch(id, outcome, now);
+                continue;
+            }
             kept.due = match kept.begin(hub, &self.store, now) {
                 false => now + EVERY,
                 true => match kept.give(hub, &self.store) {
@@ -133,6 +155,10 @@ impl Saver {
                     Given::All => now + EVERY.max(kept.end(now) * 4),
                 },
             };
+            let awaited = !kept.callers.is_empty() || !kept.next_callers.is_empty();
+            if awaited && kept.under_way.is_none() {
+                kept.due = now + AGAIN;
+            }
             kept.watch(id, outcome, now);
         }
     }
@@ -154,6 +180,25 @@ impl Saver {
 }
 
 impl Kept {
+    /// Answers the callers whose save is written. Returns a pause if no further save may begin yet.
+    fn answer_callers(&mut self, outcome: Outcome) -> Option<Duration> {
+        self.callers.retain(|caller| !caller.is_closed());
+        self.next_callers.retain(|caller| !caller.is_closed());
+        match outcome {
+            _ if self.under_way.is_some() => return None,
+            Outcome::Pending if !self.callers.is_empty() => return Some(AGAIN),
+            // A disk that fails is tried at the usual pace.
+            Outcome::Lost if !self.callers.is_empty() => {
+                self.next_callers.append(&mut self.callers);
+                return Some(EVERY);
+            }
+            Outcome::Written => self.callers.drain(..).for_each(|caller| drop(caller.send(Ok(())))),
+            Outcome::Pending | Outcome::Lost => {}
+        }
+        self.callers.append(&mut self.next_callers);
+        None
+    }
+
     /// Takes note of what has become of the last saving.
     fn check(&mut self, outcome: Outcome, runtime: &AnyRuntime) {
         if outcome == Outcome::Pending || self.under_way.is_some() {

@@ -2,9 +2,10 @@
 
 use std::any::Any;
 use std::sync::Arc;
+use std::time::Duration;
 
 use process_hub_core::NotReady;
-use process_hub_core::config::HubConfig;
+use process_hub_core::config::{HubConfig, Partition};
 use process_hub_core::hook::HookKind;
 use process_hub_core::message::Phase;
 use process_hub_core::request::{ChildFailure, Failure};
@@ -26,6 +27,8 @@ use crate::view::ReadView;
 /// How many events a slow receiver may be behind before it misses some.
 const EVENT_ROOM: usize = 4_096;
 
+const COUNT_NODES_EVERY: Duration = Duration::from_millis(100);
+
 /// A hub in the making: register kinds, then start it.
 #[derive(Debug)]
 #[must_use = "the hub does not exist until it is started"]
@@ -37,6 +40,7 @@ pub struct HubBuilder {
     children: Vec<ChildSpec>,
     resources: Resources,
     needs: Vec<(&'static str, Needs)>,
+    min_nodes: usize,
     direct: bool,
     on_blocked: OnBlocked,
 }
@@ -52,6 +56,7 @@ impl HubBuilder {
             children: Vec::new(),
             resources: Resources::default(),
             needs: Vec::new(),
+            min_nodes: 1,
             direct: true,
             on_blocked: OnBlocked::default(),
         }
@@ -100,14 +105,25 @@ impl HubBuilder {
         self
     }
 
+    /// Starts the static children only once the hub has so many nodes, so that a new cluster does not start all of them on its
+    /// first node and then move them. Unlike a quorum, it stops nothing when nodes are lost. Default 1.
+    pub fn min_nodes(mut self, nodes: usize) -> Self {
+        self.min_nodes = nodes;
+        self
+    }
+
     /// Has this node take part in the hub.
     ///
     /// # Errors
     /// See [`OpenHubError`]; the node is as it was.
     pub async fn start(self) -> Result<Hub, OpenHubError> {
-        let Self { node, config, kinds, hooks: changes, children, resources, needs, direct, on_blocked } = self;
+        let Self { node, config, kinds, hooks: changes, children, resources, needs, min_nodes, direct, on_blocked } =
+            self;
         config.check()?;
         needs.iter().try_for_each(|(kind, needs)| resources.check(kind, needs))?;
+        if let Partition::DynamicQuorum { quorum_size: percent @ ..=50, .. } = config.partition {
+            tracing::warn!(hub = %config.id, percent, "both halves of a split cluster keep this dynamic quorum and run every child: choose more than 50 percent");
+        }
         let hooks = Hooks::default();
         changes.into_iter().try_for_each(|change| hooks.change(change))?;
         let view = ReadView::new(node.map_seed, node.member.clone());
@@ -147,7 +163,7 @@ impl HubBuilder {
             let _ = told.send(opened);
             let _ = over.await;
             if is_open {
-                start_static(again, children).await;
+                start_static(again, children, min_nodes).await;
             }
         }));
         outcome.await.map_err(|_| Closed)??;
@@ -156,9 +172,18 @@ impl HubBuilder {
 }
 
 /// Starts a hub's static children that do not exist yet.
-async fn start_static(hub: Hub, children: Vec<ChildSpec>) {
+async fn start_static(hub: Hub, children: Vec<ChildSpec>, min_nodes: usize) {
     if hub.joined().await.is_err() {
         return;
+    }
+    if hub.members().len() < min_nodes {
+        tracing::info!(hub = %hub.id(), min_nodes, "the static children wait for more nodes");
+    }
+    while hub.members().len() < min_nodes {
+        hub.runtime().sleep_until(hub.runtime().now() + COUNT_NODES_EVERY).await;
+        if !hub.is_alive() {
+            return;
+        }
     }
     let start = hub.start_children(children).check_existing(false).wait_for_quorum(true);
     let started = start.disable_logging(true).await;

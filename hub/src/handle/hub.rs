@@ -11,7 +11,7 @@ use process_hub_core::hook::HookKind;
 use process_hub_core::id::{ChildId, HubId, Kind, Member, NodeId, Pid};
 use process_hub_core::message::Phase;
 use process_hub_core::request::{ChildFailure, Failure};
-use process_hub_core::spec::ChildSpec;
+use process_hub_core::spec::{ChildSpec, MetaValue};
 use process_hub_core::{ChildEvent, NotReady};
 use smol_str::SmolStr;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
@@ -239,6 +239,12 @@ impl Hub {
     #[must_use]
     pub fn tag_query(&self, tag: &str) -> ChildList {
         self.0.view.list(None, |spec| spec.metadata.tag() == Some(tag))
+    }
+
+    /// [`Hub::tag_query`] for any metadata key.
+    #[must_use]
+    pub fn metadata_query(&self, key: &str, text: &str) -> ChildList {
+        self.0.view.list(None, |spec| matches!(spec.metadata.get(key), Some(MetaValue::Text(value)) if value == text))
     }
 
     /// Everything that is known, by name; each marked as stale while the hub is locked.

@@ -10,6 +10,7 @@ mod members;
 mod node;
 mod pending;
 mod readiness;
+mod save;
 mod start;
 mod steer;
 mod stop;
@@ -37,7 +38,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::direct::Ticket;
 use crate::driver::Decision;
-use crate::error::Closed;
+use crate::error::{Closed, SaveError};
 use crate::hooks::{Change, HookError};
 use crate::session::wait::unless;
 
@@ -50,6 +51,8 @@ pub(crate) enum Command {
     Message { request: Request, ticket: Option<Ticket>, answer: oneshot::Sender<Reply> },
     /// The start of a get-or-start.
     StartOnce { hub: HubId, spec: ChildSpec, timeout: Duration, answer: oneshot::Sender<Decision> },
+    /// Save a hub now.
+    Save { hub: HubId, answer: oneshot::Sender<Result<(), SaveError>> },
     /// A new hub on this node.
     Open { hub: Hub, answer: oneshot::Sender<Result<(), crate::error::OpenHubError>> },
     /// Other handlers of hook events.

@@ -1,0 +1,34 @@
+//! What a hub does as it opens.
+
+use std::time::Duration;
+
+use process_hub::{ChildSpec, HubConfig, Metadata, SpecExt};
+
+use crate::support::{Counter, Network, config, hub, hub_with, log, node, until};
+
+#[tokio::test(start_paused = true)]
+async fn static_children_wait_for_a_minimum_of_nodes_and_are_found_by_their_metadata() {
+    let network = Network::default();
+    let specs = ["east", "west"].map(|zone| ChildSpec {
+        metadata: Metadata::new().with("zone", zone),
+        ..ChildSpec::of::<Counter>(zone, 0).unwrap()
+    });
+    let builder = node(&network, "n1", &[]).await.hub(config()).child::<Counter>();
+    let first = builder.static_children(specs).min_nodes(2).start().await.unwrap();
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    assert_eq!(first.child_count(), 0);
+    hub(&node(&network, "n2", &["n1"]).await).await;
+    until("both run", || first.copies_by_node().values().sum::<usize>() == 2).await;
+    assert!(matches!(&first.metadata_query("zone", "west")[..], [(id, _)] if id.as_str() == "west"));
+    assert!(first.metadata_query("rack", "west").is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dynamic_quorum_that_two_halves_can_keep_gets_a_warning() {
+    log::listen();
+    for (partition, warnings) in [("dynamic:50", 1), ("dynamic:51", 0)] {
+        let config = HubConfig { partition: partition.parse().unwrap(), ..config() };
+        hub_with(&node(&Network::default(), "n1", &[]).await, config).await;
+        assert_eq!(log::about("both halves").len(), warnings);
+    }
+}
