@@ -3,7 +3,7 @@
 use crate::child::Child;
 
 /// A message to children of the kind `C` that has its own reply type: for [`ChildRef::ask`](crate::ChildRef::ask).
-/// [`messages!`](crate::messages) implements it.
+/// [`messages!`](crate::messages!) implements it.
 pub trait MessageFor<C: Child> {
     /// What the child answers to this message.
     type Reply;
