@@ -5,6 +5,7 @@ mod call;
 pub(crate) mod calls;
 mod copies;
 mod start;
+mod starter;
 mod stop;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
