@@ -86,8 +86,24 @@ impl Profile {
             "aimed",
         ];
         /// What is asked once all has converged.
-        const AFTERWARDS: [&str; 15] =
-            ["S8", "L1", "L2", "L3", "L4", "L5", "L6", "L7", "L8", "L9", "L10", "L11", "MIR", "R6", "PROMPT"];
+        const AFTERWARDS: [&str; 16] = [
+            "rests_steered",
+            "S8",
+            "L1",
+            "L2",
+            "L3",
+            "L4",
+            "L5",
+            "L6",
+            "L7",
+            "L8",
+            "L9",
+            "L10",
+            "L11",
+            "MIR",
+            "R6",
+            "PROMPT",
+        ];
         if EXPECTED_OF_INSIDERS.contains(&oracle_or_fault) {
             return self == Profile::Insider;
         }
