@@ -149,8 +149,9 @@ impl Oracle for NoneLost {
             let empties = |node: &NodeSteering| node.draining || node.weight == 0;
             let stays = odd().all(|place| owed.clone().count() > 0 || said(&place.pid.node).is_some_and(empties));
             if owners.is_empty() && truth.bounds.guided {
-                // None of the nodes it was mapped to takes it: it waits.
-                verdict.check(stays, *first, id, || format!("{live:?} run off their nodes"));
+                // None of the nodes it was mapped to takes it: it waits. In a pause it stays where it ran before an operator moved it.
+                let rests = census.steering.paused && places.len() <= truth.bounds.copies.max(1);
+                verdict.check(stays || rests, *first, id, || format!("{live:?} run off their nodes"));
                 continue;
             }
             // Once on each owner that runs it.
