@@ -94,8 +94,11 @@ impl<'a> Child<'a> {
 
         let taken = match (self.how.autonomous, self.how.leased) {
             (false, _) => self.claims.len() - replaced,
-            // A copy that is starting may have yet to be handed its token.
-            (true, true) => placed + self.claims.iter().filter(|claim| claim.stamp.state == Starting).count(),
+            // A copy that is starting may have yet to be handed its token. No copy overlaps with more than one before it.
+            (true, true) => {
+                let starting = self.claims.iter().filter(|claim| claim.stamp.state == Starting).count();
+                (placed + starting).max(self.claims.len().saturating_sub(wanted))
+            }
             (true, false) => 0,
         };
         let act = if replaced > 0 { Act::Replace } else { Act::Run };

@@ -108,7 +108,11 @@ fn an_autonomous_start_waits_only_for_the_order_of_tokens() {
     check(autonomous, &[("a:starts", "b", "a End(Moved), b Run")]);
     check(
         How { leased: true, ..autonomous },
-        &[("a:serves", "b", "a End(Moved), b Run"), ("a:starts", "b", "a End(Moved)")],
+        &[
+            ("a:serves", "b", "a End(Moved), b Run"),
+            ("a:ends b:serves", "c", "b End(Moved)"),
+            ("a:starts", "b", "a End(Moved)"),
+        ],
     );
 }
 
