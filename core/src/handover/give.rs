@@ -1,4 +1,5 @@
-//! A copy of this node is given away with its state: asked for it, frozen, and ended once its successor serves.
+//! The source's side of a handover: this node freezes its copy, sends the snapshot, and ends the copy once the
+//! successor serves.
 
 use alloc::vec::Vec;
 
@@ -16,7 +17,7 @@ use crate::message::{Act, HandoverStep, HubMessage, RowState, StateUse};
 use crate::registry::{Key, Record, Row};
 use crate::time::Time;
 
-/// What has become of the instance that a state is for, as its node's rows tell.
+/// The fate of the instance that is to receive a state, judged by its node's rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Pending,
@@ -27,13 +28,14 @@ enum Fate {
 }
 
 impl Hub {
-    /// Asks a copy, which may yield to another one, for its state. From here on it is handed nothing.
+    /// Asks a copy for its snapshot, and buffers its messages from now on. With `yields` it has lost to another copy.
     pub(crate) fn freeze(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, yields: bool) {
-        // What it is about to merge would be missing from its state: it is asked once that is over.
+        // A merge in progress would be missing from the snapshot, so the snapshot waits for it.
         if self.supervisor.is_held(key) && !yields || self.migrations.taker(sequence).is_some() {
             return;
         }
-        // Whoever has yet to hear that its state was merged here would offer it to the next copy, too, which begins with what it came to.
+        // A node that does not know yet that its state was merged here would offer it to the next copy too, whose state
+        // already includes it.
         let merged = |row: &Row| {
             row.state == RowState::Kept && self.migrations.has_merged(sequence, &self.as_minted(&self.target(row)))
         };
@@ -52,15 +54,15 @@ impl Hub {
         step.fx.push(Effect::TakeState { hub, id, sequence, attempt, deadline });
     }
 
-    /// The same for a standby that is to succeed it.
+    /// Freezes a copy for the standby that is to succeed it.
     pub(crate) fn freeze_for(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, standby: (&NodeId, u64)) {
         if self.standby(step, key, sequence, standby).is_some() {
             self.freeze(step, key, sequence, false);
         }
     }
 
-    /// The standby that a grant names, if it can be sent a state. It is told to end if it may have an older state of this
-    /// copy, or took its token before this copy resumed with a new one.
+    /// The standby that a grant names, if it can be sent a state. This node aborts it if it may have an older state of
+    /// this copy, or took its token before this copy resumed with a new one.
     fn standby(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, named: (&NodeId, u64)) -> Option<Target> {
         let to = self.named(key, named, RowState::Standby)?;
         let record = self.registry.record(key)?;
@@ -79,7 +81,7 @@ impl Hub {
         None
     }
 
-    /// A copy has answered.
+    /// A copy has returned its snapshot, or an error.
     pub(crate) fn child_state(
         &mut self,
         step: &mut Step<'_>,
@@ -95,7 +97,7 @@ impl Hub {
         }
         let asked = |source: &&mut Source| source.stage == Stage::Freezing && source.attempt == attempt;
         let Some(source) = self.migrations.source_mut(sequence).filter(asked) else {
-            // It was called off meanwhile: what it gave back it is handed again.
+            // The attempt was aborted meanwhile: deliver the returned messages again.
             for message in queued {
                 if ending {
                     self.bounce(step, &key, sequence, message)
@@ -133,7 +135,7 @@ impl Hub {
         step.look_at(key);
     }
 
-    /// Takes the next step for a copy that is being given away, or for the state that it has left.
+    /// Takes the next step for a migrating copy, or for the state that it has left.
     pub(crate) fn follow(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, act: Option<Act>) {
         let is_contested = self.way(key).hot && self.serves_elsewhere(key);
         let Some(source) = self.migrations.source_mut(sequence) else { return };
@@ -163,7 +165,7 @@ impl Hub {
                     None => {}
                 }
             }
-            // The home is about to say which of the two goes on. The limit of a hot move bounds the wait.
+            // The home is about to decide which of the two stays. The hot move's timeout bounds the wait.
             (Stage::Frozen, _) if is_contested => source.yields = false,
             (Stage::Frozen, _) => self.thaw(step, key, sequence, false),
             (Stage::Kept, Some(Act::Merge(node, to))) => {
@@ -185,13 +187,13 @@ impl Hub {
         let frozen = self.migrations.source(sequence).is_some_and(|source| source.stage == Stage::Frozen);
         let handover = sending.why == StateUse::Handover;
         match self.fate(key, sending) {
-            // It may hang on a view that has yet to be installed here.
+            // The outcome may depend on a view that this node has not installed yet.
             Fate::Pending => self.work.wait(key),
-            // It is given the state while it serves.
+            // The receiver of a merge serves throughout the transfer.
             Fate::Served
                 if !handover && self.named(key, (&sending.to.0.node, sending.to.1), RowState::Running).is_some() => {}
             Fate::Served if sending.committed => self.handed_over(step, key, sequence, &sending.to.0.node),
-            // It could not wait, and has gone on without.
+            // Another copy has begun to serve without the state.
             Fate::Served | Fate::Gone if frozen && !sending.committed && self.serves_elsewhere(key) => {
                 self.abort_sending(step, sequence);
                 step.look_at(key);
@@ -212,7 +214,7 @@ impl Hub {
         let Some(record) = self.registry.record(key) else { return Fate::Gone };
         let its = |row: &&Row| row.sequence == *sequence && self.registry.host(row.host).member == *member;
         let start = record.mine().map(Row::dot);
-        // A copy that goes on from what the receiver was given. One that came up apart from it does not.
+        // A descendant of the receiver: the same start, and a later token.
         let after = |row: &Row| {
             matches!(row.state, RowState::Running | RowState::Kept)
                 && Some(row.dot()) == start
@@ -224,7 +226,7 @@ impl Hub {
             Some(RowState::Starting | RowState::Standby) => Fate::Pending,
             Some(RowState::Stopping) if sending.committed => Fate::Pending,
             Some(RowState::Stopping) => Fate::Gone,
-            // Under leases it has ended once it is known to have lost its own.
+            // With leases only a complete view proves that the lost member's instance has ended.
             None if !self.view.has(member) && self.quorum.is_leased() && !self.view.is_complete() => Fate::Pending,
             None if !self.view.has(member) => Fate::Gone,
             // Its node's rows as of this view are not here yet.
@@ -235,7 +237,7 @@ impl Hub {
         }
     }
 
-    /// An instance serves. Its row may say something else again before this node looks at the child.
+    /// Records that the receiver serves. Its row may change again before this node reconciles the child.
     pub(crate) fn receiver_serves(&mut self, key: &Key, row: &Row) {
         if self.migrations.is_empty() {
             return;
@@ -247,7 +249,7 @@ impl Hub {
         }
     }
 
-    /// An instance of a member's is gone, by its own word: whether it served was told before.
+    /// A member has removed an instance's row. Its stream is ordered, so it has shown whether that one served.
     pub(crate) fn receiver_gone(&mut self, key: &Key, from: &Member, row: &Row) {
         let mine = self.registry.record(key).and_then(Record::mine).map(|row| row.sequence);
         mine.into_iter().for_each(|sequence| self.migrations.burned_down(sequence, &(from.clone(), row.sequence)));
@@ -270,9 +272,9 @@ impl Hub {
         self.stop_instance(step, key, sequence, StopReason::Moved);
     }
 
-    // ---- back to where it was
+    // ---- aborting a move
 
-    /// The move is off: the copy serves again, and the child waits a while before it is tried once more.
+    /// Aborts the move: the copy serves again, and the next attempt waits for a back-off.
     fn give_up(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         if self
             .migrations
@@ -282,7 +284,7 @@ impl Hub {
             return self.stop_instance(step, key, sequence, StopReason::Superseded);
         }
         let long = self.migrations.source(sequence).is_some_and(|source| source.since + RETRY <= step.now);
-        // One that has stood still for long is not asked to again and again.
+        // After a long freeze the back-off grows, so that the copy is not frozen most of the time.
         let wait = if long { self.migrations.stood_still(sequence) } else { RETRY };
         self.supervisor.hold(key, step.now + wait);
         #[cfg(feature = "sabotage")]
@@ -299,7 +301,7 @@ impl Hub {
         }
     }
 
-    /// The copy that was told to serve is lost: this node's goes on from its snapshot, under a new token.
+    /// The committed successor is lost: this node's copy resumes, under a new token.
     fn resume(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, lost: Target) {
         if !self.renew_token(key) {
             return;
@@ -309,7 +311,7 @@ impl Hub {
         self.thaw(step, key, sequence, true);
     }
 
-    /// Has a frozen copy serve again, and handed what has waited for it.
+    /// Lets a frozen copy serve again, and delivers its buffered messages.
     fn thaw(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, anew: bool) {
         self.abort_sending(step, sequence);
         let Some(mut source) = self.migrations.end_source(sequence) else { return };
@@ -327,8 +329,7 @@ impl Hub {
         step.look_at(key);
     }
 
-    /// A copy is told to end, or has ended: what it has not handled goes elsewhere. A state for which it was told to end
-    /// stays.
+    /// Returns the buffered messages of a copy that ends. If it ends to hand its state over, the snapshot stays.
     pub(crate) fn leave_source(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let Some(source) = self.migrations.source_mut(sequence) else { return };
         let messages = source.take_buffer(true);
@@ -341,8 +342,7 @@ impl Hub {
         }
     }
 
-    /// Tells the instance that the state is on its way to that it will not come, and is not needed for it, unless it was told to
-    /// serve.
+    /// Ends the transfer, and sends `Abort` to the receiver unless it was sent `Commit`.
     fn abort_sending(&mut self, step: &mut Step<'_>, sequence: u64) {
         let Some(source) = self.migrations.source_mut(sequence) else { return };
         let sending = source.sending.take();
@@ -354,7 +354,7 @@ impl Hub {
                 return;
             }
             if sending.why == StateUse::Handover {
-                // That may be lost: it is said again as long as that instance is there.
+                // `Abort` may be lost: `standby` repeats it for as long as grants name that instance.
                 self.migrations.burn(sequence, sending.to);
             }
         }
@@ -371,7 +371,7 @@ impl Hub {
 
     // ---- states of copies that have ended
 
-    /// Whether the state of a copy that has ended just now is kept, and not all that is left of it gone.
+    /// Whether this node keeps the state of a copy that has just ended.
     pub(crate) fn keeps(&self, key: &Key, sequence: u64) -> bool {
         let ending = self.migrations.source(sequence).is_some_and(|source| source.stage == Stage::Ending);
         #[cfg(feature = "sabotage")]
@@ -380,8 +380,7 @@ impl Hub {
         record.winner().zip(record.mine()).is_some_and(|(winner, mine)| winner.dot == mine.dot())
     }
 
-    /// A copy that has given its state has ended by itself, if this is one: it goes on in its successor, which may have yet to be
-    /// given that state. Whether it is one.
+    /// Handles the exit of a frozen copy, whose successor still continues from the snapshot. False if not frozen.
     pub(crate) fn gives_what_is_left(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) -> bool {
         let Some(source) = self.migrations.source_mut(sequence) else { return false };
         if source.stage != Stage::Frozen {
@@ -401,7 +400,7 @@ impl Hub {
         let span = self.way(key).kept_for;
         if let Some(source) = self.migrations.source_mut(sequence) {
             source.stage = Stage::Kept;
-            // What it had inherited itself is kept no longer for that.
+            // An inherited state keeps its first deadline.
             source.until.get_or_insert(step.now + span);
         }
         self.supervisor.keep(sequence);
@@ -410,7 +409,7 @@ impl Hub {
         step.look_at(key);
     }
 
-    /// A state that was kept goes without a taker.
+    /// Drops a kept state that no copy has taken.
     fn lose_state(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, reason: &'static str) {
         let node = self.successor(key).unwrap_or_else(|| self.me.node.clone());
         self.hook(step, HookEvent::MigrationFailed { id: key.id.clone(), node, reason: SmolStr::new_static(reason) });
@@ -424,7 +423,7 @@ impl Hub {
             return;
         }
         if self.next_token().is_none() {
-            // The view is confirmed once more first: the state would be gone with the copy that does not start.
+            // Confirm the view first: without a token the copy would not start, and the state would be lost.
             self.view.reopen();
             return self.work.wait(key);
         }
@@ -436,12 +435,12 @@ impl Hub {
         self.publish(key);
     }
 
-    // ---- the way of the state
+    // ---- the transfer
 
     pub(crate) fn send_state(&mut self, step: &mut Step<'_>, sequence: u64, to: Target, why: StateUse) {
         let Some(key) = self.migrations.source(sequence).map(|source| source.key.clone()) else { return };
         let kept_for = self.way(&key).kept_for;
-        // That the receiver would not begin with this state may still be on its way here: it is no answer to this offer.
+        // A merge is a new attempt, so that a late rejection of the handover does not count as its answer.
         let anew = (why != StateUse::Handover).then(|| self.migrations.next_attempt());
         let Some(source) = self.migrations.source_mut(sequence) else { return };
         source.attempt = anew.unwrap_or(source.attempt);
@@ -449,7 +448,7 @@ impl Hub {
         let its = |row: &&Row| row.sequence == to.1 && self.registry.host(row.host).member == to.0;
         let token = rows.iter().find(its).map_or((0, 0), |row| (row.lineage, row.token));
         if source.stage == Stage::Kept && !core::mem::replace(&mut source.tried, true) {
-            // It may have waited for long until there was room for its successor.
+            // Restart the timeout: the state may have waited long for its successor's node to have room.
             source.until = Some(step.now + kept_for);
         }
         source.sending = Some(Sending::new(to, token, why, step.now));
@@ -491,7 +490,7 @@ impl Hub {
         self.send(step, member, HubMessage::Handover { id: key.id.clone(), source, to: *to, attempt, step: what });
     }
 
-    /// What the receiver says.
+    /// Handles the receiver's answer: `Ok` is an `Ack`, `Err` the result in a `Taken`.
     pub(crate) fn receiver_said(
         &mut self,
         step: &mut Step<'_>,
@@ -511,7 +510,7 @@ impl Hub {
             Ok((upto, granted)) => {
                 source.acknowledged(step.now, upto, granted);
                 if granted == 0 && source.stage == Stage::Kept {
-                    // There has yet to be room for it.
+                    // The receiver has no room yet: keep the state longer.
                     source.until = Some(step.now + kept_for);
                 }
                 self.send_parts(step, sequence, false);
@@ -553,7 +552,7 @@ impl Hub {
         }
     }
 
-    /// A copy that is given away has taken too long, or nothing was heard of its state.
+    /// A source's stage has timed out, or its transfer is due for a retransmission.
     pub(crate) fn expire_source(&mut self, step: &mut Step<'_>, sequence: u64) {
         let now = step.now;
         let Some(source) = self.migrations.source_mut(sequence) else { return };
@@ -573,7 +572,7 @@ impl Hub {
                 self.give_up(step, &key, sequence);
             }
             Stage::Frozen if committed => {
-                // Nobody knows for how long this will go on: its callers need not wait for it.
+                // No timeout decides after `Commit`, so the freeze may last: return the buffered messages.
                 let messages = source.take_buffer(true);
                 messages.into_iter().for_each(|message| self.bounce(step, &key, sequence, message));
             }
@@ -591,7 +590,7 @@ impl Hub {
         }
     }
 
-    /// Until when a state is kept although its time is up: its next owner has yet to begin with it, and is busy with others.
+    /// The extended deadline of a kept state whose next owner is still busy with other children.
     fn waits_for_room(&self, now: Time, key: &Key, sequence: u64) -> Option<Time> {
         self.migrations.source(sequence).filter(|source| !source.tried)?;
         let owner = self.peers.get(&self.successor(key)?)?;

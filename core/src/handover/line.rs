@@ -1,4 +1,4 @@
-//! Children that wait, each once, the first to come first.
+//! A FIFO queue of children, without duplicates.
 
 use alloc::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ pub(super) struct Line {
 }
 
 impl Line {
-    /// A child comes last, unless it waits already.
+    /// Appends a child, unless it is queued already.
     pub(super) fn push(&mut self, key: &Key) {
         if !self.has(key) {
             let place = self.order.last_key_value().map_or(0, |(last, _)| last + 1);

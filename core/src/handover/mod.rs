@@ -1,4 +1,4 @@
-//! Moves under way at this node: copies that are given away (`source`), and copies that take over (`taker`). The argument
+//! Moves under way at this node: copies that migrate away (`source`), and copies that take over (`taker`). The argument
 //! is in `docs/ALGORITHM.md`, "Handover".
 
 mod give;
@@ -29,31 +29,31 @@ pub(crate) use taker::{Offer, Taker, Transfer, TransferStage};
 /// How long a child waits after a move that failed before the next is tried.
 pub(crate) const RETRY: Duration = Duration::from_secs(1);
 
-/// How long without progress until what was sent last is sent again.
+/// How long a transfer may make no progress before the source retransmits.
 pub(crate) const REPEAT: Duration = Duration::from_millis(500);
 
-/// States that are offered again at once.
+/// The retransmission interval grows by [`REPEAT`] for each so many sources.
 const OFFERED: usize = 512;
 
 /// Bytes of a state that a receiver grants beyond those it has.
 pub(crate) const WINDOW: usize = 1 << 20;
 
-/// Bytes of states beyond which no further one is taken, or granted room for.
+/// The budget for states in bytes: beyond it this node takes and receives no further one.
 const ROOM: usize = 4 << 20;
 
-/// States that are asked for at once before anybody knows how large they are.
+/// How many snapshots are requested at once while their usual size is unknown.
 const BLIND: usize = 4;
 
-/// States of other copies that one copy has taken and that are remembered.
+/// How many received states are remembered for one copy, to detect repeated offers.
 const TAKEN: usize = 64;
 
-/// States of other copies that wait until one copy has merged that of another.
+/// How many offers may queue for one copy while it merges another state.
 const OFFERS: usize = 64;
 
 /// An instance elsewhere.
 pub(crate) type Target = (Member, u64);
 
-/// An instance elsewhere and the checksum of the state of its that a copy here was given: it may have gone on since.
+/// Identifies a state by its instance and its checksum: the instance may have resumed and changed it since.
 type Whose = (Target, u64);
 
 /// A state that a copy here was given, and whether it has taken it.
@@ -61,24 +61,24 @@ type Whose = (Target, u64);
 pub(crate) struct Given {
     pub(crate) whose: Whose,
     pub(crate) result: Result<(), SmolStr>,
-    /// It was merged into what the copy had; else the copy began with it, and whose it was may have gone on since.
+    /// True for a merge. False for a handover, whose source may have resumed since.
     pub(crate) merged: bool,
 }
 
-/// What a child that is to move waits for.
+/// The budgets for concurrent moves. With a single one, two nodes could fill theirs and wait for each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Room {
-    /// That one more copy may be asked for its state.
+    /// Snapshots of copies that move.
     Take,
-    /// The same of a copy that another one goes before.
+    /// Snapshots of copies that yield to another copy.
     Yield,
-    /// That one more copy may stand by for one that serves.
+    /// Standbys for a copy that serves.
     StandBy,
-    /// The same for one that has ended, whose state its node keeps: it takes no other meanwhile, maybe.
+    /// Standbys for a kept state, whose node may be unable to take further snapshots meanwhile.
     Inherit,
-    /// That fewer copies are starting to take the place of others.
+    /// Copies that start as replacements.
     Start,
-    /// That one more copy may be ended before another starts.
+    /// Copies that end before their successors start.
     Leave,
 }
 
@@ -92,17 +92,17 @@ pub(crate) struct Migrations {
     attempt: u32,
     sources: Sources,
     takers: BTreeMap<u64, Taker>,
-    /// Children that wait until fewer are on their way. None waits for room of another sort than it needs.
+    /// The children that wait, in one queue for each budget.
     waiting: [Line; Room::ALL.len()],
     /// Children that were ended here so as to run elsewhere, and until when each counts as on its way.
     left: BTreeMap<Key, Time>,
-    /// Copies that start here while another serves elsewhere that ends for them, without its state, and until when each counts.
+    /// Replacements that start here (hot swap without handover), and until when each counts against the budget.
     coming: BTreeMap<u64, Time>,
-    /// About how large the states were that were taken of late.
+    /// A decaying maximum of recent snapshot sizes.
     usual: Option<usize>,
-    /// Instances elsewhere that were told to commit, and whose fate made a copy here serve again: never told again.
+    /// For each local copy, the standbys that it has aborted or presumed dead. They get no second state.
     burned: BTreeMap<u64, BTreeSet<Target>>,
-    /// How often copies here have stood still for moves that came to nothing.
+    /// For each local copy, how many moves failed after a long freeze.
     in_vain: BTreeMap<u64, u32>,
     /// Whose states a copy here was given, and whether it has taken them.
     taken: BTreeMap<u64, Vec<Given>>,
@@ -111,7 +111,7 @@ pub(crate) struct Migrations {
 }
 
 impl Migrations {
-    /// A mark that was not used before.
+    /// A fresh attempt number.
     pub(crate) fn next_attempt(&mut self) -> u32 {
         self.attempt = self.attempt.wrapping_add(1);
         self.attempt
@@ -135,19 +135,19 @@ impl Migrations {
         self.sources.deadline().into_iter().chain(takers).chain(left).chain(standing).chain(coming).min()
     }
 
-    /// The copies and kept states, the first `most` of them, and those that take over, whose time has come.
+    /// The sources (at most `most`) and the takers whose deadlines have passed.
     pub(crate) fn due(&mut self, now: Time, most: usize) -> (Vec<u64>, Vec<u64>) {
         let takers = self.takers.iter().filter(|(_, taker)| taker.deadline().is_some_and(|at| at <= now));
         (self.sources.due(now, most), takers.map(|(sequence, _)| *sequence).collect())
     }
 
-    /// How long without progress until a state is offered again: of many, so few a second as a receiver can answer.
+    /// The retransmission interval. It grows with the number of sources, so that receivers can keep up.
     pub(crate) fn repeat_after(&self) -> Duration {
         let times = 1 + self.sources.len() / OFFERED;
         REPEAT * u32::try_from(times).unwrap_or(u32::MAX)
     }
 
-    /// What a member was sent last may be lost: it is sent again at once.
+    /// Retransmits to a member at once: a broken link may have lost the last messages.
     pub(crate) fn repeat_to(&mut self, member: &Member, now: Time) {
         for sequence in self.sources.sending_to(member) {
             if let Some(sending) = self.sources.get_mut(sequence).and_then(|source| source.sending.as_mut()) {
@@ -156,7 +156,7 @@ impl Migrations {
         }
     }
 
-    /// A step is over: the copy that was changed last is counted again.
+    /// Ends a step: indexes the source that was changed last.
     pub(crate) fn count(&mut self) {
         self.sources.count();
     }
@@ -198,7 +198,7 @@ impl Migrations {
         self.taker(sequence).is_some_and(|taker| taker.stands_by)
     }
 
-    /// An instance has ended: what was remembered for its sake goes. What it gave away is kept by its source.
+    /// Forgets an instance that has ended. Its [`Source`], if it has one, stays.
     pub(crate) fn forget(&mut self, sequence: u64) {
         self.end_taker(sequence);
         self.came(sequence);
@@ -208,19 +208,19 @@ impl Migrations {
         self.offers.remove(&sequence);
     }
 
-    /// An instance elsewhere is never told anything by this copy's node again.
+    /// Rules out a standby as this copy's successor: it may hold an outdated state.
     pub(crate) fn burn(&mut self, sequence: u64, target: Target) {
         self.burned.entry(sequence).or_default().insert(target);
     }
 
-    /// That instance is gone.
+    /// Forgets an abandoned standby, whose row is gone.
     pub(crate) fn burned_down(&mut self, sequence: u64, target: &Target) {
         if let Some(burned) = self.burned.get_mut(&sequence) {
             burned.remove(target);
         }
     }
 
-    /// A copy here has stood still for a move that came to nothing. For how long it is not asked again: ever longer.
+    /// Counts a move that failed after a long freeze. Returns the back-off, which doubles up to 32 s.
     pub(crate) fn stood_still(&mut self, sequence: u64) -> Duration {
         let times = self.in_vain.entry(sequence).or_default();
         let wait = RETRY * (1 << *times);
@@ -228,7 +228,7 @@ impl Migrations {
         wait
     }
 
-    /// Whether a copy here may be spared for longer than others.
+    /// Whether a move of this copy has failed after a long freeze.
     pub(crate) fn has_stood_still(&self, sequence: u64) -> bool {
         self.in_vain.contains_key(&sequence)
     }
@@ -246,7 +246,7 @@ impl Migrations {
         taken.push(given);
     }
 
-    /// What came of that, if it was given that state.
+    /// The result, if the copy was given that state before.
     pub(crate) fn has_taken(&self, sequence: u64, of: &Whose) -> Option<&Result<(), SmolStr>> {
         let taken = self.taken.get(&sequence)?;
         taken.iter().find(|given| given.whose == *of).map(|given| &given.result)
@@ -258,8 +258,8 @@ impl Migrations {
         self.taken.get(&sequence).is_some_and(|taken| taken.iter().any(its))
     }
 
-    /// A state is to be merged once the copy has merged that of another. Of what one copy offers the last counts; of too many
-    /// the first, and the others are offered again.
+    /// Queues an offer behind the present merge. It replaces an earlier one of its source. A full queue drops it, and
+    /// the source repeats it.
     pub(crate) fn defer(&mut self, sequence: u64, offer: Offer) {
         let offers = self.offers.entry(sequence).or_default();
         offers.retain(|other| other.from != offer.from);
@@ -268,14 +268,14 @@ impl Migrations {
         }
     }
 
-    /// An offer is off.
+    /// Drops the queued offer of a source.
     pub(crate) fn withdraw(&mut self, sequence: u64, from: &Target) {
         if let Some(offers) = self.offers.get_mut(&sequence) {
             offers.retain(|offer| offer.from != *from);
         }
     }
 
-    /// What a copy may merge next: what was offered last. One that is not offered again may have been given up.
+    /// The next offer to merge: the newest, since the source of an older one may have given up.
     pub(crate) fn next_offer(&mut self, sequence: u64) -> Option<Offer> {
         let offers = self.offers.get_mut(&sequence)?;
         let next = offers.pop();
@@ -309,10 +309,10 @@ impl Migrations {
         self.waiting.iter().map(Line::len).sum()
     }
 
-    /// Whether one more copy may be asked for its state. Few are at a time: states are taken late and dropped early.
+    /// Whether the budget allows one more snapshot.
     ///
-    /// One that `yields` to another copy of its child waits only for those that are about to end: whoever is to have the child may
-    /// wait for it, and hold up all others meanwhile. What is left of it holds up nobody either.
+    /// A copy that `yields` waits only for sources that are freezing or ending. The other moves may themselves be
+    /// waiting for it, which would be a deadlock. For the same reason its kept state counts against no budget.
     pub(crate) fn may_take_one(&self, most: usize, yields: bool) -> bool {
         let Tally { len, asked, held } = self.sources.tally(yields);
         let blind = match self.usual {
@@ -327,7 +327,7 @@ impl Migrations {
         self.left.len() < most
     }
 
-    /// A copy is ended so that another can start elsewhere: until that serves, and at most until then, it is on its way.
+    /// Counts a child against [`Room::Leave`] until it serves elsewhere, or `until`.
     pub(crate) fn leaves(&mut self, key: &Key, until: Time) {
         self.left.insert(key.clone(), until);
     }
@@ -344,7 +344,7 @@ impl Migrations {
         self.coming.len() < most
     }
 
-    /// A copy starts to take the place of another: until it is up, and at most until then, it is on its way.
+    /// Counts a replacement against [`Room::Start`] until it is up, or `until`.
     pub(crate) fn comes(&mut self, sequence: u64, until: Time) {
         self.coming.insert(sequence, until);
     }
@@ -356,7 +356,7 @@ impl Migrations {
         }
     }
 
-    /// Whatever has become of those that have been on their way for so long, they do not hold up others.
+    /// Frees the places of moves that are stuck, so that they do not block the queues.
     pub(crate) fn give_up_waiting(&mut self, now: Time) {
         if ![Room::Leave, Room::StandBy, Room::Inherit, Room::Start].into_iter().any(|room| self.has_waiting_for(room))
         {
@@ -372,8 +372,8 @@ impl Migrations {
         self.usual = Some(len.max(self.usual.map_or(0, |usual| usual - usual / 8)));
     }
 
-    /// Whether one more copy may be started beside one that serves elsewhere, or for what one has left (`inherits`). Neither sort waits
-    /// for the other: the copies that serve may wait for those that have ended.
+    /// Whether the budget allows one more standby. Those for kept states (`inherits`) count separately, since moves of
+    /// serving copies may be waiting for them.
     pub(crate) fn may_stand_by(&self, most: usize, inherits: bool) -> bool {
         let alike = |taker: &&Taker| taker.inherits == inherits && taker.is_under_way();
         self.takers.values().filter(alike).count() < most

@@ -1,4 +1,4 @@
-//! A copy of this node that is given away, or the state that it has left.
+//! The source of a handover: a migrating copy of this node, or the state that it has left.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
@@ -13,20 +13,20 @@ use crate::message::{HandoverStep, StateUse};
 use crate::registry::Key;
 use crate::time::Time;
 
-/// How far a copy is that is given away.
+/// The stage of a source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Stage {
     /// It was asked for its state.
     Freezing,
     /// Its state is here; it handles nothing, and will again if its successor does not come to serve.
     Frozen,
-    /// Its state is here, and it was told to end.
+    /// Its state is here, and it was asked to stop.
     Ending,
     /// Its state is here, and it has ended.
     Kept,
 }
 
-/// A copy that is given away.
+/// A migrating copy, or its kept state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Source {
     pub(crate) key: Key,
@@ -36,11 +36,11 @@ pub(crate) struct Source {
     pub(crate) since: Time,
     /// When the present stage has lasted too long; `None` where it ends by itself.
     pub(crate) until: Option<Time>,
-    /// The next owner has begun with a copy: what is kept for it is not kept longer because it is busy with others.
+    /// The next owner has started a copy, so its being busy no longer extends the deadline.
     pub(crate) tried: bool,
-    /// Another copy goes before it: its state is merged into that one's.
+    /// It has lost to another copy, which is to merge its state.
     pub(crate) yields: bool,
-    /// The epoch of the view in which its home said so.
+    /// The epoch of the view in which its home granted that.
     pub(crate) granted_in: u64,
     pub(crate) sending: Option<Sending>,
     state: Option<Bytes>,
@@ -52,7 +52,7 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    /// A copy that is asked for its state, under this mark, and may take so long.
+    /// A copy that was just asked for its snapshot, and has `limit` to return it.
     pub(crate) fn new(key: Key, attempt: u32, now: Time, limit: Duration) -> Self {
         Self {
             key,
@@ -76,7 +76,7 @@ impl Source {
         [self.until, repeat].into_iter().flatten().min()
     }
 
-    /// Its copy has given its state, and what it had not handled: that comes before what has been buffered since.
+    /// Stores the snapshot and its checksum.
     pub(crate) fn took(&mut self, state: Bytes) {
         self.checksum = stable_hash(&state);
         self.state = Some(state);
@@ -117,7 +117,7 @@ impl Source {
         true
     }
 
-    /// What lay in the mailbox came before what was buffered since.
+    /// Puts a message from the copy's mailbox in front of the buffer, whose messages are newer.
     pub(crate) fn unread(&mut self, message: Queued) {
         self.buffer.push_front(message);
     }
@@ -128,7 +128,7 @@ impl Source {
         core::mem::take(&mut self.buffer)
     }
 
-    // ---- the way of the state
+    // ---- the transfer
 
     /// What to send now, as far as it was granted: the offer first.
     pub(crate) fn next_parts(&mut self, now: Time) -> alloc::vec::Vec<HandoverStep> {
@@ -152,8 +152,8 @@ impl Source {
         parts
     }
 
-    /// Nothing was heard for a while: the state is offered again. A receiver that knows of it says how far it is; one that has given
-    /// up on it begins anew. Next time after this `wait`.
+    /// Repeats the offer, or `Commit`, and schedules the next repetition after `wait`. A receiver that knows the
+    /// transfer answers with its position; any other starts from zero.
     pub(crate) fn repeat(&mut self, now: Time, wait: Duration) -> alloc::vec::Vec<HandoverStep> {
         let Some(sending) = &mut self.sending else { return alloc::vec::Vec::new() };
         let parts = if sending.committed {
@@ -173,7 +173,7 @@ impl Source {
         let len = self.held();
         let Some(sending) = &mut self.sending else { return };
         let upto = usize::try_from(upto).unwrap_or(usize::MAX).min(len);
-        // Once it has all, what is waited for is its word that it was taken, and that may be lost by now.
+        // The last `Ack` does not postpone the retransmission: `Taken` may be lost already.
         if upto > sending.acked && upto < len {
             sending.repeat_at = now + REPEAT;
         }
@@ -188,9 +188,9 @@ impl Source {
 pub(crate) struct Sending {
     pub(crate) to: Target,
     pub(crate) why: StateUse,
-    /// The receiver's lineage and token when it was chosen: whatever goes on from it has a later one.
+    /// The receiver's lineage and token when it was chosen. Its descendants have later ones.
     pub(crate) token: (u32, u64),
-    /// The receiver was told to serve.
+    /// `Commit` was sent.
     pub(crate) committed: bool,
     /// Whether the receiver has served, once its rows have shown that it does or that it never will.
     pub(crate) served: Option<bool>,

@@ -1,5 +1,4 @@
-//! Copies that are given away, by when something is to be done for them: after a partition there may be thousands, of which
-//! each step looks at few.
+//! The sources, indexed by deadline and tallied: a partition can leave thousands, and no step may scan them all.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -16,11 +15,11 @@ pub(super) struct Sources {
     ending: Tally,
     /// The others that yield to no copy elsewhere.
     moving: Tally,
-    /// The one that was changed last: it is in no tally, nor among those that are due, before the next change or the end of the step.
+    /// The source that was last lent mutably. It is out of the tallies and of `due` until `count` puts it back.
     changing: Option<u64>,
 }
 
-/// What so many copies make up together.
+/// Sums over a set of sources.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Tally {
     pub(super) len: usize,
@@ -79,7 +78,7 @@ impl Sources {
         self.all.remove(&sequence)
     }
 
-    /// The one that was changed is as it is.
+    /// Puts the source that was changed last back into its tally and the index of deadlines.
     pub(super) fn count(&mut self) {
         let Some(sequence) = self.changing.take() else { return };
         let Some(source) = self.all.get(&sequence) else { return };
@@ -115,7 +114,7 @@ impl Sources {
         self.due.iter().take_while(|(at, _)| *at <= now).take(most).map(|(_, sequence)| *sequence).collect()
     }
 
-    /// Those that are about to end, and, unless `ending` alone are asked for, all others that yield to none.
+    /// The tally of the ending sources, plus that of the moving ones unless `ending` is set.
     pub(super) fn tally(&self, ending: bool) -> Tally {
         let (mut ends, mut moves) = (self.ending, self.moving);
         if let Some(source) = self.changing.and_then(|sequence| self.get(sequence))

@@ -1,4 +1,4 @@
-//! A copy of this node takes over the state of another: it stands by for its predecessor, or merges what a loser has left.
+//! The target's side of a handover: a local copy stands by for its predecessor, or merges a loser's state.
 
 use smol_str::SmolStr;
 
@@ -11,7 +11,7 @@ use crate::message::{HandoverStep, HubMessage, RowState, StateUse};
 use crate::registry::{Key, Record, Row};
 use crate::time::Time;
 
-/// The mark of a transfer, as its messages carry it.
+/// Identifies a transfer in its messages.
 #[derive(Clone, Copy, Debug)]
 struct Mark<'a> {
     from: &'a Member,
@@ -45,7 +45,7 @@ impl Hub {
                 self.receiver_said(step, from, (source, to, attempt), Ok((upto, granted)));
             }
             HandoverStep::Taken(result) => self.receiver_said(step, from, (source, to, attempt), Err(result)),
-            // Whatever else concerns an instance of this node.
+            // All other steps address an instance of this node.
             _ if self.supervisor.get(to).is_none_or(|local| local.key != key) => {}
             HandoverStep::Offer { len, checksum, why } => {
                 let offer = Offer { from: mark.target(), attempt, len, checksum, why };
@@ -83,7 +83,7 @@ impl Hub {
         let mark = Mark { from: &from.0, source: from.1, to, attempt };
         let standby = self.migrations.stands_by(mark.to);
         let merge = why != StateUse::Handover;
-        // Also one that is about to end says so: what it has merged goes with its own state, and is not to be merged again there.
+        // An ending copy answers too: its snapshot includes the merged state, which its successor must not merge again.
         let taken = self.migrations.has_taken(mark.to, &(self.as_minted(&mark.target()), checksum));
         if let Some(result) = taken.filter(|_| merge) {
             return self.answer_transfer(step, key, mark, HandoverStep::Taken(result.clone()));
@@ -97,12 +97,12 @@ impl Hub {
         let busy = self.is_taking(mark.to);
         let len = usize::try_from(len).unwrap_or(usize::MAX);
         let refused = match () {
-            // None that its state would not hold: it is offered again.
+            // The snapshot would miss this merge. The source repeats its offer.
             () if merge && self.migrations.source(mark.to).is_some() => return,
-            // One at a time: the next may not be offered again in time.
+            // One merge at a time. Queue the offer, since its repetition may come too late.
             () if merge && (busy || self.is_receiving(mark.to)) => return self.migrations.defer(mark.to, offer),
             () if merge == standby => Some("the instance is not there for that"),
-            // A copy is given one state in its life: it cannot be known what the former has made of it.
+            // A standby takes only one state: the core cannot undo what the first did to it.
             () if busy => Some("the instance was given another state"),
             () if len > limits::STATE => Some("the state is larger than 64 MiB"),
             () => None,
@@ -113,7 +113,7 @@ impl Hub {
             }
             return self.answer_transfer(step, key, mark, HandoverStep::Taken(Err(SmolStr::new_static(words))));
         }
-        // What had begun to come to this copy instead will not.
+        // This offer replaces an unfinished transfer.
         if let Some(taker) = self.migrations.taker_mut(mark.to) {
             taker.transfer = None;
         }
@@ -132,7 +132,7 @@ impl Hub {
         self.received(step, key, mark);
     }
 
-    /// An instance under the boot that its node began with: that of a node may be raised while a state is on its way.
+    /// Names an instance by its node's first boot, which stays the same if the boot is raised during a transfer.
     pub(crate) fn as_minted(&self, (member, sequence): &Target) -> Target {
         let peer = self.peers.get(&member.node).filter(|peer| peer.member == *member);
         let boot = peer.map_or(member.boot, |peer| peer.minted);
@@ -151,7 +151,7 @@ impl Hub {
         transfer.is_some_and(|transfer| self.view.has(&transfer.from.0))
     }
 
-    /// Says how far a transfer is, and gives the state to the copy once all of it is there.
+    /// Acknowledges a transfer's progress, and gives the state to the copy once it is complete.
     fn received(&mut self, step: &mut Step<'_>, key: &Key, mark: Mark<'_>) {
         let Some(transfer) = self.transfer(mark) else { return };
         let (upto, granted) = transfer.progress();
@@ -207,7 +207,7 @@ impl Hub {
         if !stands_by {
             self.migrations.end_taker(sequence);
             self.take_next(step, &key, sequence);
-            // It may have to go elsewhere, and has waited for this.
+            // A move of the copy may have waited for the merge.
             step.look_at(&key);
         } else if result.is_ok() {
             step.look_at(&key);
@@ -216,20 +216,20 @@ impl Hub {
         }
     }
 
-    /// An instance of a member's is gone, by its own word, and its state with it: the rest of that is not waited for.
+    /// A member has removed an instance's row: stops waiting for the rest of that instance's state.
     pub(crate) fn giver_gone(&mut self, step: &mut Step<'_>, key: &Key, from: &Member, row: &Row) {
         let Some(to) = self.registry.record(key).and_then(Record::mine).map(|row| row.sequence) else { return };
         let its = |transfer: &Transfer| {
             transfer.stage == TransferStage::Receiving && transfer.from.0 == *from && transfer.from.1 == row.sequence
         };
-        // A copy that stands by has that row to go by.
+        // The home decides about a standby, when it sees the row go.
         let taker = self.migrations.taker(to).filter(|taker| !taker.stands_by);
         if taker.is_some_and(|taker| taker.transfer.as_ref().is_some_and(its)) {
             self.merge_next(step, key, to);
         }
     }
 
-    /// The state that was offered to a copy which serves has been given up.
+    /// The source has aborted a merge.
     fn merge_is_off(&mut self, step: &mut Step<'_>, key: &Key, mark: Mark<'_>) {
         self.migrations.withdraw(mark.to, &mark.target());
         let receiving = |transfer: &mut Transfer| transfer.stage == TransferStage::Receiving;
@@ -238,14 +238,14 @@ impl Hub {
         }
     }
 
-    /// What was to be merged is not: what was offered meanwhile is.
+    /// Drops the present merge, and begins the next.
     fn merge_next(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         self.migrations.end_taker(sequence);
         self.take_next(step, key, sequence);
         step.look_at(key);
     }
 
-    /// Nothing is merged any more: what was offered meanwhile is.
+    /// Takes queued offers until one begins a transfer.
     fn take_next(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         while self.migrations.taker(sequence).is_none() {
             let Some(offer) = self.migrations.next_offer(sequence) else { return };
@@ -263,7 +263,7 @@ impl Hub {
         self.stop_instance(step, key, sequence, StopReason::NotNeeded);
     }
 
-    /// Whether the copy that gave its state loses to the one that offers it now, or has gone.
+    /// Whether the source of the state that was taken is gone, or has a lower token than the one that offers now.
     fn is_outdone(&self, key: &Key, by: Mark<'_>) -> bool {
         let taken = self.migrations.taker(by.to).and_then(|taker| taker.transfer.as_ref());
         let Some(record) = self.registry.record(key) else { return false };
@@ -278,7 +278,7 @@ impl Hub {
     pub(crate) fn expire_taker(&mut self, step: &mut Step<'_>, sequence: u64) {
         let Some(taker) = self.migrations.taker(sequence) else { return };
         if taker.transfer.as_ref().is_some_and(|transfer| transfer.stage == TransferStage::Receiving) {
-            // Whoever had it is gone, or has given it up.
+            // The source is gone, or has given up.
             let key = taker.key.clone();
             return self.merge_next(step, &key, sequence);
         }
@@ -294,8 +294,7 @@ impl Hub {
         (taker.transfer, taker.inherited) = (Some(transfer), Some(left));
     }
 
-    /// A copy has ended, or did not come up. What it had inherited and has not served with, it leaves as it was left to it:
-    /// whether that is kept.
+    /// A copy has ended before it served: its inherited state becomes a kept state again. Returns whether it is kept.
     pub(crate) fn leaves_inherited(&mut self, key: &Key, sequence: u64) -> bool {
         let inherited = self.migrations.taker_mut(sequence).and_then(|taker| taker.inherited.take());
         let Some(mut left) = inherited else { return false };
@@ -336,7 +335,8 @@ impl Hub {
         }
     }
 
-    /// A copy serves once it has taken the state that this node had kept. Beside one that a partition has made, the state is kept again.
+    /// A copy serves once it has taken the state that this node had kept. Beside one that a partition has made, the
+    /// state is kept again.
     pub(crate) fn serve_inherited(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let transfer = self
             .migrations
@@ -354,8 +354,8 @@ impl Hub {
         }
     }
 
-    /// Whether the predecessor of a copy that stands by went on after this one was started. What the child keeps in a database this one
-    /// has read too early.
+    /// Whether a standby was started while its predecessor still served. It may then have read stale data from a
+    /// database.
     fn is_behind(&self, sequence: u64) -> bool {
         #[cfg(feature = "sabotage")]
         if self.is_sabotaged(crate::config::Sabotage::ServeUnread) {
@@ -364,8 +364,8 @@ impl Hub {
         self.migrations.taker(sequence).is_some_and(|taker| !taker.inherits)
     }
 
-    /// The predecessor will not serve any more. Where a partition has made another copy, one of the two has to give way first;
-    /// the predecessor says it again.
+    /// Handles `Commit`. The standby does not serve beside a third copy, which a partition may have made; the source
+    /// repeats `Commit` until that is resolved.
     fn committed(&mut self, step: &mut Step<'_>, key: &Key, mark: Mark<'_>) {
         let taken = self.transfer(mark).is_some_and(|transfer| transfer.stage == TransferStage::Taken(Ok(())));
         let waits = |row: &Row| matches!(row.state, RowState::Standby | RowState::Kept);
@@ -378,7 +378,7 @@ impl Hub {
 
     fn serve(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let view = self.migrations.taker(sequence).map(|taker| taker.view);
-        // Since an earlier view a later token may have been handed out.
+        // If the view has changed, another member may have issued a higher token.
         if view != Some(self.view.epoch()) && !self.renew_token(key) {
             return;
         }

@@ -33,10 +33,10 @@ impl TransferStage {
     }
 }
 
-/// What was said of a state that is offered.
+/// The offer of a state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Offer {
-    /// Whose it is.
+    /// The source.
     pub(crate) from: Target,
     pub(crate) attempt: u32,
     pub(crate) len: u64,
@@ -47,12 +47,12 @@ pub(crate) struct Offer {
 /// A state on its way to a copy of this node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Transfer {
-    /// Whose it was.
+    /// The source.
     pub(crate) from: Target,
     pub(crate) attempt: u32,
     pub(crate) why: StateUse,
     pub(crate) stage: TransferStage,
-    /// When nothing has come for so long that nothing will.
+    /// When the transfer times out unless a chunk arrives.
     idle_at: Time,
     len: usize,
     pub(crate) checksum: u64,
@@ -79,7 +79,7 @@ impl Transfer {
             return;
         }
         if self.got.capacity() - self.got.len() < bytes.len() {
-            // Room grows with what has come, and never beyond what was announced.
+            // Allocate as data arrives, so that an announced length alone costs no memory.
             let more = self.got.len().max(WINDOW).min(self.len - self.got.len());
             self.got.reserve_exact(more.max(bytes.len()));
         }
@@ -109,12 +109,12 @@ pub(crate) struct Taker {
     pub(crate) stands_by: bool,
     /// Its predecessor had ended when it was started, and had left its state.
     pub(crate) inherits: bool,
-    /// The installation of a view in which its token was issued.
+    /// The epoch of the view in which its token was issued.
     pub(crate) view: u64,
     pub(crate) transfer: Option<Transfer>,
-    /// Until when it holds up others though nobody has offered it a state: its predecessor may refuse to give one.
+    /// Until when it counts against the budget without an offer: its predecessor may never give a snapshot.
     pub(crate) patience: Option<Time>,
-    /// The state that another copy of this node had left: it is there for the next one until this one serves.
+    /// A state that this node had kept. It stays until this copy serves, in case the copy fails.
     pub(crate) inherited: Option<Source>,
 }
 
@@ -127,13 +127,13 @@ impl Taker {
         let transfer = self.transfer.as_ref()?;
         match transfer.stage {
             TransferStage::Giving(until) => Some(until),
-            // A copy that stands by has its predecessor's row to go by.
+            // A standby needs no timeout: its home acts when the predecessor's row goes.
             TransferStage::Receiving => (!self.stands_by).then_some(transfer.idle_at),
             TransferStage::Taken(_) => None,
         }
     }
 
-    /// Whether its child is on its way here, so that others wait.
+    /// Whether it counts against the budget.
     pub(crate) fn is_under_way(&self) -> bool {
         self.transfer.is_some() || self.patience.is_some()
     }
@@ -144,7 +144,7 @@ impl Taker {
         self.transfer.as_ref().filter(under_way).map_or(0, |transfer| transfer.len)
     }
 
-    /// The transfer of this copy's state, under this mark.
+    /// The transfer, if it is of this source and attempt.
     pub(crate) fn transfer_of(&mut self, from: &Target, attempt: u32) -> Option<&mut Transfer> {
         self.transfer.as_mut().filter(|transfer| transfer.from == *from && transfer.attempt == attempt)
     }

@@ -15,7 +15,7 @@ impl Hub {
 
     pub(crate) fn way_of<'a>(&self, record: impl FnOnce() -> Option<&'a Record>) -> Way {
         let mut way = self.config.migration.way(|| record()?.winner().map(|start| &*start.spec));
-        // A way of one's own cannot be checked when the hub is opened.
+        // A custom strategy cannot be validated when the hub opens.
         way.hands_over &= self.config.redundancy == Redundancy::Singularity;
         way
     }
@@ -41,7 +41,7 @@ impl Hub {
         self.view.owner(&record.subject(key)?).filter(|node| **node != self.me.node).cloned()
     }
 
-    /// Whether one more child may move, as far as that goes.
+    /// Whether this budget allows one more move.
     pub(crate) fn has_room_to(&self, room: Room) -> bool {
         let most = self.config.concurrent_moves as usize;
         match room {
@@ -54,7 +54,7 @@ impl Hub {
         }
     }
 
-    /// Whether children wait for room that there is.
+    /// Whether a child is queued for a budget that has room.
     pub(crate) fn has_moves_to_begin(&self) -> bool {
         Room::ALL.into_iter().any(|room| self.migrations.has_waiting_for(room) && self.has_room_to(room))
     }

@@ -30,12 +30,12 @@ impl LoadSample {
     }
 }
 
-/// What is known of the load of each node, and how far each is with its share of what was given out.
+/// Each node's recent load, and its credit in the weighted round-robin.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Balancer {
     /// Scores of each node, newest first.
     history: BTreeMap<NodeId, VecDeque<Score>>,
-    /// What each node is owed, in the unit of shares: whoever is owed most is next.
+    /// Each node's credit. The node with the most is chosen next.
     owed: BTreeMap<NodeId, i64>,
 }
 
@@ -84,7 +84,7 @@ impl Balancer {
         let owed = |node: &NodeId| self.owed.get(node).copied().unwrap_or(0);
         let chosen = nodes.iter().copied().reduce(|best, node| if owed(node) > owed(best) { node } else { best })?;
         *self.owed.entry(chosen.clone()).or_default() -= total;
-        // What was owed or overdrawn among other candidates is not to weigh for long.
+        // Clamp the credits, so that those earned among other candidates fade.
         for owed in self.owed.values_mut() {
             *owed = (*owed).clamp(-total, total);
         }

@@ -58,9 +58,9 @@ pub fn moved(old: &Ring, new: &Ring) -> Vec<MovedRange> {
 /// more than looking at every child.
 const MANY_OWNERS: usize = 8;
 
-/// The ranges in which the first `was` owners by the old ring are not, name by name and in this order, the first `is` by
-/// the new one: ascending, none touching another. With one owner a child these are the ranges of [`moved`]; with more
-/// than a few, or with as many as there are nodes with a weight, it is all or nothing.
+/// The ranges in which the first `was` owners by the old ring are not, name by name and in this order, the first `is`
+/// by the new one: ascending, none touching another. With one owner a child these are the ranges of [`moved`]; with
+/// more than a few, or with as many as there are nodes with a weight, it is all or nothing.
 #[must_use]
 pub fn moved_owners(old: &Ring, was: usize, new: &Ring, is: usize) -> Vec<(u64, u64)> {
     if old == new && was == is {
@@ -96,9 +96,7 @@ fn of_all(old: &Ring, new: &Ring) -> Vec<(u64, u64)> {
 /// Nodes that come and go, up to which [`of_few`] looks at them one by one.
 const FEW: usize = 4;
 
-/// The same as [`of_all`] where few nodes come and go and no weight changes: what those who went owned, and what those who
-/// came own. Whatever else there is belongs to the same as before, since between two points of nodes that stay there are
-/// no others.
+/// A faster [`of_all`] for when few nodes join or leave and no weight changes: only their arcs change owners.
 fn of_few(old: &Ring, new: &Ring) -> Option<Vec<(u64, u64)>> {
     let mut ranges = Vec::new();
     let mut changed = 0;
@@ -115,7 +113,7 @@ fn of_few(old: &Ring, new: &Ring) -> Option<Vec<(u64, u64)>> {
     Some(join(ranges))
 }
 
-/// Makes ranges that touch or overlap, and are in the order of their beginnings, one.
+/// Merges ranges that touch or overlap. They must be sorted by their beginnings.
 fn join(ranges: impl IntoIterator<Item = (u64, u64)>) -> Vec<(u64, u64)> {
     let mut joined: Vec<(u64, u64)> = Vec::new();
     for (from, to) in ranges {

@@ -1,8 +1,8 @@
 //! The ring of consistent hashing: a pure function of a set of weighted nodes.
 //!
-//! The hash space is cut into [`STRATA`] equal strata, and a node of weight *w* has *w* points in each of them, at places
-//! that only its name decides. So points need no sorting beyond their stratum, the points of a stratum are found by
-//! multiplication, and a lookup searches among as many points as there are nodes. A hash belongs to the node of the
+//! The hash space is cut into [`STRATA`] equal strata, and a node of weight *w* has *w* points in each of them, at
+//! places that only its name decides. So points need no sorting beyond their stratum, the points of a stratum are found
+//! by multiplication, and a lookup searches among as many points as there are nodes. A hash belongs to the node of the
 //! first point at or after it, beyond the last to that of the first.
 
 use alloc::sync::Arc;
@@ -68,7 +68,7 @@ impl Ring {
         Ring { nodes: Arc::new(nodes), weights: Arc::new(weights), points: Arc::new(points), owning }
     }
 
-    /// The ring with one more node, or with this weight for a node that it has: equal to the one built anew, in time
+    /// The ring with one more node, or with this weight for a node that it has: equal to the one built again, in time
     /// linear in the number of points.
     #[must_use]
     pub fn with(&self, node: &NodeId, weight: u32) -> Ring {
@@ -91,7 +91,7 @@ impl Ring {
         Ring::of(nodes, weights, points)
     }
 
-    /// The ring without a node: equal to the one built anew, in time linear in the number of points.
+    /// The ring without a node: equal to the one built again, in time linear in the number of points.
     #[must_use]
     pub fn without(&self, node: &NodeId) -> Ring {
         let Ok(at) = self.nodes.binary_search(node) else { return self.clone() };
@@ -147,7 +147,7 @@ impl Ring {
     pub fn owners(&self, hash: u64, k: usize) -> Owners<'_> {
         let at = if self.is_empty() { 0 } else { self.first_point(hash) };
         let words = self.nodes.len().div_ceil(64);
-        // Who looks for more than there are goes around the whole ring in vain.
+        // Without this bound, asking for more owners than exist would walk the whole ring.
         let left = k.min(self.owning);
         Owners { ring: self, at, steps: self.points.len(), left, seen: SmallVec::from_elem(0, words) }
     }
@@ -228,10 +228,10 @@ impl Maker {
     }
 }
 
-/// Points of a stratum up to which they are looked at one by one.
+/// The stratum size up to which insertion is a branchless scan.
 const FEW: usize = 16;
 
-/// Points of a stratum from which on the place of another one is searched for by halves.
+/// The stratum size above which insertion uses binary search.
 const MANY: usize = 256;
 
 /// Merges the points of one more node into `old`, raising the indexes from its own upwards.
@@ -261,7 +261,8 @@ fn insert(old: &[u64], maker: &Maker) -> Vec<u64> {
             continue;
         }
         for point in &own {
-            // A stratum has as many points as there are nodes, unless these are heavy: counting them all is quicker than to stop at the right one.
+            // A stratum has as many points as there are nodes, unless these are heavy: counting them all is quicker
+            // than to stop at the right one.
             let before = if others.len() <= MANY {
                 others.iter().filter(|other| raised(**other) < *point).count()
             } else {

@@ -10,9 +10,9 @@ use crate::spec::{ChildSpec, Labels};
 pub(crate) struct Subject<'a> {
     /// Of its id.
     pub(crate) hash: u64,
-    /// Its recipe, where it is declared.
+    /// Its spec, where it is declared.
     pub(crate) spec: Option<&'a Arc<ChildSpec>>,
-    /// The nodes that somebody chose for it: they go before what the distribution says.
+    /// Its pin, which overrides the distribution.
     pub(crate) assigned: Option<&'a Assignment>,
 }
 

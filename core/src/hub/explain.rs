@@ -1,4 +1,4 @@
-//! Pure reads: what operators have said, why a child is where it is, and what a change would move.
+//! Pure reads: operators' settings, why a child is where it is, and what a change would move.
 
 use alloc::vec::Vec;
 
@@ -13,7 +13,7 @@ use crate::time::Time;
 use crate::view::{Members, Seat, View};
 
 impl Hub {
-    /// What operators have said about where children run, as this node knows.
+    /// Operators' placement settings, as this node knows them.
     #[must_use]
     pub fn steering(&self) -> Steering {
         let nodes = self.view.members().iter().map(|(node, seat)| {

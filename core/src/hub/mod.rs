@@ -39,55 +39,55 @@ pub enum HubInput {
     Tick,
     /// A member of the cluster is up; whether it runs this hub is to be found out.
     MemberUp(Member),
-    /// A member is down, or has been superseded by a later life.
+    /// A member is down, or has been superseded by a later incarnation.
     MemberDown(Member),
     /// A member has said that it leaves the cluster, and is gone.
     MemberLeft(Member),
-    /// A way to a member that is up has opened (again): what was on its way may be lost.
+    /// A route to a member that is up has opened. Messages sent before may be lost.
     Reachable(Member),
     /// This node's own boot was raised.
     Raised(Member),
     /// A message of a member came, over a link to it.
     Message {
-        /// Whose.
+        /// The sender.
         from: Member,
-        /// What it says.
+        /// The message.
         body: HubMessage,
     },
     /// A message of a member came through another one: it may be older than what is known, and it may be forged.
     Relayed {
-        /// Whose it is said to be.
+        /// The claimed sender.
         origin: Member,
-        /// What it says.
+        /// The message.
         body: HubMessage,
     },
     /// A caller asks for something of this hub.
     Request {
-        /// The caller's mark.
+        /// The caller's id for the request.
         id: RequestId,
         /// What it asks.
         request: Request,
     },
     /// Something happened to an instance.
     Child {
-        /// Which.
+        /// The instance's sequence.
         sequence: u64,
-        /// What.
+        /// The event.
         event: ChildEvent,
     },
     /// How busy this node is.
     Load(LoadSample),
     /// This node is to leave: hand over its children.
     Leave,
-    /// This node takes no part any more: whoever waits is answered, and the others are told.
+    /// Closes the hub on this node: it answers all waiting callers and sends `Bye` to the other members.
     Close,
-    /// What is sent to a member that is up is dropped for now: changes to it wait, and so does new work.
+    /// The transport drops messages to this member for now, so the hub pauses its stream.
     Congested(Member),
-    /// What is sent to it is not dropped any more, or goes another way. Without an earlier `Congested`, nothing.
+    /// The congestion is over, or the route has changed. Has no effect without an earlier `Congested`.
     Drained(Member),
-    /// Whether what instances are started with is to be asked for first.
+    /// Sets whether the hub emits `Alter` before it starts an instance.
     Altering {
-        /// Whether.
+        /// True if the user has handlers that alter specs.
         wanted: bool,
     },
 }
@@ -120,7 +120,7 @@ pub struct Hub {
 }
 
 impl Hub {
-    /// A hub as the member `me` enters it. With `alone`, nobody else is known or looked for: it takes part at once.
+    /// Opens a hub on the member `me`. With `alone` it looks for no other node and takes part at once.
     ///
     /// # Errors
     /// When `config` has a field out of its range.
@@ -128,7 +128,7 @@ impl Hub {
         Self::with_attributes(config, me, Attributes::default(), alone, now)
     }
 
-    /// The same with what the node says of itself.
+    /// Like [`Hub::new`], with this node's attributes.
     ///
     /// # Errors
     /// When `config` has a field out of its range.
@@ -184,7 +184,7 @@ impl Hub {
         self.config.sabotage == Some(by)
     }
 
-    /// What it was told at its start.
+    /// This hub's configuration.
     #[must_use]
     pub fn config(&self) -> &HubConfig {
         &self.config
@@ -209,8 +209,7 @@ impl Hub {
         self.view.hash()
     }
 
-    /// Whether every member of the view has said that it has installed it, and nothing is left to move, start or stop
-    /// here, nor waits for the user's handlers.
+    /// Whether the view is complete, and this node has nothing left to move, start or stop.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         let waits = self.supervisor.waiting() > 0 || self.supervisor.alters.deadline().is_some();
@@ -221,15 +220,15 @@ impl Hub {
             && self.placement.grants.is_empty()
     }
 
-    /// Moves of children that are under way here or wait to be: copies that stand by, copies that are given away, and
+    /// Moves of children that are under way here or wait to be: copies that stand by, copies that migrate away, and
     /// states of copies that have ended.
     #[must_use]
     pub fn migrations(&self) -> usize {
         self.migrations.len()
     }
 
-    /// How many nodes a quorum is counted from: the most that there ever were, as far as this node knows, unless an operator has said
-    /// otherwise.
+    /// How many nodes a quorum is counted from: the most that there ever were, as far as this node knows, unless an
+    /// operator has said otherwise.
     #[must_use]
     pub fn cluster_size(&self) -> u32 {
         self.quorum.size()
@@ -242,28 +241,28 @@ impl Hub {
         self.quorum.locked
     }
 
-    /// Lineage and ballot of the tokens that this node gives its children; `None` under a rule without leases. Both only grow: the ballot with
-    /// each view that is confirmed, the lineage with an operator's reset, or when nobody remembers the ballots.
+    /// Lineage and ballot of the tokens that this node gives its children; `None` under a rule without leases. Both
+    /// only grow: the ballot with each view that is confirmed, the lineage with an operator's reset, or when nobody
+    /// remembers the ballots.
     #[must_use]
     pub fn epoch(&self) -> Option<(u32, u64)> {
         self.quorum.needed().map(|_| (self.quorum.lineage, self.quorum.ballot))
     }
 
-    /// How far this node is with the hub.
+    /// This node's phase in the hub.
     #[must_use]
     pub fn phase(&self) -> Phase {
         self.phase
     }
 
-    /// The node that a child of this name belongs to before all others in the installed view; `None` when nobody can own
-    /// it.
+    /// A child's first owner in the installed view; `None` if no member can own it.
     #[must_use]
     pub fn owner(&self, id: &ChildId) -> Option<&NodeId> {
         self.owners(id).first().copied()
     }
 
-    /// The nodes that a child of this name belongs to in the installed view, the first owner first: as many as copies of
-    /// it are to run, fewer if there are no more that can own it.
+    /// The nodes that a child of this name belongs to in the installed view, the first owner first: as many as copies
+    /// of it are to run, fewer if there are no more that can own it.
     #[must_use]
     pub fn owners(&self, id: &ChildId) -> Vec<&NodeId> {
         let key = Key::new(id);
@@ -271,8 +270,8 @@ impl Hub {
         self.view.owners(&declared.unwrap_or(Subject::undeclared(key.hash))).into_vec()
     }
 
-    /// How many copies of each child run in the installed view, if there are as many members that can own it: what a mapping
-    /// under [`Distribution::Guided`](crate::config::Distribution::Guided) must name, for each child.
+    /// How many copies of each child run in the installed view, if there are as many members that can own it: what a
+    /// mapping under [`Distribution::Guided`](crate::config::Distribution::Guided) must name, for each child.
     #[must_use]
     pub fn copies(&self) -> usize {
         self.view.copies()
@@ -308,7 +307,7 @@ impl Hub {
         self.supervisor.waiting()
     }
 
-    /// The child of an instance of this node that has not been told to end.
+    /// The child of an instance of this node that has not been asked to stop.
     #[must_use]
     pub fn child_of(&self, sequence: u64) -> Option<&ChildId> {
         self.supervisor.get(sequence).filter(|local| local.stop.is_none() && !local.reserved).map(|local| &local.key.id)
@@ -338,7 +337,7 @@ impl Hub {
         self.registry.looks.count() + self.supervisor.looks.count()
     }
 
-    /// How many changes members have told of that wait for earlier ones: the next step may apply them all.
+    /// How many received changes are buffered behind a gap. The next step may apply them all.
     #[cfg(feature = "buggify")]
     #[must_use]
     pub fn held_changes(&self) -> usize {

@@ -26,7 +26,7 @@ pub(crate) struct Defects {
 }
 
 impl Spans {
-    /// The same, but what a node has granted is taken to be over a little too soon.
+    /// These spans, with a fence that is slightly too short.
     pub(crate) fn cut_short(self, config: &HubConfig) -> Self {
         let less = |defect, span: Duration| if config.sabotage == Some(defect) { span * 4 / 5 } else { span };
         let lease = less(Sabotage::ShortLease, config.lease);
@@ -60,8 +60,8 @@ impl Hub {
         }
     }
 
-    /// A member says something. What a former life of it says is applied as if it were its own, and what that said last of its
-    /// rows comes late. Says whether that is all there is to do.
+    /// Applies batches of a member's former incarnation, and replays its last rows late. Returns whether the message is
+    /// consumed.
     pub(crate) fn takes_old_words(&mut self, step: &mut Step<'_>, from: &Member, body: &HubMessage) -> bool {
         let HubMessage::Batch { batch, .. } = body else { return false };
         let Some(peer) = self.peers.get(&from.node).filter(|_| self.is_sabotaged(Sabotage::AcceptOldBoot)) else {

@@ -1,7 +1,7 @@
-//! One step of a hub: it takes an input, does a slice of the waiting work, and says what came of both.
+//! One step of a hub: it takes an input, does a slice of the backlog, and emits the effects of both.
 //!
-//! Flows, the methods of [`Hub`], lie with their topics. A flow changes tables and names the children that this concerns; what
-//! becomes of those is decided afterwards, in `placement/reconcile.rs`.
+//! Flows, the methods of [`Hub`], lie with their topics. A flow changes tables and names the children that this
+//! concerns; `placement/reconcile.rs` decides about those afterwards.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -34,8 +34,8 @@ pub(crate) struct Step<'a> {
     pub(crate) starting: Vec<Effect>,
     /// Children of this node that have ended so that another node can start them.
     pub(crate) moved: Vec<(NodeId, ChildId)>,
-    /// Children of this node that are told to end for the same reason, where the effects of that begin, and which way the
-    /// view has changed.
+    /// Children that this step stops for a move. `moving_at` is where their hooks go among the effects, and the change
+    /// of topology that these report.
     pub(crate) moving: Vec<(NodeId, ChildId)>,
     pub(crate) moving_at: (usize, Option<TopologyChange>),
     /// Children whose state the copies on other nodes have taken over.
@@ -67,8 +67,8 @@ impl Hub {
         self.handle_all(now, [input], effects);
     }
 
-    /// Takes what is known all at once, such as that two members are down, and only then decides what is to be done: nothing
-    /// is started for the first that the second forbids.
+    /// Handles several inputs in one step. If two members go down together, the hub so starts nothing for the first
+    /// loss that the second forbids.
     pub fn handle_all(&mut self, now: Time, inputs: impl IntoIterator<Item = HubInput>, effects: &mut Effects) {
         let step = &mut Step {
             now,
@@ -128,20 +128,19 @@ impl Hub {
                 let restored = self.restore(step, *part);
                 step.fx.push(Effect::Reply { id, reply: Reply::Restored(restored) });
             }
-            // A node's own affairs; its hubs hear of them in other words.
+            // The node handles these itself, and passes its hubs other inputs.
             Request::OpenHub(_) | Request::LeaveHub { .. } | Request::Leave { .. } => {}
         }
     }
 
-    /// What every step ends with: a slice of the waiting work, and whatever this step has made ready.
+    /// Ends a step: does a slice of the backlog, and all that the step has made ready.
     ///
-    /// Changes are told to the others by ticks alone, which are due at once when there is something to tell: a driver
-    /// that takes many inputs before it ticks sends one batch for them all.
+    /// Only ticks broadcast changes. So a driver that handles many inputs before it ticks sends one batch for all.
     pub(crate) fn finish(&mut self, step: &mut Step<'_>, tick: bool, only_ticks: bool) {
         self.stop_locked(step);
         self.join(step);
         self.leave_in_time(step);
-        // Before new work: others wait for that, and leave out whoever makes them wait for long.
+        // Before new work: the other members wait for this node's mark, and drop it if that takes too long.
         self.go_on_claiming(step);
         self.request_slice(step);
         self.work_slice(step);
@@ -163,7 +162,7 @@ impl Hub {
         if tick {
             self.flush(step);
         }
-        // After the telling: where nobody is left to acknowledge it, nothing else would come to look at it again.
+        // After the flush: without peers no acknowledgement would cause another step.
         self.say_goodbye();
         self.begin_pull(step);
         self.migrations.count();
@@ -183,7 +182,7 @@ impl Hub {
             || (waiting && !self.is_congested())
     }
 
-    /// Whether there are changes that the others have not been told of.
+    /// Whether changes or listings wait to be sent.
     pub(crate) fn has_something_to_tell(&self) -> bool {
         !self.outbox.is_empty() || self.has_rows_to_list()
     }
@@ -197,7 +196,7 @@ impl Hub {
         if self.is_sabotaged(crate::config::Sabotage::Hoard) {
             self.defects.hoard.push(body.clone());
         }
-        // A message of another life of that name, or of nobody we know to be up, is no message.
+        // Drop messages of other incarnations, and of members that are not up.
         if self.peers.get(&from.node).is_none_or(|peer| peer.member != from) {
             return;
         }
@@ -207,7 +206,7 @@ impl Hub {
         match body {
             HubMessage::Hello(hello) => self.hello(step, &from.node, hello, delivery),
             HubMessage::Bye => self.member_left(step, &from),
-            // Calls under way do not hang on whether their nodes have agreed on a view anew.
+            // Calls need no accepted hello, so they keep working while two members resynchronize.
             HubMessage::Call { number, id, sequence, reply, payload } => {
                 self.call_arrived(step, &from, number, &id, sequence, reply, payload);
             }
@@ -258,7 +257,7 @@ impl Hub {
         step.fx.push(Effect::Send { to: to.clone(), lane: Lane::Bulk, message });
     }
 
-    /// Sends what must not wait behind changes.
+    /// Sends in the probe lane, so that the message does not queue behind batches.
     pub(crate) fn send_first(&self, step: &mut Step<'_>, to: &Member, body: HubMessage) {
         let message = Message::Hub { hub: self.config.id.clone(), body };
         step.fx.push(Effect::Send { to: to.clone(), lane: Lane::Probe, message });
@@ -273,7 +272,7 @@ impl Hub {
     }
 }
 
-/// A reason of bounded length, so that a child's words cannot outgrow a frame.
+/// Truncates a child's reason, so that it cannot outgrow a frame.
 pub(crate) fn bounded(reason: SmolStr) -> SmolStr {
     const MOST: usize = 1_024;
     if reason.len() <= MOST {

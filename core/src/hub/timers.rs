@@ -20,7 +20,7 @@ enum Timer {
     Comparison,
     /// A member has not acknowledged a batch, or not answered a hello.
     Retransmit,
-    /// The user's handlers have not said what an instance is started with.
+    /// The user's handlers have not answered an `Alter`.
     Alter,
     /// A snapshot, a transfer or a state that is kept has taken too long.
     Handover,
@@ -39,7 +39,7 @@ enum Timer {
 }
 
 impl Timer {
-    /// In the order in which they expire within one tick: nothing starts before the quorum has had its say.
+    /// In the order in which they expire within one tick: nothing starts before the quorum is checked.
     const ALL: [Self; 14] = [
         Self::Quorum,
         Self::Barrier,

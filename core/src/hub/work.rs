@@ -1,4 +1,4 @@
-//! What a hub has yet to look at: ranges of the registry, taken in bounded slices.
+//! A hub's backlog: ranges of the registry, processed in bounded slices.
 
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -28,7 +28,7 @@ pub(crate) struct Work {
     passes: VecDeque<Pass>,
     /// Children that were looked at while the view was not complete and have to be looked at again once it is.
     waiting: BTreeSet<Key>,
-    /// There are more of them than are remembered.
+    /// `waiting` has overflowed, so all children are reconciled.
     many_wait: bool,
     /// Children whose copies stay where they are until the view is another one, though they belong elsewhere.
     staying: BTreeSet<Key>,

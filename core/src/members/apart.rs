@@ -17,7 +17,7 @@ use crate::registry::Key;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Mismatch {
-    /// Who.
+    /// The member.
     pub member: Member,
     /// What differs.
     pub fields: Vec<Difference>,
@@ -113,8 +113,8 @@ impl Hub {
 }
 
 impl Node {
-    /// The nodes that are up, stay, and would take none of this node's children of a hub, with the reasons. Empty where any
-    /// node would take some, and where no other stays at all.
+    /// The nodes that are up, stay, and would take none of this node's children of a hub, with the reasons. Empty where
+    /// any node would take some, and where no other stays at all.
     #[must_use]
     pub fn non_takers(&self, hub: &HubId) -> Vec<(NodeId, NotTaking)> {
         let Some(hub) = self.hub(hub) else { return Vec::new() };
@@ -132,9 +132,9 @@ impl Node {
         others
     }
 
-    /// What would end if this node left a hub now, though other nodes stay: `None` where they would take it, where no other
-    /// stays, and where nothing runs here. Children that wait for one certain node, by their labels or a mapping, count only
-    /// where nobody takes any.
+    /// What would end if this node left a hub now, though other nodes stay: `None` where they would take it, where no
+    /// other stays, and where nothing runs here. Children that wait for one certain node, by their labels or a mapping,
+    /// count only where nobody takes any.
     #[must_use]
     pub fn last_copies(&self, hub: &HubId) -> Option<LastCopies> {
         let others = self.non_takers(hub);

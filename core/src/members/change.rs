@@ -1,4 +1,4 @@
-//! A member comes, goes, or is within reach again.
+//! A member joins, leaves, or becomes reachable again.
 
 use crate::hub::work::Job;
 use crate::hub::{Hub, Step};
@@ -11,7 +11,7 @@ use crate::replication::stream::Inbound;
 use crate::request::CallError;
 
 impl Hub {
-    /// Somebody is up: find out whether it runs this hub.
+    /// A member is up: a hello finds out whether it runs this hub.
     pub(crate) fn member_up(&mut self, step: &mut Step<'_>, member: Member) {
         if member.node == self.me.node {
             return;
@@ -45,19 +45,19 @@ impl Hub {
         self.refresh_view(step);
     }
 
-    /// Somebody is gone: its rows are invisible from here on, and what it owned is owned by others.
+    /// A member is down: hides its rows, and installs a view without it.
     pub(crate) fn member_down(&mut self, step: &mut Step<'_>, member: &Member) {
         if self.drop_peer(step, member) {
             self.refresh_view(step);
         }
     }
 
-    /// As if it had said here that it leaves, which may have been said to others only.
+    /// Treats a member as having left in order, even if its `Leaving` phase reached only other nodes.
     pub(crate) fn member_left(&mut self, step: &mut Step<'_>, member: &Member) {
         if let Some(peer) = self.peers.get_mut(&member.node).filter(|peer| peer.member == *member) {
             peer.phase = Some(Phase::Leaving);
         }
-        // Of what this life was promised it makes nothing any more.
+        // This incarnation no longer needs the place that it was promised.
         self.quorum.memory.takes_back(member, u64::MAX);
         self.member_down(step, member);
     }
@@ -85,8 +85,7 @@ impl Hub {
         true
     }
 
-    /// Hides a member's rows and has them swept: where that takes several steps its own arcs first, where they nearly all
-    /// are.
+    /// Hides a member's rows and queues their sweep. A long sweep begins with its arcs, which hold most of them.
     pub(crate) fn forget_rows(&mut self, inbound: &Inbound, member: &Member) {
         for host in inbound.all_rows() {
             self.retire(host, member);
@@ -103,7 +102,7 @@ impl Hub {
         }
     }
 
-    /// Whether messages on their way to a member that is gone were handled is unknown.
+    /// Fails the calls to a lost member. It may or may not have handled them.
     fn abandon_calls(&mut self, step: &mut Step<'_>, member: &Member) {
         for number in self.calls.sent_to(member) {
             if let Some(call) = self.calls.remove(number) {
@@ -126,7 +125,7 @@ impl Hub {
         }
     }
 
-    /// A way to a member is open again: what was on its way is sent again at once.
+    /// A route to a member has opened: retransmits at once what the old one may have lost.
     pub(crate) fn reachable(&mut self, step: &mut Step<'_>, member: &Member) {
         let Some(peer) = self.peers.get(&member.node).filter(|peer| peer.member == *member) else { return };
         if peer.is_accepted() {
@@ -135,7 +134,7 @@ impl Hub {
             self.replication.pulls.again(&member.node);
             self.migrations.repeat_to(member, step.now);
             if self.quorum.needed().is_some() {
-                // New names are told once, as they come.
+                // New names are sent only once, outside the stream.
                 self.send_first(step, member, HubMessage::Memory(self.wire_memory(step.now)));
             }
         } else {
@@ -143,14 +142,14 @@ impl Hub {
         }
     }
 
-    /// What is sent to a member is dropped for now.
+    /// Pauses the stream to a member whose link drops messages.
     pub(crate) fn congested(&mut self, member: &Member) {
         if let Some(peer) = self.peers.get_mut(&member.node).filter(|peer| peer.member == *member) {
             peer.held = true;
         }
     }
 
-    /// What is sent to a member arrives again: what was held back goes to it by and by.
+    /// Resumes the stream to a member after congestion.
     pub(crate) fn drained(&mut self, step: &mut Step<'_>, member: &Member) {
         let held = self.peers.get(&member.node).is_some_and(|peer| peer.member == *member && peer.held);
         if held {
@@ -165,7 +164,7 @@ impl Hub {
         }
     }
 
-    /// This node goes by a higher boot from now on. What it minted before keeps the one it was minted in.
+    /// This node's boot was raised. Its existing pids and dots keep the old one.
     pub(crate) fn raised(&mut self, step: &mut Step<'_>, me: Member) {
         self.registry.rename_me(me.clone());
         self.part.lives.meet(&me.node, Life { boot: me.boot, mints: self.part.mints, forgotten: false });

@@ -1,4 +1,4 @@
-//! What was seen of lives that are gone is compacted once all have seen the same, and operators forget names
+//! Closes past incarnations once all members have seen the same dots of them, and lets operators forget names
 //! (`docs/ALGORITHM.md`, "Closing incarnations").
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -15,12 +15,12 @@ use crate::registry::{ALL, Dot, print_of_seen};
 use crate::requests::Open;
 use crate::steering::SteerError;
 
-/// Lives of nodes that are remembered without a look at what is open.
+/// The number of origins above which they are reclaimed even while requests are open.
 const MANY: usize = 20_000;
 
 impl Hub {
-    /// Another member knows of these lives. What it says of a name that is up here counts only as far as it leaves that member
-    /// what it is: that a member is over is for membership to say, and what it mints with for itself.
+    /// Merges another member's list of incarnations. The list cannot retire a member that is up here, which is for
+    /// membership to decide, nor change the boot that an accepted third member mints with.
     pub(crate) fn lives_told(&mut self, from: &NodeId, told: &[WireLife]) {
         for WireLife { member: Member { node, boot }, mints, forgotten } in told {
             if *node == self.me.node || (*boot).max(*mints) > Boot::MAX {
@@ -38,8 +38,8 @@ impl Hub {
         }
     }
 
-    /// The names with lives that are over and still count one by one, so many as are to count so left out: each with the last
-    /// of these, and one number over what was seen of them.
+    /// The names with incarnations to close, sparing the last `past_lives`: each with the last boot to close, and a
+    /// digest of the dots seen.
     fn past(&self) -> Vec<(NodeId, Boot, u64)> {
         let is_past = |member: &Member| self.part.lives.get(&member.node).is_some_and(|life| life.is_past(member.boot));
         let spared = |node: &NodeId| {
@@ -49,7 +49,7 @@ impl Hub {
         self.registry.past(spared, is_past)
     }
 
-    /// Whether nobody is waited for, and nothing spared: a deliberate defect.
+    /// A deliberate defect: closes all past incarnations without acknowledgements.
     fn compacts_early(&self) -> bool {
         #[cfg(feature = "sabotage")]
         return self.is_sabotaged(crate::config::Sabotage::CompactEarly);
@@ -57,8 +57,8 @@ impl Hub {
         false
     }
 
-    /// A member has told what it has seen. Where that is what this node has seen of lives that are over, and both know of
-    /// the same lives, it has acknowledged it.
+    /// Counts a member's context as an acknowledgement for each name of which it has seen the same past dots as this
+    /// node. Both must know the same incarnations.
     pub(crate) fn acknowledged(&mut self, from: &NodeId, theirs: &WireContext) {
         if theirs.lives != self.part.lives.print() {
             return;
@@ -84,7 +84,7 @@ impl Hub {
         }
     }
 
-    /// Of lives that are over, and of which all have seen the same, one number a name is kept.
+    /// Closes the past incarnations that all names have acknowledged, and reclaims their indices.
     pub(crate) fn compact(&mut self) {
         for (node, upto, seen) in self.past() {
             if self.compacts_early() || self.part.lives.is_acknowledged(&self.me.node, &node, seen) {
@@ -92,7 +92,7 @@ impl Hub {
                 self.part.lives.settled(&node);
             }
         }
-        // Calls name no starts. On a node that is never idle it is worth while to look which lives are named once there are many.
+        // Requests, moves and grants hold dots, calls do not. A busy node scans them only once origins are many.
         let idle = self.requests.len() + self.placement.moves.len() == 0 && self.placement.grants.is_empty();
         if (idle || self.registry.lives() > MANY) && !self.replication.pulls.keeps_context() {
             let named: BTreeSet<u16> = self
@@ -103,18 +103,18 @@ impl Hub {
                 .map(Dot::origin)
                 .collect();
             self.replication.tombstones.retain(|dot| !self.registry.is_closed(dot));
-            // What a life was known by here is given to another one, and a batch in the making says what each stands for.
+            // Indices are about to be reused, and the open batch's table is keyed by them.
             self.outbox.close();
             self.registry.reclaim(|origin| named.contains(&origin));
         }
     }
 
-    /// All starts of a life with the very boot that this node mints with, or with a higher one, count as seen elsewhere: its
-    /// clock was set back. What it has declared goes on under a boot above that.
+    /// Another node has closed the boot that this node mints with, so this node's clock was set back. Renames its
+    /// starts to a higher boot; otherwise they would count as removed.
     pub(crate) fn mint_above(&mut self, closed: Boot) {
         let member = |boot| Member { node: self.me.node.clone(), boot };
         let former = member(self.part.mints);
-        // Each life by a stride of its own: the next one may begin with the same disk, and a clock as wrong.
+        // The stride depends on the incarnation: the next may begin with the same disk and a clock as wrong.
         let stride = 1 + (self.me.boot.0 & 0xf_ffff);
         let new = member(Boot(closed.0.max(self.me.boot.0).saturating_add(stride)));
         self.part.mints = new.boot;
@@ -142,16 +142,15 @@ impl Hub {
         });
     }
 
-    /// A member whose life is over still speaks, or one of a forgotten name does: it is told, and not listened to.
+    /// Drops a message of a superseded or forgotten incarnation. A hello gets an answer that gives the reason.
     pub(crate) fn turn_away(&mut self, step: &mut Step<'_>, from: &Member, body: &HubMessage) {
         if matches!(body, HubMessage::Hello(hello) if hello.answer) {
             self.say_hello(step, &from.node, false);
         }
     }
 
-    /// Another member says that this life is over. If there was a later one, this node goes on as a life above that. So it does where
-    /// an operator has had a few forget it that did not see it, while the rest do: they would never agree on the members. If most have
-    /// forgotten it, only a new start of the node helps.
+    /// A member rejects this incarnation. If it knows a later one, this node raises its boot. It does so too if a
+    /// minority has forgotten it, since views could never agree. If a majority has, only a restart helps.
     pub(crate) fn turned_away(&mut self, step: &mut Step<'_>, from: &NodeId, known: &WireLife) {
         if known.member.node != self.me.node || known.member.boot < self.me.boot || known.member.boot > Boot::MAX {
             return;
@@ -164,12 +163,12 @@ impl Hub {
                 self.hook(step, HookEvent::NameForgotten { by: from.clone() });
             }
             self.part.forgotten_by.insert(from.clone());
-            // Some members may not run the hub, or have yet to speak.
+            // Some members may not run the hub, or may not have answered yet.
             let (by, waited) = (self.part.forgotten_by.len(), step.now.since(self.part.forgotten_at) >= SEARCH);
             let listens =
                 |(node, peer): &(&NodeId, &Peer)| peer.is_accepted() && !self.part.forgotten_by.contains(*node);
             let listen = self.peers.iter().filter(listens).count();
-            // One that lies must not have it go.
+            // A single lying member must not be able to evict this node.
             if 2 * by > self.peers.len() || (waited && by > listen) {
                 self.part.is_aside = true;
                 self.step_aside(step);
@@ -179,8 +178,8 @@ impl Hub {
         }
     }
 
-    /// Others may still see this node, which some do not listen to any more: they would never agree on the members. It takes no part
-    /// from here on, and what it runs ends.
+    /// Withdraws this forgotten node from the hub and ends its instances. While some members accept it and others do
+    /// not, no view can complete.
     fn step_aside(&mut self, step: &mut Step<'_>) {
         let members: Vec<Member> = self.peers.values().map(|peer| peer.member.clone()).collect();
         for member in members {
@@ -190,7 +189,7 @@ impl Hub {
         self.leave(step);
     }
 
-    /// An operator says that nothing of a name's last life will come back.
+    /// An operator declares that a name's last incarnation will never return.
     pub(crate) fn forget_name(&mut self, node: &NodeId) -> Result<(), SteerError> {
         if *node == self.me.node || self.peers.contains_key(node) {
             return Err(SteerError::StillHere(node.clone()));

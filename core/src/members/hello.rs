@@ -1,4 +1,4 @@
-//! Two members find out that they speak for the same hub, and where their streams stand.
+//! Hellos: two members check that their hubs are compatible, and exchange their stream positions.
 
 use alloc::vec::Vec;
 
@@ -17,7 +17,7 @@ impl Hub {
         let Some(peer) = self.peers.get_mut(to) else { return };
         peer.hello_said(step.now);
         peer.missed = false;
-        // What came of all that it acknowledges by this may have yet to be told.
+        // The hello acknowledges changes whose consequences may still be in the outbox, so count those batches in.
         let (member, position, told) = (peer.member.clone(), peer.inb.position(), peer.told_after(untold));
         let hello = Hello {
             config: self.part.terms.digest,
@@ -34,8 +34,8 @@ impl Hub {
         self.send(step, &member, HubMessage::Hello(hello));
     }
 
-    /// Whoever takes part and has yet to act says that it joins in a hello and as it begins a stream, and only behind that how far it is:
-    /// nobody has to reckon with what it may have done before they met.
+    /// The phase for hellos and stream openings: `Joining` until this node may have started something. The real phase
+    /// follows in the stream, so peers keep their continuity (H4).
     pub(crate) fn phase_to_greet_with(&self) -> Phase {
         match self.phase {
             Phase::Ready if self.part.acts_since.is_none() => Phase::Joining,
@@ -60,20 +60,20 @@ impl Hub {
             return self.refuse(step, from, &hello, differing);
         }
         let Some(peer) = self.peers.get_mut(from) else { return };
-        // A relayed hello may be older than what is known. Whoever took part with this node in mind said so in its stream.
+        // A relayed hello may be stale. A member that became ready knowing this node has sent that in its stream.
         peer.is_at(hello.phase, true);
         peer.minted = hello.minted;
         let life = Life { boot: peer.member.boot, mints: hello.minted, forgotten: false };
         self.part.lives.meet(from, life);
         match delivery {
-            // What others have said in its name it cannot outbid: their version may be the highest there is.
+            // A direct hello overrides any version: a forged relayed one may have used the highest.
             Delivery::Direct => peer.attributes = hello.attributes,
             Delivery::Relayed => {
                 peer.describes(hello.attributes);
             }
         }
         if hello.position.is_none() && peer.inb.installed.take().is_some() {
-            // It had taken this node in, and has dropped it since.
+            // The peer had accepted this node, and has dropped it since.
             self.doubt_view(step, from);
         }
         let Some(peer) = self.peers.get_mut(from) else { return };
@@ -90,7 +90,7 @@ impl Hub {
         } else {
             self.begin_epoch(step, from, hello.position.map_or(0, |(epoch, _)| epoch));
         }
-        // What was asked of it before it had taken this node in, it has not heard.
+        // The peer has dropped any question that came before it accepted this node.
         self.replication.pulls.again(from);
         self.replication.pulls.want(from);
         self.remember(step, from, &hello.memory);
@@ -98,7 +98,7 @@ impl Hub {
         self.refresh_view(step);
     }
 
-    /// A name too many is told once; it stays out of the view.
+    /// Reports a joiner for which the quorum has no place, once. It stays out of the view.
     fn refuse_joiner(&mut self, step: &mut Step<'_>, from: &NodeId) {
         if self.peers.get(from).is_some_and(Peer::takes_part) && !self.quorum.has_room_for(from, 0) {
             self.tell_refused(step, from);
@@ -113,7 +113,7 @@ impl Hub {
         self.hook(step, HookEvent::JoinerRefused { node, names });
     }
 
-    /// It runs this hub with another configuration: it stays out of the view, and the user is told which fields.
+    /// Keeps a member with incompatible settings out of the view, and reports the fields by a hook.
     fn refuse(&mut self, step: &mut Step<'_>, from: &NodeId, hello: &Hello, fields: Vec<Difference>) {
         let Some(peer) = self.peers.get_mut(from) else { return };
         if peer.is_accepted() {

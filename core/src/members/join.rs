@@ -14,7 +14,7 @@ use crate::time::Time;
 const APART: Duration = Duration::from_secs(1);
 
 impl Hub {
-    /// While joining: takes part as soon as it knows what is declared, or knows that nobody can tell it.
+    /// Becomes ready once this node has the declared set, or knows that no member can send it.
     pub(crate) fn join(&mut self, step: &mut Step<'_>) {
         if self.phase != Phase::Joining || self.quorum.standing != Standing::Counted {
             return;
@@ -25,15 +25,15 @@ impl Hub {
         let informed = if knowing {
             accepted().any(|peer| peer.compared && peer.is_knowing())
         } else {
-            // Whoever knows may have yet to be found, by all of them.
+            // All are joining, and none may have found an established member yet.
             waited && accepted().count() > 0 && accepted().all(|peer| peer.compared)
         };
-        // What was restored runs on members with another configuration, where these are not the few that are wrong.
+        // If members with other settings outnumber the accepted peers, they probably run the restored children.
         let apart = self.peers.values().filter(|peer| peer.apart).count();
         if self.part.grace.is_some() && apart > accepted().count() {
             self.part.grace = self.part.grace.max(Some(step.now + APART));
         }
-        // Those that know as little may be back soon, too, with what runs there.
+        // Without an established member the grace goes on: more nodes may be back soon, with their children.
         self.part.grace = self.part.grace.filter(|until| *until > step.now && !knowing);
         let alone = waited && accepted().count() == 0;
         if self.part.grace.is_none() && (informed || alone) {
@@ -43,17 +43,17 @@ impl Hub {
             self.part.searches_until = None;
             self.outbox.phase(Phase::Ready);
             self.refuse_undeclared(step);
-            // Told with the phase, so that all that see this node in their view agree on who has been here for longest.
+            // Sent with the phase, so that all members with this node in their view agree on seniority.
             let highest = self.peers.values().map(|peer| peer.attributes.seniority).max().unwrap_or(0);
             self.describe(step, |attributes| attributes.seniority = highest.saturating_add(1));
             self.refresh_view(step);
         } else if self.part.searches_until.is_some_and(|until| until <= step.now) {
-            // Somebody is there who has yet to answer; comparing goes on.
+            // A peer has yet to answer; the comparison continues.
             self.part.searches_until = None;
         }
     }
 
-    /// Others are there, though this node has yet to be let in: it does not take itself to be alone before it has looked on for as long again.
+    /// Extends the search: other nodes exist, though they have not admitted this one yet.
     pub(crate) fn look_on(&mut self, now: Time) {
         if self.phase == Phase::Joining {
             self.part.searches_until = Some(now + SEARCH);

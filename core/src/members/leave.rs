@@ -19,13 +19,13 @@ impl Hub {
         if self.phase == Phase::Leaving {
             return;
         }
-        // Until then it goes on as if nobody had asked, and its children move like any others.
+        // While a joiner needs it, this node stays ready, and its children move like any others.
         self.part.is_to_leave = self.phase == Phase::Ready && self.is_needed();
         if self.part.is_to_leave {
             return;
         }
         let joining = core::mem::replace(&mut self.phase, Phase::Leaving) == Phase::Joining;
-        // What is declared is not known here: nothing of what was asked can be done.
+        // A joining node lacks the declared set, so it can carry out none of its requests.
         while let Some(number) = self.requests.next_busy().filter(|_| joining) {
             self.expire_untouched(step, number);
         }
@@ -35,26 +35,26 @@ impl Hub {
         self.refresh_view(step);
     }
 
-    /// Leaves once somebody else knows what is declared.
+    /// Begins a deferred leave once no joiner needs this node.
     pub(crate) fn leave_in_time(&mut self, step: &mut Step<'_>) {
         if self.part.is_to_leave && !self.is_needed() {
             self.leave(step);
         }
     }
 
-    /// Whether somebody is about to learn what is declared, and nobody who stays could tell it but this node. Who waits for a quorum goes
-    /// on joining when it has learnt that.
+    /// Whether a joiner needs the declared set and no other ready member can send it. A joiner that waits for a quorum
+    /// stays `Joining` even when it has the set.
     fn is_needed(&self) -> bool {
         let has_all = |peer: &Peer| self.quorum.locked && peer.was_in_sync && peer.heard_op() >= self.replication.op();
         let learns = |peer: &Peer| peer.phase == Some(Phase::Joining) && !has_all(peer);
         self.peers.values().any(learns) && !self.peers.values().any(|peer| peer.phase == Some(Phase::Ready))
     }
 
-    /// This node takes no part in the hub any more. Every caller that still waits is answered as if the time were over.
+    /// Closes the hub on this node, and answers every waiting caller as if its deadline had passed.
     pub(crate) fn close(&mut self, step: &mut Step<'_>) {
         while let Some(number) = self.requests.next_expired(END_OF_TIME) {
             if self.requests.is_undoing(number) {
-                // Nobody else would.
+                // No other node would finish the rollback.
                 self.stop_slice(step, number, usize::MAX);
             }
             self.expire_request(step, number);
@@ -64,7 +64,7 @@ impl Hub {
         }
         self.abandon_moves(step);
         self.reconcile_named(step);
-        // What a roll-back has undone just now goes ahead of the goodbye, however much was told of late.
+        // The stops of a rollback must precede `Bye`, whatever the rate limit.
         self.replication.hurry();
         self.flush(step);
         let members: Vec<Member> = self.peers.values().map(|peer| peer.member.clone()).collect();
@@ -73,8 +73,8 @@ impl Hub {
         }
     }
 
-    /// Nothing runs here any more, and the others have said that they know: they are told so once more. What they had sent
-    /// to instances of this node has come before they said it, and is answered before they are told.
+    /// Begins the second round of the goodbye. The first has shown that all calls to this node have arrived; the
+    /// acknowledgement of the second shows that their answers have.
     pub(crate) fn say_goodbye(&mut self) {
         if self.phase == Phase::Leaving && !self.part.parted && self.is_empty_for_all() {
             self.part.parted = true;
@@ -82,14 +82,15 @@ impl Hub {
         }
     }
 
-    /// Whether this node has left, once it was told to: none of its instances is left, and the others have all its answers.
+    /// Whether this node has left, once it was told to: none of its instances is left, and the others have all its
+    /// answers.
     #[must_use]
     pub fn has_left(&self) -> bool {
         let locked = self.phase == Phase::Leaving && self.quorum.locked && self.supervisor.is_empty();
         locked || (self.part.parted && self.is_empty_for_all())
     }
 
-    /// Whether nothing runs here and nothing is left to tell or to be acknowledged.
+    /// Whether nothing runs here, and all changes are sent and acknowledged.
     fn is_empty_for_all(&self) -> bool {
         self.has_ended()
             && !self.has_something_to_tell()
@@ -98,7 +99,7 @@ impl Hub {
             && (self.has_nobody_to_undo_at() || !self.requests.may_undo())
     }
 
-    /// Whether what this node was asked to start can come up nowhere: nobody else takes part and stays.
+    /// Whether all partners leave too, so that no start can come up that would need a rollback.
     fn has_nobody_to_undo_at(&self) -> bool {
         !self.part.lost_peer_while_leaving && self.partners().all(|peer| peer.phase == Some(Phase::Leaving))
     }
@@ -109,7 +110,7 @@ impl Hub {
         ended || (self.supervisor.runs_none() && self.nobody_stays())
     }
 
-    /// Whether all leave: nobody is left to agree with on a view, nor to take the states of copies that have ended.
+    /// Whether all members leave, so that none is left to complete a view or take a kept state.
     fn nobody_stays(&self) -> bool {
         !self.part.lost_peer_while_leaving && self.peers.values().all(|peer| peer.phase == Some(Phase::Leaving))
     }

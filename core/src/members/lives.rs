@@ -1,5 +1,5 @@
-//! The names that take part in a hub, each in its newest life, and who has acknowledged what was seen of older ones: what a
-//! node must know before it may forget which starts of a gone life it has seen, one by one (`docs/ALGORITHM.md`).
+//! The newest incarnation of each name, and the acknowledgements that a node needs before it closes older ones
+//! (`docs/ALGORITHM.md`).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -11,25 +11,25 @@ use crate::message::WireLife;
 /// What is known of one name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Life {
-    /// The boot of its newest life.
+    /// The boot of its newest incarnation.
     pub(crate) boot: Boot,
-    /// The boot in the starts that this life mints.
+    /// The boot in the starts that this incarnation mints.
     pub(crate) mints: Boot,
-    /// An operator has said that this life is over, and that nothing of it will come back.
+    /// An operator has declared that this incarnation will never return.
     pub(crate) forgotten: bool,
 }
 
 impl Life {
-    /// Whether a life that mints with `boot` is over.
+    /// Whether an incarnation that mints with `boot` is over.
     pub(crate) fn is_past(&self, boot: Boot) -> bool {
         if self.forgotten { boot <= self.mints.max(self.boot) } else { boot < self.mints }
     }
 }
 
-/// Acknowledgements of what was seen of the gone lives of one name.
+/// Acknowledgements of what was seen of the gone incarnations of one name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Acks {
-    /// Which lives of all names the acknowledging knew, and what of this name's they had seen.
+    /// The digests that were acknowledged: of all incarnations, and of this name's past dots.
     of: (u64, u64),
     by: BTreeSet<NodeId>,
 }
@@ -42,7 +42,7 @@ pub(crate) struct Lives {
     acks: BTreeMap<NodeId, Acks>,
 }
 
-/// Names that are remembered at the most; beyond, nothing is compacted.
+/// Names that are remembered at most; beyond, nothing is compacted.
 const MAX_NAMES: usize = 4_096;
 
 fn print(node: &NodeId, life: &Life) -> u64 {
@@ -60,7 +60,7 @@ fn told((node, life): (&NodeId, &Life)) -> WireLife {
 }
 
 impl Lives {
-    /// A member is met, or heard of: its life replaces an earlier one of its name.
+    /// Records an incarnation, which replaces an earlier one of its name.
     pub(crate) fn meet(&mut self, node: &NodeId, met: Life) {
         let known = self.names.get(node).copied();
         let life = match known {
@@ -79,7 +79,7 @@ impl Lives {
         self.names.insert(node.clone(), life);
     }
 
-    /// An operator says that a name's last life is over for good. `None` if the name is not known.
+    /// Marks a name's last incarnation as forgotten. `None` if the name is unknown.
     pub(crate) fn forget(&mut self, node: &NodeId) -> Option<Life> {
         let life = Life { forgotten: true, ..*self.names.get(node)? };
         self.meet(node, life);
@@ -90,21 +90,21 @@ impl Lives {
         self.names.get(node)
     }
 
-    /// Whether what this member says counts no more: a later life of its name is known, or its own is forgotten.
+    /// Whether this member is superseded by a later incarnation, or forgotten.
     pub(crate) fn is_past(&self, member: &Member) -> bool {
         self.names
             .get(&member.node)
             .is_some_and(|life| life.boot > member.boot || (life.forgotten && life.boot == member.boot))
     }
 
-    /// What is known of the name of a member whose life is over.
+    /// What is known of the name of a member whose incarnation is over.
     pub(crate) fn past(&self, member: &Member) -> Option<WireLife> {
         let life = self.names.get(&member.node).filter(|_| self.is_past(member))?;
         Some(told((&member.node, life)))
     }
 
-    /// One number over all of them: equal on two nodes that know of the same lives. So is it on nodes that know of as many as they
-    /// can remember: each has others, and none learns from the rest.
+    /// A digest of all incarnations. It is 0 once the table is full: full tables cannot converge, so exchanging them
+    /// would be in vain.
     pub(crate) fn print(&self) -> u64 {
         if self.names.len() < MAX_NAMES { self.print } else { 0 }
     }
@@ -114,7 +114,8 @@ impl Lives {
         self.names.iter().map(told).collect()
     }
 
-    /// A member has seen the same (`seen`) of the gone lives of `node` as this node, and knows of the same lives.
+    /// A member has seen the same (`seen`) of the gone incarnations of `node` as this node, and knows of the same
+    /// incarnations.
     pub(crate) fn acknowledge(&mut self, node: &NodeId, seen: u64, by: &NodeId) {
         let of = (self.print, seen);
         let acks = self.acks.entry(node.clone()).or_default();
@@ -131,7 +132,7 @@ impl Lives {
         self.names.len() < MAX_NAMES && others.all(|(name, _)| acks.is_some_and(|acks| acks.by.contains(name)))
     }
 
-    /// The gone lives of `node` need no acknowledgement any more.
+    /// The gone incarnations of `node` need no acknowledgement any more.
     pub(crate) fn settled(&mut self, node: &NodeId) {
         self.acks.remove(node);
     }

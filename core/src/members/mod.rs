@@ -1,4 +1,4 @@
-//! The other members of a hub: whether they speak for the same one, how far each is, and who comes and goes.
+//! The other members of a hub: their compatibility, their phases, and their joining and leaving.
 
 pub(crate) mod apart;
 mod change;
@@ -19,7 +19,8 @@ use crate::id::{Boot, Member, NodeId};
 use crate::time::Time;
 use lives::{Life, Lives};
 
-/// How long a joining node looks for a member that knows what is declared, and a forgotten node for one that has not forgotten it.
+/// How long a joining node looks for a member that knows what is declared, and a forgotten node for one that has not
+/// forgotten it.
 const SEARCH: Duration = Duration::from_secs(3);
 
 /// This node's part in a hub, from joining to leaving.
@@ -35,7 +36,7 @@ pub(crate) struct Participation {
     /// The members that say that an operator has forgotten this incarnation, and since when one does.
     forgotten_by: BTreeSet<NodeId>,
     forgotten_at: Time,
-    /// Most members say so: it takes no part any more.
+    /// Most members have forgotten this incarnation, so it has withdrawn.
     is_aside: bool,
     /// It was asked to leave, and a joiner still needs it.
     is_to_leave: bool,

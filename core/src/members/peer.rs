@@ -10,33 +10,33 @@ use crate::replication::stream::{Inbound, Outbound};
 use crate::time::Time;
 use crate::view::View;
 
-/// The first wait before a hello without an answer is said again; doubles up to [`HELLO_MAX`].
+/// The first wait before a hello without an answer is repeated; doubles up to [`HELLO_MAX`].
 const HELLO_MIN: Duration = Duration::from_millis(500);
 /// The longest such wait: a node that does not run the hub is asked that often.
 const HELLO_MAX: Duration = Duration::from_secs(15);
 
-/// How long new work waits for a member that is far behind without a pause.
+/// How long new work waits for a member whose window stays half full.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Another member, in one life.
+/// Another member, in one incarnation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Peer {
     pub(crate) member: Member,
-    /// Since when it is known, or known anew.
+    /// When it came up, or was last reset.
     pub(crate) since: Time,
-    /// How far it is; `None` until its hello was accepted.
+    /// Its phase; `None` until its hello is accepted.
     pub(crate) phase: Option<Phase>,
-    /// What it says of itself.
+    /// Its weight, labels and other attributes.
     pub(crate) attributes: Attributes,
     /// The boot in its pids.
     pub(crate) minted: Boot,
-    /// The settings that keep it from sharing the hub, once that was told.
+    /// The settings that keep it from sharing the hub, once the hook has reported them.
     pub(crate) mismatch: Option<Vec<Difference>>,
-    /// It takes part in the hub of that other configuration.
+    /// It has finished joining a hub with incompatible settings.
     pub(crate) apart: bool,
-    /// It was not admitted, and that was told.
+    /// The hook has reported that it was not admitted.
     pub(crate) refused: bool,
-    /// What it has said was not listened to, since it was not admitted.
+    /// This node has dropped batches of it while it was not admitted.
     pub(crate) missed: bool,
     /// Its declared set was compared with ours at least once.
     pub(crate) compared: bool,
@@ -50,9 +50,9 @@ pub(crate) struct Peer {
     pub(crate) inb: Inbound,
     /// What is to be acknowledged at the end of this step.
     pub(crate) ack: Option<(u32, u64)>,
-    /// What is sent to it is dropped for now: its stream waits.
+    /// Its link drops messages, so the stream to it is paused.
     pub(crate) held: bool,
-    /// How far its listing was when it was looked at last.
+    /// The position of its listing at the last check.
     listed: Option<(u32, u64)>,
     /// It was behind for too long: nothing waits for it until it has caught up.
     pub(crate) slow: bool,
@@ -91,7 +91,7 @@ impl Peer {
         self.phase.is_some()
     }
 
-    /// It says something of itself. Says whether that is news: what it said earlier may come later.
+    /// Takes its attributes unless they are stale. Returns whether they changed.
     pub(crate) fn describes(&mut self, attributes: Attributes) -> bool {
         let news = attributes.version >= self.attributes.version && attributes != self.attributes;
         if news {
@@ -100,14 +100,14 @@ impl Peer {
         news
     }
 
-    /// Whether it knows what is declared: it has taken part, and did not go before it had.
+    /// Whether it has the declared set: it is ready, or was before it began to leave.
     pub(crate) fn is_knowing(&self) -> bool {
         self.phase == Some(Phase::Ready) || (self.phase == Some(Phase::Leaving) && self.attributes.seniority > 0)
     }
 
-    /// It is this far now. Says whether that is news: a phase is never taken back within a life. What was compared with it while it
-    /// knew no more than any newcomer counts for nothing. Where it took part before it knew that this node does, it may have acted
-    /// without a thought of this one.
+    /// Advances its phase, which is monotonic within an incarnation. Returns whether it changed. Earlier comparisons
+    /// then no longer count, since a joiner may lack starts. With `before_it_knew` it may have acted in views without
+    /// this node.
     pub(crate) fn is_at(&mut self, phase: Phase, before_it_knew: bool) -> bool {
         let advanced = Some(phase) > self.phase;
         if advanced {
@@ -133,12 +133,12 @@ impl Peer {
         self.out.as_ref().map_or(0, Outbound::acked_op)
     }
 
-    /// It has to say hello again before it is listened to. Returns its rows.
+    /// Ignores the peer until its next hello. Returns its inbound stream, whose rows the caller retires.
     pub(crate) fn reset(&mut self, now: Time) -> Inbound {
         self.phase = None;
         self.has_acted = false;
         self.since = now;
-        // What changes from here on is not told to it, so the stream to it cannot be resumed.
+        // It misses all changes from here on, so the stream cannot be resumed.
         self.out = None;
         self.ack = None;
         self.hello_at = now + HELLO_MIN;
@@ -146,29 +146,29 @@ impl Peer {
         core::mem::take(&mut self.inb)
     }
 
-    /// Whether more of the listing of its rows has come since this was asked last: it is slow then, and not silent.
+    /// Whether its listing has advanced since the last call: then it is slow, not silent.
     pub(crate) fn lists_on(&mut self) -> bool {
         let now = self.inb.listing();
         let before = core::mem::replace(&mut self.listed, now);
         now.is_some_and(|now| before.is_none_or(|before| now.0 == before.0 && now.1 > before.1))
     }
 
-    /// How far the stream to it is.
+    /// The position of the stream to it.
     pub(crate) fn told(&self) -> (u32, u64) {
         self.out.as_ref().map(Outbound::position).unwrap_or_default()
     }
 
-    /// How far the stream to it is once so many batches more are told.
+    /// That position after `batches` more batches.
     pub(crate) fn told_after(&self, batches: u64) -> (u32, u64) {
         self.out.as_ref().map(|out| out.position_after(batches)).unwrap_or_default()
     }
 
-    /// More of its stream may have come. Says whether more of what it has acknowledged counts by that.
+    /// Counts the acknowledgements that its own stream has caught up with. Returns whether `acked_op` grew.
     pub(crate) fn heard(&mut self) -> bool {
         self.out.as_mut().is_some_and(|out| out.heard(&self.inb))
     }
 
-    /// When to say hello again.
+    /// When to repeat the hello.
     pub(crate) fn hello_deadline(&self) -> Option<Time> {
         (!self.is_accepted()).then_some(self.hello_at)
     }

@@ -1,4 +1,4 @@
-//! Whether a node takes part in a hub, for whoever sends it requests or restarts the next node.
+//! Whether a node takes part in a hub: for load balancers and rolling restarts.
 
 use core::fmt;
 
@@ -53,8 +53,8 @@ impl fmt::Display for NotReady {
 
 impl core::error::Error for NotReady {}
 
-/// Whether a node was ready at some time: no part of the hub's state, since nothing that the hub does hangs on it. Two states that differ
-/// in it are equal.
+/// Whether a node was ready at some time: no part of the hub's state, since nothing that the hub does depends on it.
+/// Two states that differ in it are equal.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct WasReady(bool);
 
@@ -71,8 +71,9 @@ impl core::hash::Hash for WasReady {
 }
 
 impl Hub {
-    /// Whether this node takes part in the hub, knows what is declared and what runs where, and all others know that it takes part:
-    /// it can be sent requests, and another node can be restarted. Once it is ready, only a lost quorum and its own leaving change that.
+    /// Whether this node takes part in the hub, knows what is declared and what runs where, and all others know that it
+    /// takes part: it can be sent requests, and another node can be restarted. Once it is ready, only a lost quorum and
+    /// its own leaving change that.
     ///
     /// # Errors
     /// The reason why not.
@@ -100,7 +101,7 @@ impl Hub {
         let (serving, all) = (count(Peer::takes_part), count(Peer::is_accepted) + 1);
         match self.quorum.standing {
             Standing::Counted => all < needed as usize,
-            // It has to be told what it granted before it was restarted: by a quorum, or by all there are.
+            // A restarted node must first recover its memory, from a quorum or from all possible names.
             Standing::Waiting | Standing::Waited => serving < needed as usize && !self.quorum.is_whole(all),
         }
     }
@@ -108,7 +109,7 @@ impl Hub {
     /// Notes whether this node has become ready.
     pub(crate) fn note_readiness(&mut self) {
         let serves = self.phase == Phase::Ready && self.view.is_complete() && !self.quorum.locked;
-        // Whoever comes later with other settings is the one that is not ready.
+        // Readiness latches: a later node with other settings is the one that is not ready.
         if serves && !self.part.was_ready.0 {
             self.part.was_ready.0 = !self.peers.values().any(|peer| peer.apart);
         }

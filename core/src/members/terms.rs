@@ -1,4 +1,4 @@
-//! On which terms a node takes part in a hub, as its hellos say it, and whether another one's are compatible.
+//! The settings in a node's hellos, and whether another node's are compatible.
 
 use alloc::vec::Vec;
 
@@ -16,7 +16,7 @@ pub type Difference = (SmolStr, SmolStr, SmolStr);
 /// What a node's hellos say of its configuration of the hub.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Terms {
-    /// One number over all fields.
+    /// A digest of all fields.
     pub(crate) digest: u64,
     /// All fields, and behind them those that must be equal.
     pub(crate) fields: Vec<(SmolStr, SmolStr)>,
@@ -38,7 +38,7 @@ impl Terms {
         let says_which = hello.fields.iter().any(|(name, _)| name.starts_with(SHARED));
         let mut differing = Vec::new();
         for (name, ours) in self.fields.iter().filter(|(name, _)| name.starts_with(SHARED) == says_which) {
-            // What only one of them has hangs on another field, which differs itself.
+            // A field that only one side has depends on another field, which differs itself.
             let theirs = hello.fields.iter().find(|(other, _)| other == name).map(|(_, theirs)| theirs);
             if let Some(theirs) = theirs.filter(|theirs| *theirs != ours) {
                 differing.push((SmolStr::new(name.trim_start_matches(SHARED)), ours.clone(), theirs.clone()));

@@ -13,7 +13,7 @@ use crate::config::MembershipConfig;
 use crate::id::{Addr, NodeId};
 use crate::time::Time;
 
-/// A dial that was not answered for so long never will be.
+/// The timeout of a dial.
 const LIMIT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ struct Dial {
     in_flight: bool,
     failures: u32,
     ticket: Option<Ticket>,
-    /// Who answered there last, where it listens under another address.
+    /// The node that last answered there, if it advertises another address.
     answered: Option<NodeId>,
 }
 
@@ -76,14 +76,14 @@ impl Dials {
         dial.ticket = Some(queue.push(at, Due::Dial(addr.clone())));
     }
 
-    /// Has `addr` dialled after as long a wait as its failures have earned.
+    /// Schedules a dial of `addr` after its back-off.
     pub(super) fn later(&mut self, addr: &Addr, now: Time, queue: &mut Queue<Due>) {
         let failures = self.dials.get(addr).map_or(0, |dial| dial.failures);
         let wait = self.wait(failures);
         self.at(addr, now + wait, queue);
     }
 
-    /// Its time has come. Says whether to dial it now; `wanted` says whether there is any need.
+    /// Handles a dial's timer. Returns whether to dial now; an address that is not `wanted` is not dialled.
     pub(super) fn due(&mut self, addr: &Addr, wanted: bool, now: Time, queue: &mut Queue<Due>) -> bool {
         let Some(dial) = self.dials.get_mut(addr) else { return false };
         dial.ticket = None;
@@ -126,7 +126,7 @@ impl Dials {
         }
     }
 
-    /// A link to whoever listens there is open.
+    /// A link to this address is open.
     pub(super) fn linked(&mut self, addr: &Addr, queue: &mut Queue<Due>) {
         if let Some(dial) = self.dials.get_mut(addr) {
             dial.in_flight = false;
@@ -145,7 +145,7 @@ impl Dials {
         }
     }
 
-    /// Who answered there last, if it says that it listens elsewhere.
+    /// The node that last answered there, if it advertises another address.
     pub(super) fn who_answered(&self, addr: &Addr) -> Option<&NodeId> {
         self.dials.get(addr)?.answered.as_ref()
     }
@@ -156,7 +156,7 @@ impl Dials {
         aliases.map(|(addr, _)| addr.clone()).collect()
     }
 
-    /// The link to whoever listens there closed after `life`: at once again, unless it did not last.
+    /// The link to this address closed after `life`. Redials at once, or with back-off if links keep closing early.
     pub(super) fn unlinked(&mut self, addr: &Addr, life: Duration, now: Time, queue: &mut Queue<Due>) {
         let lasted = life >= self.longest;
         let dial = self.dials.entry(addr.clone()).or_default();
@@ -168,7 +168,7 @@ impl Dials {
         }
     }
 
-    /// Whoever listened there has left, and is not dialled any more, unless that is a seed: its next life may look for nobody.
+    /// The node at this address has left. Only a seed is still dialled: its next incarnation may dial no node itself.
     pub(super) fn rest(&mut self, addr: &Addr, now: Time, queue: &mut Queue<Due>) {
         if self.is_seed(addr) {
             return self.at(addr, now + self.longest, queue);
@@ -179,7 +179,7 @@ impl Dials {
         }
     }
 
-    /// No link is left: the seeds that were let rest are wanted sooner.
+    /// No link is left: dials each seed within the longest back-off.
     pub(super) fn hurry_seeds(&mut self, now: Time, queue: &mut Queue<Due>) {
         let at = now + self.longest;
         let Self { dials, .. } = self;

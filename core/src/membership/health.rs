@@ -1,8 +1,9 @@
-//! How far this node can trust its own clockwork: on a busy machine its timers fire late, and answers that have arrived wait to be read.
+//! How far this node can trust its own clockwork: on a busy machine its timers fire late, and answers that have arrived
+//! wait to be read.
 //!
-//! The idea is Lifeguard's local health multiplier (Dadgar, Phillips, Currey: "Lifeguard: SWIM-ing with Situational Awareness", 2017). That
-//! one counts probes that failed, too. Here only delays count that were measured: a member that does not answer at all may be dead, and is
-//! to be noticed as fast as ever.
+//! The idea is Lifeguard's local health multiplier (Dadgar, Phillips, Currey: "Lifeguard: SWIM-ing with Situational
+//! Awareness", 2017). That one counts probes that failed, too. Here only delays count that were measured: a member that
+//! does not answer at all may be dead, and is to be noticed as fast as ever.
 
 use core::time::Duration;
 
@@ -11,13 +12,13 @@ use crate::time::Time;
 /// The most by which timeouts are stretched.
 pub(super) const MOST: u32 = 8;
 
-/// How long it takes to be trusted by one step more.
+/// The factor falls by one after this long without a delay.
 const CALM: Duration = Duration::from_secs(1);
 
 /// The delays of this node, as a factor by which it gives others more time.
 #[derive(Debug)]
 pub(super) struct Health {
-    /// What is no delay yet.
+    /// Shorter delays are normal.
     usual: Duration,
     /// The factor as of `since`, less one.
     delayed: u32,
@@ -35,7 +36,7 @@ impl Health {
         1 + self.delayed.saturating_sub(u32::try_from(calm).unwrap_or(u32::MAX))
     }
 
-    /// Something happened so much later than it should have.
+    /// Records that a timer or an answer was late.
     pub(super) fn delayed(&mut self, now: Time, by: Duration) {
         let units = by.as_micros() / self.usual.as_micros().max(1);
         let delayed = u32::try_from(units).unwrap_or(u32::MAX).min(MOST - 1);

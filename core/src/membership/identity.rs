@@ -1,22 +1,23 @@
-//! Who a member is to the membership protocol: a life of a name, and how often that life had to rejoin.
+//! A member's identity in SWIM: its incarnation, and how often that had to rejoin.
 
 use crate::id::{Addr, Boot, Member, NodeId};
 
-/// The generation of a life that said goodbye. It wins over all others of that life, so nothing revives it.
+/// The generation of an incarnation that said goodbye. It wins over all others of that incarnation, so nothing revives
+/// it.
 const LEFT: u32 = u32::MAX;
 
-/// No life is declared down and comes back as often.
+/// No honest node reaches this generation.
 const NEVER: u32 = 1 << 31;
 
-/// Whoever is said to have been in as many is lied about, and goes on as a new life: it must never run out of generations.
+/// A generation this high is forged. The node raises its boot instead, so that it never runs out of generations.
 pub(super) const MANY: u32 = NEVER / 2;
 
-/// Whether nobody honest says that a life is in this generation, and down or not: only a goodbye is the last one, and a death.
+/// Whether an update must be forged: from [`NEVER`] on, only a goodbye that marks the member down is honest.
 pub(super) fn is_invented(generation: u32, is_down: bool) -> bool {
     generation >= NEVER && !(is_farewell(generation) && is_down)
 }
 
-/// Whether this is the generation of a life that said goodbye.
+/// Whether this is the generation of an incarnation that said goodbye.
 pub(super) fn is_farewell(generation: u32) -> bool {
     generation == LEFT
 }
@@ -26,7 +27,7 @@ pub(super) fn is_farewell(generation: u32) -> bool {
 pub(super) struct Id {
     pub(super) node: NodeId,
     pub(super) boot: Boot,
-    /// Raised by a life that was declared down and comes back.
+    /// Raised by an incarnation that was declared down and comes back.
     pub(super) generation: u32,
     /// Not part of who it is.
     pub(super) addr: Addr,
@@ -41,7 +42,7 @@ impl Id {
         Member { node: self.node.clone(), boot: self.boot }
     }
 
-    /// The same life, gone for good.
+    /// The same incarnation, gone for good.
     pub(super) fn departed(&self) -> Self {
         Self { generation: LEFT, ..self.clone() }
     }
@@ -50,7 +51,7 @@ impl Id {
         is_farewell(self.generation)
     }
 
-    /// The same life in its next generation, unless it has used them all.
+    /// The same incarnation in its next generation, unless it has used them all.
     pub(super) fn next(&self) -> Option<Self> {
         let generation = self.generation.checked_add(1).filter(|next| *next < NEVER)?;
         Some(Self { generation, ..self.clone() })

@@ -13,13 +13,13 @@ use crate::input::{DialFailure, LinkEvent};
 use crate::message::Message;
 use crate::time::Time;
 
-/// How often an address is dialled behind which there is, as it turned out, a member that has a link under another.
+/// The redial interval for an alias: a second address of a member that is linked already.
 const ALIAS: Duration = Duration::from_secs(30);
 
-/// How often a node is reached by a name until that is taken to be one of its own.
+/// How often a seed must lead back to this node before it is treated as an alias.
 const OFTEN: u32 = 8;
 
-/// How long after an unexplained mention of our own boot the explanation may come.
+/// How long this node waits for a link that explains why a peer knows its boot.
 const DOUBT: Duration = Duration::from_millis(100);
 
 pub(super) const RAISED: &str = "one end of this link goes on under a higher boot";
@@ -48,7 +48,7 @@ impl Membership {
         self.report_change(facts);
     }
 
-    /// Somebody knows of a later life of this name than this one goes by.
+    /// Another node knows a later incarnation of this name: raises this node's boot above it.
     pub(crate) fn outlived(&mut self, now: Time, known: Boot, facts: &mut Vec<Fact>) {
         self.it_is(now);
         if self.left || known < self.me.boot {
@@ -91,7 +91,7 @@ impl Membership {
             self.dials.answered(&alias, &member.node);
         }
         if self.names.get(&member.node).is_some_and(|name| name.id.boot > member.boot) {
-            // Its hello told it of the later life: it comes back with a higher boot.
+            // The handshake has shown it the later incarnation, so it comes back with a higher boot.
             let reason = SmolStr::new_static(OUTLIVED);
             facts.push(Fact::Hangup { member, reason });
             self.dials.failed(&addr, None, self.now, &mut self.queue);
@@ -113,7 +113,7 @@ impl Membership {
                 self.changed = true;
             }
         }
-        // In the lowest generation this can revive nothing; a new life it makes known at once.
+        // Generation 0 revives no member that is down, but makes a new incarnation known at once.
         self.swim.apply(id, 0, State::Alive);
         self.settle(facts);
         facts.push(Fact::LinkUp(member.clone()));
@@ -124,7 +124,7 @@ impl Membership {
         }
     }
 
-    /// Why a link with this one cannot be. Otherwise its name is known afterwards.
+    /// The reason to reject a link, if any. Otherwise records the peer's name.
     fn unwelcome(&mut self, id: &Id, known: Option<Boot>) -> Option<&'static str> {
         if id.node == self.me.node {
             return Some("this is the name of the node at this end");
@@ -144,7 +144,7 @@ impl Membership {
         None
     }
 
-    /// Makes sure that a name is known, forgetting another where there is no room. Says whether it is.
+    /// Makes sure that a name is known, forgetting another where there is no room. Returns whether it is.
     pub(super) fn learn(&mut self, id: &Id) -> bool {
         if self.names.get(&id.node).is_some() {
             return true;
@@ -159,8 +159,8 @@ impl Membership {
         true
     }
 
-    /// Somebody knows of a life with this very boot. It may have heard of this one from another whose link is not
-    /// reported here yet; if no such other turns up, it was an earlier life.
+    /// A peer already knows this boot. It may have learned it from a node whose link is not reported here yet. If no
+    /// such link appears, an earlier incarnation used the same boot.
     fn doubt(&mut self) {
         if !self.introduced && !self.doubtful {
             self.doubtful = true;
@@ -176,9 +176,8 @@ impl Membership {
         }
     }
 
-    /// Goes on as a life above `known`, unless there is none. The links were made by the earlier one, and are made anew.
-    /// By how much above is this life's own: two that rise above the same boot, the second without knowing of the first,
-    /// must not take each other's place.
+    /// Raises this node's boot above `known`, if possible, and reopens its links. The stride differs between
+    /// incarnations, so that two which rise above the same boot do not collide.
     pub(super) fn raise(&mut self, known: Boot, facts: &mut Vec<Fact>) {
         let above = |by: u64| Some(Boot(known.0.checked_add(by)?)).filter(|boot| *boot <= Boot::MAX);
         let Some(boot) = above(1 + self.stride).or_else(|| above(1)) else { return };
@@ -230,7 +229,7 @@ impl Membership {
         self.unlink(&member.node, facts);
     }
 
-    /// Tells a member with a link who we are; its answer tells who is up.
+    /// Announces this node to a linked member, which answers with the members that are up.
     pub(super) fn greet(&mut self, node: &NodeId) {
         if let Some(name) = self.names.get(node) {
             self.swim.announce(name.id.clone());
@@ -244,7 +243,7 @@ impl Membership {
         }
     }
 
-    /// Whether somebody who is not linked may listen there.
+    /// Whether a node without a link may listen at this address.
     fn is_wanted(&self, addr: &Addr) -> bool {
         if *addr == self.addr {
             return false;
@@ -265,7 +264,7 @@ impl Membership {
         let here = self.names.iter().filter(|(_, name)| name.id.addr == *addr && name.link.is_none());
         let here: Vec<NodeId> = here.map(|(node, _)| node.clone()).collect();
         match reason {
-            // A name that all are told to join by may stand for any of them: another one answers next time.
+            // A seed may be a DNS name for all nodes, so another node may answer next time.
             DialFailure::Myself if self.dials.is_seed(addr) => {
                 let often = self.dials.failures(addr) >= OFTEN;
                 return self.dials.failed(addr, often.then_some(ALIAS), self.now, &mut self.queue);
@@ -275,7 +274,7 @@ impl Membership {
             DialFailure::Unreachable => here.iter().for_each(|node| self.suspect(node)),
             DialFailure::Rejected | DialFailure::Duplicate => {}
         }
-        // Whoever was here may be gone, and another one in its place, which has a link already.
+        // The address may have passed to another node, which is linked already.
         let another = node.as_ref().is_some_and(|node| !here.contains(node));
         let alias = reason == DialFailure::Duplicate && (here.is_empty() || another);
         if let Some(node) = node.filter(|_| alias) {
@@ -303,7 +302,7 @@ impl Membership {
                 link.sent = *now;
             }
             if name.up.is_none() && !name.id.has_left() {
-                // Its answer, or ours, tells one of us to come back.
+                // The exchange makes the side that was declared down rejoin.
                 swim.announce(name.id.clone());
             }
         }

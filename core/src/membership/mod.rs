@@ -35,7 +35,7 @@ use crate::message::Message;
 use crate::node::{MemberInfo, MemberState};
 use crate::time::Time;
 
-/// What a member that is up, but has no link yet, is given to dial us before we dial it.
+/// How long the node with the larger name waits to be dialled before it dials.
 const GRACE: Duration = Duration::from_millis(300);
 /// The least time between two announcements to everyone.
 const ANNOUNCE: Duration = Duration::from_millis(50);
@@ -43,9 +43,9 @@ const ANNOUNCE: Duration = Duration::from_millis(50);
 /// Something that membership found out or wants done.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Fact {
-    /// A member is up. For each life, `Up` and `Down` or `Left` alternate.
+    /// A member is up. For each incarnation, `Up` and `Down` or `Left` alternate.
     Up(Member),
-    /// A member that was up is taken to be dead, or a later life of its name is about to be up.
+    /// A member that was up is taken to be dead, or a later incarnation of its name is about to be up.
     Down(Member),
     /// A member that was up said goodbye.
     Left(Member),
@@ -55,7 +55,7 @@ pub(crate) enum Fact {
     Dial { addr: Addr },
     /// Close the link to `member`.
     Hangup { member: Member, reason: SmolStr },
-    /// This node's own boot is now this one: a later life of its name was known already.
+    /// This node's own boot is now this one: a later incarnation of its name was known already.
     Raised(Boot),
     /// A link to a member is open; it may be one that is not up (yet).
     LinkUp(Member),
@@ -80,8 +80,8 @@ pub(crate) enum Route {
     Nowhere,
 }
 
-/// A process that was so many keep-alive periods late stood still. With the factor that it has earned by then, a link may be silent for
-/// four times as long.
+/// A timer that is so many keep-alive periods late means that the process stalled. By then the health factor allows a
+/// link four times as much silence.
 const PAUSE: u32 = 6;
 
 /// What is due at a time.
@@ -93,13 +93,13 @@ enum Due {
     Dial(Addr),
     /// The links are to be looked after.
     Beat,
-    /// Everyone with a link is to be told of our identity.
+    /// This node announces its identity on all links.
     Announce,
     /// Whether our boot was used before must be decided.
     Doubt,
-    /// A suspect that has not refuted the suspicion has had the usual time so many times.
+    /// The suspicion timeout has passed `times` times without a refutation.
     Unrefuted { id: Id, incarnation: u16, times: u32 },
-    /// A suspect has until now to show that it lives, or somebody to vouch for it.
+    /// The next round of indirect probes of a suspect, or their end.
     LastCall(LastCall),
 }
 
@@ -118,7 +118,7 @@ pub(crate) fn is_goodbye(bytes: &[u8]) -> bool {
     Datagram::parse(bytes).is_ok_and(|datagram| identity::is_farewell(datagram.sender.generation))
 }
 
-/// Lives rise above others by fewer than so many.
+/// The bound on the stride by which a boot is raised.
 const STRIDES: u64 = 1 << 20;
 
 /// Membership, as one node knows it.
@@ -127,7 +127,7 @@ pub(crate) struct Membership {
     config: MembershipConfig,
     addr: Addr,
     me: Member,
-    /// How far above another this life rises: its own.
+    /// By how much this incarnation raises its boot.
     stride: u64,
     now: Time,
     health: Health,
@@ -141,7 +141,7 @@ pub(crate) struct Membership {
     started: bool,
     /// Whether a beat is due.
     beating: bool,
-    /// Whether this life ever had a link to somebody who knew of none with its boot: from then on others may know.
+    /// Whether this incarnation has linked to a node that did not know its boot. From then on gossip may spread it.
     introduced: bool,
     /// Whether its boot may have been used before.
     doubtful: bool,
@@ -187,7 +187,7 @@ impl Membership {
         }
     }
 
-    /// Itself, in its present life.
+    /// Itself, in its present incarnation.
     pub(crate) fn me(&self) -> &Member {
         &self.me
     }
@@ -197,7 +197,8 @@ impl Membership {
         self.refused
     }
 
-    /// How many times longer than usual others are given before they are taken for dead, since this node is slow itself.
+    /// How many times longer than usual others are given before they are taken for dead, since this node is slow
+    /// itself.
     pub(crate) fn timeout_factor(&self) -> u32 {
         self.health.factor(self.now)
     }
@@ -210,13 +211,13 @@ impl Membership {
         }
     }
 
-    /// The boot that a new life of this name must be above, less one.
+    /// The boot that a handshake reports for this name: a new incarnation must not be below it.
     pub(crate) fn known_boot(&self, node: &NodeId) -> Option<Boot> {
         if *node == self.me.node {
             return Some(self.me.boot);
         }
         let id = &self.names.get(node)?.id;
-        // A life that said goodbye cannot be taken up again: the next is the least that will do.
+        // An incarnation that said goodbye cannot be taken up again: the next is the least that will do.
         Some(if id.has_left() { Boot(id.boot.0.saturating_add(1)) } else { id.boot })
     }
 
@@ -255,11 +256,11 @@ impl Membership {
             return;
         }
         if self.names.get(&from.node).is_some_and(|name| name.id.boot > from.boot) {
-            // A later life of its name was heard of since. Its generations cannot win against that, and it would try them all:
-            // over a new link it is told of that life, and goes on above it.
+            // A later incarnation is known, against which the sender would use up its generations. A new handshake
+            // makes it raise its boot instead.
             return self.hang_up(from, links::OUTLIVED, facts);
         }
-        // Nobody passes another's datagrams on.
+        // Datagrams are never forwarded, so the sender must be the link's peer.
         let datagram = Datagram::parse(bytes).ok().filter(|datagram| datagram.sender.node == from.node.as_str());
         let Some(datagram) = datagram.filter(|datagram| datagram.sender.boot >= from.boot) else {
             self.refused += 1;
@@ -268,7 +269,7 @@ impl Membership {
         let said_goodbye =
             self.names.get(&from.node).is_some_and(|name| name.id.boot == from.boot && name.id.has_left());
         if said_goodbye && datagram.sender.generation != u32::MAX {
-            // Somebody has said goodbye in its name. It goes on above this life, too.
+            // A goodbye was forged in its name. It has to raise its boot too.
             return self.hang_up(from, links::OUTLIVED, facts);
         }
         if datagram.sender.boot > from.boot {
@@ -343,10 +344,9 @@ impl Membership {
         facts.push(Fact::Changed);
     }
 
-    /// The time of what happens now. A clock that jumped, or a process that stood still, must not make everybody else look
-    /// silent: the time in which nothing was looked at does not count. This comes before anything is planned for later, which
-    /// would be put off by the pause once more. Of shorter delays there may be one after the other, and none of them would leave any time
-    /// to count: those have others given more time.
+    /// Advances the clock. After a stall or a clock jump all deadlines shift, so that peers do not look silent. Call it
+    /// before scheduling anything, or the new timer shifts too. Short delays only stretch the timeouts: shifting for
+    /// each of them could stop time altogether.
     fn it_is(&mut self, now: Time) {
         self.now = self.now.max(now);
         let late = self.queue.next().map_or(Duration::ZERO, |due| self.now.since(due));
@@ -428,7 +428,7 @@ impl Membership {
         let Some(name) = self.names.rename(id) else { return };
         self.changed = true;
         if id.has_left() {
-            // A goodbye speaks before it takes effect.
+            // SWIM reports the sender of a goodbye as up before it applies the goodbye.
             return;
         }
         if name.up != Some(id.boot) {
@@ -456,8 +456,8 @@ impl Membership {
     }
 
     fn announce_soon(&mut self) {
-        // The one that is due tells of whatever identity it is by then: one for each change would be sent for a long time
-        // after a moment of many.
+        // One pending announcement is enough, as it carries the latest identity. One for each change would leave a long
+        // backlog after a burst.
         if !core::mem::replace(&mut self.announcing, true) {
             self.queue.push(self.now.max(self.announced + ANNOUNCE), Due::Announce);
         }

@@ -14,7 +14,7 @@ use crate::time::Time;
 /// An open link.
 #[derive(Debug)]
 pub(super) struct Link {
-    /// The life at the other end.
+    /// The incarnation at the other end.
     pub(super) boot: Boot,
     pub(super) since: Time,
     /// When something last arrived.
@@ -30,7 +30,7 @@ const PROBES: usize = 4;
 #[derive(Debug)]
 pub(super) struct Name {
     pub(super) id: Id,
-    /// The life that is up.
+    /// The incarnation that is up.
     pub(super) up: Option<Boot>,
     /// Since when it is up, or not.
     since: Time,
@@ -43,7 +43,7 @@ pub(super) struct Name {
     probes: Vec<(u8, Time)>,
     /// When its host last refused us.
     pub(super) refused: Option<Time>,
-    /// Whom it refused, and when, since it last had a link to us.
+    /// The members whose dials it has refused since its last link to this node, and when.
     pub(super) reports: BTreeMap<NodeId, Time>,
     /// Whether the loss of its link has led to suspicion already, or there was none to lose.
     pub(super) suspected: bool,
@@ -53,7 +53,7 @@ pub(super) struct Name {
     pub(super) called: bool,
     /// When its death was last contested.
     pub(super) contested: Option<Time>,
-    /// Who could not pass something on to it, and when.
+    /// The relays that failed to reach it, and when.
     pub(super) dead_ends: BTreeMap<NodeId, Time>,
     pub(super) hash: u64,
 }
@@ -148,7 +148,7 @@ impl Names {
         self.names.get(&member.node).and_then(|name| name.link.as_ref()).is_some_and(|link| link.boot == member.boot)
     }
 
-    /// Notes that `by` has just heard from this life of `node`.
+    /// Records that `by` has just probed this incarnation of `node` with success.
     pub(super) fn vouch(&mut self, node: &str, boot: Boot, by: &NodeId, now: Time) {
         if let Some(name) = self.names.get_mut(node).filter(|name| name.id.boot == boot) {
             name.vouched = Some((by.clone(), now));
@@ -181,8 +181,8 @@ impl Names {
         self.names.len() + 1 < limits::MEMBERS
     }
 
-    /// The name to forget first: one never met before one that was, then the one that was down longest. What is heard of at this very
-    /// moment may be about to come up.
+    /// The name to evict: one never linked first, then the one down longest. A name learned just now is spared, since
+    /// it may be about to come up.
     pub(super) fn dispensable(&self, now: Time) -> Option<NodeId> {
         let idle = self.names.iter().filter(|(_, name)| name.up.is_none() && name.link.is_none() && name.since < now);
         idle.min_by_key(|(_, name)| (name.met, name.since)).map(|(node, _)| node.clone())
@@ -204,7 +204,7 @@ impl Names {
         Some(name)
     }
 
-    /// `span` is not to count.
+    /// Shifts the timestamps of links and probes past a stall of this process.
     pub(super) fn shift(&mut self, span: Duration) {
         for name in self.names.values_mut() {
             if let Some(link) = &mut name.link {

@@ -47,7 +47,7 @@ impl<T> Queue<T> {
 }
 
 impl<T> Queue<T> {
-    /// Makes everything due later by `span`. `moved` is told each old ticket and its new one.
+    /// Postpones all entries by `span`, and calls `moved` with each entry and its new ticket.
     pub(super) fn shift(&mut self, span: Duration, mut moved: impl FnMut(&T, Ticket)) {
         let due = core::mem::take(&mut self.due);
         for ((at, number), what) in due {

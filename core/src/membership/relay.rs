@@ -1,4 +1,4 @@
-//! The way to a member whose link is cut: through another, tried in turn.
+//! Chooses a relay to a member whose link is cut.
 
 use core::time::Duration;
 
@@ -7,7 +7,7 @@ use crate::hashing::stable_hash;
 use crate::id::Member;
 use crate::time::Time;
 
-/// How long one that could not pass something on is not asked again.
+/// How long a relay is avoided after a failure.
 const DEAD_END: Duration = Duration::from_secs(1);
 
 impl Membership {
@@ -27,8 +27,8 @@ impl Membership {
         let mut pair = [0; 24];
         pair[..8].copy_from_slice(&stable_hash(self.me.node.as_str().as_bytes()).to_le_bytes());
         pair[8..16].copy_from_slice(&target.hash.to_le_bytes());
-        // One that never failed comes first, then the one whose failure is longest ago: what is given to a dead end is
-        // lost, and whoever speaks seldom would otherwise lose everything to the same one.
+        // Prefer a relay that never failed, then the oldest failure. A failed relay loses the message, so a node that
+        // sends rarely would otherwise lose every message to the same one.
         let relay = relays.min_by_key(|(node, name)| {
             pair[16..].copy_from_slice(&name.hash.to_le_bytes());
             (target.dead_ends.get(*node).copied(), stable_hash(&pair))

@@ -125,7 +125,7 @@ impl Swim {
         self.note(result);
     }
 
-    /// Takes it as true that `id` is in `state`, and tells the others if that is news.
+    /// Applies `state` to `id`, and gossips it if it is new.
     pub(super) fn apply(&mut self, id: Id, incarnation: u16, state: State) {
         let update = foca::Member::new(id, incarnation, state);
         let result = self.foca.apply_many(core::iter::once(update), true, &mut self.outbox);

@@ -1,4 +1,4 @@
-//! Who is believed about whose death.
+//! When this node declares a member down, and when it believes another's report of that.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -23,20 +23,20 @@ const HELPERS: usize = 8;
 pub(super) struct Sifted {
     /// The updates that are not to be applied.
     pub(super) dropped: Vec<Range<usize>>,
-    /// Those whose deaths were dropped.
+    /// Members that are reported down, but are alive on their links to this node.
     pub(super) contested: Vec<Id>,
-    /// Those who are said to be up and are down here.
+    /// Members that are reported up, but are down here.
     pub(super) risen: Vec<NodeId>,
-    /// The identity to go on with, where others know of a higher generation of this life.
+    /// The identity to go on with, where others know of a higher generation of this incarnation.
     pub(super) outgrown: Option<Id>,
-    /// Others know of this life in a generation that it cannot have been in.
+    /// Others know of this incarnation in a generation that it cannot have been in.
     pub(super) outlived: bool,
     /// Whether anybody is said to be suspect or down.
     pub(super) suspicion: bool,
 }
 
-/// Whether the link is open, to this life, and something arrived on it lately. That it could be opened is not enough:
-/// a process that is stuck may still shake hands.
+/// Whether the link is open, to this incarnation, and something arrived on it lately. That it could be opened is not
+/// enough: a process that is stuck may still shake hands.
 fn is_alive(name: &Name, boot: Boot, lately: Duration, now: Time) -> bool {
     let link = name.link.as_ref().filter(|link| link.boot == boot && link.heard > link.since);
     link.is_some_and(|link| now.since(link.heard) < lately)
@@ -78,7 +78,7 @@ impl Membership {
         sifted
     }
 
-    /// A name is mentioned for the first time. Says whether there is room for it.
+    /// A name is mentioned for the first time. Returns whether there is room for it.
     fn hear_of(&mut self, update: &RawUpdate<'_>) -> bool {
         let Ok(id) = update.id.id() else { return false };
         let room = self.learn(&id);
@@ -89,7 +89,7 @@ impl Membership {
         room
     }
 
-    /// Tells a member that others have declared it down, so that it comes back to them: here it is heard and stays.
+    /// Notifies a member that is alive here that others have declared it down, so that it rejoins them.
     pub(super) fn contest(&mut self, id: &Id, facts: &mut Vec<Fact>) {
         let Some(name) = self.names.get_mut(&id.node) else { return };
         if name.contested.is_some_and(|last| self.now.since(last) < self.config.keepalive) {
@@ -102,7 +102,7 @@ impl Membership {
         }
     }
 
-    /// `via` passes on what somebody says who is down here.
+    /// `via` has relayed a message of a member that is down here.
     pub(crate) fn gainsay(&mut self, now: Time, via: &Member, origin: &Member, facts: &mut Vec<Fact>) {
         self.it_is(now);
         let Some(name) = self.names.get(&origin.node) else { return };
@@ -111,8 +111,8 @@ impl Membership {
         }
     }
 
-    /// `via` takes somebody to be up whose life is over here. Where there is no link that one cannot be told so, and may take this
-    /// node to be down, too: `via` hears of it, and contests it.
+    /// Gossips to `via` that `node` is down here. This node may have no link to `node`, but `via` contests the death,
+    /// which makes `node` rejoin.
     pub(super) fn deny(&mut self, via: &Member, node: &NodeId, facts: &mut Vec<Fact>) {
         let Some(relay) = self.names.get(&via.node).map(|name| name.id.clone()) else { return };
         let Some(name) = self.names.get_mut(node) else { return };
@@ -135,8 +135,8 @@ impl Membership {
         }
     }
 
-    /// A suspect has had the usual time, so many times, to refute the suspicion. Where this node is slow itself it is given more: its
-    /// answer may have come and wait to be read. The library would declare it down now; here others are asked once more before that.
+    /// A suspicion has timed out `times` times. A slow node waits longer, since the refutation may lie unread. Then it
+    /// asks for indirect probes, where the library would declare the suspect down at once.
     pub(super) fn unrefuted(&mut self, id: Id, incarnation: u16, times: u32) {
         if times >= self.timeout_factor() {
             return self.call(id, incarnation, 2, self.config.probe_period / 2);
@@ -146,7 +146,7 @@ impl Membership {
         }
     }
 
-    /// Tells a suspect that it is one: it is heard, but its refutation was not.
+    /// Repeats the suspicion to a suspect whose link is alive, since its refutation has not arrived.
     fn remind(&mut self, id: &Id, incarnation: u16, facts: &mut Vec<Fact>) {
         let update = foca::Member::new(id.clone(), incarnation, State::Suspect);
         let bytes = datagram::make(self.swim.id(), id, foca::Message::Gossip, Some(update));
@@ -161,8 +161,7 @@ impl Membership {
         })
     }
 
-    /// The link to a member is lost and does not come back: it has half the usual time to show that it lives. Once
-    /// for each loss.
+    /// Suspects a member whose link cannot be reopened, with half the usual timeout. Once for each lost link.
     pub(super) fn suspect(&mut self, node: &NodeId) {
         let Some(name) = self.names.get_mut(node).filter(|name| name.up.is_some() && !name.suspected) else { return };
         name.suspected = true;
@@ -194,7 +193,7 @@ impl Membership {
             return self.remind(&call.id, call.incarnation, facts);
         }
         if let Some((by, _)) = name.vouched.clone().filter(|(_, at)| *at >= call.since) {
-            // It has refuted the suspicion, and that was lost: it is in what the voucher tells.
+            // Its refutation was lost. The voucher's answer to an announcement contains it.
             return self.greet(&by);
         }
         if call.rounds == 0 {
@@ -221,8 +220,8 @@ impl Membership {
         }
     }
 
-    /// The host of a member that is not linked refused a dial: nobody listens there any more. Where its link had fallen silent before, and
-    /// was not closed by its end, a firewall may refuse in its name: that is reason for suspicion, and no proof.
+    /// A member's host has refused a dial, so its process is probably gone. If the link had fallen silent instead of
+    /// closing, a firewall may be refusing: then this node only suspects the member.
     pub(super) fn was_refused(&mut self, node: &NodeId, facts: &mut Vec<Fact>) {
         let Some(name) = self.names.get_mut(node) else { return };
         let Some(boot) = name.up else { return };
@@ -278,20 +277,20 @@ impl Membership {
         self.watch_suspects();
     }
 
-    /// How long a refusal counts. It is said again with each dial that is refused.
+    /// How long a refusal counts. Each refused dial renews it.
     fn refusal_holds(&self) -> Duration {
         self.config.keepalive * 2
     }
 }
 
-/// Whether an update declares somebody down who is heard here, by whoever no longer hears it.
+/// Whether an update declares a member down whose link to this node is alive.
 fn is_premature(name: &Name, update: &RawUpdate<'_>, config: &MembershipConfig, now: Time) -> bool {
     let current = update.id.boot == name.id.boot && update.id.generation >= name.id.generation;
     let left = update.id.generation == u32::MAX;
     update.state == State::Down && current && !left && is_alive(name, update.id.boot, config.keepalive * 2, now)
 }
 
-/// Whether an update says that a life goes on which is over here, as it is, or since a later one was known.
+/// Whether an update is about an incarnation that is down here, or superseded by one that is.
 fn is_over(name: &Name, update: &RawUpdate<'_>) -> bool {
     let same = name.id.boot == update.id.boot && name.id.generation >= update.id.generation && !name.id.has_left();
     name.up.is_none() && (same || name.id.boot > update.id.boot)

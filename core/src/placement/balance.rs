@@ -1,4 +1,4 @@
-//! The load balancer: every node tells its load, and the longest-lived member gives children to nodes.
+//! The load balancer: every node broadcasts its load, and the most senior member pins children to nodes.
 
 use alloc::vec::Vec;
 
@@ -29,7 +29,7 @@ impl Hub {
         }
     }
 
-    /// This node's load: told to all, so that whoever leads next knows it, too.
+    /// Sends this node's load to all members, so that the next leader has it too.
     pub(crate) fn load(&mut self, step: &mut Step<'_>, sample: LoadSample) {
         if self.balancing().is_none() {
             return;
@@ -48,7 +48,7 @@ impl Hub {
         if self.leads() {
             let nodes: Vec<NodeId> = self.view.members().keys().cloned().collect();
             let scoreboard = self.placement.balancer.scoreboard(&nodes, &options);
-            // Told in thousandths.
+            // The hook reports thousandths.
             let scoreboard = scoreboard.into_iter().map(|(node, score)| (node, score / 1_000)).collect();
             self.hook(step, HookEvent::ScoreboardUpdated { scoreboard, node: self.me.node.clone() });
         }
@@ -60,7 +60,7 @@ impl Hub {
         self.balancing().and_then(|_| self.view.leader()).filter(|_| self.view.is_complete())
     }
 
-    /// Whether it falls to this node to give children to nodes: all that agree on the view agree on that.
+    /// Whether this node is the leader of a complete view.
     pub(crate) fn leads(&self) -> bool {
         self.view.is_complete() && self.view.leader() == Some(&self.me.node)
     }
@@ -74,8 +74,8 @@ impl Hub {
             && self.registry.record(key).and_then(|record| record.subject(key)).is_some_and(lacks)
     }
 
-    /// The owners of a child and as many more nodes as it lacks: those that run it already, then by the scoreboard. `None` if no
-    /// further node can take it.
+    /// The owners of a child and as many more nodes as it lacks: those that run it already, then by the scoreboard.
+    /// `None` if no further node can take it.
     pub(super) fn balance(&mut self, key: &Key) -> Option<Vec<NodeId>> {
         let options = self.balancing().filter(|_| self.leads() && !self.quorum.locked)?;
         let record = self.registry.record(key)?;

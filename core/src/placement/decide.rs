@@ -1,6 +1,7 @@
 //! What the home of a child grants: a pure function of all members' claims and of where the copies belong.
 //!
-//! The grants of one decision may be carried out in any order, and any of them never. Each changes a claim, and the home decides again.
+//! The grants of one decision may be carried out in any order, and any of them never. Each changes a claim, and the
+//! home decides again.
 
 use core::cmp::Reverse;
 
@@ -104,7 +105,8 @@ impl<'a> Child<'a> {
             return;
         }
         let mut serving = self.all(Running);
-        // At the end of a hot move both rows say that they serve. The successor stays, even if the child is wanted back by now.
+        // At the end of a hot move both rows say that they serve. The successor stays, even if the child is wanted back
+        // by now.
         serving.sort_by_key(|claim| claim.succeeded);
         let mut kept = self.all(Kept);
         kept.sort_by_key(|claim| Reverse(claim.rank()));
@@ -171,7 +173,8 @@ impl<'a> Child<'a> {
         }
     }
 
-    /// One copy serves, and others have left states. A misplaced copy yields to a later state; it moves only after the states are gone.
+    /// One copy serves, and others have left states. A misplaced copy yields to a later state; it moves only after the
+    /// states are gone.
     fn absorb(&mut self, one: &Claim<'_>, kept: &[&'a Claim<'a>]) {
         self.end(self.all(Standby), StopReason::NotNeeded);
         if !self.is_placed(one) && kept.iter().any(|claim| claim.rank() > one.rank()) {

@@ -1,6 +1,8 @@
-//! The grants that stand in the installed view: those that this node has sent as a home, and those that it has yet to carry out.
+//! The grants that stand in the installed view: those that this node has sent as a home, and those that it has yet to
+//! carry out.
 //!
-//! Both ends drop a grant by the same rule: when the claim that it names changes, when it is withdrawn, or with the view.
+//! Both ends drop a grant by the same rule: when the claim that it names changes, when it is withdrawn, or with the
+//! view.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -64,7 +66,8 @@ impl Grants {
         pending.chain(self.received.values().map(|received| received.start))
     }
 
-    /// The view is over. Returns the children with pending grants, and whether one of these may have led to a new claim.
+    /// The view is over. Returns the children with pending grants, and whether one of these may have led to a new
+    /// claim.
     pub(crate) fn end(&mut self) -> impl Iterator<Item = (Key, bool)> + use<> {
         let pending = core::mem::take(self).pending.into_iter();
         pending.map(|(key, grants)| (key, grants.iter().any(|pending| pending.grant.claim.is_none())))

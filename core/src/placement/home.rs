@@ -59,7 +59,8 @@ impl Hub {
         own
     }
 
-    /// Withdraws the pending grants that are no part of a decision. True if there are none: only then does the decision hold.
+    /// Withdraws the pending grants that are no part of a decision. True if there are none: only then does the decision
+    /// hold.
     fn withdraw_others(&mut self, key: &Key, decision: &Decision) -> bool {
         let others = self.placement.grants.against(key, decision.start, &decision.grants);
         for (member, start, _) in others.iter().filter(|(.., withdrawn)| !withdrawn) {
@@ -95,8 +96,8 @@ impl Hub {
         self.view.is_complete() && self.view.is_home(key.hash) && !self.quorum.locked
     }
 
-    /// What this node grants for a child as its home: nothing where all is at rest. `None` if another node decides, or the view is not
-    /// complete. Changes nothing.
+    /// What this node grants for a child as its home: nothing where all is at rest. `None` if another node decides, or
+    /// the view is not complete. Changes nothing.
     #[cfg(any(test, feature = "buggify"))]
     #[must_use]
     pub fn decides(&self, id: &crate::id::ChildId) -> Option<alloc::vec::Vec<Grant>> {

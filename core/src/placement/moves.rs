@@ -34,13 +34,13 @@ pub(crate) struct Moving {
 pub(crate) struct OnTheWay {
     moving: BTreeMap<Dot, Moving>,
     deadlines: BTreeSet<(Time, Dot)>,
-    /// The one that was looked at last, and how many have yet to be since something happened.
+    /// The round-robin cursor, and how many moves are left to check since the last input.
     last: Option<Dot>,
     left: usize,
 }
 
 impl OnTheWay {
-    /// One more. Gives the one that it takes the place of, which another operator began.
+    /// Adds a move. Returns the earlier move of the same start, which it supersedes.
     pub(crate) fn insert(&mut self, moving: Moving) -> Option<Moving> {
         let (dot, deadline) = (moving.dot, moving.deadline);
         self.deadlines.insert((deadline, dot));
@@ -83,7 +83,7 @@ impl OnTheWay {
         self.moving.keys().copied()
     }
 
-    /// Who waits for them.
+    /// The callers that wait for these moves.
     pub(crate) fn into_callers(self) -> impl Iterator<Item = RequestId> {
         self.moving.into_values().map(|moving| moving.caller)
     }
@@ -97,7 +97,7 @@ impl OnTheWay {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Moves {
     pub(crate) on_the_way: OnTheWay,
-    /// Who waits for this node to be drained, until when.
+    /// The callers that wait for this node's drain, with their deadlines.
     pub(crate) draining: Vec<(RequestId, Time)>,
 }
 

@@ -14,7 +14,8 @@ impl Hub {
     /// A grant to this node, or a withdrawal, has come in a member's stream.
     pub(crate) fn receive_grant(&mut self, step: &mut Step<'_>, from: &NodeId, start: Dot, grant: &WireGrant) {
         let key = Key::new(&grant.id);
-        // The acknowledgement of a withdrawal tells the home that it has seen all that came of the grant, whatever the view is here.
+        // The acknowledgement of a withdrawal tells the home that it has seen all that came of the grant, whatever the
+        // view is here.
         let is_news = |row: &Row| !row.published || row.state == RowState::Stopping;
         if grant.act.is_none() && self.registry.record(&key).and_then(Record::mine).is_some_and(is_news) {
             self.publish(&key);
@@ -26,7 +27,8 @@ impl Hub {
         }
     }
 
-    /// What the home has granted, once this node may do it: it has the rows and tokens of the view, and knows the start.
+    /// What the home has granted, once this node may do it: it has the rows and tokens of the view, and knows the
+    /// start.
     pub(super) fn granted(&mut self, key: &Key, winner: Option<Dot>, mine: Option<&Row>) -> Option<Act> {
         let grant = self.placement.grants.received(key)?;
         if grant.claim != mine.map(Row::stamp) {

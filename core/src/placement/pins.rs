@@ -1,6 +1,8 @@
-//! Pins: the nodes that a start is assigned to, by its caller, an operator, the load balancer, or to spare a cordoned node.
+//! Pins: the nodes that a start is assigned to, by its caller, an operator, the load balancer, or to spare a cordoned
+//! node.
 //!
-//! A pin is a preference, which any member may write. A home that has yet to receive it moves the child once more; no copy is doubled.
+//! A pin is a preference, which any member may write. A home that has yet to receive it moves the child once more; no
+//! copy is doubled.
 
 use alloc::vec::Vec;
 
@@ -34,7 +36,7 @@ impl Hub {
         Some(assignment)
     }
 
-    /// As the home, finds nodes for the copies that have none. Says whether it has found any.
+    /// As the home, finds nodes for the copies that have none. Returns whether it has found any.
     pub(super) fn pin(&mut self, step: &mut Step<'_>, key: &Key) -> bool {
         let nodes = match self.config.distribution {
             Distribution::ConsistentHashing => self.past_cordons(key),
@@ -44,7 +46,8 @@ impl Hub {
         nodes.and_then(|nodes| self.assign(step, key, nodes)).is_some()
     }
 
-    /// The owners of a child with others in place of cordoned ones: nodes that run it already, then the next on the ring.
+    /// The owners of a child with others in place of cordoned ones: nodes that run it already, then the next on the
+    /// ring.
     fn past_cordons(&self, key: &Key) -> Option<Vec<NodeId>> {
         let record = self.registry.record(key)?;
         let (subject, claims) = (record.subject(key)?, self.claims(record));

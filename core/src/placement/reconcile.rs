@@ -1,5 +1,5 @@
-//! Looks at the children that something has happened to. Other flows only name them, by [`Step::look_at`] or as ranges of work, so
-//! nothing that is called from here calls back.
+//! Looks at the children that something has happened to. Other flows only name them, by [`Step::look_at`] or as ranges
+//! of work, so nothing that is called from here calls back.
 
 use alloc::vec::Vec;
 

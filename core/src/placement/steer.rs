@@ -23,7 +23,7 @@ impl Hub {
             Steer::Migrate { .. } | Steer::Drain { .. } if self.quorum.locked => {
                 Err(SteerError::Locked(self.config.id.clone()))
             }
-            // What others have said of a pause outranks what is said before it is heard of.
+            // A joiner does not know the current pause yet, whose version would outrank its own.
             Steer::Migrate { .. } | Steer::Pause | Steer::Resume if self.phase == Phase::Joining => {
                 Err(SteerError::Joining(self.config.id.clone()))
             }
@@ -65,7 +65,7 @@ impl Hub {
         answer(step, id, done.map(|()| Steered::Done));
     }
 
-    /// This node says something else of itself from now on.
+    /// Changes this node's attributes, and broadcasts them.
     pub(crate) fn describe(&mut self, step: &mut Step<'_>, change: impl FnOnce(&mut crate::message::Attributes)) {
         let mut attributes = self.attributes.clone();
         change(&mut attributes);
@@ -112,7 +112,8 @@ impl Hub {
 
     // ---- giving a child to a node
 
-    /// Pins a child to a node, once all members are seen to answer. Its home moves it, and the caller is answered when it serves there.
+    /// Pins a child to a node, once all members are seen to answer. Its home moves it, and the caller is answered when
+    /// it serves there.
     fn migrate(
         &mut self,
         step: &mut Step<'_>,
@@ -143,8 +144,8 @@ impl Hub {
         Ok(())
     }
 
-    /// Goes on with the moves that can, a few in a step, and answers those that are over. Each input may be what any of them waits for,
-    /// and so may the time that has passed by a tick, unless that only goes on with the last.
+    /// Advances a few moves, and answers those that are over. Any input may unblock any move, so it restarts the pass;
+    /// a tick only continues a pass that is under way.
     pub(crate) fn go_on_moving(&mut self, step: &mut Step<'_>, is_only_a_tick: bool) {
         if !is_only_a_tick || !self.placement.moves.on_the_way.has_more_to_look_at() {
             self.placement.moves.on_the_way.look_at_all();
@@ -176,7 +177,8 @@ impl Hub {
                 Err(SteerError::Unanswered(moving.key.id.clone()))
             };
         }
-        // Pinned nodes that are away keep their places, as far as there are any: in a guided hub no other node takes them.
+        // Pinned nodes that are away keep their places, as far as there are any: in a guided hub no other node takes
+        // them.
         let pinned = subject.assigned.map_or(&[][..], |assigned| &assigned.nodes);
         let mut nodes = Vec::from([moving.to.clone()]);
         for node in self.view.owners(&subject).into_iter().chain(pinned) {
@@ -211,7 +213,7 @@ impl Hub {
         }
     }
 
-    /// This node takes no part any more: moves go on without it, as far as they have been told.
+    /// The hub closes: fails the waiting callers. Moves whose pins were broadcast continue without this node.
     pub(crate) fn abandon_moves(&mut self, step: &mut Step<'_>) {
         let moving = core::mem::take(&mut self.placement.moves.on_the_way).into_callers();
         let draining = core::mem::take(&mut self.placement.moves.draining).into_iter().map(|(caller, _)| caller);
@@ -249,8 +251,8 @@ impl Hub {
         self.refresh_view(step);
     }
 
-    /// Somebody has paused rebalancing, or resumed it. Everybody repeats it once: whoever says it may be gone before all have
-    /// heard of it. Says whether this is news: then the view is another one.
+    /// Applies a pause or resume, and returns whether it is new, which changes the view. Each member rebroadcasts it
+    /// once, since its author may fail before it reaches all.
     pub(crate) fn pause_told(&mut self, pause: Pause) -> bool {
         if pause.version >= 1 << 48 || self.placement.pause.as_ref().is_some_and(|known| *known >= pause) {
             return false;

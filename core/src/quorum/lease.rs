@@ -1,8 +1,7 @@
 //! The lease on which a node serves, and the grants by which it lets others serve.
 //!
-//! A node asks all members, in numbered rounds; a round that a quorum grants lets it serve until one lease after it was
-//! *asked*. A member that grants remembers when, and confirms the removal of whoever it granted anything only when all
-//! that came of it must be over.
+//! A node asks all members, in numbered rounds. A round that a quorum grants lets it serve until one lease after it
+//! *asked*. A member marks a view without that node only after the fence of its last grant has passed.
 
 use alloc::collections::BTreeMap;
 use core::time::Duration;
@@ -19,7 +18,7 @@ pub(crate) struct Spans {
     pub(crate) lease: Duration,
     /// How often it asks.
     pub(crate) every: Duration,
-    /// How long after a grant all that came of it is over.
+    /// How long after a grant all instances that relied on it have ended.
     pub(crate) fence: Duration,
 }
 
@@ -34,8 +33,8 @@ impl Spans {
     }
 }
 
-/// What a round asks the members to confirm besides: that they are all at this node's view, and have recorded its ballot. A round that began before all their marks were there confirms nothing: there need be
-/// no moment at which all of them were at it.
+/// What a round confirms: all members are in this node's view, and have recorded its ballot. The round must begin after
+/// all marks have arrived; otherwise they need not have been in the view at one instant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Confirm {
     /// The epoch of the view.
@@ -53,7 +52,7 @@ pub(crate) struct Answer {
     pub(crate) granted: bool,
     /// The epoch of the view that it is at and has marked; zero while it has not.
     pub(crate) mark: u64,
-    /// What it counts for.
+    /// Whether it counts towards a quorum.
     pub(crate) standing: Standing,
 }
 
@@ -66,11 +65,11 @@ pub(crate) struct Lease {
     round: u64,
     asked: Option<Time>,
     confirm: Option<Confirm>,
-    /// What is to be confirmed has yet to be: an answer that is lost is not to hold it up for long.
+    /// The confirmation is pending, so rounds repeat sooner in case an answer is lost.
     unconfirmed: bool,
     answers: BTreeMap<NodeId, Answer>,
     until: Option<Time>,
-    /// This node has said that it serves nothing any more; it asks no more.
+    /// This node has released its lease for good.
     released: bool,
 }
 
@@ -104,7 +103,7 @@ impl Lease {
         self.round
     }
 
-    /// What the last round was to confirm is so.
+    /// The last round has confirmed the view.
     pub(crate) fn confirmed(&mut self) {
         self.unconfirmed = false;
     }
@@ -143,7 +142,8 @@ impl Lease {
         &self.answers
     }
 
-    /// Takes the lease anew if the present round has as many grants as are needed, of members that count, this node's own included.
+    /// Takes the lease again if the present round has as many grants as are needed, of members that count, this node's
+    /// own included.
     pub(crate) fn renew(&mut self, needed: u32, counts: impl Fn(&NodeId) -> bool) {
         let granted = 1 + self.answers.iter().filter(|(node, answer)| answer.granted && counts(node)).count();
         if let Some(asked) = self.asked
@@ -186,7 +186,7 @@ impl Lease {
         self.round
     }
 
-    /// Whether this node has said that it serves nothing any more.
+    /// Whether this node has released its lease for good.
     pub(crate) fn is_released(&self) -> bool {
         self.released
     }
@@ -197,14 +197,14 @@ impl Lease {
         self.given.insert(to.clone(), (now, round));
     }
 
-    /// A member serves nothing any more that a round up to this one let it serve.
+    /// A member has released the leases of all rounds up to this one.
     pub(crate) fn released(&mut self, by: &Member, round: u64) {
         if self.given.get(by).is_some_and(|(_, last)| *last <= round) {
             self.given.remove(by);
         }
     }
 
-    /// From when on all that came of the grants to others than these is over; `None` when it is already.
+    /// When the fences of all grants to non-members have passed; `None` if they have.
     pub(crate) fn fenced_at(&mut self, now: Time, members: impl Fn(&Member) -> bool) -> Option<Time> {
         let fence = self.spans.fence;
         self.given.retain(|member, (given, _)| members(member) || *given + fence > now);

@@ -1,4 +1,4 @@
-//! What a hub remembers of its cluster for the sake of its quorum, and how nodes join what each of them remembers.
+//! What a hub remembers of its cluster for its quorum, and how nodes join what each of them remembers.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -15,11 +15,11 @@ pub(crate) struct Memory {
     known: Known,
     /// Every name that was ever a member, in this epoch.
     names: BTreeSet<NodeId>,
-    /// Newcomers that were told that this node counts, and are no members yet: in which life each was, and its last round.
+    /// Newcomers that this node has promised a place, each with its boot and last round.
     promised: BTreeMap<NodeId, (Boot, u64)>,
-    /// Names that were lost, and until when that counts: the clock may have begun after they were.
+    /// Lost names, and when each loss expires. The time of the loss may lie before this node's clock began.
     lost: BTreeMap<NodeId, Time>,
-    /// The lives in which they were lost.
+    /// The incarnations in which they were lost.
     lost_lives: BTreeMap<NodeId, Boot>,
 }
 
@@ -63,7 +63,7 @@ impl Memory {
         }
     }
 
-    /// Two members have let in different ones at once, more than there may be: all keep the first of them by name.
+    /// Resolves concurrent admissions beyond the limit: every member keeps the first `most` names.
     pub(crate) fn settle_names<'a>(&mut self, epoch: u32, names: impl Iterator<Item = &'a NodeId>, most: usize) {
         if epoch == self.known.epoch {
             self.names.extend(names.cloned());
@@ -81,7 +81,7 @@ impl Memory {
         self.lost_lives.remove(name);
     }
 
-    /// Whether a node that asks in this round has one of `most` places, or is given one behind so many others that want one, too.
+    /// Whether a node has one of `most` places, or is promised one now. `behind` other newcomers have priority.
     pub(crate) fn gives_place(&mut self, to: &Member, round: u64, most: usize, behind: usize) -> bool {
         if self.names.contains(&to.node) {
             return true;
@@ -94,7 +94,7 @@ impl Memory {
         gives
     }
 
-    /// A node makes nothing any more of what it was told in a round up to this one.
+    /// A newcomer returns the promises of all rounds up to this one.
     pub(crate) fn takes_back(&mut self, from: &Member, round: u64) {
         if self.promised.get(&from.node).is_some_and(|(boot, last)| *boot == from.boot && *last <= round) {
             self.promised.remove(&from.node);
@@ -121,17 +121,17 @@ impl Memory {
         self.known.ballot = self.known.ballot.max(ballot.min(super::tokens::MOST));
     }
 
-    /// Tokens begin anew, above all that anybody may have handed out.
+    /// Begins a new lineage, whose tokens outrank all earlier ones.
     pub(crate) fn begin_lineage(&mut self) {
         self.known.lineage = self.known.lineage.saturating_add(1);
     }
 
-    /// An earlier life of this node, or of all, knew of this lineage.
+    /// An earlier incarnation of this node, or of all, knew of this lineage.
     pub(crate) fn continue_lineage(&mut self, lineage: u32) {
         self.known.lineage = self.known.lineage.max(lineage);
     }
 
-    /// An operator has said how large the cluster is: all else is forgotten.
+    /// An operator's reset: sets the size, begins a new lineage, and forgets all names and losses.
     pub(crate) fn reset(&mut self, size: u32) {
         self.known.epoch = self.known.epoch.saturating_add(1);
         self.known.size = size;
@@ -148,7 +148,7 @@ impl Memory {
         *last = until.max(*last);
     }
 
-    /// The life in which a member was lost.
+    /// The incarnation in which a member was lost.
     pub(crate) fn lose_life(&mut self, member: &Member) {
         self.lost_lives.insert(member.node.clone(), member.boot);
     }

@@ -26,20 +26,20 @@ pub(crate) struct Quorum {
     pub(crate) lease: Lease,
     /// How many members of the view count, this node included where it does.
     pub(crate) connected: u32,
-    /// What a rule of one's own says of the installed view.
+    /// The custom rule's verdict on the installed view.
     pub(crate) custom: Verdict,
     /// Nothing may run here.
     pub(crate) locked: bool,
-    /// The instances behind this one have yet to be told to end for the lock.
+    /// While the hub locks: the sequence after which instances have yet to be stopped.
     locking: Option<u64>,
     token: u64,
-    /// A quorum was held at some time in this life.
+    /// A quorum was held at some time in this incarnation.
     pub(crate) seen: bool,
-    /// The members of some view of this life were enough for one.
+    /// Some view of this incarnation had enough members for a quorum.
     met: bool,
-    /// What this node counts for: not before it has waited, if it may have granted something in an earlier life.
+    /// Whether this node counts towards a quorum. After a restart it first waits out its forgotten grants.
     pub(crate) standing: Standing,
-    /// When it has waited.
+    /// When that wait ends.
     pub(crate) waits_until: Time,
     /// The mark that was given for the installed view.
     pub(crate) marked: Option<Mark>,
@@ -49,7 +49,7 @@ pub(crate) struct Quorum {
     pub(crate) ballot: u64,
     /// Their lineage.
     pub(crate) lineage: u32,
-    /// An operator's reset has come: nothing that was forgotten counts.
+    /// An operator's reset has arrived, so this node may recover without reading from a quorum.
     pub(crate) absolved: bool,
     /// A deliberate defect: half of a quorum is enough.
     #[cfg(feature = "sabotage")]
@@ -108,7 +108,7 @@ impl Quorum {
         self.locking.is_some()
     }
 
-    /// How large the cluster is taken to be: no smaller than it is known to be, even if an operator has said so too early.
+    /// The cluster's size: at least the number of known names, even if an operator has set less.
     pub(crate) fn size(&self) -> u32 {
         self.memory.known().size.max(u32::try_from(self.memory.names().len()).unwrap_or(u32::MAX))
     }
@@ -153,7 +153,7 @@ impl Quorum {
     /// Whether this node may serve.
     pub(crate) fn may_serve(&self, now: Time) -> bool {
         let enough = self.needed().is_some_and(|needed| self.connected >= needed);
-        // Whoever has met enough members and lost them does not begin, even if no lease has been granted yet.
+        // A node that had enough members and lost them is no longer starting up, even without a first lease.
         let begins = !self.seen && (enough || !self.met);
         (self.admits_unasked() && begins)
             || self.lease.is_released()
@@ -169,13 +169,13 @@ impl Quorum {
         match self.most_names() {
             None => true,
             Some(most) if self.memory.names().len() + beside < most => true,
-            // The cluster grows only where it is known to be whole enough.
+            // Only a side that holds the quorum may grow the cluster.
             Some(_) => self.grows() && !self.locked,
         }
     }
 
-    /// Whether a node that wants to count has a place among the names there may be, or is given one behind so many others. Whoever lets it
-    /// count without would let in more than there may be, together with those who let in another one.
+    /// Whether a node has a place among the allowed names, or is promised one after `behind` other newcomers. Without
+    /// promises, members could admit different newcomers and together exceed the limit.
     pub(crate) fn gives_place(&mut self, to: &Member, round: u64, behind: usize) -> bool {
         match self.most_names().filter(|_| !self.grows()) {
             Some(most) => self.memory.gives_place(to, round, most, behind),
@@ -223,20 +223,20 @@ impl Quorum {
         matches!(self.partition, Partition::MajorityQuorum { track_max_size: true, .. })
     }
 
-    /// Whether members let in newcomers without a quorum's word, though there may be no more than so many.
+    /// Whether members admit newcomers without a quorum's promise, although the number of names is limited.
     pub(crate) fn admits_unasked(&self) -> bool {
         matches!(self.partition, Partition::StaticQuorum { startup_confirm: false, .. })
     }
 
-    /// Whether there is no place for this node itself: it is no member for others, and must not tell them that it is one.
+    /// Whether other names fill all places. This node must then not advertise itself as a member.
     pub(crate) fn is_one_too_many(&self, me: &NodeId) -> bool {
         let is_full = self.most_names().is_some_and(|most| self.memory.names().len() >= most);
         is_full && !self.grows() && !self.memory.names().contains(me)
     }
 
-    /// Whether a node that has waited may count again: enough who count have answered it, or all there are have waited. A newcomer
-    /// stands for none of the names that somebody remembers: whoever is not there may be part of a quorum elsewhere.
-    /// `None` while neither is the case; the second way begins a new lineage of tokens. `before_me` are the nodes whose names come first.
+    /// How a node that has waited may count again, if it may: a quorum has answered, or all possible names have waited.
+    /// A newcomer replaces no remembered name, which may be part of a quorum elsewhere. `before_me` are the peers whose
+    /// names sort first.
     pub(crate) fn recovers(&self, me: &NodeId, before_me: &[&NodeId]) -> Option<Recovery> {
         let count = |standing| self.lease.answers().values().filter(|answer| answer.standing == standing).count();
         let (counted, waited) = (count(Standing::Counted), count(Standing::Waited));
@@ -244,7 +244,7 @@ impl Quorum {
             return Some(Recovery::Told);
         }
         if self.absolved {
-            // Who waits for a place does not get the last one together with all others that do.
+            // Places go by name, so that several newcomers do not all take the last one.
             let names = self.memory.names();
             let new = before_me.iter().filter(|node| !names.contains(**node)).count();
             let has_place = match &self.partition {
@@ -256,7 +256,7 @@ impl Quorum {
         let is_missing = |name: &NodeId| name != me && !self.lease.answers().contains_key(name);
         let most = self.most_names()?;
         let all = counted + waited + 1 >= most && !self.memory.names().iter().any(is_missing);
-        // Where more are there than there may be, the first by name count, and somebody may have given this node's place to another one.
+        // With too many nodes the first by name count. `Waiting` may mean that another node was promised the place.
         let has_place = self.grows() || (before_me.len() < most && count(Standing::Waiting) == 0);
         (all && has_place).then_some(Recovery::AllThere)
     }
@@ -283,9 +283,8 @@ impl Quorum {
 /// How a restarted node came to count again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Recovery {
-    /// A quorum of those who count has told it what it had forgotten.
+    /// It has read its memory back from a quorum.
     Told,
-    /// All names there can be are there, and none of them can have granted anything that still lasts; what tokens were
-    /// handed out nobody may know.
+    /// All possible names are present, and their old grants have expired. The last tokens may be unknown.
     AllThere,
 }

@@ -22,8 +22,8 @@ impl Hub {
         self.quorum.lease.until()
     }
 
-    /// Locks or unlocks the hub by what is known now. Says whether it did: either changes the view, since a hub that locks becomes
-    /// another member, and one that unlocks admits new ones.
+    /// Locks or unlocks the hub by what is known now. Returns whether it did: either changes the view, since a hub that
+    /// locks becomes another member, and one that unlocks admits new ones.
     pub(crate) fn apply_verdict(&mut self, step: &mut Step<'_>) -> bool {
         if self.config.partition == Partition::Divergence {
             return false;
@@ -41,8 +41,8 @@ impl Hub {
         true
     }
 
-    /// Nothing may run here any more. Whatever this node knew of the others' rows may be out of date by the time it may
-    /// serve again: it becomes another member by its term, so that all say anew that they have installed a view with it.
+    /// Ends all instances. Raises this node's term, so that all members mark a new view: its copy of their rows may be
+    /// stale by the time it serves again.
     fn lock(&mut self, step: &mut Step<'_>) {
         self.quorum.locked = true;
         self.quorum.lease.drop_it();
@@ -67,12 +67,12 @@ impl Hub {
         if self.view.is_complete() {
             self.work.add_ranges([(0, u64::MAX)], crate::hub::work::Job::Reconcile);
         } else {
-            // A view that was completed while nothing could start is no view to look back on.
+            // Nothing could start in a view that completed under the lock, so all children need reconciling.
             self.view.forget();
         }
     }
 
-    /// Instances that this very step was about to start have never been.
+    /// Cancels the starts that this step has not emitted yet.
     fn abandon_starts(&mut self, step: &mut Step<'_>) {
         for effect in core::mem::take(&mut step.starting) {
             if let Effect::Start { pid, .. } = effect {
@@ -101,7 +101,7 @@ impl Hub {
         }
     }
 
-    /// Says that the installed view is installed, once whatever this node has granted to members outside it is over.
+    /// Marks the installed view, once the leases that this node has granted to outsiders are fenced (V2).
     pub(crate) fn mark_view(&mut self, step: &mut Step<'_>) {
         let view = &self.view;
         self.quorum.mark_at = self.quorum.lease.fenced_at(step.now, |member| view.has(member));
@@ -117,8 +117,7 @@ impl Hub {
         }
     }
 
-    /// Begins a round: asks all members of the view whether this node may serve, or, while it has yet to be told what it
-    /// has forgotten, all there are what they know.
+    /// Begins a round: asks the view's members for a lease or, while this node recovers, all peers for their memory.
     fn begin_round(&mut self, step: &mut Step<'_>) {
         let counted = self.quorum.standing == Standing::Counted;
         let confirm = if counted { self.wanted_confirm() } else { None };
@@ -138,7 +137,7 @@ impl Hub {
         self.round_answered(step);
     }
 
-    /// Not all have let this node count: where others want the same place, those who gave it to this one may give it to them.
+    /// Returns this node's promised places if a member has rejected it, so that a competing newcomer can get them.
     fn give_places_back(&self, step: &mut Step<'_>) {
         let answers = self.quorum.lease.answers();
         if !answers.values().any(|answer| answer.standing == Standing::Waiting) {
@@ -152,7 +151,7 @@ impl Hub {
         }
     }
 
-    /// Takes what the answers of the present round come to.
+    /// Evaluates the answers of the present round.
     fn round_answered(&mut self, step: &mut Step<'_>) {
         match self.quorum.standing {
             Standing::Waiting => {}
@@ -191,19 +190,19 @@ impl Hub {
             ballot = ballot.max(self.peers.get(node)?.mark_of(&self.view)?.ballot);
         }
         let lineage = self.quorum.memory.known().lineage;
-        // Whoever has seen later tokens goes on among them.
+        // The ballot is at least that of the highest token seen.
         let ballot = (ballot.min(tokens::MOST) + 1).max(tokens::ballot(self.quorum.token()));
         Some(Confirm { epoch: self.view.epoch(), ballot, lineage })
     }
 
-    /// Whether the installed view, which all its members have marked, may be taken to be complete. Under leases there
-    /// must be one moment at which all of them were at it, which a round that began since shows; and they hold a quorum.
+    /// Whether the view, which all members have marked, is complete. With leases they must hold a quorum, and a round
+    /// begun after the marks must find all of them still in it (V3).
     pub(crate) fn confirms_view(&mut self, step: &mut Step<'_>) -> bool {
-        // Whoever has given its lease back as it leaves asks for none any more, and owns nothing.
+        // A leaving node that has released its lease begins no rounds, and owns nothing.
         if !self.quorum.is_leased() || self.quorum.lease.is_released() {
             return true;
         }
-        // Who has yet to be told what it has forgotten has nothing confirmed: it would ask anew with each answer.
+        // A recovering node confirms nothing: each answer would begin another round.
         let may = self.quorum.standing == Standing::Counted && self.asks_leases();
         let held = self.quorum.verdict(step.now) == Verdict::Held;
         let Some(confirm) = self.wanted_confirm().filter(|_| held && may) else { return false };
@@ -259,8 +258,8 @@ impl Hub {
         self.phase == Phase::Ready || self.attributes.seniority > 0
     }
 
-    /// What this node, which counts, stands for where another one asks whether that may count, too. Of several newcomers those go first
-    /// whose names do, so that all members give the last place to the same one.
+    /// The standing that this node reports to an asker: `Counted` only if the asker has or gets a place. Newcomers are
+    /// ordered by name, so that all members promise the last place to the same one.
     fn answers_as(&mut self, step: &mut Step<'_>, from: &Member, round: u64) -> Standing {
         let wants = |peer: &&Peer| peer.phase == Some(Phase::Joining) && peer.member.node < from.node;
         let memory = &self.quorum.memory;
@@ -299,7 +298,7 @@ impl Hub {
         }
     }
 
-    /// A node that goes and has nothing left says so: nobody has to wait until its lease is over.
+    /// Releases the lease of a leaving node that runs nothing, so that the others need not wait for the fence.
     pub(crate) fn release_lease(&mut self, step: &mut Step<'_>) {
         let leaves = self.phase == Phase::Leaving && self.quorum.needed().is_some();
         if !leaves || self.quorum.lease.is_released() || !self.has_ended() {
@@ -311,7 +310,8 @@ impl Hub {
         }
     }
 
-    /// Takes over what another member knows. The names come before anything comes of it: there may be no place for that member itself.
+    /// Merges another member's memory. Names are merged before the view is refreshed: they may leave no place for that
+    /// member itself.
     fn learn(&mut self, step: &mut Step<'_>, known: Known, names: &[NodeId]) {
         let epoch = self.quorum.memory.known().epoch;
         let news = self.quorum.memory.join(known);
@@ -356,13 +356,13 @@ impl Hub {
     pub(crate) fn remember(&mut self, step: &mut Step<'_>, from: &NodeId, theirs: &WireMemory) {
         self.learn(step, theirs.known, &theirs.names);
         let most = self.quorum.names_to_learn();
-        // Whoever is no member itself may take itself for one; and of nodes that are not there nobody has to be told.
+        // Trust only members, since an outsider may take itself for one. Absent names need no settling.
         if self.quorum.admits_unasked() && theirs.names.len() >= most && self.quorum.memory.names().contains(from) {
             let here = theirs.names.iter().filter(|name| **name == self.me.node || self.peers.contains_key(*name));
             self.quorum.memory.settle_names(theirs.known.epoch, here, most);
         }
         if let Partition::DynamicQuorum { threshold_time, .. } = self.config.partition {
-            // What was lost before an operator's reset counts no more, whoever tells of it.
+            // Losses from before an operator's reset no longer count.
             let counts = theirs.known.epoch == self.quorum.memory.known().epoch;
             let here = |loss: &WireLoss| self.view.members().contains_key(&loss.node);
             for loss in theirs.losses.iter().filter(|loss| counts && !here(loss)) {
@@ -377,13 +377,13 @@ impl Hub {
         self.refresh_view(step);
     }
 
-    /// An operator's reset, as the member where it was made tells it. Its number may have come with something else before.
+    /// Applies an operator's reset. Another message may have brought its epoch already.
     pub(crate) fn reset_told(&mut self, step: &mut Step<'_>, from: &NodeId, theirs: &WireMemory) {
         self.quorum.absolved |= theirs.known.epoch >= self.quorum.memory.known().epoch;
         self.remember(step, from, theirs);
     }
 
-    /// The members that have gone from the view without a word, and those that have come.
+    /// Records the lost and the new members of a view in the quorum's memory.
     pub(crate) fn note_members(&mut self, step: &mut Step<'_>, lost: &[Member]) {
         for member in lost.iter().filter(|member| !self.view.members().contains_key(&member.node)) {
             self.quorum.memory.lose(&member.node, step.now + self.quorum.losses_count_for());
@@ -401,7 +401,7 @@ impl Hub {
         }
     }
 
-    /// Asks a rule of one's own about the members of the view and those that were lost.
+    /// Evaluates the custom rule on the view's members and the lost ones.
     fn ask_rule(&mut self) {
         let Partition::Custom(rule) = &self.config.partition else { return };
         let members = self.view.members().iter().filter(|(_, seat)| seat.counts());
@@ -432,7 +432,7 @@ impl Hub {
         self.quorum.memory.reset(size);
         self.quorum.absolved = true;
         self.admit_members();
-        // Whoever hears of the size and of some of the names alone would need fewer for a quorum.
+        // Otherwise a node that learns the size but only some names would compute too small a quorum.
         let names = self.quorum.memory.names().len();
         self.quorum.memory.grow(u32::try_from(names).unwrap_or(u32::MAX));
         self.ask_rule();

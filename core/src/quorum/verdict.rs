@@ -43,7 +43,8 @@ pub fn verdict(partition: &Partition, count: Count) -> Verdict {
     if held { Verdict::Held } else { Verdict::Lost }
 }
 
-/// How many members' grants make a lease; `None` under a rule whose parts may overlap, so that a lease would say nothing.
+/// How many members' grants make a lease; `None` under a rule whose parts may overlap, so that a lease would say
+/// nothing.
 #[must_use]
 pub fn grants(partition: &Partition, size: u32) -> Option<u32> {
     match partition {

@@ -12,7 +12,7 @@ use super::{Context, Dot, Key, Registry};
 use crate::hashing::stable_hash;
 use crate::message::Assignment;
 
-/// What became of an assignment that was heard of.
+/// The result of applying an assignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Assigned {
     /// It holds now.

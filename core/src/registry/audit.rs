@@ -1,4 +1,4 @@
-//! What a registry counts and folds as it changes, worked out anew: whether it agrees with itself. Simulations ask now and then.
+//! Recomputes the registry's counters and digests, so that simulations can check them.
 
 use alloc::collections::BTreeSet;
 use alloc::format;

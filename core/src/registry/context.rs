@@ -1,5 +1,5 @@
-//! Which starts have been seen, whatever became of them: one number a life of a node, and the few beyond a gap. Of lives
-//! that are gone one number a name is left in the end.
+//! The causal context: every dot seen, as one counter for each incarnation and the few dots beyond a gap. Closed
+//! incarnations take one entry for each name.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -8,14 +8,14 @@ use super::declared::mix;
 use super::key::Dot;
 use crate::id::{Boot, NodeId};
 
-/// What stands for all starts of a life.
+/// What stands for all starts of an incarnation.
 pub(crate) const ALL: u64 = u64::MAX;
 
 /// A causal context over interned origins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Context {
     seen: Vec<Seen>,
-    /// Of these names, all starts of lives up to and with this one.
+    /// Of these names, all starts of incarnations up to and including this one.
     closed: BTreeMap<NodeId, Boot>,
 }
 
@@ -78,12 +78,12 @@ impl Context {
         self.slot(dot.origin()).insert(dot.counter());
     }
 
-    /// Adds all starts of `origin` up to and with `upto`.
+    /// Adds all starts of `origin` up to and including `upto`.
     pub(crate) fn raise(&mut self, origin: u16, upto: u64) {
         self.slot(origin).raise(upto);
     }
 
-    /// The last life of a name of which all starts are taken to be seen, with all before it.
+    /// The boot up to which a name's incarnations are closed.
     pub(crate) fn closed(&self, node: &NodeId) -> Option<Boot> {
         self.closed.get(node).copied()
     }
@@ -93,7 +93,7 @@ impl Context {
         self.closed.iter().map(|(node, boot)| (node, *boot))
     }
 
-    /// Takes note of one. Whoever interns origins raises those that are covered by it.
+    /// Closes a name up to a boot. The caller raises the origins that this covers.
     pub(crate) fn close(&mut self, node: &NodeId, upto: Boot) {
         let closed = self.closed.entry(node.clone()).or_insert(upto);
         *closed = upto.max(*closed);
@@ -104,7 +104,7 @@ impl Context {
         *self.slot(origin) = Seen::default();
     }
 
-    /// Adds all that `other` has seen of the lives that it tells one by one.
+    /// Adds the dots that `other` has seen, but not its closed names.
     pub(crate) fn join(&mut self, other: &Context) {
         for (origin, seen) in (0u16..).zip(&other.seen) {
             if !seen.is_empty() {
@@ -117,7 +117,7 @@ impl Context {
         }
     }
 
-    /// One number over all that was seen, by this node's indices.
+    /// A digest of all that was seen, by this node's indices.
     pub(crate) fn print(&self) -> u64 {
         let closed = self.closed.values().fold(0, |print, boot| mix(print ^ boot.0));
         let seen = |print, (origin, upto, beyond): (u16, u64, &BTreeSet<u64>)| {

@@ -10,11 +10,11 @@ use crate::id::{ChildId, Member};
 use crate::message::Assignment;
 use crate::spec::ChildSpec;
 
-/// Concurrent starts of one child that are kept at the most: those that go before the others, on every node, in whatever order they come.
-/// All of them must fit into one message. Users come to a few.
+/// The most concurrent starts of one child, which must fit into one message. Every node keeps the lowest by rank,
+/// whatever their order of arrival.
 pub(crate) const MAX_STARTS: usize = 1_024;
 
-/// What became of a start that was heard of.
+/// The result of applying a start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Declared {
     /// It is new.
@@ -40,7 +40,7 @@ impl Registry {
         &self.seen
     }
 
-    /// Takes a start. Says whether it was new.
+    /// Takes a start. Returns whether it was new.
     pub(crate) fn declare(&mut self, key: &Key, dot: Dot, spec: Arc<ChildSpec>) -> Declared {
         if self.seen.covers(dot) && !self.is_forgotten(key, dot) {
             return Declared::Known;
@@ -104,7 +104,7 @@ impl Registry {
         removed
     }
 
-    /// One number over the whole declared set: a sum over its buckets, kept as they change.
+    /// A digest of the whole declared set: a sum over its buckets, kept as they change.
     pub(crate) fn root(&self) -> u64 {
         self.root
     }
@@ -121,7 +121,8 @@ impl Registry {
     }
 
     /// All that is declared from `from` to `to`, or to an earlier end once `budget` bytes or `most` entries are
-    /// reached, or as many children were looked at: a node that joins knows where many run before it knows what is declared.
+    /// reached, or as many children were looked at: a node that joins knows where many run before it knows what is
+    /// declared.
     pub(crate) fn listing(&self, from: u64, to: u64, asker: &Context, budget: usize, most: usize) -> ListingPart {
         let mut part = ListingPart { to, seen: Vec::new(), unseen: Vec::new(), assigned: Vec::new() };
         let (mut bytes, mut last) = (0, from);
@@ -193,7 +194,7 @@ impl Registry {
 }
 
 impl Record {
-    /// How many starts of this child wait for a stop or are carried out.
+    /// Whether the child has a declared start.
     pub(crate) fn is_declared(&self) -> bool {
         !self.starts.is_empty()
     }

@@ -1,4 +1,4 @@
-//! The order of children, and the marks of their starts.
+//! Keys, which order children, and dots, which identify starts.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,8 +19,8 @@ impl Key {
     }
 }
 
-/// One user's start: which life of which node took it (an index into the registry's origins), and its number there. In
-/// one word, since there are two a child: 16 bits and 48.
+/// One user's start: which incarnation of which node took it (an index into the registry's origins), and its number
+/// there. In one word, since there are two a child: 16 bits and 48.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Dot(u64);
 

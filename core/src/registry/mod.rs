@@ -3,7 +3,7 @@
 //!
 //! The declared set is a delta observed-remove map (Almeida, Shoker, Baquero: "Delta state replicated data types",
 //! 2018): only a user's start mints a dot, a stop removes the dots it observed, and a causal context remembers, in one
-//! number a life of a node, every dot ever seen. Placements have one writer each, their host.
+//! number for each incarnation of a node, every dot ever seen. Placements have one writer each, their host.
 
 mod assigned;
 #[cfg(feature = "buggify")]
@@ -46,7 +46,7 @@ pub(crate) const BUCKETS: usize = 1_024;
 /// What is known of one child.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Lookup {
-    /// Its recipe. `None` where it is no longer declared and a copy still ends.
+    /// Its spec. `None` where it is no longer declared and a copy still ends.
     pub spec: Option<Arc<ChildSpec>>,
     /// Its running copies on members of the view, the active one first.
     pub placements: Vec<Placement>,
@@ -57,7 +57,7 @@ pub struct Lookup {
 pub struct Placement {
     /// The instance, and with it the node.
     pub pid: Pid,
-    /// The part it plays.
+    /// Its role.
     pub role: Role,
     /// Its ownership token.
     pub token: Token,
@@ -73,7 +73,7 @@ pub(crate) struct Start {
 }
 
 impl Start {
-    /// Whether its owners are more than a matter of the ring.
+    /// Whether a pin or labels affect its owners.
     pub(crate) fn is_exception(&self) -> bool {
         self.assigned.is_some() || !self.spec.requires.is_empty()
     }
@@ -132,7 +132,7 @@ pub struct Registry {
     buckets: Vec<u64>,
     root: u64,
     declared: usize,
-    /// How many starts have owners that are more than a matter of the ring.
+    /// How many starts have a pin or require labels.
     exceptions: usize,
     hosts: Vec<Host>,
     /// Records that were looked at.
@@ -178,8 +178,8 @@ impl Registry {
         (lookup.spec.is_some() || !lookup.placements.is_empty()).then_some(lookup)
     }
 
-    /// The recipes of all starts that are declared under a name: first that which is carried out, then those of other sides of a
-    /// partition, which wait for a stop.
+    /// The specs of all starts that are declared under a name: first that which is carried out, then those of other
+    /// sides of a partition, which wait for a stop.
     pub fn declared(&self, id: &ChildId) -> impl Iterator<Item = &Arc<ChildSpec>> {
         let starts = self.record(&Key::new(id)).map_or(&[][..], Record::starts);
         starts.iter().map(|start| &start.spec)
@@ -206,13 +206,13 @@ impl Registry {
         self.declared == 0
     }
 
-    /// One number over all that is declared: equal on two nodes that agree.
+    /// A digest of all that is declared: equal on two nodes that agree.
     #[must_use]
     pub fn declared_digest(&self) -> u64 {
         self.root()
     }
 
-    /// Whether the owners of some child are more than a matter of the ring.
+    /// Whether any start has a pin or requires labels.
     pub(crate) fn has_exceptions(&self) -> bool {
         self.exceptions > 0
     }

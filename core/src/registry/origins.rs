@@ -1,5 +1,4 @@
-//! The lives of nodes that starts, rows and contexts refer to, each by a small index, and what becomes of those that are
-//! gone: once all have seen the same of them, one number a name stands for them.
+//! Interns the incarnations that dots refer to as small indices, and reclaims the indices of closed ones.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -9,10 +8,10 @@ use super::{Context, Dot, Key, Registry};
 use crate::hashing::stable_hash;
 use crate::id::{Boot, Member, NodeId};
 
-/// Lives of nodes that a registry remembers at the most; beyond, messages that name new ones are refused.
+/// Incarnations of nodes that a registry remembers at most; beyond, messages that name new ones are refused.
 const MAX_ORIGINS: usize = 60_000;
 
-/// One life of a node.
+/// One incarnation of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Origin {
     member: Member,
@@ -46,7 +45,7 @@ impl Origins {
         Some(at)
     }
 
-    /// The lives of a name from one to another, both included.
+    /// The incarnations of a name from one to another, both included.
     fn of(&self, node: &NodeId, from: Boot, to: Boot) -> impl Iterator<Item = (Boot, u16)> {
         let member = |boot| Member { node: node.clone(), boot };
         self.index.range(member(from)..=member(to)).map(|(member, at)| (member.boot, *at))
@@ -68,7 +67,7 @@ impl Origins {
         self.slots.iter().map(|origin| origin.carried).collect()
     }
 
-    /// Whether each index is a life's, or free, once.
+    /// Whether each index is an incarnation's, or free, once.
     #[cfg(feature = "buggify")]
     pub(super) fn is_whole(&self) -> bool {
         let mut used: Vec<u16> = self.index.values().chain(&self.free).copied().collect();
@@ -77,7 +76,7 @@ impl Origins {
     }
 }
 
-/// One number for what was seen of a life.
+/// A digest of what was seen of an incarnation.
 pub(crate) fn print_of_seen<'a>(boot: Boot, upto: u64, beyond: impl IntoIterator<Item = &'a u64>) -> u64 {
     let mut text = Vec::with_capacity(24);
     for word in [boot.0, upto].into_iter().chain(beyond.into_iter().copied()) {
@@ -87,7 +86,7 @@ pub(crate) fn print_of_seen<'a>(boot: Boot, upto: u64, beyond: impl IntoIterator
 }
 
 impl Registry {
-    /// The index of a life of a node; `None` when there are too many already.
+    /// The index of an incarnation of a node; `None` when there are too many already.
     pub(crate) fn origin(&mut self, member: &Member) -> Option<u16> {
         if let Some(&at) = self.origins.index.get(member) {
             return Some(at);
@@ -108,12 +107,12 @@ impl Registry {
         &self.origins.slots[usize::from(origin)].member
     }
 
-    /// Whether a start that is declared, or a row, is of this life.
+    /// Whether a start that is declared, or a row, is of this incarnation.
     pub(crate) fn carries(&self, origin: u16) -> bool {
         self.origins.slots[usize::from(origin)].carried > 0
     }
 
-    /// How many lives of nodes are remembered.
+    /// How many incarnations of nodes are remembered.
     #[must_use]
     pub fn lives(&self) -> usize {
         self.origins.index.len()
@@ -128,7 +127,7 @@ impl Registry {
         self.early.prune(&self.seen);
     }
 
-    /// From now on all starts of these lives of a name count as seen. Those that are declared stay so.
+    /// From now on all starts of these incarnations of a name count as seen. Those that are declared stay so.
     pub(crate) fn close(&mut self, node: &NodeId, upto: Boot) {
         self.seen.close(node, upto);
         for (_, at) in self.origins.of(node, Boot(0), upto) {
@@ -137,7 +136,7 @@ impl Registry {
         self.early.prune(&self.seen);
     }
 
-    /// A context of another node's says that all starts of these lives count as seen there.
+    /// Closes a name's incarnations up to a boot in another node's context.
     pub(crate) fn close_in(&self, context: &mut Context, node: &NodeId, upto: Boot) {
         context.close(node, upto);
         for (_, at) in self.origins.of(node, Boot(0), upto) {
@@ -145,8 +144,8 @@ impl Registry {
         }
     }
 
-    /// The names of which there are lives that count one by one, and that `is_past` says are over: each with the last such
-    /// life, and one number over what was seen of them. Of each name the last ones do not count, as many as are `spared`.
+    /// The names with open incarnations that are past, leaving out the last `spared` of each: with the last such boot,
+    /// and a digest of the dots seen.
     pub(crate) fn past(
         &self,
         spared: impl Fn(&NodeId) -> usize,
@@ -171,14 +170,14 @@ impl Registry {
         past
     }
 
-    /// Whether all starts of the life that minted this one count as seen.
+    /// Whether all starts of the incarnation that minted this one count as seen.
     pub(crate) fn is_closed(&self, dot: Dot) -> bool {
         let member = self.origin_of(dot);
         self.seen.closed(&member.node).is_some_and(|closed| member.boot <= closed)
     }
 
-    /// Forgets the lives that count as seen as a whole and that nothing carries: their indices go to others. Nobody but this
-    /// registry may hold a dot of theirs meanwhile, unless it is `named`.
+    /// Frees the indices of closed incarnations that no start or row carries. `named` must cover every origin of which
+    /// a dot is held outside the registry.
     pub(crate) fn reclaim(&mut self, named: impl Fn(u16) -> bool) {
         let closed = |member: &Member| self.seen.closed(&member.node).is_some_and(|closed| member.boot <= closed);
         let idle = |at: u16| self.origins.slots[usize::from(at)].carried == 0;
@@ -197,8 +196,8 @@ impl Registry {
         }
     }
 
-    /// What the life `former` has declared counts as declared by `new`, and under its former name as seen and removed.
-    /// Returns what is declared, as it is called now, and the former life's index.
+    /// Moves the starts of `former` to `new`; their old dots count as removed. Returns the renamed starts, and the new
+    /// index of `former`.
     pub(crate) fn rename_origin(&mut self, former: &Member, new: &Member) -> Option<(Vec<(Key, Dot)>, u16)> {
         let at = self.origins.index.remove(former)?;
         self.looks.add(self.records.len());

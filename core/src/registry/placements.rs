@@ -20,7 +20,7 @@ pub(crate) const ME: HostIx = 0;
 pub(crate) struct Host {
     /// Whose rows.
     pub(crate) member: Member,
-    /// The boot in that host's pids: the one its life began with.
+    /// The boot in that host's pids: the one its incarnation began with.
     minted: Boot,
     /// Whether readers see its rows.
     visible: bool,
@@ -44,9 +44,10 @@ pub(crate) struct Row {
     pub(crate) lineage: u32,
     pub(crate) role: Role,
     pub(crate) state: RowState,
-    /// Whether the other members were told (own rows only).
+    /// Whether it was broadcast (own rows only).
     pub(crate) published: bool,
-    /// It says that it serves, but a standby has begun to since: it is frozen, and about to end. Each node notes that for itself.
+    /// It says that it serves, but a standby has begun to since: it is frozen, and about to end. Each node notes that
+    /// for itself.
     pub(crate) succeeded: bool,
 }
 
@@ -54,13 +55,13 @@ impl Row {
     /// In place of a token, which an instance gets when it is started. Tokens count from 1.
     pub(crate) const NO_TOKEN: u64 = 0;
 
-    /// A host's claim to carry out a start with this instance; nobody was told of it.
+    /// A new, unpublished claim.
     pub(crate) fn new(host: HostIx, dot: Dot, sequence: u64, lineage: u32, token: u64) -> Self {
         let (role, state) = (Role::Active, RowState::Starting);
         Self { sequence, token, dot, host, lineage, role, state, published: false, succeeded: false }
     }
 
-    /// Whether this is what the same life of a node has said of the child later than `other`.
+    /// Whether the same incarnation wrote this row after `other`.
     pub(crate) fn is_newer_than(&self, other: &Self) -> bool {
         self.sequence > other.sequence
             || (self.sequence == other.sequence && self.lineage == other.lineage && self.token > other.token)
@@ -106,14 +107,14 @@ impl Registry {
         self.hosts[host as usize].visible = false;
     }
 
-    /// The lives, as pids name them, whose instances [`Registry::lookup`] can answer with.
+    /// The incarnations, as pids name them, whose instances [`Registry::lookup`] can answer with.
     pub fn shown(&self) -> impl Iterator<Item = Member> {
         let shown = self.hosts.iter().filter(|host| host.visible);
         shown.map(|host| Member { node: host.member.node.clone(), boot: host.minted })
     }
 
-    /// How many instances each member has, those that are starting or ending included, as this node knows. Costs nothing that grows with
-    /// their number.
+    /// How many instances each member has, those that are starting or ending included, as this node knows. Costs
+    /// nothing that grows with their number.
     pub fn instances(&self) -> impl Iterator<Item = (&NodeId, usize)> {
         self.hosts.iter().filter(|host| host.visible).map(|host| (&host.member.node, host.rows))
     }
@@ -135,8 +136,8 @@ impl Registry {
         self.hosts[host as usize].rows
     }
 
-    /// Whether one more row of another host's is within its quota, or in place of another. Hosts keep to [`limits::ROWS`]
-    /// themselves; that a batch tells of new rows before those that are gone takes none of it.
+    /// Whether a host's row fits its quota or replaces one. Hosts keep to [`limits::ROWS`]; the slack is there because
+    /// a batch adds rows before it removes any.
     pub(crate) fn has_room_for_row(&self, host: HostIx, id: &ChildId) -> bool {
         self.rows_of(host) < limits::ROWS + limits::BATCH
             || self.record(&Key::new(id)).is_some_and(|record| record.rows().iter().any(|row| row.host == host))
@@ -148,7 +149,7 @@ impl Registry {
         self.hosts[host as usize].rows = rows;
     }
 
-    /// Puts a row in place of what its host claimed for that child before, and says what that was.
+    /// Puts a row in place of what its host claimed for that child before, and returns what that was.
     pub(crate) fn put_row(&mut self, key: &Key, row: Row) -> Option<Row> {
         let host = row.host as usize;
         self.origins.carry(row.dot);
@@ -177,7 +178,8 @@ impl Registry {
         taken
     }
 
-    /// A standby serves now, in place of the copies with earlier tokens. The next row of such a copy says whether it goes on after all.
+    /// A standby serves now, in place of the copies with earlier tokens. The next row of such a copy says whether it
+    /// goes on after all.
     pub(crate) fn succeeded_by(&mut self, key: &Key, heir: &Row) {
         for row in self.records.get_mut(key).into_iter().flat_map(|record| record.rows.iter_mut()) {
             row.succeeded = row.state == RowState::Running && (row.lineage, row.token) < (heir.lineage, heir.token);

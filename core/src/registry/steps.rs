@@ -1,4 +1,4 @@
-//! The registry step by step, where the laws in `tests` leave a line free. Found by mutation.
+//! Unit tests of the registry, for cases that the properties in `tests` do not cover.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 

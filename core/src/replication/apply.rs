@@ -1,4 +1,4 @@
-//! What other members have changed.
+//! Applies other members' batches.
 
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -21,7 +21,7 @@ impl Hub {
         let origins = self.origins(&batch.origins);
         let stops = batch.stops.iter().filter(|_| !batch.starts.is_empty()).flat_map(|stop| &stop.dots);
         let stopped: BTreeSet<Dot> = stops.filter_map(|dot| resolve(&origins, *dot)).collect();
-        // A start that is over already is none that others could lose to.
+        // Skip starts that the same batch stops: no other start may lose to them.
         let is_over = |start: &&WireEntry| resolve(&origins, start.dot).is_some_and(|dot| stopped.contains(&dot));
         self.apply_starts(step, &origins, batch.starts.iter().filter(|start| !is_over(start)), &batch.assigns);
         for stop in &batch.stops {
@@ -30,7 +30,7 @@ impl Hub {
             self.jobs_done(from, batch, &origins, (&key, &dots));
             self.undeclare(step, &key, &dots);
         }
-        // Who does not take part runs nothing.
+        // A member that is still joining runs nothing, so its rows are ignored.
         let runs = |phase: Option<Phase>| matches!(phase, Some(Phase::Ready | Phase::Leaving));
         let peer = self.peers.get(from).filter(|peer| runs(peer.phase.max(batch.phase)));
         let is_behind = peer.is_some_and(|peer| peer.inb.is_behind(batch));
@@ -64,8 +64,8 @@ impl Hub {
         }
     }
 
-    /// What was started, and was done before its node could tell of that, or before all its copies were up, has run: whoever waits for
-    /// it is told so.
+    /// Resolves as started the awaited jobs that finished before their rows were broadcast, or before all copies were
+    /// up.
     fn jobs_done(&mut self, from: &NodeId, batch: &Batch, origins: &[Option<u16>], (key, stopped): (&Key, &[Dot])) {
         let Some(minted) = self.peers.get(from).map(|peer| peer.minted) else { return };
         for dot in stopped.iter().copied() {
@@ -104,12 +104,12 @@ impl Hub {
             }
         }
         if early {
-            // Where too many are ahead of their starts, these were not kept.
+            // The buffer of early assignments may have overflowed.
             self.apply_assigns(step, origins, assigns);
         }
     }
 
-    /// Says whether some were ahead of their starts.
+    /// Returns whether some were ahead of their starts.
     fn apply_assigns(&mut self, step: &mut Step<'_>, origins: &[Option<u16>], assigns: &[WireAssign]) -> bool {
         let mut early = false;
         for assign in assigns.iter().filter(|assign| assign.assignment.version < 1 << 48) {
@@ -131,8 +131,8 @@ impl Hub {
             peer.inb.installed = batch.installed;
         }
         let described = batch.attributes.as_ref().is_some_and(|attributes| peer.describes(attributes.clone()));
-        // A phase is never taken back within a life: what opens a stream may be older than a rumor that came before it.
-        // A member that says in the opening of its stream that it takes part did so before it knew of this node.
+        // Phases only advance, since a stream's opening may be older than a rumor. A member that is ready in its
+        // opening became so before it knew this node.
         let knew = batch.snapshot == Snapshot::Not && self.part.is_known_to(peer);
         let advanced = batch.phase.is_some_and(|phase| peer.is_at(phase, !knew));
         if advanced && self.phase == Phase::Joining {
@@ -151,7 +151,7 @@ impl Hub {
         members.iter().map(|member| self.registry.origin(member)).collect()
     }
 
-    /// A start was heard of, from a user here or from anybody who knew.
+    /// Applies a start, of a local caller or from another member.
     pub(crate) fn declare(&mut self, step: &mut Step<'_>, key: &Key, dot: Dot, spec: Arc<ChildSpec>) {
         if self.registry.declare(key, dot, spec) == Declared::Known {
             return;
@@ -175,14 +175,14 @@ impl Hub {
         step.look_at(key);
     }
 
-    /// A stop was heard of that has observed these starts of a child. They all go before anything comes of it: a sibling of the
-    /// one that was carried out is not to be, for the moment until it is removed, too.
+    /// Applies a stop of these starts. All are removed before the child is reconciled, so that no dormant start wins
+    /// for a moment.
     pub(crate) fn undeclare(&mut self, step: &mut Step<'_>, key: &Key, dots: &[Dot]) {
         let removed = dots.iter().filter(|dot| self.remove_start(step.now, key, **dot)).count();
         if removed == 0 {
             return;
         }
-        // How often these have failed says nothing of the next one, which may have come with their stop.
+        // A new start, which may be in the same batch, does not inherit their back-off.
         self.supervisor.removed(key, dots);
         if !self.registry.record(key).is_some_and(|record| record.is_declared()) {
             self.supervisor.forget(key);
@@ -211,7 +211,7 @@ impl Hub {
         removed.is_some()
     }
 
-    /// Tells the request that waits for a start of this node's what became of it.
+    /// Resolves the request that waits for a start of this node. Returns whether one did.
     pub(crate) fn resolve(&mut self, dot: Dot, outcome: impl FnOnce() -> Outcome) -> bool {
         self.is_mine(dot)
             && self.requests.is_awaited(dot.counter())
@@ -223,7 +223,7 @@ impl Hub {
         origin.node == self.me.node && origin.boot == self.part.mints()
     }
 
-    /// What this node hands out from now on is higher.
+    /// Records a token, so that this node issues only higher ones.
     fn token_told(&mut self, token: u64) {
         #[cfg(feature = "sabotage")]
         if self.is_sabotaged(crate::config::Sabotage::IgnoreTokens) {
@@ -251,7 +251,7 @@ impl Hub {
         #[cfg(feature = "sabotage")]
         let replaced = replaced.filter(|_| !self.is_sabotaged(crate::config::Sabotage::OlderRowsWin));
         if let Some(newer) = replaced.as_ref().filter(|before| before.is_newer_than(&row)) {
-            // What opens a stream may be older than a rumor that came before it; the stream will come to that.
+            // A stream's opening may be older than a rumor. Keep the newer row until the stream catches up.
             row = newer.clone();
             row.host = host;
         }
@@ -266,7 +266,7 @@ impl Hub {
             self.registry.succeeded_by(&key, &row);
         }
         let before_role = before.as_ref().map(|before| before.role);
-        // It was resumed, or promoted and demoted again before that could be told.
+        // The copy was resumed, or promoted and demoted between two rows.
         let renewed = before.as_ref().is_some_and(|before| (before.lineage, before.token) != (row.lineage, row.token));
         // A listing does not say which rows are of restarted children: a new instance of the same start there is one.
         let replaced = before.as_ref().is_some_and(|before| {
@@ -312,7 +312,8 @@ impl Hub {
         }
     }
 
-    /// Another row of the same member for a child: of the listing that the present one replaces, or of one that was cut off.
+    /// Another row of the same member for a child: of the listing that the present one replaces, or of one that was cut
+    /// off.
     fn older_row(&self, from: &NodeId, key: &Key, host: HostIx) -> Option<HostIx> {
         let member = &self.peers.get(from)?.member;
         let rows = self.registry.record(key)?.rows().iter();
@@ -320,7 +321,7 @@ impl Hub {
         older.find(|row| self.registry.host(row.host).member == *member).map(|row| row.host)
     }
 
-    /// What is behind and tells of a copy tells of one that has gone, or of what is known and more: that goes with the rest.
+    /// Carries the known row over to the new listing, in place of the stale one in a batch that is behind.
     fn keep_row(&mut self, from: &NodeId, host: HostIx, key: &Key) {
         let older = self.older_row(from, key, host);
         if let Some(mut row) = older.and_then(|older| self.registry.take_row(key, older, None)) {
@@ -329,7 +330,7 @@ impl Hub {
         }
     }
 
-    /// A copy that is up there plays another part now.
+    /// A remote copy has changed its role.
     fn role_told(&mut self, step: &mut Step<'_>, key: &Key, row: &Row) {
         self.changed(step, &key.id);
         if row.role == Role::Active {
@@ -364,7 +365,7 @@ impl Hub {
         step.look_at(key);
     }
 
-    /// Another member's claim is gone: by its own word (`confirmed`), or with the member.
+    /// Another member's claim is gone: the member removed it (`confirmed`), or was lost.
     pub(crate) fn claim_gone(&mut self, step: &mut Step<'_>, key: &Key, row: &Row, confirmed: bool) {
         self.unregister(step, key, row, confirmed);
         if confirmed {
@@ -374,8 +375,7 @@ impl Hub {
         }
     }
 
-    /// Whatever was declared first by a member that failed to start it: its request is told, and unless the user only
-    /// waits no longer, the child is not declared any more.
+    /// Another member failed to start a copy: records the reason, and passes it to the waiting request, if any.
     fn start_failed_there(
         &mut self,
         step: &mut Step<'_>,

@@ -19,13 +19,13 @@ use crate::replication::recipients::choose;
 /// Bytes of a listing after which it is cut (one more entry may add [`limits::SPEC`]).
 pub(crate) const LISTING_BYTES: usize = 192 << 10;
 
-/// Bytes of a causal context in a message: beside it there is room for a listing, or for the lives of all names.
+/// Bytes of a causal context in a message: beside it there is room for a listing, or for the incarnations of all names.
 const CONTEXT_BYTES: usize = 320 << 10;
 
-/// Starts beyond a gap that are told of one life at the most.
+/// The most dots beyond a gap that one entry of a context carries.
 const MOST_BEYOND: usize = limits::BATCH / 8;
 
-/// What it takes to tell what was seen of a life.
+/// An estimate of an entry's encoded size, in bytes.
 fn size(seen: &WireSeen) -> usize {
     seen.origin.node.as_str().len() + 24 + 9 * seen.beyond.len()
 }
@@ -53,7 +53,7 @@ pub(crate) struct Taken {
 impl Hub {
     /// Once an interval, what was declared is compared with every member, or under gossip with some.
     pub(crate) fn sync(&mut self, step: &mut Step<'_>) {
-        // A strategy of one's own that has changed its mind must not have members compare without a pause.
+        // A custom strategy may return zero after it was validated.
         let sync_interval = self.config.synchronization.sync_interval().max(core::time::Duration::from_millis(1));
         self.replication.sync_at = step.now + sync_interval;
         #[cfg(feature = "sabotage")]
@@ -66,7 +66,7 @@ impl Hub {
         for (node, ()) in choose(accepted.collect(), &self.me.node, step.now.0, most) {
             self.replication.pulls.want(&node);
         }
-        // Who counts, and for what, may have changed in ways that no acknowledgement tells of.
+        // The quorum may have changed without any acknowledgement arriving.
         self.requests.recount();
         self.compact();
         self.replication.tombstones.expire(step.now);
@@ -80,7 +80,8 @@ impl Hub {
         }
     }
 
-    /// Asks a peer what comes next in the comparison with it: whether there is a difference, then for each range that differs.
+    /// Asks a peer what comes next in the comparison with it: whether there is a difference, then for each range that
+    /// differs.
     pub(crate) fn ask(&mut self, step: &mut Step<'_>, peer: &NodeId) {
         let to = self.peers.get(peer).filter(|peer| peer.is_accepted()).map(|peer| peer.member.clone());
         let (Some(to), Some(round)) = (to, self.replication.pulls.of(peer)) else {
@@ -186,8 +187,8 @@ impl Hub {
         }
         let asker = self.context(asker);
         let mut part = self.registry.listing(range.0, range.1, &asker, LISTING_BYTES, self.config.slice().div_ceil(2));
-        // One name may have many starts, as parts of a cluster have made them: those that do not fit are only named, and asked for
-        // once the others are there.
+        // Partitions can leave one child with many starts. Those that do not fit go as bare dots, and the asker
+        // requests them again.
         let mut bytes = 0;
         let fits = part.unseen.iter().take_while(|(_, spec)| {
             bytes += spec.size();
@@ -199,7 +200,7 @@ impl Hub {
         let dots = part.seen.iter().map(|dot| table.dot(&self.registry, *dot)).collect();
         let entries = part.unseen.into_iter().map(|start| table.entry(&self.registry, start)).collect();
         let assigns = part.assigned.into_iter().map(|assigned| table.assign(&self.registry, assigned)).collect();
-        // What the asker has declared comes first in what it says, and is what it is to hear of.
+        // If the context is cut, prefer the origins in the asker's: they include those of its declared starts.
         let context = self.wire_context(round, |life| asker.knows(life));
         let origins = table.into_members();
         let body = HubMessage::Listing { round, from: range.0, to: part.to, context, origins, dots, entries, assigns };
@@ -225,15 +226,15 @@ impl Hub {
             let first = from.unwrap_or(first).clamp(first, last);
             asked.ranges.push_front((first, last));
             if lacking == before {
-                // It gives nothing at present: it is asked again after a while.
+                // No progress: the timer repeats the question.
                 return;
             }
         }
         self.next_range(step, from);
     }
 
-    /// What another member has listed in full it takes to be unknown here. Of what is known to be removed it has not heard, and may
-    /// never: what this node has seen is cut where it is too much to say.
+    /// Broadcasts again the removal of starts that a member still offers. It might never learn of it otherwise, since
+    /// contexts are cut to fit a frame.
     fn repeat_removals(&mut self, listing: &Listing) {
         let origins = self.origins(&listing.origins);
         for entry in &listing.entries {
@@ -263,9 +264,8 @@ impl Hub {
         Taken { to, before, lacking: lacking(self) }
     }
 
-    /// What this node has seen. Where that is too much for a message it is cut: to claim less is always safe. But what is
-    /// never claimed is never repaired: so the lives that are `wanted` come first, and the others begin with another name in each
-    /// round. All of a name is told together, so that it can be compacted.
+    /// This node's context, cut to fit a message. To claim less is safe, but repairs less: so `wanted` origins come
+    /// first, and the rest are shuffled in each round. Entries are grouped by name, which closing needs.
     pub(crate) fn wire_context(&self, round: u32, wanted: impl Fn(u16) -> bool) -> WireContext {
         let told = |(life, seen): (Option<u16>, WireSeen)| (life.is_some_and(&wanted), seen);
         let mut seen: Vec<(bool, WireSeen)> = self.seen(MOST_BEYOND).map(told).collect();
@@ -285,7 +285,8 @@ impl Hub {
         WireContext { seen, lives: self.part.lives().print(), names: Vec::new() }
     }
 
-    /// All that this node has seen, in parts of which each fits into a message; the first has the lives of all names.
+    /// All that this node has seen, in parts of which each fits into a message; the first has the incarnations of all
+    /// names.
     pub(crate) fn whole_context(&self) -> VecDeque<WireContext> {
         let mut parts = VecDeque::new();
         let mut part =
@@ -311,7 +312,7 @@ impl Hub {
         parts
     }
 
-    /// What was seen of each life, of what is beyond a gap the first `most`, with the life unless all of it counts as seen.
+    /// The context's entries, with at most `most` dots beyond a gap, and with their origin's index unless closed.
     fn seen(&self, most: usize) -> impl Iterator<Item = (Option<u16>, WireSeen)> {
         let context = self.registry.context();
         let closed = context.all_closed().map(|(node, boot)| {
@@ -325,8 +326,8 @@ impl Hub {
         closed.chain(seen)
     }
 
-    /// Has a context claim the starts that are declared here with this hash, whatever was cut from it: where a name has more of them than
-    /// a message holds, the next ones are told only to whoever claims the first.
+    /// Adds the declared starts at this hash to a context that may be cut. If a child has more starts than fit a
+    /// message, the answerer sends the next ones only when the context covers the first.
     fn claim_starts_at(&self, context: &mut WireContext, hash: u64) {
         for (_, record) in self.registry.range(&RangeStart::Hash(hash), hash) {
             for dot in record.starts().iter().map(|start| start.dot) {
@@ -348,7 +349,7 @@ impl Hub {
         context.seen.truncate(limits::BATCH);
     }
 
-    /// What the answerer of a comparison has seen; what that says about lives that are gone is taken note of.
+    /// Reads the answerer's context, and records its incarnations and acknowledgements.
     fn answer_context(&mut self, from: &NodeId, wire: &WireContext) -> Context {
         self.lives_told(from, &wire.names);
         self.acknowledged(from, wire);

@@ -1,4 +1,4 @@
-//! How members come to know the same: numbered streams of changes, comparisons of what is declared, and gossip.
+//! Replication between members: numbered streams of changes, anti-entropy of the declared set, and gossip.
 
 pub(crate) mod apply;
 pub(crate) mod compare;
@@ -75,7 +75,7 @@ impl Replication {
         !self.acks.is_empty()
     }
 
-    /// The next broadcast does not wait, however many there were of late.
+    /// The next broadcast does not wait, however many there were recently.
     pub(crate) fn hurry(&mut self) {
         self.pace = outbox::Pace::default();
     }

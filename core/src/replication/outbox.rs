@@ -18,8 +18,8 @@ use crate::registry::{Dot, MAX_STARTS, Registry, Row};
 use crate::spec::ChildSpec;
 use crate::time::Time;
 
-/// A batch is closed once it has this part of the window: a few of them in flight keep a link busy, and one never nears a
-/// frame's limit (an entry may add [`limits::SPEC`] to it).
+/// A batch is closed once it has this part of the window: a few of them in flight keep a link busy, and one never nears
+/// a frame's limit (an entry may add [`limits::SPEC`] to it).
 const BATCHES: usize = 32;
 
 /// A table of the members that a message's dots refer to, built as they come.
@@ -44,7 +44,7 @@ impl Table {
         WireEntry { dot: self.dot(registry, dot), spec }
     }
 
-    /// What of a start was given to nodes, likewise.
+    /// An assignment, in the terms of a message.
     pub(crate) fn assign(
         &mut self,
         registry: &Registry,
@@ -65,8 +65,9 @@ impl Table {
 
 /// Batches under construction.
 ///
-/// Within a batch, assignments are applied before starts, starts before stops, and rows before those that are gone. No order is lost by that: a
-/// stop names the starts it removes and a row that is gone names its instance, so neither touches a successor.
+/// Within a batch, assignments are applied before starts, starts before stops, and rows before those that are gone. No
+/// order is lost by that: a stop names the starts it removes and a row that is gone names its instance, so neither
+/// touches a successor.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Outbox {
     done: Vec<(Batch, usize)>,
@@ -139,7 +140,7 @@ impl Outbox {
         });
     }
 
-    /// The row that was told just now is that of a child that ended by itself and runs again.
+    /// Flags the row that was just added as a restart.
     pub(crate) fn restarted(&mut self, sequence: u64) {
         self.bytes += 9;
         self.open.restarted.push(sequence);
@@ -171,7 +172,7 @@ impl Outbox {
         self.open.attributes = Some(attributes);
     }
 
-    /// All rows so far were told as of this view.
+    /// Adds the mark of a view, behind all rows so far.
     pub(crate) fn installed(&mut self, mark: Mark) {
         self.open.installed = Some(mark);
         self.bytes += 8;
@@ -208,7 +209,7 @@ impl Outbox {
         self.bytes += bytes;
     }
 
-    /// Closes the open batch: what comes next is told by the names that origins have from here on.
+    /// Closes the open batch. The next has a new table of origins.
     pub(crate) fn close(&mut self) {
         if self.bytes == 0 {
             return;
@@ -222,19 +223,18 @@ impl Outbox {
     }
 }
 
-/// How often changes are told: in a burst, a batch for each would cost every member more than the changes themselves, so
-/// in the long run they are told once in [`GAP`]. A few at once, as one start leads to, do not wait (a leaky bucket: ITU-T
-/// I.371, GCRA).
+/// The rate limit of broadcasts: one in each [`GAP`], since in a burst a batch for each change costs more than the
+/// changes. The few that a single start needs do not wait (a leaky bucket: ITU-T I.371, GCRA).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Pace(Time);
 
-/// Between tellings, in the long run.
+/// The sustained interval between broadcasts.
 const GAP: Duration = Duration::from_micros(500);
-/// Tellings that may follow one another at once.
+/// The burst size, in broadcasts.
 const AT_ONCE: u32 = 4;
 
 impl Pace {
-    /// When changes may be told next.
+    /// The earliest time of the next broadcast.
     pub(crate) fn next(self) -> Time {
         self.0
     }

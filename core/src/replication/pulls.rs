@@ -1,5 +1,5 @@
-//! Anti-entropy of the declared set: which peers to compare with, and how far the present comparisons are. One at a time, but
-//! a peer that keeps silent does not hold up the others.
+//! Anti-entropy of the declared set: which peers to compare with, and how far the present comparisons are. One at a
+//! time, but a peer that keeps silent does not hold up the others.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -9,14 +9,13 @@ use crate::id::NodeId;
 use crate::registry::Context;
 use crate::time::Time;
 
-/// A question that hears no answer for this long is asked again: it, or the answer, may be lost. One that only waits behind much else
-/// counts whenever it comes.
+/// An unanswered question is repeated after this long. It keeps its number, so a late answer still counts.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// After this long without any word of a peer the next comparison begins beside the one with it.
+/// If a peer does not answer for this long, the next comparison begins in parallel.
 const SILENCE: Duration = Duration::from_millis(200);
 
-/// The same for a peer that has answered, and has a part of its listing on the way: what is being told is not asked of others, too.
+/// The same once a peer has answered. It is longer, so that this node does not fetch one listing from several peers.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// A comparison under way.
@@ -65,7 +64,7 @@ impl Pulls {
         }
     }
 
-    /// What was said to a peer, or by it, may be lost: a comparison with it begins again, before all others.
+    /// Restarts the comparison with a peer, ahead of all others, since its messages may be lost.
     pub(crate) fn again(&mut self, peer: &NodeId) {
         if self.take(peer).is_some() {
             self.queue.retain(|queued| queued != peer);

@@ -1,8 +1,8 @@
-//! Whom to tell of a change that others pass on.
+//! Chooses the recipients of a rumor.
 //!
-//! A rumor carries which members were told, so that those who pass it on choose among the others: with `k` recipients it
-//! reaches `n` members in about `log n / log (k + 1)` steps, and few are told twice. Nobody relies on it: the origin tells
-//! whoever has not acknowledged the change after a while.
+//! A rumor lists the members that it was sent to, and forwarders choose among the rest. With `k` recipients it reaches
+//! `n` members in about `log n / log (k + 1)` steps, few of them twice. It is best effort: the origin sends the batch
+//! directly to members that do not acknowledge it.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -10,17 +10,17 @@ use alloc::vec::Vec;
 use crate::hashing::stable_hash;
 use crate::id::NodeId;
 
-/// Which members of a view were told: a bit for each, in the order of their names.
+/// The members that a rumor was sent to: one bit for each member of the view, in the order of their names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Told(Vec<u8>);
 
 impl Told {
-    /// None of so many.
+    /// The empty set, for a view of this size.
     pub(crate) fn nobody(members: usize) -> Self {
         Self(vec![0; members.div_ceil(8)])
     }
 
-    /// As it came, if it is about so many members.
+    /// Decodes the set, if its length fits the view's size.
     pub(crate) fn from_wire(bytes: &[u8], members: usize) -> Option<Self> {
         (bytes.len() == members.div_ceil(8)).then(|| Self(bytes.to_vec()))
     }
@@ -40,7 +40,7 @@ impl Told {
     }
 }
 
-/// Chooses up to `most` of `candidates`, in an order that is another for each `salt` and teller.
+/// Chooses up to `most` of `candidates`, pseudo-randomly by `salt` and sender.
 pub(crate) fn choose<T>(candidates: Vec<(NodeId, T)>, teller: &NodeId, salt: u64, most: usize) -> Vec<(NodeId, T)> {
     let seed = stable_hash(teller.as_str().as_bytes()) ^ salt.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let mut ranked: Vec<(u64, NodeId, T)> = candidates

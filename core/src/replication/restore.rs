@@ -20,10 +20,11 @@ impl Hub {
         Saving { by, contexts: self.whole_context(), next: Some(0) }
     }
 
-    /// The next part, of some 200 KiB; `None` after the last. Between two parts the hub may go on as it likes. Nothing changes.
+    /// The next part, of some 200 KiB; `None` after the last. Between two parts the hub may go on as it likes. Nothing
+    /// changes.
     pub fn save_part(&self, saving: &mut Saving) -> Option<SavedPart> {
         let from = saving.next?;
-        // What was seen is told before the starts that it is about.
+        // A context of several parts is saved ahead of the starts.
         let (context, to) = match saving.contexts.len() {
             0 | 1 => (saving.contexts.front().cloned().unwrap_or_default(), u64::MAX),
             _ => (saving.contexts.pop_front().unwrap_or_default(), from),
@@ -48,7 +49,7 @@ impl Hub {
         })
     }
 
-    /// One number over all that would be saved, single tokens aside.
+    /// A digest of all that would be saved, single tokens aside.
     #[must_use]
     pub fn saved_print(&self) -> u64 {
         let lineage = u64::from(self.quorum.memory.known().lineage).wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -64,8 +65,8 @@ impl Hub {
             return Err(RestoreError::OutOfOrder { begins: from, expected: self.replication.restored_to });
         }
         self.replication.restored_to = to.wrapping_add(1);
-        // The boots that this name went by: where one is not below, its clock was set back. It may have been raised above the one
-        // that it minted with.
+        // A saved boot of this name that is not below the present one means that the clock was set back. Check the list
+        // of names too: the boot may have been raised above the one in `by`.
         let went_by = part.context.names.iter().map(|life| &life.member).chain([&part.by]);
         let earlier = went_by.filter(|by| by.node == self.me.node && by.boot <= Boot::MAX).map(|by| by.boot).max();
         self.part.outlive(earlier.filter(|boot| *boot >= self.me.boot));

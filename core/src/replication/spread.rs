@@ -1,9 +1,8 @@
-//! Changes are told to some members, who pass them on.
+//! Gossip: a node sends a batch to a few members, which forward it.
 //!
-//! Every member's stream to every other exists under gossip, too, and has the same batches at the same places; a rumor is
-//! another way for one of them to arrive. It says its place among all changes of its origin, which differs from its place
-//! in the stream to this member by a number that the end of the stream's listing has told. So order, acknowledgement and
-//! repair are those of the stream, and a rumor that is lost costs time only.
+//! A rumor is only another route for a batch of the origin's stream. It carries its position in the origin's log, and
+//! the end of the stream's listing gives the offset to its number in the stream. So the stream provides order,
+//! acknowledgement and repair, and a lost rumor costs only time.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -19,8 +18,8 @@ use crate::replication::stream::{Arrival, Outbound};
 use crate::view::candidate;
 
 impl Hub {
-    /// Gives a batch of this node's to the streams of all, and sends it to some. Those who are still told what was before
-    /// the stream began are told themselves.
+    /// Appends a batch to all streams, and sends it to some members. Those whose listing is incomplete get it directly,
+    /// since they cannot place a rumor yet.
     pub(crate) fn spread(&mut self, step: &mut Step<'_>, nodes: &[NodeId], batch: &Arc<Batch>, bytes: usize, op: u64) {
         let synchronization = &self.config.synchronization;
         let most = if synchronization.passes_on() { synchronization.recipients().unwrap_or(0) } else { usize::MAX };
@@ -56,7 +55,7 @@ impl Hub {
         told: (u64, &[u8]),
         batch: &Arc<Batch>,
     ) {
-        // Nobody would apply it, so that it would be news to all each time it came round.
+        // No member applies an unadmitted node's batch, so it would look new each time and circulate for ever.
         if !self.quorum.has_room_for(&origin.node, 0) {
             return;
         }
@@ -67,7 +66,7 @@ impl Hub {
         let Some((epoch, number)) = peer.inb.place_of(batch.log) else { return };
         let news = match peer.inb.arrival(epoch, number) {
             Arrival::Next => true,
-            // What is not kept is not passed on either: it would be news each time it comes back.
+            // Forward only a batch that is buffered: any other would look new each time it comes back.
             Arrival::Gap => peer.inb.would_hold(number),
             _ => false,
         };
@@ -83,7 +82,7 @@ impl Hub {
         self.batch(step, &origin.node, epoch, number, batch);
     }
 
-    /// Sends a batch of `origin`'s to some members that were not told.
+    /// Forwards a batch of `origin` to some members that it was not sent to yet.
     fn pass_on(&mut self, step: &mut Step<'_>, origin: &Member, mut told: Told, batch: &Arc<Batch>, from: &NodeId) {
         let open = |(at, node): (usize, &NodeId)| {
             let peer = self.peers.get(node).filter(|peer| peer.is_accepted() && node != from)?;
@@ -102,7 +101,7 @@ impl Hub {
         }
     }
 
-    /// Those of `candidates` whom this node tells of a change.
+    /// The candidates to which this node forwards a change.
     fn chosen(&self, candidates: Vec<(NodeId, (usize, Member))>, change: u64) -> Vec<(NodeId, (usize, Member))> {
         let members = self.view.members();
         let (Synchronization::Custom(own), Some(me)) =

@@ -14,8 +14,8 @@ use crate::requests::{Number, Open};
 use crate::time::Time;
 
 impl Hub {
-    /// Sends what the steps since the last time have gathered, goes on with listings under way, and acknowledges what
-    /// has come: in this order, so that whoever is acknowledged knows what was made of it.
+    /// Broadcasts the outbox, continues listings, then sends acknowledgements. In this order no acknowledgement
+    /// overtakes the consequences of the batch that it is for.
     pub(crate) fn flush(&mut self, step: &mut Step<'_>) {
         if self.has_something_to_tell() && step.now >= self.replication.pace.next() {
             self.replication.pace.told(step.now);
@@ -68,8 +68,8 @@ impl Hub {
         self.replication.listing.iter().any(|node| out(node).is_some_and(|out| out.listing_from().is_some()))
     }
 
-    /// Gives a member the next batch of its stream, by which it has all changes up to `op`: of several that belong together
-    /// only the last says so, since the others may be lost after the first was acknowledged.
+    /// Sends a member the next batch, which completes all changes up to `op`. Of a group of batches only the last may
+    /// carry `op`, since the rest may be lost after the first is acknowledged.
     pub(crate) fn push(&mut self, step: &mut Step<'_>, node: &NodeId, batch: &Arc<Batch>, bytes: usize, op: u64) {
         let Some(peer) = self.peers.get_mut(node) else { return };
         let Some(out) = peer.out.as_mut() else { return };
@@ -85,7 +85,7 @@ impl Hub {
     /// What else is declared the member asks for.
     pub(crate) fn begin_epoch(&mut self, step: &mut Step<'_>, node: &NodeId, above: u32) {
         let Some(peer) = self.peers.get_mut(node) else { return };
-        // Nobody can have begun so many: a number near the end would leave no room for the next ones.
+        // Cap a forged epoch, which would leave no room for later ones.
         self.replication.epoch = self.replication.epoch.max(above.min(u32::MAX / 2)) + 1;
         peer.out = Some(Outbound::new(self.replication.epoch, self.config.window(), step.now));
         self.replication.listing.insert(node.clone());
@@ -107,7 +107,7 @@ impl Hub {
         }
     }
 
-    /// Goes on with what begins a stream, as far as there is room: open requests may be larger than any window.
+    /// Sends as much of a stream's opening as the window allows: open requests may be larger than any window.
     fn open(&mut self, step: &mut Step<'_>, node: &NodeId) {
         let out = self.peers.get(node).and_then(|peer| peer.out.as_ref());
         if let Some(from) = out.and_then(Outbound::restating_from) {
@@ -120,7 +120,7 @@ impl Hub {
         }
     }
 
-    /// Puts a slice of what begins a stream behind what there is of it: the changes of open requests.
+    /// Queues `opening` and the next slice of the changes of open requests.
     fn open_with(&mut self, node: &NodeId, mut opening: Outbox, from: (Number, usize)) {
         let next = self.restate(&mut opening, from);
         let batches = opening.take().into_iter().map(|(mut batch, bytes)| {
@@ -192,7 +192,7 @@ impl Hub {
         }
         let complete = count < self.config.slice();
         if complete {
-            // Never nothing: the end of the listing has to be said even where there is no row and no mark yet.
+            // This forces a batch: the listing needs an end even without rows or a mark.
             part.phase(self.phase);
             if let Some(mark) = self.quorum.marked {
                 part.installed(mark);
@@ -218,7 +218,7 @@ impl Hub {
     }
 
     pub(crate) fn batch(&mut self, step: &mut Step<'_>, from: &NodeId, epoch: u32, number: u64, batch: &Arc<Batch>) {
-        // What a member runs that is not admitted is no business of this hub's; it is asked to say it again if it is.
+        // Drop the batches of a member that is not admitted. A hello asks for them again on its admission.
         if !self.quorum.has_room_for(from, 0) {
             if let Some(peer) = self.peers.get_mut(from) {
                 peer.missed = true;
@@ -259,14 +259,14 @@ impl Hub {
             peer.ack = Some((epoch, number));
             self.replication.acks.push(from.clone());
             self.apply(step, from, &batch);
-            // Applying may have dropped the member, or begun with another life of it.
+            // Applying may have dropped the member, or begun with another incarnation of it.
             next = self.peers.get_mut(from).and_then(|peer| peer.inb.next_held());
         }
         self.heard(from);
     }
 
-    /// A member begins a new stream: its listing is gathered beside the rows known so far, and what it said in between
-    /// may have been missed, so the declared sets are compared.
+    /// A member begins a new stream. Its listing is staged beside its known rows. Changes may have been missed, so the
+    /// declared sets are compared.
     fn begin_listing(&mut self, step: &Step<'_>, from: &NodeId, epoch: u32) {
         let Some(peer) = self.peers.get_mut(from) else { return };
         let had_installed = peer.inb.installed.is_some();
@@ -280,7 +280,7 @@ impl Hub {
         if had_installed {
             self.doubt_view(step, from);
         }
-        // Whoever had to begin anew may wait for that.
+        // The member may have dropped this node's mark, and be waiting for it.
         if let Some(mark) = self.quorum.marked.filter(|_| had_installed || self.view.has(&member)) {
             self.outbox.installed(mark);
         }
@@ -303,7 +303,7 @@ impl Hub {
         }
     }
 
-    /// What a member has made of what it has acknowledged may be known by now.
+    /// Passes a member's acknowledgements on to requests and grants, once its stream has caught up with them.
     pub(crate) fn heard(&mut self, from: &NodeId) {
         let Some(peer) = self.peers.get_mut(from) else { return };
         let before = peer.heard_op();
@@ -339,7 +339,7 @@ impl Hub {
         }
     }
 
-    /// Sends again the oldest of what a member has not acknowledged, or begins anew where that cannot help any more.
+    /// Sends again the oldest of what a member has not acknowledged, or begins again where that cannot help any more.
     pub(crate) fn retry(&mut self, step: &mut Step<'_>, node: &NodeId) {
         let Some(out) = self.peers.get_mut(node).and_then(|peer| peer.out.as_mut()) else { return };
         if out.is_stuck() {
@@ -349,7 +349,7 @@ impl Hub {
         self.repeat(step, node, batches);
     }
 
-    /// Whether some member is so far behind that new work should wait for it, or so much has yet to be told that it would be.
+    /// Whether new work should wait: the outbox is full, or the window of a member that is not known to be slow.
     pub(crate) fn is_congested(&self) -> bool {
         let waited_for = self.peers.values().filter(|peer| !peer.slow);
         self.outbox.is_full() || waited_for.filter_map(|peer| peer.out.as_ref()).any(Outbound::is_full)

@@ -1,4 +1,5 @@
-//! The starts of jobs that were removed a moment ago. A node that starts such a job again broadcasts their removal with it.
+//! The starts of jobs that were removed a moment ago. A node that starts such a job again broadcasts their removal with
+//! it.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -9,7 +10,7 @@ use crate::time::Time;
 
 /// By then a member that has not received the removal is no member any more.
 const KEPT_FOR: Duration = Duration::from_secs(60);
-/// Tombstones that are kept at the most.
+/// Tombstones that are kept at most.
 const MOST: usize = 4_096;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

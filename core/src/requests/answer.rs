@@ -51,7 +51,7 @@ impl Hub {
             let have = others.filter(|peer| peer.heard_op() >= op).count();
             return have + 1 >= needed as usize;
         }
-        // What only those know that leave may be gone with them.
+        // A change that only leaving members have may vanish with them.
         let stays = |peer: &&Peer| peer.phase == Some(Phase::Ready);
         let some_stay = self.partners().any(|peer| stays(&peer));
         let mut others = self.partners().filter(|peer| !some_stay || stays(peer)).peekable();
@@ -63,7 +63,7 @@ impl Hub {
         self.partners().all(|peer| peer.heard_op() >= op)
     }
 
-    /// The other members of the view. Whoever takes part and was not admitted is none.
+    /// The other members of the view, which excludes peers that were not admitted.
     pub(crate) fn partners(&self) -> impl Iterator<Item = &Peer> {
         self.peers.values().filter(|peer| peer.takes_part() && self.view.has(&peer.member))
     }
@@ -80,7 +80,8 @@ impl Hub {
         }
     }
 
-    /// A start has failed in part and is undone in whole, in slices like any stop. Answered when none of it runs any more.
+    /// A start has failed in part and is undone in whole, in slices like any stop. Answered when none of it runs any
+    /// more.
     fn roll_back(&mut self, step: &mut Step<'_>, number: Number) {
         let Some(Open::Start(mut start)) = self.requests.remove(number) else { return };
         if !start.has_failed() && !self.is_recorded(start.op) {
@@ -102,8 +103,7 @@ impl Hub {
         self.requests.await_key(key, number, at);
     }
 
-    /// The time of a request is over and nothing of it was done: this node has yet to know what is declared, or has more to tell
-    /// than others can take in.
+    /// Fails a request of which nothing was done, because this node is joining, locked, leaving or congested.
     pub(crate) fn expire_untouched(&mut self, step: &mut Step<'_>, number: Number) {
         let (hub, open) = (self.config.id.clone(), self.open_requests());
         let (id, reply) = match self.requests.remove(number) {
@@ -132,8 +132,8 @@ impl Hub {
         }
     }
 
-    /// What was not looked at of a request that is answered is done all the same, unless this node goes, or is locked: by the time that it
-    /// serves again a child may be declared anew that a stop was not for. Whatever undoes a start names it, and is always done.
+    /// Queues the unprocessed rest of an expired request, unless this node leaves or is locked: after a lock a stop
+    /// could hit a newer start. A rollback names its starts, so it always continues.
     fn leave_rest(&mut self, number: Number) {
         if self.requests.is_undoing(number) || (self.phase != Phase::Leaving && !self.quorum.locked) {
             self.requests.leave_rest(number);

@@ -79,7 +79,7 @@ impl Hub {
                 })
         };
         let Some(row) = rows.iter().filter(serves).min_by_key(|row| (row.role, row.host != ME)) else {
-            // Whoever joins has yet to hear what is declared.
+            // A joining node does not know the declared set yet.
             let may_be = self.phase == Phase::Joining || record.is_some_and(|record| record.is_declared());
             let declared = call.pid.is_none() && may_be;
             return self.let_wait(step, &key, number, declared);
@@ -87,13 +87,13 @@ impl Hub {
         let (host, sequence, token) = (row.host, row.sequence, row.token);
         let to = self.registry.host(host).member.clone();
         if self.peers.get(&to.node).is_some_and(|peer| peer.held) {
-            // What is sent there is dropped until it has taken what waits.
+            // The link would drop the message.
             if let Some(call) = self.calls.remove(number) {
                 Self::answer_call(step, &call, Err(CallError::Overloaded(key.id)));
             }
             return;
         }
-        // What is cast to a very instance has to come back where that one does not handle it, as a call does: it goes to no other.
+        // A cast to a pid travels as a call: its host would forward an unhandled cast to the next instance.
         let (reply, payload) = (call.reply, call.payload.clone());
         let answered = reply || call.pid.is_some();
         if let Some(call) = self.calls.get_mut(number) {
@@ -133,8 +133,8 @@ impl Hub {
         }
     }
 
-    /// A copy is up: what has waited for one goes to it, in order. It goes under a number of its own: others that came later went
-    /// before it, and what is older than these is taken for a repetition where it arrives.
+    /// A copy is up: dispatches the waiting messages in order. They get new numbers, since the host may take old ones
+    /// for duplicates.
     pub(crate) fn retry_waiting(&mut self, step: &mut Step<'_>, key: &Key) {
         #[cfg(feature = "sabotage")]
         if self.is_sabotaged(crate::config::Sabotage::KeepWaiting) {
@@ -147,7 +147,7 @@ impl Hub {
         }
     }
 
-    /// The child is not declared any more: what has waited for it is refused.
+    /// Rejects the messages that wait for a child which is no longer declared.
     pub(crate) fn refuse_waiting(&mut self, step: &mut Step<'_>, key: &Key) {
         for number in self.calls.take_waiting(key) {
             if let Some(call) = self.calls.remove(number) {
@@ -156,14 +156,14 @@ impl Hub {
         }
     }
 
-    /// This node knows what is declared: what has waited for anything else is refused.
+    /// After joining, rejects the messages that wait for undeclared children.
     pub(crate) fn refuse_undeclared(&mut self, step: &mut Step<'_>) {
         let is_declared = |key: &Key| self.registry.record(key).is_some_and(|record| record.is_declared());
         let undeclared: Vec<Key> = self.calls.awaited().filter(|key| !is_declared(key)).cloned().collect();
         undeclared.iter().for_each(|key| self.refuse_waiting(step, key));
     }
 
-    /// Hands a message to an instance of this node, or keeps it for one that is about to be given away.
+    /// Delivers a message to a local instance, or buffers it while the instance is frozen.
     fn deliver(&mut self, step: &mut Step<'_>, id: &ChildId, sequence: u64, message: Queued) -> Result<(), CallError> {
         #[cfg(feature = "sabotage")]
         if self.is_sabotaged(crate::config::Sabotage::SnapshotBeforeFreeze) {
@@ -193,13 +193,13 @@ impl Hub {
         step.fx.push(Effect::Deliver { hub: self.config.id.clone(), id: id.clone(), sequence, call, payload });
     }
 
-    /// A message that a copy of this node has not handled, nor will: its caller is told so and sends it on; a cast has no
-    /// caller that waits, so this node does.
+    /// Returns a message that a local copy will not handle. The caller's node sends a call again; this node forwards a
+    /// cast itself, since no caller waits for it.
     pub(crate) fn bounce(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, message: Queued) {
         let Queued { call, payload } = message;
         match call {
             Some(call) if self.is_me(&call.caller.node) => {
-                // As whom it was sent: this node may go by another boot by now.
+                // Answer as the member that it was sent to: this node's boot may have been raised since.
                 self.call_answered(step, &call.caller, call.number, Err(CallError::NotFound(key.id.clone())));
             }
             Some(call) => self.route_reply(step, &call, Err(CallError::NotFound(key.id.clone()))),
@@ -256,8 +256,8 @@ impl Hub {
         reply: Result<Bytes, CallError>,
     ) {
         let Some(call) = self.calls.get(number).filter(|call| call.asks(from)) else { return };
-        // "Not here" says that it was not handled: it may go to the next copy. It goes under another number: a child that
-        // has moved back may be where this one was seen before, and a number is taken once.
+        // "Not here" means unhandled, so the call may go to the next copy. It needs a new number: the child may move
+        // back to a host that has seen the old one.
         if matches!(reply, Err(CallError::NotFound(_))) && call.pid.is_none() {
             if let Some(number) = self.calls.renumber(number) {
                 self.dispatch(step, number);

@@ -14,7 +14,7 @@ use crate::time::Time;
 /// A message of a caller of this node that has no answer yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Call {
-    /// The caller's mark; none where a cast is sent on that a copy of this node has not handled.
+    /// The caller's request; `None` for a bounced cast that this node forwards.
     pub(crate) caller: Option<RequestId>,
     pub(crate) key: Key,
     /// Only this instance will do.
@@ -23,7 +23,7 @@ pub(crate) struct Call {
     /// Whether it is a call; a cast is answered when it is sent.
     pub(crate) reply: bool,
     pub(crate) deadline: Time,
-    /// Whom it was sent to, each member once and the last one last.
+    /// The copies that it was sent to, one for each member, the latest last.
     pub(crate) sent: SmallVec<[Sent; 1]>,
 }
 
@@ -73,7 +73,7 @@ pub(crate) struct Calls {
     deadlines: BTreeSet<(Time, u64)>,
     waiting: BTreeMap<Key, VecDeque<u64>>,
     delivered: BTreeSet<(u64, CallKey)>,
-    /// By the caller's name: of its last life that called.
+    /// By the caller's name: of its last incarnation that called.
     recent: BTreeMap<NodeId, Recent>,
 }
 
@@ -135,7 +135,7 @@ impl Calls {
         self.waiting.keys()
     }
 
-    /// How many wait for the child for which the most do.
+    /// The length of the longest queue.
     pub(crate) fn most_waiting(&self) -> usize {
         self.waiting.values().map(VecDeque::len).max().unwrap_or(0)
     }
@@ -182,11 +182,11 @@ impl Calls {
         true
     }
 
-    /// A caller is gone. The same life of it may be back, and what it sent before may come once more after that, late
-    /// through a relay: so its numbers are not forgotten, but all up to the highest count as seen.
+    /// A caller is down. It may come back, and a relay may repeat its frames, so all numbers up to its highest count as
+    /// seen.
     pub(crate) fn caller_is_gone(&mut self, caller: &Member) {
         if self.recent.len() > REMEMBERED {
-            // Those that went long ago.
+            // Evict the callers that went down earlier.
             self.recent.retain(|_, recent| !recent.numbers.is_empty());
         }
         let Some(recent) = self.recent.get_mut(&caller.node).filter(|recent| recent.boot == caller.boot) else {

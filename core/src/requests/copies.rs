@@ -12,7 +12,7 @@ use crate::requests::Outcome;
 use crate::view::Owners;
 
 impl Hub {
-    /// A copy is up: the request that waits for its start is told, unless it waits for more of them.
+    /// A copy is up: resolves the request for its start, unless that waits for more copies.
     pub(crate) fn copy_is_up(&mut self, step: &mut Step<'_>, key: &Key, row: &Row) {
         self.is_decided(row.dot());
         if !self.config.redundancy.is_several() {
@@ -23,8 +23,8 @@ impl Hub {
         }
     }
 
-    /// The owner `node` could not start a copy. The request that waits for it is told; a child of which no copy is up
-    /// is not declared any more then. Says whether it was.
+    /// The owner `node` could not start a copy. If a request waits and no copy comes up, this node removes the start.
+    /// Returns whether it did.
     pub(crate) fn copy_failed(
         &mut self,
         step: &mut Step<'_>,
@@ -34,7 +34,8 @@ impl Hub {
         why: ChildFailure,
     ) -> bool {
         if !self.awaits(dot) {
-            // Another start went before it, and failed, too: its caller was told of an error, and nobody else undoes it.
+            // The caller of a superseded start already has an error. If that start fails too, only this node removes
+            // it.
             let rows = self.registry.record(key).map_or(&[][..], Record::rows);
             let is_up = rows.iter().any(|row| row.dot() == dot && row.state == RowState::Running);
             let is_undone = self.is_decided(dot) && !is_up;
@@ -52,7 +53,8 @@ impl Hub {
         true
     }
 
-    /// A start has come up, or never will. Says whether it was one of this node's that had lost to another before that.
+    /// A start has come up, or never will. Returns whether it was one of this node's that had lost to another before
+    /// that.
     pub(crate) fn is_decided(&mut self, dot: Dot) -> bool {
         self.is_mine(dot) && self.requests.superseded.remove(&dot.counter())
     }
@@ -67,7 +69,7 @@ impl Hub {
         record.winner().is_some_and(|start| self.awaits(start.dot))
     }
 
-    /// The owners of a child may have changed: whoever waits for its copies may wait for others now, or for fewer.
+    /// Checks a waiting start again, since the child's owners may have changed.
     pub(crate) fn recheck_start(&mut self, step: &mut Step<'_>, key: &Key) {
         let start = self.registry.record(key).and_then(|record| record.winner()).map(|start| start.dot);
         if let Some(dot) = start.filter(|dot| self.awaits(*dot)) {
@@ -75,8 +77,7 @@ impl Hub {
         }
     }
 
-    /// Looks whether every owner has its copy up or has failed to start it, and tells the request that waits for that.
-    /// Says whether none is up, so that the child was undeclared.
+    /// Resolves a start once each owner's copy is up or has failed. Returns true if none is up, and it was removed.
     pub(crate) fn settle_start(&mut self, step: &mut Step<'_>, key: &Key, dot: Dot) -> bool {
         let Some(up) = self.registry.record(key).and_then(|record| self.copies_up(record, key, dot)) else {
             return false;
@@ -93,20 +94,20 @@ impl Hub {
         true
     }
 
-    /// Whether an owner without a copy starts none: it is cordoned, and has nobody to pass it on to.
+    /// Whether an owner's copy will not start: the owner is cordoned, and no other node can replace it.
     pub(crate) fn is_idle(&self, node: &NodeId, subject: &Subject<'_>, owners: &Owners<'_>) -> bool {
         self.is_barred(node, subject) && self.view.takers(subject).iter().all(|taker| owners.contains(taker))
     }
 
-    /// The copies of a start that are up, in the order of the owners; `None` while some owner that is to have one has neither
-    /// its copy up nor failed to start it, or there is no such owner.
+    /// The copies of a start that are up, in the order of the owners; `None` while some owner that is to have one has
+    /// neither its copy up nor failed to start it, or there is no such owner.
     fn copies_up(&self, record: &Record, key: &Key, dot: Dot) -> Option<SmallVec<[Pid; 1]>> {
         record.winner().filter(|start| start.dot == dot)?;
         let owners = self.view.owners(&record.subject(key)?);
         let is_up =
             |row: &&Row| row.state == RowState::Running && row.dot() == dot && self.registry.is_visible(row.host);
         if self.is_paused() {
-            // Where enough run, whoever has come to own the child meanwhile starts none.
+            // In a pause a new owner starts no copy while enough run.
             let up: SmallVec<[Pid; 1]> = record.rows().iter().filter(is_up).map(|row| self.registry.pid(row)).collect();
             if up.len() >= self.view.copies() {
                 return Some(up);

@@ -43,7 +43,7 @@ pub(crate) struct StartRequest {
     pub(crate) checked: Option<usize>,
     pub(crate) existing: Vec<ChildId>,
     slots: Vec<(ChildId, Option<Dot>, Outcome)>,
-    /// Copies of children of which several were to start that did not, by the place of the child.
+    /// For replicated children, the copies that failed to start, by the child's slot.
     failed: BTreeMap<usize, Vec<(NodeId, ChildFailure)>>,
     pending: usize,
     pub(crate) op: u64,
@@ -121,7 +121,7 @@ impl StartRequest {
         }
     }
 
-    /// What runs is not held by any other member: nobody may count on it yet.
+    /// Turns successes into timeouts: too few members have acknowledged the starts for them to be durable.
     pub(crate) fn unrecorded(&mut self) {
         for (_, _, outcome) in &mut self.slots {
             if let Outcome::Started(pids) = outcome {
@@ -170,7 +170,7 @@ pub(crate) struct StopRequest {
     pub(crate) reply: Option<RequestId>,
     /// Whether the reply is for the outcome, or only for the children being declared no more.
     pub(crate) wait: bool,
-    /// Children to be looked at; whoever undoes a start stops that one alone.
+    /// The children left to process. A rollback names the one start that it removes.
     pub(crate) todo: VecDeque<(ChildId, Option<Dot>)>,
     pub(crate) slots: Vec<StopSlot>,
     pub(crate) pending: usize,
@@ -178,7 +178,7 @@ pub(crate) struct StopRequest {
     pub(crate) deadline: Time,
     /// It undoes a start.
     pub(crate) undoes: bool,
-    /// What to answer whoever asked for that start.
+    /// The answer for the caller of that start.
     pub(crate) rollback: Option<StartResult>,
 }
 
@@ -247,7 +247,7 @@ impl Open {
         }
     }
 
-    /// This node's change that all of it is told with.
+    /// The operation whose acknowledgement covers the whole request.
     fn op(&self) -> u64 {
         match self {
             Open::Start(start) => start.op,
@@ -271,7 +271,7 @@ impl Open {
             }
     }
 
-    /// What is left to be done of one whose caller is answered, and waits no more.
+    /// The unprocessed children, as a request without a caller.
     fn rest(&self) -> Option<Open> {
         if !self.has_work() {
             return None;
@@ -301,7 +301,7 @@ pub(crate) struct Requests {
     busy: VecDeque<Number>,
     /// Which child of which start waits for a dot of this node's.
     by_dot: BTreeMap<u64, (Number, usize)>,
-    /// The starts whose callers were told that another one went first, while they are declared and have not come up.
+    /// Starts that were answered with `Superseded`, while they are declared and have not come up.
     pub(crate) superseded: BTreeSet<u64>,
     /// Which child of which stop waits for a child's rows to go.
     by_key: BTreeMap<Key, SmallVec<[(Number, usize); 1]>>,
@@ -335,7 +335,7 @@ impl Requests {
         self.deadlines.first().filter(|(at, _)| *at <= now).map(|(_, number)| *number)
     }
 
-    /// Whether it is what was left of one whose time was over, and is done all the same.
+    /// Whether it is the rest of an expired request, which continues without a caller.
     pub(crate) fn is_rest(&self, number: Number) -> bool {
         self.open.get(&number).is_some_and(|open| match open {
             Open::Start(start) => start.reply.is_none() && start.on_failure == OnFailure::Continue && open.has_work(),
@@ -343,7 +343,7 @@ impl Requests {
         })
     }
 
-    /// What a request has yet to do is done though its caller waits no more: before all that came later.
+    /// Queues the unprocessed rest of a request, ahead of all later requests.
     pub(crate) fn leave_rest(&mut self, number: Number) {
         if let Some(rest) = self.open.get(&number).and_then(Open::rest) {
             self.insert_first(rest);
@@ -433,7 +433,7 @@ impl Requests {
         self.by_dot.contains_key(&counter)
     }
 
-    /// A dot of this node's has met its fate. Says whether a start waited for it.
+    /// Records the outcome of a start of this node. Returns whether a request waited for it.
     pub(crate) fn resolve_start(&mut self, counter: u64, outcome: Outcome) -> bool {
         let Some((number, at)) = self.by_dot.remove(&counter) else { return false };
         if let Some(Open::Start(start)) = self.open.get_mut(&number) {
@@ -541,7 +541,7 @@ impl Requests {
         }
     }
 
-    /// A member has acknowledged all changes up to `upto`, and before it was up to `from`: look again at what waits for these.
+    /// A member's acknowledgement has advanced from `from` to `upto`: wakes the requests in between.
     pub(crate) fn acked(&mut self, from: u64, upto: u64) {
         let these: Vec<(u64, Number)> =
             self.unacked.range((from.saturating_add(1), 0)..(upto.saturating_add(1), 0)).copied().collect();

@@ -1,4 +1,4 @@
-//! A caller declares children: checked, minted, told to all, and awaited until their owners have them up.
+//! Start requests: this node checks, mints and broadcasts the starts, then waits until the children are up.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -16,7 +16,7 @@ use crate::requests::answer::answer;
 use crate::requests::{Number, Open, StartRequest};
 use crate::spec::ChildSpec;
 
-/// How many removed starts of one job are told of with the next.
+/// How many tombstones of a job are broadcast with its next start.
 const JOBS: usize = 16;
 
 impl Hub {
@@ -62,7 +62,7 @@ impl Hub {
         Ok(())
     }
 
-    /// Whether the nodes that the caller has chosen are such as this hub wants them.
+    /// Validates the caller's mapping against the hub's distribution and redundancy.
     fn check_mapping(&self, children: &[ChildSpec], mapping: Option<&ChildMapping>) -> Result<(), StartError> {
         let guided = self.config.distribution == Distribution::Guided;
         let mapping = match mapping {
@@ -90,8 +90,8 @@ impl Hub {
         Ok(())
     }
 
-    /// Whoever joins has yet to hear what is declared: a start of what exists would take its place. And under a lock nobody can tell what
-    /// runs elsewhere; what is to be undone is, all the same.
+    /// Whether a request can proceed. A joining node waits, since its start could supersede a child that it does not
+    /// know yet. A locked hub only rolls back.
     pub(crate) fn has_requests_to_look_at(&self) -> bool {
         let may = |number| !self.quorum.locked || self.requests.is_undoing(number);
         self.phase != Phase::Joining && self.requests.next_busy().is_some_and(may)
@@ -143,7 +143,7 @@ impl Hub {
         let me = Member { node: self.me.node.clone(), boot: self.part.mints() };
         let Some(origin) = self.registry.origin(&me) else { return most };
         let Some(Open::Start(start)) = self.requests.get_mut(number) else { return 0 };
-        // What is told at one time has to fit into what a member can be sent.
+        // One slice has to fit into a stream's window.
         let (mut bytes, window) = (0, self.config.window());
         let fits = |spec: &&ChildSpec| {
             let before = bytes;
@@ -192,18 +192,17 @@ impl Hub {
             self.outbox.stop(&self.registry, &key.id, &removed);
         }
         if let Some(assignment) = assignment {
-            // Ahead of the start, so that it is never seen without: a batch may end between the two, and this node with it.
+            // The pin goes first: a batch may end between the two, and this node may crash before the next.
             self.outbox.assign(&self.registry, &key.id, dot, assignment.clone());
             self.registry.assign(&key, dot, assignment);
         }
-        // Told before it is known here: the owner may be this very node, and what it tells comes after the start.
+        // Queue the start before applying it, so that it precedes this node's own row in the stream.
         self.outbox.start(&self.registry, dot, spec.clone());
         self.declare(step, &key, dot, spec);
     }
 
-    /// The removed starts of a child that some node may still run: where it has yet to hear that they were stopped, it would take them and a
-    /// new one for concurrent. A job that is done there would end with whatever is declared beside it, and its copy may have been too short to
-    /// be heard of.
+    /// The removed starts of a child that some node may still run. A node that missed their stop would take a new start
+    /// for concurrent, and remove it when the old job finishes. Tombstones cover jobs that left no row here.
     pub(crate) fn removed_of_late(&self, key: &Key) -> SmallVec<[Dot; 1]> {
         let record = self.registry.record(key);
         let run = record.map_or(&[][..], |record| record.rows()).iter().map(Row::dot);

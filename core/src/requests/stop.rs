@@ -1,4 +1,4 @@
-//! A caller removes children: exactly the starts this node has observed, told to all, awaited until no copy is left.
+//! Stop requests: this node removes the starts that it has observed, broadcasts that, and waits until no copy is left.
 
 use alloc::vec::Vec;
 
@@ -64,7 +64,7 @@ impl Hub {
         count
     }
 
-    /// These starts of a child, and those that were removed before and have copies still: whoever stops it wants it not to run.
+    /// These starts, and removed ones that still have copies: the caller expects that no copy runs afterwards.
     fn with_removed(&self, key: &Key, dots: &[Dot]) -> SmallVec<[Dot; 1]> {
         let rows = self.registry.record(key).map_or(&[][..], |record| record.rows()).iter().map(Row::dot);
         let removed = rows.filter(|dot| !dots.contains(dot) && self.registry.context().covers(*dot));
@@ -86,13 +86,13 @@ impl Hub {
         self.undeclare(step, key, dots);
     }
 
-    /// Whether somebody has an instance of one of these starts. One whose member is gone has, until that is told as well.
+    /// Whether a member claims one of these starts. A lost member's rows count until they are swept.
     pub(crate) fn is_claimed(&self, key: &Key, dots: &[Dot]) -> bool {
         let rows = self.registry.record(key).map_or(&[][..], |record| record.rows());
         rows.iter().any(|row| dots.contains(&row.dot()))
     }
 
-    /// An instance is gone: the stops that wait for it are told.
+    /// An instance is gone: updates the stops that wait for it.
     pub(crate) fn note_stopped(&mut self, key: &Key, row: &Row, confirmed: bool) {
         #[cfg(feature = "sabotage")]
         if self.is_sabotaged(crate::config::Sabotage::KeepStopsOpen) {
@@ -115,7 +115,7 @@ impl Hub {
         }
     }
 
-    /// A member is gone that may never have heard of the stops after `heard`: what it ended before it may have begun again.
+    /// A member is lost. Stops after `acked` report `NodeDown` for it, since it may have restarted their children.
     pub(crate) fn doubt_stops(&mut self, node: &NodeId, heard: u64) {
         self.requests.restate(|open| {
             let Open::Stop(stop) = open else { return };

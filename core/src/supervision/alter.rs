@@ -1,4 +1,4 @@
-//! What instances are started with, where the user's handlers have a say in it.
+//! Lets the user's handlers alter a spec before its instance starts.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -8,7 +8,7 @@ use crate::hub::{Hub, Step};
 use crate::spec::ChildSpec;
 
 impl Hub {
-    /// Gives out starts, or asks first what to start with.
+    /// Emits the starts, or `Alter` in their place if the user has handlers.
     pub(crate) fn give_out(&mut self, step: &mut Step<'_>, starting: Vec<Effect>) {
         for effect in starting {
             match effect {
@@ -42,8 +42,8 @@ impl Hub {
         }
     }
 
-    /// Whether an instance that waits may be started now as it might have been when it was asked about. Much can have
-    /// happened since: one that may not is given up, and is looked at again like any child that does not run.
+    /// Whether an instance may still start after its wait for handlers, in which the view may have changed. If not,
+    /// gives up its claim, and the child is reconciled again.
     fn may_still_start(&mut self, step: &mut Step<'_>, sequence: u64) -> bool {
         if !self.supervisor.alters.is_asked(sequence) {
             return false;

@@ -1,4 +1,4 @@
-//! Instances that wait to hear what they are to be started with.
+//! Instances that wait for the user's handlers to alter their specs.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -51,7 +51,7 @@ impl Alters {
         self.asked.first_key_value().filter(|(_, asked)| asked.until <= now).map(|(sequence, _)| *sequence)
     }
 
-    /// An instance waits no longer: what was declared.
+    /// Ends an instance's wait, and returns its declared spec.
     pub(crate) fn take(&mut self, sequence: u64) -> Option<Arc<ChildSpec>> {
         self.asked.remove(&sequence).map(|asked| asked.spec)
     }

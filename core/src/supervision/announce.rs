@@ -13,7 +13,7 @@ impl Hub {
     pub(super) fn note_moving(&mut self, step: &mut Step<'_>, key: &Key) {
         let Some(owner) = self.successor(key) else { return };
         if step.moving.is_empty() {
-            // The end of the redistribution may be told in this very step.
+            // Read the change now: the redistribution may end in this step.
             step.moving_at = (step.fx.len(), self.topology_change());
         }
         step.moving.push((owner, key.id.clone()));
@@ -66,7 +66,7 @@ impl Hub {
         self.give_out(step, starting);
     }
 
-    /// Tells of the children that are to end here, and of those that have ended, so that other nodes start them.
+    /// Emits the hooks for the moves of this step, grouped by target node.
     pub(crate) fn announce_moves(&mut self, step: &mut Step<'_>) {
         let (at, event) = step.moving_at;
         for (node, children) in by_node(&mut step.moving).into_iter().rev() {

@@ -99,7 +99,7 @@ impl Hub {
         self.hook(step, HookEvent::ChildStartFailed { id: key.id.clone(), reason: failure.clone() });
         self.plan_restart(step, &key, Some(dot));
         if stood_by {
-            // The child runs, or its state waits: nobody else need know.
+            // The child still runs, or its state is kept, so the start has not failed.
             return;
         }
         let node = self.me.node.clone();
@@ -112,7 +112,7 @@ impl Hub {
         let stood_by = self.migrations.stands_by(sequence);
         let Some(local) = self.supervisor.get(sequence) else { return };
         let (key, stopped, moved) = (local.key.clone(), local.stop.is_some(), local.stop == Some(StopReason::Moved));
-        // A job may be done, or fail, just as its node is told that it belongs elsewhere, or may not go on.
+        // A job may finish or fail by itself just as this node stops it for a move, a lock or a leave.
         let in_time = matches!(local.stop, Some(StopReason::Moved | StopReason::Locked | StopReason::Leaving));
         let dot = self.registry.record(&key).and_then(Record::mine).map(Row::dot);
         let serves_elsewhere = || {
@@ -144,15 +144,14 @@ impl Hub {
             return self.plan_restart(step, &key, dot);
         }
         let Some((_, row)) = self.end_instance(step, sequence) else { return };
-        // One that has yet to serve, or serves no more, is not its child's end.
+        // The exit of a standby or of a frozen copy does not end the child.
         if is_over && !given {
             if row.state == RowState::Running {
                 // Other copies may have yet to come up, and never will.
                 let pid = self.registry.pid(&row);
                 self.resolve(row.dot(), || Outcome::Started(smallvec::smallvec![pid]));
             }
-            // Starts that have lost to this one, and follow it, would come up next: their callers were told that another one was
-            // carried out.
+            // Remove the dormant starts too, or the job would run again for callers that got `Superseded`.
             let starts = self.registry.record(&key).map_or(&[][..], |record| record.starts()).iter();
             let dots: SmallVec<[Dot; 1]> = starts.map(|start| start.dot).skip_while(|dot| *dot != row.dot()).collect();
             self.retract(step, &key, &dots);

@@ -1,4 +1,4 @@
-//! Why children have failed of late: kept for operators who ask, and part of no decision.
+//! Why children have failed recently: kept for operators who ask, and part of no decision.
 
 use alloc::collections::BTreeMap;
 
@@ -15,7 +15,8 @@ const MOST: usize = 1_024;
 pub(crate) struct Failing(BTreeMap<Key, (NodeId, SmolStr)>);
 
 impl Failing {
-    /// A child has failed on a node. Where too many have, another one is forgotten: it is remembered again at its next failure.
+    /// A child has failed on a node. Where too many have, another one is forgotten: it is remembered again at its next
+    /// failure.
     pub(crate) fn note(&mut self, key: &Key, node: &NodeId, reason: SmolStr) {
         if self.0.len() >= MOST && !self.0.contains_key(key) {
             self.0.pop_first();

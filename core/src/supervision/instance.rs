@@ -1,4 +1,4 @@
-//! An instance of this node is started, told to end, and removed; its row is its claim.
+//! An instance of this node is started, asked to stop, and removed; its row is its claim.
 
 use smol_str::SmolStr;
 
@@ -12,8 +12,8 @@ use crate::registry::{Key, ME, Record, Row};
 use crate::supervision::Local;
 
 impl Hub {
-    /// Starts a copy of the winning start, as `act` says, and returns its sequence. Other members learn of it when it is up, or ahead
-    /// of the next mark.
+    /// Starts a copy of the winning start, as `act` says, and returns its sequence. Other members learn of it when it
+    /// is up, or ahead of the next mark.
     pub(crate) fn start_instance(&mut self, step: &mut Step<'_>, key: &Key, act: &Act) -> Option<u64> {
         let record = self.registry.record(key)?;
         let (dot, spec) = record.winner().map(|start| (start.dot, start.spec.clone()))?;
@@ -53,15 +53,15 @@ impl Hub {
         Some(sequence)
     }
 
-    /// The next token, for a child. None while somebody hands out later ones than this node may: then the view has to be
-    /// confirmed once more, and the child waits for that.
+    /// Issues the next token. `None` if this node's ballot or lineage is outdated: the child then waits until the view
+    /// is confirmed again.
     pub(crate) fn take_token(&mut self, key: &Key) -> Option<u64> {
         #[cfg(feature = "sabotage")]
         if self.is_sabotaged(crate::config::Sabotage::RepeatTokens) && self.quorum.token() > 0 {
             return Some(self.quorum.token());
         }
         if self.quorum.needed().is_some() && !self.quorum.is_leased() {
-            // No view has been confirmed yet that would say it: an earlier life may have known of a reset.
+            // No confirmed view has set the lineage yet, and an earlier incarnation may have seen a reset.
             self.quorum.lineage = self.quorum.lineage.max(self.quorum.memory.known().lineage);
         }
         let token = self.next_token();
@@ -88,7 +88,7 @@ impl Hub {
         if !self.quorum.is_leased() {
             return Some(self.quorum.token() + 1);
         }
-        // Tokens begin anew since an operator's reset: others may hand out such ones already.
+        // An operator's reset has begun a new lineage, whose tokens other members may be issuing already.
         let is_old = self.quorum.lineage < self.quorum.memory.known().lineage;
         tokens::next(self.quorum.ballot, self.quorum.token()).filter(|_| !is_old)
     }
@@ -113,10 +113,11 @@ impl Hub {
             StopReason::Moved => self.note_moving(step, key),
             _ => {}
         }
-        // It serves no more, so that nothing of what it has yet to handle comes back to it.
+        // Set first, so that bounced messages are not dispatched to this instance again.
         self.registry.edit_mine(key, |row| row.state = RowState::Stopping);
         self.leave_source(step, key, sequence);
-        // A later home must not take it for the copy that goes on, and end the other one. Stops and plain cold moves have no other.
+        // A later home must not take it for the copy that goes on, and end the other one. Stops and plain cold moves
+        // have no other.
         let is_plain = |way: Way| !way.hot && !way.hands_over;
         if why == StopReason::Stopped || why == StopReason::Moved && is_plain(self.way(key)) {
             self.publish_once(key);

@@ -1,5 +1,5 @@
-//! How much a step looks at, in what grows with the number of children: records of the registry, and instances. Counted in
-//! simulations, which hold it against a bound (S27); elsewhere there is nothing to count with.
+//! How much a step looks at, in what grows with the number of children: records of the registry, and instances. Counted
+//! in simulations, which hold it against a bound (S27); elsewhere there is nothing to count with.
 
 #[cfg(feature = "buggify")]
 use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -16,7 +16,7 @@ impl Looks {
     #[inline]
     pub(crate) fn add(&self, more: usize) {
         #[cfg(feature = "buggify")]
-        // One thread has a node at a time: nothing is lost, and this is much cheaper than to add at once.
+        // Only one thread drives a node at a time, so this loses no count, and is cheaper than `fetch_add`.
         self.count.store(self.count.load(Relaxed) + more, Relaxed);
         #[cfg(not(feature = "buggify"))]
         let _ = more;

@@ -24,7 +24,7 @@ use crate::time::Time;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Local {
     pub(crate) key: Key,
-    /// Set once it was told to end.
+    /// Set once it was asked to stop.
     pub(crate) stop: Option<StopReason>,
     /// It has ended; what is left of it is a state for its successor.
     pub(crate) kept: bool,
@@ -47,12 +47,12 @@ pub(crate) struct Plan {
     pub(crate) intense: bool,
 }
 
-/// What a child's failures have led to.
+/// A child's restart history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Restarts {
     /// The starts whose instances failed.
     of: SmallVec<[Dot; 1]>,
-    /// When each restart of late was planned for.
+    /// When each restart recently was planned for.
     times: VecDeque<Time>,
 }
 
@@ -104,7 +104,7 @@ impl Supervisor {
         self.instances.get(&sequence)
     }
 
-    /// Marks an instance as told to end. False if it was before, or is not there.
+    /// Marks an instance as asked to stop. False if it was before, or is not there.
     pub(crate) fn stop(&mut self, sequence: u64, why: StopReason) -> bool {
         match self.instances.get_mut(&sequence) {
             Some(local) if local.stop.is_none() => {
@@ -226,7 +226,7 @@ impl Supervisor {
         self.held.contains_key(key)
     }
 
-    /// Has a child wait.
+    /// Delays a child's next start or move until at least `until`.
     pub(crate) fn hold(&mut self, key: &Key, until: Time) {
         if self.held.get(key).is_some_and(|before| *before >= until) {
             return;
@@ -237,13 +237,13 @@ impl Supervisor {
         self.due.insert((until, key.clone()));
     }
 
-    /// Forgets what a child's failures have led to.
+    /// Forgets a child's restart history and back-off.
     pub(crate) fn forget(&mut self, key: &Key) {
         self.restarts.remove(key);
         self.release(key);
     }
 
-    /// These starts of a child are removed: if they were all that has failed, the next one begins anew.
+    /// These starts are removed. If no other start of the child has failed, its restart history goes too.
     pub(crate) fn removed(&mut self, key: &Key, dots: &[Dot]) {
         let Some(restarts) = self.restarts.get_mut(key) else { return };
         restarts.of.retain(|dot| !dots.contains(dot));
@@ -284,7 +284,7 @@ impl Supervisor {
         });
     }
 
-    /// Everything that is kept beside the instances themselves.
+    /// How many children are in a back-off.
     pub(crate) fn waiting(&self) -> usize {
         self.held.len()
     }

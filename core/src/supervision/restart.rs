@@ -7,7 +7,8 @@ use crate::message::Act;
 use crate::registry::{Dot, Key, ME, Row};
 
 impl Hub {
-    /// Takes a failed instance out of all tables. Its claim passes to the next one, unless the child belongs elsewhere by now.
+    /// Takes a failed instance out of all tables. Its claim passes to the next one, unless the child belongs elsewhere
+    /// by now.
     pub(super) fn end_failed(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         if !self.may_keep_claim(key) || self.registry.rows_of(ME) > limits::ROWS {
             self.end_instance(step, sequence);
@@ -16,7 +17,8 @@ impl Hub {
         }
     }
 
-    /// Claims a child for an instance that is not started yet. The row replaces the last one, so other members see no gap.
+    /// Claims a child for an instance that is not started yet. The row replaces the last one, so other members see no
+    /// gap.
     fn reserve(&mut self, key: &Key, dot: Dot) {
         let mut row = Row::new(ME, dot, self.supervisor.reserve(key.clone()), self.quorum.lineage, Row::NO_TOKEN);
         row.role = self.config.redundancy.first_role();
@@ -44,8 +46,8 @@ impl Hub {
         others >= self.view.copies() && self.config.migration != Migration::Autonomous
     }
 
-    /// Whether a copy may run that no visible row shows: by a grant that was pending as the view changed, or on a lost member whose
-    /// lease lasts. Neither outlives the next complete view.
+    /// Whether a copy may run that no visible row shows: by a grant that was pending as the view changed, or on a lost
+    /// member whose lease lasts. Neither outlives the next complete view.
     pub(crate) fn may_run_unseen(&self, key: &Key) -> bool {
         let is_hidden = |row: &Row| !self.registry.is_visible(row.host);
         let has_hidden = || self.registry.record(key).is_some_and(|record| record.rows().iter().any(is_hidden));

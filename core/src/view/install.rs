@@ -1,4 +1,4 @@
-//! The view changes, is completed by the others, or is kept from it by one that is silent.
+//! Installs, marks and completes views, and drops members that do not mark in time (V1 to V4).
 
 use alloc::vec::Vec;
 
@@ -14,8 +14,8 @@ use crate::registry::Key;
 use crate::view::{LAST_EPOCH, Marked, Members, Seat};
 
 impl Hub {
-    /// Installs the view anew if its members have changed, or rebalancing was paused or resumed, and tells the others. Nothing
-    /// is started or stopped for it before all have done the same.
+    /// Installs and marks a new view if the members or the pause have changed. Repeats while that locks or unlocks the
+    /// hub.
     pub(crate) fn refresh_view(&mut self, step: &mut Step<'_>) {
         while self.install_view(step) && self.apply_verdict(step) {}
     }
@@ -27,7 +27,7 @@ impl Hub {
         }
     }
 
-    /// Says whether the members or the pause have changed.
+    /// Returns whether the members or the pause have changed.
     fn install_view(&mut self, step: &mut Step<'_>) -> bool {
         let mut members = Members::new();
         let mut new = 0;
@@ -66,11 +66,11 @@ impl Hub {
             self.view.doubt(step.now + self.barrier());
         }
         for peer in self.peers.values_mut() {
-            // From here on it is looked whether more comes.
+            // Sets the baseline for the check of progress in `expire_view`.
             let _ = peer.lists_on();
         }
         if self.config.migration == Migration::Autonomous {
-            // Nobody is waited for.
+            // Autonomous nodes do not wait for the barrier.
             let ranges = self.view.moved_since(&ring, &self.registry.children(self.config.few()));
             self.work.add_ranges(ranges, Job::Reconcile);
         }
@@ -122,7 +122,7 @@ impl Hub {
         self.claim_starting(step);
     }
 
-    /// Whoever is admitted now, and was not listened to, learns from a hello what to say again.
+    /// Sends a hello to newly admitted members whose batches were dropped, so that they repeat them.
     fn hear_admitted(&mut self, step: &mut Step<'_>) {
         let admitted = |peer: &&Peer| peer.missed && self.quorum.has_room_for(&peer.member.node, 0);
         let nodes: Vec<NodeId> = self.peers.values().filter(admitted).map(|peer| peer.member.node.clone()).collect();
@@ -159,8 +159,8 @@ impl Hub {
         }
     }
 
-    /// Instances that are still starting are claims, too: whoever counts on "all rows as of this view" must know. So the view is marked
-    /// when all are told, a slice at a time.
+    /// Publishes the claims of starting instances, a slice at a time, and then marks the view. A mark promises that all
+    /// claims precede it.
     fn claim_starting(&mut self, step: &mut Step<'_>) {
         let Some(from) = self.view.claiming else { return };
         let starting = self.supervisor.starting_after(from).take(self.config.slice());
@@ -174,7 +174,7 @@ impl Hub {
         }
     }
 
-    /// Whether more of them can be told at once.
+    /// Whether more claims can be published now.
     pub(crate) fn has_claims_to_tell(&self) -> bool {
         self.view.claiming.is_some() && !self.outbox.is_full()
     }
@@ -193,7 +193,7 @@ impl Hub {
             let waiting = self.work.take_waiting().into_iter().chain(self.work.take_staying());
             self.work.add_ranges(ranges.into_iter().chain(waiting), Job::Reconcile);
             if self.config.redundancy.is_several() && self.requests.awaits_starts() {
-                // Whoever waits for all copies of a child may have got fewer owners to wait for.
+                // A start that waits for all copies may have fewer owners now.
                 self.work.add_ranges([(0, u64::MAX)], Job::Reconcile);
             }
         }
@@ -232,16 +232,15 @@ impl Hub {
         }
     }
 
-    /// A member has dropped this node, or what it said may have been missed: in between it may have acted in views that
-    /// this node never saw. Until it says anew that it has installed the view, behind all its rows, nothing counts as
-    /// this node's own.
+    /// A member has dropped this node or restarted its stream, and may have acted in views that this node never saw.
+    /// That ends continuity (H4) until the member marks the view again.
     pub(crate) fn doubt_view(&mut self, step: &Step<'_>, member: &NodeId) {
         if self.view.members().contains_key(member) {
             self.view.doubt(step.now + self.barrier());
         }
     }
 
-    /// The members that have not said that they have installed this view.
+    /// The members that have not marked this view.
     pub(crate) fn silent(&self) -> impl Iterator<Item = &NodeId> {
         let installed = |node: &NodeId| self.peers.get(node).is_some_and(|peer| peer.mark_of(&self.view).is_some());
         self.view.members().keys().filter(move |node| **node != self.me.node && !installed(node))

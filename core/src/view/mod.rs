@@ -1,4 +1,4 @@
-//! The view: the members a hub's decisions are made on, who owns what by it, and how far the others are with it.
+//! The view: the members on which a hub decides, the owners and homes among them, and whether it is complete.
 
 mod install;
 
@@ -27,10 +27,10 @@ pub(crate) struct Marked {
     pub(crate) any: u64,
 }
 
-/// No epoch is higher, whatever a member says: nobody can make them wrap around.
+/// The cap on epochs, so that a forged mark cannot make them wrap around.
 pub(crate) const LAST_EPOCH: u64 = u64::MAX / 2;
 
-/// The members of a view: each in one life.
+/// The members of a view: each in one incarnation.
 pub(crate) type Members = BTreeMap<NodeId, Seat>;
 
 /// What a view knows of one member.
@@ -56,7 +56,7 @@ impl Seat {
 /// The children that a change of the members may move.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Children {
-    /// The owners of some are more than a matter of the ring.
+    /// Some have pins or require labels, so the ring alone does not give their owners.
     Exceptions,
     /// So few, by their hashes, that to look at each costs less than to compare two rings.
     Few(Vec<u64>),
@@ -68,21 +68,21 @@ pub(crate) type Owners<'a> = SmallVec<[&'a NodeId; 4]>;
 
 /// The installed view and the right to act on it.
 ///
-/// Homes decide once every member has marked the same view, behind all its claims: the view is then *complete* here. Before that a
-/// node starts only what it has been the home of since the last complete view.
+/// Homes decide once every member has marked the same view, behind all its claims: the view is then *complete* here.
+/// Before that a node starts only what it has been the home of since the last complete view.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct View {
     me: NodeId,
     distribution: Distribution,
     redundancy: Redundancy,
     members: Members,
-    /// Those that can own children, for a distribution of somebody's own; else empty.
+    /// The members that can own children, for a custom distribution; else empty.
     candidates: Vec<Candidate>,
     hash: u64,
     /// The last pause or resume. Each makes another view, and so ends all grants at once.
     pause: Option<Pause>,
-    /// Grows with each view that is installed here. Members that install the same set agree on one, so that what they have said of an
-    /// earlier view of the same set counts for nothing.
+    /// Grows with each installed view. Members agree on one for the same set, so that marks of an earlier view of that
+    /// set never count again.
     epoch: u64,
     /// The members that can own children; their shares only where these decide who owns what.
     ring: Ring,
@@ -93,7 +93,7 @@ pub(crate) struct View {
     since: Vec<Ring>,
     /// Whether a complete view is known and none was left out of `since`.
     continuous: bool,
-    /// What this node owned so far counts for nothing until the view is complete once more.
+    /// Continuity (H4) is lost until the view is complete again.
     doubted: bool,
     /// Children that may run without a visible row until the view is complete.
     left_behind: BTreeSet<Key>,
@@ -175,8 +175,8 @@ impl View {
         self.epoch
     }
 
-    /// Goes over to the epoch under which others have installed the same set, or to one above all that were used, so that the others need
-    /// not follow in their turn. Nobody may have marked the view since it was installed.
+    /// Adopts the epoch that others have marked for the same set, or takes one above all marks (V1). Call it before
+    /// this node marks the view.
     pub(crate) fn meet(&mut self, marked: Marked) {
         let epoch = if marked.this >= self.epoch { marked.this } else { self.epoch.max(marked.any.saturating_add(1)) };
         self.epoch = epoch.min(LAST_EPOCH);
@@ -199,7 +199,7 @@ impl View {
         self.complete = false;
     }
 
-    /// The view has to be completed once more, and until then nothing is this node's by what it owned before.
+    /// Reopens the view, and ends continuity until it is complete again.
     pub(crate) fn doubt(&mut self, deadline: Time) {
         self.complete = false;
         self.doubted = true;
@@ -221,7 +221,7 @@ impl View {
         !self.complete && self.left_behind.contains(key)
     }
 
-    /// What this node owned so far counts for nothing, and every child is looked at anew.
+    /// Ends continuity, and has the next complete view reconcile every child.
     pub(crate) fn forget(&mut self) {
         self.complete = false;
         self.continuous = false;
@@ -257,7 +257,7 @@ impl View {
         for node in &gone {
             self.ring = self.ring.without(node);
         }
-        // Whoever is told who owns what in another way needs no points, which are what a ring costs.
+        // Other distributions need no points, which are the costly part of a ring.
         let by_ring = self.distribution == Distribution::ConsistentHashing;
         #[cfg(feature = "sabotage")]
         let by_ring = by_ring || self.unmapped;
@@ -308,8 +308,8 @@ impl View {
         }
     }
 
-    /// Every member has installed the view. Returns the hash ranges of children whose owners may have changed since the last
-    /// complete one.
+    /// Every member has installed the view. Returns the hash ranges of children whose owners may have changed since the
+    /// last complete one.
     pub(crate) fn completed(&mut self, children: &Children) -> Vec<(u64, u64)> {
         self.complete = true;
         self.doubted = false;
@@ -333,7 +333,7 @@ impl View {
         self.redundancy.copies(ring.nodes().len())
     }
 
-    /// The nodes that a child belongs to, the first owner first: none while nobody can own it.
+    /// The nodes that a child belongs to, the first owner first: none while no member can own it.
     pub(crate) fn owners(&self, subject: &Subject<'_>) -> Owners<'_> {
         #[cfg(feature = "sabotage")]
         if self.in_join_order {
@@ -348,7 +348,7 @@ impl View {
         let Some(assigned) = subject.assigned else { return self.by_distribution(subject, copies) };
         let mut owners = self.among(&assigned.nodes, subject.requires(), copies);
         if owners.len() < copies {
-            // Whatever is not there is made up for by the distribution, where it can.
+            // The distribution fills in for pinned nodes that are missing.
             for node in self.by_distribution(subject, self.members.len()) {
                 if owners.len() < copies && !owners.contains(&node) {
                     owners.push(node);
@@ -358,7 +358,7 @@ impl View {
         owners
     }
 
-    /// The nodes that a child belongs to if nobody has given it to any.
+    /// A child's owners without a pin.
     fn by_distribution(&self, subject: &Subject<'_>, copies: usize) -> Owners<'_> {
         match &self.distribution {
             Distribution::ConsistentHashing => self.on_ring(subject, copies),
@@ -366,7 +366,7 @@ impl View {
                 let nodes = subject.spec.map(|spec| strategy.owners(spec, &self.candidates, copies));
                 self.among(&nodes.unwrap_or_default(), subject.requires(), copies)
             }
-            // Nobody has chosen yet.
+            // These place by pins alone.
             Distribution::Guided | Distribution::CentralizedLoadBalancer(_) => Owners::new(),
         }
     }
@@ -451,7 +451,8 @@ impl View {
         }
     }
 
-    /// H1: the member that decides about a child. On the ring that is its first owner, which so needs no message to start it.
+    /// H1: the member that decides about a child. On the ring that is its first owner, which so needs no message to
+    /// start it.
     pub(crate) fn home(&self, hash: u64) -> Option<&NodeId> {
         let first = match self.distribution {
             // One scoreboard needs one reader.
@@ -485,7 +486,7 @@ impl View {
     }
 }
 
-/// A member as strategies of one's own are told of it.
+/// A member as custom strategies see it.
 pub(crate) fn candidate((node, seat): (&NodeId, &Seat)) -> Candidate {
     let Attributes { weight, labels, .. } = &seat.attributes;
     Candidate { node: node.clone(), weight: *weight, labels: labels.clone() }
@@ -498,8 +499,7 @@ fn hash_of(members: &Members, pause: Option<&Pause>) -> u64 {
         let Seat { boot, attributes, .. } = seat;
         // Writing to a String cannot fail.
         let _ = write!(text, "{}:{node}/{boot}/{}", node.as_str().len(), seat.phase as u8);
-        // The version, too: a view that comes back to what it was is another one, and what members have said of the
-        // former counts no more.
+        // The version too, so that old marks do not count when attributes change and change back.
         let _ = write!(text, "/{}/{}/{}", attributes.version, attributes.weight, attributes.seniority);
         let _ = write!(text, "/{}/{}", u8::from(attributes.cordoned), attributes.term);
         for label in attributes.labels.iter() {

@@ -1,7 +1,7 @@
-//! Fields whose size is checked before room for them is made.
+//! Fields whose size is checked before memory is allocated.
 //!
-//! A claimed length makes no room anywhere: lists and maps grow as elements arrive, and text and bytes are copied out
-//! of the frame, so that a length beyond its end fails first.
+//! A claimed length allocates nothing: lists and maps grow as elements arrive, and text and bytes are copied out of the
+//! frame, so that a length beyond its end fails first.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -65,7 +65,7 @@ impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for List<T, MAX> {
     }
 }
 
-/// Bytes without room for more: one is kept for each child.
+/// Bytes without spare capacity, since each child keeps one such value.
 pub(crate) mod boxed {
     use super::{Box, Deserializer, Serializer};
 
@@ -99,13 +99,12 @@ pub(crate) mod payload {
     }
 }
 
-/// As many bytes as there are, in a record that this node has written itself: of what its own callers and children said,
-/// the limits are checked where it is handled.
+/// Unbounded bytes, for this node's own flight records. The core checks the limits when it handles the input.
 pub(crate) fn any<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
     from.deserialize_bytes(Raw::<{ usize::MAX }>)
 }
 
-/// The same, or words.
+/// Unbounded bytes, or an error text.
 pub(crate) fn any_or_words<'de, D: Deserializer<'de>>(from: D) -> Result<Result<Bytes, SmolStr>, D::Error> {
     #[derive(serde::Deserialize)]
     struct Any(#[serde(deserialize_with = "any")] Bytes);

@@ -104,7 +104,7 @@ pub(super) fn encode_body<T: serde::Serialize>(value: &T, room: usize, out: &mut
 
 /// The value that is the whole of `bytes`.
 pub(super) fn decode_body<'de, T: serde::Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, DecodeError> {
-    // Borrowing: text and bytes are looked at in place, so that a claimed length makes no room.
+    // Borrow text and bytes, so that a claimed length allocates nothing.
     match bincode::serde::borrow_decode_from_slice(bytes, format()) {
         Ok((value, consumed)) if consumed == bytes.len() => Ok(value),
         Ok((_, consumed)) => Err(DecodeError::Trailing(bytes.len() - consumed)),

@@ -27,7 +27,7 @@ pub enum FrameError {
 }
 
 /// Finds frames in a stream, however it is cut into pieces. Holds what has arrived and no more: the claimed length of a
-/// frame makes no room.
+/// frame allocates nothing.
 #[derive(Debug)]
 pub struct FrameReader {
     buffer: BytesMut,

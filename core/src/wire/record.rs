@@ -25,7 +25,7 @@ pub const VERSION: u16 = 3;
 pub struct Beginning {
     /// Its configuration.
     pub config: NodeConfig,
-    /// The life.
+    /// The incarnation.
     pub boot: Boot,
     /// The seed of its random decisions.
     pub seed: u64,

@@ -1,5 +1,5 @@
-//! The numbered stream of changes from one member to another within a hub: in order, without gaps, resumed where a
-//! link broke off, begun anew (an *epoch*) where it cannot be.
+//! The numbered stream of changes from one member to another within a hub: in order, without gaps, resumed where a link
+//! broke off, begun again (an *epoch*) where it cannot be.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
@@ -16,21 +16,20 @@ pub(crate) const RETRANSMIT: Duration = Duration::from_millis(500);
 /// Doublings of that wait.
 const DOUBLINGS: u32 = 3;
 
-/// What such a retransmission repeats at the most: links lose nothing while they last, so the peer is more likely to
-/// be slow than to lack something. (A link that was lost and is back is another matter: then all is repeated.)
+/// The most batches in one retransmission. An open link loses nothing, so the peer is probably just slow. After a
+/// reconnect all batches are repeated.
 const PROBES: usize = 4;
 
-/// How long others may take to pass a batch on before the peer is told directly.
+/// How long gossip may take before the origin sends a batch directly.
 const PASSED_ON: Duration = Duration::from_millis(100);
 
 /// Batches that are kept while something before them is missing.
 const HELD: usize = 16;
 
-/// What is repeated on each acknowledgement that answers a repetition: then the peer did lack something, and has dropped
-/// what came behind it.
+/// How many batches follow an acknowledged retransmission: the peer had a gap, and has dropped those behind it.
 const BURST: usize = 16;
 
-/// Acknowledgements that wait for what was said before them; the last of them stands for all that come after it.
+/// The most pending acknowledgements. Beyond it, a new one replaces the last.
 const HEARD: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -50,20 +49,19 @@ pub(crate) struct Outbound {
     next: u64,
     unacked: VecDeque<Sent>,
     bytes: usize,
-    /// How much of that there may be, give or take a half.
+    /// In bytes: new work waits at half of it, and the epoch is given up at twice as much.
     window: usize,
     acked_op: u64,
-    /// Operations that the peer holds, and how far its own stream was when it said so, oldest first: what it made of them
-    /// has come once that much has.
+    /// Acknowledged operations, oldest first, each with the position of the peer's own stream. One counts once this
+    /// node has applied that stream so far, so it never overtakes the claims that came of it.
     heard: VecDeque<(u64, (u32, u64))>,
-    /// What open requests wait to have acknowledged, as far as there was no room yet to say it again: it goes ahead of the
-    /// opening listing.
+    /// Changes of open requests that wait for room in the window. They precede the listing.
     opening: VecDeque<(Arc<Batch>, usize)>,
-    /// Which request, and which of its children, goes on with that; `None` once all of it is in there.
+    /// The request and the child at which `opening` is refilled; `None` when all are queued.
     restating: Option<(u64, usize)>,
     /// The sequence of this node's instances up to which the opening listing has come; `None` once it is complete.
     listed: Option<u64>,
-    /// Since when the peer is far behind, without a pause.
+    /// Since when more than half of the window is unacknowledged.
     full_since: Option<Time>,
     /// Too much was unacknowledged: nothing more is sent in this epoch.
     lagging: bool,
@@ -99,8 +97,7 @@ impl Outbound {
         self.epoch
     }
 
-    /// The operation up to which the peer has everything that was said in this epoch, and what it made of that is known
-    /// here.
+    /// The operation up to which the peer has applied all changes, and this node has received the consequences.
     pub(crate) fn acked_op(&self) -> u64 {
         self.acked_op
     }
@@ -114,7 +111,7 @@ impl Outbound {
         self.full_since
     }
 
-    /// Whether the peer has all that it was told.
+    /// Whether the listing is complete, and the peer has acknowledged every batch.
     pub(crate) fn has_caught_up(&self) -> bool {
         !self.lagging && self.unacked.is_empty() && self.is_listed()
     }
@@ -124,7 +121,7 @@ impl Outbound {
         if self.lagging || self.is_full() { None } else { self.listed }
     }
 
-    /// What is to be said before all else, as room for it comes, and from where more of it is to be gathered then.
+    /// Queues batches of the opening, and records where to gather the next ones.
     pub(crate) fn open_with(
         &mut self,
         batches: impl IntoIterator<Item = (Arc<Batch>, usize)>,
@@ -134,19 +131,19 @@ impl Outbound {
         self.restating = restating;
     }
 
-    /// From where that is, if there is room for more of it.
+    /// Where to gather more of the opening, if the window has room.
     pub(crate) fn restating_from(&self) -> Option<(u64, usize)> {
         self.restating.filter(|_| self.opening.is_empty() && self.listing_from().is_some())
     }
 
-    /// The next part of that, if there is room for it, and whether it is the last.
+    /// The opening's next batch, if the window has room, and whether it is the last.
     pub(crate) fn next_opening(&mut self) -> Option<(Arc<Batch>, usize, bool)> {
         self.listing_from()?;
         let (batch, bytes) = self.opening.pop_front()?;
         Some((batch, bytes, !self.is_opening()))
     }
 
-    /// Whether some of it has yet to be said.
+    /// Whether a part of the opening is unsent.
     pub(crate) fn is_opening(&self) -> bool {
         !self.opening.is_empty() || self.restating.is_some()
     }
@@ -187,7 +184,7 @@ impl Outbound {
         if self.unacked.is_empty() {
             self.progress = now;
         }
-        // What is said meanwhile does not show that the peer has the rest of the opening.
+        // An acknowledgement of this batch does not show that the peer has the rest of the opening.
         let op = if self.is_opening() { 0 } else { op };
         let number = self.next;
         self.next += 1;
@@ -199,19 +196,19 @@ impl Outbound {
         Some(number)
     }
 
-    /// How far this stream is: its epoch, and the number of the next batch. Where some was dropped, only the next epoch tells all.
+    /// The epoch, and the number of the next batch. After an overflow it is the beginning of the next epoch.
     pub(crate) fn position(&self) -> (u32, u64) {
         if self.lagging { (self.epoch + 1, 0) } else { (self.epoch, self.next) }
     }
 
-    /// How far the stream is once so many batches more are told. A new one begins with a listing, which has all that they would say.
+    /// The position after `batches` more batches. After an overflow the next epoch's listing covers them.
     pub(crate) fn position_after(&self, batches: u64) -> (u32, u64) {
         let (epoch, next) = self.position();
         (epoch, if self.lagging { next } else { next + batches })
     }
 
-    /// The peer has applied all up to and with `number`, and said so when its own stream was at `told`. Says whether that
-    /// was news.
+    /// The peer has applied all batches through `number`, with its own stream at `position`. Returns whether that is
+    /// new.
     pub(crate) fn ack(&mut self, epoch: u32, number: u64, told: (u32, u64), now: Time) -> bool {
         if epoch != self.epoch || number >= self.next {
             return false;
@@ -233,7 +230,7 @@ impl Outbound {
         true
     }
 
-    /// More of the peer's own stream may have come. Says whether more of what it has acknowledged counts by that.
+    /// Counts the pending acknowledgements that `inbound` has caught up with. Returns whether `acked_op` grew.
     pub(crate) fn heard(&mut self, inbound: &Inbound) -> bool {
         let before = self.acked_op;
         while let Some((op, _)) = self.heard.front().filter(|(_, told)| inbound.is_past(*told)) {
@@ -243,7 +240,7 @@ impl Outbound {
         self.acked_op > before
     }
 
-    /// Goes on where the peer says it is: true if what it lacks is still there.
+    /// Resumes at the peer's position. False if the batches that it lacks are gone.
     pub(crate) fn resume(&mut self, epoch: u32, expected: u64, told: (u32, u64), now: Time) -> bool {
         if epoch != self.epoch || expected > self.next || self.lagging {
             return false;
@@ -264,7 +261,7 @@ impl Outbound {
         self.unacked.front().is_some_and(|sent| !sent.told)
     }
 
-    /// The oldest of what was not acknowledged: nothing was for a while.
+    /// The oldest unacknowledged batches, for a retransmission after a timeout.
     pub(crate) fn retry(&mut self, now: Time) -> Vec<(u64, Arc<Batch>)> {
         self.progress = now;
         let most = if self.next_is_untold() { BURST } else { PROBES };
@@ -274,7 +271,7 @@ impl Outbound {
         repeated
     }
 
-    /// What to send again because the peer has acknowledged a repetition up to and with `number`.
+    /// What to send again because the peer has acknowledged a repetition up to and including `number`.
     pub(crate) fn go_on(&mut self, number: u64) -> Vec<(u64, Arc<Batch>)> {
         let Some((repeated, end)) = self.repeated else { return Vec::new() };
         if number < repeated {
@@ -299,7 +296,7 @@ impl Outbound {
         self.lagging || (self.tries > DOUBLINGS && self.is_full())
     }
 
-    /// When to send again, or to begin anew.
+    /// When to send again, or to begin again.
     pub(crate) fn deadline(&self) -> Option<Time> {
         let wait = if self.next_is_untold() { PASSED_ON } else { RETRANSMIT * (1 << self.tries.min(DOUBLINGS)) };
         (self.lagging || !self.unacked.is_empty()).then(|| self.progress + wait)
@@ -333,7 +330,7 @@ pub(crate) enum Arrival {
     Old,
 }
 
-/// Listings that were cut off and of which rows are kept: a peer begins anew once or twice as its link is renewed.
+/// Listings that were cut off and of which rows are kept: a peer begins again once or twice as its link is renewed.
 const CUT_OFF: usize = 8;
 
 /// The receiving end.
@@ -345,9 +342,9 @@ pub(crate) struct Inbound {
     pub(crate) rows: Option<HostIx>,
     /// The rows of a listing under way.
     pub(crate) staged: Option<HostIx>,
-    /// The rows of listings that the next stream has cut off: the last that is known of them, as of those in `rows`.
+    /// The rows of listings that a new epoch has interrupted. Like `rows`, they stay until a listing completes.
     cut_off: Vec<HostIx>,
-    /// The view that the peer said it has installed, in this epoch.
+    /// The peer's last mark in this epoch.
     pub(crate) installed: Option<Mark>,
     asked: Option<Time>,
     /// What to add to a batch's place among the peer's changes for its place in this stream, once that is known.
@@ -374,8 +371,8 @@ impl Inbound {
         }
     }
 
-    /// A new epoch begins: its listing goes to `staged`. Says which rows go, if there are too many listings that were cut off:
-    /// where `is_empty`, there are none.
+    /// Begins an epoch, whose listing goes to `staged`. Returns the interrupted listings to retire: the empty ones, and
+    /// the oldest if there are too many.
     pub(crate) fn begin(&mut self, epoch: u32, staged: HostIx, is_empty: impl Fn(HostIx) -> bool) -> Vec<HostIx> {
         self.epoch = Some(epoch);
         self.expected = 0;
@@ -433,8 +430,7 @@ impl Inbound {
         Some((self.expected, batch))
     }
 
-    /// Whether a batch of the present stream is older than what is shown: a rumor can come ahead of the stream that takes the
-    /// place of the one it belonged to, which then goes through the same changes once more.
+    /// Whether a batch is older than the visible rows: a new stream may repeat changes that rumors have brought.
     pub(crate) fn is_behind(&self, batch: &Batch) -> bool {
         batch.log < self.shown
     }
@@ -471,7 +467,7 @@ impl Inbound {
         self.staged.is_none() && self.rows.is_some()
     }
 
-    /// Whether all that the peer had said when its stream was at `told` has come.
+    /// Whether the peer's stream is applied up to `wanted`, with no listing under way.
     fn is_past(&self, told: (u32, u64)) -> bool {
         let position = self.position().unwrap_or_default();
         self.staged.is_none() && position >= told

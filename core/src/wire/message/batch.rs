@@ -23,7 +23,8 @@ pub enum Snapshot {
     Last,
 }
 
-/// Changes, in the order in which they are to be applied: starts, stops, rows, rows that are gone, failures, marks, grants.
+/// Changes, in the order in which they are to be applied: starts, stops, rows, rows that are gone, failures, marks,
+/// grants.
 ///
 /// It gains fields with the protocol: end a literal with `..Batch::default()`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -49,20 +50,20 @@ pub struct Batch {
     pub failures: Vec<WireFailure>,
     /// Whether the rows are part of the stream's listing.
     pub snapshot: Snapshot,
-    /// How far the sender is with the hub, where that has changed.
+    /// The sender's phase, if it has changed.
     pub phase: Option<Phase>,
     /// "With this, you have all my rows as of this view, which I have installed."
     pub installed: Option<Mark>,
     /// Starts, of this batch or before, that were given to nodes. Applied behind the starts and before the stops.
     #[serde(with = "bounded::list")]
     pub assigns: Vec<WireAssign>,
-    /// What the sender says of itself, where that has changed.
+    /// The sender's attributes, if they have changed.
     pub attributes: Option<Attributes>,
-    /// Under gossip, its place among the sender's changes, from 1, without gaps, the same for all members; in a listing, the
-    /// place up to which changes came before it. Else 0.
+    /// Under gossip, its place among the sender's changes, from 1, without gaps, the same for all members; in a
+    /// listing, the place up to which changes came before it. Else 0.
     pub log: u64,
-    /// In a listing's last part, the highest token that the sender knows of: the copy that had it may be gone, and in no row.
-    /// Else 0.
+    /// In a listing's last part, the highest token that the sender knows of: the copy that had it may be gone, and in
+    /// no row. Else 0.
     pub token: u64,
     /// The sequences of those of `rows` whose children ended by themselves and run again.
     #[serde(with = "bounded::list")]
@@ -76,7 +77,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// How many changes of children it tells of.
+    /// How many changes of children it carries.
     #[must_use]
     pub fn changes(&self) -> usize {
         let declared = self.starts.len() + self.assigns.len() + self.stops.len() + self.failures.len();
@@ -84,8 +85,8 @@ impl Batch {
     }
 }
 
-/// The end of an encoded batch. Its first two variants have the bytes of an `Option<Pause>`, with which batches end in flight records
-/// from before grants.
+/// The end of an encoded batch. Its first two variants have the bytes of an `Option<Pause>`, with which batches end in
+/// flight records from before grants.
 #[derive(Serialize, Deserialize)]
 enum Tail<'a> {
     Empty,

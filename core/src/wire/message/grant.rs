@@ -45,7 +45,7 @@ pub struct Stamp {
     pub sequence: u64,
     /// What the instance is doing.
     pub state: RowState,
-    /// The part it plays.
+    /// Its role.
     pub role: Role,
 }
 

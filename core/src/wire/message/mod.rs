@@ -1,4 +1,4 @@
-//! Everything nodes say to each other. No type here is recursive, and every list is bounded while it is decoded.
+//! All messages between nodes. No type here is recursive, and every list is bounded while it is decoded.
 
 mod batch;
 mod grant;
@@ -23,7 +23,7 @@ pub use grant::{Act, Stamp, WireGrant};
 pub use quorum::{Known, Mark, Standing, WireLoss, WireMemory};
 pub use seen::{WireContext, WireLife, WireSeen};
 
-/// What one node says to another.
+/// A message from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Message {
     /// Nothing, so that the link is not idle.
@@ -39,7 +39,7 @@ pub enum Message {
     Hub {
         /// Which hub.
         hub: HubId,
-        /// What.
+        /// The message.
         body: HubMessage,
     },
     /// Please pass this on: the sender has no link to `to`.
@@ -48,16 +48,16 @@ pub enum Message {
         to: Member,
         /// For which hub there.
         hub: HubId,
-        /// What.
+        /// The message.
         body: HubMessage,
     },
     /// Passed on for a member that has no link to the receiver.
     Relayed {
-        /// Who said it.
+        /// The original sender.
         origin: Member,
         /// For which hub.
         hub: HubId,
-        /// What.
+        /// The message.
         body: HubMessage,
     },
     /// "I have no link to that member either."
@@ -68,8 +68,8 @@ pub enum Message {
 }
 
 impl Message {
-    /// Whether a receiver may handle it ahead of what came before it: nodes watch each other by these messages, and one that is behind with
-    /// its work is not dead. A goodbye keeps its place, since nothing is heeded after it.
+    /// Whether a receiver may handle it ahead of its backlog, so that a busy node does not look dead. A goodbye keeps
+    /// its place, since all messages after it are dropped.
     #[must_use]
     pub fn is_urgent(&self) -> bool {
         match self {
@@ -80,10 +80,10 @@ impl Message {
     }
 }
 
-/// What a member says of itself: what others count on when they decide what belongs to it.
+/// A member's attributes, which all members use for placement.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Attributes {
-    /// How often they have changed in this life; of two the one with the higher number holds.
+    /// How often they have changed in this incarnation; of two the one with the higher number holds.
     pub version: u64,
     /// Its share relative to the others': 1 is normal, 0 owns nothing by consistent hashing.
     pub weight: u32,
@@ -91,12 +91,12 @@ pub struct Attributes {
     pub labels: Labels,
     /// Whether it is to be given nothing new.
     pub cordoned: bool,
-    /// How often it has been locked in this life: whoever was is another member afterwards.
+    /// How often it has locked in this incarnation. Each lock so forces a new view.
     pub term: u32,
     /// Whether it gives its children away and is to be given none.
     pub draining: bool,
-    /// One more than the highest that it knew of when it began to take part, or 0 before: of two members the one with
-    /// the lower number has been here for longer. No clock has a say in it.
+    /// One more than the highest that it knew when it became ready, or 0 before. Lower is more senior; no clock is
+    /// involved.
     pub seniority: u64,
 }
 
@@ -106,7 +106,7 @@ impl Default for Attributes {
     }
 }
 
-/// How far a member is with a hub.
+/// A member's phase in a hub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Phase {
     /// It has yet to learn what is declared; it owns nothing.
@@ -117,10 +117,10 @@ pub enum Phase {
     Leaving,
 }
 
-/// What one member says to another about a hub they share.
+/// A message between two members of a hub.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum HubMessage {
-    /// The first thing said, and said again on every change of phase.
+    /// Opens or resumes the streams between two members.
     Hello(Hello),
     /// One message of the sender's numbered stream of changes.
     Batch {
@@ -131,14 +131,14 @@ pub enum HubMessage {
         /// The changes.
         batch: Arc<Batch>,
     },
-    /// All of the stream up to and with `number` was applied.
+    /// All of the stream up to and including `number` was applied.
     BatchAck {
         /// Which stream.
         epoch: u32,
         /// How far.
         number: u64,
-        /// How far the sender's own stream to the receiver was by then, which may come later than this: its epoch, and
-        /// the number of its next batch. Nothing where there is none.
+        /// The epoch and next batch number of the sender's own stream to the receiver, or zeros without one. The
+        /// acknowledgement counts once the receiver has applied that stream so far.
         told: (u32, u64),
     },
     /// "I cannot follow your stream: begin a new one, above `epoch`."
@@ -149,23 +149,23 @@ pub enum HubMessage {
     /// "What is declared, in brief?" The receiver answers with [`HubMessage::Digests`], or with
     /// [`HubMessage::Same`] when `root` is its own.
     Pull {
-        /// The asker's mark.
+        /// The asker's round.
         round: u32,
         /// The digest over all that the asker has declared.
         root: u64,
-        /// One number over the lives of all names that the asker knows of.
+        /// A digest of the incarnations of all names that the asker knows of.
         lives: u64,
     },
     /// "The same as you have." With what the answerer has seen.
     Same {
-        /// The asker's mark.
+        /// The asker's round.
         round: u32,
         /// The answerer's causal context.
         context: WireContext,
     },
     /// What is declared, in brief.
     Digests {
-        /// The asker's mark.
+        /// The asker's round.
         round: u32,
         /// The answerer's causal context at this moment.
         context: WireContext,
@@ -175,7 +175,7 @@ pub enum HubMessage {
     },
     /// "What is declared there, in full, as far as I have not seen it?"
     PullRange {
-        /// The asker's mark.
+        /// The asker's round.
         round: u32,
         /// The first hash of the range.
         from: u64,
@@ -186,7 +186,7 @@ pub enum HubMessage {
     },
     /// All that is declared from `from` to `to`, which may lie before the end that was asked for.
     Listing {
-        /// The asker's mark.
+        /// The asker's round.
         round: u32,
         /// The first hash of the range.
         from: u64,
@@ -229,19 +229,19 @@ pub enum HubMessage {
         #[serde(deserialize_with = "bounded::reply")]
         reply: Result<Bytes, CallError>,
     },
-    /// One batch of `origin`'s stream, as it reaches members that are told by others.
+    /// One batch of `origin`'s stream, forwarded by gossip.
     Rumor {
         /// Whose changes. Only its own rows are in them.
         origin: Member,
-        /// The view that `told` is by.
+        /// The hash of the view that `told` refers to.
         view: u64,
-        /// One bit a member of that view, by name: it was told, or is being told.
+        /// One bit for each member of that view, by name: whether the rumor was sent to it.
         #[serde(deserialize_with = "bounded::bytes")]
         told: Bytes,
         /// The changes, with their place among the origin's.
         batch: Arc<Batch>,
     },
-    /// "May I serve?" Said to every member of the view in numbered rounds, under a quorum that has leases.
+    /// Asks for a lease. Sent to every member of the view, in numbered rounds.
     LeaseAsk {
         /// The asker's number for the round, in ascending order.
         round: u64,
@@ -258,12 +258,12 @@ pub enum HubMessage {
         granted: bool,
         /// The epoch of the view that the answerer is at and has marked; zero if it has not.
         mark: u64,
-        /// What the answerer counts for.
+        /// Whether the answerer counts towards a quorum.
         standing: Standing,
         /// What the answerer knows.
         known: Known,
     },
-    /// "Nothing runs at my end that rounds up to this one let me serve, nor will it."
+    /// Releases the leases and promised places of all rounds up to `round`.
     LeaseRelease {
         /// The sender's last round.
         round: u64,
@@ -272,7 +272,7 @@ pub enum HubMessage {
     Memory(WireMemory),
     /// How busy the sender is.
     Load(LoadSample),
-    /// The sender takes no part in the hub any more, in this life.
+    /// The sender takes no part in the hub any more, in this incarnation.
     Bye,
     /// A step in the move of a child's state from one instance to another.
     Handover {
@@ -282,18 +282,18 @@ pub enum HubMessage {
         source: u64,
         /// The sequence of the instance that it is for, at its node.
         to: u64,
-        /// The mark under which the state was taken.
+        /// The number of the attempt, which tells its messages from those of earlier ones.
         attempt: u32,
         /// Which step.
         step: HandoverStep,
     },
-    /// An operator has reset the size at the sender, and vouches for whoever lives now: what earlier lives have granted or handed
-    /// out is not to be waited for. Said once, to the lives that are there, so that it is no word to those that come later.
+    /// An operator has reset the cluster's size at the sender: receivers may recover without reading from a quorum. It
+    /// is sent once, so that it does not apply to later incarnations.
     Reset(WireMemory),
 }
 
 impl HubMessage {
-    /// Whether its sender takes part no more by it, or not for long.
+    /// Whether it announces that its sender leaves, or has left.
     pub(crate) fn is_farewell(&self) -> bool {
         match self {
             HubMessage::Bye => true,
@@ -339,7 +339,7 @@ pub enum HandoverStep {
     Abort,
 }
 
-/// What a member says first about a hub.
+/// A member's first message about a hub.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Hello {
     /// The digest of its configuration of the hub.
@@ -347,23 +347,23 @@ pub struct Hello {
     /// That configuration, so that a mismatch can be named.
     #[serde(with = "bounded::list")]
     pub fields: Vec<(SmolStr, SmolStr)>,
-    /// How far it is.
+    /// Its phase.
     pub phase: Phase,
-    /// The boot that its life began with: the one in its pids and starts. (Its member's boot may have been raised.)
+    /// The boot that its incarnation began with: the one in its pids and starts. (Its member's boot may have been
+    /// raised.)
     pub minted: Boot,
     /// What it has of the receiver's stream: the epoch, and the number it expects next.
     pub position: Option<(u32, u64)>,
-    /// How far the sender's stream to the receiver was by then: its epoch, and the number of its next batch. Nothing where
-    /// there is none.
+    /// How far the sender's stream to the receiver was by then: its epoch, and the number of its next batch. Nothing
+    /// where there is none.
     pub told: (u32, u64),
     /// Whether it wants a hello back.
     pub answer: bool,
-    /// What it says of itself.
+    /// Its attributes.
     pub attributes: Attributes,
-    /// What it remembers for the sake of the quorum.
+    /// What it remembers for the quorum.
     pub memory: WireMemory,
-    /// What it knows of the receiver's name, where that says that the receiver's life is over: the receiver is not
-    /// listened to.
+    /// Set if the receiver is superseded or forgotten, and so ignored: the sender's record of the receiver's name.
     pub known: Option<WireLife>,
 }
 
@@ -421,7 +421,7 @@ impl Assignment {
     }
 }
 
-/// An assignment of a start that was told before.
+/// An assignment, with the start that it belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WireAssign {
     /// Of which child.
@@ -447,7 +447,8 @@ pub struct WireStop {
 pub enum StateUse {
     /// The instance is the successor of that copy: it goes on from there.
     Handover,
-    /// That copy lost to the instance when two parts of the cluster met: it may take into its own state what it can use.
+    /// That copy lost to the instance when two parts of the cluster met: it may take into its own state what it can
+    /// use.
     Merge {
         /// The token of the copy that lost. A state is merged at most once for each.
         token: Token,
@@ -457,11 +458,11 @@ pub enum StateUse {
 /// What one instance of the sender is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum RowState {
-    /// It is not up yet. Told only when somebody must know that the sender has a claim.
+    /// It is not up yet. Broadcast only when other members must know of the claim.
     Starting,
     /// It serves.
     Running,
-    /// It was told to end.
+    /// It was asked to stop.
     Stopping,
     /// It is up and handles nothing: it waits for the state of the copy that it succeeds.
     Standby,
@@ -482,7 +483,7 @@ pub struct WireRow {
     pub lineage: u32,
     /// Its token's counter; 0 while the instance waits for the end of a back-off.
     pub token: u64,
-    /// The part it plays.
+    /// Its role.
     pub role: Role,
     /// What it is doing.
     pub state: RowState,

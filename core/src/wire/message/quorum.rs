@@ -1,4 +1,4 @@
-//! What members tell each other for the sake of a quorum.
+//! The parts of messages that quorums need.
 
 use alloc::vec::Vec;
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::id::NodeId;
 use crate::wire::bounded;
 
-/// A member's word that it has installed a view and told all its rows as of it.
+/// A member's statement that it has installed a view, and that all its claims precede this in its stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Mark {
     /// The view's hash.
@@ -18,19 +18,19 @@ pub struct Mark {
     pub ballot: u64,
 }
 
-/// What a member counts for in a quorum.
+/// Whether a member counts towards a quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Standing {
-    /// One.
+    /// It counts.
     Counted,
-    /// Nothing: what an earlier life of it granted may still last.
+    /// It does not: leases that an earlier incarnation granted may still last.
     Waiting,
-    /// Nothing before it was told what it has forgotten; whatever an earlier life of it granted is over.
+    /// Those leases have expired, but it does not count until it has recovered its memory.
     Waited,
 }
 
-/// What a member knows of the cluster for the sake of its quorum. Of two the larger holds, field by field; `size` only
-/// within one epoch.
+/// What a member knows of the cluster for its quorum. Of two the larger holds, field by field; `size` only within one
+/// epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Known {
     /// How often an operator has reset the cluster's size.
@@ -46,13 +46,13 @@ pub struct Known {
 /// A member that was lost.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WireLoss {
-    /// Who.
+    /// Its name.
     pub node: NodeId,
     /// How long ago, in microseconds.
     pub ago: u64,
 }
 
-/// What a member remembers of the cluster for the sake of its quorum.
+/// What a member remembers of the cluster for its quorum.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WireMemory {
     /// In brief.
@@ -60,7 +60,7 @@ pub struct WireMemory {
     /// The names that were members in that epoch.
     #[serde(with = "bounded::list")]
     pub names: Vec<NodeId>,
-    /// The members that were lost of late, where that counts.
+    /// The members that were lost recently, where that counts.
     #[serde(with = "bounded::list")]
     pub losses: Vec<WireLoss>,
 }

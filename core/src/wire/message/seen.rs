@@ -1,4 +1,4 @@
-//! What members tell each other of what they have seen, and of whom they know.
+//! Causal contexts and incarnations, as messages carry them.
 
 use alloc::vec::Vec;
 
@@ -7,12 +7,13 @@ use serde::{Deserialize, Serialize};
 use crate::id::{Boot, Member};
 use crate::wire::bounded;
 
-/// What a member has seen of the starts of one life of a node.
+/// What a member has seen of the starts of one incarnation of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WireSeen {
     /// Whose starts.
     pub origin: Member,
-    /// All up to and with this one. The highest number there is stands for all starts of this life and of all before it.
+    /// All up to and including this one. The highest number there is stands for all starts of this incarnation and of
+    /// all before it.
     pub upto: u64,
     /// And these, beyond a gap, in ascending order.
     #[serde(with = "bounded::list")]
@@ -22,12 +23,12 @@ pub struct WireSeen {
 /// A causal context: which starts a member has seen, whatever became of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WireContext {
-    /// One entry a life of a node, or one for all lives of a name up to one.
+    /// One entry for each incarnation of a node, or one for all incarnations of a name up to one.
     #[serde(with = "bounded::list")]
     pub seen: Vec<WireSeen>,
-    /// One number over the lives of all names that the member knows of.
+    /// A digest of the incarnations of all names that the member knows of.
     pub lives: u64,
-    /// These lives, in an answer to one who knows of others.
+    /// These incarnations, in an answer to a member whose digest differs.
     #[serde(with = "bounded::list")]
     pub names: Vec<WireLife>,
 }
@@ -35,10 +36,10 @@ pub struct WireContext {
 /// What a member knows of a name that takes part in the hub.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WireLife {
-    /// Its newest life.
+    /// Its newest incarnation.
     pub member: Member,
-    /// The boot in the starts that this life mints.
+    /// The boot in the starts that this incarnation mints.
     pub mints: Boot,
-    /// An operator has said that this life is over for good.
+    /// An operator has declared that this incarnation will never return.
     pub forgotten: bool,
 }
