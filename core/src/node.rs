@@ -101,7 +101,7 @@ impl Node {
             Input::Link(LinkEvent::Failed { reason: DialFailure::Rejected, node: Some(node), .. })
                 if node == self.member().node =>
             {
-                self.hubs.values_mut().for_each(|hub| hub.look_on(self.now));
+                self.hubs.values_mut().for_each(|hub| hub.extend_search(self.now));
             }
             Input::Link(event) => {
                 self.with_membership(effects, |membership, now, facts| membership.link(now, event, facts))
@@ -139,7 +139,7 @@ impl Node {
     }
 
     fn message(&mut self, from: Member, message: Message, effects: &mut Effects) {
-        self.membership.heard(self.now, &from);
+        self.membership.frame_received(self.now, &from);
         match message {
             Message::Keepalive => {}
             Message::Swim(bytes) => {
@@ -160,7 +160,7 @@ impl Node {
             {
                 if !self.membership.is_up(&origin) {
                     self.with_membership(effects, |membership, now, facts| {
-                        membership.gainsay(now, &from, &origin, facts);
+                        membership.relayed_from_down(now, &from, &origin, facts);
                     });
                 }
                 self.hub_message(hub, HubInput::Relayed { origin, body }, effects);

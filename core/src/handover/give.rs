@@ -70,13 +70,13 @@ impl Hub {
         let is_older = |row: &Row| {
             self.target(row) == to && serving.is_some_and(|mine| row.lineage == mine.lineage && row.token <= mine.token)
         };
-        if !self.migrations.is_burned(sequence, &to) && !record.theirs(&self.registry).any(is_older) {
+        if !self.migrations.is_abandoned(sequence, &to) && !record.theirs(&self.registry).any(is_older) {
             return Some(to);
         }
         if !self.supervisor.is_held(key) {
             self.supervisor.hold(key, step.now + RETRY);
             let attempt = self.migrations.next_attempt();
-            self.say(step, key, sequence, attempt, &to, HandoverStep::Abort);
+            self.send_step(step, key, sequence, attempt, &to, HandoverStep::Abort);
         }
         None
     }
@@ -230,7 +230,7 @@ impl Hub {
             None if !self.view.has(member) && self.quorum.is_leased() && !self.view.is_complete() => Fate::Pending,
             None if !self.view.has(member) => Fate::Gone,
             // Its node's rows as of this view are not here yet.
-            None if !self.tells_of_view(&member.node) => Fate::Pending,
+            None if !self.has_marked_view(&member.node) => Fate::Pending,
             None if sending.served == Some(false) => Fate::Gone,
             None if sending.committed && record.theirs(&self.registry).any(after) => Fate::Served,
             None => Fate::Gone,
@@ -252,7 +252,7 @@ impl Hub {
     /// A member has removed an instance's row. Its stream is ordered, so it has shown whether that one served.
     pub(crate) fn receiver_gone(&mut self, key: &Key, from: &Member, row: &Row) {
         let mine = self.registry.record(key).and_then(Record::mine).map(|row| row.sequence);
-        mine.into_iter().for_each(|sequence| self.migrations.burned_down(sequence, &(from.clone(), row.sequence)));
+        mine.into_iter().for_each(|sequence| self.migrations.forget_abandoned(sequence, &(from.clone(), row.sequence)));
         let Some(source) = mine.and_then(|sequence| self.migrations.source_mut(sequence)) else { return };
         source.tried = true;
         let its = |sending: &&mut Sending| sending.to.1 == row.sequence && sending.to.0 == *from;
@@ -262,7 +262,7 @@ impl Hub {
     }
 
     /// Whether all rows of a member as of the installed view are here.
-    fn tells_of_view(&self, node: &NodeId) -> bool {
+    fn has_marked_view(&self, node: &NodeId) -> bool {
         self.peers.get(node).is_some_and(|peer| peer.mark_of(&self.view).is_some())
     }
 
@@ -285,7 +285,7 @@ impl Hub {
         }
         let long = self.migrations.source(sequence).is_some_and(|source| source.since + RETRY <= step.now);
         // After a long freeze the back-off grows, so that the copy is not frozen most of the time.
-        let wait = if long { self.migrations.stood_still(sequence) } else { RETRY };
+        let wait = if long { self.migrations.count_long_freeze(sequence) } else { RETRY };
         self.supervisor.hold(key, step.now + wait);
         #[cfg(feature = "sabotage")]
         if self.is_sabotaged(crate::config::Sabotage::StayFrozen) {
@@ -306,13 +306,13 @@ impl Hub {
         if !self.renew_token(key) {
             return;
         }
-        self.migrations.burn(sequence, lost);
+        self.migrations.abandon(sequence, lost);
         self.supervisor.hold(key, step.now + RETRY);
         self.thaw(step, key, sequence, true);
     }
 
     /// Lets a frozen copy serve again, and delivers its buffered messages.
-    fn thaw(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, anew: bool) {
+    fn thaw(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, renewed: bool) {
         self.abort_sending(step, sequence);
         let Some(mut source) = self.migrations.end_source(sequence) else { return };
         let Some(row) = self.registry.edit_mine(key, |row| row.succeeded = false).cloned() else { return };
@@ -321,7 +321,7 @@ impl Hub {
         for message in source.take_buffer(true) {
             self.hand(step, &key.id, sequence, message);
         }
-        if anew {
+        if renewed {
             self.outbox.row(&self.registry, &key.id, &row);
             self.changed(step, &key.id);
             self.retry_waiting(step, key);
@@ -348,14 +348,14 @@ impl Hub {
         let sending = source.sending.take();
         if let Some(sending) = sending.filter(|sending| !sending.committed) {
             let (key, attempt) = (source.key.clone(), source.attempt);
-            self.say(step, &key, sequence, attempt, &sending.to, HandoverStep::Abort);
+            self.send_step(step, &key, sequence, attempt, &sending.to, HandoverStep::Abort);
             #[cfg(feature = "sabotage")]
             if self.is_sabotaged(crate::config::Sabotage::ReuseStandby) {
                 return;
             }
             if sending.why == StateUse::Handover {
                 // `Abort` may be lost: `standby` repeats it for as long as grants name that instance.
-                self.migrations.burn(sequence, sending.to);
+                self.migrations.abandon(sequence, sending.to);
             }
         }
     }
@@ -381,7 +381,7 @@ impl Hub {
     }
 
     /// Handles the exit of a frozen copy, whose successor still continues from the snapshot. False if not frozen.
-    pub(crate) fn gives_what_is_left(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) -> bool {
+    pub(crate) fn frozen_copy_exited(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) -> bool {
         let Some(source) = self.migrations.source_mut(sequence) else { return false };
         if source.stage != Stage::Frozen {
             return false;
@@ -441,9 +441,9 @@ impl Hub {
         let Some(key) = self.migrations.source(sequence).map(|source| source.key.clone()) else { return };
         let kept_for = self.way(&key).kept_for;
         // A merge is a new attempt, so that a late rejection of the handover does not count as its answer.
-        let anew = (why != StateUse::Handover).then(|| self.migrations.next_attempt());
+        let renewed = (why != StateUse::Handover).then(|| self.migrations.next_attempt());
         let Some(source) = self.migrations.source_mut(sequence) else { return };
-        source.attempt = anew.unwrap_or(source.attempt);
+        source.attempt = renewed.unwrap_or(source.attempt);
         let rows = self.registry.record(&source.key).map_or(&[][..], Record::rows);
         let its = |row: &&Row| row.sequence == to.1 && self.registry.host(row.host).member == to.0;
         let token = rows.iter().find(its).map_or((0, 0), |row| (row.lineage, row.token));
@@ -473,11 +473,11 @@ impl Hub {
             return;
         }
         for part in parts {
-            self.say(step, &key, sequence, attempt, &to, part);
+            self.send_step(step, &key, sequence, attempt, &to, part);
         }
     }
 
-    pub(crate) fn say(
+    pub(crate) fn send_step(
         &self,
         step: &mut Step<'_>,
         key: &Key,
@@ -491,12 +491,12 @@ impl Hub {
     }
 
     /// Handles the receiver's answer: `Ok` is an `Ack`, `Err` the result in a `Taken`.
-    pub(crate) fn receiver_said(
+    pub(crate) fn receive_answer(
         &mut self,
         step: &mut Step<'_>,
         from: &Member,
         mark: (u64, u64, u32),
-        said: Result<(u64, u64), Result<(), SmolStr>>,
+        answer: Result<(u64, u64), Result<(), SmolStr>>,
     ) {
         let (sequence, to, attempt) = mark;
         let Some(key) = self.migrations.source(sequence).map(|source| source.key.clone()) else { return };
@@ -506,7 +506,7 @@ impl Hub {
         if source.attempt != attempt || !source.sending.as_ref().is_some_and(asked) {
             return;
         }
-        match said {
+        match answer {
             Ok((upto, granted)) => {
                 source.acknowledged(step.now, upto, granted);
                 if granted == 0 && source.stage == Stage::Kept {
@@ -533,7 +533,7 @@ impl Hub {
                     source.until = retention;
                 }
                 let attempt = source.attempt;
-                self.say(step, &key, sequence, attempt, &to, HandoverStep::Commit);
+                self.send_step(step, &key, sequence, attempt, &to, HandoverStep::Commit);
             }
             Ok(()) => {
                 step.delivered.push((to.0.node, key.id.clone()));

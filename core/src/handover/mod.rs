@@ -54,12 +54,12 @@ const OFFERS: usize = 64;
 pub(crate) type Target = (Member, u64);
 
 /// Identifies a state by its instance and its checksum: the instance may have resumed and changed it since.
-type Whose = (Target, u64);
+type StateId = (Target, u64);
 
 /// A state that a copy here was given, and whether it has taken it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Given {
-    pub(crate) whose: Whose,
+    pub(crate) whose: StateId,
     pub(crate) result: Result<(), SmolStr>,
     /// True for a merge. False for a handover, whose source may have resumed since.
     pub(crate) merged: bool,
@@ -101,9 +101,9 @@ pub(crate) struct Migrations {
     /// A decaying maximum of recent snapshot sizes.
     usual: Option<usize>,
     /// For each local copy, the standbys that it has aborted or presumed dead. They get no second state.
-    burned: BTreeMap<u64, BTreeSet<Target>>,
+    abandoned: BTreeMap<u64, BTreeSet<Target>>,
     /// For each local copy, how many moves failed after a long freeze.
-    in_vain: BTreeMap<u64, u32>,
+    long_freezes: BTreeMap<u64, u32>,
     /// Whose states a copy here was given, and whether it has taken them.
     taken: BTreeMap<u64, Vec<Given>>,
     /// States that were offered to a copy here while it merged that of another, the last at the end.
@@ -127,7 +127,7 @@ impl Migrations {
 
     pub(crate) fn deadline(&self) -> Option<Time> {
         let left = self.left.values().copied().filter(|_| self.has_waiting_for(Room::Leave));
-        let standing = self.takers.values().filter_map(|taker| taker.patience);
+        let standing = self.takers.values().filter_map(|taker| taker.counts_until);
         let waits = self.has_waiting_for(Room::StandBy) || self.has_waiting_for(Room::Inherit);
         let standing = standing.filter(|_| waits);
         let coming = self.coming.values().copied().filter(|_| self.has_waiting_for(Room::Start));
@@ -202,39 +202,39 @@ impl Migrations {
     pub(crate) fn forget(&mut self, sequence: u64) {
         self.end_taker(sequence);
         self.came(sequence);
-        self.burned.remove(&sequence);
-        self.in_vain.remove(&sequence);
+        self.abandoned.remove(&sequence);
+        self.long_freezes.remove(&sequence);
         self.taken.remove(&sequence);
         self.offers.remove(&sequence);
     }
 
     /// Rules out a standby as this copy's successor: it may hold an outdated state.
-    pub(crate) fn burn(&mut self, sequence: u64, target: Target) {
-        self.burned.entry(sequence).or_default().insert(target);
+    pub(crate) fn abandon(&mut self, sequence: u64, target: Target) {
+        self.abandoned.entry(sequence).or_default().insert(target);
     }
 
     /// Forgets an abandoned standby, whose row is gone.
-    pub(crate) fn burned_down(&mut self, sequence: u64, target: &Target) {
-        if let Some(burned) = self.burned.get_mut(&sequence) {
-            burned.remove(target);
+    pub(crate) fn forget_abandoned(&mut self, sequence: u64, target: &Target) {
+        if let Some(abandoned) = self.abandoned.get_mut(&sequence) {
+            abandoned.remove(target);
         }
     }
 
     /// Counts a move that failed after a long freeze. Returns the back-off, which doubles up to 32 s.
-    pub(crate) fn stood_still(&mut self, sequence: u64) -> Duration {
-        let times = self.in_vain.entry(sequence).or_default();
+    pub(crate) fn count_long_freeze(&mut self, sequence: u64) -> Duration {
+        let times = self.long_freezes.entry(sequence).or_default();
         let wait = RETRY * (1 << *times);
         *times = (*times + 1).min(5);
         wait
     }
 
     /// Whether a move of this copy has failed after a long freeze.
-    pub(crate) fn has_stood_still(&self, sequence: u64) -> bool {
-        self.in_vain.contains_key(&sequence)
+    pub(crate) fn had_long_freeze(&self, sequence: u64) -> bool {
+        self.long_freezes.contains_key(&sequence)
     }
 
-    pub(crate) fn is_burned(&self, sequence: u64, target: &Target) -> bool {
-        self.burned.get(&sequence).is_some_and(|burned| burned.contains(target))
+    pub(crate) fn is_abandoned(&self, sequence: u64, target: &Target) -> bool {
+        self.abandoned.get(&sequence).is_some_and(|abandoned| abandoned.contains(target))
     }
 
     /// A copy of this node was given the state of another, and has taken it or not.
@@ -247,7 +247,7 @@ impl Migrations {
     }
 
     /// The result, if the copy was given that state before.
-    pub(crate) fn has_taken(&self, sequence: u64, of: &Whose) -> Option<&Result<(), SmolStr>> {
+    pub(crate) fn has_taken(&self, sequence: u64, of: &StateId) -> Option<&Result<(), SmolStr>> {
         let taken = self.taken.get(&sequence)?;
         taken.iter().find(|given| given.whose == *of).map(|given| &given.result)
     }
@@ -314,12 +314,12 @@ impl Migrations {
     /// A copy that `yields` waits only for sources that are freezing or ending. The other moves may themselves be
     /// waiting for it, which would be a deadlock. For the same reason its kept state counts against no budget.
     pub(crate) fn may_take_one(&self, most: usize, yields: bool) -> bool {
-        let Tally { len, asked, held } = self.sources.tally(yields);
+        let Tally { len, asked, bytes_held } = self.sources.tally(yields);
         let blind = match self.usual {
             Some(usual) => (ROOM / usual.max(1)).max(1),
             None => BLIND,
         };
-        len == 0 || asked < blind && held < ROOM && len < most
+        len == 0 || asked < blind && bytes_held < ROOM && len < most
     }
 
     /// Whether one more copy may be ended so that another can start elsewhere.
@@ -364,7 +364,7 @@ impl Migrations {
         }
         self.left.retain(|_, until| *until > now);
         self.coming.retain(|_, until| *until > now);
-        self.takers.values_mut().for_each(|taker| taker.patience = taker.patience.filter(|until| *until > now));
+        self.takers.values_mut().for_each(|taker| taker.counts_until = taker.counts_until.filter(|until| *until > now));
     }
 
     /// A copy has given a state of this size.

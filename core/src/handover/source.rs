@@ -92,7 +92,7 @@ impl Source {
     }
 
     /// Bytes of state that are held.
-    pub(crate) fn held(&self) -> usize {
+    pub(crate) fn bytes_held(&self) -> usize {
         self.state.as_ref().map_or(0, Bytes::len)
     }
 
@@ -170,7 +170,7 @@ impl Source {
 
     /// The receiver has all up to `upto`, and room up to `granted`.
     pub(crate) fn acknowledged(&mut self, now: Time, upto: u64, granted: u64) {
-        let len = self.held();
+        let len = self.bytes_held();
         let Some(sending) = &mut self.sending else { return };
         let upto = usize::try_from(upto).unwrap_or(usize::MAX).min(len);
         // The last `Ack` does not postpone the retransmission: `Taken` may be lost already.

@@ -26,20 +26,20 @@ pub(super) struct Tally {
     /// How many have yet to give their states.
     pub(super) asked: usize,
     /// Bytes of the states of the rest.
-    pub(super) held: usize,
+    pub(super) bytes_held: usize,
 }
 
 impl Tally {
     fn add(&mut self, source: &Source) {
         self.len += 1;
         self.asked += usize::from(source.stage == Stage::Freezing);
-        self.held += source.held();
+        self.bytes_held += source.bytes_held();
     }
 
     fn subtract(&mut self, source: &Source) {
         self.len -= 1;
         self.asked -= usize::from(source.stage == Stage::Freezing);
-        self.held -= source.held();
+        self.bytes_held -= source.bytes_held();
     }
 }
 
@@ -123,7 +123,11 @@ impl Sources {
             tally.add(source);
         }
         let moves = if ending { Tally::default() } else { moves };
-        Tally { len: ends.len + moves.len, asked: ends.asked + moves.asked, held: ends.held + moves.held }
+        Tally {
+            len: ends.len + moves.len,
+            asked: ends.asked + moves.asked,
+            bytes_held: ends.bytes_held + moves.bytes_held,
+        }
     }
 }
 

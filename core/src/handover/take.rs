@@ -28,7 +28,7 @@ impl Mark<'_> {
 
 impl Hub {
     #[expect(clippy::too_many_arguments, reason = "the fields of one message")]
-    pub(crate) fn handover_said(
+    pub(crate) fn receive_handover(
         &mut self,
         step: &mut Step<'_>,
         from: &Member,
@@ -36,15 +36,15 @@ impl Hub {
         source: u64,
         to: u64,
         attempt: u32,
-        said: HandoverStep,
+        received: HandoverStep,
     ) {
         let mark = Mark { from, source, to, attempt };
         let key = Key::new(id);
-        match said {
+        match received {
             HandoverStep::Ack { upto, granted } => {
-                self.receiver_said(step, from, (source, to, attempt), Ok((upto, granted)));
+                self.receive_answer(step, from, (source, to, attempt), Ok((upto, granted)));
             }
-            HandoverStep::Taken(result) => self.receiver_said(step, from, (source, to, attempt), Err(result)),
+            HandoverStep::Taken(result) => self.receive_answer(step, from, (source, to, attempt), Err(result)),
             // All other steps address an instance of this node.
             _ if self.supervisor.get(to).is_none_or(|local| local.key != key) => {}
             HandoverStep::Offer { len, checksum, why } => {
@@ -65,8 +65,8 @@ impl Hub {
                     taker.transfer = None;
                 }
             }
-            HandoverStep::Abort if self.migrations.stands_by(to) => self.give_standby_up(step, &key, to),
-            HandoverStep::Abort => self.merge_is_off(step, &key, mark),
+            HandoverStep::Abort if self.migrations.stands_by(to) => self.abort_standby(step, &key, to),
+            HandoverStep::Abort => self.abort_merge(step, &key, mark),
         }
     }
 
@@ -107,11 +107,11 @@ impl Hub {
             () if len > limits::STATE => Some("the state is larger than 64 MiB"),
             () => None,
         };
-        if let Some(words) = refused {
+        if let Some(reason) = refused {
             if standby && busy && self.is_outdone(key, mark) {
-                self.give_standby_up(step, key, mark.to);
+                self.abort_standby(step, key, mark.to);
             }
-            return self.answer_transfer(step, key, mark, HandoverStep::Taken(Err(SmolStr::new_static(words))));
+            return self.answer_transfer(step, key, mark, HandoverStep::Taken(Err(SmolStr::new_static(reason))));
         }
         // This offer replaces an unfinished transfer.
         if let Some(taker) = self.migrations.taker_mut(mark.to) {
@@ -212,12 +212,12 @@ impl Hub {
         } else if result.is_ok() {
             step.look_at(&key);
         } else {
-            self.give_standby_up(step, &key, sequence);
+            self.abort_standby(step, &key, sequence);
         }
     }
 
     /// A member has removed an instance's row: stops waiting for the rest of that instance's state.
-    pub(crate) fn giver_gone(&mut self, step: &mut Step<'_>, key: &Key, from: &Member, row: &Row) {
+    pub(crate) fn source_gone(&mut self, step: &mut Step<'_>, key: &Key, from: &Member, row: &Row) {
         let Some(to) = self.registry.record(key).and_then(Record::mine).map(|row| row.sequence) else { return };
         let its = |transfer: &Transfer| {
             transfer.stage == TransferStage::Receiving && transfer.from.0 == *from && transfer.from.1 == row.sequence
@@ -230,7 +230,7 @@ impl Hub {
     }
 
     /// The source has aborted a merge.
-    fn merge_is_off(&mut self, step: &mut Step<'_>, key: &Key, mark: Mark<'_>) {
+    fn abort_merge(&mut self, step: &mut Step<'_>, key: &Key, mark: Mark<'_>) {
         self.migrations.withdraw(mark.to, &mark.target());
         let receiving = |transfer: &mut Transfer| transfer.stage == TransferStage::Receiving;
         if self.transfer(mark).is_some_and(receiving) {
@@ -254,7 +254,7 @@ impl Hub {
     }
 
     /// A copy that stands by cannot serve any more: another one is started after a while.
-    fn give_standby_up(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+    fn abort_standby(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         #[cfg(feature = "sabotage")]
         if self.is_sabotaged(crate::config::Sabotage::KeepStandby) {
             return;
@@ -348,7 +348,7 @@ impl Hub {
             return;
         }
         if self.serves_elsewhere(key) {
-            self.give_standby_up(step, key, sequence);
+            self.abort_standby(step, key, sequence);
         } else {
             self.serve(step, key, sequence);
         }

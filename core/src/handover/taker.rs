@@ -113,14 +113,14 @@ pub(crate) struct Taker {
     pub(crate) view: u64,
     pub(crate) transfer: Option<Transfer>,
     /// Until when it counts against the budget without an offer: its predecessor may never give a snapshot.
-    pub(crate) patience: Option<Time>,
+    pub(crate) counts_until: Option<Time>,
     /// A state that this node had kept. It stays until this copy serves, in case the copy fails.
     pub(crate) inherited: Option<Source>,
 }
 
 impl Taker {
     pub(crate) fn new(key: Key, stands_by: bool, view: u64) -> Self {
-        Self { key, stands_by, inherits: false, view, transfer: None, patience: None, inherited: None }
+        Self { key, stands_by, inherits: false, view, transfer: None, counts_until: None, inherited: None }
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
@@ -135,7 +135,7 @@ impl Taker {
 
     /// Whether it counts against the budget.
     pub(crate) fn is_under_way(&self) -> bool {
-        self.transfer.is_some() || self.patience.is_some()
+        self.transfer.is_some() || self.counts_until.is_some()
     }
 
     /// Bytes that are here, on their way, or with the copy that is about to take them.

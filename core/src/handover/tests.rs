@@ -57,7 +57,7 @@ fn said(steps: &[HandoverStep]) -> Vec<(&'static str, usize, usize)> {
 fn a_state_goes_as_far_as_it_was_granted_and_again_from_where_it_had_come() {
     let len = 2 * CHUNK + 10;
     let mut source = giving(len);
-    assert_eq!(source.held(), len);
+    assert_eq!(source.bytes_held(), len);
     assert_eq!(said(&source.next_parts(at(1))), [("offer", 0, len)]);
     assert_eq!(said(&source.next_parts(at(2))), [], "nothing was granted");
     assert_eq!(source.deadline(), Some(at(501)));
@@ -91,7 +91,7 @@ fn an_offer_that_was_lost_is_made_again() {
     assert_eq!(source.deadline(), Some(at(600)));
     assert_eq!(source.state().map(|state| state.len()), Some(3));
     source.drop_state();
-    assert_eq!((source.held(), said(&source.next_parts(at(501)))), (0, vec![]));
+    assert_eq!((source.bytes_held(), said(&source.next_parts(at(501)))), (0, vec![]));
 }
 
 #[test]
@@ -206,7 +206,7 @@ fn what_copies_make_up_together_is_what_each_of_them_is() {
             let ends = |source: &Source| matches!(source.stage, Stage::Freezing | Stage::Ending);
             let counted = || all.values().filter(|source| ends(source) || !(ending || source.yields));
             let asked = counted().filter(|source| source.stage == Stage::Freezing).count();
-            let tally = Tally { len: counted().count(), asked, held: counted().map(Source::held).sum() };
+            let tally = Tally { len: counted().count(), asked, bytes_held: counted().map(Source::bytes_held).sum() };
             assert_eq!(moves.sources.tally(ending), tally);
         }
         assert_eq!(moves.deadline(), all.values().filter_map(Source::deadline).min());
@@ -238,9 +238,9 @@ fn thousands_of_states_are_offered_again_ever_more_seldom() {
 
 #[test]
 fn no_state_is_taken_while_those_that_are_held_fill_the_room() {
-    for (held, may) in [(ROOM - 1, true), (ROOM, false)] {
+    for (bytes_held, may) in [(ROOM - 1, true), (ROOM, false)] {
         let mut moves = Migrations::default();
-        moves.add_source(1, giving(held));
+        moves.add_source(1, giving(bytes_held));
         assert_eq!((moves.may_take_one(2, false), moves.may_take_one(1, false)), (may, false));
     }
     let mut moves = Migrations::default();
@@ -256,7 +256,7 @@ fn no_state_is_taken_while_those_that_are_held_fill_the_room() {
 fn a_copy_that_nobody_offers_a_state_holds_up_others_for_so_long() {
     let mut moves = Migrations::default();
     let mut taker = Taker::new(key("a"), true, 1);
-    taker.patience = Some(at(10));
+    taker.counts_until = Some(at(10));
     moves.add_taker(1, taker);
     assert!(moves.may_stand_by(2, false) && !moves.may_stand_by(1, false));
     assert_eq!(moves.deadline(), None, "nobody waits for it");
@@ -363,24 +363,29 @@ fn what_a_copy_took_and_whom_it_never_tells_again_is_remembered_until_it_ends() 
     moves.took(1, given(101, Ok(()), false));
     let merged = |of| moves.has_merged(1, &target(of));
     assert_eq!([TAKEN as u64, 100, 101, 102].map(merged), [true, false, false, false]);
-    moves.burn(1, target(5));
-    assert!(moves.is_burned(1, &target(5)) && !moves.is_burned(1, &target(6)) && !moves.is_burned(2, &target(5)));
-    moves.burn(1, target(6));
-    moves.burned_down(1, &target(6));
-    assert!(moves.is_burned(1, &target(5)) && !moves.is_burned(1, &target(6)), "one that is gone need not be told");
+    moves.abandon(1, target(5));
+    assert!(
+        moves.is_abandoned(1, &target(5)) && !moves.is_abandoned(1, &target(6)) && !moves.is_abandoned(2, &target(5))
+    );
+    moves.abandon(1, target(6));
+    moves.forget_abandoned(1, &target(6));
+    assert!(
+        moves.is_abandoned(1, &target(5)) && !moves.is_abandoned(1, &target(6)),
+        "one that is gone need not be told"
+    );
     moves.forget(1);
-    assert!(moves.has_taken(1, &(target(1), 7)).is_none() && !moves.is_burned(1, &target(5)));
+    assert!(moves.has_taken(1, &(target(1), 7)).is_none() && !moves.is_abandoned(1, &target(5)));
 }
 
 #[test]
 fn a_copy_that_stood_still_in_vain_is_spared_ever_longer_until_it_ends() {
     let mut moves = Migrations::default();
-    assert!(!moves.has_stood_still(1));
-    assert_eq!([1, 2, 4, 8, 16, 32, 32].map(Duration::from_secs), [(); 7].map(|()| moves.stood_still(1)));
-    assert!(moves.has_stood_still(1) && !moves.has_stood_still(2));
+    assert!(!moves.had_long_freeze(1));
+    assert_eq!([1, 2, 4, 8, 16, 32, 32].map(Duration::from_secs), [(); 7].map(|()| moves.count_long_freeze(1)));
+    assert!(moves.had_long_freeze(1) && !moves.had_long_freeze(2));
     moves.forget(1);
-    assert!(!moves.has_stood_still(1));
-    assert_eq!(moves.stood_still(1), RETRY);
+    assert!(!moves.had_long_freeze(1));
+    assert_eq!(moves.count_long_freeze(1), RETRY);
 }
 
 #[test]

@@ -62,7 +62,7 @@ impl Hub {
 
     /// Applies batches of a member's former incarnation, and replays its last rows late. Returns whether the message is
     /// consumed.
-    pub(crate) fn takes_old_words(&mut self, step: &mut Step<'_>, from: &Member, body: &HubMessage) -> bool {
+    pub(crate) fn applies_old_batches(&mut self, step: &mut Step<'_>, from: &Member, body: &HubMessage) -> bool {
         let HubMessage::Batch { batch, .. } = body else { return false };
         let Some(peer) = self.peers.get(&from.node).filter(|_| self.is_sabotaged(Sabotage::AcceptOldBoot)) else {
             return false;
@@ -116,7 +116,7 @@ impl Hub {
     pub(crate) fn talk_too_much(&mut self, step: &mut Step<'_>) {
         if self.is_sabotaged(Sabotage::Chatter) {
             let memory = HubMessage::Memory(self.wire_memory(step.now));
-            (0..32).for_each(|_| self.tell_all(step, &memory));
+            (0..32).for_each(|_| self.send_to_all(step, &memory));
         }
         if self.is_sabotaged(Sabotage::LookAround) {
             self.peers.keys().for_each(|_| self.registry.iter().for_each(drop));

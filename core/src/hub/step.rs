@@ -141,7 +141,7 @@ impl Hub {
         self.join(step);
         self.leave_in_time(step);
         // Before new work: the other members wait for this node's mark, and drop it if that takes too long.
-        self.go_on_claiming(step);
+        self.continue_claiming(step);
         self.request_slice(step);
         self.work_slice(step);
         self.reconcile_named(step);
@@ -151,7 +151,7 @@ impl Hub {
         self.reconcile_queued(step);
         self.release_lease(step);
         self.answer_requests(step);
-        self.go_on_moving(step, only_ticks);
+        self.advance_moves(step, only_ticks);
         // A roll-back removes starts, and its answer may wait for no more than their claims to go.
         while !step.named.is_empty() {
             self.reconcile_named(step);
@@ -163,7 +163,7 @@ impl Hub {
             self.flush(step);
         }
         // After the flush: without peers no acknowledgement would cause another step.
-        self.say_goodbye();
+        self.send_goodbye();
         self.begin_pull(step);
         self.migrations.count();
     }
@@ -177,19 +177,19 @@ impl Hub {
         let waiting = !self.work.is_empty() || self.has_requests_to_look_at() || self.has_moves_to_begin();
         (self.replication.owes_acks() && self.outbox.is_empty())
             || self.quorum.is_locking()
-            || self.has_claims_to_tell()
+            || self.has_claims_to_publish()
             || self.placement.moves.on_the_way.has_more_to_look_at()
             || (waiting && !self.is_congested())
     }
 
     /// Whether changes or listings wait to be sent.
-    pub(crate) fn has_something_to_tell(&self) -> bool {
+    pub(crate) fn has_changes_to_send(&self) -> bool {
         !self.outbox.is_empty() || self.has_rows_to_list()
     }
 
     pub(crate) fn message(&mut self, step: &mut Step<'_>, from: Member, body: HubMessage, delivery: Delivery) {
         #[cfg(feature = "sabotage")]
-        if self.takes_old_words(step, &from, &body) {
+        if self.applies_old_batches(step, &from, &body) {
             return;
         }
         #[cfg(feature = "sabotage")]
@@ -200,8 +200,8 @@ impl Hub {
         if self.peers.get(&from.node).is_none_or(|peer| peer.member != from) {
             return;
         }
-        if self.part.lives().is_past(&from) {
-            return self.turn_away(step, &from, &body);
+        if self.part.incarnations().is_past(&from) {
+            return self.reject_past(step, &from, &body);
         }
         match body {
             HubMessage::Hello(hello) => self.hello(step, &from.node, hello, delivery),
@@ -244,10 +244,10 @@ impl Hub {
             }
             HubMessage::LeaseRelease { round } => self.lease_released(step, &from, round),
             HubMessage::Memory(memory) => self.remember(step, &from.node, &memory),
-            HubMessage::Reset(memory) => self.reset_told(step, &from.node, &memory),
-            HubMessage::Load(sample) => self.load_told(step, &from.node, &sample),
-            HubMessage::Handover { id, source, to, attempt, step: said } => {
-                self.handover_said(step, &from, &id, source, to, attempt, said);
+            HubMessage::Reset(memory) => self.receive_reset(step, &from.node, &memory),
+            HubMessage::Load(sample) => self.record_load(step, &from.node, &sample),
+            HubMessage::Handover { id, source, to, attempt, step: handover } => {
+                self.receive_handover(step, &from, &id, source, to, attempt, handover);
             }
         }
     }

@@ -3,7 +3,7 @@
 use crate::hub::work::Job;
 use crate::hub::{Hub, Step};
 use crate::id::{Member, NodeId};
-use crate::members::lives::Life;
+use crate::members::incarnations::Incarnation;
 use crate::members::peer::Peer;
 use crate::message::{HubMessage, Phase};
 use crate::registry::HostIx;
@@ -16,7 +16,7 @@ impl Hub {
         if member.node == self.me.node {
             return;
         }
-        if self.part.is_aside {
+        if self.part.has_withdrawn {
             return self.send(step, &member, HubMessage::Bye);
         }
         match self.peers.get(&member.node) {
@@ -41,7 +41,7 @@ impl Hub {
             inbound.staged = None;
             peer.inb = inbound;
         }
-        self.say_hello(step, &node, true);
+        self.send_hello(step, &node, true);
         self.refresh_view(step);
     }
 
@@ -58,7 +58,7 @@ impl Hub {
             peer.phase = Some(Phase::Leaving);
         }
         // This incarnation no longer needs the place that it was promised.
-        self.quorum.memory.takes_back(member, u64::MAX);
+        self.quorum.memory.return_place(member, u64::MAX);
         self.member_down(step, member);
     }
 
@@ -72,7 +72,7 @@ impl Hub {
         if self.is_sabotaged(crate::config::Sabotage::RetractInsteadOfFilter) {
             self.defects.retracted.insert(member.clone(), peer.inb.clone());
         }
-        self.doubt_stops(&member.node, peer.heard_op());
+        self.doubt_stops(&member.node, peer.acked_op());
         self.forget_rows(&peer.inb, member);
         #[cfg(feature = "sabotage")]
         self.count_broken_off(&member.node);
@@ -120,7 +120,7 @@ impl Hub {
             if is_accepted {
                 self.expire_stream(step, &node);
             } else {
-                self.say_hello(step, &node, true);
+                self.send_hello(step, &node, true);
             }
         }
     }
@@ -138,21 +138,21 @@ impl Hub {
                 self.send_first(step, member, HubMessage::Memory(self.wire_memory(step.now)));
             }
         } else {
-            self.say_hello(step, &member.node, true);
+            self.send_hello(step, &member.node, true);
         }
     }
 
     /// Pauses the stream to a member whose link drops messages.
     pub(crate) fn congested(&mut self, member: &Member) {
         if let Some(peer) = self.peers.get_mut(&member.node).filter(|peer| peer.member == *member) {
-            peer.held = true;
+            peer.congested = true;
         }
     }
 
     /// Resumes the stream to a member after congestion.
     pub(crate) fn drained(&mut self, step: &mut Step<'_>, member: &Member) {
-        let held = self.peers.get(&member.node).is_some_and(|peer| peer.member == *member && peer.held);
-        if held {
+        let congested = self.peers.get(&member.node).is_some_and(|peer| peer.member == *member && peer.congested);
+        if congested {
             self.release(&member.node);
             self.retry(step, &member.node);
         }
@@ -160,14 +160,14 @@ impl Hub {
 
     fn release(&mut self, node: &NodeId) {
         if let Some(peer) = self.peers.get_mut(node) {
-            peer.held = false;
+            peer.congested = false;
         }
     }
 
     /// This node's boot was raised. Its existing pids and dots keep the old one.
     pub(crate) fn raised(&mut self, step: &mut Step<'_>, me: Member) {
         self.registry.rename_me(me.clone());
-        self.part.lives.meet(&me.node, Life { boot: me.boot, mints: self.part.mints, forgotten: false });
+        self.part.incarnations.meet(&me.node, Incarnation { boot: me.boot, mints: self.part.mints, forgotten: false });
         self.me = me;
         self.part.forgotten_by.clear();
         self.refresh_view(step);

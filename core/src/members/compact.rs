@@ -8,10 +8,10 @@ use crate::hook::HookEvent;
 use crate::hub::{Hub, Step};
 use crate::id::{Boot, Member, NodeId};
 use crate::members::SEARCH;
-use crate::members::lives::Life;
+use crate::members::incarnations::Incarnation;
 use crate::members::peer::Peer;
 use crate::message::{HubMessage, WireContext, WireLife};
-use crate::registry::{ALL, Dot, print_of_seen};
+use crate::registry::{ALL, Dot, digest_of_seen};
 use crate::requests::Open;
 use crate::steering::SteerError;
 
@@ -21,8 +21,8 @@ const MANY: usize = 20_000;
 impl Hub {
     /// Merges another member's list of incarnations. The list cannot retire a member that is up here, which is for
     /// membership to decide, nor change the boot that an accepted third member mints with.
-    pub(crate) fn lives_told(&mut self, from: &NodeId, told: &[WireLife]) {
-        for WireLife { member: Member { node, boot }, mints, forgotten } in told {
+    pub(crate) fn merge_incarnations(&mut self, from: &NodeId, received: &[WireLife]) {
+        for WireLife { member: Member { node, boot }, mints, forgotten } in received {
             if *node == self.me.node || (*boot).max(*mints) > Boot::MAX {
                 continue;
             }
@@ -33,7 +33,7 @@ impl Hub {
                 _ => true,
             };
             if taken {
-                self.part.lives.meet(node, Life { boot: *boot, mints: *mints, forgotten: *forgotten });
+                self.part.incarnations.meet(node, Incarnation { boot: *boot, mints: *mints, forgotten: *forgotten });
             }
         }
     }
@@ -41,9 +41,11 @@ impl Hub {
     /// The names with incarnations to close, sparing the last `past_lives`: each with the last boot to close, and a
     /// digest of the dots seen.
     fn past(&self) -> Vec<(NodeId, Boot, u64)> {
-        let is_past = |member: &Member| self.part.lives.get(&member.node).is_some_and(|life| life.is_past(member.boot));
+        let is_past = |member: &Member| {
+            self.part.incarnations.get(&member.node).is_some_and(|incarnation| incarnation.is_past(member.boot))
+        };
         let spared = |node: &NodeId| {
-            let forgotten = self.part.lives.get(node).is_some_and(|life| life.forgotten);
+            let forgotten = self.part.incarnations.get(node).is_some_and(|incarnation| incarnation.forgotten);
             if forgotten || self.compacts_early() { 0 } else { self.config.past_lives as usize }
         };
         self.registry.past(spared, is_past)
@@ -60,7 +62,7 @@ impl Hub {
     /// Counts a member's context as an acknowledgement for each name of which it has seen the same past dots as this
     /// node. Both must know the same incarnations.
     pub(crate) fn acknowledged(&mut self, from: &NodeId, theirs: &WireContext) {
-        if theirs.lives != self.part.lives.print() {
+        if theirs.lives != self.part.incarnations.print() {
             return;
         }
         let past = self.past();
@@ -68,18 +70,18 @@ impl Hub {
             return;
         }
         let upto: BTreeMap<&NodeId, Boot> = past.iter().map(|(node, upto, _)| (node, *upto)).collect();
-        let mut told: BTreeMap<&NodeId, (Option<Boot>, u64)> = BTreeMap::new();
+        let mut received: BTreeMap<&NodeId, (Option<Boot>, u64)> = BTreeMap::new();
         for seen in &theirs.seen {
-            let of = told.entry(&seen.origin.node).or_default();
+            let of = received.entry(&seen.origin.node).or_default();
             if seen.upto == ALL {
                 of.0 = Some(seen.origin.boot);
             } else if upto.get(&seen.origin.node).is_some_and(|upto| seen.origin.boot <= *upto) {
-                of.1 = of.1.wrapping_add(print_of_seen(seen.origin.boot, seen.upto, &seen.beyond));
+                of.1 = of.1.wrapping_add(digest_of_seen(seen.origin.boot, seen.upto, &seen.beyond));
             }
         }
         for (node, _, seen) in &past {
-            if told.get(node) == Some(&(self.registry.context().closed(node), *seen)) {
-                self.part.lives.acknowledge(node, *seen, from);
+            if received.get(node) == Some(&(self.registry.context().closed(node), *seen)) {
+                self.part.incarnations.acknowledge(node, *seen, from);
             }
         }
     }
@@ -87,9 +89,9 @@ impl Hub {
     /// Closes the past incarnations that all names have acknowledged, and reclaims their indices.
     pub(crate) fn compact(&mut self) {
         for (node, upto, seen) in self.past() {
-            if self.compacts_early() || self.part.lives.is_acknowledged(&self.me.node, &node, seen) {
+            if self.compacts_early() || self.part.incarnations.is_acknowledged(&self.me.node, &node, seen) {
                 self.registry.close(&node, upto);
-                self.part.lives.settled(&node);
+                self.part.incarnations.settled(&node);
             }
         }
         // Requests, moves and grants hold dots, calls do not. A busy node scans them only once origins are many.
@@ -118,7 +120,9 @@ impl Hub {
         let stride = 1 + (self.me.boot.0 & 0xf_ffff);
         let new = member(Boot(closed.0.max(self.me.boot.0).saturating_add(stride)));
         self.part.mints = new.boot;
-        self.part.lives.meet(&self.me.node, Life { boot: self.me.boot, mints: self.part.mints, forgotten: false });
+        self.part
+            .incarnations
+            .meet(&self.me.node, Incarnation { boot: self.me.boot, mints: self.part.mints, forgotten: false });
         self.outbox.close();
         let Some((live, known_as)) = self.registry.rename_origin(&former, &new) else { return };
         for (key, dot) in live {
@@ -143,21 +147,21 @@ impl Hub {
     }
 
     /// Drops a message of a superseded or forgotten incarnation. A hello gets an answer that gives the reason.
-    pub(crate) fn turn_away(&mut self, step: &mut Step<'_>, from: &Member, body: &HubMessage) {
+    pub(crate) fn reject_past(&mut self, step: &mut Step<'_>, from: &Member, body: &HubMessage) {
         if matches!(body, HubMessage::Hello(hello) if hello.answer) {
-            self.say_hello(step, &from.node, false);
+            self.send_hello(step, &from.node, false);
         }
     }
 
     /// A member rejects this incarnation. If it knows a later one, this node raises its boot. It does so too if a
     /// minority has forgotten it, since views could never agree. If a majority has, only a restart helps.
-    pub(crate) fn turned_away(&mut self, step: &mut Step<'_>, from: &NodeId, known: &WireLife) {
+    pub(crate) fn handle_rejection(&mut self, step: &mut Step<'_>, from: &NodeId, known: &WireLife) {
         if known.member.node != self.me.node || known.member.boot < self.me.boot || known.member.boot > Boot::MAX {
             return;
         }
         if known.member.boot > self.me.boot {
             self.part.outlived = self.part.outlived.max(Some(known.member.boot));
-        } else if known.forgotten && !self.part.is_aside {
+        } else if known.forgotten && !self.part.has_withdrawn {
             if self.part.forgotten_by.is_empty() {
                 self.part.forgotten_at = step.now;
                 self.hook(step, HookEvent::NameForgotten { by: from.clone() });
@@ -170,8 +174,8 @@ impl Hub {
             let listen = self.peers.iter().filter(listens).count();
             // A single lying member must not be able to evict this node.
             if 2 * by > self.peers.len() || (waited && by > listen) {
-                self.part.is_aside = true;
-                self.step_aside(step);
+                self.part.has_withdrawn = true;
+                self.withdraw_forgotten(step);
             } else if waited {
                 self.part.outlived = self.part.outlived.max(Some(self.me.boot));
             }
@@ -180,7 +184,7 @@ impl Hub {
 
     /// Withdraws this forgotten node from the hub and ends its instances. While some members accept it and others do
     /// not, no view can complete.
-    fn step_aside(&mut self, step: &mut Step<'_>) {
+    fn withdraw_forgotten(&mut self, step: &mut Step<'_>) {
         let members: Vec<Member> = self.peers.values().map(|peer| peer.member.clone()).collect();
         for member in members {
             self.send(step, &member, HubMessage::Bye);
@@ -194,10 +198,10 @@ impl Hub {
         if *node == self.me.node || self.peers.contains_key(node) {
             return Err(SteerError::StillHere(node.clone()));
         }
-        if self.part.lives.get(node).is_none_or(|life| life.forgotten) {
+        if self.part.incarnations.get(node).is_none_or(|incarnation| incarnation.forgotten) {
             return Err(SteerError::UnknownName(node.clone()));
         }
-        self.part.lives.forget(node);
+        self.part.incarnations.forget(node);
         self.compact();
         Ok(())
     }

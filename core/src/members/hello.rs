@@ -6,19 +6,19 @@ use crate::hook::HookEvent;
 use crate::hub::Hub;
 use crate::hub::{Delivery, Step};
 use crate::id::NodeId;
-use crate::members::lives::Life;
+use crate::members::incarnations::Incarnation;
 use crate::members::peer::Peer;
 use crate::members::terms::Difference;
 use crate::message::{Hello, HubMessage, Phase};
 
 impl Hub {
-    pub(crate) fn say_hello(&mut self, step: &mut Step<'_>, to: &NodeId, answer: bool) {
-        let (untold, phase) = (self.outbox.batches(), self.phase_to_greet_with());
+    pub(crate) fn send_hello(&mut self, step: &mut Step<'_>, to: &NodeId, answer: bool) {
+        let (unsent, phase) = (self.outbox.batches(), self.greeting_phase());
         let Some(peer) = self.peers.get_mut(to) else { return };
-        peer.hello_said(step.now);
+        peer.hello_sent(step.now);
         peer.missed = false;
         // The hello acknowledges changes whose consequences may still be in the outbox, so count those batches in.
-        let (member, position, told) = (peer.member.clone(), peer.inb.position(), peer.told_after(untold));
+        let (member, position, told) = (peer.member.clone(), peer.inb.position(), peer.position_after(unsent));
         let hello = Hello {
             config: self.part.terms.digest,
             fields: self.part.terms.fields.clone(),
@@ -29,14 +29,14 @@ impl Hub {
             answer,
             attributes: self.attributes.clone(),
             memory: self.wire_memory(step.now),
-            known: self.part.lives.past(&member),
+            known: self.part.incarnations.past(&member),
         };
         self.send(step, &member, HubMessage::Hello(hello));
     }
 
     /// The phase for hellos and stream openings: `Joining` until this node may have started something. The real phase
     /// follows in the stream, so peers keep their continuity (H4).
-    pub(crate) fn phase_to_greet_with(&self) -> Phase {
+    pub(crate) fn greeting_phase(&self) -> Phase {
         match self.phase {
             Phase::Ready if self.part.acts_since.is_none() => Phase::Joining,
             phase => phase,
@@ -45,7 +45,7 @@ impl Hub {
 
     pub(crate) fn hello(&mut self, step: &mut Step<'_>, from: &NodeId, hello: Hello, delivery: Delivery) {
         if let Some(known) = &hello.known {
-            return self.turned_away(step, from, known);
+            return self.handle_rejection(step, from, known);
         }
         #[cfg(feature = "sabotage")]
         let hello = Hello {
@@ -61,15 +61,15 @@ impl Hub {
         }
         let Some(peer) = self.peers.get_mut(from) else { return };
         // A relayed hello may be stale. A member that became ready knowing this node has sent that in its stream.
-        peer.is_at(hello.phase, true);
+        peer.advance_phase(hello.phase, true);
         peer.minted = hello.minted;
-        let life = Life { boot: peer.member.boot, mints: hello.minted, forgotten: false };
-        self.part.lives.meet(from, life);
+        let incarnation = Incarnation { boot: peer.member.boot, mints: hello.minted, forgotten: false };
+        self.part.incarnations.meet(from, incarnation);
         match delivery {
             // A direct hello overrides any version: a forged relayed one may have used the highest.
             Delivery::Direct => peer.attributes = hello.attributes,
             Delivery::Relayed => {
-                peer.describes(hello.attributes);
+                peer.update_attributes(hello.attributes);
             }
         }
         if hello.position.is_none() && peer.inb.installed.take().is_some() {
@@ -82,10 +82,10 @@ impl Hub {
             _ => false,
         };
         if hello.answer {
-            self.say_hello(step, from, false);
+            self.send_hello(step, from, false);
         }
         if resumed {
-            self.heard(from);
+            self.settle_acks(from);
             self.resend(step, from);
         } else {
             self.begin_epoch(step, from, hello.position.map_or(0, |(epoch, _)| epoch));
@@ -101,11 +101,11 @@ impl Hub {
     /// Reports a joiner for which the quorum has no place, once. It stays out of the view.
     fn refuse_joiner(&mut self, step: &mut Step<'_>, from: &NodeId) {
         if self.peers.get(from).is_some_and(Peer::takes_part) && !self.quorum.has_room_for(from, 0) {
-            self.tell_refused(step, from);
+            self.report_refused(step, from);
         }
     }
 
-    pub(crate) fn tell_refused(&mut self, step: &mut Step<'_>, from: &NodeId) {
+    pub(crate) fn report_refused(&mut self, step: &mut Step<'_>, from: &NodeId) {
         let Some(peer) = self.peers.get_mut(from).filter(|peer| !peer.refused) else { return };
         peer.refused = true;
         let node = peer.member.clone();
@@ -117,20 +117,20 @@ impl Hub {
     fn refuse(&mut self, step: &mut Step<'_>, from: &NodeId, hello: &Hello, fields: Vec<Difference>) {
         let Some(peer) = self.peers.get_mut(from) else { return };
         if peer.is_accepted() {
-            let heard = peer.heard_op();
+            let acked = peer.acked_op();
             let (rows, member) = (peer.reset(step.now), peer.member.clone());
-            self.doubt_stops(&member.node, heard);
+            self.doubt_stops(&member.node, acked);
             self.forget_rows(&rows, &member);
             self.refresh_view(step);
         }
         let Some(peer) = self.peers.get_mut(from) else { return };
-        peer.apart = hello.phase != Phase::Joining;
+        peer.has_other_settings = hello.phase != Phase::Joining;
         if peer.mismatch.is_some() {
             return;
         }
         peer.mismatch = Some(fields.clone());
         let node = peer.member.clone();
         self.hook(step, HookEvent::ConfigMismatch { node, fields });
-        self.say_hello(step, from, false);
+        self.send_hello(step, from, false);
     }
 }

@@ -20,16 +20,16 @@ impl Hub {
             return;
         }
         let accepted = || self.peers.values().filter(|peer| peer.is_accepted());
-        let knowing = accepted().any(Peer::is_knowing);
+        let knowing = accepted().any(Peer::has_declared_set);
         let waited = self.part.searches_until.is_none_or(|until| until <= step.now);
         let informed = if knowing {
-            accepted().any(|peer| peer.compared && peer.is_knowing())
+            accepted().any(|peer| peer.compared && peer.has_declared_set())
         } else {
             // All are joining, and none may have found an established member yet.
             waited && accepted().count() > 0 && accepted().all(|peer| peer.compared)
         };
         // If members with other settings outnumber the accepted peers, they probably run the restored children.
-        let apart = self.peers.values().filter(|peer| peer.apart).count();
+        let apart = self.peers.values().filter(|peer| peer.has_other_settings).count();
         if self.part.grace.is_some() && apart > accepted().count() {
             self.part.grace = self.part.grace.max(Some(step.now + APART));
         }
@@ -54,7 +54,7 @@ impl Hub {
     }
 
     /// Extends the search: other nodes exist, though they have not admitted this one yet.
-    pub(crate) fn look_on(&mut self, now: Time) {
+    pub(crate) fn extend_search(&mut self, now: Time) {
         if self.phase == Phase::Joining {
             self.part.searches_until = Some(now + SEARCH);
         }

@@ -45,7 +45,7 @@ impl Hub {
     /// Whether a joiner needs the declared set and no other ready member can send it. A joiner that waits for a quorum
     /// stays `Joining` even when it has the set.
     fn is_needed(&self) -> bool {
-        let has_all = |peer: &Peer| self.quorum.locked && peer.was_in_sync && peer.heard_op() >= self.replication.op();
+        let has_all = |peer: &Peer| self.quorum.locked && peer.was_in_sync && peer.acked_op() >= self.replication.op();
         let learns = |peer: &Peer| peer.phase == Some(Phase::Joining) && !has_all(peer);
         self.peers.values().any(learns) && !self.peers.values().any(|peer| peer.phase == Some(Phase::Ready))
     }
@@ -75,7 +75,7 @@ impl Hub {
 
     /// Begins the second round of the goodbye. The first has shown that all calls to this node have arrived; the
     /// acknowledgement of the second shows that their answers have.
-    pub(crate) fn say_goodbye(&mut self) {
+    pub(crate) fn send_goodbye(&mut self) {
         if self.phase == Phase::Leaving && !self.part.parted && self.is_empty_for_all() {
             self.part.parted = true;
             self.outbox.phase(Phase::Leaving);
@@ -93,7 +93,7 @@ impl Hub {
     /// Whether nothing runs here, and all changes are sent and acknowledged.
     fn is_empty_for_all(&self) -> bool {
         self.has_ended()
-            && !self.has_something_to_tell()
+            && !self.has_changes_to_send()
             && self.in_flight() == 0
             && !self.is_needed()
             && (self.has_nobody_to_undo_at() || !self.requests.may_undo())

@@ -4,9 +4,9 @@ pub(crate) mod apart;
 mod change;
 mod compact;
 mod hello;
+pub(crate) mod incarnations;
 mod join;
 mod leave;
-pub(crate) mod lives;
 pub(crate) mod peer;
 pub(crate) mod readiness;
 pub(crate) mod terms;
@@ -17,7 +17,7 @@ use core::time::Duration;
 use crate::config::HubConfig;
 use crate::id::{Boot, Member, NodeId};
 use crate::time::Time;
-use lives::{Life, Lives};
+use incarnations::{Incarnation, Incarnations};
 
 /// How long a joining node looks for a member that knows what is declared, and a forgotten node for one that has not
 /// forgotten it.
@@ -30,14 +30,14 @@ pub(crate) struct Participation {
     terms: terms::Terms,
     minted: Boot,
     mints: Boot,
-    lives: Lives,
+    incarnations: Incarnations,
     /// A later incarnation of this node's name, of which another member or a disk knew.
     outlived: Option<Boot>,
     /// The members that say that an operator has forgotten this incarnation, and since when one does.
     forgotten_by: BTreeSet<NodeId>,
     forgotten_at: Time,
     /// Most members have forgotten this incarnation, so it has withdrawn.
-    is_aside: bool,
+    has_withdrawn: bool,
     /// It was asked to leave, and a joiner still needs it.
     is_to_leave: bool,
     /// It leaves, runs nothing, and has begun the second round of its goodbye.
@@ -58,17 +58,17 @@ pub(crate) struct Participation {
 impl Participation {
     /// With `alone` it looks for no other node; with `is_ready` it takes part from the beginning.
     pub(crate) fn new(config: &HubConfig, me: &Member, alone: bool, is_ready: bool, now: Time) -> Self {
-        let mut lives = Lives::default();
-        lives.meet(&me.node, Life { boot: me.boot, mints: me.boot, forgotten: false });
+        let mut incarnations = Incarnations::default();
+        incarnations.meet(&me.node, Incarnation { boot: me.boot, mints: me.boot, forgotten: false });
         Self {
             terms: terms::Terms::of(config),
             minted: me.boot,
             mints: me.boot,
-            lives,
+            incarnations,
             outlived: None,
             forgotten_by: BTreeSet::new(),
             forgotten_at: now,
-            is_aside: false,
+            has_withdrawn: false,
             is_to_leave: false,
             parted: false,
             lost_peer_while_leaving: false,
@@ -91,8 +91,8 @@ impl Participation {
     }
 
     /// The newest incarnation of each name that has taken part.
-    pub(crate) fn lives(&self) -> &Lives {
-        &self.lives
+    pub(crate) fn incarnations(&self) -> &Incarnations {
+        &self.incarnations
     }
 
     /// The node has to rise above this boot.
@@ -106,6 +106,6 @@ impl Participation {
 
     /// Whether a member knows that this node takes part: from its first hello, or since it has acknowledged that.
     pub(crate) fn is_known_to(&self, peer: &peer::Peer) -> bool {
-        self.acts_since.is_some_and(|since| peer.since > since) || peer.heard_op() >= self.ready_op
+        self.acts_since.is_some_and(|since| peer.since > since) || peer.acked_op() >= self.ready_op
     }
 }

@@ -16,7 +16,7 @@ const HELLO_MIN: Duration = Duration::from_millis(500);
 const HELLO_MAX: Duration = Duration::from_secs(15);
 
 /// How long new work waits for a member whose window stays half full.
-const PATIENCE: Duration = Duration::from_secs(5);
+const BACKLOG_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Another member, in one incarnation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -33,7 +33,7 @@ pub(crate) struct Peer {
     /// The settings that keep it from sharing the hub, once the hook has reported them.
     pub(crate) mismatch: Option<Vec<Difference>>,
     /// It has finished joining a hub with incompatible settings.
-    pub(crate) apart: bool,
+    pub(crate) has_other_settings: bool,
     /// The hook has reported that it was not admitted.
     pub(crate) refused: bool,
     /// This node has dropped batches of it while it was not admitted.
@@ -51,7 +51,7 @@ pub(crate) struct Peer {
     /// What is to be acknowledged at the end of this step.
     pub(crate) ack: Option<(u32, u64)>,
     /// Its link drops messages, so the stream to it is paused.
-    pub(crate) held: bool,
+    pub(crate) congested: bool,
     /// The position of its listing at the last check.
     listed: Option<(u32, u64)>,
     /// It was behind for too long: nothing waits for it until it has caught up.
@@ -69,7 +69,7 @@ impl Peer {
             phase: None,
             attributes: Attributes::default(),
             mismatch: None,
-            apart: false,
+            has_other_settings: false,
             refused: false,
             missed: false,
             compared: false,
@@ -79,7 +79,7 @@ impl Peer {
             out: None,
             inb: Inbound::default(),
             ack: None,
-            held: false,
+            congested: false,
             slow: false,
             listed: None,
             hello_at: now + HELLO_MIN,
@@ -92,7 +92,7 @@ impl Peer {
     }
 
     /// Takes its attributes unless they are stale. Returns whether they changed.
-    pub(crate) fn describes(&mut self, attributes: Attributes) -> bool {
+    pub(crate) fn update_attributes(&mut self, attributes: Attributes) -> bool {
         let news = attributes.version >= self.attributes.version && attributes != self.attributes;
         if news {
             self.attributes = attributes;
@@ -101,14 +101,14 @@ impl Peer {
     }
 
     /// Whether it has the declared set: it is ready, or was before it began to leave.
-    pub(crate) fn is_knowing(&self) -> bool {
+    pub(crate) fn has_declared_set(&self) -> bool {
         self.phase == Some(Phase::Ready) || (self.phase == Some(Phase::Leaving) && self.attributes.seniority > 0)
     }
 
     /// Advances its phase, which is monotonic within an incarnation. Returns whether it changed. Earlier comparisons
     /// then no longer count, since a joiner may lack starts. With `before_it_knew` it may have acted in views without
     /// this node.
-    pub(crate) fn is_at(&mut self, phase: Phase, before_it_knew: bool) -> bool {
+    pub(crate) fn advance_phase(&mut self, phase: Phase, before_it_knew: bool) -> bool {
         let advanced = Some(phase) > self.phase;
         if advanced {
             self.has_acted |= phase != Phase::Joining && before_it_knew;
@@ -129,7 +129,7 @@ impl Peer {
     }
 
     /// Which changes of this node it has acknowledged: all up to this one.
-    pub(crate) fn heard_op(&self) -> u64 {
+    pub(crate) fn acked_op(&self) -> u64 {
         self.out.as_ref().map_or(0, Outbound::acked_op)
     }
 
@@ -147,25 +147,25 @@ impl Peer {
     }
 
     /// Whether its listing has advanced since the last call: then it is slow, not silent.
-    pub(crate) fn lists_on(&mut self) -> bool {
+    pub(crate) fn listing_advanced(&mut self) -> bool {
         let now = self.inb.listing();
         let before = core::mem::replace(&mut self.listed, now);
         now.is_some_and(|now| before.is_none_or(|before| now.0 == before.0 && now.1 > before.1))
     }
 
     /// The position of the stream to it.
-    pub(crate) fn told(&self) -> (u32, u64) {
+    pub(crate) fn position(&self) -> (u32, u64) {
         self.out.as_ref().map(Outbound::position).unwrap_or_default()
     }
 
     /// That position after `batches` more batches.
-    pub(crate) fn told_after(&self, batches: u64) -> (u32, u64) {
+    pub(crate) fn position_after(&self, batches: u64) -> (u32, u64) {
         self.out.as_ref().map(|out| out.position_after(batches)).unwrap_or_default()
     }
 
     /// Counts the acknowledgements that its own stream has caught up with. Returns whether `acked_op` grew.
-    pub(crate) fn heard(&mut self) -> bool {
-        self.out.as_mut().is_some_and(|out| out.heard(&self.inb))
+    pub(crate) fn settle_acks(&mut self) -> bool {
+        self.out.as_mut().is_some_and(|out| out.settle_acks(&self.inb))
     }
 
     /// When to repeat the hello.
@@ -173,24 +173,24 @@ impl Peer {
         (!self.is_accepted()).then_some(self.hello_at)
     }
 
-    pub(crate) fn hello_said(&mut self, now: Time) {
+    pub(crate) fn hello_sent(&mut self, now: Time) {
         self.hello_at = now + self.hello_wait;
         self.hello_wait = (self.hello_wait * 2).min(HELLO_MAX);
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
-        [self.resend_deadline(), self.patience(), self.hello_deadline()].into_iter().flatten().min()
+        [self.resend_deadline(), self.backlog_deadline(), self.hello_deadline()].into_iter().flatten().min()
     }
 
     /// When to send again what it has not acknowledged.
     pub(crate) fn resend_deadline(&self) -> Option<Time> {
-        let speaking = self.is_accepted() && !self.held;
+        let speaking = self.is_accepted() && !self.congested;
         self.out.as_ref().filter(|_| speaking).and_then(Outbound::deadline)
     }
 
     /// Until when new work waits for it, if it does.
-    pub(crate) fn patience(&self) -> Option<Time> {
+    pub(crate) fn backlog_deadline(&self) -> Option<Time> {
         let out = self.out.as_ref().filter(|_| self.is_accepted() && !self.slow)?;
-        out.full_since().map(|since| since + PATIENCE)
+        out.full_since().map(|since| since + BACKLOG_TIMEOUT)
     }
 }

@@ -78,7 +78,7 @@ impl Hub {
     /// # Errors
     /// The reason why not.
     pub fn readiness(&self) -> Result<(), NotReady> {
-        if self.phase == Phase::Leaving || self.part.is_to_leave || self.part.is_aside {
+        if self.phase == Phase::Leaving || self.part.is_to_leave || self.part.has_withdrawn {
             return Err(NotReady::Leaving);
         }
         if self.quorum.locked && (self.part.was_ready.0 || self.lacks_members()) {
@@ -87,10 +87,10 @@ impl Hub {
         if self.part.was_ready.0 {
             return Ok(());
         }
-        if self.peers.values().any(|peer| peer.apart) {
+        if self.peers.values().any(|peer| peer.has_other_settings) {
             return Err(NotReady::ConfigMismatch);
         }
-        let others_serve = self.peers.values().any(Peer::is_knowing);
+        let others_serve = self.peers.values().any(Peer::has_declared_set);
         Err(if others_serve || self.phase == Phase::Ready { NotReady::Comparing } else { NotReady::Joining })
     }
 
@@ -111,7 +111,7 @@ impl Hub {
         let serves = self.phase == Phase::Ready && self.view.is_complete() && !self.quorum.locked;
         // Readiness latches: a later node with other settings is the one that is not ready.
         if serves && !self.part.was_ready.0 {
-            self.part.was_ready.0 = !self.peers.values().any(|peer| peer.apart);
+            self.part.was_ready.0 = !self.peers.values().any(|peer| peer.has_other_settings);
         }
     }
 }

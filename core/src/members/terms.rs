@@ -35,15 +35,15 @@ impl Terms {
         if hello.config == self.digest {
             return None;
         }
-        let says_which = hello.fields.iter().any(|(name, _)| name.starts_with(SHARED));
+        let names_shared = hello.fields.iter().any(|(name, _)| name.starts_with(SHARED));
         let mut differing = Vec::new();
-        for (name, ours) in self.fields.iter().filter(|(name, _)| name.starts_with(SHARED) == says_which) {
+        for (name, ours) in self.fields.iter().filter(|(name, _)| name.starts_with(SHARED) == names_shared) {
             // A field that only one side has depends on another field, which differs itself.
             let theirs = hello.fields.iter().find(|(other, _)| other == name).map(|(_, theirs)| theirs);
             if let Some(theirs) = theirs.filter(|theirs| *theirs != ours) {
                 differing.push((SmolStr::new(name.trim_start_matches(SHARED)), ours.clone(), theirs.clone()));
             }
         }
-        (!says_which || !differing.is_empty()).then_some(differing)
+        (!names_shared || !differing.is_empty()).then_some(differing)
     }
 }

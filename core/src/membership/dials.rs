@@ -146,7 +146,7 @@ impl Dials {
     }
 
     /// The node that last answered there, if it advertises another address.
-    pub(super) fn who_answered(&self, addr: &Addr) -> Option<&NodeId> {
+    pub(super) fn last_answerer(&self, addr: &Addr) -> Option<&NodeId> {
         self.dials.get(addr)?.answered.as_ref()
     }
 

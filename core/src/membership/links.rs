@@ -29,7 +29,7 @@ pub(super) const OUTLIVED: &str = "a later life of this name is known";
 impl Membership {
     /// A link came, went, or could not be made.
     pub(crate) fn link(&mut self, now: Time, event: LinkEvent, facts: &mut Vec<Fact>) {
-        self.it_is(now);
+        self.advance_clock(now);
         if self.left {
             return;
         }
@@ -50,7 +50,7 @@ impl Membership {
 
     /// Another node knows a later incarnation of this name: raises this node's boot above it.
     pub(crate) fn outlived(&mut self, now: Time, known: Boot, facts: &mut Vec<Fact>) {
-        self.it_is(now);
+        self.advance_clock(now);
         if self.left || known < self.me.boot {
             return;
         }
@@ -60,11 +60,11 @@ impl Membership {
     }
 
     /// A frame arrived on the link to `from`.
-    pub(crate) fn heard(&mut self, now: Time, from: &Member) {
-        self.it_is(now);
+    pub(crate) fn frame_received(&mut self, now: Time, from: &Member) {
+        self.advance_clock(now);
         let link = self.names.get_mut(&from.node).and_then(|name| name.link.as_mut());
         if let Some(link) = link.filter(|link| link.boot == from.boot) {
-            link.heard = self.now;
+            link.received = self.now;
         }
     }
 
@@ -255,8 +255,11 @@ impl Membership {
             }
             linked |= name.link.is_some();
         }
-        linked |=
-            self.dials.who_answered(addr).and_then(|node| self.names.get(node)).is_some_and(|name| name.link.is_some());
+        linked |= self
+            .dials
+            .last_answerer(addr)
+            .and_then(|node| self.names.get(node))
+            .is_some_and(|name| name.link.is_some());
         !linked && self.dials.is_seed(addr)
     }
 
@@ -293,7 +296,7 @@ impl Membership {
         for (node, name) in names.iter_mut() {
             let Some(link) = &mut name.link else { continue };
             let member = || Member { node: node.clone(), boot: link.boot };
-            if now.since(link.heard) >= silence {
+            if now.since(link.received) >= silence {
                 silent.push(member());
                 continue;
             }

@@ -251,7 +251,7 @@ impl Membership {
 
     /// A datagram arrived on the link to `from`.
     pub(crate) fn swim(&mut self, now: Time, from: &Member, bytes: &[u8], facts: &mut Vec<Fact>) {
-        self.it_is(now);
+        self.advance_clock(now);
         if self.left || !self.names.has_link(from) {
             return;
         }
@@ -266,9 +266,8 @@ impl Membership {
             self.refused += 1;
             return;
         };
-        let said_goodbye =
-            self.names.get(&from.node).is_some_and(|name| name.id.boot == from.boot && name.id.has_left());
-        if said_goodbye && datagram.sender.generation != u32::MAX {
+        let has_left = self.names.get(&from.node).is_some_and(|name| name.id.boot == from.boot && name.id.has_left());
+        if has_left && datagram.sender.generation != u32::MAX {
             // A goodbye was forged in its name. It has to raise its boot too.
             return self.hang_up(from, links::OUTLIVED, facts);
         }
@@ -310,7 +309,7 @@ impl Membership {
 
     /// Time has passed.
     pub(crate) fn tick(&mut self, now: Time, facts: &mut Vec<Fact>) {
-        self.it_is(now);
+        self.advance_clock(now);
         self.started = true;
         while let Some(due) = self.queue.pop(self.now) {
             match due {
@@ -329,7 +328,7 @@ impl Membership {
 
     /// Says goodbye on every link, and takes no part from here on. The links stay open.
     pub(crate) fn leave(&mut self, now: Time, facts: &mut Vec<Fact>) {
-        self.it_is(now);
+        self.advance_clock(now);
         if self.left {
             return;
         }
@@ -347,7 +346,7 @@ impl Membership {
     /// Advances the clock. After a stall or a clock jump all deadlines shift, so that peers do not look silent. Call it
     /// before scheduling anything, or the new timer shifts too. Short delays only stretch the timeouts: shifting for
     /// each of them could stop time altogether.
-    fn it_is(&mut self, now: Time) {
+    fn advance_clock(&mut self, now: Time) {
         self.now = self.now.max(now);
         let late = self.queue.next().map_or(Duration::ZERO, |due| self.now.since(due));
         if !self.started {

@@ -18,7 +18,7 @@ pub(super) struct Link {
     pub(super) boot: Boot,
     pub(super) since: Time,
     /// When something last arrived.
-    pub(super) heard: Time,
+    pub(super) received: Time,
     /// When membership last sent something.
     pub(super) sent: Time,
 }
@@ -92,7 +92,7 @@ impl Name {
     }
 
     pub(super) fn linked(&mut self, boot: Boot, now: Time) {
-        self.link = Some(Link { boot, since: now, heard: now, sent: now });
+        self.link = Some(Link { boot, since: now, received: now, sent: now });
         self.met = true;
         self.fell_silent = false;
         self.probes.clear();
@@ -209,7 +209,7 @@ impl Names {
         for name in self.names.values_mut() {
             if let Some(link) = &mut name.link {
                 link.since += span;
-                link.heard += span;
+                link.received += span;
             }
             name.probes.iter_mut().for_each(|(_, sent)| *sent += span);
         }

@@ -38,8 +38,8 @@ pub(super) struct Sifted {
 /// Whether the link is open, to this incarnation, and something arrived on it lately. That it could be opened is not
 /// enough: a process that is stuck may still shake hands.
 fn is_alive(name: &Name, boot: Boot, lately: Duration, now: Time) -> bool {
-    let link = name.link.as_ref().filter(|link| link.boot == boot && link.heard > link.since);
-    link.is_some_and(|link| now.since(link.heard) < lately)
+    let link = name.link.as_ref().filter(|link| link.boot == boot && link.received > link.since);
+    link.is_some_and(|link| now.since(link.received) < lately)
 }
 
 impl Membership {
@@ -67,7 +67,7 @@ impl Membership {
             if contested {
                 sifted.contested.extend(update.id.id());
                 sifted.dropped.push(range);
-            } else if self.names.get_str(update.id.node).is_none() && !self.hear_of(&update) {
+            } else if self.names.get_str(update.id.node).is_none() && !self.learn_from(&update) {
                 sifted.dropped.push(range);
             } else if update.state != State::Down
                 && self.names.get_str(update.id.node).is_some_and(|name| is_over(name, &update))
@@ -79,7 +79,7 @@ impl Membership {
     }
 
     /// A name is mentioned for the first time. Returns whether there is room for it.
-    fn hear_of(&mut self, update: &RawUpdate<'_>) -> bool {
+    fn learn_from(&mut self, update: &RawUpdate<'_>) -> bool {
         let Ok(id) = update.id.id() else { return false };
         let room = self.learn(&id);
         if room && !id.has_left() {
@@ -103,8 +103,8 @@ impl Membership {
     }
 
     /// `via` has relayed a message of a member that is down here.
-    pub(crate) fn gainsay(&mut self, now: Time, via: &Member, origin: &Member, facts: &mut Vec<Fact>) {
-        self.it_is(now);
+    pub(crate) fn relayed_from_down(&mut self, now: Time, via: &Member, origin: &Member, facts: &mut Vec<Fact>) {
+        self.advance_clock(now);
         let Some(name) = self.names.get(&origin.node) else { return };
         if !self.left && name.id.boot == origin.boot && !name.id.has_left() {
             self.deny(via, &origin.node, facts);
@@ -242,7 +242,7 @@ impl Membership {
 
     /// `from` says that the host of `member` refuses it.
     pub(crate) fn refused(&mut self, now: Time, from: &Member, member: &Member, facts: &mut Vec<Fact>) {
-        self.it_is(now);
+        self.advance_clock(now);
         if self.left || !self.is_up(from) || !self.is_up(member) || *member == self.me {
             return;
         }

@@ -38,11 +38,11 @@ impl Hub {
             self.send(step, &peer.member, HubMessage::Load(sample));
         }
         let me = self.me.node.clone();
-        self.load_told(step, &me, &sample);
+        self.record_load(step, &me, &sample);
     }
 
     /// The load of a node.
-    pub(crate) fn load_told(&mut self, step: &mut Step<'_>, node: &NodeId, sample: &LoadSample) {
+    pub(crate) fn record_load(&mut self, step: &mut Step<'_>, node: &NodeId, sample: &LoadSample) {
         let Some(options) = self.balancing() else { return };
         self.placement.balancer.sample(node, sample, &options);
         if self.leads() {

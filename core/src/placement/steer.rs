@@ -146,7 +146,7 @@ impl Hub {
 
     /// Advances a few moves, and answers those that are over. Any input may unblock any move, so it restarts the pass;
     /// a tick only continues a pass that is under way.
-    pub(crate) fn go_on_moving(&mut self, step: &mut Step<'_>, is_only_a_tick: bool) {
+    pub(crate) fn advance_moves(&mut self, step: &mut Step<'_>, is_only_a_tick: bool) {
         if !is_only_a_tick || !self.placement.moves.on_the_way.has_more_to_look_at() {
             self.placement.moves.on_the_way.look_at_all();
         }
@@ -247,13 +247,13 @@ impl Hub {
             return;
         }
         let version = self.placement.pause.as_ref().map_or(0, |pause| pause.version + 1);
-        self.pause_told(Pause { version, by: self.me.node.clone(), paused });
+        self.apply_pause(Pause { version, by: self.me.node.clone(), paused });
         self.refresh_view(step);
     }
 
     /// Applies a pause or resume, and returns whether it is new, which changes the view. Each member rebroadcasts it
     /// once, since its author may fail before it reaches all.
-    pub(crate) fn pause_told(&mut self, pause: Pause) -> bool {
+    pub(crate) fn apply_pause(&mut self, pause: Pause) -> bool {
         if pause.version >= 1 << 48 || self.placement.pause.as_ref().is_some_and(|known| *known >= pause) {
             return false;
         }

@@ -171,7 +171,7 @@ impl Lease {
     }
 
     /// Gives the lease up, and the round under way.
-    pub(crate) fn drop_it(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.until = None;
         self.asked = None;
         self.confirm = None;
@@ -181,7 +181,7 @@ impl Lease {
 
     /// This node serves nothing any more, for good. Returns its last round.
     pub(crate) fn release(&mut self) -> u64 {
-        self.drop_it();
+        self.clear();
         self.released = true;
         self.round
     }
@@ -284,7 +284,7 @@ mod tests {
         assert!(!lease.is_held(at(1_000)), "one member's answers count once");
         lease.renew(2, |_| true);
         assert!(lease.is_held(at(3_999)));
-        lease.drop_it();
+        lease.clear();
         assert!(!lease.is_held(at(1_000)) && !lease.answered(&node("d"), second, yes()));
     }
 

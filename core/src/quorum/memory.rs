@@ -20,7 +20,7 @@ pub(crate) struct Memory {
     /// Lost names, and when each loss expires. The time of the loss may lie before this node's clock began.
     lost: BTreeMap<NodeId, Time>,
     /// The incarnations in which they were lost.
-    lost_lives: BTreeMap<NodeId, Boot>,
+    lost_boots: BTreeMap<NodeId, Boot>,
 }
 
 impl Memory {
@@ -44,7 +44,7 @@ impl Memory {
             self.names.clear();
             self.promised.clear();
             self.lost.clear();
-            self.lost_lives.clear();
+            self.lost_boots.clear();
         } else if theirs.epoch == before.epoch {
             self.known.size = before.size.max(theirs.size);
         }
@@ -78,7 +78,7 @@ impl Memory {
         self.names.insert(name.clone());
         self.promised.remove(name);
         self.lost.remove(name);
-        self.lost_lives.remove(name);
+        self.lost_boots.remove(name);
     }
 
     /// Whether a node has one of `most` places, or is promised one now. `behind` other newcomers have priority.
@@ -95,7 +95,7 @@ impl Memory {
     }
 
     /// A newcomer returns the promises of all rounds up to this one.
-    pub(crate) fn takes_back(&mut self, from: &Member, round: u64) {
+    pub(crate) fn return_place(&mut self, from: &Member, round: u64) {
         if self.promised.get(&from.node).is_some_and(|(boot, last)| *boot == from.boot && *last <= round) {
             self.promised.remove(&from.node);
         }
@@ -139,7 +139,7 @@ impl Memory {
         self.names.clear();
         self.promised.clear();
         self.lost.clear();
-        self.lost_lives.clear();
+        self.lost_boots.clear();
     }
 
     /// A member was lost, which counts until then.
@@ -149,13 +149,13 @@ impl Memory {
     }
 
     /// The incarnation in which a member was lost.
-    pub(crate) fn lose_life(&mut self, member: &Member) {
-        self.lost_lives.insert(member.node.clone(), member.boot);
+    pub(crate) fn lose_incarnation(&mut self, member: &Member) {
+        self.lost_boots.insert(member.node.clone(), member.boot);
     }
 
     /// The members that were lost and have not come back, sorted by name.
     pub(crate) fn lost_members(&self) -> Vec<Member> {
-        self.lost_lives.iter().map(|(node, boot)| Member { node: node.clone(), boot: *boot }).collect()
+        self.lost_boots.iter().map(|(node, boot)| Member { node: node.clone(), boot: *boot }).collect()
     }
 
     /// How many lost names count.
@@ -248,11 +248,11 @@ mod tests {
         assert!(!gives(&mut memory, "d", 1), "c goes first");
         assert!(gives(&mut memory, "c", 0) && gives(&mut memory, "c", 5) && memory.has_place(&node("c")));
         assert!(!gives(&mut memory, "d", 0) && !memory.has_place(&node("d")));
-        memory.takes_back(&life("c"), 6);
+        memory.return_place(&life("c"), 6);
         assert!(!gives(&mut memory, "d", 0), "it has asked again since");
-        memory.takes_back(&life("c"), 7);
+        memory.return_place(&life("c"), 7);
         assert!(gives(&mut memory, "d", 0) && !gives(&mut memory, "c", 0));
-        memory.takes_back(&life("d"), 7);
+        memory.return_place(&life("d"), 7);
         assert!(gives(&mut memory, "c", 0));
         // Whoever is a member was let in by more of the others than can have promised theirs to c.
         memory.admit(&node("d"));

@@ -50,7 +50,7 @@ pub(crate) struct Quorum {
     /// Their lineage.
     pub(crate) lineage: u32,
     /// An operator's reset has arrived, so this node may recover without reading from a quorum.
-    pub(crate) absolved: bool,
+    pub(crate) reset_by_operator: bool,
     /// A deliberate defect: half of a quorum is enough.
     #[cfg(feature = "sabotage")]
     halved: bool,
@@ -89,7 +89,7 @@ impl Quorum {
             mark_at: None,
             ballot: 0,
             lineage: 0,
-            absolved: false,
+            reset_by_operator: false,
             #[cfg(feature = "sabotage")]
             halved: config.sabotage == Some(crate::config::Sabotage::HalfAQuorum),
         }
@@ -241,9 +241,9 @@ impl Quorum {
         let count = |standing| self.lease.answers().values().filter(|answer| answer.standing == standing).count();
         let (counted, waited) = (count(Standing::Counted), count(Standing::Waited));
         if counted >= self.needed()? as usize {
-            return Some(Recovery::Told);
+            return Some(Recovery::FromQuorum);
         }
-        if self.absolved {
+        if self.reset_by_operator {
             // Places go by name, so that several newcomers do not all take the last one.
             let names = self.memory.names();
             let new = before_me.iter().filter(|node| !names.contains(**node)).count();
@@ -284,7 +284,7 @@ impl Quorum {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Recovery {
     /// It has read its memory back from a quorum.
-    Told,
+    FromQuorum,
     /// All possible names are present, and their old grants have expired. The last tokens may be unknown.
     AllThere,
 }

@@ -45,7 +45,7 @@ impl Hub {
     /// stale by the time it serves again.
     fn lock(&mut self, step: &mut Step<'_>) {
         self.quorum.locked = true;
-        self.quorum.lease.drop_it();
+        self.quorum.lease.clear();
         self.abandon_starts(step);
         let (members, needed) = (self.quorum.connected, self.quorum.needed());
         self.hook(step, HookEvent::QuorumLost { members, needed });
@@ -177,7 +177,7 @@ impl Hub {
             self.quorum.memory.begin_lineage();
         }
         self.quorum.standing = Standing::Counted;
-        self.quorum.lease.drop_it();
+        self.quorum.lease.clear();
     }
 
     /// What a round must ask to be confirmed so that the installed view is: nothing before all have marked it.
@@ -268,7 +268,7 @@ impl Hub {
             return Standing::Counted;
         }
         if self.quorum.is_full() {
-            self.tell_refused(step, &from.node);
+            self.report_refused(step, &from.node);
         }
         Standing::Waiting
     }
@@ -292,7 +292,7 @@ impl Hub {
 
     pub(crate) fn lease_released(&mut self, step: &mut Step<'_>, from: &Member, round: u64) {
         self.quorum.lease.released(from, round);
-        self.quorum.memory.takes_back(from, round);
+        self.quorum.memory.return_place(from, round);
         if self.quorum.mark_at.is_some() {
             self.mark_view(step);
         }
@@ -378,8 +378,8 @@ impl Hub {
     }
 
     /// Applies an operator's reset. Another message may have brought its epoch already.
-    pub(crate) fn reset_told(&mut self, step: &mut Step<'_>, from: &NodeId, theirs: &WireMemory) {
-        self.quorum.absolved |= theirs.known.epoch >= self.quorum.memory.known().epoch;
+    pub(crate) fn receive_reset(&mut self, step: &mut Step<'_>, from: &NodeId, theirs: &WireMemory) {
+        self.quorum.reset_by_operator |= theirs.known.epoch >= self.quorum.memory.known().epoch;
         self.remember(step, from, theirs);
     }
 
@@ -387,7 +387,7 @@ impl Hub {
     pub(crate) fn note_members(&mut self, step: &mut Step<'_>, lost: &[Member]) {
         for member in lost.iter().filter(|member| !self.view.members().contains_key(&member.node)) {
             self.quorum.memory.lose(&member.node, step.now + self.quorum.losses_count_for());
-            self.quorum.memory.lose_life(member);
+            self.quorum.memory.lose_incarnation(member);
         }
         let counted = self.view.members().values().filter(|seat| seat.counts()).count();
         self.quorum.count(u32::try_from(counted).unwrap_or(u32::MAX));
@@ -397,7 +397,7 @@ impl Hub {
         }
         self.ask_rule();
         if self.quorum.needed().is_some() && self.quorum.memory.names().len() > names {
-            self.tell_all(step, &HubMessage::Memory(self.wire_memory(step.now)));
+            self.send_to_all(step, &HubMessage::Memory(self.wire_memory(step.now)));
         }
     }
 
@@ -410,7 +410,7 @@ impl Hub {
         self.quorum.custom = if holds { Verdict::Held } else { Verdict::Lost };
     }
 
-    pub(crate) fn tell_all(&self, step: &mut Step<'_>, body: &HubMessage) {
+    pub(crate) fn send_to_all(&self, step: &mut Step<'_>, body: &HubMessage) {
         for peer in self.peers.values().filter(|peer| peer.is_accepted()) {
             self.send_first(step, &peer.member, body.clone());
         }
@@ -430,13 +430,13 @@ impl Hub {
             return;
         }
         self.quorum.memory.reset(size);
-        self.quorum.absolved = true;
+        self.quorum.reset_by_operator = true;
         self.admit_members();
         // Otherwise a node that learns the size but only some names would compute too small a quorum.
         let names = self.quorum.memory.names().len();
         self.quorum.memory.grow(u32::try_from(names).unwrap_or(u32::MAX));
         self.ask_rule();
-        self.tell_all(step, &HubMessage::Reset(self.wire_memory(step.now)));
+        self.send_to_all(step, &HubMessage::Reset(self.wire_memory(step.now)));
         self.review(step);
         self.refresh_view(step);
     }

@@ -206,8 +206,8 @@ fn no_more_names_are_learnt_than_can_be_members() {
 fn a_node_that_has_waited_recovers_by_enough_who_count_or_by_all_there_can_be() {
     // Quorums of three, of five names.
     let cases = [
-        (3, 0, false, Some(Recovery::Told)),
-        (3, 1, true, Some(Recovery::Told)),
+        (3, 0, false, Some(Recovery::FromQuorum)),
+        (3, 1, true, Some(Recovery::FromQuorum)),
         (2, 0, false, None),
         (2, 1, false, None),
         (2, 2, false, Some(Recovery::AllThere)),
@@ -217,13 +217,13 @@ fn a_node_that_has_waited_recovers_by_enough_who_count_or_by_all_there_can_be() 
     ];
     let others = ["a", "b", "c", "d", "e"].map(name);
     let others: alloc::vec::Vec<&NodeId> = others.iter().collect();
-    for (counted, waited, absolved, recovery) in cases {
+    for (counted, waited, reset_by_operator, recovery) in cases {
         let mut quorum = quorum(fixed(3, true));
-        quorum.absolved = absolved;
+        quorum.reset_by_operator = reset_by_operator;
         let standings = [alloc::vec![Standing::Counted; counted], alloc::vec![Standing::Waited; waited]].concat();
         // One more that waits: with it there are more than there can be, and some may have given this node's place to it.
         answers(&mut quorum, Time::ZERO, &[standings.clone(), alloc::vec![Standing::Waiting]].concat());
-        let told = recovery.filter(|recovery| *recovery == Recovery::Told || absolved);
+        let told = recovery.filter(|recovery| *recovery == Recovery::FromQuorum || reset_by_operator);
         assert_eq!(
             quorum.recovers(&name("me"), &others[..4]),
             told,
@@ -234,7 +234,7 @@ fn a_node_that_has_waited_recovers_by_enough_who_count_or_by_all_there_can_be() 
         // Whoever is not there may be part of a quorum elsewhere.
         quorum.memory.admit(&name("me"));
         assert_eq!(quorum.recovers(&name("me"), &others[..4]), recovery);
-        let told = recovery.filter(|recovery| *recovery == Recovery::Told || absolved);
+        let told = recovery.filter(|recovery| *recovery == Recovery::FromQuorum || reset_by_operator);
         assert_eq!(quorum.recovers(&name("me"), &others), told, "five others come first");
         quorum.memory.admit(&name("missing"));
         assert_eq!(quorum.recovers(&name("me"), &others[..4]), told, "{counted} count, {waited} have waited");
@@ -242,7 +242,7 @@ fn a_node_that_has_waited_recovers_by_enough_who_count_or_by_all_there_can_be() 
     // Found by reading: after an operator's reset all that had waited for the last place took it.
     let mut quorum = quorum(fixed(3, true));
     (0..4).for_each(|at| quorum.memory.admit(&name(&alloc::format!("n{at}"))));
-    quorum.absolved = true;
+    quorum.reset_by_operator = true;
     assert_eq!(quorum.recovers(&name("me"), &[&name("n1"), &name("n2")]), Some(Recovery::AllThere));
     assert_eq!(quorum.recovers(&name("me"), &[&name("a"), &name("n2")]), None);
 }
@@ -310,7 +310,7 @@ fn a_lease_that_is_over_is_nothing_to_wait_for() {
         quorum.lease.expire(Time::from_millis(now));
         assert_eq!(quorum.lease.deadline(false), until);
     }
-    quorum.lease.drop_it();
+    quorum.lease.clear();
     assert_eq!(quorum.lease.confirm(), None);
 }
 
@@ -327,7 +327,7 @@ fn a_memory_only_grows_and_losses_are_kept_as_long_as_they_count() {
     }
     let gone = Member { node: name("a"), boot: Boot(7) };
     memory.lose(&gone.node, Time::from_millis(30_000));
-    memory.lose_life(&gone);
+    memory.lose_incarnation(&gone);
     memory.age(Time::from_millis(29_999));
     assert_eq!((memory.ages_at(), memory.lost_members()), (Some(Time::from_millis(30_000)), alloc::vec![gone]));
     memory.admit(&name("a"));

@@ -43,7 +43,7 @@ impl Hub {
                 }
                 let dot = resolve(&origins, row.dot);
                 if let Some(dot) = dot.filter(|_| self.registry.has_room_for_row(host, &row.id)) {
-                    self.row_told(step, from, host, dot, row, restarted.contains(&row.sequence));
+                    self.apply_row(step, from, host, dot, row, restarted.contains(&row.sequence));
                 }
             }
             for gone in &batch.gone {
@@ -58,7 +58,7 @@ impl Hub {
         self.apply_marks(step, from, batch);
         for grant in &batch.grants {
             if let Some(dot) = resolve(&origins, grant.dot).filter(|_| grant.to == self.me.node) {
-                self.token_told(grant.token);
+                self.record_token(grant.token);
                 self.receive_grant(step, from, dot, grant);
             }
         }
@@ -73,8 +73,8 @@ impl Hub {
                 continue;
             }
             let its = |row: &&WireRow| row.state == RowState::Running && resolve(origins, row.dot) == Some(dot);
-            let told = batch.rows.iter().find(its).map(|row| row.sequence);
-            let Some(sequence) = told.or_else(|| self.job_at(from, key, dot)) else { continue };
+            let received = batch.rows.iter().find(its).map(|row| row.sequence);
+            let Some(sequence) = received.or_else(|| self.job_at(from, key, dot)) else { continue };
             let pid = Pid { node: from.clone(), boot: minted, sequence };
             self.resolve(dot, || Outcome::Started(smallvec::smallvec![pid]));
         }
@@ -121,8 +121,8 @@ impl Hub {
     }
 
     fn apply_marks(&mut self, step: &mut Step<'_>, from: &NodeId, batch: &Batch) {
-        self.token_told(batch.token);
-        let paused = batch.pause.as_ref().is_some_and(|pause| self.pause_told(pause.clone()));
+        self.record_token(batch.token);
+        let paused = batch.pause.as_ref().is_some_and(|pause| self.apply_pause(pause.clone()));
         let Some(peer) = self.peers.get_mut(from) else { return };
         let (older, member) = (peer.inb.listed(batch), peer.member.clone());
         older.into_iter().for_each(|replaced| self.retire(replaced, &member));
@@ -130,11 +130,11 @@ impl Hub {
         if batch.installed.is_some() {
             peer.inb.installed = batch.installed;
         }
-        let described = batch.attributes.as_ref().is_some_and(|attributes| peer.describes(attributes.clone()));
+        let described = batch.attributes.as_ref().is_some_and(|attributes| peer.update_attributes(attributes.clone()));
         // Phases only advance, since a stream's opening may be older than a rumor. A member that is ready in its
         // opening became so before it knew this node.
         let knew = batch.snapshot == Snapshot::Not && self.part.is_known_to(peer);
-        let advanced = batch.phase.is_some_and(|phase| peer.is_at(phase, !knew));
+        let advanced = batch.phase.is_some_and(|phase| peer.advance_phase(phase, !knew));
         if advanced && self.phase == Phase::Joining {
             self.replication.pulls.again(from);
             self.replication.pulls.want(from);
@@ -198,9 +198,9 @@ impl Hub {
     fn remove_start(&mut self, now: Time, key: &Key, dot: Dot) -> bool {
         #[cfg(feature = "sabotage")]
         self.remove_unseen(key, dot);
-        let unheard_of = !self.registry.context().covers(dot);
+        let is_unseen = !self.registry.context().covers(dot);
         let removed = self.registry.remove(key, dot);
-        let is_new = removed.is_some() || unheard_of;
+        let is_new = removed.is_some() || is_unseen;
         if is_new && removed.as_ref().is_none_or(|start| start.spec.restart != Restart::Permanent) {
             self.replication.tombstones.add(key, dot, now);
         }
@@ -224,7 +224,7 @@ impl Hub {
     }
 
     /// Records a token, so that this node issues only higher ones.
-    fn token_told(&mut self, token: u64) {
+    fn record_token(&mut self, token: u64) {
         #[cfg(feature = "sabotage")]
         if self.is_sabotaged(crate::config::Sabotage::IgnoreTokens) {
             return;
@@ -232,19 +232,19 @@ impl Hub {
         self.quorum.saw_token(token.min(1 << 62));
     }
 
-    fn row_told(
+    fn apply_row(
         &mut self,
         step: &mut Step<'_>,
         from: &NodeId,
         host: HostIx,
         dot: Dot,
-        told: &WireRow,
+        received: &WireRow,
         restarted: bool,
     ) {
-        let key = Key::new(&told.id);
-        let mut row = Row::new(host, dot, told.sequence, told.lineage, told.token);
-        (row.role, row.state) = (told.role, told.state);
-        self.token_told(row.token);
+        let key = Key::new(&received.id);
+        let mut row = Row::new(host, dot, received.sequence, received.lineage, received.token);
+        (row.role, row.state) = (received.role, received.state);
+        self.record_token(row.token);
         let older = self.older_row(from, &key, host);
         let hidden = older.is_some_and(|older| !self.registry.is_visible(older));
         let replaced = older.and_then(|older| self.registry.take_row(&key, older, None));
@@ -281,7 +281,7 @@ impl Hub {
                 self.retry_waiting(step, &key);
             }
             if before_role != Some(row.role) {
-                self.role_told(step, &key, &row);
+                self.role_changed(step, &key, &row);
             }
             return;
         }
@@ -331,7 +331,7 @@ impl Hub {
     }
 
     /// A remote copy has changed its role.
-    fn role_told(&mut self, step: &mut Step<'_>, key: &Key, row: &Row) {
+    fn role_changed(&mut self, step: &mut Step<'_>, key: &Key, row: &Row) {
         self.changed(step, &key.id);
         if row.role == Role::Active {
             self.retry_waiting(step, key);
@@ -371,7 +371,7 @@ impl Hub {
         if confirmed {
             let member = self.registry.host(row.host).member.clone();
             self.placement.grants.unclaimed(key, &member.node, row.sequence);
-            self.giver_gone(step, key, &member, row);
+            self.source_gone(step, key, &member, row);
         }
     }
 

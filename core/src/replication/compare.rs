@@ -88,7 +88,9 @@ impl Hub {
             return self.replication.pulls.forget(peer);
         };
         let body = match (round.number, round.ranges.front()) {
-            (round, None) => HubMessage::Pull { round, root: self.registry.root(), lives: self.part.lives().print() },
+            (round, None) => {
+                HubMessage::Pull { round, root: self.registry.root(), lives: self.part.incarnations().print() }
+            }
             (round, Some(&(from, to))) => {
                 let mut context = self.wire_context(round, |life| self.registry.carries(life));
                 self.claim_starts_at(&mut context, from);
@@ -106,8 +108,8 @@ impl Hub {
 
     pub(crate) fn pull_asked(&mut self, step: &mut Step<'_>, from: &Member, round: u32, (root, lives): (u64, u64)) {
         let mut context = self.wire_context(round, |life| self.registry.carries(life));
-        if lives != self.part.lives().print() {
-            context.names = self.part.lives().told();
+        if lives != self.part.incarnations().print() {
+            context.names = self.part.incarnations().to_wire();
         }
         let body = if root == self.registry.root() {
             HubMessage::Same { round, context }
@@ -267,8 +269,8 @@ impl Hub {
     /// This node's context, cut to fit a message. To claim less is safe, but repairs less: so `wanted` origins come
     /// first, and the rest are shuffled in each round. Entries are grouped by name, which closing needs.
     pub(crate) fn wire_context(&self, round: u32, wanted: impl Fn(u16) -> bool) -> WireContext {
-        let told = |(life, seen): (Option<u16>, WireSeen)| (life.is_some_and(&wanted), seen);
-        let mut seen: Vec<(bool, WireSeen)> = self.seen(MOST_BEYOND).map(told).collect();
+        let tagged = |(life, seen): (Option<u16>, WireSeen)| (life.is_some_and(&wanted), seen);
+        let mut seen: Vec<(bool, WireSeen)> = self.seen(MOST_BEYOND).map(tagged).collect();
         if seen.len() > limits::BATCH || seen.iter().map(|(_, seen)| size(seen)).sum::<usize>() > CONTEXT_BYTES {
             let rank = |node: &NodeId| stable_hash(node.as_str().as_bytes()) ^ stable_hash(&round.to_le_bytes());
             seen.sort_by_cached_key(|(wanted, seen)| (!wanted, rank(&seen.origin.node), seen.origin.clone()));
@@ -282,15 +284,18 @@ impl Hub {
             seen.truncate(limits::BATCH);
         }
         let seen = seen.into_iter().map(|(_, seen)| seen).collect();
-        WireContext { seen, lives: self.part.lives().print(), names: Vec::new() }
+        WireContext { seen, lives: self.part.incarnations().print(), names: Vec::new() }
     }
 
     /// All that this node has seen, in parts of which each fits into a message; the first has the incarnations of all
     /// names.
     pub(crate) fn whole_context(&self) -> VecDeque<WireContext> {
         let mut parts = VecDeque::new();
-        let mut part =
-            WireContext { seen: Vec::new(), lives: self.part.lives().print(), names: self.part.lives().told() };
+        let mut part = WireContext {
+            seen: Vec::new(),
+            lives: self.part.incarnations().print(),
+            names: self.part.incarnations().to_wire(),
+        };
         let mut bytes = 0;
         for (_, WireSeen { origin, upto, beyond }) in self.seen(usize::MAX) {
             let mut later = beyond.chunks(MOST_BEYOND);
@@ -351,7 +356,7 @@ impl Hub {
 
     /// Reads the answerer's context, and records its incarnations and acknowledgements.
     fn answer_context(&mut self, from: &NodeId, wire: &WireContext) -> Context {
-        self.lives_told(from, &wire.names);
+        self.merge_incarnations(from, &wire.names);
         self.acknowledged(from, wire);
         self.context(wire)
     }

@@ -1,6 +1,7 @@
 //! Replication between members: numbered streams of changes, anti-entropy of the declared set, and gossip.
 
 pub(crate) mod apply;
+mod broadcast;
 pub(crate) mod compare;
 pub(crate) mod outbox;
 pub(crate) mod pulls;
@@ -8,7 +9,6 @@ pub(crate) mod recipients;
 mod restore;
 mod spread;
 pub(crate) mod stream;
-mod tell;
 pub(crate) mod tombstones;
 
 use alloc::collections::BTreeSet;

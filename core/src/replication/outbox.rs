@@ -239,7 +239,7 @@ impl Pace {
         self.0
     }
 
-    pub(crate) fn told(&mut self, now: Time) {
+    pub(crate) fn record(&mut self, now: Time) {
         let ahead = GAP * (AT_ONCE - 1);
         let begin = self.0.max(Time((now.0).saturating_sub(u64::try_from(ahead.as_micros()).unwrap_or(0))));
         self.0 = begin + GAP;
@@ -272,13 +272,13 @@ mod tests {
     #[test]
     fn a_few_changes_are_told_at_once_and_many_in_steps() {
         let mut pace = Pace::default();
-        let mut told = Vec::new();
+        let mut sent = Vec::new();
         for now in (0..4_000).map(|step| Time(1_000_000 + step)) {
             if now >= pace.next() {
-                pace.told(now);
-                told.push(now.0 - 1_000_000);
+                pace.record(now);
+                sent.push(now.0 - 1_000_000);
             }
         }
-        assert_eq!(told, [0, 1, 2, 3, 500, 1_000, 1_500, 2_000, 2_500, 3_000, 3_500]);
+        assert_eq!(sent, [0, 1, 2, 3, 500, 1_000, 1_500, 2_000, 2_500, 3_000, 3_500]);
     }
 }

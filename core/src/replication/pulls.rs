@@ -10,7 +10,7 @@ use crate::registry::Context;
 use crate::time::Time;
 
 /// An unanswered question is repeated after this long. It keeps its number, so a late answer still counts.
-const PATIENCE: Duration = Duration::from_secs(2);
+const REPEAT_AFTER: Duration = Duration::from_secs(2);
 
 /// If a peer does not answer for this long, the next comparison begins in parallel.
 const SILENCE: Duration = Duration::from_millis(200);
@@ -44,7 +44,7 @@ impl Round {
     }
 
     fn is_overdue_at(&self) -> Time {
-        self.asked + PATIENCE
+        self.asked + REPEAT_AFTER
     }
 }
 

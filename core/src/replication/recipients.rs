@@ -12,11 +12,11 @@ use crate::id::NodeId;
 
 /// The members that a rumor was sent to: one bit for each member of the view, in the order of their names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Told(Vec<u8>);
+pub(crate) struct Reached(Vec<u8>);
 
-impl Told {
+impl Reached {
     /// The empty set, for a view of this size.
-    pub(crate) fn nobody(members: usize) -> Self {
+    pub(crate) fn empty(members: usize) -> Self {
         Self(vec![0; members.div_ceil(8)])
     }
 
@@ -41,8 +41,8 @@ impl Told {
 }
 
 /// Chooses up to `most` of `candidates`, pseudo-randomly by `salt` and sender.
-pub(crate) fn choose<T>(candidates: Vec<(NodeId, T)>, teller: &NodeId, salt: u64, most: usize) -> Vec<(NodeId, T)> {
-    let seed = stable_hash(teller.as_str().as_bytes()) ^ salt.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+pub(crate) fn choose<T>(candidates: Vec<(NodeId, T)>, sender: &NodeId, salt: u64, most: usize) -> Vec<(NodeId, T)> {
+    let seed = stable_hash(sender.as_str().as_bytes()) ^ salt.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let mut ranked: Vec<(u64, NodeId, T)> = candidates
         .into_iter()
         .map(|(node, what)| {
@@ -66,34 +66,34 @@ mod tests {
 
     #[test]
     fn told_members_are_remembered_and_nobody_else() {
-        let mut told = Told::nobody(10);
-        told.add(0);
-        told.add(9);
-        told.add(1_000);
-        let told = Told::from_wire(&told.into_bytes(), 10).unwrap();
-        assert_eq!((0..12).filter(|at| told.has(*at)).collect::<Vec<_>>(), [0, 9]);
-        assert_eq!(Told::from_wire(&[0; 3], 10), None);
+        let mut reached = Reached::empty(10);
+        reached.add(0);
+        reached.add(9);
+        reached.add(1_000);
+        let reached = Reached::from_wire(&reached.into_bytes(), 10).unwrap();
+        assert_eq!((0..12).filter(|at| reached.has(*at)).collect::<Vec<_>>(), [0, 9]);
+        assert_eq!(Reached::from_wire(&[0; 3], 10), None);
     }
 
     #[test]
     fn a_rumor_that_all_pass_on_reaches_all_in_logarithmically_many_steps() {
         for salt in 0..50 {
             let everybody = names(100);
-            let mut told = Told::nobody(100);
-            told.add(0);
-            let (mut tellers, mut steps) = (vec![(0, told)], 0);
+            let mut reached = Reached::empty(100);
+            reached.add(0);
+            let (mut tellers, mut steps) = (vec![(0, reached)], 0);
             let mut heard = [false; 100];
             heard[0] = true;
             while !tellers.is_empty() {
                 steps += 1;
                 let mut next = Vec::new();
-                for (teller, mut told) in tellers {
-                    let open = everybody.iter().filter(|(_, at)| !told.has(*at)).cloned().collect();
-                    let chosen = choose(open, &everybody[teller].0, salt, 3);
-                    chosen.iter().for_each(|(_, at)| told.add(*at));
+                for (sender, mut reached) in tellers {
+                    let open = everybody.iter().filter(|(_, at)| !reached.has(*at)).cloned().collect();
+                    let chosen = choose(open, &everybody[sender].0, salt, 3);
+                    chosen.iter().for_each(|(_, at)| reached.add(*at));
                     for (_, at) in chosen {
                         if !core::mem::replace(&mut heard[at], true) {
-                            next.push((at, told.clone()));
+                            next.push((at, reached.clone()));
                         }
                     }
                 }

@@ -53,7 +53,7 @@ impl Hub {
     #[must_use]
     pub fn saved_print(&self) -> u64 {
         let lineage = u64::from(self.quorum.memory.known().lineage).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        self.registry.root() ^ self.registry.context().print() ^ self.part.lives().print() ^ lineage
+        self.registry.root() ^ self.registry.context().print() ^ self.part.incarnations().print() ^ lineage
     }
 
     pub(crate) fn restore(&mut self, step: &mut Step<'_>, part: SavedPart) -> Result<(), RestoreError> {
@@ -73,7 +73,7 @@ impl Hub {
         if from == 0 {
             self.quorum.saw_token(part.token.saturating_add(TOKENS).min(1 << 62));
             self.quorum.memory.continue_lineage(part.lineage);
-            self.lives_told(&self.me.node.clone(), &part.context.names);
+            self.merge_incarnations(&self.me.node.clone(), &part.context.names);
         }
         if !part.entries.is_empty() {
             self.await_recovery(step);

@@ -13,7 +13,7 @@ use crate::config::Synchronization;
 use crate::hub::{Hub, Step};
 use crate::id::{Member, NodeId};
 use crate::message::{Batch, HubMessage};
-use crate::replication::recipients::{Told, choose};
+use crate::replication::recipients::{Reached, choose};
 use crate::replication::stream::{Arrival, Outbound};
 use crate::view::candidate;
 
@@ -25,25 +25,25 @@ impl Hub {
         let most = if synchronization.passes_on() { synchronization.recipients().unwrap_or(0) } else { usize::MAX };
         let ready =
             |node: &&NodeId| self.peers.get(*node).and_then(|peer| peer.out.as_ref()).is_some_and(Outbound::is_listed);
-        let (told_by_others, told_by_us): (Vec<&NodeId>, Vec<&NodeId>) = nodes.iter().partition(ready);
-        if told_by_others.len() <= most {
+        let (by_gossip, directly): (Vec<&NodeId>, Vec<&NodeId>) = nodes.iter().partition(ready);
+        if by_gossip.len() <= most {
             for node in nodes {
                 self.push(step, node, batch, bytes, op);
             }
             return;
         }
-        for node in told_by_us {
+        for node in directly {
             self.push(step, node, batch, bytes, op);
         }
         let now = step.now;
-        for node in told_by_others {
+        for node in by_gossip {
             if let Some(out) = self.peers.get_mut(node).and_then(|peer| peer.out.as_mut()) {
-                out.push_untold(batch, bytes, op, now);
+                out.push_unsent(batch, bytes, op, now);
             }
         }
         let me = self.me.clone();
-        let told = self.told_so_far(&[&me.node]);
-        self.pass_on(step, &me, told, batch, &me.node);
+        let reached = self.reached_so_far(&[&me.node]);
+        self.forward(step, &me, reached, batch, &me.node);
     }
 
     /// A change of `origin`'s has come through `from`.
@@ -52,7 +52,7 @@ impl Hub {
         step: &mut Step<'_>,
         from: &Member,
         origin: &Member,
-        told: (u64, &[u8]),
+        reached: (u64, &[u8]),
         batch: &Arc<Batch>,
     ) {
         // No member applies an unadmitted node's batch, so it would look new each time and circulate for ever.
@@ -71,33 +71,41 @@ impl Hub {
             _ => false,
         };
         if news {
-            let (view, bits) = told;
-            let known = (view == self.view.hash()).then(|| Told::from_wire(bits, self.view.members().len())).flatten();
-            let mut told = self.told_so_far(&[&self.me.node, &from.node, &origin.node]);
+            let (view, bits) = reached;
+            let known =
+                (view == self.view.hash()).then(|| Reached::from_wire(bits, self.view.members().len())).flatten();
+            let mut reached = self.reached_so_far(&[&self.me.node, &from.node, &origin.node]);
             if let Some(known) = known {
-                (0..self.view.members().len()).filter(|at| known.has(*at)).for_each(|at| told.add(at));
+                (0..self.view.members().len()).filter(|at| known.has(*at)).for_each(|at| reached.add(at));
             }
-            self.pass_on(step, origin, told, batch, &from.node);
+            self.forward(step, origin, reached, batch, &from.node);
         }
         self.batch(step, &origin.node, epoch, number, batch);
     }
 
     /// Forwards a batch of `origin` to some members that it was not sent to yet.
-    fn pass_on(&mut self, step: &mut Step<'_>, origin: &Member, mut told: Told, batch: &Arc<Batch>, from: &NodeId) {
+    fn forward(
+        &mut self,
+        step: &mut Step<'_>,
+        origin: &Member,
+        mut reached: Reached,
+        batch: &Arc<Batch>,
+        from: &NodeId,
+    ) {
         let open = |(at, node): (usize, &NodeId)| {
             let peer = self.peers.get(node).filter(|peer| peer.is_accepted() && node != from)?;
-            (!told.has(at)).then(|| (node.clone(), (at, peer.member.clone())))
+            (!reached.has(at)).then(|| (node.clone(), (at, peer.member.clone())))
         };
         let candidates: Vec<(NodeId, (usize, Member))> =
             self.view.members().keys().enumerate().filter_map(open).collect();
         let chosen = self.chosen(candidates, batch.log);
         for (_, (at, _)) in &chosen {
-            told.add(*at);
+            reached.add(*at);
         }
-        let (view, told) = (self.view.hash(), Bytes::from(told.into_bytes()));
+        let (view, reached) = (self.view.hash(), Bytes::from(reached.into_bytes()));
         for (_, (_, to)) in chosen {
-            let (origin, told, batch) = (origin.clone(), told.clone(), batch.clone());
-            self.send(step, &to, HubMessage::Rumor { origin, view, told, batch });
+            let (origin, reached, batch) = (origin.clone(), reached.clone(), batch.clone());
+            self.send(step, &to, HubMessage::Rumor { origin, view, told: reached, batch });
         }
     }
 
@@ -116,14 +124,14 @@ impl Hub {
         candidates.into_iter().filter(|(node, _)| wanted.contains(node)).collect()
     }
 
-    fn told_so_far(&self, nodes: &[&NodeId]) -> Told {
+    fn reached_so_far(&self, nodes: &[&NodeId]) -> Reached {
         let members = self.view.members();
-        let mut told = Told::nobody(members.len());
+        let mut reached = Reached::empty(members.len());
         for (at, node) in members.keys().enumerate() {
             if nodes.contains(&node) {
-                told.add(at);
+                reached.add(at);
             }
         }
-        told
+        reached
     }
 }

@@ -48,19 +48,19 @@ impl Hub {
         }
         if let Some(needed) = self.quorum.needed().filter(|_| self.quorum.is_leased()) {
             let others = self.partners();
-            let have = others.filter(|peer| peer.heard_op() >= op).count();
+            let have = others.filter(|peer| peer.acked_op() >= op).count();
             return have + 1 >= needed as usize;
         }
         // A change that only leaving members have may vanish with them.
         let stays = |peer: &&Peer| peer.phase == Some(Phase::Ready);
         let some_stay = self.partners().any(|peer| stays(&peer));
         let mut others = self.partners().filter(|peer| !some_stay || stays(peer)).peekable();
-        others.peek().is_none() || others.any(|peer| peer.heard_op() >= op)
+        others.peek().is_none() || others.any(|peer| peer.acked_op() >= op)
     }
 
     /// Whether every other member of the view has a change of this node's.
     pub(crate) fn is_confirmed(&self, op: u64) -> bool {
-        self.partners().all(|peer| peer.heard_op() >= op)
+        self.partners().all(|peer| peer.acked_op() >= op)
     }
 
     /// The other members of the view, which excludes peers that were not admitted.

@@ -19,7 +19,7 @@ use crate::requests::calls::{Call, Sent};
 use crate::spec::Role;
 
 /// How long a cast waits for its child to come up before it is dropped.
-const CAST_PATIENCE: Duration = Duration::from_secs(5);
+const CAST_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Hub {
     pub(crate) fn call(&mut self, step: &mut Step<'_>, id: RequestId, to: Target, payload: Bytes, timeout: Duration) {
@@ -27,7 +27,7 @@ impl Hub {
     }
 
     pub(crate) fn cast(&mut self, step: &mut Step<'_>, id: RequestId, to: Target, payload: Bytes) {
-        self.accept_call(step, id, to, payload, false, CAST_PATIENCE);
+        self.accept_call(step, id, to, payload, false, CAST_TIMEOUT);
     }
 
     fn accept_call(
@@ -86,7 +86,7 @@ impl Hub {
         };
         let (host, sequence, token) = (row.host, row.sequence, row.token);
         let to = self.registry.host(host).member.clone();
-        if self.peers.get(&to.node).is_some_and(|peer| peer.held) {
+        if self.peers.get(&to.node).is_some_and(|peer| peer.congested) {
             // The link would drop the message.
             if let Some(call) = self.calls.remove(number) {
                 Self::answer_call(step, &call, Err(CallError::Overloaded(key.id)));
@@ -207,7 +207,7 @@ impl Hub {
             None => {
                 let token = self.registry.record(key).and_then(|record| record.mine()).map_or(0, |row| row.token);
                 let sent = smallvec![Sent { to: self.me.clone(), sequence, token }];
-                let (key, deadline) = (key.clone(), step.now + CAST_PATIENCE);
+                let (key, deadline) = (key.clone(), step.now + CAST_TIMEOUT);
                 let number = self.calls.number();
                 let call = Call { caller: None, key, pid: None, payload, reply: false, deadline, sent };
                 self.calls.insert(number, call);

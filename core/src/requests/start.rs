@@ -187,7 +187,7 @@ impl Hub {
         let spec = Arc::new(spec);
         let by = self.me.node.clone();
         let assignment = nodes.map(|nodes| Assignment { version: 0, by, nodes, held: false });
-        let removed = self.removed_of_late(&key);
+        let removed = self.recently_removed(&key);
         if !removed.is_empty() {
             self.outbox.stop(&self.registry, &key.id, &removed);
         }
@@ -203,7 +203,7 @@ impl Hub {
 
     /// The removed starts of a child that some node may still run. A node that missed their stop would take a new start
     /// for concurrent, and remove it when the old job finishes. Tombstones cover jobs that left no row here.
-    pub(crate) fn removed_of_late(&self, key: &Key) -> SmallVec<[Dot; 1]> {
+    pub(crate) fn recently_removed(&self, key: &Key) -> SmallVec<[Dot; 1]> {
         let record = self.registry.record(key);
         let run = record.map_or(&[][..], |record| record.rows()).iter().map(Row::dot);
         let jobs = self.replication.tombstones.of(key).rev().take(JOBS);

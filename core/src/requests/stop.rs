@@ -116,11 +116,11 @@ impl Hub {
     }
 
     /// A member is lost. Stops after `acked` report `NodeDown` for it, since it may have restarted their children.
-    pub(crate) fn doubt_stops(&mut self, node: &NodeId, heard: u64) {
+    pub(crate) fn doubt_stops(&mut self, node: &NodeId, acked: u64) {
         self.requests.restate(|open| {
             let Open::Stop(stop) = open else { return };
-            let unheard = stop.op > heard;
-            for slot in stop.slots.iter_mut().filter(|slot| unheard && slot.nodes.contains(node)) {
+            let unacked = stop.op > acked;
+            for slot in stop.slots.iter_mut().filter(|slot| unacked && slot.nodes.contains(node)) {
                 slot.failure.get_or_insert_with(|| (Some(node.clone()), ChildFailure::NodeDown));
             }
         });

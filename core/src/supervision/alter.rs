@@ -9,7 +9,7 @@ use crate::spec::ChildSpec;
 
 impl Hub {
     /// Emits the starts, or `Alter` in their place if the user has handlers.
-    pub(crate) fn give_out(&mut self, step: &mut Step<'_>, starting: Vec<Effect>) {
+    pub(crate) fn emit_starts(&mut self, step: &mut Step<'_>, starting: Vec<Effect>) {
         for effect in starting {
             match effect {
                 Effect::Start { hub, spec, pid, .. } if self.supervisor.alters.is_wanted() => {

@@ -9,7 +9,7 @@ use crate::spec::ChildSpec;
 use crate::time::Time;
 
 /// How long the user's handlers may take over one child; then it is started as it was declared.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What was asked for one instance.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -35,7 +35,7 @@ impl Alters {
     }
 
     pub(crate) fn ask(&mut self, sequence: u64, spec: Arc<ChildSpec>, now: Time) {
-        self.asked.insert(sequence, Asked { spec, until: now + PATIENCE });
+        self.asked.insert(sequence, Asked { spec, until: now + TIMEOUT });
     }
 
     /// An answer came: what the instance is to be started with. `None` if it does not wait (any more).

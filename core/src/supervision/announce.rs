@@ -59,11 +59,11 @@ impl Hub {
             .collect();
         #[cfg(feature = "sabotage")]
         if self.is_sabotaged(crate::config::Sabotage::HookLate) {
-            self.give_out(step, starting);
+            self.emit_starts(step, starting);
             return self.hook(step, HookEvent::PreChildrenStart { children });
         }
         self.hook(step, HookEvent::PreChildrenStart { children });
-        self.give_out(step, starting);
+        self.emit_starts(step, starting);
     }
 
     /// Emits the hooks for the moves of this step, grouped by target node.

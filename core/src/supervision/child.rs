@@ -56,7 +56,7 @@ impl Hub {
         let pid = self.registry.pid(&row);
         self.announce_started(step, &key, row.dot(), Ok(pid.clone()));
         if changed || self.config.redundancy.signals(row.role) {
-            self.tell_role(step, &key, &row);
+            self.emit_role(step, &key, &row);
         }
         self.child_is_up(step, &key, &row);
         if self.supervisor.is_restart(&key) {
@@ -133,7 +133,7 @@ impl Hub {
         if stood_by && !stopped {
             self.plan_restart(step, &key, dot);
         }
-        let given = self.gives_what_is_left(step, &key, sequence);
+        let given = self.frozen_copy_exited(step, &key, sequence);
         if self.keeps(&key, sequence) || self.leaves_inherited(&key, sequence) {
             self.answer_orphans(step, sequence, &key);
             return self.keep(step, &key, sequence);

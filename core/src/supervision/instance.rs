@@ -32,7 +32,7 @@ impl Hub {
         match *act {
             Act::StandBy { inherits } => {
                 let taker = Taker::new(key.clone(), true, self.view.epoch());
-                self.migrations.add_taker(sequence, Taker { inherits, patience: Some(until), ..taker });
+                self.migrations.add_taker(sequence, Taker { inherits, counts_until: Some(until), ..taker });
             }
             Act::Replace => self.migrations.comes(sequence, until),
             _ => {}
@@ -43,8 +43,8 @@ impl Hub {
         let (pid, token) = (self.registry.pid(&row), self.registry.token(&row));
         self.registry.put_row(key, row);
         if self.registry.rows_of(ME) > limits::ROWS {
-            let words = "this node runs 1,048,576 children, which is as many as one may: the hub needs more nodes";
-            self.child_start_failed(step, sequence, SmolStr::new_static(words));
+            let reason = "this node runs 1,048,576 children, which is as many as one may: the hub needs more nodes";
+            self.child_start_failed(step, sequence, SmolStr::new_static(reason));
             return None;
         }
         step.starting.push(Effect::Start { hub: self.config.id.clone(), spec, pid, token, role, standby });
@@ -155,7 +155,7 @@ impl Hub {
         let key = self.supervisor.get(sequence)?.key.clone();
         self.leave_source(step, &key, sequence);
         self.migrations.end_source(sequence);
-        if self.migrations.has_stood_still(sequence) {
+        if self.migrations.had_long_freeze(sequence) {
             // The wait between two failed moves was for that copy alone.
             self.supervisor.release(&key);
         }

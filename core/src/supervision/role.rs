@@ -13,7 +13,7 @@ impl Hub {
             return;
         }
         let Some(row) = self.publish(key) else { return };
-        self.tell_role(step, key, &row);
+        self.emit_role(step, key, &row);
         let (id, pid) = (key.id.clone(), self.registry.pid(&row));
         self.hook(step, HookEvent::ChildRoleChanged { id, pid, role });
         self.changed(step, &key.id);
@@ -31,7 +31,7 @@ impl Hub {
     }
 
     /// Tells an instance of this node which part it plays.
-    pub(crate) fn tell_role(&self, step: &mut Step<'_>, key: &Key, row: &Row) {
+    pub(crate) fn emit_role(&self, step: &mut Step<'_>, key: &Key, row: &Row) {
         step.fx.push(Effect::SetRole {
             hub: self.config.id.clone(),
             id: key.id.clone(),

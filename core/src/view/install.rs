@@ -43,7 +43,7 @@ impl Hub {
         members.insert(self.me.node.clone(), mine);
         if members == *self.view.members() && *self.placement.pause() == self.view.pause {
             self.follow_epoch(step);
-            self.hear_admitted(step);
+            self.greet_admitted(step);
             return false;
         }
         let owners = |members: &Members| -> Vec<Member> {
@@ -67,7 +67,7 @@ impl Hub {
         }
         for peer in self.peers.values_mut() {
             // Sets the baseline for the check of progress in `expire_view`.
-            let _ = peer.lists_on();
+            let _ = peer.listing_advanced();
         }
         if self.config.migration == Migration::Autonomous {
             // Autonomous nodes do not wait for the barrier.
@@ -81,7 +81,7 @@ impl Hub {
         step.fx.push(Effect::ViewChanged { hub: Some(self.config.id.clone()) });
         self.begin_to_mark(step);
         self.requests.recount();
-        self.hear_admitted(step);
+        self.greet_admitted(step);
         true
     }
 
@@ -123,11 +123,11 @@ impl Hub {
     }
 
     /// Sends a hello to newly admitted members whose batches were dropped, so that they repeat them.
-    fn hear_admitted(&mut self, step: &mut Step<'_>) {
+    fn greet_admitted(&mut self, step: &mut Step<'_>) {
         let admitted = |peer: &&Peer| peer.missed && self.quorum.has_room_for(&peer.member.node, 0);
         let nodes: Vec<NodeId> = self.peers.values().filter(admitted).map(|peer| peer.member.node.clone()).collect();
         for node in nodes {
-            self.say_hello(step, &node, false);
+            self.send_hello(step, &node, false);
         }
     }
 
@@ -175,12 +175,12 @@ impl Hub {
     }
 
     /// Whether more claims can be published now.
-    pub(crate) fn has_claims_to_tell(&self) -> bool {
+    pub(crate) fn has_claims_to_publish(&self) -> bool {
         self.view.claiming.is_some() && !self.outbox.is_full()
     }
 
-    pub(crate) fn go_on_claiming(&mut self, step: &mut Step<'_>) {
-        if !step.installed && self.has_claims_to_tell() {
+    pub(crate) fn continue_claiming(&mut self, step: &mut Step<'_>) {
+        if !step.installed && self.has_claims_to_publish() {
             self.claim_starting(step);
         }
     }
@@ -255,14 +255,14 @@ impl Hub {
         let silent: Vec<NodeId> = self.silent().cloned().collect();
         for node in silent {
             let Some(peer) = self.peers.get_mut(&node) else { continue };
-            if peer.lists_on() {
+            if peer.listing_advanced() {
                 continue;
             }
-            let heard = peer.heard_op();
+            let acked = peer.acked_op();
             let (rows, member) = (peer.reset(step.now), peer.member.clone());
-            self.doubt_stops(&member.node, heard);
+            self.doubt_stops(&member.node, acked);
             self.forget_rows(&rows, &member);
-            self.say_hello(step, &node, true);
+            self.send_hello(step, &node, true);
         }
         self.refresh_view(step);
     }

@@ -400,7 +400,7 @@ impl Cluster {
         self.frames += 1;
         let from = Member { node: name(from), boot };
         self.input(to, |membership, now, facts| {
-            membership.heard(now, &from);
+            membership.frame_received(now, &from);
             match message {
                 Message::Swim(bytes) => membership.swim(now, &from, &bytes, facts),
                 Message::Refused { member } => membership.refused(now, &from, &member, facts),

@@ -57,7 +57,7 @@ fn damaged_datagrams_are_refused_or_harmless() {
                 // A boot that was raised: the link was hung up.
                 membership.link(now, up(&from), &mut facts);
             }
-            membership.heard(now, &from);
+            membership.frame_received(now, &from);
             membership.swim(now, &from, &bytes, &mut facts);
             membership.tick(now, &mut facts);
         }
@@ -267,7 +267,7 @@ fn another_name_for_a_linked_member_is_not_dialled_until_it_is_lost() {
                 membership.link(now, LinkEvent::Down { member: member.clone() }, &mut facts);
                 dialled.clear();
             }
-            membership.heard(now, &member);
+            membership.frame_received(now, &member);
             membership.tick(now, &mut facts);
             for fact in core::mem::take(&mut facts) {
                 let Fact::Dial { addr } = fact else { continue };

@@ -247,7 +247,7 @@ fn an_address_where_another_member_listens_now_is_dialled_rarely() {
     let mut dials = 0;
     while let Some(now) = membership.next_timeout().filter(|now| *now <= at(300_000)) {
         let mut facts = Vec::new();
-        membership.heard(now, &Member { node: name(2), boot: Boot(5) });
+        membership.frame_received(now, &Member { node: name(2), boot: Boot(5) });
         membership.tick(now, &mut facts);
         for _ in facts.iter().filter(|fact| **fact == Fact::Dial { addr: addr.clone() }) {
             dials += 1;
@@ -444,7 +444,7 @@ fn other_addresses_of_a_member_are_known() {
         dials.answered(&Addr::new(addr), &name(node));
     }
     assert_eq!(dials.aliases_of(&name(1)), ["a", "c"].map(Addr::new));
-    assert_eq!(dials.who_answered(&Addr::new("b")), Some(&name(2)));
+    assert_eq!(dials.last_answerer(&Addr::new("b")), Some(&name(2)));
 }
 
 #[test]

@@ -50,7 +50,7 @@ fn pass(membership: &mut Membership, end: u64) -> Vec<(Time, Fact)> {
     while let Some(now) = membership.next_timeout().filter(|now| *now <= at(end)) {
         let linked = membership.names.linked().map(|(_, name)| name.id.member());
         for member in linked.collect::<Vec<_>>() {
-            membership.heard(now, &member);
+            membership.frame_received(now, &member);
         }
         let mut facts = Vec::new();
         membership.tick(now, &mut facts);
@@ -96,7 +96,7 @@ fn who_was_heard_within_two_periods_is_not_believed_to_be_dead() {
     for (heard, now, alive) in [(0, 1, false), (1, 1_000, true), (1, 1_001, false)] {
         let mut membership = second();
         link(&mut membership, up(3));
-        membership.heard(at(heard), &member(3, 1));
+        membership.frame_received(at(heard), &member(3, 1));
         membership.now = at(now);
         let facts = says(&mut membership, id("n003", 1, 0), 0, State::Down);
         assert_eq!((is_contested(&facts, &member(3, 1)), membership.is_up(&member(3, 1))), (alive, alive));
@@ -116,7 +116,7 @@ fn only_the_death_of_the_present_generation_is_contested() {
         let mut membership = second();
         link(&mut membership, self::up(3));
         says(&mut membership, id("n003", 1, 1), 0, State::Alive);
-        membership.heard(at(1), &member(3, 1));
+        membership.frame_received(at(1), &member(3, 1));
         let facts = says(&mut membership, id("n003", 1, generation), 0, state);
         assert_eq!((is_contested(&facts, &member(3, 1)), membership.is_up(&member(3, 1))), (contested, up));
     }
@@ -127,7 +127,7 @@ fn a_death_is_contested_once_a_period() {
     let mut membership = second();
     link(&mut membership, up(3));
     let contested = [1, 500, 501].map(|now| {
-        membership.heard(at(now), &member(3, 1));
+        membership.frame_received(at(now), &member(3, 1));
         is_contested(&says(&mut membership, id("n003", 1, 0), 0, State::Down), &member(3, 1))
     });
     assert_eq!(contested, [true, false, true]);
@@ -142,7 +142,7 @@ fn whoever_passes_on_what_the_dead_say_hears_once_a_period_that_they_are() {
     };
     let told = |membership: &mut Membership, now, boot| {
         let mut facts = Vec::new();
-        membership.gainsay(at(now), &member(2, 5), &member(3, boot), &mut facts);
+        membership.relayed_from_down(at(now), &member(2, 5), &member(3, boot), &mut facts);
         is_denied(&facts)
     };
     let mut down = gone(State::Down);

@@ -24,13 +24,13 @@ const PROBES: usize = 4;
 const PASSED_ON: Duration = Duration::from_millis(100);
 
 /// Batches that are kept while something before them is missing.
-const HELD: usize = 16;
+const BUFFERED: usize = 16;
 
 /// How many batches follow an acknowledged retransmission: the peer had a gap, and has dropped those behind it.
 const BURST: usize = 16;
 
 /// The most pending acknowledgements. Beyond it, a new one replaces the last.
-const HEARD: usize = 64;
+const PENDING_ACKS: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Sent {
@@ -39,7 +39,7 @@ struct Sent {
     bytes: usize,
     op: u64,
     /// Whether it was sent to the peer, or is left to others to be passed on.
-    told: bool,
+    is_sent: bool,
 }
 
 /// The sending end.
@@ -54,7 +54,7 @@ pub(crate) struct Outbound {
     acked_op: u64,
     /// Acknowledged operations, oldest first, each with the position of the peer's own stream. One counts once this
     /// node has applied that stream so far, so it never overtakes the claims that came of it.
-    heard: VecDeque<(u64, (u32, u64))>,
+    pending_acks: VecDeque<(u64, (u32, u64))>,
     /// Changes of open requests that wait for room in the window. They precede the listing.
     opening: VecDeque<(Arc<Batch>, usize)>,
     /// The request and the child at which `opening` is refilled; `None` when all are queued.
@@ -81,7 +81,7 @@ impl Outbound {
             unacked: VecDeque::new(),
             bytes: 0,
             acked_op: 0,
-            heard: VecDeque::new(),
+            pending_acks: VecDeque::new(),
             opening: VecDeque::new(),
             restating: None,
             listed: Some(0),
@@ -160,15 +160,15 @@ impl Outbound {
     /// Takes a batch that makes the peer hold everything up to operation `op`, and gives its number; `None` if the
     /// peer lags too far behind to be sent anything.
     pub(crate) fn push(&mut self, batch: &Arc<Batch>, bytes: usize, op: u64, now: Time) -> Option<u64> {
-        let number = self.push_untold(batch, bytes, op, now)?;
+        let number = self.push_unsent(batch, bytes, op, now)?;
         if let Some(sent) = self.unacked.back_mut() {
-            sent.told = true;
+            sent.is_sent = true;
         }
         Some(number)
     }
 
     /// The same for a batch that others pass on to the peer: it is sent to it only if that takes too long.
-    pub(crate) fn push_untold(&mut self, batch: &Arc<Batch>, bytes: usize, op: u64, now: Time) -> Option<u64> {
+    pub(crate) fn push_unsent(&mut self, batch: &Arc<Batch>, bytes: usize, op: u64, now: Time) -> Option<u64> {
         if self.lagging {
             return None;
         }
@@ -189,7 +189,7 @@ impl Outbound {
         let number = self.next;
         self.next += 1;
         self.bytes += bytes;
-        self.unacked.push_back(Sent { number, batch: batch.clone(), bytes, op, told: false });
+        self.unacked.push_back(Sent { number, batch: batch.clone(), bytes, op, is_sent: false });
         if self.is_full() {
             self.full_since = self.full_since.or(Some(now));
         }
@@ -209,7 +209,7 @@ impl Outbound {
 
     /// The peer has applied all batches through `number`, with its own stream at `position`. Returns whether that is
     /// new.
-    pub(crate) fn ack(&mut self, epoch: u32, number: u64, told: (u32, u64), now: Time) -> bool {
+    pub(crate) fn ack(&mut self, epoch: u32, number: u64, position: (u32, u64), now: Time) -> bool {
         if epoch != self.epoch || number >= self.next {
             return false;
         }
@@ -223,30 +223,30 @@ impl Outbound {
         self.full_since = self.full_since.filter(|_| self.is_full());
         self.progress = now;
         self.tries = 0;
-        if self.heard.len() == HEARD {
-            self.heard.pop_back();
+        if self.pending_acks.len() == PENDING_ACKS {
+            self.pending_acks.pop_back();
         }
-        self.heard.push_back((op, told));
+        self.pending_acks.push_back((op, position));
         true
     }
 
     /// Counts the pending acknowledgements that `inbound` has caught up with. Returns whether `acked_op` grew.
-    pub(crate) fn heard(&mut self, inbound: &Inbound) -> bool {
+    pub(crate) fn settle_acks(&mut self, inbound: &Inbound) -> bool {
         let before = self.acked_op;
-        while let Some((op, _)) = self.heard.front().filter(|(_, told)| inbound.is_past(*told)) {
+        while let Some((op, _)) = self.pending_acks.front().filter(|(_, position)| inbound.is_past(*position)) {
             self.acked_op = self.acked_op.max(*op);
-            self.heard.pop_front();
+            self.pending_acks.pop_front();
         }
         self.acked_op > before
     }
 
     /// Resumes at the peer's position. False if the batches that it lacks are gone.
-    pub(crate) fn resume(&mut self, epoch: u32, expected: u64, told: (u32, u64), now: Time) -> bool {
+    pub(crate) fn resume(&mut self, epoch: u32, expected: u64, position: (u32, u64), now: Time) -> bool {
         if epoch != self.epoch || expected > self.next || self.lagging {
             return false;
         }
         if expected > 0 {
-            self.ack(epoch, expected - 1, told, now);
+            self.ack(epoch, expected - 1, position, now);
         }
         self.unacked.front().is_none_or(|sent| sent.number == expected)
     }
@@ -257,14 +257,14 @@ impl Outbound {
         self.oldest(usize::MAX)
     }
 
-    fn next_is_untold(&self) -> bool {
-        self.unacked.front().is_some_and(|sent| !sent.told)
+    fn next_is_unsent(&self) -> bool {
+        self.unacked.front().is_some_and(|sent| !sent.is_sent)
     }
 
     /// The oldest unacknowledged batches, for a retransmission after a timeout.
     pub(crate) fn retry(&mut self, now: Time) -> Vec<(u64, Arc<Batch>)> {
         self.progress = now;
-        let most = if self.next_is_untold() { BURST } else { PROBES };
+        let most = if self.next_is_unsent() { BURST } else { PROBES };
         self.tries += u32::from(most == PROBES);
         let repeated = self.oldest(most);
         self.repeated = repeated.last().map(|(number, _)| (*number, self.next));
@@ -284,11 +284,11 @@ impl Outbound {
     }
 
     fn oldest(&mut self, most: usize) -> Vec<(u64, Arc<Batch>)> {
-        let told = |sent: &mut Sent| {
-            sent.told = true;
+        let send = |sent: &mut Sent| {
+            sent.is_sent = true;
             (sent.number, sent.batch.clone())
         };
-        self.unacked.iter_mut().take(most).map(told).collect()
+        self.unacked.iter_mut().take(most).map(send).collect()
     }
 
     /// Whether the peer is silent although a good deal waits to be acknowledged: waiting for it holds all others up.
@@ -298,7 +298,7 @@ impl Outbound {
 
     /// When to send again, or to begin again.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        let wait = if self.next_is_untold() { PASSED_ON } else { RETRANSMIT * (1 << self.tries.min(DOUBLINGS)) };
+        let wait = if self.next_is_unsent() { PASSED_ON } else { RETRANSMIT * (1 << self.tries.min(DOUBLINGS)) };
         (self.lagging || !self.unacked.is_empty()).then(|| self.progress + wait)
     }
 
@@ -352,7 +352,7 @@ pub(crate) struct Inbound {
     /// The place among the peer's changes up to which `rows` shows them, under gossip.
     shown: u64,
     /// Batches that came while something before them was missing.
-    held: BTreeMap<u64, Arc<Batch>>,
+    buffered: BTreeMap<u64, Arc<Batch>>,
 }
 
 impl Inbound {
@@ -378,7 +378,7 @@ impl Inbound {
         self.expected = 0;
         self.installed = None;
         self.offset = None;
-        self.held.clear();
+        self.buffered.clear();
         self.cut_off.extend(self.staged.replace(staged));
         let mut gone: Vec<HostIx> = self.cut_off.extract_if(.., |host| is_empty(*host)).collect();
         if self.cut_off.len() > CUT_OFF {
@@ -404,29 +404,29 @@ impl Inbound {
     /// Keeps a batch of this epoch until what is before it has come, if there is room.
     pub(crate) fn hold(&mut self, epoch: u32, number: u64, batch: &Arc<Batch>) {
         if self.epoch == Some(epoch) && self.has_room(number) {
-            self.held.insert(number, batch.clone());
+            self.buffered.insert(number, batch.clone());
         }
     }
 
     fn has_room(&self, number: u64) -> bool {
-        number - self.expected.min(number) <= HELD as u64
+        number - self.expected.min(number) <= BUFFERED as u64
     }
 
     /// Whether a batch that came before its turn is kept, and was not before.
     pub(crate) fn would_hold(&self, number: u64) -> bool {
-        self.has_room(number) && !self.held.contains_key(&number)
+        self.has_room(number) && !self.buffered.contains_key(&number)
     }
 
     /// How many changes wait for others that are before them.
     #[cfg(feature = "buggify")]
     pub(crate) fn held_changes(&self) -> usize {
-        self.held.values().map(|batch| batch.changes()).sum()
+        self.buffered.values().map(|batch| batch.changes()).sum()
     }
 
     /// Takes the batch that is expected now, if it came before.
     pub(crate) fn next_held(&mut self) -> Option<(u64, Arc<Batch>)> {
-        self.held = self.held.split_off(&self.expected);
-        let batch = self.held.remove(&self.expected)?;
+        self.buffered = self.buffered.split_off(&self.expected);
+        let batch = self.buffered.remove(&self.expected)?;
         Some((self.expected, batch))
     }
 
@@ -468,9 +468,9 @@ impl Inbound {
     }
 
     /// Whether the peer's stream is applied up to `wanted`, with no listing under way.
-    fn is_past(&self, told: (u32, u64)) -> bool {
+    fn is_past(&self, wanted: (u32, u64)) -> bool {
         let position = self.position().unwrap_or_default();
-        self.staged.is_none() && position >= told
+        self.staged.is_none() && position >= wanted
     }
 
     pub(crate) fn position(&self) -> Option<(u32, u64)> {

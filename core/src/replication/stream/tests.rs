@@ -33,23 +33,23 @@ fn what_is_acknowledged_counts_once_what_was_said_before_has_come() {
     assert!(out.ack(3, 0, (1, 4), at(1)) && out.ack(3, 1, (1, 6), at(1)));
     assert!(!out.ack(3, 1, (1, 6), at(2)), "that is no news");
     assert_eq!((out.bytes(), out.in_flight(), out.acked_op()), (10, 1, 0));
-    assert!(!out.heard(&come(1, 3)));
-    assert!(!out.heard(&Inbound { staged: Some(1), ..come(1, 4) }), "its listing is under way");
-    assert!(out.heard(&come(1, 4)) && !out.heard(&come(1, 5)));
+    assert!(!out.settle_acks(&come(1, 3)));
+    assert!(!out.settle_acks(&Inbound { staged: Some(1), ..come(1, 4) }), "its listing is under way");
+    assert!(out.settle_acks(&come(1, 4)) && !out.settle_acks(&come(1, 5)));
     assert_eq!(out.acked_op(), 1);
-    assert!(out.heard(&come(2, 0)), "a later stream is past all of the former");
+    assert!(out.settle_acks(&come(2, 0)), "a later stream is past all of the former");
     assert_eq!(out.acked_op(), 2);
 }
 
 #[test]
 fn of_many_acknowledgements_that_wait_the_last_stands_for_the_later_ones() {
-    let mut out = sent(HEARD as u64 + 5);
-    (0..HEARD as u64 + 5).for_each(|number| assert!(out.ack(3, number, (1, number), at(1))));
-    assert_eq!(out.heard.len(), HEARD);
-    assert!(out.heard(&come(1, HEARD as u64)));
-    assert_eq!(out.acked_op(), HEARD as u64 - 1);
-    assert!(out.heard(&come(1, 999)));
-    assert_eq!(out.acked_op(), HEARD as u64 + 5);
+    let mut out = sent(PENDING_ACKS as u64 + 5);
+    (0..PENDING_ACKS as u64 + 5).for_each(|number| assert!(out.ack(3, number, (1, number), at(1))));
+    assert_eq!(out.pending_acks.len(), PENDING_ACKS);
+    assert!(out.settle_acks(&come(1, PENDING_ACKS as u64)));
+    assert_eq!(out.acked_op(), PENDING_ACKS as u64 - 1);
+    assert!(out.settle_acks(&come(1, 999)));
+    assert_eq!(out.acked_op(), PENDING_ACKS as u64 + 5);
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn what_is_said_amid_the_opening_does_not_show_that_the_peer_has_the_rest_of_it(
         assert_eq!(out.next_opening().map(|(_, bytes, last)| (bytes, last)), Some(opening));
         assert_eq!(out.push(&Arc::default(), 10, 7, at(0)), Some(number));
         out.ack(1, number, (0, 0), at(1));
-        out.heard(&come(1, 0));
+        out.settle_acks(&come(1, 0));
         assert_eq!(out.acked_op(), acked);
     }
     assert!(!out.is_opening() && out.next_opening().is_none());
@@ -167,7 +167,7 @@ fn a_peer_that_answers_a_repetition_is_given_what_came_behind_it() {
 #[test]
 fn what_others_pass_on_is_sent_to_the_peer_if_that_takes_too_long() {
     let mut out = Outbound::new(3, limits::WINDOW, at(0));
-    (1..=20).for_each(|op| assert!(out.push_untold(&Arc::default(), 10, op, at(0)).is_some()));
+    (1..=20).for_each(|op| assert!(out.push_unsent(&Arc::default(), 10, op, at(0)).is_some()));
     assert_eq!(out.deadline(), Some(at(100)));
     assert_eq!(out.retry(at(100)).len(), BURST);
     assert_eq!(out.deadline(), Some(at(600)), "it was told for the first time, which is no failure");

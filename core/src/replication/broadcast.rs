@@ -17,9 +17,9 @@ impl Hub {
     /// Broadcasts the outbox, continues listings, then sends acknowledgements. In this order no acknowledgement
     /// overtakes the consequences of the batch that it is for.
     pub(crate) fn flush(&mut self, step: &mut Step<'_>) {
-        if self.has_something_to_tell() && step.now >= self.replication.pace.next() {
-            self.replication.pace.told(step.now);
-            self.tell(step);
+        if self.has_changes_to_send() && step.now >= self.replication.pace.next() {
+            self.replication.pace.record(step.now);
+            self.broadcast(step);
         }
         if !self.outbox.is_empty() {
             return;
@@ -27,7 +27,7 @@ impl Hub {
         for node in core::mem::take(&mut self.replication.acks) {
             let Some(peer) = self.peers.get_mut(&node) else { continue };
             if let Some((epoch, number)) = peer.ack.take() {
-                let (to, told) = (peer.member.clone(), peer.told());
+                let (to, told) = (peer.member.clone(), peer.position());
                 self.send(step, &to, HubMessage::BatchAck { epoch, number, told });
             }
         }
@@ -35,10 +35,10 @@ impl Hub {
 
     /// When the changes that wait are broadcast.
     pub(crate) fn broadcast_at(&self) -> Option<Time> {
-        self.has_something_to_tell().then(|| self.replication.pace.next())
+        self.has_changes_to_send().then(|| self.replication.pace.next())
     }
 
-    fn tell(&mut self, step: &mut Step<'_>) {
+    fn broadcast(&mut self, step: &mut Step<'_>) {
         if !self.outbox.is_empty() {
             let nodes: Vec<NodeId> = self.listeners().cloned().collect();
             let gossip = self.config.synchronization.passes_on();
@@ -74,7 +74,7 @@ impl Hub {
         let Some(peer) = self.peers.get_mut(node) else { return };
         let Some(out) = peer.out.as_mut() else { return };
         let Some(number) = out.push(batch, bytes, op, step.now) else { return };
-        if peer.held {
+        if peer.congested {
             return;
         }
         let (to, epoch) = (peer.member.clone(), out.epoch());
@@ -90,7 +90,7 @@ impl Hub {
         peer.out = Some(Outbound::new(self.replication.epoch, self.config.window(), step.now));
         self.replication.listing.insert(node.clone());
         let mut opening = Outbox::of(&self.config);
-        let phase = self.phase_to_greet_with();
+        let phase = self.greeting_phase();
         opening.phase(phase);
         if phase != self.phase {
             self.outbox.phase(self.phase);
@@ -167,7 +167,7 @@ impl Hub {
         let record = self.registry.record(&key);
         let starts = record.map_or(&[][..], |record| record.starts());
         let Some(start) = starts.iter().find(|start| Some(start.dot) == dot) else { return };
-        let removed = self.removed_of_late(&key);
+        let removed = self.recently_removed(&key);
         if !removed.is_empty() {
             opening.stop(&self.registry, id, &removed);
         }
@@ -262,7 +262,7 @@ impl Hub {
             // Applying may have dropped the member, or begun with another incarnation of it.
             next = self.peers.get_mut(from).and_then(|peer| peer.inb.next_held());
         }
-        self.heard(from);
+        self.settle_acks(from);
     }
 
     /// A member begins a new stream. Its listing is staged beside its known rows. Changes may have been missed, so the
@@ -299,17 +299,17 @@ impl Hub {
             let batches = out.go_on(number);
             peer.slow &= !out.has_caught_up();
             self.repeat(step, from, batches);
-            self.heard(from);
+            self.settle_acks(from);
         }
     }
 
     /// Passes a member's acknowledgements on to requests and grants, once its stream has caught up with them.
-    pub(crate) fn heard(&mut self, from: &NodeId) {
+    pub(crate) fn settle_acks(&mut self, from: &NodeId) {
         let Some(peer) = self.peers.get_mut(from) else { return };
-        let before = peer.heard_op();
-        if peer.heard() {
-            self.requests.acked(before, peer.heard_op());
-            let freed = self.placement.grants.acknowledged(from, peer.heard_op());
+        let before = peer.acked_op();
+        if peer.settle_acks() {
+            self.requests.acked(before, peer.acked_op());
+            let freed = self.placement.grants.acknowledged(from, peer.acked_op());
             self.work.add_ranges(freed.iter().map(|key| (key.hash, key.hash)), Job::Reconcile);
         }
     }
@@ -322,7 +322,7 @@ impl Hub {
     }
 
     fn repeat(&self, step: &mut Step<'_>, node: &NodeId, batches: Vec<(u64, Arc<Batch>)>) {
-        let Some(peer) = self.peers.get(node).filter(|peer| !peer.held) else { return };
+        let Some(peer) = self.peers.get(node).filter(|peer| !peer.congested) else { return };
         let Some(epoch) = peer.out.as_ref().map(Outbound::epoch) else { return };
         for (number, batch) in batches {
             self.send(step, &peer.member, HubMessage::Batch { epoch, number, batch });
@@ -333,7 +333,7 @@ impl Hub {
     pub(crate) fn expire_stream(&mut self, step: &mut Step<'_>, node: &NodeId) {
         let Some(peer) = self.peers.get_mut(node) else { return };
         let due = |deadline: Option<Time>| deadline.is_some_and(|deadline| deadline <= step.now);
-        peer.slow |= due(peer.patience());
+        peer.slow |= due(peer.backlog_deadline());
         if due(peer.resend_deadline()) {
             self.retry(step, node);
         }
