@@ -1,4 +1,4 @@
-//! What one thing does to a cluster in which nothing else is wrong. Each was found by the trials that a simulated run ends with.
+//! What one thing does to a cluster in which nothing else is wrong.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -35,7 +35,7 @@ fn balanced(hub: &mut HubConfig) {
     hub.migration = Migration::hot_swap().with_handover();
 }
 
-/// Seed 297: the copy was ended as if nobody could take it, before the load balancer had chosen who does.
+/// The copy must not end before the load balancer has chosen its next node.
 #[test]
 fn the_load_balancer_moves_the_children_of_a_node_that_drains_with_their_states() {
     let mut c = Cluster::with(3, balanced);
@@ -91,7 +91,7 @@ fn of_two_copies_that_nobody_takes_one_stays() {
     }
 }
 
-/// Seed 1485: the last node that had any share lost it.
+/// The last node with a share loses it.
 #[test]
 fn a_child_runs_on_where_all_nodes_are_emptied() {
     let mut c = Cluster::new(3);
@@ -104,10 +104,9 @@ fn a_child_runs_on_where_all_nodes_are_emptied() {
     assert!(["a", "b", "c"].iter().all(|child| c.call("n2", child).is_ok()));
 }
 
-/// Seeds 2184, 3538 and 1756: an owner that got no copy while rebalancing was paused was the only one that could lead, and two
-/// owners without a copy waited for each other.
+/// An owner that gets no copy in a pause must not block a promotion, nor two such owners wait for each other.
 #[test]
-fn a_child_whose_active_copy_is_lost_in_a_pause_is_served_whoever_it_was_given_to() {
+fn a_child_whose_active_copy_is_lost_in_a_pause_is_served_wherever_it_is_pinned() {
     for copies in [2, 3] {
         for moves in 0..3 {
             let mut c = Cluster::with(6, |hub| {
@@ -161,7 +160,7 @@ fn others(than: &str) -> BTreeSet<String> {
     ["n1", "n2", "n3"].into_iter().filter(|node| *node != than).map(str::to_owned).collect()
 }
 
-/// Seed 2065: each waited for all owners to serve, of which one was cordoned.
+/// No copy may wait for a cordoned owner to serve.
 #[test]
 fn copies_that_nobody_takes_do_not_stay_beside_as_many_as_are_wanted() {
     let mut c = Cluster::with(6, |hub| {
@@ -182,7 +181,7 @@ fn copies_that_nobody_takes_do_not_stay_beside_as_many_as_are_wanted() {
     assert!(too_many.is_empty(), "{too_many:?}");
 }
 
-/// Seeds 246, 332, 379 and 473: who was left last waited for a quorum, a lease, or somebody to take a state.
+/// The last node to leave must not wait for a quorum, a lease, or a taker of its states.
 #[test]
 fn a_shutdown_of_all_waits_for_nobody() {
     let quorum = Partition::MajorityQuorum { initial_cluster_size: 5, track_max_size: true };

@@ -53,7 +53,7 @@ fn a_sweep_fails_when_something_never_happened() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused_with_words() {
+fn bad_arguments_are_rejected_with_a_reason() {
     for (args, words) in [
         ("run", "--seed"),
         ("run --seed 1 --nodes 65", "65"),

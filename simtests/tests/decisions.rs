@@ -55,7 +55,7 @@ fn a_run_with_strategies_of_ones_own_is_repeated_exactly() {
 }
 
 #[test]
-fn what_is_no_trace_is_refused_and_it_is_said_why() {
+fn an_invalid_trace_is_rejected_with_a_reason() {
     let (_, decisions) = record(&Options { seed: 3, seconds: Some(5), ..Options::default() });
     let json = decisions.to_json();
     let refused = |text: &str| Decisions::from_json(text).expect_err("it is broken");

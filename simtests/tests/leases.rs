@@ -82,7 +82,7 @@ fn nodes_that_leave_one_after_the_other_are_gone_soon() {
 /// A node stands still for many times as long as is allowed for, and others take its children over: what it still does when it wakes
 /// is turned down by whoever remembers their tokens (T2).
 #[test]
-fn who_wakes_too_late_has_older_tokens() {
+fn a_node_that_wakes_too_late_has_older_tokens() {
     let mut script = Script::new(1, 3);
     script.set("partition", "static:quorum_size=2:startup_confirm=true");
     script.set("lease", "3s").set("pause_bound", "100ms").set("stop_timeout", "1s");
@@ -105,7 +105,7 @@ fn who_wakes_too_late_has_older_tokens() {
     assert!(report.checked["S5"] > 20 + 3, "{:?}", report.checked);
 }
 
-/// Found by reading: a node that had no reason to agree on the members anew went on with tokens that were lower than those of others.
+/// A node whose view has not changed must not keep issuing tokens below those of the others.
 #[test]
 fn tokens_begin_anew_on_all_nodes_after_a_reset() {
     let growing = Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true };
@@ -129,8 +129,7 @@ fn were_elsewhere(c: &mut Cluster, nodes: &[&str]) {
     }
 }
 
-/// Found by reading: two newcomers for the last place, each of them let in by those who heard of it first, kept all from agreeing on who is
-/// a member, so that nothing was started any more; with a cut at that moment there were two quorums.
+/// If two newcomers both got the last place, no view would complete, and a partition could leave two quorums.
 #[test]
 fn of_two_newcomers_for_the_last_place_one_is_let_in_at_the_most() {
     let spans = [1, 10, 100, 3_000, 10_000, 20_000];
@@ -158,7 +157,7 @@ fn of_two_newcomers_for_the_last_place_one_is_let_in_at_the_most() {
     }
 }
 
-/// Found by reading: without a confirmed start the members kept different names for good, and no view was ever complete again.
+/// Without a confirmed start the members must still converge on the same names, or no view completes.
 #[test]
 fn of_two_newcomers_for_the_last_place_all_members_keep_the_same() {
     for millis in [1, 100, 3_000, 20_000] {
@@ -180,7 +179,7 @@ fn of_two_newcomers_for_the_last_place_all_members_keep_the_same() {
     }
 }
 
-/// Found by reading: it took itself for a member, and what it told of that had the others leave one out.
+/// A surplus node must not advertise itself as a member, which would make the others drop one.
 #[test]
 fn one_that_was_alone_takes_nobodys_place() {
     let mut c = Cluster::unbooted(6, |hub| {
@@ -199,9 +198,9 @@ fn one_that_was_alone_takes_nobodys_place() {
     }
 }
 
-/// Found by reading: each of them became a name for good, and after a few of them nobody was enough for a majority.
+/// Otherwise each such node would enlarge the quorum for good, until no majority is left.
 #[test]
-fn who_leaves_the_hub_before_it_counts_leaves_no_name() {
+fn a_node_that_leaves_before_it_counts_leaves_no_name() {
     let mut c = Cluster::unbooted(6, |hub| {
         hub.partition = Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true };
     });
@@ -220,9 +219,9 @@ fn who_leaves_the_hub_before_it_counts_leaves_no_name() {
     assert_eq!(c.start("n1", &names(5)).status, Status::Ok);
 }
 
-/// Found by reading: the members that it had asked kept the last place for it, and the next newcomer was refused by these.
+/// Otherwise the members would keep the last place for it, and reject the next newcomer.
 #[test]
-fn who_leaves_while_it_waits_for_a_place_gives_it_back() {
+fn a_newcomer_that_leaves_returns_its_promised_place() {
     let mut c = Cluster::unbooted(6, fixed(3));
     were_elsewhere(&mut c, &["n5", "n6"]);
     ["n1", "n2", "n3", "n4"].iter().for_each(|node| c.boot(node));
@@ -236,10 +235,10 @@ fn who_leaves_while_it_waits_for_a_place_gives_it_back() {
     assert_eq!(c.view("n1"), ["n1", "n2", "n3", "n4", "n5"]);
 }
 
-/// Found by reading: a restart of all nodes, one more than there may be, had them all count, and each took others for members. And whoever
-/// restarted after an operator had said too few heard of that number, and of no more names: it needed fewer than the others.
+/// A restart of all nodes must not admit a surplus one. After a reset to too small a size, a restarted node must need
+/// the same quorum as the others.
 #[test]
-fn a_name_too_many_stays_out_when_all_restart_and_who_restarts_needs_as_many_as_all() {
+fn restarts_admit_no_surplus_name_and_shrink_no_quorum() {
     let mut c = Cluster::unbooted(4, |hub| {
         fixed(2)(hub);
         hub.recovery_grace = Duration::from_secs(30);

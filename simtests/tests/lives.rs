@@ -192,7 +192,7 @@ fn churn_leaves_nothing_behind() {
     c.assert_converged();
 }
 
-/// Found by reading: the others saw the forgotten node, and that one did not: they never agreed on the members again.
+/// Views must converge even if only one node has forgotten a member that the others still see.
 #[test]
 fn a_node_that_only_few_have_forgotten_is_back_in_another_life() {
     for nodes in [3, 5] {
@@ -228,7 +228,7 @@ fn assert_goes_on_without(c: &mut Cluster, forgotten: &str, view: &[&str]) {
     c.assert_converged();
 }
 
-/// Found by reading: a newcomer met it before it had heard that it is forgotten.
+/// A newcomer meets the node before it learns that the node is forgotten.
 #[test]
 fn a_newcomer_takes_no_notice_of_a_forgotten_node() {
     let mut c = Cluster::unbooted(4, |_| {});

@@ -298,9 +298,8 @@ fn a_copy_that_lost_is_merged_once() {
     c.assert_converged();
 }
 
-/// Two sides of a partition have run all children, and a third node is to have some of them: one side's copy has to end before
-/// the other's can go on there. Each may have its hands full with children of which the other has yet to give up its copy (found
-/// by simulation: DROP, seed 501242, where they waited for each other until the states were too old).
+/// DROP: both sides of a partition have run all children, and a third node is to get some. One side's copy must end
+/// before the other's can move. The sides must not fill their budgets with moves that wait for each other.
 #[test]
 fn two_sides_with_their_hands_full_do_not_wait_for_each_other() {
     for way in [cold, hot] {

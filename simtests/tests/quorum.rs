@@ -221,7 +221,7 @@ fn a_reset_forgets_losses_on_all_nodes() {
 
 /// Not even if somebody tells of them who has yet to hear of the reset.
 #[test]
-fn losses_of_before_a_reset_do_not_come_back_with_who_missed_it() {
+fn a_node_that_missed_a_reset_brings_back_no_earlier_losses() {
     let mut c = Cluster::with(5, |hub: &mut HubConfig| {
         hub.partition = Partition::DynamicQuorum { quorum_size: 80, threshold_time: Duration::from_secs(3_600) };
     });
@@ -561,10 +561,9 @@ fn one_side_serves_only_where_clocks_keep_their_rate() {
     assert!(cut_off_with_drift(100_000).contains(&"S4"));
 }
 
-/// Found by reading: a node too many took itself for a member, and told a member that had restarted, which let it in: both parts of
-/// the cluster held a quorum later.
+/// If a restarted member admitted a surplus node, both sides of a later partition could hold a quorum.
 #[test]
-fn a_node_too_many_is_let_in_by_nobody_who_has_forgotten_the_members() {
+fn a_restarted_member_admits_no_surplus_node() {
     let mut c = Cluster::unbooted(4, fixed(2));
     boot(&mut c, 2..=4);
     c.settle();

@@ -149,7 +149,7 @@ defects! {
 
 /// A failing run of hundreds of events is made one of a few that violates the same, and the same one each time.
 #[test]
-fn what_fails_is_made_small() {
+fn a_failing_run_is_shrunk() {
     let named = |options: Options, name: &str| options.with(name).unwrap_or_else(|error| panic!("{error}"));
     let mut options = STRATEGIES.into_iter().fold(Options::default(), named);
     options.sabotage = Some(Sabotage::ForgetRemoval);

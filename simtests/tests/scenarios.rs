@@ -374,7 +374,7 @@ fn relayed_frames_may_come_late_and_twice() {
     c.assert_converged();
 }
 
-/// Found by simulation: n3 has lost n1 and met it again when the frame comes for the second time (AMO, seed 71243).
+/// AMO: n3 has lost n1 and met it again when the frame arrives for the second time.
 #[test]
 fn a_call_that_a_relay_repeats_is_handled_once_although_its_caller_was_away() {
     let mut script = Script::new(71_243, 4);

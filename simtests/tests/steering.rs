@@ -16,8 +16,7 @@ fn migrate(child: &str, to: &str) -> Request {
     Request::Steer { hub, act: Steer::Migrate { id, to, timeout: Duration::from_secs(30) } }
 }
 
-/// Found by simulation (S5 under a quorum): all had confirmed that the child was about to be moved, and the node that it
-/// was given to had yet to hear of the copy that another had started before. Each confirms to the mover, not to the heir.
+/// S5: members acknowledge a move to the operator's node, not to the target, which may not know of an earlier copy yet.
 #[test]
 fn a_child_is_started_by_its_new_node_only_when_that_knows_of_all_copies() {
     let mut c = Cluster::new(3);
@@ -61,7 +60,7 @@ fn meets_while_paused(migration: Migration, hub: &HubId) -> Cluster {
     c
 }
 
-/// Found by simulation (S3, seed 4869 of `28afa10`): one copy stayed by its node's name, the other one by its token.
+/// S3: two copies must not both stay, one by its node's name and one by its token.
 #[test]
 fn of_two_copies_one_ends_though_rebalancing_is_paused() {
     let hub = HubId::new("hub").expect("a name");

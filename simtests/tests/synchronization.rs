@@ -95,7 +95,7 @@ fn changes_go_round_as_a_strategy_of_ones_own_says() {
 
 /// Whoever was not told hears it from the origin, or when it compares.
 #[test]
-fn what_a_strategy_tells_nobody_is_repaired() {
+fn changes_that_a_strategy_sends_to_no_member_are_repaired() {
     let (c, asked) = cluster("nobody", nobody);
     lives(c, &asked);
 }

@@ -1,4 +1,4 @@
-//! The parts of a move, one by one: a state on its way, and how many there may be. Found by mutation.
+//! The parts of a move, one by one: a state on its way, and how many there may be.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
@@ -175,9 +175,9 @@ fn as_many_states_are_asked_for_as_there_is_likely_to_be_room_for() {
     }
 }
 
-/// Found by reading: after a partition each input looked at each of thousands of copies.
+/// No input may scan all sources: a partition can leave thousands.
 #[test]
-fn what_copies_make_up_together_is_what_each_of_them_is() {
+fn tallies_equal_the_sums_over_all_sources() {
     let mut moves = Migrations::default();
     let mut all: BTreeMap<u64, Source> = BTreeMap::new();
     for step in 0..5_000_u64 {
@@ -215,9 +215,9 @@ fn what_copies_make_up_together_is_what_each_of_them_is() {
     }
 }
 
-/// Found by simulation (DROP, seed 390283 of `hell`): an offer was lost with its link, and the next one came too late.
+/// DROP: an offer is lost with its link, and the regular repetition would come too late.
 #[test]
-fn what_was_sent_over_a_link_that_broke_is_sent_again_at_once() {
+fn a_transfer_is_repeated_at_once_after_a_broken_link() {
     let mut moves = Migrations::default();
     moves.add_source(1, giving(10));
     assert_eq!(moves.deadline(), Some(at(500)));
@@ -339,7 +339,7 @@ fn children_wait_for_room_of_one_sort_and_the_first_is_taken_first() {
 }
 
 #[test]
-fn what_is_due_is_due_at_its_time() {
+fn deadlines_expire_on_time() {
     let mut moves = Migrations::default();
     moves.add_source(1, Source::new(key("a"), 1, at(0), Duration::from_millis(10)));
     let mut taker = Taker::new(key("b"), false, 1);
@@ -353,7 +353,7 @@ fn what_is_due_is_due_at_its_time() {
 }
 
 #[test]
-fn what_a_copy_took_and_whom_it_never_tells_again_is_remembered_until_it_ends() {
+fn taken_states_and_abandoned_standbys_are_remembered_until_the_copy_ends() {
     let mut moves = Migrations::default();
     (0..=TAKEN as u64).for_each(|of| moves.took(1, Given { whose: (target(of), 7), result: Ok(()), merged: true }));
     assert!(moves.has_taken(1, &(target(0), 7)).is_none() && moves.has_taken(1, &(target(1), 7)).is_some());

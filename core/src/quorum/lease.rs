@@ -257,7 +257,7 @@ mod tests {
         assert!(!lease.is_due(at(999)) && lease.is_due(at(1_000)));
     }
 
-    /// An answer that was lost held a view up for a third of a lease (found by simulation: S3, seed 14583 of `hell`).
+    /// S3: a lost answer must not delay a view by a third of a lease.
     #[test]
     fn a_round_is_soon_followed_by_the_next_while_it_has_yet_to_confirm_something() {
         let mut lease = Lease::new(Spans::new(Duration::from_secs(30), Duration::ZERO, Duration::ZERO, 0));
@@ -288,9 +288,9 @@ mod tests {
         assert!(!lease.is_held(at(1_000)) && !lease.answered(&node("d"), second, yes()));
     }
 
-    /// Found by reading: it was no name, so that the quorum was no larger for it.
+    /// Such a member does not enlarge the quorum.
     #[test]
-    fn what_a_member_grants_that_never_took_part_counts_nothing() {
+    fn grants_of_a_member_that_never_took_part_do_not_count() {
         let mut lease = lease();
         let round = lease.ask(at(0), None);
         lease.answered(&node("b"), round, yes());

@@ -261,9 +261,9 @@ mod tests {
         assert!(gives(&mut memory, "d", 2));
     }
 
-    /// Found by reading: a newcomer that was a name and a promise kept the last place from another one.
+    /// Counted twice, a newcomer would keep the last place from another one.
     #[test]
-    fn who_is_heard_of_as_a_member_has_one_place() {
+    fn a_promised_name_that_becomes_a_member_takes_one_place() {
         let mut memory = Memory::new(0);
         let promised = Member { node: node("c"), boot: Boot(1) };
         assert!(memory.gives_place(&promised, 1, 3, 0));

@@ -1,4 +1,4 @@
-//! What a hub makes of its quorum, rule by rule. Found by mutation: simulations alone held these lines.
+//! What a hub makes of its quorum, rule by rule.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
@@ -203,7 +203,7 @@ fn no_more_names_are_learnt_than_can_be_members() {
 
 /// Who has forgotten what it granted counts again once a quorum has told it, or once nobody is left who could know.
 #[test]
-fn a_node_that_has_waited_recovers_by_enough_who_count_or_by_all_there_can_be() {
+fn a_node_that_has_waited_recovers_by_a_quorum_or_by_all_names() {
     // Quorums of three, of five names.
     let cases = [
         (3, 0, false, Some(Recovery::FromQuorum)),
@@ -239,7 +239,7 @@ fn a_node_that_has_waited_recovers_by_enough_who_count_or_by_all_there_can_be() 
         quorum.memory.admit(&name("missing"));
         assert_eq!(quorum.recovers(&name("me"), &others[..4]), told, "{counted} count, {waited} have waited");
     }
-    // Found by reading: after an operator's reset all that had waited for the last place took it.
+    // After an operator's reset only one of the waiting nodes may take the last place.
     let mut quorum = quorum(fixed(3, true));
     (0..4).for_each(|at| quorum.memory.admit(&name(&alloc::format!("n{at}"))));
     quorum.reset_by_operator = true;
@@ -248,7 +248,7 @@ fn a_node_that_has_waited_recovers_by_enough_who_count_or_by_all_there_can_be() 
 }
 
 #[test]
-fn whoever_takes_part_or_has_waited_asks_for_leases() {
+fn a_node_asks_for_leases_once_it_takes_part_or_has_waited() {
     let mut quorum = quorum(fixed(2, true));
     for (standing, by_itself, in_the_hub) in
         [(Standing::Counted, false, true), (Standing::Waited, true, true), (Standing::Waiting, false, false)]

@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_hub_holds_a_child_is_small() {
+    fn a_child_takes_little_memory() {
         assert!(mem::size_of::<super::super::Record>() <= 64);
     }
 }

@@ -140,7 +140,7 @@ fn a_listing_ends_before_the_child_that_is_too_much() {
 }
 
 #[test]
-fn what_runs_is_shown_though_it_is_not_declared_any_more() {
+fn a_running_copy_is_shown_after_its_start_is_removed() {
     let (mut registry, by) = (registry(), member("n", 1));
     let (a, start) = declare(&mut registry, &by, 1, "a");
     let host = registry.add_host(by.clone(), Boot(7));

@@ -401,9 +401,9 @@ mod tests {
     use crate::message::{Attributes, Batch, Hello, Message, Phase, Snapshot, WireMemory};
     use crate::time::Time;
 
-    /// Found by simulation (S14, seed 2406): a child was started beside a copy that the other node had told of in between.
+    /// S14: the other node may have started a copy in between.
     #[test]
-    fn what_was_compared_before_a_new_stream_began_says_nothing_of_it() {
+    fn a_comparison_from_before_a_new_stream_does_not_count() {
         let member = |name| Member { node: NodeId::new(name).unwrap(), boot: Boot(2) };
         let mut hub = Hub::new(HubConfig::new(HubId::new("h").unwrap()), member("n1"), false, Time::ZERO).unwrap();
         let mut now = Time::ZERO;

@@ -251,7 +251,7 @@ mod tests {
     use super::*;
     use crate::id::{Boot, HubId, NodeId};
 
-    /// Found by reading: a stop of a child with many starts, behind some others, made a table that no message has room for.
+    /// A stop of a child with many starts must not overflow a batch's table of origins.
     #[test]
     fn no_batch_refers_to_more_members_than_fit_into_it() {
         let member = |at: u64| Member { node: NodeId::new("n1").unwrap(), boot: Boot(at) };

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_saved_is_restored_as_often_as_anybody_likes() {
+    fn restoring_is_idempotent() {
         let part = saved();
         let mut later = hub("demo", 9);
         assert_eq!(restore(&mut later, &part), Ok(()));
@@ -169,9 +169,9 @@ mod tests {
         assert_eq!((later.registry().len(), later.saved_print()), (1, print));
     }
 
-    /// Found by simulation (S5, seed 651104): before its first lease a node went on in a lineage that an operator's reset had ended.
+    /// S5: a node must not return to a lineage that an operator's reset has ended.
     #[test]
-    fn what_runs_before_any_lease_has_a_token_of_the_lineage_on_the_disk() {
+    fn tokens_before_the_first_lease_have_the_saved_lineage() {
         let partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: false };
         let config = HubConfig { partition, ..HubConfig::new(HubId::new("demo").unwrap()) };
         let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(9) };
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_restored_is_refused_and_changes_nothing() {
+    fn an_invalid_part_is_rejected_and_changes_nothing() {
         let part = saved();
         let mut other = hub("other", 9);
         assert!(matches!(restore(&mut other, &part), Err(RestoreError::OtherHub { .. })));
@@ -203,9 +203,9 @@ mod tests {
         assert_eq!((later.registry().len(), later.part.clone().take_outlived()), (1, None));
     }
 
-    /// Found by reading: of thousands that had been stopped, those beyond what is removed in one step came back.
+    /// This includes those beyond the slice that one step removes.
     #[test]
-    fn what_was_stopped_stays_so_however_much_it_is() {
+    fn any_number_of_stopped_children_stay_stopped() {
         let mut hub = hub("demo", 7);
         let id = hub.config().id.clone();
         let names: Vec<ChildId> = (0..5_000).map(|at| ChildId::new(alloc::format!("c{at}")).unwrap()).collect();
@@ -229,9 +229,9 @@ mod tests {
         }
     }
 
-    /// Found by reading: of more than 4,096 lives the rest was not saved, and what had been stopped of theirs could come back.
+    /// Stopped children could return if incarnations beyond the first 4,096 were not saved.
     #[test]
-    fn what_was_seen_of_many_lives_is_saved_in_as_many_parts_as_it_takes() {
+    fn a_large_context_is_saved_in_several_parts() {
         let member = |at: u64| Member { node: NodeId::new(alloc::format!("gone{at}")).unwrap(), boot: Boot(1 + at) };
         let mut hub = hub("demo", 7);
         let seen = |at, upto, beyond| WireSeen { origin: member(at), upto, beyond };
@@ -256,7 +256,7 @@ mod tests {
     /// The hub goes on between two parts: what is stopped then is not restored, what is started is in a later part or unknown,
     /// and who saves stays the same although it mints anew.
     #[test]
-    fn what_changes_between_two_parts_is_as_it_was_or_as_it_is() {
+    fn a_child_changed_between_two_parts_is_saved_old_or_new() {
         let mut hub = hub("demo", 7);
         let id = hub.config().id.clone();
         let start = |hub: &mut Hub, name: &str| {
@@ -289,7 +289,7 @@ mod tests {
             parts[1..].iter().flat_map(|part| part.children()).filter(|spec| !ids.contains(&spec.id)).count();
         assert_eq!(others, listed);
     }
-    /// Found by reading: their starts had the same dots, and each took the other's for removed.
+    /// With equal dots each would take the other's starts for removed.
     #[test]
     fn two_lives_with_one_disk_and_a_clock_that_is_behind_mint_apart() {
         let by = Member { node: NodeId::new("n1").unwrap(), boot: Boot(50) };

@@ -1,4 +1,4 @@
-//! What belongs to whom by a view, and what a node may start of it. Found by mutation.
+//! What belongs to whom by a view, and what a node may start of it.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
@@ -86,9 +86,9 @@ fn only_what_was_owned_in_every_view_since_a_complete_one_is_started_before_the_
     assert_eq!(view.completed(&Children::Many), [(0, u64::MAX)], "every child is looked at");
 }
 
-/// Found by mutation: it may run where it belonged for a moment.
+/// The child may run where it briefly belonged.
 #[test]
-fn what_was_anothers_for_a_moment_is_not_started_before_a_complete_view() {
+fn a_child_that_briefly_had_another_home_waits_for_a_complete_view() {
     let mut view = view(&config(), plain(&["a"]));
     view.completed(&Children::Many);
     view.install(plain(&["a", "b"]), Time::ZERO);
@@ -151,7 +151,7 @@ fn beyond_so_many_views_without_a_complete_one_nothing_is_sure() {
 }
 
 #[test]
-fn what_members_left_behind_is_remembered_until_the_next_complete_view() {
+fn children_left_behind_are_remembered_until_the_next_complete_view() {
     let key = |id: &str| Key::new(&crate::id::ChildId::new(id).unwrap());
     let mut view = view(&config(), plain(&["a"]));
     view.leave_behind(&key("x"));
@@ -230,7 +230,7 @@ fn a_child_goes_to_nodes_that_have_what_it_requires_and_takes_new_ones() {
 }
 
 #[test]
-fn the_leader_is_whoever_can_own_children_and_has_been_there_for_longest() {
+fn the_leader_is_the_most_senior_member_that_can_own_children() {
     let old = |seniority, draining| {
         seat(|seat| (seat.attributes.seniority, seat.attributes.draining) = (seniority, draining))
     };
@@ -262,7 +262,7 @@ fn views_are_equal_where_their_members_are_and_say_the_same_of_themselves() {
 }
 
 #[test]
-fn who_leaves_counts_if_it_has_taken_part() {
+fn a_leaving_member_counts_if_it_has_taken_part() {
     let counts = |phase, seniority| {
         let attributes = Attributes { seniority, ..Attributes::default() };
         Seat { boot: Boot(1), phase, attributes }.counts()

@@ -25,7 +25,7 @@ fn state(state: Vec<u8>) -> ChildEvent {
 const ENDED: ChildEvent = ChildEvent::Exited { reason: ExitReason::Shutdown };
 
 #[test]
-fn a_kept_state_comes_back_when_who_took_it_leaves_before_it_serves() {
+fn a_kept_state_comes_back_when_its_taker_leaves_before_it_serves() {
     for lost in [false, true] {
         let mut moving = Moving::new(cold());
         moving.state(1, b"state", Vec::new());

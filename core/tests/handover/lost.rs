@@ -14,8 +14,7 @@ use process_hub_core::{ChildEvent, Effect, Effects, ExitReason, Hub, HubInput, S
 use crate::handover::steps::{Moving, cold, hot};
 use crate::world::{World, hub_id, id, node, spec};
 
-/// Found by reading: the repeated offer of a state that had been merged was not answered while its copy ended, and the next copy, which
-/// was given the state of that one, merged it once more.
+/// An ending copy answers the repeated offer of a state that it has merged. Otherwise its successor merges it again.
 #[test]
 fn a_copy_that_ends_still_says_whose_state_it_has_merged() {
     let mut moving = Moving::new(cold());
@@ -40,8 +39,7 @@ fn a_copy_that_ends_still_says_whose_state_it_has_merged() {
     assert!(moving.world.wires.iter().any(|(_, _, body)| taken(body)));
 }
 
-/// Found by reading: a copy that was told to serve, and taken for lost before it heard that, stood by for ever, and served what it had
-/// been given long ago when its predecessor, which had gone on, failed.
+/// A standby that was presumed dead before it received `Commit` must not stay, and later serve an outdated state.
 #[test]
 fn a_copy_that_was_taken_for_lost_does_not_stand_by_any_longer() {
     let mut moving = Moving::new(hot());
@@ -60,10 +58,9 @@ fn a_copy_that_was_taken_for_lost_does_not_stand_by_any_longer() {
     assert_eq!(moving.wanted(), [format!("new: stop {:?}", StopReason::NotNeeded)]);
 }
 
-/// Found by reading: a copy that had given its state and was taken for lost came back beside one that had gone on without, and its state
-/// was dropped.
+/// A frozen copy that was presumed dead returns beside one that began without its state. That state must survive.
 #[test]
-fn what_a_copy_has_done_that_could_not_be_waited_for_is_merged() {
+fn the_state_of_a_copy_presumed_dead_is_merged() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
     let (from, to) = (moving.from.clone(), moving.to.clone());
@@ -87,9 +84,9 @@ fn what_a_copy_has_done_that_could_not_be_waited_for_is_merged() {
     assert_eq!(moving.wanted(), ["new: give 5 merge"]);
 }
 
-/// Found by reading: what was cast to one instance while its state was taken was handled by its successor.
+/// The successor must not handle a cast to the frozen instance.
 #[test]
-fn what_is_cast_to_an_instance_goes_to_no_other() {
+fn a_cast_to_an_instance_goes_to_no_other() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
     assert_eq!(moving.wanted().last().unwrap(), "old: take");
@@ -122,9 +119,9 @@ fn apart(moving: &mut Moving, meanwhile: impl FnOnce(&mut Moving)) {
     moving.run();
 }
 
-/// Found by reading: the state of a copy that had been given away once, and went on, counted as one that the other copy had merged.
+/// A copy that resumed after a handover has a new state, which must not count as merged already.
 #[test]
-fn what_a_copy_has_done_since_it_gave_its_state_is_merged() {
+fn work_done_after_a_snapshot_is_merged() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
     moving.state(1, b"state", Vec::new());
@@ -139,7 +136,7 @@ fn what_a_copy_has_done_since_it_gave_its_state_is_merged() {
     assert_eq!(moving.wanted(), ["old: stop Superseded", "new: give 14 merge"]);
 }
 
-/// Found by reading: a job that was done while its node was told that it belongs elsewhere was done there once more.
+/// A job that finishes while its node stops it for a move must not run again at the target.
 #[test]
 fn a_job_that_is_done_as_it_moves_is_not_started_again() {
     for restart in [Restart::Temporary, Restart::Transient, Restart::Permanent] {
@@ -168,7 +165,7 @@ fn a_copy_that_fails_when_its_successor_serves_takes_nobody_with_it() {
     assert_eq!(moving.wanted(), [""; 0]);
 }
 
-/// Found by reading: it was run once more on the next node.
+/// The job must not run again on the next node.
 #[test]
 fn a_temporary_child_that_fails_as_it_moves_is_over() {
     for restart in [Restart::Temporary, Restart::Transient, Restart::Permanent] {
@@ -183,7 +180,7 @@ fn a_temporary_child_that_fails_as_it_moves_is_over() {
     }
 }
 
-/// Found by reading: a state that was to be merged was dropped where its receiver had no room for it for some seconds.
+/// A state waits for its merge even if the receiver has no room for some seconds.
 #[test]
 fn a_state_waits_for_a_receiver_that_is_busy() {
     let mut moving = Moving::at_rest(&["n1", "n2"], hot());
@@ -203,7 +200,7 @@ fn a_state_waits_for_a_receiver_that_is_busy() {
     assert_eq!(moving.wanted(), [format!("{winner}: give 5 merge")]);
 }
 
-/// Found by reading: a child whose next node never took its state in time was frozen again a second after it had been let go, for ever.
+/// If the target never takes the state in time, the child must not be frozen again every second.
 #[test]
 fn a_move_that_fails_again_and_again_is_tried_ever_more_rarely() {
     let mut moving = Moving::new(hot());
@@ -226,7 +223,7 @@ fn a_move_that_fails_again_and_again_is_tried_ever_more_rarely() {
     assert!((4..=12).contains(&asked), "{asked} times");
 }
 
-/// Found by reading: a node was lost while a child gave its state so as to move there, and the child was ended for nobody.
+/// The target is lost during the snapshot. The copy must not end without a successor.
 #[test]
 fn a_copy_is_not_ended_for_a_move_that_is_not_agreed_on_any_more() {
     let mut moving = Moving::among(&["n1", "n2", "n3"], cold());
@@ -238,8 +235,7 @@ fn a_copy_is_not_ended_for_a_move_that_is_not_agreed_on_any_more() {
     assert_eq!(moving.wanted(), ["old: serve"]);
 }
 
-/// Found by reading: that a move was off was said once. Where that was lost, the copy that had been given the state served with it much
-/// later, when the one that had gone on failed.
+/// `Abort` may be lost. The standby must not stay, and serve an outdated state when the resumed copy fails.
 #[test]
 fn a_copy_that_was_given_a_state_in_vain_is_ended() {
     let mut moving = Moving::new(hot());
@@ -255,7 +251,7 @@ fn a_copy_that_was_given_a_state_in_vain_is_ended() {
     assert_eq!(moving.wanted().first().map(String::as_str), Some("new: stop NotNeeded"));
 }
 
-/// Found by reading: a copy that was offered a state for which there was no room, and whose giver was lost then, could not move any more.
+/// A copy can still move after it had no room for an offered state whose source was then lost.
 #[test]
 fn a_copy_moves_although_a_state_that_it_was_offered_never_came() {
     let mut moving = Moving::at_rest(&["n1", "n2", "n3"], cold());
@@ -287,7 +283,7 @@ fn a_copy_moves_although_a_state_that_it_was_offered_never_came() {
     assert_eq!(moving.wanted().first().map(String::as_str), Some("old: take"));
 }
 
-/// Found by reading: a copy that was still coming up when nobody was to take its child any more stood by for ever.
+/// A standby that is still starting when its child has no target left must not stay for ever.
 #[test]
 fn a_copy_that_comes_up_for_nobody_is_ended() {
     let config = HubConfig { migration: hot(), ..HubConfig::new(hub_id()) };
@@ -302,7 +298,7 @@ fn a_copy_that_comes_up_for_nobody_is_ended() {
     assert_eq!((world.live.len(), world.hubs["n2"].migrations()), (20, 0));
 }
 
-/// Found by reading: a copy that hung as it came up kept others from moving to its node.
+/// A copy that hangs in its start must not block other moves to its node.
 #[test]
 fn a_start_that_hangs_does_not_hold_up_other_moves_for_ever() {
     let config = HubConfig { migration: Migration::hot_swap(), concurrent_moves: 1, ..HubConfig::new(hub_id()) };
@@ -316,10 +312,9 @@ fn a_start_that_hangs_does_not_hold_up_other_moves_for_ever() {
     assert!(world.count("n2") > 10, "{} have moved", world.count("n2"));
 }
 
-/// Found by reading: a copy that had merged what a partition had left moved on before whoever had kept that heard of it, and it was merged
-/// into the next copy, too.
+/// A copy must not move before the source of a merged state knows of the merge, or its successor merges it again.
 #[test]
-fn what_was_merged_once_is_not_merged_into_the_next_copy() {
+fn a_merged_state_is_not_merged_into_the_next_copy() {
     let mut world = World::with(&["n1", "n2", "n3"], HubConfig { migration: hot(), ..HubConfig::new(hub_id()) });
     let apart = World::new(&["n2", "n3"]);
     let owner = |world: &World, name: &str| world.hubs["n2"].owner(&id(name)).cloned();
@@ -357,7 +352,7 @@ fn what_was_merged_once_is_not_merged_into_the_next_copy() {
     assert_eq!(world.given[&(node("n3"), *last)], 1, "the state of its predecessor, which had all of it");
 }
 
-/// Found by reading: a hello that came late was answered by one that acknowledged a stop, before what came of that was told.
+/// The answer to a late hello acknowledges a stop. It must not count before the stop's consequences arrive.
 #[test]
 fn a_hello_acknowledges_nothing_of_which_the_outcome_is_untold() {
     let mut world = World::new(&["n1", "n2"]);

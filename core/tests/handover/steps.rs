@@ -280,9 +280,7 @@ fn a_state_that_a_copy_has_inherited_and_not_served_with_is_given_to_the_next() 
     assert_eq!(moving.world.hubs[&node(&from)].migrations(), 0);
 }
 
-/// Found by simulation (seed 11305): a copy that a partition had made ended because an older one's state went before it, whose
-/// node dropped that state because a copy ran. The child began from nothing. Where a copy had begun with that state already, it
-/// stood by until the other's was dropped.
+/// After a partition a running copy and a kept state must not yield to each other, which would lose both states.
 #[test]
 fn a_copy_that_ends_for_a_state_does_not_end_that_state() {
     for has_begun in [false, true] {
@@ -529,8 +527,7 @@ fn a_state_that_is_too_large_or_damaged_is_not_given() {
     assert_eq!(moving.wanted(), [format!("new: stop {:?}", StopReason::NotNeeded)], "its checksum is wrong");
 }
 
-/// Found by simulation (seed 9068): a copy that was about to merge a loser's state was asked for its own, and what it merged
-/// meanwhile was missing from the state that its successor was given.
+/// A snapshot waits for a pending merge. Otherwise the successor's state would lack it.
 #[test]
 fn a_copy_gives_its_state_only_after_what_it_merges() {
     let mut moving = Moving::new(hot());
@@ -564,8 +561,7 @@ fn a_copy_gives_its_state_only_after_what_it_merges() {
     assert_eq!(moving.wanted(), ["new: give 5"], "a loser keeps its state until somebody can take it");
 }
 
-/// Found by simulation (seed 2361): of three states that were offered to one copy at a time, one was offered again only after
-/// 500 ms, and its owner had dropped it by then.
+/// Concurrent offers to one copy are queued: a source may drop its state before it would repeat the offer.
 #[test]
 fn a_state_that_is_offered_while_another_is_merged_is_merged_next() {
     let mut moving = Moving::new(hot());

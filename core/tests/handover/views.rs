@@ -9,7 +9,7 @@ use process_hub_core::{ChildEvent, ExitReason, HubInput};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Seed 302075: nobody looked at it again.
+/// The node has to reconcile the child again.
 #[test]
 fn a_copy_that_stands_by_serves_though_it_was_up_before_all_had_agreed_on_the_view() {
     let mut world = World::with(&["n1", "n2"], handing_over());
@@ -46,7 +46,6 @@ fn two_that_were_apart() -> World {
     world
 }
 
-/// Seed 540191.
 #[test]
 fn a_state_is_merged_once_though_the_boot_of_its_giver_is_raised() {
     let mut world = two_that_were_apart();
@@ -64,7 +63,7 @@ fn a_state_is_merged_once_though_the_boot_of_its_giver_is_raised() {
     assert!(!times.is_empty() && times.iter().all(|times| *times == 1), "{times:?}");
 }
 
-/// Seed 1380: its giver was told that the state had been taken when it asked again.
+/// A repeated offer must not be answered as if the state had been taken.
 #[test]
 fn a_state_that_was_refused_is_never_told_to_be_delivered() {
     let mut world = two_that_were_apart();

@@ -60,7 +60,7 @@ fn children_of_a_dead_node_come_back_elsewhere() {
 }
 
 #[test]
-fn what_is_stopped_on_one_side_of_a_partition_stays_stopped_after_the_heal() {
+fn a_stop_on_one_side_of_a_partition_survives_the_heal() {
     let mut world = World::new(&["n1", "n2", "n3", "n4"]);
     world.start_ok("n1", 200);
     world.partition(&["n1", "n2"], &["n3", "n4"]);
@@ -297,7 +297,7 @@ fn owner_in_between() {
 
 /// Of a copy that is gone no row tells, so that the end of a listing says how high the tokens are.
 #[test]
-fn whoever_joins_hands_out_later_tokens_than_copies_had_that_are_gone() {
+fn a_joiner_issues_higher_tokens_than_ended_copies_had() {
     let mut world = World::new(&["n1"]);
     world.start_ok("n1", 20);
     let gone: Vec<String> = (0..20).map(|at| format!("c{at}")).collect();
@@ -335,9 +335,9 @@ fn a_member_that_takes_nothing_holds_the_others_up_for_some_seconds_only() {
     world.assert_converged(after);
 }
 
-/// Found by reading: of a child that all nodes start as they begin, and that is done after one run, each start was carried out in turn.
+/// A job that every node starts runs once, not once for each start.
 #[test]
-fn a_child_that_is_done_is_done_for_all_who_started_it() {
+fn a_finished_job_ends_all_its_concurrent_starts() {
     let mut world = World::new(&["n1", "n2"]);
     let ways = [("n1", "n2"), ("n2", "n1")].map(|(one, other)| (node(one), node(other)));
     world.waits.extend(ways);
@@ -357,10 +357,9 @@ fn a_child_that_is_done_is_done_for_all_who_started_it() {
     assert!(world.hubs.values().all(|hub| hub.registry().lookup(&child).is_none()));
 }
 
-/// Found by reading: what is removed is told by what a node has seen, which is cut where it is much; children that had been stopped beyond
-/// that ran on for ever on nodes that had not heard of it.
+/// Contexts are cut to fit a frame. Stops beyond the cut must still reach the nodes that missed them.
 #[test]
-fn what_was_stopped_is_told_however_much_was_seen() {
+fn stops_spread_however_large_the_context() {
     let mut world = World::new(&["n1"]);
     world.start_ok("n1", 3_000);
     world.loses = Some(|_, _, body| matches!(body, HubMessage::Listing { from, .. } if *from > u64::MAX / 3 * 2));
@@ -382,8 +381,7 @@ fn what_was_stopped_is_told_however_much_was_seen() {
     world.assert_converged(0);
 }
 
-/// Found by reading: a member that took longer to list its rows than a silent one is waited for was listened to from the start again, for
-/// ever, and its children ran twice meanwhile.
+/// A listing may take longer than the barrier timeout. Restarting it each time would run the member's children twice.
 #[test]
 fn a_member_that_lists_slowly_is_not_silent() {
     let mut world = World::new(&["n1", "n2"]);
@@ -404,9 +402,9 @@ fn a_member_that_lists_slowly_is_not_silent() {
     assert_eq!(world.live.len(), 12_000);
 }
 
-/// Found by reading: all that another part of a cluster had stopped was ended in one step, however much it was.
+/// Each step does bounded work, however many children the other side has stopped.
 #[test]
-fn what_another_part_has_stopped_is_ended_by_and_by() {
+fn stops_from_across_a_partition_are_applied_in_slices() {
     let mut world = World::new(&["n1", "n2"]);
     world.start_ok("n1", 20_000);
     world.partition(&["n1"], &["n2"]);
@@ -422,7 +420,7 @@ fn what_another_part_has_stopped_is_ended_by_and_by() {
     assert!(world.most_effects < 9 * limits::SLICE, "{}", world.most_effects);
 }
 
-/// Found by reading: a start that failed in part was undone in one step, however large it was.
+/// Each step of a rollback does bounded work, however large the start.
 #[test]
 fn a_large_start_is_undone_by_and_by() {
     let mut world = World::new(&["n1", "n2"]);
@@ -436,10 +434,9 @@ fn a_large_start_is_undone_by_and_by() {
     assert!(world.most_effects < 9 * limits::SLICE, "{}", world.most_effects);
 }
 
-/// Found by reading: children that had gone to a newcomer before this node came to look at them, and back to it when that died before it
-/// could start any, were started by nobody.
+/// Children pass to a newcomer before this node reconciles them, and back when the newcomer dies.
 #[test]
-fn what_a_newcomer_was_to_have_for_a_moment_is_started_all_the_same() {
+fn children_that_a_newcomer_briefly_owned_are_started() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.start_ok("n1", 6_000);
     let gone = world.member("n3").unwrap();

@@ -38,8 +38,7 @@ proptest! {
     }
 }
 
-/// Found by fuzzing: one goodbye in the name of another member, and that was out of the hub for the rest of its life,
-/// though it had a link all the while and had said nothing of the sort.
+/// A forged goodbye must not exclude a linked member for the rest of its incarnation.
 #[test]
 fn who_has_a_link_is_not_spoken_for() {
     let hub = HubId::new("h").unwrap();
@@ -66,10 +65,9 @@ fn who_has_a_link_is_not_spoken_for() {
     assert!(!node.hub(&hub).unwrap().view().contains(&honest), "who has none is spoken for by others");
 }
 
-/// Found by fuzzing: a member that had yet to take part told of a copy that it runs, and a lookup showed that copy though
-/// its node was not in the view.
+/// A lookup must not show a copy on a member that is not in the view.
 #[test]
-fn who_does_not_take_part_runs_nothing() {
+fn rows_of_a_joining_member_are_ignored() {
     let config = HubConfig::new(HubId::new("h").unwrap());
     let member = |node: &str| Member { node: NodeId::new(node).unwrap(), boot: Boot(1) };
     let (now, from) = (Time::from_millis(1), member("n4"));
@@ -125,10 +123,9 @@ fn a_member_that_tells_of_more_than_a_million_children_is_heard_up_to_a_limit() 
     assert_eq!([1, most, most + 1, most + limits::BATCH].map(runs), [true, true, false, false]);
 }
 
-/// Found by fuzzing: one hello in the name of another member, of a version that no later one can outdo, and what that
-/// member said of itself counted no more, so that no view was completed again.
+/// A forged hello with the highest version must not override a member's own attributes, or no view would complete.
 #[test]
-fn what_a_member_says_of_itself_outdoes_what_others_have_said() {
+fn a_members_own_attributes_override_relayed_ones() {
     let config = HubConfig::new(HubId::new("h").unwrap());
     let member = |node: &str| Member { node: NodeId::new(node).unwrap(), boot: Boot(1) };
     let (now, honest) = (Time::from_millis(1), member("n2"));
@@ -149,15 +146,15 @@ fn what_a_member_says_of_itself_outdoes_what_others_have_said() {
     assert_eq!(view_after(&[said(of(2, 3)), relayed(of(1, 2))]), honest_view, "what is older came later");
 }
 
-/// Found by fuzzing: one that lied had a node take itself to be forgotten, and the others never saw it again.
+/// A single lying member cannot convince a node that it is forgotten.
 #[test]
 fn nobody_goes_by_the_word_of_one() {
     hostile_peer::run(include_bytes!("../../../fuzz/seeds/hostile_peer/forgotten"));
 }
 
-/// Found by reading: members that do not run the hub counted as if they had not forgotten a node.
+/// Members that do not run the hub have no vote on whether a node is forgotten.
 #[test]
-fn whoever_all_of_a_hub_have_forgotten_takes_no_part_however_many_others_there_are() {
+fn a_node_forgotten_by_its_hub_withdraws_however_large_the_cluster() {
     let config = HubConfig::new(HubId::new("h").unwrap());
     let member = |node: &str| Member { node: NodeId::new(node).unwrap(), boot: Boot(1) };
     for (listening, phase) in [(&["n2"][..], Phase::Ready), (&[], Phase::Leaving)] {

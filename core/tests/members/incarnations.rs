@@ -63,7 +63,7 @@ fn batches(said: &[HubMessage]) -> Vec<&Batch> {
 }
 
 #[test]
-fn what_a_life_below_a_closed_one_has_declared_goes_on_under_another() {
+fn starts_below_a_closed_boot_are_renamed() {
     let mut hub = Hub::new(HubConfig::new(HubId::new("h").unwrap()), member("n1", 5), true, Time::ZERO).unwrap();
     let id = ChildId::new("c").unwrap();
     let children = vec![ChildSpec::new(id.clone(), Kind::new("k").unwrap(), Vec::new())];
@@ -108,9 +108,8 @@ fn claim(hub: &mut Hub, told: &WireLife) {
     hear(hub, HubMessage::Same { round: round.unwrap(), context });
 }
 
-/// Found by the fuzz target `hostile_peer`.
 #[test]
-fn what_others_claim_of_a_name_takes_no_member_away_that_is_up() {
+fn a_third_nodes_list_removes_no_member_that_is_up() {
     let life = |boot, mints, forgotten| WireLife { member: member("n3", boot), mints: Boot(mints), forgotten };
     let claims = [life(2, 2, false), life(1, 1, true), life(2, 2, true), life(u64::MAX, 1, false), life(1, 9, false)];
     for told in claims {

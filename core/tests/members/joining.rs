@@ -11,7 +11,7 @@ use crate::world::{World, hub_id, id, node, spec};
 
 /// The last node that knew what was declared left while a newcomer was comparing, and took all children with it.
 #[test]
-fn who_knows_what_is_declared_stays_until_a_newcomer_does() {
+fn the_last_ready_node_stays_until_a_newcomer_has_the_declared_set() {
     let mut world = World::new(&["n1"]);
     world.start_ok("n1", 40);
     world.behind.insert((node("n2"), node("n1")), Duration::from_millis(50));
@@ -70,7 +70,7 @@ impl TwoJoin {
 
 /// A newcomer that had compared only with another one took part as soon as that one did.
 #[test]
-fn who_has_compared_only_with_another_newcomer_does_not_take_part() {
+fn comparing_with_another_newcomer_does_not_make_a_node_ready() {
     let mut two = TwoJoin::new();
     two.world.behind.insert((node("n1"), node("n2")), Duration::from_millis(500));
     two.meet(1, 2);
@@ -90,7 +90,7 @@ fn newcomers_that_have_found_only_each_other_look_on() {
     two.assert_nothing_is_started_anew();
 }
 
-/// Found by reading: whoever joined over one member held up what all others had to start, until all of them had met.
+/// A joiner that has met only one member must not delay the starts of all others.
 #[test]
 fn children_are_restarted_while_somebody_joins_that_has_yet_to_meet_all() {
     let mut world = World::new(&["n1", "n2", "n3"]);

@@ -38,7 +38,7 @@ fn a_node_that_leaves_while_it_joins_carries_nothing_out() {
 
 /// However much a node has told just before, what it undoes as it closes is told, too.
 #[test]
-fn what_a_hub_rolls_back_as_it_closes_is_told() {
+fn a_closing_hub_broadcasts_its_rollbacks() {
     for told in [0, 6] {
         let mut world = World::new(&["n1", "n2"]);
         let theirs = (0..).map(|at| format!("x{at}"));
@@ -64,7 +64,7 @@ fn what_a_hub_rolls_back_as_it_closes_is_told() {
     }
 }
 
-/// Found by reading: its caller was told that it had ended, and what had come up elsewhere went on though the rest had failed.
+/// The rollback must reach the children on other nodes, since the caller is answered that they have ended.
 #[test]
 fn a_node_that_leaves_first_undoes_what_it_was_asked_to_start_in_whole() {
     let mut world = World::new(&["n1", "n2"]);
@@ -142,7 +142,7 @@ fn a_node_that_dies_as_it_leaves_is_succeeded_all_the_same() {
     }
 }
 
-/// Found by reading: it stayed until its deadline, since who waits for a quorum goes on joining whatever it has learnt.
+/// A joiner that waits for a quorum stays `Joining`. The leaving node must not wait for it until the deadline.
 #[test]
 fn a_locked_node_leaves_once_one_that_waits_for_a_quorum_has_learnt_all() {
     let partition = Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true };

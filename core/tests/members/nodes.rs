@@ -205,7 +205,7 @@ fn d22_a_node_without_the_hub_does_not_count_for_a_copy_on_each_member() {
     assert_eq!(net.nodes[&name("n1")].members().len(), 3, "n3 is there still");
 }
 
-/// Found by reading: what had come up elsewhere went on, and what hung there, though the rest had failed.
+/// The rollback must reach the children that are up, or hang, on other nodes.
 #[test]
 fn a_node_that_leaves_at_its_deadline_undoes_what_it_was_asked_to_start_in_whole() {
     let mut net = Net::new(&["n1", "n2"]);
@@ -226,7 +226,7 @@ fn a_node_that_leaves_at_its_deadline_undoes_what_it_was_asked_to_start_in_whole
 
 /// What a leave would end, and why nobody else takes it.
 #[test]
-fn what_nobody_else_takes_is_known_before_a_node_leaves() {
+fn last_copies_are_reported_before_a_node_leaves() {
     let mut net = Net::new(&["n1", "n2", "n3"]);
     net.open_with("n1", &[]);
     let spec = |at: usize| ChildSpec::new(ChildId::new(format!("c{at}")).unwrap(), Kind::new("k").unwrap(), Vec::new());

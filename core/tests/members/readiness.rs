@@ -38,7 +38,7 @@ fn a_node_that_finds_nobody_is_ready_after_it_has_looked() {
 
 /// A later newcomer takes nothing away from those that are ready.
 #[test]
-fn who_is_ready_stays_so_while_others_come_and_go() {
+fn a_node_stays_ready_while_others_come_and_go() {
     let mut world = World::new(&["n1", "n2"]);
     world.run_for(1_000);
     for (name, others) in [("n3", ["n1", "n2"]), ("n4", ["n1", "n2"])] {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// A program opens a hub and starts and stops children at once: its node has yet to hear what there is.
 #[test]
-fn what_is_asked_of_a_node_that_joins_waits_until_it_knows_what_is_declared() {
+fn requests_to_a_joining_node_wait_for_the_declared_set() {
     let mut world = World::new(&["n1"]);
     world.start_ok("n1", 5);
     let (n1, n2) = (world.member("n1").unwrap(), Member { node: node("n2"), boot: Boot(1) });
@@ -46,7 +46,7 @@ fn what_is_asked_of_a_node_that_joins_waits_until_it_knows_what_is_declared() {
 
 /// Two nodes join at once, and hear each other before anybody who runs the children.
 #[test]
-fn who_has_heard_only_another_that_joins_starts_nothing() {
+fn a_node_that_has_met_only_another_joiner_starts_nothing() {
     let mut world = World::new(&["n1"]);
     world.start_ok("n1", 20);
     let joining = ["n2", "n3"].map(|name| Member { node: node(name), boot: Boot(1) });
@@ -71,7 +71,7 @@ fn who_has_heard_only_another_that_joins_starts_nothing() {
 
 /// Nodes are started anew with another configuration, one after the other, and have disks.
 #[test]
-fn what_was_restored_is_not_started_beside_members_with_another_configuration() {
+fn restored_children_are_not_started_beside_members_with_other_settings() {
     let mut world = World::new(&["n1", "n2"]);
     world.start_ok("n1", 30);
     let mut saving = world.hubs["n1"].begin_saving();

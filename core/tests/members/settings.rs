@@ -39,7 +39,7 @@ fn apart(one: &[(&str, &str)], other: &[(&str, &str)]) -> BTreeSet<String> {
 }
 
 #[test]
-fn what_is_a_nodes_own_affair_may_differ() {
+fn local_settings_may_differ() {
     for (ours, theirs) in [
         (("max_restarts", "100"), ("max_restarts", "5")),
         (("restart_window", "4s"), ("restart_window", "9s")),
@@ -64,7 +64,7 @@ fn what_is_a_nodes_own_affair_may_differ() {
 }
 
 #[test]
-fn what_decides_where_and_how_children_run_must_be_equal() {
+fn placement_settings_must_be_equal() {
     for (ours, theirs) in [
         (("distribution", "consistent-hashing"), ("distribution", "load-balancer")),
         (("redundancy", "singularity"), ("redundancy", "replication:2")),

@@ -79,7 +79,7 @@ fn two_nodes_that_drain_at_once_keep_what_nobody_takes() {
     assert_eq!(world.live.len(), 20);
 }
 
-/// What a node that leaves has will end: it is no copy for whose sake another ends (found by simulation: LAST, seed 3362 of `hell`).
+/// A copy on a leaving node will end, so no other copy may end in its favour.
 #[test]
 fn a_node_that_drains_keeps_what_it_has_two_copies_of_while_the_other_leaves() {
     for weightless in [false, true] {
@@ -97,8 +97,7 @@ fn a_node_that_drains_keeps_what_it_has_two_copies_of_while_the_other_leaves() {
     }
 }
 
-/// Where nobody owns anything, one of two copies goes on, and is given the state of the other (found by simulation: LAST, seed 34491
-/// of `hell`).
+/// Without any owner one of two copies stays, and gets the state of the other.
 #[test]
 fn of_two_copies_that_meet_where_all_nodes_are_emptied_one_goes_on_with_both_states() {
     for migration in [Migration::cold_swap(), Migration::hot_swap().with_handover()] {
@@ -120,8 +119,7 @@ fn of_two_copies_that_meet_where_all_nodes_are_emptied_one_goes_on_with_both_sta
     }
 }
 
-/// The same where there are as many copies as nodes that own something, and none does (found by simulation: LAST, seed 66444 of
-/// `hell`).
+/// The same with one copy for each owning node, when no node owns anything.
 #[test]
 fn of_copies_on_all_nodes_one_goes_on_where_these_are_emptied() {
     let (factor, signal) = (Factor::ClusterSize, Signal::Active);
@@ -139,7 +137,7 @@ fn of_copies_on_all_nodes_one_goes_on_where_these_are_emptied() {
     }
 }
 
-/// An answer that was lost held the end of its copies up for a third of a lease (found by simulation: S3, seed 14583 of `hell`).
+/// A lost lease answer must not delay the end of the copies by a third of a lease.
 #[test]
 fn a_node_drains_soon_though_an_answer_about_its_lease_is_lost() {
     let partition = Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true };
@@ -243,7 +241,7 @@ fn a_guided_child_keeps_its_node_that_is_away_when_it_is_moved() {
     }
 }
 
-/// Found by reading: it ended, with its state, and the operator was told that nothing was left.
+/// The copy must not end and lose its state, with the drain reporting that nothing is left.
 #[test]
 fn a_guided_child_stays_on_a_node_that_drains() {
     let migration = Migration::hot_swap().with_handover();
@@ -284,8 +282,7 @@ fn a_copy_that_fails_is_started_again_beside_one_that_stays() {
     assert_eq!(hosts(&world, &child), ["n2", "n3"]);
 }
 
-/// Found by reading: a state that was to be merged, of which a part had come when nothing came for two seconds, was never offered again,
-/// and was lost.
+/// A merge whose transfer stalls for two seconds is offered again.
 #[test]
 fn a_state_that_stops_halfway_is_merged_all_the_same() {
     let mut world = World::with(
@@ -310,8 +307,7 @@ fn a_state_that_stops_halfway_is_merged_all_the_same() {
     assert_eq!((world.live.len(), world.given.values().sum::<usize>()), (1, 1));
 }
 
-/// Found by reading: only the end of a pause had every child looked at, and copies that stood by for others which now stay went on doing
-/// so for as long as the pause lasted.
+/// A pause must end the standbys of copies that now stay.
 #[test]
 fn copies_that_stand_by_in_vain_end_as_a_pause_begins() {
     let migration = Migration::hot_swap().with_handover();
@@ -327,8 +323,7 @@ fn copies_that_stand_by_in_vain_end_as_a_pause_begins() {
     assert_eq!(world.live.len(), 20);
 }
 
-/// Found by reading: a member that was taken for lost and came back at once counted as having ended what it ran before, where there was
-/// so much of it that it had not been gone through yet.
+/// Unswept rows of a member that was presumed dead and is back at once must not count as ended instances.
 #[test]
 fn a_member_that_is_back_at_once_has_not_ended_what_it_runs() {
     let partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: false };
@@ -347,7 +342,7 @@ fn a_member_that_is_back_at_once_has_not_ended_what_it_runs() {
     assert_eq!(world.live.len(), 6_000, "some run twice");
 }
 
-/// Found by reading: the next life of the operator's node, which knew of the move only as begun, called off what was done.
+/// The next incarnation of the operator's node must not undo a completed move.
 #[test]
 fn a_move_that_is_done_is_not_called_off_by_the_next_life_of_its_node() {
     let config = HubConfig { distribution: Distribution::Guided, ..HubConfig::new(hub_id()) };

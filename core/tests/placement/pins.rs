@@ -373,7 +373,7 @@ fn weights_and_labels_move_children_while_they_run() {
     assert_eq!((said.nodes[&node("n2")].weight, said.nodes[&node("n1")].labels.len()), (0, 0));
 }
 
-/// Found by simulation (seed 900131): nobody else could call the move off, since a node of that name was there.
+/// The move must not stay stuck because a node of the same name is back.
 #[test]
 fn a_move_whose_node_restarts_is_called_off_by_its_next_life() {
     let mut world = World::new(&["n1", "n2", "n3", "n4"]);
@@ -415,7 +415,7 @@ fn a_move_that_not_all_members_hear_of_is_taken_back() {
     world.assert_converged(20);
 }
 
-/// Found by simulation (seed 900123): an acknowledgement says that a member has heard, not that it was heard.
+/// An acknowledgement shows that a member has received a change, not that its own changes have arrived.
 #[test]
 fn a_child_is_not_given_to_a_node_that_has_yet_to_hear_of_a_copy() {
     let mut world = World::new(&["n1", "n2", "n3"]);
@@ -448,9 +448,9 @@ impl Tolerate for TwoAtLeast {
     }
 }
 
-/// Seed 7948: it started a child after the first loss, and ended it after the second, in one step.
+/// One step must not start a child for the first loss and stop it for the second.
 #[test]
-fn whoever_loses_two_members_at_once_starts_nothing_that_the_second_loss_forbids() {
+fn losing_two_members_at_once_starts_nothing_that_the_second_loss_forbids() {
     let (migration, partition) = (Migration::Autonomous, Partition::Custom(Arc::new(TwoAtLeast)));
     let mut world = World::with(&["n1", "n2", "n3"], HubConfig { migration, partition, ..HubConfig::new(hub_id()) });
     world.start_ok("n1", 20);
@@ -463,10 +463,9 @@ fn whoever_loses_two_members_at_once_starts_nothing_that_the_second_loss_forbids
     assert_eq!(started, []);
 }
 
-/// Found by simulation (S19): a member had been sent a start and not yet the nodes that were named for it as the sender crashed, and the child
-/// ran nowhere from then on.
+/// S19: if the sender crashed between a start and its mapping, the child would run nowhere.
 #[test]
-fn whoever_hears_of_a_start_has_heard_of_its_mapping() {
+fn a_mapping_arrives_no_later_than_its_start() {
     // Batches end at another place with each.
     for args in [0, 10, 20, 30] {
         let mut world = World::with(&["n1", "n2"], guided());

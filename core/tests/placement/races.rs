@@ -44,9 +44,8 @@ fn two_starts_of_a_balanced_child_leave_two_copies_and_one_active() {
     }
 }
 
-/// Seed 3579.
 #[test]
-fn a_pause_outlives_who_said_it_though_not_all_had_heard_of_it() {
+fn a_partly_broadcast_pause_outlives_its_author() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.waits.insert(way("n1", "n3"));
     world.request("n1", steer(Steer::Pause));
@@ -57,7 +56,7 @@ fn a_pause_outlives_who_said_it_though_not_all_had_heard_of_it() {
     assert_eq!((paused("n2"), paused("n3")), (true, true));
 }
 
-/// Seed 217408 of `hell`: the copy went on until all had been compared with, and the other start was given to somebody.
+/// The copy must not run on until all comparisons are over while the other start is placed.
 #[test]
 fn a_copy_whose_start_was_stopped_ends_though_another_start_is_yet_to_be_given() {
     let distribution = Distribution::CentralizedLoadBalancer(LoadBalancer::default());
@@ -84,9 +83,9 @@ fn a_copy_whose_start_was_stopped_ends_though_another_start_is_yet_to_be_given()
     assert_eq!(here(&world), 0);
 }
 
-/// Seed 248107 of `hell`: what a node had given away fell to the next of the ring, who had not heard of it, beside whom it was given to.
+/// The next node on the ring, which lacks the pin, must not start a copy beside the pinned node's.
 #[test]
-fn what_a_lost_node_gave_away_is_its_new_owners_though_only_some_had_heard_of_it() {
+fn a_partly_broadcast_pin_outlives_its_author() {
     let restart_backoff = Duration::from_secs(1);
     let mut world = World::with(&["n1", "n2"], HubConfig { restart_backoff, ..HubConfig::new(hub_id()) });
     world.start_ok("n1", 60);
@@ -130,7 +129,7 @@ fn four_with_a_child_that_was_moved() -> World {
 
 /// A question was given up after two seconds, and its answer ignored when it came: that went on for as long as the link was busy.
 #[test]
-fn what_a_lost_node_has_left_is_started_though_survivors_answer_late_and_the_view_changes_meanwhile() {
+fn a_lost_nodes_children_start_despite_late_answers_and_a_view_change() {
     let mut world = four_with_a_child_that_was_moved();
     world.behind.insert(way("n4", "n1"), Duration::from_secs(3));
     world.crash("n3");
@@ -142,7 +141,7 @@ fn what_a_lost_node_has_left_is_started_though_survivors_answer_late_and_the_vie
 }
 
 #[test]
-fn who_owned_a_child_all_along_restarts_it_though_a_survivor_has_yet_to_confirm_the_view() {
+fn a_continuous_owner_restarts_its_child_in_an_incomplete_view() {
     let mut world = four_with_a_child_that_was_moved();
     let (at, sequence) = world.live.iter().find(|((_, at), _)| at.as_str() == "n1").expect("it has some");
     let (at, sequence) = (at.clone(), *sequence);
@@ -173,9 +172,9 @@ impl Replicate for OnHalfOfThem {
     }
 }
 
-/// Seeds 2184, 12892 and 15200: the node that came to own a child led it beside one that was promoted in the pause.
+/// A new owner must not become active beside a copy that was promoted during the pause.
 #[test]
-fn who_gets_its_copy_after_a_pause_knows_who_was_promoted_in_it() {
+fn a_copy_started_after_a_pause_respects_a_promotion_made_in_it() {
     let redundancy = Redundancy::Custom(Arc::new(OnHalfOfThem));
     let names = ["n1", "n2", "n3", "n4", "n5", "n6"];
     let mut world = World::with(&names, HubConfig { redundancy, ..HubConfig::new(hub_id()) });
@@ -214,9 +213,9 @@ fn who_gets_its_copy_after_a_pause_knows_who_was_promoted_in_it() {
     assert_eq!(led_by(&world, "n2") + led_by(&world, "n6"), given.len());
 }
 
-/// Seed 19937: a copy that came to lead its child had the token of the one that had led it before, of which its node had yet to hear.
+/// A promoted copy needs a higher token than the last active one, even if its node has not received that row.
 #[test]
-fn who_leads_the_next_start_of_a_child_has_heard_of_who_led_it_before() {
+fn the_active_copy_of_the_next_start_has_a_higher_token() {
     let (factor, model, signal) = (Factor::Copies(3), Model::ActivePassive, Signal::None);
     let redundancy = Redundancy::Replication { factor, model, signal };
     let config = HubConfig { redundancy, distribution: Distribution::Guided, ..HubConfig::new(hub_id()) };
@@ -245,7 +244,7 @@ fn who_leads_the_next_start_of_a_child_has_heard_of_who_led_it_before() {
     assert!(second == node("n2") && after > before, "{after} after {before}");
 }
 
-/// Found by reading: whoever heard of a start only as it was stopped carried out the next one of that name beside its copy.
+/// A node that learns of a start only by its stop must not run the next start beside the old copy.
 #[test]
 fn a_start_waits_for_copies_of_one_that_is_heard_of_only_as_it_is_stopped() {
     for hangs in [true, false] {

@@ -164,7 +164,7 @@ proptest! {
     }
 
     #[test]
-    fn the_next_owner_is_who_takes_over(members in members(), hash: u64) {
+    fn the_next_owner_takes_over(members in members(), hash: u64) {
         let ring = Ring::new(members);
         let heirs: Vec<_> = ring.owners(hash, 2).cloned().collect();
         if let Some(first) = heirs.first() {
@@ -257,7 +257,7 @@ fn arcs_that_touch_are_one() {
 }
 
 #[test]
-fn a_full_ring_keeps_the_first_names_whoever_comes() {
+fn a_full_ring_keeps_the_first_names() {
     let full = Ring::new((1..=65_536).map(|at| (node(&format!("n{at:05}")), 0)));
     let more = full.with(&node("n00000"), 1);
     let names: Vec<_> = [0, 1, 65_534, 65_535].map(|at| more.nodes()[at].as_str()).into();

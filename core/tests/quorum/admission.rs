@@ -9,7 +9,7 @@ use process_hub_core::message::HubMessage;
 use process_hub_core::steering::Steer;
 use std::time::Duration;
 
-/// Seed 517: as nobody takes it over, it would be news to all each time it came round.
+/// No member applies the batch, so it would look new each time it came round.
 #[test]
 fn under_gossip_nobody_passes_on_what_a_node_says_that_is_not_admitted() {
     let partition = Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true };
@@ -37,7 +37,7 @@ fn under_gossip_nobody_passes_on_what_a_node_says_that_is_not_admitted() {
     assert_eq!(world.wires, []);
 }
 
-/// Seed 550689: it asked anew with each answer.
+/// The node must not begin a new round with each answer.
 #[test]
 fn a_node_that_has_yet_to_count_again_asks_for_leases_once_a_round() {
     let partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: true };

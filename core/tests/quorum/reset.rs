@@ -123,7 +123,7 @@ fn anew() -> Known {
 }
 
 #[test]
-fn whoever_has_waited_counts_once_it_is_told_of_a_reset() {
+fn a_node_that_has_waited_counts_once_it_receives_a_reset() {
     let mut n1 = Restarted::new();
     assert_eq!(n1.counts_for(), Standing::Waited);
     n1.hear("n2", HubMessage::Reset(WireMemory { known: anew(), ..WireMemory::default() }));
@@ -155,7 +155,7 @@ fn a_reset_that_another_has_outdone_counts_for_nothing() {
     assert_eq!(n1.counts_for(), Standing::Waited);
 }
 
-/// Found by reading: a bad member could fill the memory of all others.
+/// A hostile member must not be able to exhaust the others' memory.
 #[test]
 fn only_names_that_were_members_can_be_lost() {
     let mut config = HubConfig::new(HubId::new("h").unwrap());
@@ -171,7 +171,7 @@ fn only_names_that_were_members_can_be_lost() {
     assert!(told.iter().any(|body| matches!(body, HubMessage::Hello(hello) if hello.memory.losses.is_empty())));
 }
 
-/// Found by reading: a bad member could have the next ballot begin at nothing.
+/// A hostile member must not be able to make the ballot wrap around.
 #[test]
 fn no_ballot_is_beyond_the_last() {
     let mut config = HubConfig::new(HubId::new("h").unwrap());
@@ -197,7 +197,7 @@ fn no_ballot_is_beyond_the_last() {
     assert!(ballots.max().is_some_and(|ballot| ballot > 1 << 20));
 }
 
-/// Found by reading: they are told as they come, and of what a link loses only streams are sent again.
+/// New names are sent once, outside the stream, so they need repeating after a link breaks.
 #[test]
 fn names_are_told_again_when_a_way_is_open_again() {
     let mut n1 = Restarted::new();
@@ -205,9 +205,9 @@ fn names_are_told_again_when_a_way_is_open_again() {
     assert!(told.iter().any(|body| matches!(body, HubMessage::Memory(_))), "{told:?}");
 }
 
-/// Found by reading: it was no name, so that the quorum was no larger for it, and what it granted counted all the same.
+/// A node that never took part does not enlarge the quorum, so its grants must not count.
 #[test]
-fn who_never_took_part_keeps_nobody_in_office() {
+fn a_node_that_never_took_part_sustains_no_lease() {
     let partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true };
     let config = HubConfig { partition, first_start: true, ..HubConfig::new(hub_id()) };
     let mut world = World::with(&["n1", "n2", "n3"], config);

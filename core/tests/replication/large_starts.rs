@@ -38,10 +38,9 @@ fn many_large_starts_of_one_name_are_told_one_part_after_the_other() {
     world.assert_converged(0);
 }
 
-/// Found by reading: a newcomer that had yet to hear of much of what these nodes had declared before could not say which of the starts of one
-/// name it had, was told the same ones over and over, and never took part.
+/// The newcomer's context is cut. It must still cover the child's starts, or it is sent the same ones for ever.
 #[test]
-fn the_rest_of_many_large_starts_is_told_to_whoever_lacks_what_came_before() {
+fn many_large_starts_reach_a_node_that_lacks_earlier_ones() {
     let names = ["n1", "n2", "n3", "n4", "n5", "n6"];
     let mut world = all_apart(&names);
     for name in &names {

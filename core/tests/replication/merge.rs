@@ -61,7 +61,7 @@ proptest! {
 
 /// A difference here is a change of protocol without a new encoding: give it a number and a fixture of its own.
 #[test]
-fn what_was_written_once_is_read_for_ever() {
+fn old_encodings_stay_readable() {
     let all = upgrade::fixtures();
     assert!(all.len() >= 40, "the fixtures are whole: {}", all.len());
     all.iter().for_each(|(name, version, bytes)| upgrade::check(name, *version, bytes));

@@ -71,7 +71,7 @@ fn listing(epoch: u32, token: u64) -> HubMessage {
     HubMessage::Batch { epoch, number: 0, batch: Arc::new(batch) }
 }
 
-/// What a member runs that came back before its rows had been swept was told of twice (found by simulation, seed 30068).
+/// The children of a member that returns before its rows are swept must not be reported twice.
 #[test]
 fn an_instance_that_was_out_of_sight_for_a_moment_is_told_of_once() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
@@ -92,8 +92,7 @@ fn an_instance_that_was_out_of_sight_for_a_moment_is_told_of_once() {
     assert_eq!(events(&mut hub, HubInput::Tick), [""; 0], "it was told already");
 }
 
-/// A copy was promoted and demoted again while nothing came from there: the listing tells it in its former role, with
-/// another token (found by simulation: MIR, seed 71232).
+/// MIR: a copy is promoted and demoted while its stream is cut. The listing has its old role with a new token.
 #[test]
 fn a_new_token_in_a_listing_is_told_as_a_change() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
@@ -109,15 +108,15 @@ fn a_new_token_in_a_listing_is_told_as_a_change() {
     assert_eq!(changes(3, 2), 1, "whoever mirrors the registry has to look again");
 }
 
-/// An instance had ended and its node had restarted it before it heard of the stop; then that node was lost. The stop was
-/// answered with the end of the former instance (found by simulation: S22, seed 209404).
+/// S22: a node restarts an instance before it receives the stop, and is then lost. The end of the former instance must
+/// not confirm the stop.
 #[test]
 fn the_end_of_one_instance_does_not_confirm_that_of_the_next() {
     let result = stopped_while_the_other_goes(true);
     assert_eq!((result.stopped.as_slice(), &result.errors[0].reason), (&[][..], &ChildFailure::NodeDown));
 }
 
-/// The same, where the next instance had not been heard of (found by simulation: S22, seed 14948).
+/// The same when the next instance's row has not arrived.
 #[test]
 fn an_end_before_the_stop_was_heard_of_confirms_nothing_where_the_node_is_lost() {
     let result = stopped_while_the_other_goes(false);
@@ -164,7 +163,7 @@ fn row(id: &str, sequence: u64) -> WireRow {
     WireRow { id, dot, sequence, lineage: 0, token: sequence, role, state }
 }
 
-/// The same where a copy was yet to come up when the new stream began (found by simulation: S24, seed 147236 of `hell`).
+/// S24: the same when a copy is still starting as the new stream begins.
 #[test]
 fn a_stream_that_is_behind_a_rumor_takes_no_copy_down() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
@@ -184,8 +183,7 @@ fn a_stream_that_is_behind_a_rumor_takes_no_copy_down() {
     assert_eq!((up("c"), up("d")), (1, 1));
 }
 
-/// Under gossip a change can come by way of others ahead of the stream that takes the place of the one it belonged to: the new one then
-/// goes through what came before it once more (found by simulation: S24, seed 553562).
+/// S24: a rumor can overtake a new stream, which then repeats the changes before it.
 #[test]
 fn a_stream_that_is_behind_a_rumor_shows_nothing_that_has_gone_and_hides_nothing_that_has_come() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
@@ -219,8 +217,7 @@ fn a_stream_that_is_behind_a_rumor_shows_nothing_that_has_gone_and_hides_nothing
     assert_eq!(shown(&hub), ["d", "e"]);
 }
 
-/// A state that is on its way goes with its copy, which its node may tell by the row of the next one alone: that one's state is not
-/// kept waiting (found by simulation: DROP, seed 5886).
+/// DROP: only the next instance's row may show that a transfer's source is gone. The next state must not wait for it.
 #[test]
 fn a_state_is_taken_though_another_was_on_its_way_whose_copy_has_gone() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
@@ -257,7 +254,7 @@ fn a_state_is_taken_though_another_was_on_its_way_whose_copy_has_gone() {
     assert_eq!(asks_for(HubMessage::Batch { epoch: 2, number: 1, batch }), [6]);
 }
 
-/// Found by reading: the next stream of a member took down what the listing of the one before, which had been cut off, had gone through.
+/// A new stream must not retire the rows of the listing that it interrupts.
 #[test]
 fn a_listing_that_is_cut_off_takes_nothing_down() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };

@@ -50,7 +50,7 @@ fn a_job_that_is_done_at_once_has_started() {
     }
 }
 
-/// Found by reading: with several copies it counted as stopped when one of them was done before all were up.
+/// A replicated job counts as started, not stopped, if one copy finishes before all are up.
 #[test]
 fn a_job_that_is_done_before_all_its_copies_are_up_has_started() {
     for asked in ["n1", "n2"] {
@@ -83,7 +83,7 @@ fn a_job_that_is_done_before_all_its_copies_are_up_has_started() {
     }
 }
 
-/// Found by reading: it was run again once its node might serve, or by the next life of the last node of all.
+/// The job must not run again after its node unlocks, or after the last node restarts.
 #[test]
 fn a_job_that_is_done_as_its_node_is_locked_or_leaves_is_over() {
     for leaves in [false, true] {
@@ -108,7 +108,7 @@ fn a_job_that_is_done_as_its_node_is_locked_or_leaves_is_over() {
     }
 }
 
-/// Found by reading: it was told after its whole time that the child had not started in time, which ran.
+/// The caller must not get a timeout for a child that runs.
 #[test]
 fn a_start_before_any_quorum_was_seen_is_answered_at_once() {
     let partition = Partition::StaticQuorum { quorum_size: 3, startup_confirm: false };
@@ -134,7 +134,7 @@ fn a_batch_that_was_undone_is_no_success() {
 
 /// A member that leaves was enough for a start to count as one that survives its node.
 #[test]
-fn what_only_a_member_that_leaves_has_heard_of_is_not_recorded() {
+fn an_ack_from_a_leaving_member_alone_is_not_durable() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.input("n2", HubInput::Leave);
     world.run_for(100);
@@ -202,7 +202,7 @@ fn a_job_that_is_done_as_it_is_stopped_ends_no_later_start() {
     }
 }
 
-/// Found by simulation (S8, seed 66): whoever knew of a copy and had yet to hear of its start told all that it was stopped.
+/// S8: a node that has a copy's row but not its start must not broadcast that start as stopped.
 #[test]
 fn a_start_that_is_yet_to_be_heard_of_is_not_taken_to_be_stopped() {
     let mut world = World::new(&["n1", "n2", "n3"]);

@@ -20,8 +20,7 @@ fn delivered(world: &mut World, host: &NodeId, from: &Member, number: u64) -> us
     effects.into_iter().filter(|effect| matches!(effect, Effect::Deliver { .. })).count()
 }
 
-/// Found by simulation (AMO, seed 71243): a frame that a relay had passed on came a second time after the host had lost
-/// its caller and met it again, in the same life.
+/// AMO: a relay repeats a frame after the host has lost the caller and met the same incarnation again.
 #[test]
 fn a_message_that_comes_again_after_its_caller_was_away_is_not_delivered_again() {
     let mut world = World::new(&["n1", "n2"]);
@@ -112,7 +111,7 @@ fn an_answer_counts_though_its_node_is_not_taken_in_again_yet() {
     assert_eq!(world.replies.get(&RequestId(77)), Some(&Reply::Call(Ok("y".into()))));
 }
 
-/// Found by reading: it was no answer from whom the call had been sent to.
+/// The answer must count as one from the member that the call was sent to.
 #[test]
 fn a_call_that_waited_while_its_node_got_another_boot_is_answered() {
     let mut moving = Moving::new(cold());

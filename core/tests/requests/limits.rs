@@ -62,8 +62,8 @@ fn stop(world: &mut World, ids: Vec<ChildId>, wait: bool, timeout: u64) -> Reque
     world.request("n1", Request::Stop { hub: hub_id(), ids, options })
 }
 
-/// "The children are no longer declared": a caller is told so once it is true; or that nothing was done, where it cannot be in
-/// time. (The simulator found callers who had been told too early, and such whose stop had been dropped: S7, seeds 455 and 549.)
+/// S7: a caller is answered that the children are no longer declared only once that is true. If that cannot be in time,
+/// it is answered that nothing was done.
 #[test]
 fn a_stop_that_a_slow_member_holds_up_is_answered_by_what_was_done() {
     let mut world = World::new(&["n1", "n2"]);
@@ -195,7 +195,7 @@ fn stopped_beside_thousands_of_lives() -> World {
 
 /// 100 nodes were started anew 42 times since one was lost whose name nobody has forgotten: nothing was compacted since.
 #[test]
-fn what_was_stopped_on_one_side_stays_stopped_after_four_thousand_restarts() {
+fn a_stop_on_one_side_survives_four_thousand_restarts() {
     let mut world = stopped_beside_thousands_of_lives();
     world.heal();
     world.run_for(60_000);
@@ -203,10 +203,9 @@ fn what_was_stopped_on_one_side_stays_stopped_after_four_thousand_restarts() {
     world.assert_converged(0);
 }
 
-/// Found by reading: whoever started anew heard of only so many lives, of the same ones from everybody, and took for new what had been stopped
-/// of another.
+/// Cut contexts must not all omit the same incarnations, or a restarted node takes their stopped starts for new.
 #[test]
-fn what_was_stopped_stays_stopped_though_all_who_saw_it_start_anew() {
+fn a_stop_survives_the_restart_of_all_its_witnesses() {
     let mut world = stopped_beside_thousands_of_lives();
     for name in ["n1", "n3"] {
         world.crash(name);
@@ -223,7 +222,7 @@ fn what_was_stopped_stays_stopped_though_all_who_saw_it_start_anew() {
 
 /// What a node has seen beyond gaps while it joins is much if many lives have declared much.
 #[test]
-fn what_was_seen_fits_into_a_message() {
+fn a_context_fits_into_a_message() {
     let mut world = World::new(&["n1"]);
     let lives: Vec<Member> = (0..600).map(|at| Member { node: node(&format!("m{at}")), boot: Boot(1) }).collect();
     let counters: Vec<u64> = (0..600).map(|at| 100_000 + 2 * at).collect();

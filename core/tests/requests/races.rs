@@ -9,7 +9,6 @@ use process_hub_core::request::{Reply, Request, StopOptions, StopOutcome};
 use process_hub_core::spec::ChildSpec;
 use std::time::Duration;
 
-/// Seed 2821.
 #[test]
 fn a_start_is_answered_though_its_copies_are_heard_of_before_whose_they_are() {
     let mut world = World::with(&["n1", "n2", "n3", "n4", "n5"], balanced());
@@ -20,7 +19,6 @@ fn a_start_is_answered_though_its_copies_are_heard_of_before_whose_they_are() {
     assert!(world.replies.contains_key(&request), "it waits for what has come");
 }
 
-/// Seed 12123.
 #[test]
 fn a_stop_does_not_count_a_child_as_ended_whose_copy_has_come_up_again() {
     let config = HubConfig { migration: Migration::Autonomous, ..HubConfig::new(hub_id()) };
@@ -48,7 +46,7 @@ fn a_stop_does_not_count_a_child_as_ended_whose_copy_has_come_up_again() {
     assert_eq!(again.iter().find(stopped), None, "it runs on n1");
 }
 
-/// Seed 222711 of `hell`: it went to and fro between them until its time was over.
+/// The call must not bounce between the copies until its deadline.
 #[test]
 fn a_call_that_two_copies_refuse_goes_to_neither_again() {
     let redundancy = balanced().redundancy;

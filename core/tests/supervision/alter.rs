@@ -125,10 +125,10 @@ fn a_stop_while_handlers_are_at_work() {
     assert_eq!(hub.local_len(), 0);
 }
 
-/// Found by simulation (seed 639): a copy that waited for handlers while its node was alone was started although another
-/// node had come meanwhile to which the child belongs, and which may run it. One that took part before the two met may run any.
+/// A copy waits for handlers while its node is alone, and then the child's owner appears. It must not start: a node
+/// that was ready before the two met may run any child.
 #[test]
-fn what_may_be_somebody_elses_meanwhile_is_not_started() {
+fn a_child_that_may_have_another_owner_by_now_is_not_started() {
     let ways = [(Phase::Joining, Snapshot::Not), (Phase::Joining, Snapshot::Part), (Phase::Ready, Snapshot::Part)];
     for (phase, opening) in ways {
         let has_acted = opening == Snapshot::Part;
@@ -161,7 +161,7 @@ fn what_may_be_somebody_elses_meanwhile_is_not_started() {
     }
 }
 
-/// Seed 16923: whoever waited for nothing to be left to do looked while a handler was still at work.
+/// A hub is not settled while a handler is at work.
 #[test]
 fn a_hub_is_not_settled_while_a_handler_is_asked() {
     let mut hub = hub(true);

@@ -216,7 +216,7 @@ fn a_spec_over_its_limits_is_neither_sent_nor_taken() {
 }
 
 #[test]
-fn what_does_not_fit_is_refused_before_it_is_sent() {
+fn an_oversized_message_is_rejected_before_it_is_sent() {
     let mut out = vec![1, 2, 3];
     let swim = |len| Message::Swim(vec![0; len].into());
     assert_eq!(encode(&swim(limits::FRAME), &mut out), Err(EncodeError::TooLarge));
@@ -229,7 +229,7 @@ fn what_does_not_fit_is_refused_before_it_is_sent() {
 }
 
 #[test]
-fn what_a_child_is_told_and_answers_has_a_bound_of_its_own() {
+fn calls_and_replies_have_their_own_size_limit() {
     let told = |len| {
         let payload = vec![0; len].into();
         let body = HubMessage::Call { number: 1, id: child("c"), sequence: 1, reply: true, payload };

@@ -97,7 +97,7 @@ fn two_nodes_with_one_cookie_accept_each_other() {
 }
 
 #[test]
-fn what_is_said_never_changes() {
+fn the_handshakes_bytes_never_change() {
     let mut pair = Pair::new(config("n1"), config("n2"));
     pair.run().0.unwrap();
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/handshake.txt");
@@ -228,7 +228,7 @@ fn of_two_processes_of_one_name_the_younger_is_told_whose_it_is() {
 }
 
 #[test]
-fn who_has_proved_itself_is_told_whose_its_name_is() {
+fn an_authenticated_peer_learns_the_holder_of_its_name() {
     let first = Member { boot: Boot(7), ..member("n1") };
     let addr = "n1:1".into();
     let told = |by| Err(HandshakeError::NameTaken { holder: first.clone(), addr: "n1:1".into(), by: member(by) });
@@ -271,7 +271,7 @@ fn an_operator_is_told_of_what_settings_keep_apart() {
 }
 
 #[test]
-fn what_a_node_said_proves_nothing_to_it() {
+fn a_nodes_reflected_messages_do_not_authenticate() {
     // Its own hello.
     let mut pair = Pair::new(config("n1"), config("n2"));
     let hello = pair.said[0].clone();

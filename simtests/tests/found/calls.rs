@@ -44,7 +44,8 @@ fn a_call_that_has_waited_is_not_taken_for_a_repetition() {
     script.assert_holds();
 }
 
-/// Found by fuzzing. 2 nodes -> n2 is switched off -> n1 weighs 2 -> n1 stands still for 6000 ms -> stop(c2, c3) at n1 -> start(c1) at n1 -> S21
+/// 2 nodes -> n2 is switched off -> n1 weighs 2 -> n1 stands still for 6000 ms -> stop(c2, c3) at n1 -> start(c1) at n1
+/// -> S21
 #[test]
 fn an_initiated_start_waits_where_the_hub_is_locked_before_it_is_declared() {
     let mut script = Script::new(83, 2);

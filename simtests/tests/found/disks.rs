@@ -2,7 +2,7 @@
 
 use process_hub_simtests::decisions::*;
 
-/// Seed 202409 (S5): all members had died, and began a lineage of tokens below the one that their children had been started in.
+/// S5: after all members have died, the new lineage must not be below that of their children's tokens.
 #[test]
 fn tokens_go_on_from_the_lineage_on_the_disk() {
     let mut script = Script::new(202409, 3);
@@ -47,8 +47,8 @@ fn tokens_go_on_from_the_lineage_on_the_disk() {
     script.assert_holds();
 }
 
-/// Seed 206230 (S11): a node had raised itself above the boot that it minted with. Its next life, with a clock that was set back, rose
-/// above that boot only, and came to the very one that the former life went by.
+/// S11: a node raises its boot above the one that it mints with. Its next incarnation, whose clock is set back, must
+/// rise above both.
 #[test]
 fn a_life_is_above_every_boot_that_the_former_one_went_by() {
     let mut script = Script::new(206230, 4);
@@ -82,8 +82,8 @@ fn a_life_is_above_every_boot_that_the_former_one_went_by() {
     script.assert_holds();
 }
 
-/// Seed 107 (S11): a life was raised and died before anything of it was on the disk. The next one, with a clock that was set back too, rose
-/// above the same boot and took its place.
+/// S11: an incarnation raises its boot and dies before saving. The next rises above the same boot, and must not
+/// collide.
 #[test]
 fn two_lives_that_rise_above_the_same_boot_are_not_one() {
     let mut script = Script::new(107, 2);

@@ -54,7 +54,7 @@ fn a_listing_that_is_older_than_a_rumor_does_not_take_a_phase_back() {
 
 /// 5 nodes -> start 1 of c6 is slow at n5 -> n5 stands still for 1980 ms -> n5 stands still for 5356 ms -> start(c6) at n4 -> n4 stands still for 3874 ms -> S13
 #[test]
-fn whoever_was_dropped_promotes_nothing_by_its_old_view() {
+fn a_dropped_node_promotes_nothing_by_its_old_view() {
     let mut script = Script::new(5152, 5);
     script.setup(|setup| {
         (setup.delay, setup.jitter) = (7792, 0);
@@ -158,7 +158,7 @@ fn a_listing_that_is_older_than_a_rumor_takes_nothing_back() {
 
 /// 4 nodes -> n3 stands still for 5010 ms -> start(c1) at n2 -> stop(c1) at n4 -> start(c1) at n4 -> all faults end, with n2, n3, n4 left -> S3
 #[test]
-fn whoever_was_not_listened_to_asks_again() {
+fn an_ignored_node_asks_again() {
     let mut script = Script::new(2392, 4);
     script.setup(|setup| {
         (setup.delay, setup.jitter) = (500, 0);
@@ -247,7 +247,7 @@ fn a_restart_that_a_view_held_up_counts_from_when_it_begins() {
 
 /// 6 nodes -> n2 stands still for 2977 ms -> n5 stands still for 13984 ms -> n4 stands still for 11462 ms -> n5 stands still for 7134 ms -> all faults end, with n2, n5, n6 left -> L1
 #[test]
-fn what_a_node_plans_as_it_wakes_is_not_put_off_by_its_pause() {
+fn timers_set_after_a_stall_are_not_shifted_by_it() {
     let mut script = Script::new(47638, 6);
     script.setup(|setup| {
         (setup.delay, setup.jitter) = (500, 0);
@@ -277,8 +277,8 @@ fn what_a_node_plans_as_it_wakes_is_not_put_off_by_its_pause() {
     script.assert_holds();
 }
 
-/// Two of four nodes have forgotten what they granted; there could be five. The word of the operator's reset is slow on its way to
-/// them, and lease answers of others bring its number before (L5, seed 42000).
+/// L5: two of four nodes, of five possible, have forgotten their grants. Lease answers bring them the epoch of an
+/// operator's reset before the reset itself arrives.
 #[test]
 fn a_reset_is_news_although_its_number_has_come() {
     let mut script = Script::new(42000, 4);
@@ -304,7 +304,7 @@ fn a_reset_is_news_although_its_number_has_come() {
 
 /// 5 nodes -> start(c3) at n2 -> n5 starts -> n2 is cut from n5 -> n5 is cut from n3 -> n2 crashes -> n2 starts -> start(c2) at n2 -> n3 starts -> n2 crashes -> n2 starts -> all faults end, with n2, n3, n5 left -> L2
 #[test]
-fn what_a_part_that_was_never_met_has_outlives_the_life_that_told_it() {
+fn starts_of_a_side_never_met_outlive_their_incarnation() {
     let mut script = Script::new(25085, 5);
     script.setup(|setup| {
         (setup.delay, setup.jitter) = (500, 0);
@@ -351,8 +351,7 @@ fn what_a_part_that_was_never_met_has_outlives_the_life_that_told_it() {
     script.assert_holds();
 }
 
-/// S3, seed 2105: two nodes that had lost each other ran a child each. They met again, and did not compare what they had
-/// given it to for as long as both waited for a third that kept silent.
+/// S3: two nodes that each ran the child meet again. A silent third must not keep them from comparing their pins.
 #[test]
 fn a_silent_member_does_not_hold_up_comparisons_with_others() {
     let mut script = Script::new(2105, 4);
@@ -378,11 +377,10 @@ fn a_silent_member_does_not_hold_up_comparisons_with_others() {
     script.assert_holds();
 }
 
-/// Seed 454 (`--with cold-handover`), S4: a child ran at `n1`, and was owned by `n3`, which had joined and was yet to be given it.
-/// Where `n1` went out of sight, `n3` started it at once, since it had owned it in all views since the last complete one; `n1` went on
-/// until its lease was over.
+/// S4: a child runs at `n1`, and has yet to move to its new owner `n3`. When `n1` is cut off, `n3` must wait out its
+/// lease.
 #[test]
-fn an_owner_that_was_yet_to_be_given_a_child_waits_for_the_lease_of_whoever_ran_it() {
+fn a_new_owner_waits_out_the_lease_of_the_former_host() {
     let mut script = Script::new(454, 3);
     script.setup(|setup| {
         (setup.delay, setup.jitter) = (500, 0);
@@ -416,7 +414,7 @@ fn an_owner_that_was_yet_to_be_given_a_child_waits_for_the_lease_of_whoever_ran_
 
 /// 3 nodes -> n2 is cut from n1 -> n3 is cut from n1 -> all faults end, with n1, n2, n3 left -> n2 is cut from n1 -> L1
 #[test]
-fn whoever_is_down_to_one_that_cannot_tell_it_so_comes_back() {
+fn a_node_declared_down_by_an_unlinked_member_rejoins() {
     let mut script = Script::new(3604, 3);
     script.setup(|setup| {
         (setup.delay, setup.jitter) = (500, 0);
@@ -525,9 +523,9 @@ fn a_copy_on_a_node_that_drains_keeps_no_owner_from_leading_in_a_pause() {
     script.assert_holds();
 }
 
-/// Found by fuzzing. 2 nodes -> all faults end, with n1 left -> PROMPT
+/// 2 nodes -> all faults end, with n1 left -> PROMPT
 #[test]
-fn a_trial_begins_when_all_know_who_is_gone() {
+fn a_trial_begins_when_all_know_of_the_losses() {
     let mut script = Script::new(0, 2);
     script.setup(|setup| {
         (setup.delay, setup.jitter) = (500, 0);

@@ -50,7 +50,7 @@ fn a_state_is_not_kept_waiting_by_one_that_was_given_up() {
 
 /// 5 nodes -> n1 is cut from n5 -> n4 is cut from n1 -> start(c3) at n1 -> start(c3) at n5 -> n4 is cut from n2 -> n5 is cut from n2 -> n1 is cut from n2 -> stop(c3) at n1 -> all faults end, with n1, n2, n4, n5 left -> S14
 #[test]
-fn who_took_part_alone_starts_nothing_beside_copies_of_those_it_meets() {
+fn a_node_that_was_alone_starts_nothing_beside_existing_copies() {
     let mut script = Script::new(706132, 5);
     script.setup(|setup| {
         (setup.delay, setup.jitter) = (500, 0);
@@ -104,7 +104,7 @@ fn who_took_part_alone_starts_nothing_beside_copies_of_those_it_meets() {
 
 /// 3 nodes -> start(c540, c544, c539, c541) at n3 -> all faults end, with n3 left -> S12
 #[test]
-fn what_has_ended_waits_for_none_that_waits_for_it_to_arrive() {
+fn a_kept_state_does_not_wait_for_moves_that_wait_for_it() {
     let mut script = Script::new(726164, 3);
     script.setup(|setup| {
         (setup.delay, setup.jitter) = (500, 0);

@@ -60,8 +60,8 @@ fn a_copy_that_stands_by_does_not_serve_beside_a_third_one() {
     script.assert_holds();
 }
 
-/// Seed 201090 (S17): two parts of a cluster had each started the same name. A copy was told to serve in place of one of the other
-/// start, was ended by whoever knew both, and a copy of that other start was taken for the one that served.
+/// S17: both sides of a partition have started the same id, and a committed standby is ended. Its source must not take
+/// a copy of the other start for its successor.
 #[test]
 fn a_state_goes_to_no_copy_of_another_start() {
     let mut script = Script::new(201090, 3);
@@ -110,9 +110,7 @@ fn a_state_goes_to_no_copy_of_another_start() {
     script.assert_holds();
 }
 
-/// L9, seed 2089: minutes after an operator had moved a child a node joined. It was told of the hold, repeated it, and the
-/// others, who had forgotten it by then, took it for a new one: nobody repeated it to them, and a second copy, which was
-/// wanted since the node had joined, waited for that.
+/// L9: a node joins minutes after an operator has moved a child. That move must not block the second copy.
 #[test]
 fn a_hold_that_is_over_holds_up_nothing_when_a_node_joins() {
     let mut script = Script::new(2089, 3);
@@ -134,8 +132,8 @@ fn a_hold_that_is_over_holds_up_nothing_when_a_node_joins() {
     script.assert_holds();
 }
 
-/// S17, seed 13087: a state was given, and the copy that was to serve with it ended first, since the view had changed. Its source
-/// took a copy that had come up in another part of the cluster for one that went on from there, and ended, too.
+/// S17: a view change ends a standby that has the state. Its source must not take a copy from the other side of a
+/// partition for its successor.
 #[test]
 fn a_receiver_that_ended_without_having_served_is_no_successor() {
     let mut script = Script::new(13087, 4);
@@ -219,9 +217,8 @@ fn a_receiver_that_ended_without_having_served_is_no_successor() {
     script.assert_holds();
 }
 
-/// Seed 13237 (S3). A copy that had told its successor to serve lost it when two parts of the cluster met, and served again
-/// under a later token. The copy of the other part, which went before it until then, took no note of that and served
-/// on: two copies for good, since the owner starts none beside two.
+/// S3: a committed copy loses its successor as a partition heals, and resumes under a later token. It and the other
+/// side's copy must not both stay.
 #[test]
 fn a_copy_that_serves_again_under_a_later_token_ends_the_other_one() {
     let mut script = Script::new(13237, 5);
@@ -279,7 +276,7 @@ fn a_copy_that_serves_again_under_a_later_token_ends_the_other_one() {
 
 /// 3 nodes -> start(c0) at n3 -> cordon at n2 -> migrate(c0 to n2) at n3 -> migrate(c0 to n1) at n1 -> migrate(c0 to n2) at n2 -> S16
 #[test]
-fn what_a_copy_has_inherited_and_not_served_with_it_leaves() {
+fn a_copy_that_never_served_leaves_its_inherited_state() {
     let mut script = Script::new(1558, 3);
     script.setup(|setup| {
         (setup.delay, setup.jitter) = (500, 870302);
@@ -317,7 +314,7 @@ fn what_a_copy_has_inherited_and_not_served_with_it_leaves() {
 
 /// 7 nodes -> c1 refuses its state at n3, time 1 -> n7 is cut from n3 -> start(c1) at n3 -> migrate(c1 to n7) at n3 -> migrate(c1 to n5) at n7 -> S14
 #[test]
-fn who_was_given_a_child_waits_for_all_copies_though_a_later_hold_was_let_go() {
+fn a_pinned_node_waits_for_all_copies_despite_a_later_move() {
     let mut script = Script::new(807, 7);
     script.setup(|setup| {
         (setup.delay, setup.jitter) = (500, 0);
@@ -396,7 +393,7 @@ fn a_state_that_its_node_has_given_up_keeps_no_other_from_being_merged() {
 
 /// 6 nodes -> start(c1) at n1 -> migrate(c1 to n5) at n1 -> the queue of n5 to n3 is full for 1082 ms -> migrate(c1 to n3) at n1 -> S5
 #[test]
-fn whoever_is_given_a_child_back_hears_of_the_copy_of_who_had_it_meanwhile() {
+fn a_node_that_gets_a_child_back_learns_of_the_interim_copy() {
     let mut script = Script::new(3220, 6);
     script.setup(|setup| {
         (setup.delay, setup.jitter) = (500, 0);

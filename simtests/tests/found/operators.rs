@@ -2,8 +2,7 @@
 
 use process_hub_simtests::decisions::*;
 
-/// A copy stood by on a node that was drained before it served, as were all others: nobody was to have the child any more, and it stayed
-/// beside the one that went on (S12, seed 18564).
+/// S12: all nodes are drained before a standby serves. It must not stay beside the copy that continues.
 #[test]
 fn a_copy_that_stands_by_ends_where_all_nodes_are_emptied() {
     let mut script = Script::new(18564, 3);
@@ -103,7 +102,7 @@ fn a_start_that_was_given_away_counts_until_a_lost_node_cannot_run_it() {
 
 /// 7 nodes -> n6 is cut from n4 -> n6 weighs 0 -> cordon at n4 -> start(c7, c10) at n1 -> stop(c7) at n1 -> start(c7, c0) at n1 -> stop(c7) at n1 -> start(c7) at n1 -> stop(c7, c10) at n1 -> n2 is drained -> start(c10) at n5 -> start(c7) at n1 -> n7 starts -> cordon at n5 -> n3 is cut from n5 -> stop(c0, c7) at n1 -> n5 is cut from n2 -> stop(c10) at n1 -> start(c0, c10) at n1 -> n3 hears n5 again -> stop(c10) at n1 -> start(c0) at n1 -> start(c7) at n5 -> undrain at n2 -> cordon at n3 -> n5 hears n2 again -> S13
 #[test]
-fn what_was_given_to_a_node_is_not_taken_back_as_it_is_cordoned() {
+fn a_cordon_does_not_undo_a_pin() {
     let mut script = Script::new(18096, 7);
     script.setup(|setup| {
         (setup.delay, setup.jitter) = (684, 0);
@@ -238,7 +237,7 @@ fn what_was_given_to_a_node_is_not_taken_back_as_it_is_cordoned() {
 
 /// 4 nodes -> n1 is cut from n2 -> n3 is cut from n2 -> start(c2) at n4 -> n4 crashes -> n3 starts -> n1 is drained -> S13
 #[test]
-fn a_copy_on_a_node_that_drains_leaves_the_lead_to_who_is_given_the_child() {
+fn a_copy_on_a_draining_node_leaves_the_active_role_to_the_next_owner() {
     let mut script = Script::new(697429, 4);
     script.setup(|setup| {
         (setup.delay, setup.jitter) = (500, 0);

@@ -5,10 +5,9 @@ use process_hub_core::request::{Reply, Request, StartOptions, StartOutcome, Stop
 use process_hub_simtests::decisions::*;
 use process_hub_simtests::scenario::Cluster;
 
-/// Swarm seed 19, once steps could be small: whoever did not wait for the outcome of thousands was answered when the first of them
-/// were declared, or were declared no more.
+/// A caller that does not wait for the outcome is answered after the last slice of its request, not the first.
 #[test]
-fn who_does_not_wait_is_answered_when_all_is_declared_or_removed() {
+fn a_caller_that_does_not_wait_is_answered_after_the_last_slice() {
     let mut c = Cluster::with(2, |hub| hub.slice = Some(2));
     let names = ["a", "b", "c", "d", "e"];
     let children = names.iter().map(|name| c.spec(name)).collect();
@@ -304,7 +303,7 @@ fn of_two_starts_of_one_child_the_one_that_was_given_elsewhere_is_heard_of_first
 
 /// 4 nodes -> start(c4) at n3 -> n1 is cut from n3 -> migrate(c4 to n1) at n4 -> stop(c4) at n3 -> n2 is cut from n1 -> start(c4) at n2 -> S5
 #[test]
-fn whoever_starts_a_child_anew_waits_until_its_former_node_knows() {
+fn a_new_start_waits_until_the_former_host_knows() {
     let mut script = Script::new(11823, 4);
     script.setup(|setup| {
         (setup.delay, setup.jitter) = (500, 0);

@@ -82,7 +82,7 @@ fn pass(membership: &mut Membership, end: u64) -> Vec<Fact> {
 }
 
 #[test]
-fn who_gets_answers_late_gives_others_more_time() {
+fn late_answers_stretch_the_timeouts() {
     for (late, factor) in [(1, 1), (119, 1), (130, 2), (250, 3)] {
         let mut membership = alone_with(2);
         let (mut now, mut probe) = (0, None);

@@ -83,7 +83,7 @@ fn a_datagram_speaks_for_its_link_alone() {
     assert!(matches!(&facts[0], Fact::Hangup { member, .. } if *member == from), "{facts:?}");
 }
 
-/// Found by fuzzing: whoever had claimed that a life of another with a boot next to 2⁶⁴ exists kept that one out for good.
+/// A forged incarnation with a boot near 2⁶⁴ must not keep a node out for good.
 #[test]
 fn boots_that_nobody_can_have_are_refused() {
     let config = NodeConfig::new(name(0), "host0:7400");
@@ -124,7 +124,7 @@ fn boots_that_nobody_can_have_are_refused() {
 /// Nobody waits for the end of a dial at whose other end there is somebody who cannot be a member, nor dials without end
 /// who knows of a life that this node cannot come above.
 #[test]
-fn who_is_refused_at_an_address_is_dialled_there_again_after_a_wait() {
+fn a_rejected_address_is_redialled_after_a_back_off() {
     for (member, known) in [(0, None), (9, Some(Boot::MAX))] {
         refused_each_time(&Member { node: name(member), boot: Boot(9) }, known);
     }
@@ -149,8 +149,7 @@ fn refused_each_time(member: &Member, known: Option<Boot>) {
     assert!((4..20).contains(&dialled), "{dialled} dials in four of the longest waits");
 }
 
-/// Found by simulation (seed 9095): an announcement to everyone was put off behind each that was due already, and a second
-/// of rejoining was followed by two minutes of announcements.
+/// A burst of changes must not leave a backlog of announcements.
 #[test]
 fn many_returns_at_once_are_announced_once() {
     let (mut membership, from) = linked();
@@ -169,10 +168,9 @@ fn many_returns_at_once_are_announced_once() {
     assert_eq!(facts.iter().filter(announces).count(), 1, "{facts:?}");
 }
 
-/// Found by simulation (seed 9095): a node that had come back under a lower boot met one that heard of its former life only
-/// then, and was told to come back as often as it did, a thousand times a second.
+/// A node returns under a lower boot, and its peer learns of the former incarnation only after they link.
 #[test]
-fn who_speaks_for_a_former_life_is_told_so_over_a_new_link() {
+fn a_former_incarnation_is_corrected_over_a_new_link() {
     let (mut membership, from) = linked();
     let other = Member { node: name(2), boot: Boot(1) };
     membership.link(Time::ZERO, up(&other), &mut Vec::new());
@@ -186,7 +184,7 @@ fn who_speaks_for_a_former_life_is_told_so_over_a_new_link() {
     assert!(!facts.iter().any(|fact| matches!(fact, Fact::Send { .. })), "{facts:?}");
     assert_eq!(membership.known_boot(&name(1)), Some(Boot(9)), "which its next hello is answered with");
 }
-/// Found by mutation: whoever shows the members is told when one is suspected, once.
+/// A suspicion is reported as one change of the members.
 #[test]
 fn a_suspicion_is_a_change_and_told_once() {
     let (mut membership, member) = linked();
@@ -310,8 +308,7 @@ fn invented_names_stay_within_bounds_and_give_way() {
     assert_eq!(membership.members().len(), limits::MEMBERS);
 }
 
-/// Found by reading: where all room was taken, the second of two new members that one datagram told of took the place of the first, which
-/// was never said to be up then.
+/// In a full table the second new member of a datagram must not evict the first.
 #[test]
 fn all_members_that_are_heard_of_at_once_come_up_though_there_is_no_room_left() {
     let (mut membership, from) = linked();
@@ -344,9 +341,9 @@ fn all_members_that_are_heard_of_at_once_come_up_though_there_is_no_room_left() 
     assert_eq!(membership.members().len(), limits::MEMBERS);
 }
 
-/// Found by reading: names that were said to be up after their goodbye gave way here only, and the library remembered them for good.
+/// The library must not keep names that were reported up after their goodbye, and evicted here.
 #[test]
-fn who_is_said_to_be_up_after_its_goodbye_is_not_taken_in() {
+fn a_member_reported_up_after_its_goodbye_is_ignored() {
     let (mut membership, from) = linked();
     let invented = foca::Member::new(id("phantom", 1, u32::MAX), 0, State::Alive);
     let bytes = datagram::make(&id("n001", 5, 0), &id("n000", 1, 0), Message::Gossip, Some(invented));

@@ -231,7 +231,7 @@ fn a_bridge_is_one_component() {
 }
 
 #[test]
-fn who_cannot_be_heard_is_declared_down_and_comes_back() {
+fn a_mute_member_is_declared_down_and_rejoins() {
     for seed in 0..SEEDS {
         let mut cluster = Cluster::formed(6, seed);
         for other in 0..5 {
@@ -308,8 +308,7 @@ fn a_seed_that_comes_late_is_found() {
     assert!(took <= secs(5), "{took:?}");
 }
 
-/// A seed that is replaced in peace, as in a rolling restart, looks for nobody itself. (Found by simulation: L1, seed 513 of
-/// `--focus leases`.)
+/// L1: a seed that is replaced in a rolling restart dials no node itself.
 #[test]
 fn a_seed_that_has_left_is_found_when_it_is_back() {
     let mut cluster = Cluster::formed(3, 6);
@@ -373,7 +372,7 @@ fn hours_of_loss_kill_hardly_anybody() {
 
 /// Each new deployment has other names and other addresses, for years.
 #[test]
-fn where_those_listened_who_have_left_is_forgotten() {
+fn addresses_of_departed_members_are_forgotten() {
     let mut cluster = Cluster::formed(3, 1);
     let last = (0..4).map(|_| {
         let new = cluster.add();

@@ -1,4 +1,4 @@
-//! One membership, input by input, where whole clusters leave a line free. Found by mutation.
+//! One membership, input by input, where whole clusters leave a line free.
 
 use alloc::string::String;
 use alloc::vec;
@@ -140,7 +140,7 @@ fn a_link_is_to_the_latest_life_of_a_name_and_says_where_it_listens() {
 }
 
 #[test]
-fn who_is_down_when_a_later_life_is_heard_of_is_not_said_to_be_up() {
+fn a_later_incarnation_that_is_down_is_not_reported_up() {
     let mut membership = second();
     says(&mut membership, id("n003", 1, 0), 0, State::Alive);
     let mut facts = says(&mut membership, id("n003", 2, 0), 0, State::Down);
@@ -149,7 +149,7 @@ fn who_is_down_when_a_later_life_is_heard_of_is_not_said_to_be_up() {
 }
 
 #[test]
-fn whoever_is_said_to_be_down_goes_on_above_that_generation_of_its_own_life() {
+fn a_node_reported_down_rejoins_in_a_higher_generation() {
     for (boot, said, goes_on) in [(1, 3, 4), (2, 3, 0), (1, 0, 0)] {
         let mut membership = second();
         says(&mut membership, id("n001", boot, said), 0, State::Alive);
@@ -201,7 +201,7 @@ fn a_pause_puts_off_what_was_due_after_it() {
 }
 
 #[test]
-fn who_is_linked_or_has_left_is_not_dialled() {
+fn linked_and_departed_members_are_not_dialled() {
     let mut config = NodeConfig::new(name(1), "host1:7400");
     config.join = ["host1:7400", "host2:7400", "host5:7400"].map(Addr::new).to_vec();
     let mut membership = Membership::new(&config, Boot(1), 1);
@@ -235,8 +235,7 @@ fn an_address_that_turns_out_to_be_this_nodes_own_is_not_dialled_again() {
     }
 }
 
-/// Found by reading: a member had died without a word, and another one that had a link already listened at its address: that was dialled for
-/// ever without a pause.
+/// A dead member's address passes to a node that is linked already. It must be dialled only rarely.
 #[test]
 fn an_address_where_another_member_listens_now_is_dialled_rarely() {
     let mut membership = second();
@@ -330,7 +329,7 @@ fn a_boot_that_was_known_before_anybody_was_met_was_used_before() {
 }
 
 #[test]
-fn a_member_is_down_once_all_who_are_up_were_refused_by_its_host_of_late() {
+fn a_member_is_down_once_its_host_has_recently_refused_all_others() {
     for (later, down) in [(999, true), (1_000, false)] {
         let mut membership = second();
         membership.link(Time::ZERO, knows(3, 1, "host3:7400", None), &mut Vec::new());

@@ -1,4 +1,4 @@
-//! Who is believed about whose death, input by input. Found by mutation.
+//! Who is believed about whose death, input by input.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -92,7 +92,7 @@ fn is_denied(facts: &[Fact]) -> bool {
 }
 
 #[test]
-fn who_was_heard_within_two_periods_is_not_believed_to_be_dead() {
+fn a_frame_within_two_periods_overrides_a_report_of_death() {
     for (heard, now, alive) in [(0, 1, false), (1, 1_000, true), (1, 1_001, false)] {
         let mut membership = second();
         link(&mut membership, up(3));
@@ -134,7 +134,7 @@ fn a_death_is_contested_once_a_period() {
 }
 
 #[test]
-fn whoever_passes_on_what_the_dead_say_hears_once_a_period_that_they_are() {
+fn a_relay_for_a_down_member_is_notified_once_a_period() {
     let gone = |state| {
         let mut membership = second();
         says(&mut membership, id("n003", 1, 0), 0, state);
@@ -157,7 +157,7 @@ fn whoever_passes_on_what_the_dead_say_hears_once_a_period_that_they_are() {
 }
 
 #[test]
-fn whoever_takes_a_life_that_is_over_to_go_on_hears_that_it_does_not() {
+fn gossip_that_a_past_incarnation_is_up_is_denied() {
     let cases = [(1, 2, 1, true), (1, 2, 0, true), (1, 1, 9, true), (1, 2, 2, false), (1, 3, 0, false)];
     for (ended, boot, generation, denied) in cases.into_iter().chain([(u32::MAX, 2, 1, false)]) {
         let mut membership = second();
@@ -205,7 +205,7 @@ fn a_suspect_of_whom_a_helper_has_heard_is_given_the_usual_time() {
 
 /// The first last call is for the first suspicion alone.
 #[test]
-fn who_has_refuted_a_suspicion_has_all_the_time_for_the_next() {
+fn a_refuted_suspicion_does_not_shorten_the_next() {
     let mut membership = second();
     lose(&mut membership, 3);
     pass(&mut membership, 100);

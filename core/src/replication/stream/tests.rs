@@ -1,4 +1,4 @@
-//! Both ends of a stream, step by step. Found by mutation.
+//! Both ends of a stream, step by step.
 
 use super::*;
 use crate::config::limits;
@@ -26,7 +26,7 @@ fn come(epoch: u32, expected: u64) -> Inbound {
 }
 
 #[test]
-fn what_is_acknowledged_counts_once_what_was_said_before_has_come() {
+fn an_ack_counts_once_the_peers_stream_has_caught_up() {
     let mut out = sent(3);
     assert_eq!((out.bytes(), out.in_flight(), out.position()), (30, 3, (3, 3)));
     assert!(!out.ack(2, 0, (0, 0), at(1)) && !out.ack(3, 3, (0, 0), at(1)), "of another stream, or yet to be sent");
@@ -95,7 +95,7 @@ fn a_peer_is_behind_from_the_first_too_much_until_it_is_less_and_has_caught_up_o
 }
 
 #[test]
-fn what_is_said_amid_the_opening_does_not_show_that_the_peer_has_the_rest_of_it() {
+fn an_ack_amid_the_opening_does_not_cover_its_rest() {
     let mut out = Outbound::new(1, limits::WINDOW, at(0));
     out.open_with([(Arc::default(), 10), (Arc::default(), 20)], Some((3, 4)));
     for (number, opening, acked) in [(0, (10, false), 0), (1, (20, false), 0), (2, (30, true), 7)] {
@@ -130,7 +130,7 @@ fn a_stream_goes_on_where_the_peer_is_if_what_it_lacks_is_there() {
 }
 
 #[test]
-fn what_is_not_acknowledged_is_repeated_ever_more_slowly_and_a_little_of_it() {
+fn retransmissions_are_small_and_back_off() {
     let mut out = Outbound::new(3, limits::WINDOW, at(0));
     out.push(&Arc::default(), 10, 1, at(1_000));
     assert_eq!(out.deadline(), Some(at(1_500)), "from the first that waits");
@@ -165,7 +165,7 @@ fn a_peer_that_answers_a_repetition_is_given_what_came_behind_it() {
 }
 
 #[test]
-fn what_others_pass_on_is_sent_to_the_peer_if_that_takes_too_long() {
+fn a_batch_is_sent_directly_if_gossip_takes_too_long() {
     let mut out = Outbound::new(3, limits::WINDOW, at(0));
     (1..=20).for_each(|op| assert!(out.push_unsent(&Arc::default(), 10, op, at(0)).is_some()));
     assert_eq!(out.deadline(), Some(at(100)));
@@ -194,7 +194,7 @@ fn batches_are_applied_once_in_order_and_only_of_the_latest_epoch() {
 }
 
 #[test]
-fn what_came_before_its_turn_is_kept_until_then() {
+fn an_early_batch_is_buffered_until_its_turn() {
     let mut inbound = come(3, 5);
     for (epoch, number) in [(3, 4), (3, 6), (3, 7), (2, 5)] {
         inbound.hold(epoch, number, &Arc::default());
@@ -256,9 +256,9 @@ fn a_new_epoch_is_asked_for_no_more_than_so_often() {
 }
 
 /// A rumor that was passed on and not kept was passed on again each time it came back: among members with different
-/// views, for ever (found by simulation).
+/// views, for ever.
 #[test]
-fn what_is_too_early_to_be_kept_is_no_news() {
+fn a_batch_too_early_to_buffer_is_not_new() {
     let mut inbound = Inbound { epoch: Some(1), expected: 5, ..Inbound::default() };
     let batch = Arc::new(Batch::default());
     let (kept, too_early) = (5 + HELD as u64, 6 + HELD as u64);
