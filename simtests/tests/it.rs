@@ -3,27 +3,12 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
-mod at_rest;
-mod beside;
-mod budget;
-mod conformance;
-mod decisions;
-mod defects;
-mod found;
 mod golden;
-mod history;
-mod large;
-mod leases;
-mod lives;
-mod migration;
-mod own_strategies;
-mod policies;
+mod handover;
+mod hub;
+mod members;
+mod placement;
 mod quorum;
-mod recovery;
 mod replication;
-mod rolling;
-mod scenarios;
-mod steering;
-mod stream;
-mod sweep;
-mod synchronization;
+mod requests;
+mod simulator;

@@ -1,5 +1,7 @@
 //! What operators do to nodes.
 
+#![allow(clippy::too_many_lines, reason = "a recorded run is one script")]
+
 use process_hub_simtests::decisions::*;
 
 /// S12: all nodes are drained before a standby serves. It must not stay beside the copy that continues.

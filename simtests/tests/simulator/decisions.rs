@@ -5,10 +5,10 @@ use process_hub_simtests::{Options, Profile, record, replay};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-#[path = "../../fuzz/bodies/decisions_load.rs"]
+#[path = "../../../fuzz/bodies/decisions_load.rs"]
 mod decisions_load;
 
-const WRITTEN: &str = include_str!("../../fuzz/seeds/decisions_load/each_act.json");
+const WRITTEN: &str = include_str!("../../../fuzz/seeds/decisions_load/each_act.json");
 
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(2_000) })]
@@ -70,7 +70,7 @@ fn an_invalid_trace_is_rejected_with_a_reason() {
 mod written {
     #![allow(clippy::too_many_lines, clippy::unreadable_literal, reason = "a program wrote it")]
 
-    include!("written/run.rs");
+    include!("../written/run.rs");
 }
 
 /// A run made smaller is given as a test, too. This one has each sort of act and no setting at its default: compiled, its test is that
@@ -87,7 +87,7 @@ fn a_run_as_a_test_is_that_run() {
     if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_some() {
         std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/written/run.rs"), &code).expect("it can be written");
     } else {
-        assert_eq!(code, include_str!("written/run.rs"));
+        assert_eq!(code, include_str!("../written/run.rs"));
         assert_eq!(written::run(), run);
     }
 }

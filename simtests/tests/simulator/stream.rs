@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-#[path = "../../fuzz/bodies/core_cluster.rs"]
+#[path = "../../../fuzz/bodies/core_cluster.rs"]
 mod core_cluster;
 
 proptest! {

@@ -1,0 +1,8 @@
+//! Whole clusters, across topics.
+
+mod at_rest;
+mod conformance;
+mod custom_strategies;
+mod defects;
+mod large;
+mod scenarios;

@@ -1,0 +1,4 @@
+//! Which side of a partition serves.
+
+mod leases;
+mod partitions;

@@ -1,0 +1,3 @@
+//! How changes reach all members.
+
+mod synchronization;

@@ -1,0 +1,3 @@
+//! Starts, stops and calls.
+
+mod calls;

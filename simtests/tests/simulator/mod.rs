@@ -1,0 +1,7 @@
+//! The simulator itself: sweeps, recorded decisions and histories.
+
+mod beside;
+mod decisions;
+mod history;
+mod stream;
+mod sweep;
