@@ -96,7 +96,7 @@ impl Source {
         self.state.as_ref().map_or(0, Bytes::len)
     }
 
-    /// Whether its successor was told to serve.
+    /// Whether its successor was sent `Commit`.
     pub(crate) fn is_committed(&self) -> bool {
         self.sending.as_ref().is_some_and(|sending| sending.committed)
     }

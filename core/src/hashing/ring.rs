@@ -124,7 +124,7 @@ impl Ring {
         self.owning
     }
 
-    /// Whether nobody owns anything: there is no node, or none with a weight.
+    /// Whether no hash has an owner: there is no node, or none with a weight.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.points.is_empty()

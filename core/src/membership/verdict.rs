@@ -31,7 +31,7 @@ pub(super) struct Sifted {
     pub(super) outgrown: Option<Id>,
     /// Others know of this incarnation in a generation that it cannot have been in.
     pub(super) outlived: bool,
-    /// Whether anybody is said to be suspect or down.
+    /// Whether an update reports a member as suspect or down.
     pub(super) suspicion: bool,
 }
 

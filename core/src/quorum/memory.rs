@@ -254,7 +254,7 @@ mod tests {
         assert!(gives(&mut memory, "d", 0) && !gives(&mut memory, "c", 0));
         memory.return_place(&life("d"), 7);
         assert!(gives(&mut memory, "c", 0));
-        // Whoever is a member was let in by more of the others than can have promised theirs to c.
+        // A member was admitted by more of the others than can have promised theirs to c.
         memory.admit(&node("d"));
         assert!(!gives(&mut memory, "c", 0));
         memory.reset(3);

@@ -102,7 +102,7 @@ impl Registry {
         self.hosts[ME as usize].member = me;
     }
 
-    /// From now on nobody sees that host's rows. They are swept later, or overwritten.
+    /// Hides a host's rows. They are swept later, or overwritten.
     pub(crate) fn retire(&mut self, host: HostIx) {
         self.hosts[host as usize].visible = false;
     }
@@ -259,7 +259,7 @@ mod tests {
 
     use super::*;
 
-    /// Whoever claims to run more children than there may be cannot fill the memory of others; what it has said before may change.
+    /// A member's rows are capped, so that it cannot exhaust the others' memory. Its existing rows may still change.
     #[test]
     fn rows_beyond_a_hosts_quota_are_not_taken() {
         let member = |node: &str| Member { node: NodeId::new(node).unwrap(), boot: Boot(1) };

@@ -81,13 +81,13 @@ mod tests {
             let everybody = names(100);
             let mut reached = Reached::empty(100);
             reached.add(0);
-            let (mut tellers, mut steps) = (vec![(0, reached)], 0);
+            let (mut senders, mut steps) = (vec![(0, reached)], 0);
             let mut heard = [false; 100];
             heard[0] = true;
-            while !tellers.is_empty() {
+            while !senders.is_empty() {
                 steps += 1;
                 let mut next = Vec::new();
-                for (sender, mut reached) in tellers {
+                for (sender, mut reached) in senders {
                     let open = everybody.iter().filter(|(_, at)| !reached.has(*at)).cloned().collect();
                     let chosen = choose(open, &everybody[sender].0, salt, 3);
                     chosen.iter().for_each(|(_, at)| reached.add(*at));
@@ -97,7 +97,7 @@ mod tests {
                         }
                     }
                 }
-                tellers = next;
+                senders = next;
             }
             let reached = heard.iter().filter(|heard| **heard).count();
             assert!(reached >= 90 && steps <= 12, "salt {salt}: {reached} of 100 in {steps} steps");

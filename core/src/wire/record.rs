@@ -1,4 +1,4 @@
-//! What a node is made of and handed, as bytes: enough to do again what it did, bit for bit.
+//! Flight records: a node's arguments and inputs as bytes, enough to replay it exactly.
 //!
 //! A node is a function of its configuration, its boot, its seed, and each `(now, Input)`. A record of these is not a
 //! message: it is read by the version that wrote it, on a machine of the same word size, and it is never taken from
@@ -36,13 +36,13 @@ pub struct Beginning {
 pub struct Entry {
     /// When.
     pub now: Time,
-    /// What it was handed.
+    /// The input.
     pub input: Input,
     /// The rolling hash over all effects, those of this step included: see [`Fingerprint`].
     pub effects: u64,
 }
 
-/// Claims are limited by what is there: text and bytes are copied out of it, and lists grow as elements arrive.
+/// A claimed length allocates nothing: text and bytes are copied from the input, and lists grow as elements arrive.
 const fn format() -> impl Config {
     config::standard().with_limit::<{ 1 << 30 }>()
 }
@@ -80,7 +80,7 @@ impl Beginning {
         encode(self, out)
     }
 
-    /// The beginning that `bytes` begin with, and how many they are.
+    /// The beginning that `bytes` begin with, and its length in bytes.
     ///
     /// # Errors
     /// When they are anything else.
@@ -104,14 +104,14 @@ impl Entry {
         out.extend_from_slice(&effects.to_le_bytes());
     }
 
-    /// Whether what [`Entry::open`] appended is read back. Not so where a caller has asked for what breaks a limit that
-    /// holds for whatever is read.
+    /// Whether the bytes that [`Entry::open`] appended can be decoded. They cannot if a caller's request exceeds a
+    /// limit of the decoder.
     #[must_use]
     pub fn reads_back(opened: &[u8]) -> bool {
         decode::<(Time, Input)>(opened).is_ok_and(|(_, used)| used == opened.len())
     }
 
-    /// The step that `bytes` begin with, and how many they are.
+    /// The step that `bytes` begin with, and its length in bytes.
     ///
     /// # Errors
     /// When they are anything else.

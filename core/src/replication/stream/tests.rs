@@ -261,7 +261,7 @@ fn a_new_epoch_is_asked_for_no_more_than_so_often() {
 fn a_batch_too_early_to_buffer_is_not_new() {
     let mut inbound = Inbound { epoch: Some(1), expected: 5, ..Inbound::default() };
     let batch = Arc::new(Batch::default());
-    let (kept, too_early) = (5 + HELD as u64, 6 + HELD as u64);
+    let (kept, too_early) = (5 + BUFFERED as u64, 6 + BUFFERED as u64);
     for (number, news) in [(kept, true), (too_early, false)] {
         assert_eq!(inbound.would_hold(number), news);
         inbound.hold(1, number, &batch);
