@@ -1,4 +1,4 @@
-//! Two members find out that they speak for the same hub, and where their streams stand.
+//! Hellos: two members check that their hubs are compatible, and exchange their stream positions.
 
 use alloc::vec::Vec;
 
@@ -6,19 +6,19 @@ use crate::hook::HookEvent;
 use crate::hub::Hub;
 use crate::hub::{Delivery, Step};
 use crate::id::NodeId;
-use crate::members::lives::Life;
+use crate::members::incarnations::Incarnation;
 use crate::members::peer::Peer;
 use crate::members::terms::Difference;
 use crate::message::{Hello, HubMessage, Phase};
 
 impl Hub {
-    pub(crate) fn say_hello(&mut self, step: &mut Step<'_>, to: &NodeId, answer: bool) {
-        let (untold, phase) = (self.outbox.batches(), self.phase_to_greet_with());
+    pub(crate) fn send_hello(&mut self, step: &mut Step<'_>, to: &NodeId, answer: bool) {
+        let (unsent, phase) = (self.outbox.batches(), self.greeting_phase());
         let Some(peer) = self.peers.get_mut(to) else { return };
-        peer.hello_said(step.now);
+        peer.hello_sent(step.now);
         peer.missed = false;
-        // What came of all that it acknowledges by this may have yet to be told.
-        let (member, position, told) = (peer.member.clone(), peer.inb.position(), peer.told_after(untold));
+        // The hello acknowledges changes whose consequences may still be in the outbox, so count those batches in.
+        let (member, position, told) = (peer.member.clone(), peer.inb.position(), peer.position_after(unsent));
         let hello = Hello {
             config: self.part.terms.digest,
             fields: self.part.terms.fields.clone(),
@@ -29,14 +29,14 @@ impl Hub {
             answer,
             attributes: self.attributes.clone(),
             memory: self.wire_memory(step.now),
-            known: self.part.lives.past(&member),
+            known: self.part.incarnations.past(&member),
         };
         self.send(step, &member, HubMessage::Hello(hello));
     }
 
-    /// Whoever takes part and has yet to act says that it joins in a hello and as it begins a stream, and only behind that how far it is:
-    /// nobody has to reckon with what it may have done before they met.
-    pub(crate) fn phase_to_greet_with(&self) -> Phase {
+    /// The phase for hellos and stream openings: `Joining` until this node may have started something. The real phase
+    /// follows in the stream, so peers keep their continuity (H4).
+    pub(crate) fn greeting_phase(&self) -> Phase {
         match self.phase {
             Phase::Ready if self.part.acts_since.is_none() => Phase::Joining,
             phase => phase,
@@ -45,7 +45,7 @@ impl Hub {
 
     pub(crate) fn hello(&mut self, step: &mut Step<'_>, from: &NodeId, hello: Hello, delivery: Delivery) {
         if let Some(known) = &hello.known {
-            return self.turned_away(step, from, known);
+            return self.handle_rejection(step, from, known);
         }
         #[cfg(feature = "sabotage")]
         let hello = Hello {
@@ -60,20 +60,20 @@ impl Hub {
             return self.refuse(step, from, &hello, differing);
         }
         let Some(peer) = self.peers.get_mut(from) else { return };
-        // A relayed hello may be older than what is known. Whoever took part with this node in mind said so in its stream.
-        peer.is_at(hello.phase, true);
+        // A relayed hello may be stale. A member that became ready knowing this node has sent that in its stream.
+        peer.advance_phase(hello.phase, true);
         peer.minted = hello.minted;
-        let life = Life { boot: peer.member.boot, mints: hello.minted, forgotten: false };
-        self.part.lives.meet(from, life);
+        let incarnation = Incarnation { boot: peer.member.boot, mints: hello.minted, forgotten: false };
+        self.part.incarnations.meet(from, incarnation);
         match delivery {
-            // What others have said in its name it cannot outbid: their version may be the highest there is.
+            // A direct hello overrides any version: a forged relayed one may have used the highest.
             Delivery::Direct => peer.attributes = hello.attributes,
             Delivery::Relayed => {
-                peer.describes(hello.attributes);
+                peer.update_attributes(hello.attributes);
             }
         }
         if hello.position.is_none() && peer.inb.installed.take().is_some() {
-            // It had taken this node in, and has dropped it since.
+            // The peer had accepted this node, and has dropped it since.
             self.doubt_view(step, from);
         }
         let Some(peer) = self.peers.get_mut(from) else { return };
@@ -82,15 +82,15 @@ impl Hub {
             _ => false,
         };
         if hello.answer {
-            self.say_hello(step, from, false);
+            self.send_hello(step, from, false);
         }
         if resumed {
-            self.heard(from);
+            self.settle_acks(from);
             self.resend(step, from);
         } else {
             self.begin_epoch(step, from, hello.position.map_or(0, |(epoch, _)| epoch));
         }
-        // What was asked of it before it had taken this node in, it has not heard.
+        // The peer has dropped any question that came before it accepted this node.
         self.replication.pulls.again(from);
         self.replication.pulls.want(from);
         self.remember(step, from, &hello.memory);
@@ -98,14 +98,14 @@ impl Hub {
         self.refresh_view(step);
     }
 
-    /// A name too many is told once; it stays out of the view.
+    /// Reports a joiner for which the quorum has no place, once. It stays out of the view.
     fn refuse_joiner(&mut self, step: &mut Step<'_>, from: &NodeId) {
         if self.peers.get(from).is_some_and(Peer::takes_part) && !self.quorum.has_room_for(from, 0) {
-            self.tell_refused(step, from);
+            self.report_refused(step, from);
         }
     }
 
-    pub(crate) fn tell_refused(&mut self, step: &mut Step<'_>, from: &NodeId) {
+    pub(crate) fn report_refused(&mut self, step: &mut Step<'_>, from: &NodeId) {
         let Some(peer) = self.peers.get_mut(from).filter(|peer| !peer.refused) else { return };
         peer.refused = true;
         let node = peer.member.clone();
@@ -113,24 +113,24 @@ impl Hub {
         self.hook(step, HookEvent::JoinerRefused { node, names });
     }
 
-    /// It runs this hub with another configuration: it stays out of the view, and the user is told which fields.
+    /// Keeps a member with incompatible settings out of the view, and reports the fields by a hook.
     fn refuse(&mut self, step: &mut Step<'_>, from: &NodeId, hello: &Hello, fields: Vec<Difference>) {
         let Some(peer) = self.peers.get_mut(from) else { return };
         if peer.is_accepted() {
-            let heard = peer.heard_op();
+            let acked = peer.acked_op();
             let (rows, member) = (peer.reset(step.now), peer.member.clone());
-            self.doubt_stops(&member.node, heard);
+            self.doubt_stops(&member.node, acked);
             self.forget_rows(&rows, &member);
             self.refresh_view(step);
         }
         let Some(peer) = self.peers.get_mut(from) else { return };
-        peer.apart = hello.phase != Phase::Joining;
+        peer.has_other_settings = hello.phase != Phase::Joining;
         if peer.mismatch.is_some() {
             return;
         }
         peer.mismatch = Some(fields.clone());
         let node = peer.member.clone();
         self.hook(step, HookEvent::ConfigMismatch { node, fields });
-        self.say_hello(step, from, false);
+        self.send_hello(step, from, false);
     }
 }

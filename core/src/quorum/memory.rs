@@ -1,4 +1,4 @@
-//! What a hub remembers of its cluster for the sake of its quorum, and how nodes join what each of them remembers.
+//! What a hub remembers of its cluster for its quorum, and how nodes join what each of them remembers.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -15,12 +15,12 @@ pub(crate) struct Memory {
     known: Known,
     /// Every name that was ever a member, in this epoch.
     names: BTreeSet<NodeId>,
-    /// Newcomers that were told that this node counts, and are no members yet: in which life each was, and its last round.
+    /// Newcomers that this node has promised a place, each with its boot and last round.
     promised: BTreeMap<NodeId, (Boot, u64)>,
-    /// Names that were lost, and until when that counts: the clock may have begun after they were.
+    /// Lost names, and when each loss expires. The time of the loss may lie before this node's clock began.
     lost: BTreeMap<NodeId, Time>,
-    /// The lives in which they were lost.
-    lost_lives: BTreeMap<NodeId, Boot>,
+    /// The incarnations in which they were lost.
+    lost_boots: BTreeMap<NodeId, Boot>,
 }
 
 impl Memory {
@@ -44,7 +44,7 @@ impl Memory {
             self.names.clear();
             self.promised.clear();
             self.lost.clear();
-            self.lost_lives.clear();
+            self.lost_boots.clear();
         } else if theirs.epoch == before.epoch {
             self.known.size = before.size.max(theirs.size);
         }
@@ -63,7 +63,7 @@ impl Memory {
         }
     }
 
-    /// Two members have let in different ones at once, more than there may be: all keep the first of them by name.
+    /// Resolves concurrent admissions beyond the limit: every member keeps the first `most` names.
     pub(crate) fn settle_names<'a>(&mut self, epoch: u32, names: impl Iterator<Item = &'a NodeId>, most: usize) {
         if epoch == self.known.epoch {
             self.names.extend(names.cloned());
@@ -78,10 +78,10 @@ impl Memory {
         self.names.insert(name.clone());
         self.promised.remove(name);
         self.lost.remove(name);
-        self.lost_lives.remove(name);
+        self.lost_boots.remove(name);
     }
 
-    /// Whether a node that asks in this round has one of `most` places, or is given one behind so many others that want one, too.
+    /// Whether a node has one of `most` places, or is promised one now. `behind` other newcomers have priority.
     pub(crate) fn gives_place(&mut self, to: &Member, round: u64, most: usize, behind: usize) -> bool {
         if self.names.contains(&to.node) {
             return true;
@@ -94,8 +94,8 @@ impl Memory {
         gives
     }
 
-    /// A node makes nothing any more of what it was told in a round up to this one.
-    pub(crate) fn takes_back(&mut self, from: &Member, round: u64) {
+    /// A newcomer returns the promises of all rounds up to this one.
+    pub(crate) fn return_place(&mut self, from: &Member, round: u64) {
         if self.promised.get(&from.node).is_some_and(|(boot, last)| *boot == from.boot && *last <= round) {
             self.promised.remove(&from.node);
         }
@@ -121,17 +121,17 @@ impl Memory {
         self.known.ballot = self.known.ballot.max(ballot.min(super::tokens::MOST));
     }
 
-    /// Tokens begin anew, above all that anybody may have handed out.
+    /// Begins a new lineage, whose tokens outrank all earlier ones.
     pub(crate) fn begin_lineage(&mut self) {
         self.known.lineage = self.known.lineage.saturating_add(1);
     }
 
-    /// An earlier life of this node, or of all, knew of this lineage.
+    /// An earlier incarnation of this node, or of all, knew of this lineage.
     pub(crate) fn continue_lineage(&mut self, lineage: u32) {
         self.known.lineage = self.known.lineage.max(lineage);
     }
 
-    /// An operator has said how large the cluster is: all else is forgotten.
+    /// An operator's reset: sets the size, begins a new lineage, and forgets all names and losses.
     pub(crate) fn reset(&mut self, size: u32) {
         self.known.epoch = self.known.epoch.saturating_add(1);
         self.known.size = size;
@@ -139,7 +139,7 @@ impl Memory {
         self.names.clear();
         self.promised.clear();
         self.lost.clear();
-        self.lost_lives.clear();
+        self.lost_boots.clear();
     }
 
     /// A member was lost, which counts until then.
@@ -148,14 +148,14 @@ impl Memory {
         *last = until.max(*last);
     }
 
-    /// The life in which a member was lost.
-    pub(crate) fn lose_life(&mut self, member: &Member) {
-        self.lost_lives.insert(member.node.clone(), member.boot);
+    /// The incarnation in which a member was lost.
+    pub(crate) fn lose_incarnation(&mut self, member: &Member) {
+        self.lost_boots.insert(member.node.clone(), member.boot);
     }
 
     /// The members that were lost and have not come back, sorted by name.
     pub(crate) fn lost_members(&self) -> Vec<Member> {
-        self.lost_lives.iter().map(|(node, boot)| Member { node: node.clone(), boot: *boot }).collect()
+        self.lost_boots.iter().map(|(node, boot)| Member { node: node.clone(), boot: *boot }).collect()
     }
 
     /// How many lost names count.
@@ -248,22 +248,22 @@ mod tests {
         assert!(!gives(&mut memory, "d", 1), "c goes first");
         assert!(gives(&mut memory, "c", 0) && gives(&mut memory, "c", 5) && memory.has_place(&node("c")));
         assert!(!gives(&mut memory, "d", 0) && !memory.has_place(&node("d")));
-        memory.takes_back(&life("c"), 6);
+        memory.return_place(&life("c"), 6);
         assert!(!gives(&mut memory, "d", 0), "it has asked again since");
-        memory.takes_back(&life("c"), 7);
+        memory.return_place(&life("c"), 7);
         assert!(gives(&mut memory, "d", 0) && !gives(&mut memory, "c", 0));
-        memory.takes_back(&life("d"), 7);
+        memory.return_place(&life("d"), 7);
         assert!(gives(&mut memory, "c", 0));
-        // Whoever is a member was let in by more of the others than can have promised theirs to c.
+        // A member was admitted by more of the others than can have promised theirs to c.
         memory.admit(&node("d"));
         assert!(!gives(&mut memory, "c", 0));
         memory.reset(3);
         assert!(gives(&mut memory, "d", 2));
     }
 
-    /// Found by reading: a newcomer that was a name and a promise kept the last place from another one.
+    /// Counted twice, a newcomer would keep the last place from another one.
     #[test]
-    fn who_is_heard_of_as_a_member_has_one_place() {
+    fn a_promised_name_that_becomes_a_member_takes_one_place() {
         let mut memory = Memory::new(0);
         let promised = Member { node: node("c"), boot: Boot(1) };
         assert!(memory.gives_place(&promised, 1, 3, 0));

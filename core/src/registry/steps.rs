@@ -1,4 +1,4 @@
-//! The registry step by step, where the laws in `tests` leave a line free. Found by mutation.
+//! Unit tests of the registry, for cases that the properties in `tests` do not cover.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
@@ -46,7 +46,7 @@ fn digests_are_what_they_always_were() {
     let (b, second) = declare(&mut registry, &member("n", 5), 2, "b");
     registry.assign(&b, second, given(1, "m"));
     assert_eq!(registry.declared_digest(), 0xf911_7029_b680_469c);
-    assert_eq!(print_of_seen(Boot(5), 3, &[7]), 0xd6bd_15a9_9ea8_e81e);
+    assert_eq!(digest_of_seen(Boot(5), 3, &[7]), 0xd6bd_15a9_9ea8_e81e);
     registry.remove(&a, first);
     registry.remove(&b, second);
     assert_eq!((registry.declared_digest(), registry.buckets()[923], registry.is_empty()), (0, 0, true));
@@ -140,7 +140,7 @@ fn a_listing_ends_before_the_child_that_is_too_much() {
 }
 
 #[test]
-fn what_runs_is_shown_though_it_is_not_declared_any_more() {
+fn a_running_copy_is_shown_after_its_start_is_removed() {
     let (mut registry, by) = (registry(), member("n", 1));
     let (a, start) = declare(&mut registry, &by, 1, "a");
     let host = registry.add_host(by.clone(), Boot(7));

@@ -1,6 +1,7 @@
-//! How members come to know the same: numbered streams of changes, comparisons of what is declared, and gossip.
+//! Replication between members: numbered streams of changes, anti-entropy of the declared set, and gossip.
 
 pub(crate) mod apply;
+mod broadcast;
 pub(crate) mod compare;
 pub(crate) mod outbox;
 pub(crate) mod pulls;
@@ -8,7 +9,6 @@ pub(crate) mod recipients;
 mod restore;
 mod spread;
 pub(crate) mod stream;
-mod tell;
 pub(crate) mod tombstones;
 
 use alloc::collections::BTreeSet;
@@ -75,7 +75,7 @@ impl Replication {
         !self.acks.is_empty()
     }
 
-    /// The next broadcast does not wait, however many there were of late.
+    /// The next broadcast does not wait, however many there were recently.
     pub(crate) fn hurry(&mut self) {
         self.pace = outbox::Pace::default();
     }

@@ -18,8 +18,8 @@ use crate::registry::{Dot, MAX_STARTS, Registry, Row};
 use crate::spec::ChildSpec;
 use crate::time::Time;
 
-/// A batch is closed once it has this part of the window: a few of them in flight keep a link busy, and one never nears a
-/// frame's limit (an entry may add [`limits::SPEC`] to it).
+/// A batch is closed once it has this part of the window: a few of them in flight keep a link busy, and one never nears
+/// a frame's limit (an entry may add [`limits::SPEC`] to it).
 const BATCHES: usize = 32;
 
 /// A table of the members that a message's dots refer to, built as they come.
@@ -44,7 +44,7 @@ impl Table {
         WireEntry { dot: self.dot(registry, dot), spec }
     }
 
-    /// What of a start was given to nodes, likewise.
+    /// An assignment, in the terms of a message.
     pub(crate) fn assign(
         &mut self,
         registry: &Registry,
@@ -65,8 +65,9 @@ impl Table {
 
 /// Batches under construction.
 ///
-/// Within a batch, assignments are applied before starts, starts before stops, and rows before those that are gone. No order is lost by that: a
-/// stop names the starts it removes and a row that is gone names its instance, so neither touches a successor.
+/// Within a batch, assignments are applied before starts, starts before stops, and rows before those that are gone. No
+/// order is lost by that: a stop names the starts it removes and a row that is gone names its instance, so neither
+/// touches a successor.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Outbox {
     done: Vec<(Batch, usize)>,
@@ -139,7 +140,7 @@ impl Outbox {
         });
     }
 
-    /// The row that was told just now is that of a child that ended by itself and runs again.
+    /// Flags the row that was just added as a restart.
     pub(crate) fn restarted(&mut self, sequence: u64) {
         self.bytes += 9;
         self.open.restarted.push(sequence);
@@ -171,7 +172,7 @@ impl Outbox {
         self.open.attributes = Some(attributes);
     }
 
-    /// All rows so far were told as of this view.
+    /// Adds the mark of a view, behind all rows so far.
     pub(crate) fn installed(&mut self, mark: Mark) {
         self.open.installed = Some(mark);
         self.bytes += 8;
@@ -208,7 +209,7 @@ impl Outbox {
         self.bytes += bytes;
     }
 
-    /// Closes the open batch: what comes next is told by the names that origins have from here on.
+    /// Closes the open batch. The next has a new table of origins.
     pub(crate) fn close(&mut self) {
         if self.bytes == 0 {
             return;
@@ -222,24 +223,23 @@ impl Outbox {
     }
 }
 
-/// How often changes are told: in a burst, a batch for each would cost every member more than the changes themselves, so
-/// in the long run they are told once in [`GAP`]. A few at once, as one start leads to, do not wait (a leaky bucket: ITU-T
-/// I.371, GCRA).
+/// The rate limit of broadcasts: one in each [`GAP`], since in a burst a batch for each change costs more than the
+/// changes. The few that a single start needs do not wait (a leaky bucket: ITU-T I.371, GCRA).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Pace(Time);
 
-/// Between tellings, in the long run.
+/// The sustained interval between broadcasts.
 const GAP: Duration = Duration::from_micros(500);
-/// Tellings that may follow one another at once.
+/// The burst size, in broadcasts.
 const AT_ONCE: u32 = 4;
 
 impl Pace {
-    /// When changes may be told next.
+    /// The earliest time of the next broadcast.
     pub(crate) fn next(self) -> Time {
         self.0
     }
 
-    pub(crate) fn told(&mut self, now: Time) {
+    pub(crate) fn record(&mut self, now: Time) {
         let ahead = GAP * (AT_ONCE - 1);
         let begin = self.0.max(Time((now.0).saturating_sub(u64::try_from(ahead.as_micros()).unwrap_or(0))));
         self.0 = begin + GAP;
@@ -251,7 +251,7 @@ mod tests {
     use super::*;
     use crate::id::{Boot, HubId, NodeId};
 
-    /// Found by reading: a stop of a child with many starts, behind some others, made a table that no message has room for.
+    /// A stop of a child with many starts must not overflow a batch's table of origins.
     #[test]
     fn no_batch_refers_to_more_members_than_fit_into_it() {
         let member = |at: u64| Member { node: NodeId::new("n1").unwrap(), boot: Boot(at) };
@@ -272,13 +272,13 @@ mod tests {
     #[test]
     fn a_few_changes_are_told_at_once_and_many_in_steps() {
         let mut pace = Pace::default();
-        let mut told = Vec::new();
+        let mut sent = Vec::new();
         for now in (0..4_000).map(|step| Time(1_000_000 + step)) {
             if now >= pace.next() {
-                pace.told(now);
-                told.push(now.0 - 1_000_000);
+                pace.record(now);
+                sent.push(now.0 - 1_000_000);
             }
         }
-        assert_eq!(told, [0, 1, 2, 3, 500, 1_000, 1_500, 2_000, 2_500, 3_000, 3_500]);
+        assert_eq!(sent, [0, 1, 2, 3, 500, 1_000, 1_500, 2_000, 2_500, 3_000, 3_500]);
     }
 }

@@ -1,8 +1,8 @@
-//! Whom to tell of a change that others pass on.
+//! Chooses the recipients of a rumor.
 //!
-//! A rumor carries which members were told, so that those who pass it on choose among the others: with `k` recipients it
-//! reaches `n` members in about `log n / log (k + 1)` steps, and few are told twice. Nobody relies on it: the origin tells
-//! whoever has not acknowledged the change after a while.
+//! A rumor lists the members that it was sent to, and forwarders choose among the rest. With `k` recipients it reaches
+//! `n` members in about `log n / log (k + 1)` steps, few of them twice. It is best effort: the origin sends the batch
+//! directly to members that do not acknowledge it.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -10,17 +10,17 @@ use alloc::vec::Vec;
 use crate::hashing::stable_hash;
 use crate::id::NodeId;
 
-/// Which members of a view were told: a bit for each, in the order of their names.
+/// The members that a rumor was sent to: one bit for each member of the view, in the order of their names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Told(Vec<u8>);
+pub(crate) struct Reached(Vec<u8>);
 
-impl Told {
-    /// None of so many.
-    pub(crate) fn nobody(members: usize) -> Self {
+impl Reached {
+    /// The empty set, for a view of this size.
+    pub(crate) fn empty(members: usize) -> Self {
         Self(vec![0; members.div_ceil(8)])
     }
 
-    /// As it came, if it is about so many members.
+    /// Decodes the set, if its length fits the view's size.
     pub(crate) fn from_wire(bytes: &[u8], members: usize) -> Option<Self> {
         (bytes.len() == members.div_ceil(8)).then(|| Self(bytes.to_vec()))
     }
@@ -40,9 +40,9 @@ impl Told {
     }
 }
 
-/// Chooses up to `most` of `candidates`, in an order that is another for each `salt` and teller.
-pub(crate) fn choose<T>(candidates: Vec<(NodeId, T)>, teller: &NodeId, salt: u64, most: usize) -> Vec<(NodeId, T)> {
-    let seed = stable_hash(teller.as_str().as_bytes()) ^ salt.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+/// Chooses up to `most` of `candidates`, pseudo-randomly by `salt` and sender.
+pub(crate) fn choose<T>(candidates: Vec<(NodeId, T)>, sender: &NodeId, salt: u64, most: usize) -> Vec<(NodeId, T)> {
+    let seed = stable_hash(sender.as_str().as_bytes()) ^ salt.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let mut ranked: Vec<(u64, NodeId, T)> = candidates
         .into_iter()
         .map(|(node, what)| {
@@ -66,38 +66,38 @@ mod tests {
 
     #[test]
     fn told_members_are_remembered_and_nobody_else() {
-        let mut told = Told::nobody(10);
-        told.add(0);
-        told.add(9);
-        told.add(1_000);
-        let told = Told::from_wire(&told.into_bytes(), 10).unwrap();
-        assert_eq!((0..12).filter(|at| told.has(*at)).collect::<Vec<_>>(), [0, 9]);
-        assert_eq!(Told::from_wire(&[0; 3], 10), None);
+        let mut reached = Reached::empty(10);
+        reached.add(0);
+        reached.add(9);
+        reached.add(1_000);
+        let reached = Reached::from_wire(&reached.into_bytes(), 10).unwrap();
+        assert_eq!((0..12).filter(|at| reached.has(*at)).collect::<Vec<_>>(), [0, 9]);
+        assert_eq!(Reached::from_wire(&[0; 3], 10), None);
     }
 
     #[test]
     fn a_rumor_that_all_pass_on_reaches_all_in_logarithmically_many_steps() {
         for salt in 0..50 {
             let everybody = names(100);
-            let mut told = Told::nobody(100);
-            told.add(0);
-            let (mut tellers, mut steps) = (vec![(0, told)], 0);
+            let mut reached = Reached::empty(100);
+            reached.add(0);
+            let (mut senders, mut steps) = (vec![(0, reached)], 0);
             let mut heard = [false; 100];
             heard[0] = true;
-            while !tellers.is_empty() {
+            while !senders.is_empty() {
                 steps += 1;
                 let mut next = Vec::new();
-                for (teller, mut told) in tellers {
-                    let open = everybody.iter().filter(|(_, at)| !told.has(*at)).cloned().collect();
-                    let chosen = choose(open, &everybody[teller].0, salt, 3);
-                    chosen.iter().for_each(|(_, at)| told.add(*at));
+                for (sender, mut reached) in senders {
+                    let open = everybody.iter().filter(|(_, at)| !reached.has(*at)).cloned().collect();
+                    let chosen = choose(open, &everybody[sender].0, salt, 3);
+                    chosen.iter().for_each(|(_, at)| reached.add(*at));
                     for (_, at) in chosen {
                         if !core::mem::replace(&mut heard[at], true) {
-                            next.push((at, told.clone()));
+                            next.push((at, reached.clone()));
                         }
                     }
                 }
-                tellers = next;
+                senders = next;
             }
             let reached = heard.iter().filter(|heard| **heard).count();
             assert!(reached >= 90 && steps <= 12, "salt {salt}: {reached} of 100 in {steps} steps");

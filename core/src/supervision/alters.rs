@@ -1,4 +1,4 @@
-//! Instances that wait to hear what they are to be started with.
+//! Instances that wait for the user's handlers to alter their specs.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -9,7 +9,7 @@ use crate::spec::ChildSpec;
 use crate::time::Time;
 
 /// How long the user's handlers may take over one child; then it is started as it was declared.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What was asked for one instance.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -35,7 +35,7 @@ impl Alters {
     }
 
     pub(crate) fn ask(&mut self, sequence: u64, spec: Arc<ChildSpec>, now: Time) {
-        self.asked.insert(sequence, Asked { spec, until: now + PATIENCE });
+        self.asked.insert(sequence, Asked { spec, until: now + TIMEOUT });
     }
 
     /// An answer came: what the instance is to be started with. `None` if it does not wait (any more).
@@ -51,7 +51,7 @@ impl Alters {
         self.asked.first_key_value().filter(|(_, asked)| asked.until <= now).map(|(sequence, _)| *sequence)
     }
 
-    /// An instance waits no longer: what was declared.
+    /// Ends an instance's wait, and returns its declared spec.
     pub(crate) fn take(&mut self, sequence: u64) -> Option<Arc<ChildSpec>> {
         self.asked.remove(&sequence).map(|asked| asked.spec)
     }

@@ -1,4 +1,4 @@
-//! Who is believed about whose death, input by input. Found by mutation.
+//! Who is believed about whose death, input by input.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -50,7 +50,7 @@ fn pass(membership: &mut Membership, end: u64) -> Vec<(Time, Fact)> {
     while let Some(now) = membership.next_timeout().filter(|now| *now <= at(end)) {
         let linked = membership.names.linked().map(|(_, name)| name.id.member());
         for member in linked.collect::<Vec<_>>() {
-            membership.heard(now, &member);
+            membership.frame_received(now, &member);
         }
         let mut facts = Vec::new();
         membership.tick(now, &mut facts);
@@ -92,11 +92,11 @@ fn is_denied(facts: &[Fact]) -> bool {
 }
 
 #[test]
-fn who_was_heard_within_two_periods_is_not_believed_to_be_dead() {
+fn a_frame_within_two_periods_overrides_a_report_of_death() {
     for (heard, now, alive) in [(0, 1, false), (1, 1_000, true), (1, 1_001, false)] {
         let mut membership = second();
         link(&mut membership, up(3));
-        membership.heard(at(heard), &member(3, 1));
+        membership.frame_received(at(heard), &member(3, 1));
         membership.now = at(now);
         let facts = says(&mut membership, id("n003", 1, 0), 0, State::Down);
         assert_eq!((is_contested(&facts, &member(3, 1)), membership.is_up(&member(3, 1))), (alive, alive));
@@ -116,7 +116,7 @@ fn only_the_death_of_the_present_generation_is_contested() {
         let mut membership = second();
         link(&mut membership, self::up(3));
         says(&mut membership, id("n003", 1, 1), 0, State::Alive);
-        membership.heard(at(1), &member(3, 1));
+        membership.frame_received(at(1), &member(3, 1));
         let facts = says(&mut membership, id("n003", 1, generation), 0, state);
         assert_eq!((is_contested(&facts, &member(3, 1)), membership.is_up(&member(3, 1))), (contested, up));
     }
@@ -127,14 +127,14 @@ fn a_death_is_contested_once_a_period() {
     let mut membership = second();
     link(&mut membership, up(3));
     let contested = [1, 500, 501].map(|now| {
-        membership.heard(at(now), &member(3, 1));
+        membership.frame_received(at(now), &member(3, 1));
         is_contested(&says(&mut membership, id("n003", 1, 0), 0, State::Down), &member(3, 1))
     });
     assert_eq!(contested, [true, false, true]);
 }
 
 #[test]
-fn whoever_passes_on_what_the_dead_say_hears_once_a_period_that_they_are() {
+fn a_relay_for_a_down_member_is_notified_once_a_period() {
     let gone = |state| {
         let mut membership = second();
         says(&mut membership, id("n003", 1, 0), 0, state);
@@ -142,7 +142,7 @@ fn whoever_passes_on_what_the_dead_say_hears_once_a_period_that_they_are() {
     };
     let told = |membership: &mut Membership, now, boot| {
         let mut facts = Vec::new();
-        membership.gainsay(at(now), &member(2, 5), &member(3, boot), &mut facts);
+        membership.relayed_from_down(at(now), &member(2, 5), &member(3, boot), &mut facts);
         is_denied(&facts)
     };
     let mut down = gone(State::Down);
@@ -157,7 +157,7 @@ fn whoever_passes_on_what_the_dead_say_hears_once_a_period_that_they_are() {
 }
 
 #[test]
-fn whoever_takes_a_life_that_is_over_to_go_on_hears_that_it_does_not() {
+fn gossip_that_a_past_incarnation_is_up_is_denied() {
     let cases = [(1, 2, 1, true), (1, 2, 0, true), (1, 1, 9, true), (1, 2, 2, false), (1, 3, 0, false)];
     for (ended, boot, generation, denied) in cases.into_iter().chain([(u32::MAX, 2, 1, false)]) {
         let mut membership = second();
@@ -205,7 +205,7 @@ fn a_suspect_of_whom_a_helper_has_heard_is_given_the_usual_time() {
 
 /// The first last call is for the first suspicion alone.
 #[test]
-fn who_has_refuted_a_suspicion_has_all_the_time_for_the_next() {
+fn a_refuted_suspicion_does_not_shorten_the_next() {
     let mut membership = second();
     lose(&mut membership, 3);
     pass(&mut membership, 100);

@@ -1,5 +1,5 @@
-//! The numbered stream of changes from one member to another within a hub: in order, without gaps, resumed where a
-//! link broke off, begun anew (an *epoch*) where it cannot be.
+//! The numbered stream of changes from one member to another within a hub: in order, without gaps, resumed where a link
+//! broke off, begun again (an *epoch*) where it cannot be.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
@@ -16,22 +16,21 @@ pub(crate) const RETRANSMIT: Duration = Duration::from_millis(500);
 /// Doublings of that wait.
 const DOUBLINGS: u32 = 3;
 
-/// What such a retransmission repeats at the most: links lose nothing while they last, so the peer is more likely to
-/// be slow than to lack something. (A link that was lost and is back is another matter: then all is repeated.)
+/// The most batches in one retransmission. An open link loses nothing, so the peer is probably just slow. After a
+/// reconnect all batches are repeated.
 const PROBES: usize = 4;
 
-/// How long others may take to pass a batch on before the peer is told directly.
+/// How long gossip may take before the origin sends a batch directly.
 const PASSED_ON: Duration = Duration::from_millis(100);
 
 /// Batches that are kept while something before them is missing.
-const HELD: usize = 16;
+const BUFFERED: usize = 16;
 
-/// What is repeated on each acknowledgement that answers a repetition: then the peer did lack something, and has dropped
-/// what came behind it.
+/// How many batches follow an acknowledged retransmission: the peer had a gap, and has dropped those behind it.
 const BURST: usize = 16;
 
-/// Acknowledgements that wait for what was said before them; the last of them stands for all that come after it.
-const HEARD: usize = 64;
+/// The most pending acknowledgements. Beyond it, a new one replaces the last.
+const PENDING_ACKS: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Sent {
@@ -40,7 +39,7 @@ struct Sent {
     bytes: usize,
     op: u64,
     /// Whether it was sent to the peer, or is left to others to be passed on.
-    told: bool,
+    is_sent: bool,
 }
 
 /// The sending end.
@@ -50,20 +49,19 @@ pub(crate) struct Outbound {
     next: u64,
     unacked: VecDeque<Sent>,
     bytes: usize,
-    /// How much of that there may be, give or take a half.
+    /// In bytes: new work waits at half of it, and the epoch is given up at twice as much.
     window: usize,
     acked_op: u64,
-    /// Operations that the peer holds, and how far its own stream was when it said so, oldest first: what it made of them
-    /// has come once that much has.
-    heard: VecDeque<(u64, (u32, u64))>,
-    /// What open requests wait to have acknowledged, as far as there was no room yet to say it again: it goes ahead of the
-    /// opening listing.
+    /// Acknowledged operations, oldest first, each with the position of the peer's own stream. One counts once this
+    /// node has applied that stream so far, so it never overtakes the claims that came of it.
+    pending_acks: VecDeque<(u64, (u32, u64))>,
+    /// Changes of open requests that wait for room in the window. They precede the listing.
     opening: VecDeque<(Arc<Batch>, usize)>,
-    /// Which request, and which of its children, goes on with that; `None` once all of it is in there.
+    /// The request and the child at which `opening` is refilled; `None` when all are queued.
     restating: Option<(u64, usize)>,
     /// The sequence of this node's instances up to which the opening listing has come; `None` once it is complete.
     listed: Option<u64>,
-    /// Since when the peer is far behind, without a pause.
+    /// Since when more than half of the window is unacknowledged.
     full_since: Option<Time>,
     /// Too much was unacknowledged: nothing more is sent in this epoch.
     lagging: bool,
@@ -83,7 +81,7 @@ impl Outbound {
             unacked: VecDeque::new(),
             bytes: 0,
             acked_op: 0,
-            heard: VecDeque::new(),
+            pending_acks: VecDeque::new(),
             opening: VecDeque::new(),
             restating: None,
             listed: Some(0),
@@ -99,8 +97,7 @@ impl Outbound {
         self.epoch
     }
 
-    /// The operation up to which the peer has everything that was said in this epoch, and what it made of that is known
-    /// here.
+    /// The operation up to which the peer has applied all changes, and this node has received the consequences.
     pub(crate) fn acked_op(&self) -> u64 {
         self.acked_op
     }
@@ -114,7 +111,7 @@ impl Outbound {
         self.full_since
     }
 
-    /// Whether the peer has all that it was told.
+    /// Whether the listing is complete, and the peer has acknowledged every batch.
     pub(crate) fn has_caught_up(&self) -> bool {
         !self.lagging && self.unacked.is_empty() && self.is_listed()
     }
@@ -124,7 +121,7 @@ impl Outbound {
         if self.lagging || self.is_full() { None } else { self.listed }
     }
 
-    /// What is to be said before all else, as room for it comes, and from where more of it is to be gathered then.
+    /// Queues batches of the opening, and records where to gather the next ones.
     pub(crate) fn open_with(
         &mut self,
         batches: impl IntoIterator<Item = (Arc<Batch>, usize)>,
@@ -134,19 +131,19 @@ impl Outbound {
         self.restating = restating;
     }
 
-    /// From where that is, if there is room for more of it.
+    /// Where to gather more of the opening, if the window has room.
     pub(crate) fn restating_from(&self) -> Option<(u64, usize)> {
         self.restating.filter(|_| self.opening.is_empty() && self.listing_from().is_some())
     }
 
-    /// The next part of that, if there is room for it, and whether it is the last.
+    /// The opening's next batch, if the window has room, and whether it is the last.
     pub(crate) fn next_opening(&mut self) -> Option<(Arc<Batch>, usize, bool)> {
         self.listing_from()?;
         let (batch, bytes) = self.opening.pop_front()?;
         Some((batch, bytes, !self.is_opening()))
     }
 
-    /// Whether some of it has yet to be said.
+    /// Whether a part of the opening is unsent.
     pub(crate) fn is_opening(&self) -> bool {
         !self.opening.is_empty() || self.restating.is_some()
     }
@@ -163,15 +160,15 @@ impl Outbound {
     /// Takes a batch that makes the peer hold everything up to operation `op`, and gives its number; `None` if the
     /// peer lags too far behind to be sent anything.
     pub(crate) fn push(&mut self, batch: &Arc<Batch>, bytes: usize, op: u64, now: Time) -> Option<u64> {
-        let number = self.push_untold(batch, bytes, op, now)?;
+        let number = self.push_unsent(batch, bytes, op, now)?;
         if let Some(sent) = self.unacked.back_mut() {
-            sent.told = true;
+            sent.is_sent = true;
         }
         Some(number)
     }
 
     /// The same for a batch that others pass on to the peer: it is sent to it only if that takes too long.
-    pub(crate) fn push_untold(&mut self, batch: &Arc<Batch>, bytes: usize, op: u64, now: Time) -> Option<u64> {
+    pub(crate) fn push_unsent(&mut self, batch: &Arc<Batch>, bytes: usize, op: u64, now: Time) -> Option<u64> {
         if self.lagging {
             return None;
         }
@@ -187,32 +184,32 @@ impl Outbound {
         if self.unacked.is_empty() {
             self.progress = now;
         }
-        // What is said meanwhile does not show that the peer has the rest of the opening.
+        // An acknowledgement of this batch does not show that the peer has the rest of the opening.
         let op = if self.is_opening() { 0 } else { op };
         let number = self.next;
         self.next += 1;
         self.bytes += bytes;
-        self.unacked.push_back(Sent { number, batch: batch.clone(), bytes, op, told: false });
+        self.unacked.push_back(Sent { number, batch: batch.clone(), bytes, op, is_sent: false });
         if self.is_full() {
             self.full_since = self.full_since.or(Some(now));
         }
         Some(number)
     }
 
-    /// How far this stream is: its epoch, and the number of the next batch. Where some was dropped, only the next epoch tells all.
+    /// The epoch, and the number of the next batch. After an overflow it is the beginning of the next epoch.
     pub(crate) fn position(&self) -> (u32, u64) {
         if self.lagging { (self.epoch + 1, 0) } else { (self.epoch, self.next) }
     }
 
-    /// How far the stream is once so many batches more are told. A new one begins with a listing, which has all that they would say.
+    /// The position after `batches` more batches. After an overflow the next epoch's listing covers them.
     pub(crate) fn position_after(&self, batches: u64) -> (u32, u64) {
         let (epoch, next) = self.position();
         (epoch, if self.lagging { next } else { next + batches })
     }
 
-    /// The peer has applied all up to and with `number`, and said so when its own stream was at `told`. Says whether that
-    /// was news.
-    pub(crate) fn ack(&mut self, epoch: u32, number: u64, told: (u32, u64), now: Time) -> bool {
+    /// The peer has applied all batches through `number`, with its own stream at `position`. Returns whether that is
+    /// new.
+    pub(crate) fn ack(&mut self, epoch: u32, number: u64, position: (u32, u64), now: Time) -> bool {
         if epoch != self.epoch || number >= self.next {
             return false;
         }
@@ -226,30 +223,30 @@ impl Outbound {
         self.full_since = self.full_since.filter(|_| self.is_full());
         self.progress = now;
         self.tries = 0;
-        if self.heard.len() == HEARD {
-            self.heard.pop_back();
+        if self.pending_acks.len() == PENDING_ACKS {
+            self.pending_acks.pop_back();
         }
-        self.heard.push_back((op, told));
+        self.pending_acks.push_back((op, position));
         true
     }
 
-    /// More of the peer's own stream may have come. Says whether more of what it has acknowledged counts by that.
-    pub(crate) fn heard(&mut self, inbound: &Inbound) -> bool {
+    /// Counts the pending acknowledgements that `inbound` has caught up with. Returns whether `acked_op` grew.
+    pub(crate) fn settle_acks(&mut self, inbound: &Inbound) -> bool {
         let before = self.acked_op;
-        while let Some((op, _)) = self.heard.front().filter(|(_, told)| inbound.is_past(*told)) {
+        while let Some((op, _)) = self.pending_acks.front().filter(|(_, position)| inbound.is_past(*position)) {
             self.acked_op = self.acked_op.max(*op);
-            self.heard.pop_front();
+            self.pending_acks.pop_front();
         }
         self.acked_op > before
     }
 
-    /// Goes on where the peer says it is: true if what it lacks is still there.
-    pub(crate) fn resume(&mut self, epoch: u32, expected: u64, told: (u32, u64), now: Time) -> bool {
+    /// Resumes at the peer's position. False if the batches that it lacks are gone.
+    pub(crate) fn resume(&mut self, epoch: u32, expected: u64, position: (u32, u64), now: Time) -> bool {
         if epoch != self.epoch || expected > self.next || self.lagging {
             return false;
         }
         if expected > 0 {
-            self.ack(epoch, expected - 1, told, now);
+            self.ack(epoch, expected - 1, position, now);
         }
         self.unacked.front().is_none_or(|sent| sent.number == expected)
     }
@@ -260,21 +257,21 @@ impl Outbound {
         self.oldest(usize::MAX)
     }
 
-    fn next_is_untold(&self) -> bool {
-        self.unacked.front().is_some_and(|sent| !sent.told)
+    fn next_is_unsent(&self) -> bool {
+        self.unacked.front().is_some_and(|sent| !sent.is_sent)
     }
 
-    /// The oldest of what was not acknowledged: nothing was for a while.
+    /// The oldest unacknowledged batches, for a retransmission after a timeout.
     pub(crate) fn retry(&mut self, now: Time) -> Vec<(u64, Arc<Batch>)> {
         self.progress = now;
-        let most = if self.next_is_untold() { BURST } else { PROBES };
+        let most = if self.next_is_unsent() { BURST } else { PROBES };
         self.tries += u32::from(most == PROBES);
         let repeated = self.oldest(most);
         self.repeated = repeated.last().map(|(number, _)| (*number, self.next));
         repeated
     }
 
-    /// What to send again because the peer has acknowledged a repetition up to and with `number`.
+    /// What to send again because the peer has acknowledged a repetition up to and including `number`.
     pub(crate) fn go_on(&mut self, number: u64) -> Vec<(u64, Arc<Batch>)> {
         let Some((repeated, end)) = self.repeated else { return Vec::new() };
         if number < repeated {
@@ -287,11 +284,11 @@ impl Outbound {
     }
 
     fn oldest(&mut self, most: usize) -> Vec<(u64, Arc<Batch>)> {
-        let told = |sent: &mut Sent| {
-            sent.told = true;
+        let send = |sent: &mut Sent| {
+            sent.is_sent = true;
             (sent.number, sent.batch.clone())
         };
-        self.unacked.iter_mut().take(most).map(told).collect()
+        self.unacked.iter_mut().take(most).map(send).collect()
     }
 
     /// Whether the peer is silent although a good deal waits to be acknowledged: waiting for it holds all others up.
@@ -299,9 +296,9 @@ impl Outbound {
         self.lagging || (self.tries > DOUBLINGS && self.is_full())
     }
 
-    /// When to send again, or to begin anew.
+    /// When to send again, or to begin again.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        let wait = if self.next_is_untold() { PASSED_ON } else { RETRANSMIT * (1 << self.tries.min(DOUBLINGS)) };
+        let wait = if self.next_is_unsent() { PASSED_ON } else { RETRANSMIT * (1 << self.tries.min(DOUBLINGS)) };
         (self.lagging || !self.unacked.is_empty()).then(|| self.progress + wait)
     }
 
@@ -333,7 +330,7 @@ pub(crate) enum Arrival {
     Old,
 }
 
-/// Listings that were cut off and of which rows are kept: a peer begins anew once or twice as its link is renewed.
+/// Listings that were cut off and of which rows are kept: a peer begins again once or twice as its link is renewed.
 const CUT_OFF: usize = 8;
 
 /// The receiving end.
@@ -345,9 +342,9 @@ pub(crate) struct Inbound {
     pub(crate) rows: Option<HostIx>,
     /// The rows of a listing under way.
     pub(crate) staged: Option<HostIx>,
-    /// The rows of listings that the next stream has cut off: the last that is known of them, as of those in `rows`.
+    /// The rows of listings that a new epoch has interrupted. Like `rows`, they stay until a listing completes.
     cut_off: Vec<HostIx>,
-    /// The view that the peer said it has installed, in this epoch.
+    /// The peer's last mark in this epoch.
     pub(crate) installed: Option<Mark>,
     asked: Option<Time>,
     /// What to add to a batch's place among the peer's changes for its place in this stream, once that is known.
@@ -355,7 +352,7 @@ pub(crate) struct Inbound {
     /// The place among the peer's changes up to which `rows` shows them, under gossip.
     shown: u64,
     /// Batches that came while something before them was missing.
-    held: BTreeMap<u64, Arc<Batch>>,
+    buffered: BTreeMap<u64, Arc<Batch>>,
 }
 
 impl Inbound {
@@ -374,14 +371,14 @@ impl Inbound {
         }
     }
 
-    /// A new epoch begins: its listing goes to `staged`. Says which rows go, if there are too many listings that were cut off:
-    /// where `is_empty`, there are none.
+    /// Begins an epoch, whose listing goes to `staged`. Returns the interrupted listings to retire: the empty ones, and
+    /// the oldest if there are too many.
     pub(crate) fn begin(&mut self, epoch: u32, staged: HostIx, is_empty: impl Fn(HostIx) -> bool) -> Vec<HostIx> {
         self.epoch = Some(epoch);
         self.expected = 0;
         self.installed = None;
         self.offset = None;
-        self.held.clear();
+        self.buffered.clear();
         self.cut_off.extend(self.staged.replace(staged));
         let mut gone: Vec<HostIx> = self.cut_off.extract_if(.., |host| is_empty(*host)).collect();
         if self.cut_off.len() > CUT_OFF {
@@ -407,34 +404,33 @@ impl Inbound {
     /// Keeps a batch of this epoch until what is before it has come, if there is room.
     pub(crate) fn hold(&mut self, epoch: u32, number: u64, batch: &Arc<Batch>) {
         if self.epoch == Some(epoch) && self.has_room(number) {
-            self.held.insert(number, batch.clone());
+            self.buffered.insert(number, batch.clone());
         }
     }
 
     fn has_room(&self, number: u64) -> bool {
-        number - self.expected.min(number) <= HELD as u64
+        number - self.expected.min(number) <= BUFFERED as u64
     }
 
     /// Whether a batch that came before its turn is kept, and was not before.
     pub(crate) fn would_hold(&self, number: u64) -> bool {
-        self.has_room(number) && !self.held.contains_key(&number)
+        self.has_room(number) && !self.buffered.contains_key(&number)
     }
 
     /// How many changes wait for others that are before them.
     #[cfg(feature = "buggify")]
     pub(crate) fn held_changes(&self) -> usize {
-        self.held.values().map(|batch| batch.changes()).sum()
+        self.buffered.values().map(|batch| batch.changes()).sum()
     }
 
     /// Takes the batch that is expected now, if it came before.
     pub(crate) fn next_held(&mut self) -> Option<(u64, Arc<Batch>)> {
-        self.held = self.held.split_off(&self.expected);
-        let batch = self.held.remove(&self.expected)?;
+        self.buffered = self.buffered.split_off(&self.expected);
+        let batch = self.buffered.remove(&self.expected)?;
         Some((self.expected, batch))
     }
 
-    /// Whether a batch of the present stream is older than what is shown: a rumor can come ahead of the stream that takes the
-    /// place of the one it belonged to, which then goes through the same changes once more.
+    /// Whether a batch is older than the visible rows: a new stream may repeat changes that rumors have brought.
     pub(crate) fn is_behind(&self, batch: &Batch) -> bool {
         batch.log < self.shown
     }
@@ -471,10 +467,10 @@ impl Inbound {
         self.staged.is_none() && self.rows.is_some()
     }
 
-    /// Whether all that the peer had said when its stream was at `told` has come.
-    fn is_past(&self, told: (u32, u64)) -> bool {
+    /// Whether the peer's stream is applied up to `wanted`, with no listing under way.
+    fn is_past(&self, wanted: (u32, u64)) -> bool {
         let position = self.position().unwrap_or_default();
-        self.staged.is_none() && position >= told
+        self.staged.is_none() && position >= wanted
     }
 
     pub(crate) fn position(&self) -> Option<(u32, u64)> {

@@ -1,4 +1,4 @@
-//! Both ends of a stream, step by step. Found by mutation.
+//! Both ends of a stream, step by step.
 
 use super::*;
 use crate::config::limits;
@@ -26,30 +26,30 @@ fn come(epoch: u32, expected: u64) -> Inbound {
 }
 
 #[test]
-fn what_is_acknowledged_counts_once_what_was_said_before_has_come() {
+fn an_ack_counts_once_the_peers_stream_has_caught_up() {
     let mut out = sent(3);
     assert_eq!((out.bytes(), out.in_flight(), out.position()), (30, 3, (3, 3)));
     assert!(!out.ack(2, 0, (0, 0), at(1)) && !out.ack(3, 3, (0, 0), at(1)), "of another stream, or yet to be sent");
     assert!(out.ack(3, 0, (1, 4), at(1)) && out.ack(3, 1, (1, 6), at(1)));
     assert!(!out.ack(3, 1, (1, 6), at(2)), "that is no news");
     assert_eq!((out.bytes(), out.in_flight(), out.acked_op()), (10, 1, 0));
-    assert!(!out.heard(&come(1, 3)));
-    assert!(!out.heard(&Inbound { staged: Some(1), ..come(1, 4) }), "its listing is under way");
-    assert!(out.heard(&come(1, 4)) && !out.heard(&come(1, 5)));
+    assert!(!out.settle_acks(&come(1, 3)));
+    assert!(!out.settle_acks(&Inbound { staged: Some(1), ..come(1, 4) }), "its listing is under way");
+    assert!(out.settle_acks(&come(1, 4)) && !out.settle_acks(&come(1, 5)));
     assert_eq!(out.acked_op(), 1);
-    assert!(out.heard(&come(2, 0)), "a later stream is past all of the former");
+    assert!(out.settle_acks(&come(2, 0)), "a later stream is past all of the former");
     assert_eq!(out.acked_op(), 2);
 }
 
 #[test]
 fn of_many_acknowledgements_that_wait_the_last_stands_for_the_later_ones() {
-    let mut out = sent(HEARD as u64 + 5);
-    (0..HEARD as u64 + 5).for_each(|number| assert!(out.ack(3, number, (1, number), at(1))));
-    assert_eq!(out.heard.len(), HEARD);
-    assert!(out.heard(&come(1, HEARD as u64)));
-    assert_eq!(out.acked_op(), HEARD as u64 - 1);
-    assert!(out.heard(&come(1, 999)));
-    assert_eq!(out.acked_op(), HEARD as u64 + 5);
+    let mut out = sent(PENDING_ACKS as u64 + 5);
+    (0..PENDING_ACKS as u64 + 5).for_each(|number| assert!(out.ack(3, number, (1, number), at(1))));
+    assert_eq!(out.pending_acks.len(), PENDING_ACKS);
+    assert!(out.settle_acks(&come(1, PENDING_ACKS as u64)));
+    assert_eq!(out.acked_op(), PENDING_ACKS as u64 - 1);
+    assert!(out.settle_acks(&come(1, 999)));
+    assert_eq!(out.acked_op(), PENDING_ACKS as u64 + 5);
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn a_peer_is_behind_from_the_first_too_much_until_it_is_less_and_has_caught_up_o
 }
 
 #[test]
-fn what_is_said_amid_the_opening_does_not_show_that_the_peer_has_the_rest_of_it() {
+fn an_ack_amid_the_opening_does_not_cover_its_rest() {
     let mut out = Outbound::new(1, limits::WINDOW, at(0));
     out.open_with([(Arc::default(), 10), (Arc::default(), 20)], Some((3, 4)));
     for (number, opening, acked) in [(0, (10, false), 0), (1, (20, false), 0), (2, (30, true), 7)] {
@@ -108,7 +108,7 @@ fn what_is_said_amid_the_opening_does_not_show_that_the_peer_has_the_rest_of_it(
         assert_eq!(out.next_opening().map(|(_, bytes, last)| (bytes, last)), Some(opening));
         assert_eq!(out.push(&Arc::default(), 10, 7, at(0)), Some(number));
         out.ack(1, number, (0, 0), at(1));
-        out.heard(&come(1, 0));
+        out.settle_acks(&come(1, 0));
         assert_eq!(out.acked_op(), acked);
     }
     assert!(!out.is_opening() && out.next_opening().is_none());
@@ -130,7 +130,7 @@ fn a_stream_goes_on_where_the_peer_is_if_what_it_lacks_is_there() {
 }
 
 #[test]
-fn what_is_not_acknowledged_is_repeated_ever_more_slowly_and_a_little_of_it() {
+fn retransmissions_are_small_and_back_off() {
     let mut out = Outbound::new(3, limits::WINDOW, at(0));
     out.push(&Arc::default(), 10, 1, at(1_000));
     assert_eq!(out.deadline(), Some(at(1_500)), "from the first that waits");
@@ -165,9 +165,9 @@ fn a_peer_that_answers_a_repetition_is_given_what_came_behind_it() {
 }
 
 #[test]
-fn what_others_pass_on_is_sent_to_the_peer_if_that_takes_too_long() {
+fn a_batch_is_sent_directly_if_gossip_takes_too_long() {
     let mut out = Outbound::new(3, limits::WINDOW, at(0));
-    (1..=20).for_each(|op| assert!(out.push_untold(&Arc::default(), 10, op, at(0)).is_some()));
+    (1..=20).for_each(|op| assert!(out.push_unsent(&Arc::default(), 10, op, at(0)).is_some()));
     assert_eq!(out.deadline(), Some(at(100)));
     assert_eq!(out.retry(at(100)).len(), BURST);
     assert_eq!(out.deadline(), Some(at(600)), "it was told for the first time, which is no failure");
@@ -194,7 +194,7 @@ fn batches_are_applied_once_in_order_and_only_of_the_latest_epoch() {
 }
 
 #[test]
-fn what_came_before_its_turn_is_kept_until_then() {
+fn an_early_batch_is_buffered_until_its_turn() {
     let mut inbound = come(3, 5);
     for (epoch, number) in [(3, 4), (3, 6), (3, 7), (2, 5)] {
         inbound.hold(epoch, number, &Arc::default());
@@ -256,12 +256,12 @@ fn a_new_epoch_is_asked_for_no_more_than_so_often() {
 }
 
 /// A rumor that was passed on and not kept was passed on again each time it came back: among members with different
-/// views, for ever (found by simulation).
+/// views, for ever.
 #[test]
-fn what_is_too_early_to_be_kept_is_no_news() {
+fn a_batch_too_early_to_buffer_is_not_new() {
     let mut inbound = Inbound { epoch: Some(1), expected: 5, ..Inbound::default() };
     let batch = Arc::new(Batch::default());
-    let (kept, too_early) = (5 + HELD as u64, 6 + HELD as u64);
+    let (kept, too_early) = (5 + BUFFERED as u64, 6 + BUFFERED as u64);
     for (number, news) in [(kept, true), (too_early, false)] {
         assert_eq!(inbound.would_hold(number), news);
         inbound.hold(1, number, &batch);

@@ -14,12 +14,12 @@ use crate::requests::{Number, Open};
 use crate::time::Time;
 
 impl Hub {
-    /// Sends what the steps since the last time have gathered, goes on with listings under way, and acknowledges what
-    /// has come: in this order, so that whoever is acknowledged knows what was made of it.
+    /// Broadcasts the outbox, continues listings, then sends acknowledgements. In this order no acknowledgement
+    /// overtakes the consequences of the batch that it is for.
     pub(crate) fn flush(&mut self, step: &mut Step<'_>) {
-        if self.has_something_to_tell() && step.now >= self.replication.pace.next() {
-            self.replication.pace.told(step.now);
-            self.tell(step);
+        if self.has_changes_to_send() && step.now >= self.replication.pace.next() {
+            self.replication.pace.record(step.now);
+            self.broadcast(step);
         }
         if !self.outbox.is_empty() {
             return;
@@ -27,7 +27,7 @@ impl Hub {
         for node in core::mem::take(&mut self.replication.acks) {
             let Some(peer) = self.peers.get_mut(&node) else { continue };
             if let Some((epoch, number)) = peer.ack.take() {
-                let (to, told) = (peer.member.clone(), peer.told());
+                let (to, told) = (peer.member.clone(), peer.position());
                 self.send(step, &to, HubMessage::BatchAck { epoch, number, told });
             }
         }
@@ -35,10 +35,10 @@ impl Hub {
 
     /// When the changes that wait are broadcast.
     pub(crate) fn broadcast_at(&self) -> Option<Time> {
-        self.has_something_to_tell().then(|| self.replication.pace.next())
+        self.has_changes_to_send().then(|| self.replication.pace.next())
     }
 
-    fn tell(&mut self, step: &mut Step<'_>) {
+    fn broadcast(&mut self, step: &mut Step<'_>) {
         if !self.outbox.is_empty() {
             let nodes: Vec<NodeId> = self.listeners().cloned().collect();
             let gossip = self.config.synchronization.passes_on();
@@ -68,13 +68,13 @@ impl Hub {
         self.replication.listing.iter().any(|node| out(node).is_some_and(|out| out.listing_from().is_some()))
     }
 
-    /// Gives a member the next batch of its stream, by which it has all changes up to `op`: of several that belong together
-    /// only the last says so, since the others may be lost after the first was acknowledged.
+    /// Sends a member the next batch, which completes all changes up to `op`. Of a group of batches only the last may
+    /// carry `op`, since the rest may be lost after the first is acknowledged.
     pub(crate) fn push(&mut self, step: &mut Step<'_>, node: &NodeId, batch: &Arc<Batch>, bytes: usize, op: u64) {
         let Some(peer) = self.peers.get_mut(node) else { return };
         let Some(out) = peer.out.as_mut() else { return };
         let Some(number) = out.push(batch, bytes, op, step.now) else { return };
-        if peer.held {
+        if peer.congested {
             return;
         }
         let (to, epoch) = (peer.member.clone(), out.epoch());
@@ -85,12 +85,12 @@ impl Hub {
     /// What else is declared the member asks for.
     pub(crate) fn begin_epoch(&mut self, step: &mut Step<'_>, node: &NodeId, above: u32) {
         let Some(peer) = self.peers.get_mut(node) else { return };
-        // Nobody can have begun so many: a number near the end would leave no room for the next ones.
+        // Cap a forged epoch, which would leave no room for later ones.
         self.replication.epoch = self.replication.epoch.max(above.min(u32::MAX / 2)) + 1;
         peer.out = Some(Outbound::new(self.replication.epoch, self.config.window(), step.now));
         self.replication.listing.insert(node.clone());
         let mut opening = Outbox::of(&self.config);
-        let phase = self.phase_to_greet_with();
+        let phase = self.greeting_phase();
         opening.phase(phase);
         if phase != self.phase {
             self.outbox.phase(self.phase);
@@ -107,7 +107,7 @@ impl Hub {
         }
     }
 
-    /// Goes on with what begins a stream, as far as there is room: open requests may be larger than any window.
+    /// Sends as much of a stream's opening as the window allows: open requests may be larger than any window.
     fn open(&mut self, step: &mut Step<'_>, node: &NodeId) {
         let out = self.peers.get(node).and_then(|peer| peer.out.as_ref());
         if let Some(from) = out.and_then(Outbound::restating_from) {
@@ -120,7 +120,7 @@ impl Hub {
         }
     }
 
-    /// Puts a slice of what begins a stream behind what there is of it: the changes of open requests.
+    /// Queues `opening` and the next slice of the changes of open requests.
     fn open_with(&mut self, node: &NodeId, mut opening: Outbox, from: (Number, usize)) {
         let next = self.restate(&mut opening, from);
         let batches = opening.take().into_iter().map(|(mut batch, bytes)| {
@@ -167,7 +167,7 @@ impl Hub {
         let record = self.registry.record(&key);
         let starts = record.map_or(&[][..], |record| record.starts());
         let Some(start) = starts.iter().find(|start| Some(start.dot) == dot) else { return };
-        let removed = self.removed_of_late(&key);
+        let removed = self.recently_removed(&key);
         if !removed.is_empty() {
             opening.stop(&self.registry, id, &removed);
         }
@@ -192,7 +192,7 @@ impl Hub {
         }
         let complete = count < self.config.slice();
         if complete {
-            // Never nothing: the end of the listing has to be said even where there is no row and no mark yet.
+            // This forces a batch: the listing needs an end even without rows or a mark.
             part.phase(self.phase);
             if let Some(mark) = self.quorum.marked {
                 part.installed(mark);
@@ -218,7 +218,7 @@ impl Hub {
     }
 
     pub(crate) fn batch(&mut self, step: &mut Step<'_>, from: &NodeId, epoch: u32, number: u64, batch: &Arc<Batch>) {
-        // What a member runs that is not admitted is no business of this hub's; it is asked to say it again if it is.
+        // Drop the batches of a member that is not admitted. A hello asks for them again on its admission.
         if !self.quorum.has_room_for(from, 0) {
             if let Some(peer) = self.peers.get_mut(from) {
                 peer.missed = true;
@@ -259,14 +259,14 @@ impl Hub {
             peer.ack = Some((epoch, number));
             self.replication.acks.push(from.clone());
             self.apply(step, from, &batch);
-            // Applying may have dropped the member, or begun with another life of it.
+            // Applying may have dropped the member, or begun with another incarnation of it.
             next = self.peers.get_mut(from).and_then(|peer| peer.inb.next_held());
         }
-        self.heard(from);
+        self.settle_acks(from);
     }
 
-    /// A member begins a new stream: its listing is gathered beside the rows known so far, and what it said in between
-    /// may have been missed, so the declared sets are compared.
+    /// A member begins a new stream. Its listing is staged beside its known rows. Changes may have been missed, so the
+    /// declared sets are compared.
     fn begin_listing(&mut self, step: &Step<'_>, from: &NodeId, epoch: u32) {
         let Some(peer) = self.peers.get_mut(from) else { return };
         let had_installed = peer.inb.installed.is_some();
@@ -280,7 +280,7 @@ impl Hub {
         if had_installed {
             self.doubt_view(step, from);
         }
-        // Whoever had to begin anew may wait for that.
+        // The member may have dropped this node's mark, and be waiting for it.
         if let Some(mark) = self.quorum.marked.filter(|_| had_installed || self.view.has(&member)) {
             self.outbox.installed(mark);
         }
@@ -299,17 +299,17 @@ impl Hub {
             let batches = out.go_on(number);
             peer.slow &= !out.has_caught_up();
             self.repeat(step, from, batches);
-            self.heard(from);
+            self.settle_acks(from);
         }
     }
 
-    /// What a member has made of what it has acknowledged may be known by now.
-    pub(crate) fn heard(&mut self, from: &NodeId) {
+    /// Passes a member's acknowledgements on to requests and grants, once its stream has caught up with them.
+    pub(crate) fn settle_acks(&mut self, from: &NodeId) {
         let Some(peer) = self.peers.get_mut(from) else { return };
-        let before = peer.heard_op();
-        if peer.heard() {
-            self.requests.acked(before, peer.heard_op());
-            let freed = self.placement.grants.acknowledged(from, peer.heard_op());
+        let before = peer.acked_op();
+        if peer.settle_acks() {
+            self.requests.acked(before, peer.acked_op());
+            let freed = self.placement.grants.acknowledged(from, peer.acked_op());
             self.work.add_ranges(freed.iter().map(|key| (key.hash, key.hash)), Job::Reconcile);
         }
     }
@@ -322,7 +322,7 @@ impl Hub {
     }
 
     fn repeat(&self, step: &mut Step<'_>, node: &NodeId, batches: Vec<(u64, Arc<Batch>)>) {
-        let Some(peer) = self.peers.get(node).filter(|peer| !peer.held) else { return };
+        let Some(peer) = self.peers.get(node).filter(|peer| !peer.congested) else { return };
         let Some(epoch) = peer.out.as_ref().map(Outbound::epoch) else { return };
         for (number, batch) in batches {
             self.send(step, &peer.member, HubMessage::Batch { epoch, number, batch });
@@ -333,13 +333,13 @@ impl Hub {
     pub(crate) fn expire_stream(&mut self, step: &mut Step<'_>, node: &NodeId) {
         let Some(peer) = self.peers.get_mut(node) else { return };
         let due = |deadline: Option<Time>| deadline.is_some_and(|deadline| deadline <= step.now);
-        peer.slow |= due(peer.patience());
+        peer.slow |= due(peer.backlog_deadline());
         if due(peer.resend_deadline()) {
             self.retry(step, node);
         }
     }
 
-    /// Sends again the oldest of what a member has not acknowledged, or begins anew where that cannot help any more.
+    /// Sends again the oldest of what a member has not acknowledged, or begins again where that cannot help any more.
     pub(crate) fn retry(&mut self, step: &mut Step<'_>, node: &NodeId) {
         let Some(out) = self.peers.get_mut(node).and_then(|peer| peer.out.as_mut()) else { return };
         if out.is_stuck() {
@@ -349,7 +349,7 @@ impl Hub {
         self.repeat(step, node, batches);
     }
 
-    /// Whether some member is so far behind that new work should wait for it, or so much has yet to be told that it would be.
+    /// Whether new work should wait: the outbox is full, or the window of a member that is not known to be slow.
     pub(crate) fn is_congested(&self) -> bool {
         let waited_for = self.peers.values().filter(|peer| !peer.slow);
         self.outbox.is_full() || waited_for.filter_map(|peer| peer.out.as_ref()).any(Outbound::is_full)
