@@ -358,10 +358,6 @@ impl Migrations {
 
     /// Frees the places of moves that are stuck, so that they do not block the queues.
     pub(crate) fn give_up_waiting(&mut self, now: Time) {
-        if ![Room::Leave, Room::StandBy, Room::Inherit, Room::Start].into_iter().any(|room| self.has_waiting_for(room))
-        {
-            return;
-        }
         self.left.retain(|_, until| *until > now);
         self.coming.retain(|_, until| *until > now);
         self.takers.values_mut().for_each(|taker| taker.counts_until = taker.counts_until.filter(|until| *until > now));

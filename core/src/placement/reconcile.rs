@@ -54,6 +54,9 @@ impl Hub {
 
     /// Looks at children that have waited for room to move.
     pub(crate) fn reconcile_queued(&mut self, step: &mut Step<'_>) {
+        if !Room::ALL.into_iter().any(|room| self.migrations.has_waiting_for(room)) {
+            return;
+        }
         self.migrations.give_up_waiting(step.now);
         for room in Room::ALL {
             for _ in 0..16 {

@@ -101,6 +101,10 @@ fn a_standby_with_an_older_token_than_its_source_is_replaced() {
     // The commit is lost, and the standby fails: the next one starts as the source resumes.
     moving.world.cut.clear();
     moving.wanted();
+    // A new epoch ends the grant to hand over, so the home waits for no withdrawal.
+    let (source, from) = (moving.from.clone(), moving.world.member(&moving.to).unwrap());
+    moving.input(&source, HubInput::Message { from, body: HubMessage::Resync { epoch: 9 } });
+    moving.input(&source, HubInput::Tick);
     moving.new_copy(ended());
     moving.new_copy(ChildEvent::Started);
     moving.wait(1_100);
