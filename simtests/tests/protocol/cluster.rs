@@ -1,5 +1,6 @@
 //! The cluster: its nodes, the streams between them, and the faults that may still come.
 
+use crate::handover::Partner;
 use crate::hub::Hub;
 use crate::node::{Effect, Event, Node};
 use crate::truth::Truth;
@@ -62,21 +63,30 @@ impl Cluster {
     }
 
     pub(crate) fn step(&mut self, hub: &Hub, at: usize, event: Event) {
-        for effect in self.nodes[at].step(hub, self.now, event) {
+        let effects = self.nodes[at].step(hub, self.now, event);
+        // A node that drops a member acts on that in the same step.
+        self.truth.part(&self.nodes);
+        for effect in effects {
             match effect {
                 Effect::Send { to, body } => self.send(at, to, body),
                 Effect::Serves { child } => self.truth.serves(hub, &self.nodes, at, child),
                 Effect::ServesAgain { child } => self.truth.serves_again(hub, &self.nodes, at, child),
+                Effect::HandsOver { child, heir } => {
+                    let source =
+                        Partner { node: at, boot: self.nodes[at].boot, sequence: self.nodes[at].sequences[child] };
+                    if self.nodes[heir.node].is_up() {
+                        self.step(hub, heir.node, Event::Offered { child, heir, source });
+                    }
+                }
                 Effect::Promoted { child } => self.truth.promoted(&self.nodes, at, child),
             }
         }
-        self.truth.part(&self.nodes);
     }
 
     fn send(&mut self, from: usize, to: usize, body: Body) {
         let boot = self.nodes[from].boot;
-        let begins = |body: &Body| matches!(body, Body::Listing(_) | Body::Hello { .. });
-        let begins_before = || self.wires[from][to].iter().any(|message| matches!(message.body, Body::Listing(_)));
+        let begins = |body: &Body| matches!(body, Body::Listing(..) | Body::Hello { .. });
+        let begins_before = || self.wires[from][to].iter().any(|message| matches!(message.body, Body::Listing(..)));
         // What belongs to a stream that its receiver has dropped is lost.
         let is_followed = begins(&body) || self.nodes[to].peers[from] == boot || begins_before();
         if !self.cut[from][to] && self.nodes[to].is_up() && is_followed {
@@ -87,6 +97,25 @@ impl Cluster {
     pub(crate) fn deliver(&mut self, hub: &Hub, from: usize, to: usize) {
         let message = self.wires[from][to].remove(0);
         self.step(hub, to, Event::Message { from, message });
+    }
+
+    /// Whether a node needs anti-entropy with another: that one knows a change which no message is bringing, or claims a start that
+    /// this one, the home, has not seen.
+    pub(crate) fn lags(&self, hub: &Hub, node: &Node, other: &Node) -> bool {
+        (0..hub.children).filter(|child| node.declared[*child] != other.declared[*child]).any(|child| {
+            let mut known = node.declared[child];
+            let is_unknown = node.reports[other.at].claims[child].is_some_and(|claim| !known.has_seen(claim.start));
+            for message in self.wires.iter().flat_map(|wires| &wires[node.at]) {
+                match &message.body {
+                    Body::Listing(_, declared) => known.merge(hub, &declared[child]),
+                    Body::Declare { child: of, change } if *of == child => known.merge(hub, change),
+                    _ => {}
+                }
+            }
+            let before = known;
+            known.merge(hub, &other.declared[child]);
+            known != before || is_unknown && hub.home(child, &node.view) == Some(node.at)
+        })
     }
 
     /// Says hello, so that the other one begins its stream.

@@ -1,129 +1,118 @@
-//! Homes: who decides about a child, and when.
+//! Homes: which node decides about a child, and when.
 
-use crate::decide::{Acts, Child, decide};
+use crate::decide::decide;
 use crate::hub::{Hub, Rule};
 use crate::node::{Effect, Node};
-use crate::words::{Act, CHILDREN, Claim, Grant, Phase};
+use crate::words::{Act, Body, CHILDREN, Claim, Grant, Nodes, Phase};
+
+/// A grant that its member may still carry out, or has carried out without the home's knowing yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Pending {
+    grant: Grant,
+    /// The number of its withdrawal.
+    withdrawn: Option<u8>,
+}
 
 impl Node {
-    /// What this node does about the children whose home it is.
-    pub(crate) fn govern(&mut self, hub: &Hub, effects: &mut Vec<Effect>) {
-        let complete = self.is_complete(hub);
-        if complete {
-            self.own_mut().acted = true;
-            self.continuity = std::array::from_fn(|child| self.is_home(hub, child));
+    /// **H2.** The home of a child decides on the claims of all members, also while grants are pending. It acts on the decision
+    /// when its view is complete and all pending grants are part of the decision.
+    ///
+    /// **H3.** It carries out a grant to itself in the same step. Other grants go into its stream, once.
+    pub(crate) fn govern(&mut self, hub: &Hub, child: usize, effects: &mut Vec<Effect>) {
+        if hub.home(child, &self.view) != Some(self.at) || self.lease.locked {
+            return;
         }
-        self.drop_acknowledged(hub);
-        for child in 0..hub.children {
-            // What a home does itself may call for the next decision.
-            while self.is_free_to_decide(hub, child) && self.govern_child(hub, child, complete, effects) {}
+        let counts = |(_, claim): &(usize, Claim)| claim.phase != Phase::Waiting || hub.keeps(Rule::LastingClaims);
+        let claims: Vec<_> = self.claims(child).filter(counts).collect();
+        if self.complete
+            && let Some(wanted) = self.wanted(hub, child)
+            && let Some(nodes) = wanted.past_cordons(&claims)
+        {
+            self.write(hub, child, self.declared[child].repin(wanted.start, self.at, &nodes), effects);
         }
-    }
-
-    pub(crate) fn is_home(&self, hub: &Hub, child: usize) -> bool {
-        hub.home(child, &self.view) == Some(self.at)
-    }
-
-    /// **H2.** The home of a child decides when its view is complete, on the claims of all members, and while no grant for that child
-    /// is pending. Two grants under way could not know of each other.
-    fn is_free_to_decide(&self, hub: &Hub, child: usize) -> bool {
-        let is_pending = self.pending.iter().any(|grant| grant.child == child);
-        self.is_home(hub, child) && !self.lease.locked && (!is_pending || !hub.keeps(Rule::PendingGrants))
-    }
-
-    /// Says whether this node has changed its own claim.
-    fn govern_child(&mut self, hub: &Hub, child: usize, complete: bool, effects: &mut Vec<Effect>) -> bool {
-        let Some(start) = self.own().starts[child].winner() else {
-            self.wishes[child] = None;
-            return false;
-        };
-        let places = hub.places(child, start, &self.view);
-        let counts = |claim: &Claim| claim.phase != Phase::Waiting || hub.keeps(Rule::LastingClaims);
-        let claim = |node: usize| Some((node, self.reports[node].claims[child].filter(counts)?));
-        let claims: Vec<(usize, Claim)> = self.view.nodes().filter_map(claim).collect();
-        let wish = self.wishes[child];
-        let known = Child {
-            start,
-            copies: hub.copies,
-            hot: hub.hot,
-            places: &places,
-            named: hub.named(start),
-            wish,
-            paused: self.own().is_paused(),
-            cordoned: self.view.nodes().filter(|node| self.reports[*node].cordoned).collect(),
-            draining: self.view.nodes().filter(|node| self.reports[*node].draining).collect(),
-            claims: &claims,
-        };
-        let acts = if complete || !hub.keeps(Rule::Barrier) {
-            let acts = decide(&known);
-            if acts.is_empty() && !known.is_ending() {
-                // The child is where an operator wants it, or cannot be there.
-                self.wishes[child] = None;
+        let decision = self.decision(hub, child, &claims);
+        if !self.withdraw_others(child, &decision, effects) && hub.keeps(Rule::AwaitWithdrawals) {
+            return;
+        }
+        for grant in decision {
+            if !self.complete && !self.has_continuity(hub, &grant) {
+                continue;
             }
-            acts
-        } else {
-            self.continue_alone(hub, child, &known)
-        };
-        let before = self.own().claims[child];
-        for (to, act) in acts {
-            self.grant(child, to, act, effects);
+            if grant.to == self.at {
+                if self.can_carry_out(&grant) {
+                    self.carry_out(hub, &grant, effects);
+                }
+            } else if self.pending.iter().all(|pending| pending.grant != grant) {
+                self.pending.push(Pending { grant, withdrawn: None });
+                self.parties.add(grant.to);
+                let body = Body::Grant { view: self.view, grant, token: self.token };
+                effects.push(Effect::Send { to: grant.to, body });
+            }
         }
-        self.own().claims[child] != before
     }
 
-    /// **H3.** What a home grants to itself it does in the same step. Other grants go into its stream.
-    fn grant(&mut self, child: usize, to: usize, act: Act, effects: &mut Vec<Effect>) {
-        if to == self.at {
-            return self.carry_out(child, act, effects);
+    fn decision(&self, hub: &Hub, child: usize, claims: &[(usize, Claim)]) -> Vec<Grant> {
+        let Some(wanted) = self.wanted(hub, child) else { return vec![] };
+        let start = wanted.start;
+        let grant = |(to, act): (usize, Act)| Grant { child, start, to, claim: self.reports[to].stamp(child), act };
+        decide(hub, start, claims, self.succeeded[child], &wanted.targets(claims)).into_iter().map(grant).collect()
+    }
+
+    /// Withdraws the pending grants that are no part of a decision. True if no withdrawal is under way.
+    fn withdraw_others(&mut self, child: usize, decision: &[Grant], effects: &mut Vec<Effect>) -> bool {
+        let mut is_clear = true;
+        for Pending { grant, withdrawn } in self.pending.iter_mut().filter(|pending| pending.grant.child == child) {
+            if withdrawn.is_none() && !decision.contains(grant) {
+                self.withdrawals += 1;
+                *withdrawn = Some(self.withdrawals);
+                let body = Body::Withdraw { view: self.view, child, number: self.withdrawals };
+                effects.push(Effect::Send { to: grant.to, body });
+            }
+            is_clear &= withdrawn.is_none();
         }
-        self.granted += 1;
-        self.pending.push(Grant { view: self.view, number: self.granted, child, to, act });
+        is_clear
     }
 
-    /// A member's claims come before its acknowledgement: by then this node knows what has come of the grant.
-    fn drop_acknowledged(&mut self, hub: &Hub) {
-        let mut pending = std::mem::take(&mut self.pending);
-        pending.retain(|grant| {
-            let theirs = &self.reports[grant.to];
-            !self.is_mine(hub, &theirs.mark) || theirs.obeyed[self.at] < grant.number
-        });
-        self.pending = pending;
+    /// A member's claims come before its acknowledgement, so this node knows what has come of the withdrawn grant.
+    pub(crate) fn acknowledged(&mut self, hub: &Hub, by: usize, number: u8) {
+        let is_meant = |withdrawn: u8| withdrawn == number || !hub.keeps(Rule::WithdrawalNumbers);
+        self.pending.retain(|pending| pending.grant.to != by || !pending.withdrawn.is_some_and(is_meant));
     }
 
-    /// **H4. Continuity.** In a view that is not complete, a home may start a child on itself, if that is its place and fewer copies
-    /// are claimed than wanted. It must have been the child's home in its last complete view and in every view since: then nobody
-    /// else can have been, since that takes this node's mark. So a join, or a slow member, holds up no plain child.
-    fn continue_alone(&self, hub: &Hub, child: usize, known: &Child<'_>) -> Acts {
-        let is_sure = self.continuity[child] || !hub.keeps(Rule::Continuity);
-        if !is_sure || known.claims.len() >= known.copies {
-            return vec![];
-        }
-        let is_free = |node: &usize| known.claims.iter().all(|(at, _)| at != node);
-        let may_be_told = |node: &usize| *node == self.at || !hub.keeps(Rule::OnItself);
-        let to = known.targets().into_iter().filter(is_free).find(may_be_told);
-        to.map(|to| known.run(to, None)).into_iter().collect()
+    /// A grant is over when the claim that it names has changed. Its member drops it by the same rule.
+    pub(crate) fn drop_outdated_grants(&mut self, of: usize) {
+        let report = &self.reports[of];
+        self.pending.retain(|Pending { grant, .. }| grant.to != of || grant.claim == report.stamp(grant.child));
     }
 
-    /// Continuity ends, until the view is complete, when this node meets one that has acted without it, or that had dropped it: another
-    /// home may have had that one start the child.
+    /// **H4. Continuity.** In a view that is not complete, a home may start a child on itself. It must have been the child's home in
+    /// its last complete view and in every view since: then no other member can have decided, since that takes this node's mark.
+    /// So a join, or a slow member, holds up no plain child.
+    fn has_continuity(&self, hub: &Hub, grant: &Grant) -> bool {
+        grant.act == Act::Run
+            && (grant.to == self.at || !hub.keeps(Rule::OnItself))
+            && (self.continuity[grant.child] || !hub.keeps(Rule::Continuity))
+            && !self.unseen[grant.child]
+    }
+
+    /// Continuity ends, until the view is complete again, when this node meets one that has acted without it, or that had dropped it:
+    /// another home may have had that one start the child.
     pub(crate) fn doubt(&mut self, hub: &Hub) {
+        self.complete = false;
         if hub.keeps(Rule::Doubt) {
             self.continuity = [false; CHILDREN];
         }
     }
 
-    /// The view has changed. Pending grants end with it, but they may have been obeyed, and only the marks of all members tell: this
-    /// ends the continuity of their children, too. Operators' wishes end with the home that was asked.
-    pub(crate) fn change_homes(&mut self, hub: &Hub) {
-        for grant in std::mem::take(&mut self.pending) {
-            self.continuity[grant.child] &= !hub.keeps(Rule::PendingGrants);
+    /// All grants end with their view. A pending one may have added a claim, which only the marks of all members show. One that
+    /// names a claim adds none, so it leaves continuity as it is.
+    pub(crate) fn end_grants(&mut self, hub: &Hub) {
+        for Pending { grant, .. } in std::mem::take(&mut self.pending) {
+            self.unseen[grant.child] |= grant.claim.is_none() && hub.keeps(Rule::PendingGrants);
         }
-        self.granted = 0;
-        for child in 0..CHILDREN {
-            if !self.is_home(hub, child) {
-                self.continuity[child] = false;
-                self.wishes[child] = None;
-            }
+        (self.withdrawals, self.parties) = (0, Nodes::default());
+        if hub.keeps(Rule::GrantViews) {
+            self.received = [None; CHILDREN];
         }
     }
 }

@@ -1,5 +1,6 @@
 //! What all nodes of a hub agree on from the beginning, and which rules they keep.
 
+use crate::declared::STARTS;
 use crate::words::{CHILDREN, NODES, View};
 
 /// A rule that a test can leave out, to show that it is needed.
@@ -9,7 +10,15 @@ pub(crate) enum Rule {
     Epochs,
     /// V3: a home decides once all members have marked its view.
     Barrier,
-    /// H2, H4: what was granted and is not acknowledged may run.
+    /// V1: drains, cordons and pauses are part of the view.
+    SteeringInView,
+    /// V1: a new stream between the two ends of a grant raises the epoch.
+    NewStreams,
+    /// H2: a home grants nothing while a withdrawal is under way.
+    AwaitWithdrawals,
+    /// H2: an acknowledgement counts for one withdrawal.
+    WithdrawalNumbers,
+    /// H4: a grant that may add a claim, and is pending as the view changes, ends continuity.
     PendingGrants,
     /// H4: in an incomplete view a home starts only what it has been home of all along.
     Continuity,
@@ -19,10 +28,24 @@ pub(crate) enum Rule {
     OnItself,
     /// M1: a grant holds in one view.
     GrantViews,
-    /// M1: a grant is obeyed once.
-    GrantNumbers,
-    /// M1: a node that drains starts nothing.
-    DrainsRefuse,
+    /// M1: a member drops a grant when the claim that it names changes.
+    NamedClaims,
+    /// M1: the claim of a restarted instance is another claim.
+    Sequences,
+    /// M1: a member carries out a grant only for the start that it knows as the winner.
+    KnownStart,
+    /// Pins: of two concurrent ones all nodes keep the same.
+    HighestPin,
+    /// Handover: a commit outlasts its grant.
+    LastingCommits,
+    /// Handover: the home lets a standby go on whose predecessor is gone.
+    Succession,
+    /// Handover: of two claims that serve, the home ends the one that a standby has succeeded.
+    KeepSuccessor,
+    /// Handover: a standby ends when it is offered a second state.
+    UsedStandbys,
+    /// Handover, with leases: a source whose heir is lost waits for a complete view.
+    LostHeirs,
     /// M2: a claim lasts through the back-off before a restart.
     LastingClaims,
     /// V2, with leases: a view is marked once the leases of those outside it are over.
@@ -46,7 +69,7 @@ pub(crate) struct Hub {
     /// The nodes in the order of each child's ring.
     pub(crate) rings: [[usize; NODES]; CHILDREN],
     /// The node that each start names, if it does.
-    pub(crate) mapping: [Option<usize>; 4],
+    pub(crate) mapping: [Option<usize>; STARTS],
     pub(crate) without: Option<Rule>,
 }
 
@@ -55,25 +78,19 @@ impl Hub {
         self.without != Some(rule)
     }
 
-    fn ring(&self, child: usize, view: &View) -> impl Iterator<Item = usize> {
-        self.rings[child].into_iter().filter(|node| view.has(*node))
+    /// Whether the state moves with a child. Only a single copy hands it over.
+    pub(crate) fn hands_over(&self) -> bool {
+        self.hot && self.copies == 1
+    }
+
+    /// The members that can own a child, in the order of its ring.
+    pub(crate) fn ring(&self, child: usize, view: &View) -> impl Iterator<Item = usize> {
+        self.rings[child].into_iter().filter(|node| view.owns(*node))
     }
 
     /// **H1.** The one member that decides about a child in a view: the first on its ring. So a plain child's home is the node
-    /// where it belongs, and starts it without a message.
+    /// where it belongs, and starts it without a message. If all members drain, it is the lowest.
     pub(crate) fn home(&self, child: usize, view: &View) -> Option<usize> {
-        self.ring(child, view).next()
-    }
-
-    /// The node that a start names.
-    pub(crate) fn named(&self, start: u8) -> Option<usize> {
-        self.mapping[usize::from(start)]
-    }
-
-    /// The members of a view in the order in which a start belongs to them: the one that it names, then those on the ring.
-    pub(crate) fn places(&self, child: usize, start: u8, view: &View) -> Vec<usize> {
-        let mut nodes: Vec<usize> = self.ring(child, view).collect();
-        nodes.sort_by_key(|node| Some(*node) != self.named(start));
-        nodes
+        self.ring(child, view).chain(view.nodes()).next()
     }
 }

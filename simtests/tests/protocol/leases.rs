@@ -87,16 +87,15 @@ impl Node {
         self.lease.locked = true;
         self.lease.round.confirms = false;
         self.continuity = [false; CHILDREN];
-        let own = self.own_mut();
-        own.term += 1;
-        own.claims = [None; CHILDREN];
+        self.own_mut().term += 1;
+        (0..CHILDREN).for_each(|child| self.unclaim(child));
     }
 
     /// **H4**, with leases: what a member claimed may serve until its lease is over, so its home does not start it at once.
     pub(crate) fn doubt_claims_of(&mut self, hub: &Hub, lost: usize) {
         let claims = self.reports[lost].claims;
-        for (continuity, claim) in self.continuity.iter_mut().zip(claims) {
-            *continuity &= !hub.leases || claim.is_none() || !hub.keeps(Rule::LostClaims);
+        for (unseen, claim) in self.unseen.iter_mut().zip(claims) {
+            *unseen |= hub.leases && claim.is_some() && hub.keeps(Rule::LostClaims);
         }
     }
 }

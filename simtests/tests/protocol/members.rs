@@ -1,110 +1,142 @@
 //! Members: what a node does for the homes of its children, and what without them.
 //!
-//! **M4.** Limits on concurrent moves are each member's own: without room it keeps its claim, and starts or ends later. That needs no
-//! rule here, since the checker lets everything come later.
+//! **M4.** Limits on concurrent moves are each member's own: without room it lets the grant stand. So receiving a grant and carrying
+//! it out are two steps here, and the checker puts anything in between.
 
 use crate::hub::{Hub, Rule};
 use crate::node::{Effect, Node};
-use crate::words::{Act, Claim, Grant, NODES, Phase};
+use crate::words::{Act, Body, Claim, Grant, Phase, View};
 
 impl Node {
-    /// **M1.** A member obeys a grant if the view named is the one that it has installed and marked, and the number is above the last
-    /// one from that home in this view. So once it has marked another view, no grant of the earlier one adds a claim that the next
-    /// home does not know of, and a grant that comes twice is obeyed once. It claims in the same step. What it looks at it
-    /// acknowledges behind its claims, obeyed or not.
-    ///
-    /// It refuses to start what it knows to be removed, or has already. While it drains it refuses to start anything: its operator may
-    /// have been told that it is empty.
-    pub(crate) fn obey(&mut self, hub: &Hub, from: usize, grant: Grant, effects: &mut Vec<Effect>) {
-        let in_view = self.is_mine(hub, &grant.view) && self.own().mark == self.view && !self.lease.locked;
-        if !in_view {
-            if !hub.keeps(Rule::GrantViews) {
-                self.carry_out(grant.child, grant.act, effects);
-            }
-            return;
-        }
-        if grant.number > self.own().obeyed[from] || !hub.keeps(Rule::GrantNumbers) {
-            self.own_mut().obeyed[from] = grant.number;
-            let refuses = self.own().draining && hub.keeps(Rule::DrainsRefuse);
-            if !refuses || !matches!(grant.act, Act::Run { .. }) {
-                self.carry_out(grant.child, grant.act, effects);
-            }
+    /// **M1.** A member accepts a grant from the home in its installed view. The grant stands until the view or the claim that it
+    /// names changes, or the home withdraws it. The member does not acknowledge it.
+    pub(crate) fn accept(&mut self, hub: &Hub, from: usize, view: &View, grant: Grant) {
+        if self.is_from_home(hub, from, view, grant.child) || !hub.keeps(Rule::GrantViews) {
+            self.parties.add(from);
+            self.received[grant.child] = Some(grant);
         }
     }
 
-    pub(crate) fn carry_out(&mut self, child: usize, act: Act, effects: &mut Vec<Effect>) {
-        let own = self.own_mut();
-        let claim = &mut own.claims[child];
-        match (act, claim) {
-            (Act::Run { start, pinned, after }, claim) => {
-                own.starts[child].declare(start);
-                if claim.is_some() || own.starts[child].is_removed(start) {
-                    return;
-                }
-                let phase = after.map_or(Phase::Serving, |after| Phase::Standby { after });
-                *claim = Some(Claim { start, phase, active: false, pinned });
-                if phase == Phase::Serving {
-                    effects.push(Effect::Serves { child });
-                }
+    /// A member acknowledges a withdrawal behind its claims, in whatever view it is.
+    pub(crate) fn withdraw(&mut self, hub: &Hub, from: usize, view: View, child: usize, number: u8) -> Effect {
+        self.instances[child].published = None;
+        if self.is_from_home(hub, from, &view, child) {
+            self.parties.add(from);
+            self.received[child] = None;
+        }
+        Effect::Send { to: from, body: Body::Withdrawn { view, number } }
+    }
+
+    fn is_from_home(&self, hub: &Hub, from: usize, view: &View, child: usize) -> bool {
+        self.is_mine(hub, view) && hub.home(child, &self.view) == Some(from)
+    }
+
+    /// **M1.** The grant that this member may carry out now: its own view is complete, and it knows the start as the winner.
+    pub(crate) fn due(&self, hub: &Hub, child: usize) -> Option<Grant> {
+        let grant = self.received[child]?;
+        let is_known = self.declared[child].winner() == Some(grant.start) || !hub.keeps(Rule::KnownStart);
+        (self.complete && is_known && !self.lease.locked && self.can_carry_out(&grant)).then_some(grant)
+    }
+
+    /// A source that has committed obeys nothing, and it commits only to a standby whose claim it has received.
+    pub(crate) fn can_carry_out(&self, grant: &Grant) -> bool {
+        let phase = |to, sequence| self.claim_of(grant.child, to, sequence).map(|claim| claim.phase);
+        self.instances[grant.child].heir.is_none()
+            && match grant.act {
+                Act::HandOver { to, sequence } => phase(to, sequence) == Some(Phase::Standby),
+                _ => true,
             }
-            (_, None) => {}
-            (Act::End, Some(claim)) => claim.end(),
-            (Act::Pin, Some(claim)) => claim.pinned = true,
+    }
+
+    pub(crate) fn carry_out(&mut self, hub: &Hub, grant: &Grant, effects: &mut Vec<Effect>) {
+        let Grant { child, start, .. } = *grant;
+        match (grant.act, &mut self.own_mut().claims[child]) {
+            (Act::Run | Act::Replace, None) => {
+                self.claim(hub, child, start, Phase::Serving);
+                effects.push(Effect::Serves { child });
+            }
+            (Act::StandBy, None) => {
+                self.claim(hub, child, start, Phase::Standby);
+                self.instances[child].standby_epoch = Some(self.view.epoch);
+            }
+            (Act::Run | Act::Replace | Act::StandBy, Some(_)) | (_, None) => {}
+            (Act::End, Some(_)) => self.end(child),
+            // The claim stays as it is, and so does the grant.
+            (Act::HandOver { to, sequence }, Some(_)) => return self.commit(child, to, sequence, effects),
+            (Act::Serve, Some(_)) => self.succeed(child, effects),
             (Act::Demote, Some(claim)) => claim.active = false,
-            (_, Some(Claim { phase: Phase::Ending { .. }, .. })) => {}
-            (Act::Serve, Some(claim)) => {
-                if claim.phase != Phase::Serving {
-                    claim.phase = Phase::Serving;
-                    effects.push(Effect::Serves { child });
-                }
-            }
             (Act::Promote, Some(claim)) => {
                 claim.active = true;
                 effects.push(Effect::Promoted { child });
             }
         }
+        self.received[child] = None;
     }
 
-    /// **M3.** A member ends an instance by itself only if its start was removed. (Or if the member has lost its lease, or gives the
-    /// instance up.) All else is for the home to say: two nodes that each judged for themselves could both end theirs.
-    pub(crate) fn end_removed(&mut self) {
-        let own = self.own_mut();
-        for (claim, starts) in own.claims.iter_mut().zip(own.starts) {
-            if let Some(claim) = claim
-                && starts.is_removed(claim.start)
-            {
-                claim.end();
+    /// Claims a child for a new instance.
+    fn claim(&mut self, hub: &Hub, child: usize, start: u8, phase: Phase) {
+        self.sequences[child] += u8::from(hub.keeps(Rule::Sequences));
+        let sequence = self.sequences[child];
+        self.own_mut().claims[child] = Some(Claim { start, sequence, phase, active: false, token: 0 });
+        if hub.hands_over() {
+            self.renew_token(child);
+        }
+    }
+
+    /// **M3.** Without a grant a member ends an instance whose start was removed or has lost, or whose heir serves. It may also give
+    /// up a restart. All else is for the home to decide: two nodes that each judged for themselves could both end theirs.
+    pub(crate) fn supervise(&mut self, hub: &Hub, child: usize, effects: &mut Vec<Effect>) {
+        if let Some(claim) = self.own().claims[child]
+            && (Some(claim.start) != self.declared[child].winner()
+                || claim.phase == Phase::Waiting && !self.may_keep_claim(hub, child))
+        {
+            self.end(child);
+        }
+        self.follow_heir(hub, child, effects);
+        let claim = self.own().stamp(child);
+        self.received[child].take_if(|grant| grant.claim != claim && hub.keeps(Rule::NamedClaims));
+    }
+
+    /// Tells the instance to end. A claim without an instance goes at once.
+    pub(crate) fn end(&mut self, child: usize) {
+        let serves = self.may_serve(child);
+        match self.own().claims[child] {
+            Some(Claim { phase: Phase::Waiting, .. }) => self.unclaim(child),
+            Some(claim) if !claim.is_ending() => {
+                self.unclaim(child);
+                self.instances[child].published = Some(claim);
+                self.own_mut().claims[child] = Some(Claim { phase: Phase::Ending { serves }, ..claim });
             }
+            _ => {}
         }
     }
 
-    /// The node to which this one may hand over its instance of a child: the one that stands by for it.
-    pub(crate) fn heir(&self, child: usize) -> Option<usize> {
-        let serves = self.own().claims[child].is_some_and(|claim| claim.phase == Phase::Serving);
-        let stands_by = |node: &usize| {
-            let claim = self.reports[*node].claims[child];
-            self.peers[*node] != 0 && claim.is_some_and(|claim| claim.phase == Phase::Standby { after: self.at })
-        };
-        (0..NODES).filter(|_| serves).find(stands_by)
+    pub(crate) fn unclaim(&mut self, child: usize) {
+        self.own_mut().claims[child] = None;
+        self.instances[child] = Default::default();
+        self.succeeded[child].remove(self.at);
     }
 
-    /// Another copy may lead meanwhile.
-    pub(crate) fn fail(&mut self, child: usize) {
-        if let Some(claim) = &mut self.own_mut().claims[child] {
-            (claim.phase, claim.active) = (Phase::Waiting, false);
+    /// **M2.** The claim of a failed instance passes to the next one, which starts after a back-off without a grant.
+    pub(crate) fn fail(&mut self, hub: &Hub, child: usize) {
+        match self.own().claims[child] {
+            Some(Claim { start, .. }) if self.may_serve(child) && self.may_keep_claim(hub, child) => {
+                self.claim(hub, child, start, Phase::Waiting);
+            }
+            _ => self.unclaim(child),
         }
+    }
+
+    /// Whether the child belongs here, and other members claim fewer copies than are wanted.
+    fn may_keep_claim(&self, hub: &Hub, child: usize) -> bool {
+        self.wanted(hub, child).is_some_and(|wanted| wanted.owners.contains(&self.at))
+            && self.claims(child).filter(|(node, _)| *node != self.at).count() < hub.copies
     }
 
     pub(crate) fn restart(&mut self, child: usize, effects: &mut Vec<Effect>) {
         if let Some(claim) = &mut self.own_mut().claims[child] {
             claim.phase = Phase::Serving;
             effects.push(Effect::ServesAgain { child });
-        }
-    }
-
-    pub(crate) fn release(&mut self, child: usize, to: usize) {
-        if let Some(claim) = &mut self.own_mut().claims[child] {
-            (claim.phase, claim.active) = (Phase::Released { to }, false);
         }
     }
 }

@@ -1,8 +1,12 @@
 //! A node: what it knows, and one step of it. Something happens, its rules follow, and others are sent what has changed.
 
+use crate::declared::Starts;
+use crate::handover::Partner;
+use crate::homes::Pending;
 use crate::hub::Hub;
 use crate::leases::Lease;
-use crate::words::{Body, Boot, CHILDREN, Grant, Message, NODES, Nodes, Report, Steer, View};
+use crate::targets::Wanted;
+use crate::words::{Body, Boot, CHILDREN, Claim, Grant, Message, NODES, Nodes, Phase, Report, Steer, View};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Node {
@@ -17,18 +21,46 @@ pub(crate) struct Node {
     pub(crate) streams: Nodes,
     /// The view that it has installed.
     pub(crate) view: View,
-    /// What each node has sent last. In its own place: what it sends itself.
+    pub(crate) complete: bool,
+    pub(crate) declared: [Starts; CHILDREN],
+    /// What each node has sent last. In its own place: its own state.
     pub(crate) reports: [Report; NODES],
     pub(crate) lease: Lease,
+    /// The members that it has sent a grant to, or accepted one from, in this view.
+    pub(crate) parties: Nodes,
+    /// Until the view is complete, a copy may run that no visible claim shows.
+    pub(crate) unseen: [bool; CHILDREN],
+    /// The highest token that it has seen or issued.
+    pub(crate) token: u8,
+    /// The members whose claims say that they serve, although a standby has begun to since.
+    pub(crate) succeeded: [Nodes; CHILDREN],
+
+    // As a member:
+    /// The grants that stand.
+    pub(crate) received: [Option<Grant>; CHILDREN],
+    /// The sequence of its last instance.
+    pub(crate) sequences: [u8; CHILDREN],
+    pub(crate) instances: [Instance; CHILDREN],
 
     // As a home:
-    /// Grants that were not acknowledged yet, and the number of the last one in this view.
-    pub(crate) pending: Vec<Grant>,
-    pub(crate) granted: u8,
-    /// Where operators want children to be.
-    pub(crate) wishes: [Option<usize>; CHILDREN],
+    pub(crate) pending: Vec<Pending>,
+    /// The number of its last withdrawal in this view.
+    pub(crate) withdrawals: u8,
     /// It was the child's home in the last complete view and in each since, and nobody can have started the child meanwhile.
     pub(crate) continuity: [bool; CHILDREN],
+}
+
+/// What only its own node knows of an instance.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Instance {
+    /// The claim that others still see while it is ending. Only a withdrawal or a listing publishes that phase.
+    pub(crate) published: Option<Claim>,
+    /// The standby that it has committed to.
+    pub(crate) heir: Option<Partner>,
+    /// The instance whose state it has taken as a standby.
+    pub(crate) source: Option<Partner>,
+    /// The epoch in which it began to stand by. To serve in a later one it needs a new token.
+    pub(crate) standby_epoch: Option<u8>,
 }
 
 /// What happens to a node.
@@ -48,7 +80,7 @@ pub(crate) enum Event {
     },
     /// Nobody is there to learn from.
     Alone,
-    /// An instance has failed. **M2.** Its claim lasts until it has ended for good: it starts again without asking anybody.
+    /// An instance has failed.
     Failed {
         child: usize,
     },
@@ -59,11 +91,22 @@ pub(crate) enum Event {
     Ended {
         child: usize,
     },
-    /// An instance has handed its state over to the one that stands by for it.
-    HandedOver {
+    /// The node carries out the grant that stands.
+    Obey {
         child: usize,
-        to: usize,
     },
+    /// A standby is offered a state.
+    Offered {
+        child: usize,
+        heir: Partner,
+        source: Partner,
+    },
+    /// A standby receives the commit of its source.
+    Committed {
+        child: usize,
+    },
+    /// Anti-entropy brings the declared set of another node.
+    Compared([Starts; CHILDREN]),
     Start {
         child: usize,
         start: u8,
@@ -96,9 +139,13 @@ pub(crate) enum Effect {
     Serves {
         child: usize,
     },
-    /// It does so again after a failure.
+    /// It does so again after a failure, or after a handover that came to nothing.
     ServesAgain {
         child: usize,
+    },
+    HandsOver {
+        child: usize,
+        heir: Partner,
     },
     Promoted {
         child: usize,
@@ -130,18 +177,57 @@ impl Node {
         &mut self.reports[self.at]
     }
 
+    /// The claims of all members, as far as this node has received them.
+    pub(crate) fn claims(&self, child: usize) -> impl Iterator<Item = (usize, Claim)> {
+        (0..NODES).filter_map(move |node| Some((node, self.reports[node].claims[child]?)))
+    }
+
+    pub(crate) fn claim_of(&self, child: usize, node: usize, sequence: u8) -> Option<Claim> {
+        self.reports[node].claims[child].filter(|claim| claim.sequence == sequence)
+    }
+
+    pub(crate) fn wanted(&self, hub: &Hub, child: usize) -> Option<Wanted> {
+        Wanted::new(hub, child, &self.declared[child], self.view)
+    }
+
+    /// Whether this node's instance may handle messages.
+    pub(crate) fn may_serve(&self, child: usize) -> bool {
+        let phase = self.own().claims[child].map(|claim| claim.phase);
+        matches!(phase, Some(Phase::Serving | Phase::Ending { serves: true })) && self.instances[child].heir.is_none()
+    }
+
     pub(crate) fn step(&mut self, hub: &Hub, now: u8, event: Event) -> Vec<Effect> {
-        let (before, known) = (*self.own(), self.pending.clone());
+        let before = self.published();
         let mut effects = Vec::new();
         let begins = self.handle(hub, now, event, &mut effects);
         if !self.joining {
             self.install(hub);
+            self.begin_streams(hub, begins);
             self.mark(hub, now);
-            self.end_removed();
-            self.govern(hub, &mut effects);
+            self.complete_view(hub);
+            (0..hub.children).for_each(|child| self.reconcile(hub, child, &mut effects));
         }
-        self.send_changes(begins, &before, &known, &mut effects);
+        self.send_changes(begins, &before, &mut effects);
         effects
+    }
+
+    /// Looks at a child as its home and then as a member, until this node's instance stays as it is.
+    fn reconcile(&mut self, hub: &Hub, child: usize, effects: &mut Vec<Effect>) {
+        loop {
+            let before = (self.own().claims[child], self.instances[child]);
+            self.govern(hub, child, effects);
+            self.supervise(hub, child, effects);
+            if before == (self.own().claims[child], self.instances[child]) {
+                return;
+            }
+        }
+    }
+
+    /// Changes the declared set, and broadcasts the change.
+    pub(crate) fn write(&mut self, hub: &Hub, child: usize, change: Starts, effects: &mut Vec<Effect>) {
+        self.declared[child].merge(hub, &change);
+        let listeners = (0..NODES).filter(|to| self.streams.has(*to));
+        effects.extend(listeners.map(|to| Effect::Send { to, body: Body::Declare { child, change } }));
     }
 
     /// Says to whom a stream begins.
@@ -151,14 +237,26 @@ impl Node {
             Event::Gap { to } => return [to].into_iter().collect(),
             Event::Lost { node } => self.lose(hub, node),
             Event::Alone => self.joining = false,
-            Event::Failed { child } => self.fail(child),
+            Event::Failed { child } => self.fail(hub, child),
             Event::Restarted { child } => self.restart(child, effects),
-            Event::Ended { child } => self.own_mut().claims[child] = None,
+            Event::Ended { child } => self.unclaim(child),
             Event::Steer(steer) => self.own_mut().steer(steer),
-            Event::HandedOver { child, to } => self.release(child, to),
-            Event::Start { child, start } => self.own_mut().starts[child].declare(start),
-            Event::Stop { child } => self.own_mut().starts[child].remove(),
-            Event::Move { child, to } => self.wishes[child] = Some(to),
+            Event::Obey { child } => {
+                if let Some(grant) = self.due(hub, child) {
+                    self.carry_out(hub, &grant, effects);
+                }
+            }
+            Event::Offered { child, heir, source } => self.take_state(hub, child, heir, source),
+            Event::Committed { child } => self.succeed(child, effects),
+            Event::Compared(declared) => self.merge(hub, &declared),
+            Event::Start { child, start } => self.write(hub, child, Starts::start(start), effects),
+            Event::Stop { child } => self.write(hub, child, self.declared[child].stop(), effects),
+            Event::Move { child, to } => {
+                if let Some(wanted) = self.wanted(hub, child) {
+                    let change = self.declared[child].repin(wanted.start, self.at, &wanted.moved_to(to));
+                    self.write(hub, child, change, effects);
+                }
+            }
             Event::Tick => self.expire(hub, now),
             Event::Lease { by, in_my_view } => self.leased(now, by, in_my_view),
         }
@@ -173,11 +271,13 @@ impl Node {
             Body::Hello { .. } if self.joining => {}
             // It takes part once it knows what is declared, and says hello again then.
             Body::Hello { joining: true, .. } => {
-                effects.push(Effect::Send { to: from, body: Body::Listing(*self.own()) })
+                effects.push(Effect::Send { to: from, body: Body::Listing(self.published(), self.declared) })
             }
             Body::Hello { acted, .. } => {
                 let has_dropped_me = known && self.streams.has(from);
                 if has_dropped_me || !known && acted {
+                    // Its last mark counts no more.
+                    self.reports[from].mark.members = [0; NODES];
                     self.doubt(hub);
                 }
                 if !known {
@@ -186,7 +286,7 @@ impl Node {
                 self.peers[from] = message.boot;
                 begins.add(from);
             }
-            Body::Listing(report) => {
+            Body::Listing(report, declared) => {
                 // A stream that begins anew: its sender may have dropped this node meanwhile.
                 if in_stream || !known && report.acted && !self.joining {
                     self.doubt(hub);
@@ -196,45 +296,70 @@ impl Node {
                 if !self.streams.has(from) {
                     begins.add(from);
                 }
+                self.merge(hub, &declared);
+                // A listing replaces all claims, also those that have not changed.
+                self.succeeded.iter_mut().for_each(|nodes| nodes.remove(from));
                 self.learn(from, report);
             }
-            Body::Update(report) if in_stream => self.learn(from, report),
-            Body::Grant(grant) if in_stream => self.obey(hub, from, grant, effects),
-            Body::Update(_) | Body::Grant(_) => {}
+            _ if !in_stream => {}
+            Body::Update(report) => self.learn(from, report),
+            Body::Declare { child, change } => self.declared[child].merge(hub, &change),
+            Body::Grant { view, grant, token } => {
+                self.token = self.token.max(token);
+                self.accept(hub, from, &view, grant);
+            }
+            Body::Withdraw { view, child, number } => effects.push(self.withdraw(hub, from, view, child, number)),
+            Body::Withdrawn { view, number } if view == self.view => self.acknowledged(hub, from, number),
+            Body::Withdrawn { .. } => {}
         }
         begins
     }
 
     fn learn(&mut self, from: usize, report: Report) {
-        self.reports[from] = report;
+        let before = std::mem::replace(&mut self.reports[from], report);
+        self.note_successors(from, &before);
+        self.token = report.claims.iter().flatten().map(|claim| claim.token).fold(self.token, u8::max);
         self.own_mut().pauses = self.own().pauses.max(report.pauses);
-        for (mine, theirs) in self.own_mut().starts.iter_mut().zip(report.starts) {
-            mine.merge(theirs);
-        }
+        self.drop_outdated_grants(from);
+    }
+
+    fn merge(&mut self, hub: &Hub, declared: &[Starts; CHILDREN]) {
+        self.declared.iter_mut().zip(declared).for_each(|(mine, theirs)| mine.merge(hub, theirs));
     }
 
     fn lose(&mut self, hub: &Hub, node: usize) {
         self.doubt_claims_of(hub, node);
         self.peers[node] = 0;
         self.streams.remove(node);
+        self.succeeded.iter_mut().for_each(|nodes| nodes.remove(node));
         self.reports[node] = Report::default();
     }
 
-    /// Claims go before grants: **H3.** a stream that begins anew repeats the grants that are pending, under their numbers.
-    fn send_changes(&mut self, begins: Nodes, before: &Report, known: &[Grant], effects: &mut Vec<Effect>) {
-        let own = *self.own();
-        for to in 0..NODES {
-            let begins = begins.has(to);
-            if begins {
-                self.streams.add(to);
-                effects.push(Effect::Send { to, body: Body::Listing(own) });
-            } else if !self.streams.has(to) {
-                continue;
-            } else if own != *before {
-                effects.push(Effect::Send { to, body: Body::Update(own) });
-            }
-            let due = self.pending.iter().filter(|grant| grant.to == to && (begins || !known.contains(grant)));
-            effects.extend(due.map(|grant| Effect::Send { to, body: Body::Grant(*grant) }));
+    /// What other members see of this node.
+    fn published(&self) -> Report {
+        let claims = std::array::from_fn(|child| self.instances[child].published.or(self.own().claims[child]));
+        Report { claims, ..*self.own() }
+    }
+
+    /// Orders the messages of a step: a listing, changes of the declared set, claims and mark, then grants and acknowledgements.
+    fn send_changes(&mut self, begins: Nodes, before: &Report, effects: &mut Vec<Effect>) {
+        if begins.len() > 0 {
+            self.instances.iter_mut().for_each(|instance| instance.published = None);
         }
+        let report = self.published();
+        for to in 0..NODES {
+            if begins.has(to) {
+                self.streams.add(to);
+                effects.push(Effect::Send { to, body: Body::Listing(report, self.declared) });
+            } else if self.streams.has(to) && report != *before {
+                effects.push(Effect::Send { to, body: Body::Update(report) });
+            }
+        }
+        effects.sort_by_key(|effect| match effect {
+            Effect::Send { body: Body::Listing(..), .. } => 0,
+            Effect::Send { body: Body::Declare { .. }, .. } => 1,
+            Effect::Send { body: Body::Update(_), .. } => 2,
+            _ => 3,
+        });
     }
 }

@@ -5,12 +5,13 @@ use stateright::Property;
 use crate::cluster::{Cluster, Left, pairs};
 use crate::node::Node;
 use crate::scenario::{Ask, Scenario};
-use crate::words::{Claim, Phase};
+use crate::words::Phase;
 
 pub(crate) const ONE: &str = "one instance, one active, among those that have seen each other all along";
 pub(crate) const REST: &str = "what is at rest is right: nothing lost, nothing twice, all in its place";
 pub(crate) const ALWAYS_THERE: &str = "a child that moves hot serves, or keeps its messages, at every instant";
 pub(crate) const DRAINED: &str = "a node that has been drained is given nothing";
+pub(crate) const STOPPED: &str = "a node starts nothing that it knows to be stopped";
 pub(crate) const LEASED: &str = "with leases one instance serves, whatever anybody sees";
 
 pub(crate) fn all() -> Vec<Property<Scenario>> {
@@ -24,15 +25,13 @@ pub(crate) fn all() -> Vec<Property<Scenario>> {
         Property::always(ALWAYS_THERE, |scenario: &Scenario, cluster: &Cluster| {
             let stops = scenario.script.iter().any(|ask| matches!(ask, Ask::Stop { .. }));
             let is_calm = scenario.hub.hot && scenario.left == Left::default() && !stops;
-            let keeps = |node: &Node| {
-                let phase = node.own().claims[0].map(|claim| claim.phase);
-                matches!(phase, Some(Phase::Serving | Phase::Released { .. }))
-            };
+            let keeps = |node: &Node| node.own().claims[0].is_some_and(|claim| claim.phase == Phase::Serving);
             !is_calm || cluster.nodes.iter().any(keeps)
         }),
         Property::always(DRAINED, |_, cluster: &Cluster| !cluster.truth.refilled),
+        Property::always(STOPPED, |_, cluster: &Cluster| !cluster.truth.revived),
         Property::always(LEASED, |scenario: &Scenario, cluster: &Cluster| {
-            !scenario.hub.leases || cluster.nodes.iter().filter(|node| may_serve(node)).count() <= 1
+            !scenario.hub.leases || cluster.nodes.iter().filter(|node| node.may_serve(0)).count() <= 1
         }),
         Property::sometimes(
             "it comes to rest with all asked and no node away",
@@ -45,26 +44,23 @@ pub(crate) fn all() -> Vec<Property<Scenario>> {
             let to =
                 scenario.script.iter().find_map(|ask| if let Ask::Move { to, .. } = ask { Some(*to) } else { None });
             let is_there = |to: usize| {
-                cluster.nodes[to].own().claims[0].is_some_and(|claim| claim.pinned && claim.phase == Phase::Serving)
+                let node = &cluster.nodes[to];
+                let is_pinned = |start: u8| node.declared[0].pin(start).nodes().next() == Some(to);
+                node.own().claims[0].is_some_and(|claim| is_pinned(claim.start) && claim.phase == Phase::Serving)
             };
             to.is_none_or(is_there)
         }),
         Property::sometimes(
             "with leases another node takes over from one that is cut off",
             |scenario: &Scenario, cluster: &Cluster| {
-                let first = scenario.runs.map(|start| scenario.hub.places(0, start, &scenario.first_view())[0]);
-                let takes_over = |node: &Node| Some(node.at) != first && may_serve(node);
+                let takes_over = |node: &Node| node.may_serve(0) && !scenario.first_owners().contains(&node.at);
                 !scenario.hub.leases || cluster.is_cut() && cluster.nodes.iter().any(takes_over)
             },
         ),
     ]
 }
 
-fn may_serve(node: &Node) -> bool {
-    node.own().claims[0].is_some_and(|claim| claim.phase.may_serve())
-}
-
-fn is_at_rest(scenario: &Scenario, cluster: &Cluster) -> bool {
+pub(crate) fn is_at_rest(scenario: &Scenario, cluster: &Cluster) -> bool {
     let mut actions = Vec::new();
     scenario.course(cluster, &mut actions);
     actions.is_empty()
@@ -75,13 +71,10 @@ fn is_right(scenario: &Scenario, cluster: &Cluster) -> bool {
     // One that joins and reaches nobody takes no part yet.
     cluster.up().filter(|node| !node.joining).all(|node| {
         let part: Vec<&Node> = node.view.nodes().map(|at| &cluster.nodes[at]).collect();
-        let agrees = |other: &&Node| {
-            let (mine, theirs) = (node.own(), other.own());
-            other.view.members == node.view.members && (theirs.starts, theirs.pauses) == (mine.starts, mine.pauses)
-        };
-        node.is_complete(&scenario.hub)
+        let agrees = |other: &&Node| node.is_mine(&scenario.hub, &other.view) && other.declared == node.declared;
+        node.complete
             && node.pending.is_empty()
-            && node.wishes.iter().all(Option::is_none)
+            && node.received.iter().all(Option::is_none)
             && part.iter().all(agrees)
             && (0..scenario.hub.children).all(|child| is_served(scenario, &part, child))
     })
@@ -91,27 +84,25 @@ fn is_right(scenario: &Scenario, cluster: &Cluster) -> bool {
 fn is_served(scenario: &Scenario, part: &[&Node], child: usize) -> bool {
     let hub = &scenario.hub;
     let claims: Vec<_> = part.iter().filter_map(|node| Some((node.at, node.own().claims[child]?))).collect();
-    let Some(start) = part[0].own().starts[child].winner() else { return claims.is_empty() };
+    let Some(wanted) = part[0].wanted(hub, child) else { return claims.is_empty() };
     let active = claims.iter().filter(|(_, claim)| claim.active).count();
-    claims.iter().all(|(_, claim)| claim.start == start && claim.phase == Phase::Serving)
+    claims.iter().all(|(_, claim)| claim.start == wanted.start && claim.phase == Phase::Serving)
+        && part.iter().all(|node| node.instances[child].heir.is_none())
         && active == usize::from(hub.copies > 1 && !claims.is_empty())
         && if part.iter().any(|node| node.own().is_steered()) {
             is_spread(hub.copies, part, child)
         } else {
-            let mut places = hub.places(child, start, &part[0].view);
-            places.truncate(hub.copies);
-            let is_in_place = |(at, claim): &(usize, Claim)| claim.pinned || places.contains(at);
-            claims.len() == places.len() && claims.iter().all(is_in_place)
+            claims.len() == wanted.owners.len() && claims.iter().all(|(at, _)| wanted.owners.contains(at))
         }
 }
 
 /// Whether a child serves as often as operators let it, and on no node that drains while others can take it.
 fn is_spread(copies: usize, part: &[&Node], child: usize) -> bool {
     let has = |node: &&&Node| node.own().claims[child].is_some();
-    let is_open = |node: &&&Node| !node.own().cordoned && !node.own().draining;
+    let is_open = |node: &&&Node| !node.own().seat.cordoned && !node.own().seat.draining;
     let (count, open) = (part.iter().filter(has).count(), part.iter().filter(is_open).count());
     let is_full = part.iter().filter(is_open).all(|node| has(&node));
-    let nobody_takes = open == 0 || is_full && part.iter().any(|node| node.own().cordoned);
-    let is_drained = !part.iter().any(|node| node.own().draining && has(&node));
+    let nobody_takes = open == 0 || is_full && part.iter().any(|node| node.own().seat.cordoned);
+    let is_drained = !part.iter().any(|node| node.own().seat.draining && has(&node));
     count >= copies.min(open) && count <= copies && (is_drained || nobody_takes)
 }

@@ -3,12 +3,14 @@
 use stateright::{Model, Property};
 
 use crate::cluster::{Cluster, Left, pairs};
+use crate::declared::Starts;
 use crate::hub::Hub;
 use crate::leases::Lease;
 use crate::node::{Event, Node};
 use crate::properties;
+use crate::targets::Wanted;
 use crate::truth::Truth;
-use crate::words::{Body, Claim, Message, Nodes, Phase, Report, Steer, View};
+use crate::words::{Body, CHILDREN, Claim, Message, Nodes, Phase, Report, Steer, View};
 
 /// What a client or an operator asks for, once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,8 +24,9 @@ pub(crate) enum Ask {
         at: usize,
         child: usize,
     },
-    /// Asked of the child's home.
+    /// The node that is asked writes the pin.
     Move {
+        at: usize,
         child: usize,
         to: usize,
     },
@@ -58,7 +61,12 @@ pub(crate) enum Action {
     Down(usize, usize),
     /// A node's instance of a child has ended.
     Ended(usize, usize),
-    HandOver(usize, usize),
+    /// A node carries out its grant for a child.
+    Obey(usize, usize),
+    /// A node's standby of a child receives the commit.
+    Commit(usize, usize),
+    /// A node fetches the declared set of another.
+    Compare(usize, usize),
     Restart(usize, usize),
     // Requests, by their place in the script, and the node that is asked:
     Ask(usize, usize),
@@ -78,6 +86,14 @@ pub(crate) enum Action {
     GrantLease(usize, usize),
 }
 
+/// Whether a standby would accept a commit that its source still repeats.
+fn is_commit_repeated(cluster: &Cluster, standby: &Node, child: usize) -> bool {
+    standby.accepts_commit(child).is_some_and(|source| {
+        let heir = cluster.nodes[source.node].instances[child].heir;
+        heir.is_some_and(|heir| heir.node == standby.at) && !cluster.cut[source.node][standby.at]
+    })
+}
+
 impl Scenario {
     pub(crate) fn all_asked(&self, cluster: &Cluster) -> bool {
         usize::from(cluster.asked) == (1 << self.script.len()) - 1
@@ -93,19 +109,24 @@ impl Scenario {
             for child in 0..self.hub.children {
                 match node.own().claims[child].map(|claim| claim.phase) {
                     Some(Phase::Ending { .. }) => actions.push(Action::Ended(at, child)),
-                    Some(Phase::Waiting) => actions.push(Action::Restart(at, child)),
+                    Some(Phase::Waiting) if !node.unseen[child] => actions.push(Action::Restart(at, child)),
                     _ => {}
                 }
-                if node.heir(child).is_some() {
-                    actions.push(Action::HandOver(at, child));
+                if node.due(&self.hub, child).is_some() {
+                    actions.push(Action::Obey(at, child));
+                }
+                if is_commit_repeated(cluster, node, child) {
+                    actions.push(Action::Commit(at, child));
                 }
             }
             for other in cluster.nodes.iter().filter(|other| other.at != at) {
                 let (peer, parted) = (node.peers[other.at], cluster.is_parted(at, other.at));
                 if peer != 0 && (peer != other.boot || parted) {
                     actions.push(Action::Down(at, other.at));
+                } else if peer != 0 && other.peers[at] == node.boot && cluster.lags(&self.hub, node, other) {
+                    actions.push(Action::Compare(at, other.at));
                 }
-                let begins = |message: &Message| matches!(message.body, Body::Hello { .. } | Body::Listing(_));
+                let begins = |message: &Message| matches!(message.body, Body::Hello { .. } | Body::Listing(..));
                 let meets = |from: usize, to: usize| cluster.wires[from][to].iter().any(begins);
                 let is_new = peer == 0 && other.is_up() && !other.joining;
                 if is_new && !parted && !meets(at, other.at) && !meets(other.at, at) {
@@ -123,15 +144,13 @@ impl Scenario {
         let open = self.script.iter().enumerate().filter(|(which, _)| cluster.asked & (1 << which) == 0);
         for (which, ask) in open {
             let can_ask = |node: &&Node| {
-                let is_declared = |child: usize| node.own().starts[child].winner().is_some();
+                let is_declared = |child: usize| node.declared[child].winner().is_some();
                 !node.joining
                     && match *ask {
                         Ask::Start { at, .. } => at == node.at,
                         Ask::Stop { at, child } => at == node.at && is_declared(child),
                         Ask::Steer { at, steer } => at == node.at && node.own().may_steer(steer),
-                        Ask::Move { child, .. } => {
-                            self.hub.home(child, &node.view) == Some(node.at) && is_declared(child)
-                        }
+                        Ask::Move { at, child, to } => at == node.at && is_declared(child) && node.view.owns(to),
                     }
             };
             actions.extend(cluster.up().filter(can_ask).map(|node| Action::Ask(which, node.at)));
@@ -154,6 +173,10 @@ impl Scenario {
             }
             for child in 0..self.hub.children {
                 let Some(claim) = node.own().claims[child] else { continue };
+                // A commit that is not repeated any more may still arrive, or never.
+                if node.accepts_commit(child).is_some() && !is_commit_repeated(cluster, node, child) {
+                    actions.push(Action::Commit(at, child));
+                }
                 if left.ends > 0 {
                     actions.push(Action::End(at, child));
                 }
@@ -206,17 +229,15 @@ impl Scenario {
             Action::Down(at, of) => cluster.lose_sight(hub, at, of),
             Action::Ended(at, child) => cluster.step(hub, at, Event::Ended { child }),
             Action::Restart(at, child) => cluster.step(hub, at, Event::Restarted { child }),
-            Action::HandOver(at, child) => {
-                if let Some(to) = cluster.nodes[at].heir(child) {
-                    cluster.step(hub, at, Event::HandedOver { child, to });
-                }
-            }
+            Action::Obey(at, child) => cluster.step(hub, at, Event::Obey { child }),
+            Action::Commit(at, child) => cluster.step(hub, at, Event::Committed { child }),
+            Action::Compare(at, other) => cluster.step(hub, at, Event::Compared(cluster.nodes[other].declared)),
             Action::Ask(which, at) => {
                 cluster.asked |= 1 << which;
                 let event = match self.script[which] {
                     Ask::Start { child, start, .. } => Event::Start { child, start },
                     Ask::Stop { child, .. } => Event::Stop { child },
-                    Ask::Move { child, to } => Event::Move { child, to },
+                    Ask::Move { child, to, .. } => Event::Move { child, to },
                     Ask::Steer { steer, .. } => Event::Steer(steer),
                 };
                 cluster.step(hub, at, event);
@@ -265,8 +286,14 @@ impl Scenario {
         }
     }
 
-    pub(crate) fn first_view(&self) -> View {
-        View { epoch: 1, members: std::array::from_fn(|at| u8::from(self.up.contains(&at))) }
+    fn first_view(&self) -> View {
+        View { epoch: 1, members: std::array::from_fn(|at| u8::from(self.up.contains(&at))), ..View::default() }
+    }
+
+    /// The nodes that run the first child at the beginning.
+    pub(crate) fn first_owners(&self) -> Vec<usize> {
+        let wanted = self.runs.and_then(|start| Wanted::new(&self.hub, 0, &Starts::start(start), self.first_view()));
+        wanted.map(|wanted| wanted.owners).unwrap_or_default()
     }
 
     /// All nodes that are up are in one view, and each knows all.
@@ -276,19 +303,22 @@ impl Scenario {
         let members = view.members;
         let mut reports = members.map(|boot| if boot == 0 { Report::default() } else { Report::first(view) });
         let mut truth = Truth::default();
+        let mut declared = [Starts::default(); CHILDREN];
         if let Some(start) = self.runs {
-            self.up.iter().for_each(|at| reports[*at].starts[0].declare(start));
-            for (place, at) in self.hub.places(0, start, &view).into_iter().take(self.hub.copies).enumerate() {
+            declared[0] = Starts::start(start);
+            for (place, at) in self.first_owners().into_iter().enumerate() {
                 let active = self.hub.copies > 1 && place == 0;
-                reports[at].claims[0] = Some(Claim { start, phase: Phase::Serving, active, pinned: false });
+                reports[at].claims[0] = Some(Claim { start, sequence: 0, phase: Phase::Serving, active, token: 0 });
                 truth.serves_for_all(at, 0, up, active);
             }
         }
         let lease = if self.hub.leases { Lease::new(1) } else { Lease::default() };
         let node = |at: usize| {
             let streams = self.up.iter().copied().filter(|other| *other != at).collect();
-            let continuity = std::array::from_fn(|child| self.hub.home(child, &view) == Some(at));
-            Node { at, boot: 1, peers: members, streams, view, reports, lease, continuity, ..Node::default() }
+            let mut node =
+                Node { at, boot: 1, peers: members, streams, view, declared, reports, lease, ..Node::default() };
+            node.complete_view(&self.hub);
+            node
         };
         Cluster {
             nodes: std::array::from_fn(|at| if up.has(at) { node(at) } else { Node::down(at) }),

@@ -1,6 +1,6 @@
 //! Scenarios that are explored completely, and how many states they have.
 //!
-//! `MODEL=large` adds a fault or a request to the smaller ones.
+//! `MODEL=large` adds a fault or a request to most of them.
 
 use stateright::{Checker, Model};
 
@@ -44,7 +44,7 @@ pub(crate) fn hot() -> Scenario {
 }
 
 /// The same with two copies of each child.
-fn two_copies() -> Scenario {
+pub(crate) fn two_copies() -> Scenario {
     let plain = calm();
     Scenario { hub: Hub { copies: 2, ..plain.hub }, ..plain }
 }
@@ -57,8 +57,8 @@ pub(crate) fn stop(at: usize) -> Ask {
     Ask::Stop { at, child: 0 }
 }
 
-pub(crate) fn move_to(to: usize) -> Ask {
-    Ask::Move { child: 0, to }
+pub(crate) fn move_to(at: usize, to: usize) -> Ask {
+    Ask::Move { at, child: 0, to }
 }
 
 pub(crate) fn steer(at: usize, steer: Steer) -> Ask {
@@ -117,38 +117,39 @@ fn a_live_node_is_taken_for_lost_during_a_start() {
 #[test]
 fn an_operator_moves_a_child_that_ends_while_a_node_is_taken_for_lost() {
     let left = Left { suspicions: 1, ends: 1, losses: more(), ..Left::default() };
-    explore("move, suspicion, end", Scenario { runs: Some(PLAIN), script: vec![move_to(1)], left, ..calm() });
+    explore("move, suspicion, end", Scenario { runs: Some(PLAIN), script: vec![move_to(2, 1)], left, ..calm() });
 }
 
 #[test]
-fn the_home_crashes_and_comes_back_during_a_move() {
-    let left = Left { crashes: 1, restarts: 1, ..Left::default() };
-    explore("move, crash, restart", Scenario { runs: Some(PLAIN), script: vec![move_to(1)], left, ..calm() });
+fn the_home_crashes_during_a_move() {
+    let left = Left { crashes: 1, restarts: more(), ..Left::default() };
+    explore("move, crash", Scenario { runs: Some(PLAIN), script: vec![move_to(2, 1)], left, ..calm() });
 }
 
 #[test]
 fn a_child_that_moves_hot_is_always_there() {
-    explore("two hot moves", Scenario { script: vec![move_to(1), move_to(0)], ..hot() });
+    explore("two hot moves", Scenario { script: vec![move_to(0, 1), move_to(1, 0)], ..hot() });
 }
 
 #[test]
-fn a_child_that_moves_hot_ends_while_a_node_is_taken_for_lost() {
-    let left = Left { suspicions: 1, ends: 1, losses: more(), ..Left::default() };
-    explore("hot move, suspicion, end", Scenario { script: vec![move_to(1)], left, ..hot() });
+fn a_child_moves_hot_while_a_node_is_taken_for_lost() {
+    let left = Left { suspicions: 1, ends: more(), ..Left::default() };
+    explore("hot move, suspicion", Scenario { script: vec![move_to(2, 1)], left, ..hot() });
 }
 
 #[test]
 fn a_node_is_lost_during_a_hot_move() {
     let left = Left { crashes: 1 - more(), splits: more(), ..Left::default() };
     let either = vec![1, 2];
-    let scenario = Scenario { script: vec![move_to(1)], left, crashable: either.clone(), splittable: either, ..hot() };
+    let scenario =
+        Scenario { script: vec![move_to(2, 1)], left, crashable: either.clone(), splittable: either, ..hot() };
     explore("hot move, crash", scenario);
 }
 
 /// The home and one other node: few enough for many faults at once.
 pub(crate) fn two_nodes() -> Scenario {
     let left = Left { cuts: 1, losses: 1, failures: 1, ends: 1, ..Left::default() };
-    Scenario { up: vec![0, 2], runs: Some(PLAIN), script: vec![move_to(0)], left, ..calm() }
+    Scenario { up: vec![0, 2], runs: Some(PLAIN), script: vec![move_to(2, 0)], left, ..calm() }
 }
 
 #[test]
@@ -159,15 +160,15 @@ fn of_two_nodes_one_has_the_child_whatever_is_lost_during_a_move() {
 #[test]
 fn of_two_nodes_one_has_the_child_whatever_is_lost_while_two_starts_and_a_stop_cross() {
     let script = vec![start(0, PLAIN), start(2, ON_N1), stop(2)];
-    let left = Left { suspicions: 1, losses: 1, ends: 1, cuts: more(), ..Left::default() };
+    let left = Left { suspicions: 1, losses: 1, ends: more(), cuts: more(), ..Left::default() };
     let scenario = Scenario { runs: None, script, left, ..two_nodes() };
-    explore("two nodes: two starts, a stop, suspicion, loss, end", scenario);
+    explore("two nodes: two starts, a stop, suspicion, loss", scenario);
 }
 
 #[test]
 fn a_node_joins_and_is_given_a_child() {
     let left = Left { restarts: 1, losses: 1, suspicions: more(), ..Left::default() };
-    explore("join, move to the joiner, loss", Scenario { script: vec![move_to(1)], left, ..two_nodes() });
+    explore("join, move to the joiner, loss", Scenario { script: vec![move_to(2, 1)], left, ..two_nodes() });
 }
 
 #[test]
@@ -193,7 +194,7 @@ fn one_of_two_copies_moves_while_a_node_is_taken_for_lost() {
     let left = Left { suspicions: 1, ..Left::default() };
     for (name, hot) in [("two copies, move, suspicion", false), ("two copies, hot move, suspicion", true)] {
         let plain = two_copies();
-        let (hub, script) = (Hub { hot, ..plain.hub }, vec![move_to(1)]);
+        let (hub, script) = (Hub { hot, ..plain.hub }, vec![move_to(2, 1)]);
         explore(name, Scenario { hub, runs: Some(PLAIN), script, left, ..plain });
     }
 }
@@ -216,7 +217,7 @@ fn a_child_starts_while_its_node_is_cordoned() {
 
 /// An operator moves a child to a node that another one drains.
 pub(crate) fn move_and_drain() -> Scenario {
-    let script = vec![steer(1, Steer::Drain(true)), move_to(1)];
+    let script = vec![steer(1, Steer::Drain(true)), move_to(2, 1)];
     let left = Left { suspicions: more(), ..Left::default() };
     Scenario { runs: Some(PLAIN), script, left, ..calm() }
 }
@@ -229,7 +230,7 @@ fn a_node_that_has_been_drained_is_given_nothing() {
 #[test]
 fn a_child_stays_where_nobody_takes_it() {
     let steers = [steer(2, Steer::Drain(true)), steer(0, Steer::Drain(true)), steer(0, Steer::Cordon(true))];
-    let script = steers.into_iter().chain([move_to(0)]).collect();
+    let script = steers.into_iter().chain([move_to(2, 0)]).collect();
     let left = Left { failures: 1, losses: 1, ..Left::default() };
     let hub = Hub { hot: large(), ..calm().hub };
     explore("two nodes: both drain, cordon, move, failure, loss", Scenario { hub, script, left, ..two_nodes() });
@@ -237,14 +238,101 @@ fn a_child_stays_where_nobody_takes_it() {
 
 #[test]
 fn in_a_pause_a_child_stays_beside_its_owner_that_joins() {
-    let script = vec![steer(0, Steer::Pause(true)), steer(1, Steer::Pause(false))];
+    let mut script = vec![steer(0, Steer::Pause(true))];
+    script.extend(large().then_some(steer(1, Steer::Pause(false))));
     let left = Left { restarts: 1, ..Left::default() };
-    explore("pause, resume, join", Scenario { up: vec![0, 1], runs: Some(PLAIN), script, left, ..calm() });
+    explore("pause, join", Scenario { up: vec![0, 1], runs: Some(PLAIN), script, left, ..calm() });
 }
 
 #[test]
 fn two_copies_stay_or_go_as_operators_say() {
-    let script = vec![steer(2, Steer::Drain(true)), steer(1, Steer::Cordon(true)), steer(0, Steer::Pause(true))];
+    let (drain, cordon, pause) =
+        (steer(2, Steer::Drain(true)), steer(1, Steer::Cordon(true)), steer(0, Steer::Pause(true)));
     let left = Left { ends: more(), ..Left::default() };
-    explore("two copies: drain, cordon, pause", Scenario { runs: Some(PLAIN), script, left, ..two_copies() });
+    let with = |script| Scenario { runs: Some(PLAIN), script, left, ..two_copies() };
+    explore("two copies: drain, cordon", with(vec![drain, cordon]));
+    explore("two copies: drain, pause, resume", with(vec![drain, pause, steer(0, Steer::Pause(false))]));
+    if large() {
+        explore("two copies: drain, cordon, pause", with(vec![drain, cordon, pause]));
+    }
+}
+
+/// The home changes its mind while its grants are under way.
+pub(crate) fn back_and_forth() -> Scenario {
+    let script = vec![move_to(2, 0), move_to(2, 2), move_to(2, 0), move_to(2, 2)];
+    Scenario { script, left: Left { ends: 1, losses: more(), ..Left::default() }, ..two_nodes() }
+}
+
+#[test]
+fn grants_are_withdrawn_while_a_child_is_moved_back_and_forth() {
+    explore("two nodes: four moves, end", back_and_forth());
+}
+
+/// The home wants the child back, so it has reason to start it on itself.
+pub(crate) fn there_and_back() -> Scenario {
+    let left = Left { cuts: 1, failures: 1, ..Left::default() };
+    Scenario { script: vec![move_to(2, 0), move_to(2, 2)], left, ..two_nodes() }
+}
+
+#[test]
+fn a_child_is_moved_there_and_back_over_a_failing_link() {
+    explore("two nodes: two moves, one direction cut, failure", there_and_back());
+}
+
+/// Two nodes write the pin at once.
+pub(crate) fn two_pins() -> Scenario {
+    Scenario { runs: Some(PLAIN), script: vec![move_to(0, 1), move_to(1, 0)], ..calm() }
+}
+
+#[test]
+fn of_two_concurrent_pins_one_wins() {
+    explore("two moves", two_pins());
+}
+
+/// The copy that is to be active is not the home's, and may fail.
+pub(crate) fn failing_copy() -> Scenario {
+    let left = Left { failures: 1, losses: 1, ..Left::default() };
+    Scenario { up: vec![0, 2], script: vec![start(2, ON_N1)], left, ..two_copies() }
+}
+
+#[test]
+fn a_copy_fails_while_its_promotion_is_under_way() {
+    explore("two nodes: two copies, start, failure, loss", failing_copy());
+}
+
+/// A hot move whose home is neither source nor standby.
+pub(crate) fn hot_between_others() -> Scenario {
+    let left = Left { losses: 1, failures: 1, ..Left::default() };
+    Scenario { runs: Some(ON_N2), script: vec![move_to(2, 0)], left, ..hot() }
+}
+
+#[test]
+fn source_and_standby_commit_without_their_home() {
+    let with = |left| Scenario { left, ..hot_between_others() };
+    explore("hot move between others, loss", with(Left { losses: 1, failures: more(), ..Left::default() }));
+    explore("hot move between others, failure", with(Left { failures: 1, ends: more(), ..Left::default() }));
+}
+
+/// A hot move is taken back at any point. Its source is the home.
+pub(crate) fn hot_and_back() -> Scenario {
+    Scenario { script: vec![move_to(2, 1), move_to(2, 2)], ..hot() }
+}
+
+#[test]
+fn a_child_that_is_moved_back_is_always_there() {
+    explore("hot move and back", hot_and_back());
+    for (name, to) in [("hot move to the home and back", 2), ("hot move between others and back", 0)] {
+        explore(name, Scenario { runs: Some(ON_N2), script: vec![move_to(2, to), move_to(2, 1)], ..hot() });
+    }
+}
+
+/// A standby may outlast its source, and meet the next one.
+pub(crate) fn second_source() -> Scenario {
+    let left = Left { suspicions: 1, ends: 1, ..Left::default() };
+    Scenario { hub: hot().hub, left, ..two_nodes() }
+}
+
+#[test]
+fn a_standby_that_has_a_state_is_replaced_for_the_next_source() {
+    explore("two nodes: hot move, suspicion, end", second_source());
 }

@@ -16,6 +16,8 @@ pub(crate) struct Truth {
     emptied: Nodes,
     /// One of them was given something.
     pub(crate) refilled: bool,
+    /// An instance began to serve on a node that knew its start to be removed.
+    pub(crate) revived: bool,
 }
 
 /// The nodes that are in each other's views with this one, itself included.
@@ -35,16 +37,19 @@ impl Truth {
 
     pub(crate) fn serves(&mut self, hub: &Hub, nodes: &[Node; NODES], at: usize, child: usize) {
         self.serving[at][child] = in_touch(nodes, at);
+        let node = &nodes[at];
+        self.revived |= node.own().claims[child].is_some_and(|claim| node.declared[child].is_removed(claim.start));
         self.serves_again(hub, nodes, at, child);
     }
 
     /// After a failure. It goes on by its claim, which may be older than what it knows of others.
     pub(crate) fn serves_again(&mut self, hub: &Hub, nodes: &[Node; NODES], at: usize, child: usize) {
-        let serves = |node: &Node| node.own().claims[child].is_some_and(|claim| claim.phase.may_serve());
         let known = |a: usize, b: usize| self.serving[a][child].has(b);
-        let others = nodes.iter().filter(|node| node.at != at && serves(node));
+        let others = nodes.iter().filter(|node| node.at != at && node.may_serve(child));
         let others = others.filter(|node| known(at, node.at) && known(node.at, at));
-        self.too_many |= others.count() >= hub.copies;
+        // A hot move without handover has the old copy serve beside its replacement.
+        let overlap = usize::from(hub.hot && !hub.hands_over());
+        self.too_many |= others.count() >= hub.copies + overlap;
     }
 
     pub(crate) fn promoted(&mut self, nodes: &[Node; NODES], at: usize, child: usize) {
@@ -67,8 +72,8 @@ impl Truth {
             let near = in_touch(nodes, at);
             let own = nodes[at].own();
             let is_empty = own.claims.iter().all(Option::is_none);
-            self.refilled |= own.draining && !is_empty && self.emptied.has(at);
-            if own.draining && is_empty {
+            self.refilled |= own.seat.draining && !is_empty && self.emptied.has(at);
+            if own.seat.draining && is_empty {
                 self.emptied.add(at);
             } else {
                 self.emptied.remove(at);

@@ -2,30 +2,52 @@
 
 use crate::hub::{Hub, Rule};
 use crate::node::Node;
-use crate::words::{NODES, Nodes, View, boot_of, member};
+use crate::words::{CHILDREN, Nodes, View, boot_of, member};
+
+/// Whether two views are equal but for their epochs.
+fn is_alike(hub: &Hub, a: &View, b: &View) -> bool {
+    a.members == b.members && ((a.seats, a.pauses) == (b.seats, b.pauses) || !hub.keeps(Rule::SteeringInView))
+}
 
 impl Node {
-    /// **V1.** When its set of members changes, a node installs it under the highest epoch that any member has marked for that very
-    /// set, if that is above its own, or else under its own epoch + 1. When it hears its own set marked under a higher epoch, it
-    /// installs that. So nodes that agree on the members soon agree on the epoch, and none ever goes back.
+    /// **V1.** When its members change, or their drains and cordons, or the pause, a node installs that view under the highest epoch
+    /// that any member has marked for it, if that is above its own, or else under one above all that it knows. When it sees its own
+    /// view marked under a higher epoch, it installs that. So nodes soon agree on the epoch, and none ever goes back.
     pub(crate) fn install(&mut self, hub: &Hub) {
-        let is_up = |node: usize| self.peers[node] != 0;
-        let of = |node: usize| if is_up(node) { member(self.peers[node], self.reports[node].term) } else { 0 };
-        let members = std::array::from_fn(of);
-        let marks = (0..NODES).filter(|node| is_up(*node)).map(|node| self.reports[node].mark);
-        let marked = marks.filter(|mark| mark.members == members).map(|mark| mark.epoch).max().unwrap_or(0);
-        let epoch = if members != self.view.members {
-            marked.max(self.view.epoch + 1)
-        } else if marked > self.view.epoch && hub.keeps(Rule::Epochs) {
-            marked
-        } else {
-            return;
-        };
-        self.view = View { epoch, members };
-        self.lease.confirmed = false;
-        self.lease.round.confirms = false;
-        self.own_mut().obeyed = [0; NODES];
-        self.change_homes(hub);
+        let of =
+            |node: usize| if self.peers[node] == 0 { 0 } else { member(self.peers[node], self.reports[node].term) };
+        let (members, seats) = (std::array::from_fn(of), self.reports.map(|report| report.seat));
+        let view = View { epoch: self.view.epoch, members, seats, pauses: self.own().pauses };
+        let marks = self.reports.iter().map(|report| &report.mark);
+        let any = marks.clone().map(|mark| mark.epoch).fold(view.epoch, u8::max);
+        let this = marks.filter(|mark| is_alike(hub, mark, &view)).map(|mark| mark.epoch).fold(0, u8::max);
+        let is_new = !is_alike(hub, &view, &self.view);
+        self.view = view;
+        if this > view.epoch && (is_new || hub.keeps(Rule::Epochs)) {
+            self.enter(hub, this);
+        } else if is_new {
+            self.enter(hub, any + 1);
+        }
+    }
+
+    /// A new stream repeats no grants, and the old one may have lost a grant or the claim that came of it. So a node that begins one
+    /// to the other end of a grant raises the epoch, which ends all grants.
+    pub(crate) fn begin_streams(&mut self, hub: &Hub, mut to: Nodes) {
+        to.keep(self.parties);
+        if to.len() > 0 && hub.keeps(Rule::NewStreams) {
+            self.enter(hub, self.view.epoch + 1);
+        }
+    }
+
+    fn enter(&mut self, hub: &Hub, epoch: u8) {
+        self.view.epoch = epoch;
+        (self.complete, self.lease.confirmed, self.lease.round.confirms) = (false, false, false);
+        self.continuity = std::array::from_fn(|child| self.continuity[child] && self.is_first(hub, child));
+        self.end_grants(hub);
+    }
+
+    fn is_first(&self, hub: &Hub, child: usize) -> bool {
+        child < hub.children && hub.ring(child, &self.view).next() == Some(self.at)
     }
 
     /// **V2.** A node marks its view behind all its claims, whatever their phase. With leases it first waits until nobody outside
@@ -39,8 +61,15 @@ impl Node {
     /// **V3.** A view is complete at a node when the latest mark of each member is of it: then this node has every claim that was
     /// made before, and none is made by the grants of an earlier view any more. With leases a round of grants that began after
     /// that must have found all members still there, since one that has marked the view may have gone on to another.
-    pub(crate) fn is_complete(&self, hub: &Hub) -> bool {
-        self.is_marked(hub) && (!hub.leases || self.lease.confirmed || !hub.keeps(Rule::Confirmation))
+    ///
+    /// It stays complete until this node installs another or doubts it, whatever members mark meanwhile.
+    pub(crate) fn complete_view(&mut self, hub: &Hub) {
+        let is_confirmed = !hub.leases || self.lease.confirmed || !hub.keeps(Rule::Confirmation);
+        if self.is_marked(hub) && is_confirmed || !hub.keeps(Rule::Barrier) {
+            (self.complete, self.unseen) = (true, [false; CHILDREN]);
+            self.continuity = std::array::from_fn(|child| self.is_first(hub, child));
+            self.own_mut().acted = true;
+        }
     }
 
     /// Whether all members have marked the installed view.
@@ -50,7 +79,7 @@ impl Node {
 
     /// Whether a view is the one that this node has installed.
     pub(crate) fn is_mine(&self, hub: &Hub, view: &View) -> bool {
-        *view == self.view || !hub.keeps(Rule::Epochs) && view.members == self.view.members
+        is_alike(hub, view, &self.view) && (view.epoch == self.view.epoch || !hub.keeps(Rule::Epochs))
     }
 
     /// Whether this very incarnation of a node is in this one's view.

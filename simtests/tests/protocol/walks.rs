@@ -37,7 +37,7 @@ fn holds(scenario: Scenario) {
 /// Any fault and any request, at any node.
 pub(crate) fn everything(scenario: Scenario) -> Scenario {
     let steers = [steer(0, Steer::Cordon(true)), steer(1, Steer::Drain(true)), steer(2, Steer::Pause(true))];
-    let requests = [start(0, ON_N2), start(1, ON_N1), stop(1), move_to(0), start(2, PLAIN)];
+    let requests = [start(0, ON_N2), start(1, ON_N1), stop(1), move_to(2, 0), start(2, PLAIN)];
     let script = requests.into_iter().chain(steers).collect();
     let left = Left {
         crashes: 1,
@@ -58,7 +58,14 @@ pub(crate) fn leases() -> Scenario {
     let plain = calm();
     let hub = Hub { leases: true, ..plain.hub };
     let left = Left { splits: 2, suspicions: 2, cuts: 1, ticks: 12, ..Left::default() };
-    Scenario { hub, runs: Some(ON_N2), script: vec![move_to(0), move_to(2)], left, splittable: vec![0, 1, 2], ..plain }
+    Scenario {
+        hub,
+        runs: Some(ON_N2),
+        script: vec![move_to(2, 0), move_to(0, 2)],
+        left,
+        splittable: vec![0, 1, 2],
+        ..plain
+    }
 }
 
 #[test]
@@ -80,4 +87,15 @@ pub(crate) fn everything_happens_to_two_copies() {
 #[test]
 fn with_leases_one_instance_serves_whatever_anybody_sees() {
     holds(leases());
+}
+
+/// The same where the child moves hot.
+fn hot_leases() -> Scenario {
+    let cold = leases();
+    Scenario { hub: Hub { hot: true, ..cold.hub }, left: Left { failures: 1, ..cold.left }, ..cold }
+}
+
+#[test]
+fn with_leases_one_instance_serves_during_hot_moves() {
+    holds(hot_leases());
 }

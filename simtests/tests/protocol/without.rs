@@ -4,53 +4,88 @@ use std::collections::BTreeSet;
 
 use stateright::{Checker, HasDiscoveries, Model};
 
+use crate::cluster::Left;
 use crate::hub::{Hub, Rule};
-use crate::properties::{DRAINED, LEASED, ONE, REST};
+use crate::properties::{ALWAYS_THERE, DRAINED, LEASED, ONE, REST, STOPPED};
 use crate::scenario::Scenario;
-use crate::scenarios::{move_and_drain, one_way_cut, two_nodes};
+use crate::scenarios::{
+    ON_N1, back_and_forth, calm, failing_copy, hot, hot_and_back, hot_between_others, move_and_drain, move_to,
+    one_way_cut, second_source, start, stop, there_and_back, two_nodes, two_pins,
+};
 use crate::walks::{leases, walk};
 
 fn without(rule: Rule, scenario: Scenario) -> Scenario {
     Scenario { hub: Hub { without: Some(rule), ..scenario.hub }, ..scenario }
 }
 
-/// The number of steps of the shortest way to a violation.
+/// The number of steps to a violation that a breadth-first search finds.
 fn steps_to(property: &'static str, scenario: Scenario) -> Option<usize> {
     let found = HasDiscoveries::AnyOf(BTreeSet::from([property]));
     let checker = scenario.checker().threads(1).finish_when(found).spawn_bfs().join();
-    let actions = checker.discovery(property)?.into_actions();
+    // The checker reports the last violation in a batch of states, whose path may lead through an earlier one.
+    let holds = checker.model().property(property).condition;
+    let steps = checker.discovery(property)?.into_vec().into_iter();
+    let steps = steps.take_while(|(cluster, _)| holds(checker.model(), cluster));
+    let actions: Vec<_> = steps.filter_map(|(_, action)| action).collect();
     println!("{property}: violated after {} steps: {actions:?}", actions.len());
     Some(actions.len())
 }
 
+/// Without each of these rules, its scenario violates the property within a few steps.
+fn assert_needed(property: &'static str, cases: &[(Rule, Scenario)]) {
+    let steps = cases.iter().map(|(rule, scenario)| (rule, steps_to(property, without(*rule, scenario.clone()))));
+    let unneeded: Vec<_> = steps.filter(|(_, steps)| steps.is_none_or(|steps| steps > 21)).collect();
+    assert_eq!(unneeded, []);
+}
+
 #[test]
 fn there_are_two_instances_without_any_one_rule() {
-    let rules = [
-        Rule::Epochs,
-        Rule::Barrier,
-        Rule::PendingGrants,
-        Rule::Continuity,
-        Rule::Doubt,
-        Rule::GrantViews,
-        Rule::GrantNumbers,
-        Rule::LastingClaims,
+    let cases = [
+        (Rule::Epochs, there_and_back()),
+        (Rule::Barrier, there_and_back()),
+        (Rule::PendingGrants, there_and_back()),
+        (Rule::Continuity, there_and_back()),
+        (Rule::Doubt, there_and_back()),
+        (Rule::GrantViews, there_and_back()),
+        (Rule::LastingClaims, there_and_back()),
+        (Rule::AwaitWithdrawals, back_and_forth()),
+        (Rule::WithdrawalNumbers, back_and_forth()),
+        (Rule::LastingCommits, hot_between_others()),
     ];
-    for rule in rules {
-        let steps = steps_to(ONE, without(rule, two_nodes()));
-        assert!(steps.is_some_and(|steps| steps <= 21), "{rule:?}: {steps:?}");
-    }
+    assert_needed(ONE, &cases);
 }
 
 #[test]
-fn a_node_that_has_been_drained_is_given_a_child_if_it_obeys_what_was_granted_before() {
-    let steps = steps_to(DRAINED, without(Rule::DrainsRefuse, move_and_drain()));
-    assert!(steps.is_some_and(|steps| steps <= 20), "{steps:?}");
+fn two_copies_are_active_if_a_grant_outlasts_the_claim_that_it_names() {
+    assert_needed(ONE, &[(Rule::NamedClaims, failing_copy()), (Rule::Sequences, failing_copy())]);
 }
 
 #[test]
-fn a_child_never_starts_if_a_home_has_others_start_it_in_an_incomplete_view() {
-    let steps = steps_to(REST, without(Rule::OnItself, one_way_cut()));
-    assert!(steps.is_some_and(|steps| steps <= 21), "{steps:?}");
+fn a_node_that_has_been_drained_is_given_a_child_if_a_drain_ends_no_grants() {
+    assert_needed(DRAINED, &[(Rule::SteeringInView, move_and_drain())]);
+}
+
+#[test]
+fn a_stopped_child_starts_if_a_member_does_not_check_the_start() {
+    let scenario = Scenario { script: vec![start(0, ON_N1), stop(0)], ..calm() };
+    assert_needed(STOPPED, &[(Rule::KnownStart, scenario)]);
+}
+
+#[test]
+fn a_hot_move_that_is_taken_back_ends_both_copies_if_the_home_prefers_the_target() {
+    assert_needed(ALWAYS_THERE, &[(Rule::KeepSuccessor, hot_and_back())]);
+}
+
+#[test]
+fn the_cluster_gets_stuck_without_any_one_rule() {
+    let cases = [
+        (Rule::OnItself, one_way_cut()),
+        (Rule::NewStreams, two_nodes()),
+        (Rule::HighestPin, two_pins()),
+        (Rule::UsedStandbys, second_source()),
+        (Rule::Succession, hot_between_others()),
+    ];
+    assert_needed(REST, &cases);
 }
 
 /// With leases there are too many states for the shortest way: random walks find one soon.
@@ -60,4 +95,13 @@ fn two_instances_serve_without_any_one_rule_of_leases() {
         let violated = walk(without(rule, leases()), 2_000_000).map(|(property, _)| property);
         assert_eq!(violated, Some(LEASED), "{rule:?}");
     }
+}
+
+/// Few random walks get as far as a commit. While no time passes, all orders can be tried.
+#[test]
+fn two_instances_serve_under_leases_if_a_source_does_not_wait_for_its_lost_heir() {
+    let (hub, left) = (Hub { leases: true, ..hot().hub }, Left { suspicions: 1, ..Left::default() });
+    let scenario = Scenario { hub, script: vec![move_to(2, 1)], left, ..hot() };
+    assert_eq!(steps_to(LEASED, scenario.clone()), None);
+    assert_needed(LEASED, &[(Rule::LostHeirs, scenario)]);
 }

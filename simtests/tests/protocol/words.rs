@@ -1,5 +1,7 @@
 //! The words of the protocol: what a node knows, and what nodes send each other.
 
+use crate::declared::Starts;
+
 /// How many nodes and children there are.
 pub(crate) const NODES: usize = 3;
 pub(crate) const CHILDREN: usize = 2;
@@ -71,9 +73,21 @@ impl FromIterator<usize> for Nodes {
 pub(crate) struct View {
     pub(crate) epoch: u8,
     pub(crate) members: [Member; NODES],
+    pub(crate) seats: [Seat; NODES],
+    /// As in [`Report`].
+    pub(crate) pauses: u8,
 }
 
 impl View {
+    /// Whether children can belong to a node.
+    pub(crate) fn owns(&self, node: usize) -> bool {
+        self.has(node) && !self.seats[node].draining
+    }
+
+    pub(crate) fn is_paused(&self) -> bool {
+        self.pauses % 2 == 1
+    }
+
     pub(crate) fn has(&self, node: usize) -> bool {
         self.members[node] != 0
     }
@@ -83,37 +97,13 @@ impl View {
     }
 }
 
-/// All starts of a child that a node has seen, and those of them that were removed: one bit each.
+/// What operators have asked of one member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Starts {
-    seen: u8,
-    removed: u8,
-}
-
-impl Starts {
-    pub(crate) fn declare(&mut self, start: u8) {
-        self.seen |= 1 << start;
-    }
-
-    /// Removes all that were seen, and no other: one that nobody here knows of may be meant to last.
-    pub(crate) fn remove(&mut self) {
-        self.removed |= self.seen;
-    }
-
-    pub(crate) fn merge(&mut self, others: Self) {
-        self.seen |= others.seen;
-        self.removed |= others.removed;
-    }
-
-    pub(crate) fn is_removed(self, start: u8) -> bool {
-        self.removed & (1 << start) != 0
-    }
-
-    /// The start that is carried out: of several that did not know of each other all nodes choose the lowest.
-    pub(crate) fn winner(self) -> Option<u8> {
-        let left = self.seen & !self.removed;
-        (left != 0).then(|| left.trailing_zeros() as u8)
-    }
+pub(crate) struct Seat {
+    /// Grows with each change.
+    version: u8,
+    pub(crate) cordoned: bool,
+    pub(crate) draining: bool,
 }
 
 /// How far an instance is.
@@ -124,42 +114,27 @@ pub(crate) enum Phase {
     /// It has failed, and starts again after a back-off, without asking anybody.
     Waiting,
     /// It is up and serves nobody: it is to succeed the instance on another node.
-    Standby { after: usize },
-    /// It has handed its state over to the one that stands by for it, and serves again only if its home says so.
-    Released { to: usize },
+    Standby,
     /// It is being ended. If it served, it may do so until then.
     Ending { serves: bool },
-}
-
-impl Phase {
-    /// Whether it serves, or will by itself.
-    pub(crate) fn has_right(self) -> bool {
-        matches!(self, Phase::Serving | Phase::Waiting)
-    }
-
-    pub(crate) fn may_serve(self) -> bool {
-        matches!(self, Phase::Serving | Phase::Ending { serves: true })
-    }
 }
 
 /// A member's row of a child: it has an instance, or is about to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Claim {
     pub(crate) start: u8,
+    /// Tells the instances of one member apart.
+    pub(crate) sequence: u8,
     pub(crate) phase: Phase,
     /// Of several copies, the one that leads.
     pub(crate) active: bool,
-    /// It was put there on purpose, and stays while its node takes part.
-    pub(crate) pinned: bool,
+    /// The fencing token. The model issues tokens only with handover.
+    pub(crate) token: u8,
 }
 
 impl Claim {
     pub(crate) fn is_ending(&self) -> bool {
         matches!(self.phase, Phase::Ending { .. })
-    }
-
-    pub(crate) fn end(&mut self) {
-        self.phase = Phase::Ending { serves: self.phase.may_serve() };
     }
 }
 
@@ -173,13 +148,9 @@ pub(crate) struct Report {
     /// How often it has lost its lease.
     pub(crate) term: u8,
     pub(crate) claims: [Option<Claim>; CHILDREN],
-    pub(crate) starts: [Starts; CHILDREN],
-    pub(crate) cordoned: bool,
-    pub(crate) draining: bool,
+    pub(crate) seat: Seat,
     /// How often rebalancing was paused or resumed. The highest number counts; it is odd in a pause.
     pub(crate) pauses: u8,
-    /// Of each home, the number of the last grant that this node has looked at in its view: the acknowledgement.
-    pub(crate) obeyed: [u8; NODES],
 }
 
 impl Report {
@@ -192,9 +163,14 @@ impl Report {
         self.pauses % 2 == 1
     }
 
+    /// What a grant names of a claim: all but the token.
+    pub(crate) fn stamp(&self, child: usize) -> Option<Claim> {
+        self.claims[child].map(|claim| Claim { token: 0, ..claim })
+    }
+
     /// Whether an operator has a say in where things are.
     pub(crate) fn is_steered(&self) -> bool {
-        self.cordoned || self.draining || self.is_paused()
+        self.seat.cordoned || self.seat.draining || self.is_paused()
     }
 
     /// Whether that would change anything.
@@ -205,11 +181,13 @@ impl Report {
     }
 
     pub(crate) fn steer(&mut self, steer: Steer) {
+        let before = self.seat;
         match steer {
-            Steer::Cordon(cordoned) => self.cordoned = cordoned,
-            Steer::Drain(draining) => self.draining = draining,
+            Steer::Cordon(cordoned) => self.seat.cordoned = cordoned,
+            Steer::Drain(draining) => self.seat.draining = draining,
             Steer::Pause(paused) => self.pauses += u8::from(paused != self.is_paused()),
         }
+        self.seat.version += u8::from(self.seat != before);
     }
 }
 
@@ -227,28 +205,32 @@ pub(crate) enum Steer {
 /// What a home wants of a member's instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Act {
-    /// Start one. Where it is to succeed another node's, it stands by.
-    Run {
-        start: u8,
-        pinned: bool,
-        after: Option<usize>,
+    /// Start one that serves.
+    Run,
+    /// The same, beside a misplaced one that ends afterwards.
+    Replace,
+    /// Start one that waits for the state of another.
+    StandBy,
+    /// Transfer the state to this standby, and commit.
+    HandOver {
+        to: usize,
+        sequence: u8,
     },
-    /// Serve from now on.
+    /// To a standby: its predecessor is gone.
     Serve,
     End,
-    /// Stay where it is.
-    Pin,
     Promote,
     Demote,
 }
 
-/// A home's numbered order to one member, valid in one view.
+/// A home's order to one member, valid in one view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Grant {
-    pub(crate) view: View,
-    pub(crate) number: u8,
     pub(crate) child: usize,
+    pub(crate) start: u8,
     pub(crate) to: usize,
+    /// The member's claim as the home saw it.
+    pub(crate) claim: Option<Claim>,
     pub(crate) act: Act,
 }
 
@@ -260,10 +242,30 @@ pub(crate) enum Body {
         acted: bool,
     },
     /// A stream begins, with everything there is.
-    Listing(Report),
+    Listing(Report, [Starts; CHILDREN]),
     /// It goes on.
     Update(Report),
-    Grant(Grant),
+    /// The sender has changed the declared set. Receivers do not forward that.
+    Declare {
+        child: usize,
+        change: Starts,
+    },
+    Grant {
+        view: View,
+        grant: Grant,
+        /// The highest token that the home has seen.
+        token: u8,
+    },
+    Withdraw {
+        view: View,
+        child: usize,
+        number: u8,
+    },
+    /// The acknowledgement of a withdrawal.
+    Withdrawn {
+        view: View,
+        number: u8,
+    },
 }
 
 /// A message, and the incarnation that has sent it.

@@ -1,0 +1,104 @@
+//! The real core is held against the model: each run of three `Hub`s looks like a run of the model.
+
+use std::collections::BTreeMap;
+
+use crate::cluster::Left;
+use crate::counts::large;
+use crate::hub::Hub;
+use crate::real::Real;
+use crate::scenario::Scenario;
+use crate::scenarios::{PLAIN, calm, hot, hot_and_back, move_to, start, steer, stop, two_copies, two_pins};
+use crate::trace::Seen::{self, Ended, Promoted, Serves, Starts, Stops};
+use crate::trace::Trace;
+use crate::words::Steer;
+
+/// The model allows all runs. These differ, and some show the event that the scenario is about.
+fn conforms(scenario: &Scenario, expected: (usize, Seen)) {
+    let beginning = Real::new(scenario);
+    let seeds = 0..if large() { 1000 } else { 40 };
+    let traces: BTreeMap<Trace, u64> = seeds.map(|seed| (beginning.clone().run(seed), seed)).collect();
+    println!("{} different traces", traces.len());
+    for (trace, seed) in &traces {
+        if let Err(count) = trace.check(scenario) {
+            panic!("seed {seed}: the model follows only the first {count} events of {trace:?}");
+        }
+    }
+    assert!(traces.len() > 1 && traces.keys().any(|trace| trace.events.contains(&expected)), "{traces:?}");
+}
+
+/// One move, while the home or the target may crash.
+fn move_and_crash(scenario: Scenario) -> Scenario {
+    let left = Left { crashes: 1, ..Left::default() };
+    Scenario { runs: Some(PLAIN), script: vec![move_to(0, 1)], left, crashable: vec![1, 2], ..scenario }
+}
+
+#[test]
+fn two_copies_start_and_stop() {
+    conforms(&Scenario { script: vec![start(1, PLAIN), stop(0)], ..two_copies() }, (2, Promoted));
+}
+
+#[test]
+fn two_moves_cross() {
+    conforms(&two_pins(), (1, Starts));
+}
+
+#[test]
+fn two_hot_moves_cross() {
+    conforms(&Scenario { hub: hot().hub, ..two_pins() }, (1, Serves));
+}
+
+#[test]
+fn a_hot_move_is_taken_back() {
+    conforms(&hot_and_back(), (1, Serves));
+}
+
+#[test]
+fn a_node_crashes_during_a_move() {
+    conforms(&move_and_crash(calm()), (1, Starts));
+}
+
+#[test]
+fn a_node_crashes_during_a_hot_move() {
+    conforms(&move_and_crash(hot()), (1, Serves));
+}
+
+#[test]
+fn a_node_crashes_while_one_of_two_copies_is_replaced() {
+    conforms(&move_and_crash(Scenario { hub: Hub { copies: 2, ..hot().hub }, ..hot() }), (1, Promoted));
+}
+
+/// The first restart has no back-off, so it takes a second failure for the other copy to be promoted.
+#[test]
+fn one_of_two_copies_fails() {
+    let left = Left { failures: 2, ..Left::default() };
+    conforms(&Scenario { script: vec![start(1, PLAIN)], left, ..two_copies() }, (0, Promoted));
+}
+
+#[test]
+fn a_live_node_is_taken_for_lost_during_a_move() {
+    let left = Left { suspicions: 1, ..Left::default() };
+    conforms(&Scenario { runs: Some(PLAIN), script: vec![move_to(2, 1)], left, ..calm() }, (1, Starts));
+}
+
+#[test]
+fn the_home_drains_or_is_cordoned_during_a_start() {
+    for act in [Steer::Drain(true), Steer::Cordon(true)] {
+        conforms(&Scenario { script: vec![start(1, PLAIN), steer(2, act)], ..calm() }, (0, Starts));
+    }
+}
+
+#[test]
+fn a_pause_crosses_a_move() {
+    let script = vec![move_to(2, 1), steer(0, Steer::Pause(true))];
+    conforms(&Scenario { runs: Some(PLAIN), script, ..calm() }, (1, Starts));
+}
+
+#[test]
+fn the_model_rejects_a_move_that_doubles_loses_or_ignores_the_child() {
+    let scenario = Scenario { runs: Some(PLAIN), script: vec![move_to(0, 1)], ..calm() };
+    let check = |events: &[(usize, Seen)]| Trace { events: events.to_vec(), owners: vec![1] }.check(&scenario);
+    assert_eq!(check(&[(2, Stops), (2, Ended), (1, Starts)]), Ok(()));
+    assert_eq!(check(&[(2, Stops), (1, Starts), (2, Ended)]), Err(1));
+    assert_eq!(check(&[(2, Stops), (2, Ended)]), Err(2));
+    assert_eq!(check(&[]), Err(0));
+}

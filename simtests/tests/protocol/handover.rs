@@ -1,0 +1,116 @@
+//! A hot move with handover: source and standby commit between themselves, and the home sees only their claims.
+//!
+//! The source freezes, transfers its state and commits in one step here. The commit arrives at any later time, outside the streams.
+//! The core's source also turns down a standby whose token is not above its own. The model's does not.
+
+use crate::hub::{Hub, Rule};
+use crate::node::{Effect, Node};
+use crate::words::{Boot, CHILDREN, Claim, Phase, Report};
+
+/// The instance at the other end of a handover.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Partner {
+    pub(crate) node: usize,
+    pub(crate) boot: Boot,
+    pub(crate) sequence: u8,
+}
+
+impl Node {
+    /// The source serves no more. Its claim still says that it does, so no home starts another copy.
+    pub(crate) fn commit(&mut self, child: usize, node: usize, sequence: u8, effects: &mut Vec<Effect>) {
+        let heir = Partner { node, boot: self.peers[node], sequence };
+        self.instances[child].heir = Some(heir);
+        effects.push(Effect::HandsOver { child, heir });
+    }
+
+    /// A standby takes one state in its life. If it is offered a second, it ends, and that source serves again.
+    pub(crate) fn take_state(&mut self, hub: &Hub, child: usize, heir: Partner, source: Partner) {
+        if self.partner(child, heir).is_some_and(|claim| claim.phase == Phase::Standby) {
+            match self.instances[child].source {
+                None => self.instances[child].source = Some(source),
+                Some(_) if hub.keeps(Rule::UsedStandbys) => self.end(child),
+                Some(_) => {}
+            }
+        }
+    }
+
+    fn partner(&self, child: usize, partner: Partner) -> Option<Claim> {
+        self.claim_of(child, partner.node, partner.sequence).filter(|_| self.peers[partner.node] == partner.boot)
+    }
+
+    /// The source whose commit this standby would accept now. It accepts none while it sees a third copy.
+    pub(crate) fn accepts_commit(&self, child: usize) -> Option<Partner> {
+        let source = self.instances[child].source?;
+        let is_source = |node: usize| node == source.node && self.partner(child, source).is_some();
+        self.claims(child).all(|(node, claim)| claim.phase == Phase::Standby || is_source(node)).then_some(source)
+    }
+
+    /// A standby serves if it has the state. Without, it was started too early to know what its predecessor did, and ends.
+    pub(crate) fn succeed(&mut self, child: usize, effects: &mut Vec<Effect>) {
+        match (self.instances[child].source.take(), &mut self.own_mut().claims[child]) {
+            (Some(_), Some(claim)) => {
+                claim.phase = Phase::Serving;
+                if self.instances[child].standby_epoch.take() != Some(self.view.epoch) {
+                    self.renew_token(child);
+                }
+                self.succeeded_by(child, self.at);
+                effects.push(Effect::Serves { child });
+            }
+            _ => self.end(child),
+        }
+    }
+
+    /// Gives this node's claim a token above all that it has seen.
+    pub(crate) fn renew_token(&mut self, child: usize) {
+        self.token += 1;
+        self.succeeded[child].remove(self.at);
+        if let Some(claim) = &mut self.reports[self.at].claims[child] {
+            claim.token = self.token;
+        }
+    }
+
+    /// A standby has begun to serve, in place of the copies with earlier tokens. Each node notes that for itself.
+    fn succeeded_by(&mut self, child: usize, heir: usize) {
+        let Some(heir) = self.reports[heir].claims[child] else { return };
+        let earlier = self.claims(child).filter(|(_, claim)| claim.phase == Phase::Serving && claim.token < heir.token);
+        self.succeeded[child] = earlier.map(|(node, _)| node).collect();
+    }
+
+    /// Looks at the claims that a member has changed. A new claim does not count as succeeded.
+    pub(crate) fn note_successors(&mut self, from: usize, before: &Report) {
+        for child in 0..CHILDREN {
+            let (old, new) = (before.claims[child], self.reports[from].claims[child]);
+            if old != new {
+                self.succeeded[child].remove(from);
+            }
+            if let Some((old, new)) = old.zip(new)
+                && old.sequence == new.sequence
+                && (old.phase, new.phase) == (Phase::Standby, Phase::Serving)
+            {
+                self.succeeded_by(child, from);
+            }
+        }
+    }
+
+    /// A commit outlasts its grant. The source ends when it sees its heir serve, and serves again when the heir is gone.
+    pub(crate) fn follow_heir(&mut self, hub: &Hub, child: usize, effects: &mut Vec<Effect>) {
+        let (Some(heir), Some(mine)) = (self.instances[child].heir, self.own().claims[child]) else { return };
+        let succeeds = |(_, claim): (usize, Claim)| {
+            claim.phase == Phase::Serving && claim.start == mine.start && claim.token > mine.token
+        };
+        let resumes = match self.partner(child, heir).map(|claim| claim.phase) {
+            Some(Phase::Serving) => return self.end(child),
+            Some(_) => !hub.keeps(Rule::LastingCommits) && self.received[child].is_none(),
+            // With leases a lost heir may serve until the view is complete.
+            None if self.peers[heir.node] != heir.boot => self.complete || !hub.leases || !hub.keeps(Rule::LostHeirs),
+            None if !self.is_mine(hub, &self.reports[heir.node].mark) => false,
+            None if self.claims(child).any(succeeds) => return self.end(child),
+            None => true,
+        };
+        if resumes {
+            self.instances[child].heir = None;
+            self.renew_token(child);
+            effects.push(Effect::ServesAgain { child });
+        }
+    }
+}

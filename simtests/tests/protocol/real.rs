@@ -1,0 +1,258 @@
+//! Real `Hub`s run a scenario of the model in a seeded order of messages, requests and faults.
+//!
+//! Instances come up and answer at once, as in the model. They take any time to end. Timers fire when nothing else is left.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use process_hub_core::config::{Factor, HubConfig, Migration, Model, Redundancy, Signal};
+use process_hub_core::hashing::{Ring, stable_hash};
+use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, RequestId};
+use process_hub_core::request::{Request, StartOptions, StopOptions};
+use process_hub_core::spec::{ChildSpec, Role};
+use process_hub_core::steering::Steer as Steering;
+use process_hub_core::{ChildEvent, Effect, Effects, ExitReason, Hub, HubInput, Message, Time};
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::{Rng, SeedableRng};
+
+use crate::cluster::{Left, pairs};
+use crate::scenario::{Action, Ask, Scenario};
+use crate::trace::{Seen, Trace};
+use crate::words::{NODES, Phase, Steer};
+
+/// A run is over after this long without an event. No back-off here is longer.
+const QUIET: Duration = Duration::from_secs(2);
+
+fn member(at: usize) -> Member {
+    Member { node: NodeId::new(format!("n{}", at + 1)).unwrap(), boot: Boot(1) }
+}
+
+fn index(node: &NodeId) -> usize {
+    (0..NODES).find(|at| member(*at).node == *node).unwrap()
+}
+
+fn config(scenario: &Scenario) -> HubConfig {
+    let mut config = HubConfig::new(HubId::new("hub").unwrap());
+    if scenario.hub.hot {
+        config.migration = Migration::hot_swap();
+    }
+    if let Migration::HotSwap { handover, .. } = &mut config.migration {
+        *handover = scenario.hub.hands_over();
+    }
+    if scenario.hub.copies > 1 {
+        let factor = Factor::Copies(scenario.hub.copies as u32);
+        config.redundancy = Redundancy::Replication { factor, model: Model::ActivePassive, signal: Signal::None };
+    }
+    config
+}
+
+/// A child whose ring is that of the model's first child.
+fn child(scenario: &Scenario) -> ChildId {
+    let ring =
+        Ring::new((0..NODES).map(|at| (member(at).node, process_hub_core::message::Attributes::default().weight)));
+    let fits = |id: &String| ring.owners(stable_hash(id.as_bytes()), NODES).map(index).eq(scenario.hub.rings[0]);
+    ChildId::new((0..1000).map(|number| format!("c{number}")).find(fits).unwrap()).unwrap()
+}
+
+#[derive(Clone)]
+pub(crate) struct Real<'a> {
+    scenario: &'a Scenario,
+    child: ChildId,
+    now: Time,
+    /// `None` after a crash.
+    hubs: [Option<Hub>; NODES],
+    /// By sender and receiver: messages, and what membership reports about the sender.
+    wires: [[VecDeque<HubInput>; NODES]; NODES],
+    /// Sequence and phase of each node's instance.
+    instances: [Option<(u64, Phase)>; NODES],
+    /// The requests of the script that are still to come.
+    open: Vec<usize>,
+    left: Left,
+    seen: Vec<(usize, Seen)>,
+}
+
+impl<'a> Real<'a> {
+    /// Three hubs at the beginning of a scenario.
+    pub(crate) fn new(scenario: &'a Scenario) -> Self {
+        let now = Time::from_millis(1);
+        let mut real = Self {
+            scenario,
+            child: child(scenario),
+            now,
+            hubs: std::array::from_fn(|at| Some(Hub::new(config(scenario), member(at), at == 0, now).unwrap())),
+            wires: Default::default(),
+            instances: [None; NODES],
+            open: vec![],
+            left: Left::default(),
+            seen: vec![],
+        };
+        (0..NODES).for_each(|at| real.input(at, HubInput::Tick));
+        pairs().for_each(|(at, other)| real.input(at, HubInput::MemberUp(member(other))));
+        real.run(0);
+        if let Some(start) = scenario.runs {
+            real.ask(0, u64::MAX, Ask::Start { at: 0, child: 0, start });
+            assert_eq!(real.run(0).owners, scenario.first_owners());
+        }
+        Self { open: (0..scenario.script.len()).collect(), left: scenario.left, ..real }
+    }
+
+    /// Runs until the cluster is at rest.
+    pub(crate) fn run(&mut self, seed: u64) -> Trace {
+        let mut random = ChaCha8Rng::seed_from_u64(seed);
+        // Some links are far slower than others, so that whole exchanges overtake one message.
+        let speeds = [[(); NODES]; NODES].map(|links| links.map(|()| [1, 8, 32][random.next_u32() as usize % 3]));
+        let weight = |action: Action| if let Action::Deliver(from, to) = action { speeds[from][to] } else { 2 };
+        let mut last_event = self.now;
+        for _ in 0..10_000 {
+            let count = self.seen.len();
+            let actions = self.actions().into_iter();
+            let actions: Vec<Action> = actions.flat_map(|action| std::iter::repeat_n(action, weight(action))).collect();
+            if !actions.is_empty() {
+                self.apply(actions[random.next_u32() as usize % actions.len()]);
+            } else if !self.fire_timer(last_event + QUIET) {
+                let hub = self.hubs.iter().flatten().next().unwrap();
+                let owners = hub.owners(&self.child).into_iter().filter(|_| self.is_declared(hub)).map(index).collect();
+                return Trace { events: std::mem::take(&mut self.seen), owners };
+            }
+            // The core paces its batches by less than this.
+            while self.fire_timer(self.now + Duration::from_millis(1)) {}
+            if self.seen.len() > count {
+                last_event = self.now;
+            }
+        }
+        panic!("seed {seed}: the hubs do not come to rest: {:?}", self.seen);
+    }
+
+    /// Fires the next timer, if one is due by then.
+    fn fire_timer(&mut self, until: Time) -> bool {
+        let timers = (0..NODES).filter_map(|at| Some((self.hubs[at].as_ref()?.next_timeout()?, at)));
+        let Some((due, at)) = timers.min().filter(|(due, _)| *due <= until) else { return false };
+        self.now = self.now.max(due);
+        self.input(at, HubInput::Tick);
+        true
+    }
+
+    /// A hub also explains a child of which it has only a claim. That one has no owners.
+    fn is_declared(&self, hub: &Hub) -> bool {
+        hub.explain(&self.child).is_ok_and(|explanation| !explanation.owners.is_empty())
+    }
+
+    fn actions(&self) -> Vec<Action> {
+        let busy = pairs().filter(|(from, to)| !self.wires[*from][*to].is_empty());
+        let mut actions: Vec<Action> = busy.map(|(from, to)| Action::Deliver(from, to)).collect();
+        for (at, hub) in self.hubs.iter().enumerate() {
+            let Some(hub) = hub else { continue };
+            match self.instances[at] {
+                Some((_, Phase::Ending { .. })) => actions.push(Action::Ended(at, 0)),
+                Some((_, Phase::Serving)) if self.left.failures > 0 => actions.push(Action::Fail(at, 0)),
+                _ => {}
+            }
+            if self.left.crashes > 0 && self.scenario.crashable.contains(&at) {
+                actions.push(Action::Crash(at));
+            }
+            let suspects = (0..NODES).filter(|other| *other != at && self.left.suspicions > 0);
+            actions.extend(suspects.map(|other| Action::Suspect(at, other)));
+            let can_ask = |which: &&usize| match self.scenario.script[**which] {
+                Ask::Start { at: node, .. } | Ask::Steer { at: node, .. } => node == at,
+                Ask::Stop { at: node, .. } => node == at && self.is_declared(hub),
+                Ask::Move { at: node, to, .. } => node == at && hub.owner(&self.child).map(index) != Some(to),
+            };
+            actions.extend(self.open.iter().filter(can_ask).map(|which| Action::Ask(*which, at)));
+        }
+        actions
+    }
+
+    fn apply(&mut self, action: Action) {
+        self.seen.extend(Seen::cause(self.scenario, action));
+        match action {
+            Action::Deliver(from, to) => {
+                let input = self.wires[from][to].pop_front().unwrap();
+                self.input(to, input);
+            }
+            Action::Ask(which, at) => {
+                self.open.retain(|open| *open != which);
+                self.ask(at, which as u64, self.scenario.script[which]);
+            }
+            Action::Ended(at, _) => self.exit(at, ExitReason::Shutdown),
+            Action::Fail(at, _) => {
+                self.left.failures -= 1;
+                self.exit(at, ExitReason::Killed);
+            }
+            Action::Crash(at) => {
+                self.left.crashes -= 1;
+                self.hubs[at] = None;
+                self.wires[at].iter_mut().for_each(|wire| wire.push_back(HubInput::MemberDown(member(at))));
+            }
+            Action::Suspect(at, of) => {
+                self.left.suspicions -= 1;
+                self.wires[of][at] = [HubInput::MemberUp(member(of))].into();
+                self.input(at, HubInput::MemberDown(member(of)));
+            }
+            _ => unreachable!("{action:?} is never offered"),
+        }
+    }
+
+    fn exit(&mut self, at: usize, reason: ExitReason) {
+        let (sequence, _) = self.instances[at].take().unwrap();
+        self.input(at, HubInput::Child { sequence, event: ChildEvent::Exited { reason } });
+    }
+
+    fn ask(&mut self, at: usize, number: u64, ask: Ask) {
+        let (hub, id, timeout) = (config(self.scenario).id, self.child.clone(), Duration::from_secs(60));
+        let request = match ask {
+            Ask::Start { .. } => {
+                let children = vec![ChildSpec::new(id, Kind::new("kind").unwrap(), Vec::new())];
+                Request::Start { hub, children, options: StartOptions::default() }
+            }
+            Ask::Stop { .. } => Request::Stop { hub, ids: vec![id], options: StopOptions::default() },
+            Ask::Move { to, .. } => Request::Steer { hub, act: Steering::Migrate { id, to: member(to).node, timeout } },
+            Ask::Steer { steer, .. } => {
+                let act = match steer {
+                    Steer::Cordon(true) => Steering::Cordon,
+                    Steer::Cordon(false) => Steering::Uncordon,
+                    Steer::Drain(true) => Steering::Drain { deadline: timeout },
+                    Steer::Drain(false) => Steering::Undrain,
+                    Steer::Pause(true) => Steering::Pause,
+                    Steer::Pause(false) => Steering::Resume,
+                };
+                Request::Steer { hub, act }
+            }
+        };
+        self.input(at, HubInput::Request { id: RequestId(number), request });
+    }
+
+    fn input(&mut self, at: usize, input: HubInput) {
+        let Some(hub) = &mut self.hubs[at] else { return };
+        let mut effects = Effects::new();
+        hub.handle(self.now, input, &mut effects);
+        let answers: Vec<_> = effects.into_iter().filter_map(|effect| self.carry_out(at, effect)).collect();
+        answers.into_iter().for_each(|(sequence, event)| self.input(at, HubInput::Child { sequence, event }));
+    }
+
+    /// Returns the answer of the instance, if the effect has one.
+    fn carry_out(&mut self, at: usize, effect: Effect) -> Option<(u64, ChildEvent)> {
+        match effect {
+            Effect::Send { to, message: Message::Hub { body, .. }, .. } => {
+                self.wires[at][index(&to.node)].push_back(HubInput::Message { from: member(at), body });
+            }
+            Effect::Start { pid, standby, .. } => {
+                self.enter(at, pid.sequence, if standby { Phase::Standby } else { Phase::Serving });
+                return Some((pid.sequence, ChildEvent::Started));
+            }
+            Effect::Serve { sequence, .. } => self.enter(at, sequence, Phase::Serving),
+            Effect::Stop { sequence, .. } => self.enter(at, sequence, Phase::Ending { serves: false }),
+            Effect::SetRole { role, .. } => self.seen.push((at, Seen::role(role == Role::Active))),
+            Effect::TakeState { sequence, attempt, .. } => {
+                return Some((sequence, ChildEvent::State { attempt, state: Ok("state".into()), queued: vec![] }));
+            }
+            Effect::GiveState { sequence, .. } => return Some((sequence, ChildEvent::StateTaken { result: Ok(()) })),
+            _ => {}
+        }
+        None
+    }
+
+    fn enter(&mut self, at: usize, sequence: u64, phase: Phase) {
+        let before = self.instances[at].replace((sequence, phase)).filter(|(last, _)| *last == sequence);
+        self.seen.extend(Seen::phase(before.map(|(_, phase)| phase), phase).map(|seen| (at, seen)));
+    }
+}

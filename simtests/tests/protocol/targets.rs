@@ -1,0 +1,87 @@
+//! Where the copies of a child belong: by its pin and the ring, with exceptions for cordons, drains and pauses.
+
+use std::cmp::Reverse;
+
+use crate::decide::rank;
+use crate::declared::Starts;
+use crate::hub::Hub;
+use crate::words::{Claim, Phase, View};
+
+/// What decides where the winning start of a child belongs, beside its claims.
+pub(crate) struct Wanted {
+    pub(crate) start: u8,
+    /// By pin and ring, the first owner first.
+    pub(crate) owners: Vec<usize>,
+    pinned: Vec<usize>,
+    ring: Vec<usize>,
+    copies: usize,
+    view: View,
+}
+
+/// The first `most` different nodes.
+fn distinct(nodes: impl Iterator<Item = usize>, most: usize) -> Vec<usize> {
+    let mut first = Vec::new();
+    for node in nodes {
+        if first.len() < most && !first.contains(&node) {
+            first.push(node);
+        }
+    }
+    first
+}
+
+impl Wanted {
+    /// `None` if the child is not declared.
+    pub(crate) fn new(hub: &Hub, child: usize, starts: &Starts, view: View) -> Option<Self> {
+        let start = starts.winner()?;
+        let pin = starts.pin(start);
+        let named = hub.mapping[usize::from(start)].filter(|_| pin.version == 0);
+        let pinned: Vec<usize> = pin.nodes().chain(named).collect();
+        let ring: Vec<usize> = hub.ring(child, &view).collect();
+        let owners = distinct(pinned.iter().chain(&ring).copied().filter(|node| view.owns(*node)), hub.copies);
+        Some(Self { start, owners, pinned, ring, copies: hub.copies, view })
+    }
+
+    /// The owners that may have a copy. A cordoned one must have it already, or be named by the pin.
+    fn open_owners(&self, claims: &[(usize, Claim)]) -> Vec<usize> {
+        let has = |node: usize| claims.iter().any(|(at, claim)| *at == node && claim.start == self.start);
+        let is_open = |node: &usize| !self.view.seats[*node].cordoned || has(*node) || self.pinned.contains(node);
+        self.owners.iter().copied().filter(is_open).collect()
+    }
+
+    /// The nodes that are to have a copy, best first. A copy stays where it is in a pause, and while no owner takes it.
+    pub(crate) fn targets(&self, claims: &[(usize, Claim)]) -> Vec<usize> {
+        let mut targets = self.open_owners(claims);
+        let (paused, untaken) = (self.view.is_paused(), targets.is_empty() || targets != self.owners);
+        let runs = |(_, claim): &&(usize, Claim)| {
+            claim.start == self.start && matches!(claim.phase, Phase::Serving | Phase::Waiting)
+        };
+        let mut running: Vec<_> = claims.iter().filter(runs).collect();
+        running.sort_by_key(|claim| Reverse(rank(claim)));
+        for (node, _) in &running {
+            if !targets.contains(node) && (untaken || paused && self.view.owns(*node)) {
+                targets.push(*node);
+            }
+        }
+        if paused && targets.len() > self.copies {
+            let claim = |node: usize| running.iter().find(|(at, _)| *at == node);
+            targets.sort_by_key(|node| Reverse(claim(*node).map(|(_, claim)| claim.phase == Phase::Serving)));
+        }
+        targets.truncate(self.copies);
+        targets
+    }
+
+    /// The pin that puts other nodes in place of cordoned owners: those with a claim, then the next on the ring.
+    pub(crate) fn past_cordons(&self, claims: &[(usize, Claim)]) -> Option<Vec<usize>> {
+        let open = self.open_owners(claims);
+        let takes = |node: &usize| !self.view.seats[*node].cordoned && !self.owners.contains(node);
+        let mut others: Vec<usize> = self.ring.iter().copied().filter(takes).collect();
+        others.sort_by_key(|node| claims.iter().all(|(at, _)| at != node));
+        others.truncate(self.owners.len() - open.len());
+        (!others.is_empty()).then(|| [open, others].concat())
+    }
+
+    /// The pin of an operator's move.
+    pub(crate) fn moved_to(&self, to: usize) -> Vec<usize> {
+        distinct([to].iter().chain(&self.owners).chain(&self.pinned).copied(), self.copies)
+    }
+}
