@@ -40,6 +40,8 @@ pub(crate) struct Peer {
     pub(crate) missed: bool,
     /// Its declared set was compared with ours at least once.
     pub(crate) compared: bool,
+    /// The same in any of its phases: later starts of its own come in its stream.
+    pub(crate) ever_compared: bool,
     /// A comparison has found that it has the same declared as this node.
     pub(crate) was_in_sync: bool,
     /// It took part before it knew that this node does: it may have acted in views without it.
@@ -73,6 +75,7 @@ impl Peer {
             refused: false,
             missed: false,
             compared: false,
+            ever_compared: false,
             was_in_sync: false,
             has_acted: false,
             busy_at: Time(0),

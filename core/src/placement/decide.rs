@@ -33,6 +33,7 @@ pub(super) struct Claim<'a> {
 
 /// A home's order to one member.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(not(any(test, feature = "buggify")), expect(unreachable_pub, reason = "only simulations see it"))]
 pub struct Grant {
     /// The member that is to obey.
     pub to: NodeId,

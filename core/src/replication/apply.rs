@@ -255,6 +255,8 @@ impl Hub {
             row = newer.clone();
             row.host = host;
         }
+        // A listing repeats the row of a frozen copy. One that resumes has a new token.
+        row.succeeded = replaced.as_ref().is_some_and(|before| before.succeeded && !row.is_newer_than(before));
         let before = self.registry.put_row(&key, row.clone()).or(replaced);
         self.placement.grants.claimed(&key, from, row.stamp());
         step.look_at(&key);

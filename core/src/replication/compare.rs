@@ -168,7 +168,7 @@ impl Hub {
             }
             self.compact();
             if let Some(peer) = self.peers.get_mut(&from.node) {
-                peer.compared = true;
+                (peer.compared, peer.ever_compared) = (true, true);
             }
             return self.join(step);
         }

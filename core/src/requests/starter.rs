@@ -15,7 +15,7 @@ impl Hub {
     pub fn starter(&self, id: &ChildId) -> Option<Member> {
         let key = Key::new(id);
         let has_copy = self.registry.record(&key).is_some_and(|record| record.theirs(&self.registry).next().is_some());
-        let compared = self.replication.pulls.deadline().is_none() || self.partners().all(|peer| peer.compared);
+        let compared = self.replication.pulls.deadline().is_none() || self.partners().all(|peer| peer.ever_compared);
         if has_copy || !compared || self.phase == Phase::Joining || !self.view.is_complete() {
             return None;
         }
