@@ -20,6 +20,7 @@ mod finding;
 mod metrics;
 mod names;
 mod numbers;
+mod old_files;
 mod partitions;
 mod probes;
 mod quorums;

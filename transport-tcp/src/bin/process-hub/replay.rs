@@ -4,7 +4,7 @@ use std::fs::OpenOptions;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use process_hub::record::{Head, RecordError, Replay, ReplayError, Replayed, Segment};
+use process_hub::record::{Head, Item, RecordError, Replay, ReplayError, Replayed, Segment};
 use process_hub_core::wire::record::Entry;
 use process_hub_core::{Effect, Effects, Input, Node, Time};
 use process_hub_viewer::{About, Recorder, What};
@@ -26,6 +26,8 @@ struct Done {
     end: u64,
     /// Steps on the page that were not done again.
     beyond: usize,
+    /// Steps after the one that diverged. They are read and shown all the same: another release may have written them.
+    after_divergence: u64,
 }
 
 pub(crate) fn run(args: &ReplayArgs) -> Outcome {
@@ -119,16 +121,29 @@ fn replay(files: &[PathBuf], args: &ReplayArgs) -> Outcome<Done> {
                 let replay = Replay::begin(&head).map_err(|error| wrong(&error))?;
                 let recorder = (args.html.is_some() || args.history.is_some()).then(|| watched(&head, files));
                 let progress = Replayed::default();
-                let done = Done { head, progress, cut: None, diverged: None, recorder, start: None, end: 0, beyond: 0 };
+                let done = Done {
+                    head,
+                    progress,
+                    cut: None,
+                    diverged: None,
+                    recorder,
+                    start: None,
+                    end: 0,
+                    beyond: 0,
+                    after_divergence: 0,
+                };
                 let (replay, done) = under_way.insert((replay, done));
                 (replay, done)
             }
         };
         take_all(path, segment, replay, done);
         done.progress = replay.progress();
+        // The replay has counted them as gaps.
+        done.progress.missing = done.progress.missing.saturating_sub(done.after_divergence);
+        done.progress.beyond += done.after_divergence;
         // Where writing to a file has failed the record goes on in the next one, behind a gap.
         let is_torn = matches!(done.cut, Some((_, RecordError::Torn { .. })));
-        if done.diverged.is_some() || done.cut.is_some() && !is_torn {
+        if done.cut.is_some() && !is_torn {
             break;
         }
     }
@@ -136,7 +151,7 @@ fn replay(files: &[PathBuf], args: &ReplayArgs) -> Outcome<Done> {
     Ok(done)
 }
 
-/// Everything of one file, up to the first thing that is wrong.
+/// Everything of one file, up to the first block that cannot be read.
 fn take_all(path: &Path, segment: Segment<'_>, replay: &mut Replay, done: &mut Done) {
     for item in segment {
         let item = match item {
@@ -147,12 +162,12 @@ fn take_all(path: &Path, segment: Segment<'_>, replay: &mut Replay, done: &mut D
             }
         };
         let exact = replay.is_exact();
-        let taken = replay.take(item, &mut |_, entry, outcome| {
+        let mut watch = |_, entry: Entry, outcome: Option<(&Effects, &Node)>| {
             let start = *done.start.get_or_insert(entry.now);
             let t = entry.now.0.saturating_sub(start.0);
             let Some(recorder) = &mut done.recorder else { return };
             if exact && outcome.is_none() {
-                recorder.phase(t, "steps are missing: what follows was not done again");
+                recorder.phase(t, "steps are missing or differ: the rest was not replayed");
                 recorder.happens(t, 0, What::Crash, "what it had come to is not known from here on", None);
                 recorder.happens(t, 0, What::Boot, "goes on, and is handed what follows", None);
             }
@@ -162,10 +177,17 @@ fn take_all(path: &Path, segment: Segment<'_>, replay: &mut Replay, done: &mut D
                 done.end = t;
                 record(recorder, t, &entry, outcome);
             }
-        });
-        if let Err(error) = taken {
+        };
+        let item = match item {
+            Item::Step(number, entry) if done.diverged.is_some() => {
+                watch(number, entry, None);
+                done.after_divergence += 1;
+                Item::Gap { first: number, count: 1 }
+            }
+            item => item,
+        };
+        if let Err(error) = replay.take(item, &mut watch) {
             done.diverged = Some(error);
-            return;
         }
     }
 }
@@ -224,6 +246,8 @@ fn show(done: &Done, args: &ReplayArgs) {
     line(format_args!("{steps} steps over {:.3} s were done again, {verdict}", span.as_secs_f64()));
     if missing > 0 {
         line(format_args!("{missing} steps are missing; {beyond} after them can be seen, not done again"));
+    } else if beyond > 0 {
+        line(format_args!("{beyond} later steps were read, but not replayed"));
     }
     if let Some((path, error)) = cut {
         line(format_args!("{}: {error}", path.display()));

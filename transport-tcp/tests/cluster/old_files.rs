@@ -1,0 +1,115 @@
+//! Data directories and flight records that earlier builds wrote, by `fixtures/write.sh`.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use process_hub::record::{Item, Segment};
+use process_hub::saved::{SavedFile, SavedWriter};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::support::cluster::{CHILDREN, add, agreed, meet};
+use crate::support::process::{Node, run};
+use crate::support::{until, when};
+
+const CASES: [&str; 3] = ["plain", "guided", "moved"];
+
+fn entries(dir: &Path) -> Vec<PathBuf> {
+    let mut paths: Vec<_> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
+    paths.sort();
+    paths
+}
+
+/// The case's directory in each format, oldest first.
+fn fixtures(case: &str) -> Vec<PathBuf> {
+    let formats = entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures"));
+    let found: Vec<_> = formats.iter().filter(|path| path.is_dir()).map(|format| format.join(case)).collect();
+    assert!(!found.is_empty());
+    found
+}
+
+/// n1 on a copy of the fixture's data directory, and n2 without one.
+fn restore(fixture: &Path, flags: &[&str]) -> (TempDir, Node, Node) {
+    let dir = tempfile::tempdir().unwrap();
+    for file in entries(&fixture.join("data")) {
+        fs::copy(&file, dir.path().join(file.file_name().unwrap())).unwrap();
+    }
+    let own = ["--data-dir", dir.path().to_str().unwrap(), "--label", "ssd", "--set", "recovery_grace=0s"];
+    let n1 = Node::start("n1", &[&own, flags].concat());
+    let n2 = Node::start("n2", &[&["--join", &n1.listen], flags].concat());
+    meet(&[&n1, &n2]);
+    (dir, n1, n2)
+}
+
+#[test]
+fn children_come_back_with_all_of_their_specs() {
+    for fixture in fixtures("plain") {
+        let (_dir, n1, n2) = restore(&fixture, &[]);
+        agreed(&[&n1, &n2], 2);
+        let (_, rows) = n2.get("/v1/hubs/demo/registry");
+        let spec = json!({"id": "count", "kind": "counter", "args": -300, "restart": "transient", "requires": ["ssd"]});
+        assert_eq!((&rows["count"]["spec"], &rows["count"]["metadata"]), (&spec, &json!({"tag": "blue"})));
+        assert_eq!(rows["echo/é"]["metadata"], json!({"sizes": [1, 2]}));
+        assert_eq!(add(&n2, "count", 0), -300);
+    }
+}
+
+#[test]
+fn guided_children_come_back_on_their_nodes() {
+    for fixture in fixtures("guided") {
+        let (_dir, n1, n2) = restore(&fixture, &["--distribution", "guided"]);
+        let places = agreed(&[&n1, &n2], 3);
+        for (id, node, value) in [("a", "n1", 1), ("b", "n2", 2), ("moved", "n2", 3)] {
+            assert_eq!((places[id].0.as_str(), add(&n1, id, 0)), (node, value), "{id}");
+        }
+    }
+}
+
+#[test]
+fn a_child_that_an_operator_moved_comes_back_where_it_was_moved() {
+    for fixture in fixtures("moved") {
+        let (_dir, n1, n2) = restore(&fixture, &[]);
+        assert_eq!(agreed(&[&n1, &n2], 1)["c1"].0, "n1");
+        until("n2 knows that c1 is not its own, as it would be by its hash", || {
+            let (_, why) = n2.get(&format!("{CHILDREN}/c1/explain"));
+            when(why["rule"]["by"] == "assigned" && why["owners"] == json!(["n1"]), why)
+        });
+        assert_eq!(add(&n2, "c1", 0), 7);
+    }
+}
+
+/// So an upgrade can be taken back, and the layout cannot change without a new fixture.
+#[test]
+fn data_files_are_written_as_in_the_newest_fixture() {
+    for file in CASES.into_iter().flat_map(|case| entries(&fixtures(case).pop().unwrap().join("data"))) {
+        let bytes = fs::read(&file).unwrap();
+        let saved = SavedFile::read(&bytes).unwrap();
+        let mut writer = SavedWriter::begin(Vec::new(), &saved.cluster).unwrap();
+        saved.parts.iter().for_each(|part| writer.part(part).unwrap());
+        assert_eq!(writer.into_inner(), bytes, "{}", file.display());
+    }
+}
+
+/// Another build may decide otherwise, so the replay may diverge. It still reads every step.
+#[test]
+fn flight_records_are_read_to_their_last_step() {
+    for fixture in CASES.into_iter().flat_map(fixtures) {
+        let then: Value = serde_json::from_slice(&fs::read(fixture.join("replay.json")).unwrap()).unwrap();
+        let (record, mut steps) = (fixture.join("record"), 0);
+        for file in entries(&record) {
+            for item in Segment::open(&fs::read(&file).unwrap()).unwrap() {
+                assert!(matches!(item, Ok(Item::Step(number, _)) if number == steps), "{}: {item:?}", file.display());
+                steps += 1;
+            }
+        }
+        assert_eq!(then["replayed"], steps);
+
+        let page = tempfile::NamedTempFile::new().unwrap();
+        let output = run(&["replay", record.to_str().unwrap(), "--json", "--html", page.path().to_str().unwrap()]);
+        let now: Value = serde_json::from_slice(&output.stdout).unwrap();
+        let count = |key: &str| now[key].as_u64().unwrap();
+        let read = count("replayed") + u64::from(now["equal"] == false) + count("not_replayed");
+        assert_eq!((read, count("missing")), (steps, 0), "{now}");
+        assert!(fs::read_to_string(&page).unwrap().contains("flight record of n1"));
+    }
+}
