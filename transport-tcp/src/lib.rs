@@ -2,6 +2,8 @@
 
 #![forbid(unsafe_code)]
 
+#[cfg(feature = "admin")]
+pub mod admin;
 mod data;
 pub mod kinds;
 mod load;
@@ -10,7 +12,7 @@ mod private;
 mod processors;
 mod record;
 mod runtime;
-#[cfg(feature = "tls")]
+#[cfg(any(feature = "admin", feature = "tls"))]
 mod text;
 #[cfg(feature = "tls")]
 mod tls;
@@ -53,5 +55,6 @@ mod guide {
         starting = "docs/starting.md",
         steering = "docs/steering.md",
         tutorial = "docs/tutorial.md",
+        upgrading = "docs/upgrading.md",
     );
 }

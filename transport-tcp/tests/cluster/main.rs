@@ -13,10 +13,14 @@ mod blackbox;
 mod children;
 mod cli;
 mod demo;
+mod embedded;
+mod events;
+mod export;
 mod failures;
 mod files;
 #[cfg(target_os = "linux")]
 mod finding;
+mod generated;
 mod metrics;
 mod names;
 mod numbers;

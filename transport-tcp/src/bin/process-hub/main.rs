@@ -2,7 +2,6 @@
 
 mod address;
 mod admin;
-mod api;
 mod args;
 mod authority;
 mod certificate;
@@ -10,11 +9,12 @@ mod client;
 mod demo;
 #[cfg(unix)]
 mod descriptors;
-mod exact;
 mod failure;
+mod generate;
 mod input;
 mod leaving;
 mod manifest;
+mod metrics;
 mod node;
 mod output;
 mod ready;
@@ -28,6 +28,7 @@ mod text;
 use std::process::ExitCode;
 
 use args::Command;
+use process_hub_tcp::admin::{api, exact};
 
 /// With a million children a node takes a quarter less memory by it than by the allocator of glibc, and is joined a quarter faster.
 #[global_allocator]
@@ -48,6 +49,10 @@ fn main() -> ExitCode {
         Command::Start(args) => client::start(&args),
         Command::Stop(args) => client::stop(&args),
         Command::Call(args) => client::call(&args),
+        Command::Events(args) => client::events(&args),
+        Command::Watch(args) => client::watch(&args),
+        Command::Export(args) => client::export(&args),
+        Command::Import(args) => client::import(&args),
         Command::Explain(args) => client::explain(&args),
         Command::Plan(args) => client::plan(&args),
         Command::Migrate(args) => client::migrate(&args),
@@ -64,6 +69,8 @@ fn main() -> ExitCode {
         Command::ResetClusterSize(args) => client::reset_cluster_size(&args),
         Command::Certificate(args) => certificate::run(&args),
         Command::Replay(args) => replay::run(&args),
+        Command::Completions(args) => generate::completions(&args),
+        Command::Man(args) => generate::man(&args),
     };
     match outcome.and_then(|()| if is_node { Ok(()) } else { output::written() }) {
         Ok(()) => ExitCode::SUCCESS,

@@ -74,7 +74,7 @@ async fn begin(args: &NodeArgs, children: Option<Manifest>) -> Outcome<Running> 
         first.get_or_insert(hub);
     }
     let addr = bound.as_ref().map(|bound| format!("http://{}", bound.addr));
-    let serving = bound.map(|bound| admin::serve(bound, node.clone()));
+    let serving = bound.map(|bound| admin::serve(bound, node.clone())).transpose()?;
     let member = node.member();
     let admin = addr.as_deref().unwrap_or("off");
     tracing::info!(node = %member.node, boot = %member.boot, listen = %node.listens_at(), admin, "the node runs");
@@ -91,7 +91,7 @@ async fn serve(args: &NodeArgs, running: Running, mut signals: Signals) -> Outco
     let outcome =
         leaving::until_left(&node, serving.as_ref().map(|serving| &*serving.probes), args, &mut signals).await;
     if let Some(serving) = serving {
-        serving.stop().await;
+        serving.server.stop().await;
     }
     outcome
 }

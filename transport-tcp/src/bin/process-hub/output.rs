@@ -10,16 +10,19 @@ static FAILED: OnceLock<io::Error> = OnceLock::new();
 
 /// Prints `text` and ends the line. A reader that has gone away (`| head`) is no error; any other is told by [`written`].
 pub(crate) fn line(text: impl std::fmt::Display) {
-    if let Err(error) = writeln!(io::stdout().lock(), "{text}")
-        && error.kind() != ErrorKind::BrokenPipe
-    {
+    if let Err(error) = writeln!(io::stdout().lock(), "{text}") {
         let _ = FAILED.set(error);
     }
 }
 
+/// Whether a line could not be printed, so that a command without an end of its own should stop.
+pub(crate) fn is_closed() -> bool {
+    FAILED.get().is_some()
+}
+
 /// Whether all lines so far could be written.
 pub(crate) fn written() -> Result<(), Failure> {
-    match FAILED.get() {
+    match FAILED.get().filter(|error| error.kind() != ErrorKind::BrokenPipe) {
         Some(error) => Err(Failure::failed(format!("the output cannot be written: {error}"))),
         None => Ok(()),
     }

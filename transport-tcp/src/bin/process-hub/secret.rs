@@ -3,11 +3,10 @@
 use std::fmt;
 use std::path::Path;
 
+use process_hub_tcp::admin::SHORTEST_SECRET as SHORTEST;
+
 use crate::failure::{Failure, Outcome};
 use crate::input;
-
-/// Shorter secrets can be guessed: 32 bytes are what `openssl rand -hex 16` prints.
-const SHORTEST: usize = 32;
 
 /// A secret, which no log shows.
 #[derive(Clone)]

@@ -200,7 +200,7 @@ impl Drop for Node {
     }
 }
 
-fn keep(stream: impl Read + Send + 'static, log: Arc<Mutex<Vec<String>>>) {
+pub(crate) fn keep(stream: impl Read + Send + 'static, log: Arc<Mutex<Vec<String>>>) {
     thread::spawn(move || {
         for line in BufReader::new(stream).lines().map_while(Result::ok) {
             log.lock().unwrap().push(line);

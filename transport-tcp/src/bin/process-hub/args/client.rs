@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
+use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
+use process_hub_core::hook::HookKind;
 
 /// What every client command takes.
 #[derive(Debug, Args)]
@@ -278,6 +280,43 @@ pub(crate) struct ForgetArgs {
 pub(crate) struct ResetArgs {
     /// How many nodes the cluster has
     pub(crate) size: u32,
+    #[command(flatten)]
+    pub(crate) at: HubArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct EventsArgs {
+    /// Only these events, separated by commas
+    #[arg(long, value_name = "EVENT,...", value_delimiter = ',', value_parser = event_names())]
+    pub(crate) only: Vec<String>,
+    /// Exit after this many events
+    #[arg(long, value_name = "N")]
+    pub(crate) limit: Option<u64>,
+    #[command(flatten)]
+    pub(crate) at: HubArgs,
+}
+
+fn event_names() -> PossibleValuesParser {
+    let hooks = HookKind::ALL.iter().filter(|kind| **kind != HookKind::ChildDataAlter).map(|kind| kind.key());
+    PossibleValuesParser::new(hooks.chain(["view", "handler_failed", "lagged"]))
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct WatchArgs {
+    /// Only children whose metadata has this `tag`
+    #[arg(long)]
+    pub(crate) tag: Option<String>,
+    #[command(flatten)]
+    pub(crate) at: HubArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ImportArgs {
+    /// The output of `export`, or any other manifest; `-` is standard input
+    pub(crate) file: PathBuf,
+    /// How long to wait for the children to start, in milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 60_000)]
+    pub(crate) timeout: u64,
     #[command(flatten)]
     pub(crate) at: HubArgs,
 }

@@ -10,8 +10,9 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use crate::failure::Failure;
 use crate::output;
 pub(crate) use client::{
-    CallArgs, ClientArgs, DrainArgs, ExplainArgs, ForgetArgs, GetArgs, HubArgs, LabelsArgs, LeaveHubArgs, LsArgs,
-    MigrateArgs, OneNodeArgs, PlanArgs, PlanChange, ReadyArgs, ResetArgs, StartArgs, StopArgs, WeightArgs,
+    CallArgs, ClientArgs, DrainArgs, EventsArgs, ExplainArgs, ForgetArgs, GetArgs, HubArgs, ImportArgs, LabelsArgs,
+    LeaveHubArgs, LsArgs, MigrateArgs, OneNodeArgs, PlanArgs, PlanChange, ReadyArgs, ResetArgs, StartArgs, StopArgs,
+    WatchArgs, WeightArgs,
 };
 pub(crate) use node::{LogFormat, NodeArgs};
 
@@ -71,6 +72,14 @@ pub(crate) enum Command {
     Stop(StopArgs),
     /// Send a message to a child and print its reply
     Call(CallArgs),
+    /// Print a hub's events as one node sees them, until ctrl-c
+    Events(EventsArgs),
+    /// List the children of a hub, then each one that starts, moves or stops, until ctrl-c
+    Watch(WatchArgs),
+    /// Print the declared children of a hub as JSON lines, without their state
+    Export(HubArgs),
+    /// Start the children of an export; existing ones are left alone
+    Import(ImportArgs),
     /// Show why a child runs where it does, or why it does not run
     Explain(ExplainArgs),
     /// Show what would move if a node joined, left or changed its weight; changes nothing
@@ -103,6 +112,23 @@ pub(crate) enum Command {
     Certificate(CertificateArgs),
     /// Replay a node's flight record
     Replay(ReplayArgs),
+    /// Print a completion script for a shell
+    Completions(CompletionsArgs),
+    /// Print the man page, or write one for each command
+    Man(ManArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct CompletionsArgs {
+    /// The shell; in bash, load the script with `source <(process-hub completions bash)`
+    pub(crate) shell: clap_complete::Shell,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ManArgs {
+    /// Write the pages of all commands to this directory, such as /usr/local/share/man/man1
+    #[arg(long, value_name = "DIR")]
+    pub(crate) out: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]

@@ -16,7 +16,7 @@ use ureq::tls::TlsConfig;
 
 use super::{authority, hints};
 use crate::address;
-use crate::api::{ErrorBody, Health, LARGEST_BODY};
+use crate::api::{ErrorBody, Health, KEEP_ALIVE, LARGEST_BODY};
 use crate::args::ClientArgs;
 use crate::failure::{Failure, Outcome};
 use crate::output::warn;
@@ -30,6 +30,8 @@ const LARGE: usize = 1 << 20;
 const LARGEST_ANSWER: u64 = 1 << 30;
 /// What a node may take beyond the time that a request itself asks for.
 const SLACK: Duration = Duration::from_secs(10);
+/// A node that sends nothing for this long, not even a keep-alive, counts as lost.
+const SILENCE: Duration = KEEP_ALIVE.saturating_mul(6);
 
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
@@ -129,6 +131,29 @@ impl Client {
         serde_json::from_value(told).map_err(|error| self.strange(&error))
     }
 
+    /// The body of an event stream, which has no deadline.
+    pub(crate) fn stream(&self, path: &str) -> Outcome<ureq::BodyReader<'static>> {
+        let request = self.request("GET", path, "text/event-stream").body(()).map_err(ureq::Error::Http);
+        let answer = request.and_then(|request| {
+            self.agent.run(self.agent.configure_request(request).timeout_per_read(Some(SILENCE)).build())
+        });
+        let answer = answer.map_err(|error| self.no_answer(&error, 0))?;
+        if answer.status().is_success() && answer.body().mime_type() == Some("text/event-stream") {
+            return Ok(answer.into_body().into_reader());
+        }
+        self.read::<Value>(answer)?;
+        Err(self.strange(&"it sends no event stream"))
+    }
+
+    fn request(&self, method: &str, path: &str, accept: &str) -> ureq::http::request::Builder {
+        let url = format!("{}{path}", self.base);
+        let request = ureq::http::Request::builder().method(method).uri(url).header("accept", accept);
+        match &self.token {
+            Some(token) => request.header("authorization", format!("Bearer {}", token.expose())),
+            None => request,
+        }
+    }
+
     fn send<T: DeserializeOwned>(
         &self,
         method: &str,
@@ -136,11 +161,7 @@ impl Client {
         body: Option<&impl Serialize>,
         wait: Duration,
     ) -> Outcome<T> {
-        let url = format!("{}{path}", self.base);
-        let mut request = ureq::http::Request::builder().method(method).uri(&url).header("accept", "application/json");
-        if let Some(token) = &self.token {
-            request = request.header("authorization", format!("Bearer {}", token.expose()));
-        }
+        let mut request = self.request(method, path, "application/json");
         let body = body.map(serde_json::to_vec).transpose().map_err(Failure::failed)?;
         let size = body.as_ref().map_or(0, Vec::len);
         let sent = match body {

@@ -1,6 +1,7 @@
 //! The commands that ask a running node.
 
 mod authority;
+mod follow;
 mod hints;
 pub(crate) mod http;
 mod named;
@@ -8,6 +9,7 @@ mod ready;
 mod start;
 mod steer;
 pub(crate) mod table;
+mod transfer;
 
 use std::time::Duration;
 
@@ -21,6 +23,7 @@ use crate::args::{CallArgs, ClientArgs, GetArgs, HubArgs, LsArgs, StopArgs};
 use crate::failure::{Failure, Outcome};
 use crate::output::{complain, is_json, line};
 use crate::{exact, input};
+pub(crate) use follow::{events, watch};
 use http::{Client, segment};
 pub(crate) use ready::ready;
 pub(crate) use start::start;
@@ -28,6 +31,7 @@ pub(crate) use steer::{
     cordon, drain, explain, forget, hubs, leave_hub, migrate, pause, plan, reset_cluster_size, resume, set_labels,
     set_weight, uncordon, undrain,
 };
+pub(crate) use transfer::{export, import};
 
 /// A hub, as one node of it is asked about it.
 pub(crate) struct At {

@@ -14,7 +14,7 @@ use crate::failure::{Failure, Outcome};
 use crate::manifest::{self, Manifest};
 
 /// What a request holds beside its children, and more.
-const FRAME: usize = 1 << 10;
+pub(super) const FRAME: usize = 1 << 10;
 
 /// `process-hub start`
 pub(crate) fn start(args: &StartArgs) -> Outcome {
@@ -88,15 +88,11 @@ fn start_all(args: &StartArgs, hub: &At, manifest: &Manifest) -> Outcome<Value> 
 }
 
 fn start_batch(args: &StartArgs, hub: &At, children: &[NewChild], mapping: Option<&Mapping>) -> Outcome<Value> {
-    let of_batch = |mapping: &Mapping| {
-        let nodes = children.iter().filter_map(|child| mapping.get_key_value(&child.id));
-        nodes.map(|(id, nodes)| (id.clone(), nodes.clone())).collect()
-    };
     let body = StartBody {
         on_failure: if args.rollback { OnFailure::Rollback } else { OnFailure::Continue },
         check_existing: !args.skip_existing_check,
         disable_logging: args.disable_logging,
-        child_mapping: mapping.map(of_batch),
+        child_mapping: mapping.map(|mapping| mapping_of(children, mapping)),
         timeout_ms: Some(args.wait.timeout),
         wait: !args.wait.no_wait,
         ..StartBody::of(children.to_vec())
@@ -104,8 +100,14 @@ fn start_batch(args: &StartArgs, hub: &At, children: &[NewChild], mapping: Optio
     hub.post("/children", &body, Duration::from_millis(args.wait.timeout))
 }
 
+/// The part of `mapping` that is about these children.
+pub(super) fn mapping_of(children: &[NewChild], mapping: &Mapping) -> Mapping {
+    let nodes = children.iter().filter_map(|child| mapping.get_key_value(&child.id));
+    nodes.map(|(id, nodes)| (id.clone(), nodes.clone())).collect()
+}
+
 /// The children in parts of at most so many bytes, as JSON has them: all in one if they fit. One child alone may be larger.
-fn batches(children: &[NewChild], most: usize) -> Outcome<Vec<&[NewChild]>> {
+pub(super) fn batches(children: &[NewChild], most: usize) -> Outcome<Vec<&[NewChild]>> {
     let (mut batches, mut rest, mut size, mut count) = (Vec::new(), children, 0, 0);
     for child in children {
         // Its nodes may stand beside it, with the id once more.
@@ -137,7 +139,8 @@ fn one_child(args: &StartArgs, id: &str, kind: &str) -> Outcome<Manifest> {
     }
     let given = args.args.as_deref().map_or(Ok(Value::Null), |text| given_json("--args", text))?;
     let (requires, mapping) = (args.requires.clone(), BTreeMap::from([(id.to_owned(), args.on.clone())]));
-    let child = NewChild { id: id.to_owned(), kind: kind.to_owned(), args: given, restart, metadata, requires };
+    let child =
+        NewChild { id: id.to_owned(), kind: kind.to_owned(), args: given, args_hex: None, restart, metadata, requires };
     Ok(Manifest::of(child, (!args.on.is_empty()).then_some(mapping)))
 }
 

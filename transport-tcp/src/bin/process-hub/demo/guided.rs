@@ -40,6 +40,7 @@ fn lamp(n: usize) -> NewChild {
         id: format!("lamp-{n}"),
         kind: "counter".to_owned(),
         args: Value::from(n),
+        args_hex: None,
         restart: Default::default(),
         metadata: Map::new(),
         requires: Vec::new(),

@@ -51,6 +51,7 @@ pub(super) fn start_counters(node: &Node, prefix: &str, count: usize) -> Outcome
         id: format!("{prefix}-{n}"),
         kind: "counter".to_owned(),
         args: Value::Null,
+        args_hex: None,
         restart: Default::default(),
         metadata: Map::new(),
         requires: Vec::new(),

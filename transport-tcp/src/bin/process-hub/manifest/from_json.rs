@@ -16,6 +16,7 @@ struct Written {
     kind: String,
     #[serde(default)]
     args: Value,
+    args_hex: Option<String>,
     #[serde(default)]
     restart: Restart,
     #[serde(default)]
@@ -52,6 +53,7 @@ fn entry(text: &str, line: usize) -> Result<Entry, String> {
         id: At { line, value: written.id },
         kind: At { line, value: written.kind },
         args: written.args,
+        args_hex: written.args_hex,
         restart: written.restart,
         metadata: written.metadata,
         requires: written.requires,

@@ -21,6 +21,7 @@ struct Written {
     id: Spanned<String>,
     kind: Spanned<String>,
     args: Option<toml::Value>,
+    args_hex: Option<String>,
     #[serde(default)]
     restart: Restart,
     #[serde(default)]
@@ -46,6 +47,7 @@ fn entry(written: Written, lines: &Lines) -> Result<Entry, String> {
     Ok(Entry {
         kind: at(written.kind, lines),
         args,
+        args_hex: written.args_hex,
         restart: written.restart,
         metadata,
         requires: written.requires,

@@ -38,7 +38,7 @@ use crate::input;
 const MOST: usize = 1_000_000;
 
 /// What a manifest says.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Manifest {
     /// Its children, in its order.
     pub(crate) children: Vec<NewChild>,
@@ -61,6 +61,7 @@ struct Entry {
     id: At<String>,
     kind: At<String>,
     args: Value,
+    args_hex: Option<String>,
     restart: Restart,
     metadata: Map<String, Value>,
     requires: Vec<String>,
@@ -70,6 +71,15 @@ struct Entry {
 
 /// Reads and checks a manifest; `-` is standard input. Nothing is started.
 pub(crate) fn read(path: &Path) -> Outcome<Manifest> {
+    read_by(path, parse)
+}
+
+/// The same for an export, which is empty if its hub was.
+pub(crate) fn read_export(path: &Path) -> Outcome<Manifest> {
+    read_by(path, |text| if text.trim().is_empty() { Ok(Manifest::default()) } else { parse(text) })
+}
+
+fn read_by(path: &Path, parse: fn(&str) -> Result<Manifest, String>) -> Outcome<Manifest> {
     let name = input::name(path);
     let text = input::read(path).map_err(|problem| {
         Failure::usage(format!("cannot read the manifest {name}: {problem}"))
@@ -166,7 +176,15 @@ fn expand(entry: Entry) -> Result<Vec<NewChild>, String> {
         .map(|id| {
             ChildId::new(&id).map_err(|error| format!("line {id_at}: {error}"))?;
             let (kind, args, metadata) = (entry.kind.value.clone(), entry.args.clone(), entry.metadata.clone());
-            Ok(NewChild { id, kind, args, restart: entry.restart, metadata, requires: entry.requires.clone() })
+            Ok(NewChild {
+                id,
+                kind,
+                args,
+                args_hex: entry.args_hex.clone(),
+                restart: entry.restart,
+                metadata,
+                requires: entry.requires.clone(),
+            })
         })
         .collect()
 }

@@ -7,18 +7,20 @@ use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use process_hub::{Hub, LeaveHubError, NodeHandle, ResetError, SteerError};
+use process_hub_core::config::Distribution;
 use process_hub_core::id::NodeId;
 use process_hub_core::request::{ResetError as NoReset, Status};
 use process_hub_core::steering::{Change, Explanation, Obstacle, Plan, Rule, SteerError as Why};
 
-use super::body::Sent;
-use super::error::ApiError;
-use super::write::{Wait, closed, known, wait_of};
-use super::{child_id, encode, hub};
-use crate::api::steering::{
+use super::api::steering::{
     CopyRow, Done, DrainedRow, ExplanationRow, ForgetBody, LabelsBody, MigrateBody, MigratedRow, NodeRow, ObstacleRow,
     PlanBody, RuleRow, SizeBody, SteeringRow, WeightBody,
 };
+use super::body::Sent;
+use super::encode;
+use super::error::ApiError;
+use super::routes::{child_id, hub};
+use super::write::{Wait, closed, known, wait_of};
 
 /// How long a move is waited for, if the request does not say.
 const USUAL_MOVE: Duration = Duration::from_secs(10);
@@ -38,7 +40,8 @@ pub(super) async fn steering(State(node): State<NodeHandle>, path: Named) -> Res
         (name.to_string(), row)
     });
     let concurrent_moves = hub.config().concurrent_moves;
-    Ok(Json(SteeringRow { paused: steering.paused, concurrent_moves, nodes: nodes.collect() }))
+    let guided = matches!(hub.config().distribution, Distribution::Guided);
+    Ok(Json(SteeringRow { guided, paused: steering.paused, concurrent_moves, nodes: nodes.collect() }))
 }
 
 pub(super) async fn cordon(State(node): State<NodeHandle>, path: Named) -> Result<Json<Done>, ApiError> {

@@ -15,32 +15,33 @@ use axum::{Json, Router, routing};
 use process_hub::{NodeHandle, NotReady};
 use serde_json::json;
 
+use super::api::Health;
 use super::error::ApiError;
-use crate::api::Health;
 
 const HEALTH: &str = "/v1/health";
 const READY: &str = "/v1/ready";
 
-/// Who has not asked for that long goes by something else.
+/// After this long without a probe, no load balancer is assumed to depend on them.
 const LATELY: Duration = Duration::from_secs(60);
 
-/// Whether the node is told to stop, and whether anybody goes by its readiness.
+/// Makes `/v1/ready` fail, so that load balancers turn away from a node before it leaves.
 #[derive(Debug, Default)]
-pub(crate) struct Probes {
+pub struct Probes {
     leaves: AtomicBool,
     asked: Mutex<Option<Instant>>,
 }
 
 impl Probes {
-    /// The node is not ready from here on. Says whether anybody has asked lately, who has to hear of it before the node goes.
-    pub(crate) fn leave(&self) -> bool {
+    /// Reports the node as leaving from now on. Returns whether `/v1/ready` was requested in the last minute: if so, wait for one
+    /// probe interval before the node leaves.
+    pub fn leave(&self) -> bool {
         self.leaves.store(true, Ordering::Release);
         let asked = *self.asked.lock().unwrap_or_else(PoisonError::into_inner);
         asked.is_some_and(|asked| asked.elapsed() < LATELY)
     }
 
-    /// The node goes on after all.
-    pub(crate) fn stay(&self) {
+    /// Undoes [`Probes::leave`].
+    pub fn stay(&self) {
         self.leaves.store(false, Ordering::Release);
     }
 

@@ -6,16 +6,18 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
-use process_hub::{ChildLookup, Hub, NodeHandle};
+use process_hub::{ChildLookup, Hub, NodeHandle, NotReady};
 use process_hub_core::Mismatch;
 use process_hub_core::id::ChildId;
 use serde::Deserialize;
 
+use super::api::{ChildRow, HubRow, MemberRow};
+use super::encode;
 use super::error::ApiError;
-use super::{child_id, encode, hub, unknown_child};
-use crate::api::{ChildRow, HubRow, MemberRow};
+use super::routes::{child_id, hub, unknown_child};
 
 /// How many children are encoded before other tasks get a turn.
 const PIECE: usize = 512;
@@ -61,7 +63,7 @@ pub(super) async fn child(
     let Path((name, id)) = path?;
     let (hub, id) = (hub(&node, &name)?, child_id(&id)?);
     let lookup = hub.child_lookup(&id).ok_or_else(|| unknown_child(&hub, &id))?;
-    Ok(Json(encode::child(&hub, &lookup)))
+    Ok(Json(encode::child(&hub, &lookup, false)))
 }
 
 /// Which part of a registry is wanted.
@@ -71,6 +73,9 @@ pub(super) struct Page {
     limit: Option<usize>,
     /// Only those after this one: the last id of the page before.
     after: Option<String>,
+    /// For an export: arguments lose nothing, and a node that may not know all children yet refuses.
+    #[serde(default)]
+    exact: bool,
 }
 
 pub(super) async fn registry(
@@ -80,23 +85,29 @@ pub(super) async fn registry(
 ) -> Result<Response, ApiError> {
     let (Path(name), Query(page)) = (path?, page?);
     let hub = hub(&node, &name)?;
+    if page.exact
+        && let Err(why @ (NotReady::Joining | NotReady::Comparing)) = hub.readiness()
+    {
+        let hint = "wait for it with `process-hub ready --wait`, or ask another node";
+        return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, why.code(), why, hint));
+    }
     let after = page.after.as_deref().map(child_id).transpose()?;
     let dump = {
         let hub = hub.clone();
         // A large registry takes a while to copy and to sort.
         tokio::task::spawn_blocking(move || hub.registry_dump()).await
     };
-    let mut rows = dump
-        .map_err(|error| ApiError::new(axum::http::StatusCode::INTERNAL_SERVER_ERROR, "no_dump", error, "try again"))?;
+    let mut rows =
+        dump.map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "no_dump", error, "try again"))?;
     if let Some(after) = after {
         rows = rows.split_off(&after);
         rows.remove(&after);
     }
-    Ok(json_body(hub, rows, page.limit.unwrap_or(usize::MAX)))
+    Ok(json_body(hub, rows, page.limit.unwrap_or(usize::MAX), page.exact))
 }
 
 /// The rows as one JSON object, written piece by piece as the client reads.
-fn json_body(hub: Hub, rows: BTreeMap<ChildId, ChildLookup>, limit: usize) -> Response {
+fn json_body(hub: Hub, rows: BTreeMap<ChildId, ChildLookup>, limit: usize, exact: bool) -> Response {
     let rows = rows.into_iter().take(limit);
     let pieces = futures_util::stream::unfold(Some((rows, b'{')), move |state| {
         let hub = hub.clone();
@@ -106,7 +117,7 @@ fn json_body(hub: Hub, rows: BTreeMap<ChildId, ChildLookup>, limit: usize) -> Re
             for (id, lookup) in rows.by_ref().take(PIECE) {
                 text.push(opening);
                 opening = b',';
-                if let Err(error) = row(&mut text, &hub, &id, &lookup) {
+                if let Err(error) = row(&mut text, &id, &encode::child(&hub, &lookup, exact)) {
                     return Some((Err(error), None));
                 }
             }
@@ -124,8 +135,8 @@ fn json_body(hub: Hub, rows: BTreeMap<ChildId, ChildLookup>, limit: usize) -> Re
     ([(CONTENT_TYPE, "application/json")], Body::from_stream(pieces)).into_response()
 }
 
-fn row(text: &mut Vec<u8>, hub: &Hub, id: &ChildId, lookup: &ChildLookup) -> Result<(), serde_json::Error> {
+fn row(text: &mut Vec<u8>, id: &ChildId, child: &ChildRow) -> Result<(), serde_json::Error> {
     serde_json::to_writer(&mut *text, id)?;
     text.push(b':');
-    serde_json::to_writer(text, &encode::child(hub, lookup))
+    serde_json::to_writer(text, child)
 }

@@ -1,14 +1,15 @@
 //! From what the hub knows to what the API says.
 
+use data_encoding::HEXLOWER;
 use process_hub::{ChildLookup, Hub};
 use process_hub_core::Difference;
 use process_hub_core::request::{Failure, StartResult, StopResult};
 use process_hub_core::spec::{ChildSpec, MetaValue, Metadata};
 use serde_json::{Map, Value, json};
 
-use crate::api::{
+use super::api::{
     ChildRow, DifferenceRow, FailureRow, Place, PlacementRow, SpecRow, StartResultRow, StartedRow, StopResultRow,
-    StoppedRow,
+    StoppedRow, hex_args,
 };
 
 /// What differs between two nodes' settings of a hub.
@@ -22,7 +23,7 @@ pub(super) fn differences(fields: &[Difference]) -> Vec<DifferenceRow> {
 }
 
 /// A child, as the registry shows it.
-pub(super) fn child(hub: &Hub, lookup: &ChildLookup) -> ChildRow {
+pub(super) fn child(hub: &Hub, lookup: &ChildLookup, exact: bool) -> ChildRow {
     let spec = lookup.spec.as_deref();
     let placements = lookup.placements.iter().map(|placement| PlacementRow {
         node: placement.pid.node.to_string(),
@@ -35,7 +36,7 @@ pub(super) fn child(hub: &Hub, lookup: &ChildLookup) -> ChildRow {
         spec: spec.map(|spec| SpecRow {
             id: spec.id.to_string(),
             kind: spec.kind.to_string(),
-            args: args(hub, spec),
+            args: args(hub, spec, exact),
             restart: spec.restart,
             requires: spec.requires.iter().map(ToString::to_string).collect(),
         }),
@@ -44,12 +45,13 @@ pub(super) fn child(hub: &Hub, lookup: &ChildLookup) -> ChildRow {
     }
 }
 
-/// A kind that this node does not have runs on others: its arguments are shown as the bytes they are.
-fn args(hub: &Hub, spec: &ChildSpec) -> Value {
-    hub.args_json(&spec.kind, &spec.args).unwrap_or_else(|_| {
-        let hex: String = spec.args.iter().map(|byte| format!("{byte:02x}")).collect();
-        json!({ "hex": hex })
-    })
+/// Arguments that this node cannot read are shown as bytes. With `exact`, so are those whose JSON would not give the same bytes again.
+fn args(hub: &Hub, spec: &ChildSpec, exact: bool) -> Value {
+    let is_exact = |json: &Value| {
+        hex_args(json).is_none() && hub.json_args(&spec.kind, json).is_ok_and(|bytes| *bytes == *spec.args)
+    };
+    let json = hub.args_json(&spec.kind, &spec.args).ok().filter(|json| !exact || is_exact(json));
+    json.unwrap_or_else(|| json!({ "hex": HEXLOWER.encode(&spec.args) }))
 }
 
 fn metadata_out(metadata: &Metadata) -> Map<String, Value> {

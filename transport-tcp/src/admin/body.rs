@@ -8,9 +8,10 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_LENGTH;
 use serde::de::DeserializeOwned;
 
+use super::api::LARGEST_BODY;
 use super::error::ApiError;
-use crate::api::LARGEST_BODY;
-use crate::{exact, input};
+use super::exact;
+use crate::text;
 
 /// A body in JSON.
 pub(super) struct Sent<T>(pub(super) T);
@@ -29,7 +30,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Sent<T> {
         }
         let bytes = Bytes::from_request(Request::from_parts(parts.clone(), body), state).await;
         let bytes = bytes.map_err(|rejection| ApiError::from(JsonRejection::from(rejection)))?;
-        let text = input::decode(&bytes)
+        let text = text::decode(&bytes)
             .map_err(|problem| ApiError::bad("malformed_json", format!("the body is no JSON: {problem}"), ""))?;
         if let Some(number) = exact::beyond_64_bits(text) {
             return Err(ApiError::bad("inexact_number", exact::problem(number), "send it as text; nothing was done"));

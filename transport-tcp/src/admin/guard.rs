@@ -5,25 +5,26 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, StatusCode, Version};
 use axum::middleware::Next;
 use axum::response::Response;
 use subtle::ConstantTimeEq;
 
 use super::error::ApiError;
 use super::probe;
-use crate::secret::Secret;
+
+/// Shorter secrets can be guessed: 32 bytes are what `openssl rand -hex 16` prints.
+pub const SHORTEST_SECRET: usize = 32;
 
 /// What a request must show.
-#[derive(Debug)]
 pub(crate) struct Guard {
     /// Names, in lower case, that the API goes by beside `localhost` and plain addresses.
     hosts: Vec<String>,
-    token: Option<Secret>,
+    token: Option<String>,
 }
 
 impl Guard {
-    pub(crate) fn new(hosts: &[String], token: Option<Secret>) -> Self {
+    pub(crate) fn new(hosts: &[String], token: Option<String>) -> Self {
         Self { hosts: hosts.iter().map(|host| host.to_ascii_lowercase()).collect(), token }
     }
 
@@ -34,7 +35,8 @@ impl Guard {
         // A site that points its own name at this machine is told from a client by the name: plain addresses cannot
         // be pointed anywhere.
         if !self.knows(host) {
-            let hint = "use localhost or an IP address, or start the node with --admin-host NAME";
+            let hint =
+                "use localhost or an IP address, or start the node with --admin-host NAME (in a program: Admin::hosts)";
             return Err(forbidden(
                 "foreign_host",
                 &format!("this node does not go by the host name in `{host}`"),
@@ -57,7 +59,7 @@ impl Guard {
         let unauthorized = |message| ApiError::new(StatusCode::UNAUTHORIZED, "unauthorized", message, hint);
         let shown = shown.ok_or_else(|| unauthorized("this node asks for a token"))?;
         let (scheme, shown) = shown.split_once(' ').unwrap_or_default();
-        let equal = bool::from(shown.trim().as_bytes().ct_eq(token.expose().as_bytes()));
+        let equal = bool::from(shown.trim().as_bytes().ct_eq(token.as_bytes()));
         if scheme.eq_ignore_ascii_case("bearer") && equal {
             return Ok(());
         }
@@ -102,6 +104,12 @@ pub(crate) async fn guard(
     mut request: Request,
     next: Next,
 ) -> Result<Response, ApiError> {
+    // A user's server may speak HTTP/2, which carries the host in the URI.
+    if request.version() >= Version::HTTP_2
+        && let Some(host) = request.uri().authority().and_then(|host| host.as_str().parse().ok())
+    {
+        request.headers_mut().insert(HOST, host);
+    }
     if let Err(refused) = guard.check(request.headers()) {
         probe::admit(&mut request, refused)?;
     }
@@ -109,7 +117,7 @@ pub(crate) async fn guard(
 }
 
 /// Whether `addr` can be reached from this machine only.
-pub(crate) fn is_loopback(addr: &SocketAddr) -> bool {
+pub fn is_loopback(addr: &SocketAddr) -> bool {
     addr.ip().to_canonical().is_loopback()
 }
 
@@ -158,10 +166,7 @@ mod tests {
 
     #[test]
     fn the_token_is_needed_when_there_is_one() {
-        let path = std::env::temp_dir().join(format!("process-hub-guard-{}", std::process::id()));
-        std::fs::write(&path, "a-token-of-thirty-two-characters\n").unwrap();
-        let guard = Guard::new(&[], Some(crate::secret::token(&path).unwrap()));
-        std::fs::remove_file(path).unwrap();
+        let guard = Guard::new(&[], Some("a-token-of-thirty-two-characters".to_owned()));
         let host = ("host", "localhost");
         assert_eq!(said(&guard, &[host]), "unauthorized");
         assert_eq!(said(&guard, &[host, ("authorization", "Bearer a-token-of-thirty-two-characterz")]), "unauthorized");

@@ -1,7 +1,7 @@
 //! Numbers that would not come through as they are.
 
 /// The first whole number of a JSON text that no 64-bit integer holds: whoever reads it would round it.
-pub(crate) fn beyond_64_bits(json: &str) -> Option<&str> {
+pub fn beyond_64_bits(json: &str) -> Option<&str> {
     let mut rest = json;
     while let Some(at) = rest.find(['"', '-', '0', '1', '2', '3', '4', '5', '6', '7', '8', '9']) {
         rest = rest.get(at..)?;
@@ -32,7 +32,7 @@ fn after_text(text: &str) -> Option<&str> {
 }
 
 /// What to do about it.
-pub(crate) fn problem(number: &str) -> String {
+pub fn problem(number: &str) -> String {
     format!("the number {number} has more than 64 bits, and would be rounded")
 }
 

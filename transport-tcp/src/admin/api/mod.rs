@@ -1,8 +1,9 @@
 //! The JSON of the admin API, as its server writes it and its client reads it.
 
-pub(crate) mod steering;
+pub mod steering;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use process_hub_core::MemberState;
 use process_hub_core::request::{OnFailure, Status};
@@ -11,138 +12,150 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 /// The largest body of a request, in bytes: a hundred thousand children with arguments of a few hundred bytes.
-pub(crate) const LARGEST_BODY: usize = 64 << 20;
+pub const LARGEST_BODY: usize = 64 << 20;
+
+/// How often an idle event stream sends a comment.
+pub const KEEP_ALIVE: Duration = Duration::from_secs(5);
+
+/// The digits of arguments that are shown as `{"hex":"…"}`.
+#[must_use]
+pub fn hex_args(args: &Value) -> Option<&str> {
+    args.as_object().filter(|object| object.len() == 1)?.get("hex")?.as_str()
+}
 
 /// `GET /v1/health`
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Health {
-    pub(crate) status: String,
-    pub(crate) node: String,
+pub struct Health {
+    pub status: String,
+    pub node: String,
     /// A number, as text: it does not fit every JSON reader's numbers.
-    pub(crate) boot: String,
-    pub(crate) cluster: String,
-    pub(crate) hubs: Vec<String>,
+    pub boot: String,
+    pub cluster: String,
+    pub hubs: Vec<String>,
 }
 
 /// One of `GET /v1/members`
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct MemberRow {
-    pub(crate) name: String,
-    pub(crate) boot: String,
-    pub(crate) state: MemberState,
+pub struct MemberRow {
+    pub name: String,
+    pub boot: String,
+    pub state: MemberState,
     /// Hubs that it does not share with the asked node, and what differs. Present where there are some.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) other_settings: BTreeMap<String, Vec<DifferenceRow>>,
+    pub other_settings: BTreeMap<String, Vec<DifferenceRow>>,
 }
 
 /// A setting of a hub that must be equal on all its nodes and is not.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct DifferenceRow {
-    pub(crate) setting: String,
+pub struct DifferenceRow {
+    pub setting: String,
     /// Its value on the asked node.
-    pub(crate) here: String,
+    pub here: String,
     /// Its value on the other.
-    pub(crate) there: String,
+    pub there: String,
 }
 
 /// One of `GET /v1/hubs`
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct HubRow {
-    pub(crate) name: String,
+pub struct HubRow {
+    pub name: String,
     /// Every node that takes part in it, as this node sees it.
-    pub(crate) nodes: Vec<String>,
+    pub nodes: Vec<String>,
     /// How many children it has, as this node sees it.
-    pub(crate) children: usize,
+    pub children: usize,
     /// How many copies run on each node, as this node sees it.
-    pub(crate) running: BTreeMap<String, usize>,
+    pub running: BTreeMap<String, usize>,
     /// Present where it has no quorum: nothing runs here, starts and stops are refused, and what is read may be out of
     /// date.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) locked: bool,
+    pub locked: bool,
     /// Nodes that run it with other settings and do not share it with the asked node, and what differs. Present where there are some.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) other_settings: BTreeMap<String, Vec<DifferenceRow>>,
+    pub other_settings: BTreeMap<String, Vec<DifferenceRow>>,
 }
 
 /// `GET /v1/hubs/{hub}/children/{id}`, and each value of `GET /v1/hubs/{hub}/registry`
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct ChildRow {
+pub struct ChildRow {
     /// Absent once the child was stopped and a copy of it is still ending.
-    pub(crate) spec: Option<SpecRow>,
-    pub(crate) metadata: Map<String, Value>,
-    pub(crate) placements: Vec<PlacementRow>,
+    pub spec: Option<SpecRow>,
+    pub metadata: Map<String, Value>,
+    pub placements: Vec<PlacementRow>,
     /// Present where the hub is locked, so that all of this may be out of date.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) stale: bool,
+    pub stale: bool,
 }
 
-/// A child's recipe.
+/// A child's spec.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct SpecRow {
-    pub(crate) id: String,
-    pub(crate) kind: String,
-    pub(crate) args: Value,
-    pub(crate) restart: Restart,
+pub struct SpecRow {
+    pub id: String,
+    pub kind: String,
+    pub args: Value,
+    pub restart: Restart,
     /// What a node must have to run it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) requires: Vec<String>,
+    pub requires: Vec<String>,
 }
 
 /// One running copy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PlacementRow {
-    pub(crate) node: String,
-    pub(crate) pid: String,
-    pub(crate) role: Role,
-    pub(crate) token: String,
+pub struct PlacementRow {
+    pub node: String,
+    pub pid: String,
+    pub role: Role,
+    pub token: String,
 }
 
 /// The whole registry, by id.
-pub(crate) type RegistryRows = BTreeMap<String, ChildRow>;
+pub type RegistryRows = BTreeMap<String, ChildRow>;
 
 /// One child to start.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct NewChild {
-    pub(crate) id: String,
-    pub(crate) kind: String,
+pub struct NewChild {
+    pub id: String,
+    pub kind: String,
+    #[serde(default, skip_serializing_if = "Value::is_null")]
+    pub args: Value,
+    /// In place of `args`: their encoded bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub args_hex: Option<String>,
     #[serde(default)]
-    pub(crate) args: Value,
+    pub restart: Restart,
     #[serde(default)]
-    pub(crate) restart: Restart,
-    #[serde(default)]
-    pub(crate) metadata: Map<String, Value>,
+    pub metadata: Map<String, Value>,
     /// What a node must have to run it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) requires: Vec<String>,
+    pub requires: Vec<String>,
 }
 
 /// In a guided hub: the nodes of each child, first owner first.
-pub(crate) type Mapping = BTreeMap<String, Vec<String>>;
+pub type Mapping = BTreeMap<String, Vec<String>>;
 
 /// `POST /v1/hubs/{hub}/children`
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct StartBody {
-    pub(crate) children: Vec<NewChild>,
+pub struct StartBody {
+    pub children: Vec<NewChild>,
     #[serde(default)]
-    pub(crate) on_failure: OnFailure,
+    pub on_failure: OnFailure,
     #[serde(default = "yes")]
-    pub(crate) check_existing: bool,
+    pub check_existing: bool,
     /// Leave children that do not start out of the node's log.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) disable_logging: bool,
+    pub disable_logging: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) child_mapping: Option<Mapping>,
+    pub child_mapping: Option<Mapping>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) timeout_ms: Option<u64>,
+    pub timeout_ms: Option<u64>,
     #[serde(default = "yes", rename = "await")]
-    pub(crate) wait: bool,
+    pub wait: bool,
 }
 
 impl StartBody {
     /// Children to be started with the defaults of the API.
-    pub(crate) fn of(children: Vec<NewChild>) -> Self {
+    pub fn of(children: Vec<NewChild>) -> Self {
         Self {
             children,
             on_failure: OnFailure::default(),
@@ -158,12 +171,12 @@ impl StartBody {
 /// `DELETE /v1/hubs/{hub}/children`
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct StopBody {
-    pub(crate) ids: Vec<String>,
+pub struct StopBody {
+    pub ids: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) timeout_ms: Option<u64>,
+    pub timeout_ms: Option<u64>,
     #[serde(default = "yes", rename = "await")]
-    pub(crate) wait: bool,
+    pub wait: bool,
 }
 
 fn yes() -> bool {
@@ -172,70 +185,70 @@ fn yes() -> bool {
 
 /// What came of a start.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct StartResultRow {
-    pub(crate) status: Status,
-    pub(crate) started: Vec<StartedRow>,
-    pub(crate) errors: Vec<FailureRow>,
-    pub(crate) rollback: bool,
+pub struct StartResultRow {
+    pub status: Status,
+    pub started: Vec<StartedRow>,
+    pub errors: Vec<FailureRow>,
+    pub rollback: bool,
 }
 
 /// One child that runs.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct StartedRow {
-    pub(crate) id: String,
-    pub(crate) placements: Vec<Place>,
+pub struct StartedRow {
+    pub id: String,
+    pub placements: Vec<Place>,
 }
 
 /// Where it runs.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Place {
-    pub(crate) node: String,
-    pub(crate) pid: String,
+pub struct Place {
+    pub node: String,
+    pub pid: String,
 }
 
 /// One child that did not start or stop.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct FailureRow {
-    pub(crate) id: String,
-    pub(crate) node: Option<String>,
-    pub(crate) reason: String,
+pub struct FailureRow {
+    pub id: String,
+    pub node: Option<String>,
+    pub reason: String,
 }
 
 /// What came of a stop.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct StopResultRow {
-    pub(crate) status: Status,
-    pub(crate) stopped: Vec<StoppedRow>,
-    pub(crate) errors: Vec<FailureRow>,
+pub struct StopResultRow {
+    pub status: Status,
+    pub stopped: Vec<StoppedRow>,
+    pub errors: Vec<FailureRow>,
 }
 
 /// One child that runs no more, and who confirmed it.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct StoppedRow {
-    pub(crate) id: String,
-    pub(crate) nodes: Vec<String>,
+pub struct StoppedRow {
+    pub id: String,
+    pub nodes: Vec<String>,
 }
 
 /// A start or stop that nobody waits for.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Initiated {
+pub struct Initiated {
     /// `initiated`
-    pub(crate) status: String,
+    pub status: String,
 }
 
 /// Every error of the API.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct ErrorBody {
-    pub(crate) error: ErrorRow,
+pub struct ErrorBody {
+    pub error: ErrorRow,
 }
 
 /// What went wrong, for programs (`code`) and for people.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct ErrorRow {
-    pub(crate) code: String,
-    pub(crate) message: String,
-    pub(crate) hint: String,
+pub struct ErrorRow {
+    pub code: String,
+    pub message: String,
+    pub hint: String,
     /// The child of a batch that is at fault, if it is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) child: Option<String>,
+    pub child: Option<String>,
 }

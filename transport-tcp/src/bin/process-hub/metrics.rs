@@ -3,13 +3,8 @@
 use std::fmt::Write;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use axum::Extension;
-use axum::extract::State;
-use axum::http::header::CONTENT_TYPE;
-use axum::response::IntoResponse;
 use cpu_time::ProcessTime;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
-use process_hub::NodeHandle;
 
 use crate::failure::{Failure, Outcome};
 
@@ -18,19 +13,16 @@ const BUCKETS: [f64; 16] =
     [1e-5, 2.5e-5, 5e-5, 1e-4, 2.5e-4, 5e-4, 1e-3, 2.5e-3, 5e-3, 0.01, 0.025, 0.1, 0.25, 1.0, 5.0, 30.0];
 /// Durations are kept one by one until they are sorted into their buckets, so often.
 const UPKEEP: Duration = Duration::from_secs(1);
-/// How long a node that is busy may take to say how things are: then what it said last is told.
-const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Where the process keeps its metrics.
-#[derive(Clone)]
-pub(super) struct Recorder {
+pub(crate) struct Recorder {
     handle: PrometheusHandle,
     began: SystemTime,
 }
 
 impl Recorder {
     /// From here on all that is counted in this process is kept. There is one in a process.
-    pub(super) fn install() -> Outcome<Self> {
+    pub(crate) fn install() -> Outcome<Self> {
         let builder = PrometheusBuilder::new().set_buckets(&BUCKETS).map_err(Failure::failed)?;
         let handle = builder.install_recorder().map_err(Failure::failed)?;
         let sorted = handle.clone();
@@ -42,16 +34,13 @@ impl Recorder {
         });
         Ok(Self { handle, began: SystemTime::now() })
     }
-}
 
-pub(super) async fn metrics(
-    State(node): State<NodeHandle>,
-    Extension(recorder): Extension<Recorder>,
-) -> impl IntoResponse {
-    let _ = tokio::time::timeout(PATIENCE, node.publish_metrics()).await;
-    let mut text = recorder.handle.render();
-    process(&mut text, recorder.began);
-    ([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text)
+    /// All metrics as text.
+    pub(crate) fn render(&self) -> String {
+        let mut text = self.handle.render();
+        process(&mut text, self.began);
+        text
+    }
 }
 
 /// The process, under the names that Prometheus' own libraries use.

@@ -8,11 +8,11 @@ use axum::http::StatusCode;
 use axum::http::header::{HeaderValue, WWW_AUTHENTICATE};
 use axum::response::{IntoResponse, Response};
 
-use crate::api::{ErrorBody, ErrorRow};
+use super::api::{ErrorBody, ErrorRow};
 
 /// An answer other than 2xx.
 #[derive(Debug)]
-pub(crate) struct ApiError {
+pub struct ApiError {
     status: StatusCode,
     code: &'static str,
     message: String,

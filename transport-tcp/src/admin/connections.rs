@@ -26,9 +26,11 @@ use tokio::time::timeout;
 use tokio_io_timeout::TimeoutStream;
 use tower_http::timeout::{DeadlineBody, TimeoutBody};
 
+use super::api::{ErrorBody, ErrorRow};
 use super::guard::is_loopback;
-use crate::api::{ErrorBody, ErrorRow};
 
+/// Connections served at a time; others wait.
+pub const CLIENTS: usize = 256;
 /// How long a client may take to say what it wants, from when it has connected, and to read any of an answer.
 const PATIENCE: Duration = Duration::from_secs(20);
 /// How long a client that was answered may keep its connection until its next request is read. Longer than clients and proxies keep those

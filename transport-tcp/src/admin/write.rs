@@ -8,6 +8,7 @@ use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use data_encoding::HEXLOWER_PERMISSIVE;
 use process_hub::{CallError, JsonError, StartError, StopError};
 use process_hub::{Hub, NodeHandle};
 use process_hub_core::id::{ChildId, Kind, NodeId};
@@ -16,11 +17,12 @@ use process_hub_core::spec::ChildSpec;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::api::{Initiated, Mapping, NewChild, StartBody, StopBody};
 use super::body::Sent;
+use super::encode;
 use super::error::ApiError;
+use super::routes::{child_id, hub, unknown_child};
 use super::steer::node_id;
-use super::{child_id, encode, hub, unknown_child};
-use crate::api::{Initiated, Mapping, NewChild, StartBody, StopBody};
 
 const USUAL_WAIT: Duration = Duration::from_secs(10);
 const USUAL_CALL: Duration = Duration::from_secs(5);
@@ -140,8 +142,8 @@ pub(super) async fn known(hub: &Hub, ids: &[ChildId]) {
     }
 }
 
-/// Recipes, from JSON. The whole batch is refused if one makes no sense.
-pub(crate) fn specs(hub: &Hub, children: &[NewChild]) -> Result<Vec<ChildSpec>, ApiError> {
+/// Specs, from JSON. The whole batch is refused if one makes no sense.
+pub fn specs(hub: &Hub, children: &[NewChild]) -> Result<Vec<ChildSpec>, ApiError> {
     let read = |(at, child)| spec(hub, at, child).map_err(|error| error.of_child(&child.id));
     let specs = children.iter().enumerate().map(read).collect::<Result<Vec<_>, _>>()?;
     match first_repeated(specs.iter().map(|spec| &spec.id)) {
@@ -155,7 +157,7 @@ pub(crate) fn specs(hub: &Hub, children: &[NewChild]) -> Result<Vec<ChildSpec>, 
 }
 
 /// The nodes of each child of a guided hub.
-pub(crate) fn mapping(mapping: &Mapping) -> Result<Vec<(ChildId, Vec<NodeId>)>, ApiError> {
+pub fn mapping(mapping: &Mapping) -> Result<Vec<(ChildId, Vec<NodeId>)>, ApiError> {
     let nodes = |(id, nodes): (&String, &Vec<String>)| {
         let named = nodes.iter().map(|node| node_id(node)).collect::<Result<Vec<_>, ApiError>>();
         Ok((child_id(id)?, named.map_err(|error| error.of_child(id))?))
@@ -163,17 +165,28 @@ pub(crate) fn mapping(mapping: &Mapping) -> Result<Vec<(ChildId, Vec<NodeId>)>, 
     mapping.iter().map(nodes).collect()
 }
 
-/// The recipe of the child that stands at that place of its batch.
+/// The spec of the child that stands at that place of its batch.
 fn spec(hub: &Hub, at: usize, child: &NewChild) -> Result<ChildSpec, ApiError> {
     let id = child_id(&child.id).map_err(|error| error.about(format_args!("children[{at}].id")))?;
     let kind = Kind::new(&child.kind)
         .map_err(|error| ApiError::worded(StatusCode::BAD_REQUEST, "bad_kind", &error).about("kind"))?;
-    let args = hub.json_args(&kind, &child.args).map_err(|error| {
-        let field = if matches!(error, JsonError::UnknownKind { .. }) { "kind" } else { "args" };
-        json_refused("bad_args", &error).about(field)
-    })?;
+    let args = args(hub, &kind, child)?;
     let spec = ChildSpec::new(id, kind, args).restart(child.restart).metadata(encode::metadata_in(&child.metadata));
     Ok(spec.requires(&child.requires))
+}
+
+fn args(hub: &Hub, kind: &Kind, child: &NewChild) -> Result<Vec<u8>, ApiError> {
+    let Some(hex) = &child.args_hex else {
+        return hub.json_args(kind, &child.args).map(Vec::from).map_err(|error| {
+            let field = if matches!(error, JsonError::UnknownKind { .. }) { "kind" } else { "args" };
+            json_refused("bad_args", &error).about(field)
+        });
+    };
+    if !child.args.is_null() {
+        return Err(ApiError::bad("bad_args", "it has both args and args_hex", "give one of them"));
+    }
+    let bad = |error| ApiError::bad("bad_args", error, "give two hexadecimal digits for each byte").about("args_hex");
+    HEXLOWER_PERMISSIVE.decode(hex.as_bytes()).map_err(bad)
 }
 
 async fn stop_ids(

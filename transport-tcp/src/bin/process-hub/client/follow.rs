@@ -1,0 +1,122 @@
+//! `process-hub events` and `watch`: commands that follow a hub until they are interrupted or the node leaves.
+
+use std::collections::BTreeMap;
+use std::io::{self, BufRead, BufReader};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use serde_json::{Map, Value, json};
+
+use super::{At, at, has_tag, table};
+use crate::api::{KEEP_ALIVE, PlacementRow, RegistryRows};
+use crate::args::{EventsArgs, WatchArgs};
+use crate::failure::{Failure, Outcome};
+use crate::output::{is_closed, line};
+
+/// The least time in which `watch` gathers events before it reads the registry again.
+const GATHER: Duration = Duration::from_millis(100);
+
+/// The lines of an event stream. A thread reads them, so that a wait for one can time out.
+struct Stream(Receiver<io::Result<String>>);
+
+impl Stream {
+    fn open(hub: &At) -> Outcome<Self> {
+        let body = hub.client.stream(&format!("{}/events", hub.path))?;
+        let (sender, lines) = sync_channel(1_024);
+        let read = move || BufReader::new(body).lines().try_for_each(|line| sender.send(line));
+        thread::Builder::new().spawn(read).map_err(Failure::failed)?;
+        Ok(Self(lines))
+    }
+
+    /// `None` once the node has ended the stream, or standard output is closed.
+    fn next(&self) -> Outcome<Option<String>> {
+        if is_closed() {
+            return Ok(None);
+        }
+        self.0.recv().ok().transpose().map_err(lost)
+    }
+
+    /// Drops lines for a while. Returns whether the stream is still open.
+    fn skip(&self, time: Duration) -> Outcome<bool> {
+        let end = Instant::now() + time;
+        while let Some(left) = end.checked_duration_since(Instant::now()) {
+            match self.0.recv_timeout(left) {
+                Ok(line) => drop(line.map_err(lost)?),
+                Err(why) => return Ok(why == RecvTimeoutError::Timeout),
+            }
+        }
+        Ok(true)
+    }
+}
+
+fn lost(why: impl std::fmt::Display) -> Failure {
+    Failure::unreachable(format!("the event stream broke off: {why}"))
+        .hint("check that the node runs, or follow another one with --admin")
+}
+
+/// `process-hub events`
+pub(crate) fn events(args: &EventsArgs) -> Outcome {
+    let stream = Stream::open(&at(&args.at)?)?;
+    let mut left = args.limit.unwrap_or(u64::MAX);
+    while left > 0
+        && let Some(text) = stream.next()?
+    {
+        let Some(data) = text.strip_prefix("data: ") else { continue };
+        let mut fields: Map<String, Value> = serde_json::from_str(data).map_err(lost)?;
+        let name = fields.remove("event").unwrap_or_default();
+        let name = name.as_str().unwrap_or_default();
+        // Dropped events may have been wanted ones.
+        if !args.only.is_empty() && name != "lagged" && !args.only.iter().any(|only| only == name) {
+            continue;
+        }
+        if args.at.client.json {
+            line(data);
+        } else {
+            line(format_args!("{name} {}", table::metadata(&fields)));
+        }
+        left -= 1;
+    }
+    Ok(())
+}
+
+/// `process-hub watch`
+///
+/// Events only prompt it to read the registry, and so do keep-alives: no event reports a child that is declared and runs nowhere.
+pub(crate) fn watch(args: &WatchArgs) -> Outcome {
+    let hub = at(&args.at)?;
+    let stream = Stream::open(&hub)?;
+    let (mut shown, mut pause) = (BTreeMap::<String, _>::new(), Duration::ZERO);
+    while stream.next()?.is_some() && stream.skip(pause)? {
+        let began = Instant::now();
+        let mut rows: RegistryRows = match hub.get("/registry") {
+            Ok(rows) => rows,
+            Err(failure) if stream.skip(KEEP_ALIVE)? => return Err(failure),
+            // The node has left meanwhile.
+            Err(_) => break,
+        };
+        // However large the registry is, the node spends at most a tenth of the time on sending it.
+        pause = GATHER.max(began.elapsed() * 9);
+        rows.retain(|_, row| row.spec.is_some() && args.tag.as_ref().is_none_or(|tag| has_tag(row, tag)));
+        let now: BTreeMap<_, _> = rows.into_iter().map(|(id, row)| (id, (row.stale, row.placements))).collect();
+        for (id, (stale, places)) in now.iter().filter(|(id, child)| shown.get(*id) != Some(*child)) {
+            let state = match (stale, places.is_empty()) {
+                (true, _) => "stale",
+                (false, true) => "waiting",
+                (false, false) => "running",
+            };
+            show(args, id, state, places);
+        }
+        shown.keys().filter(|id| !now.contains_key(*id)).for_each(|id| show(args, id, "stopped", &[]));
+        shown = now;
+    }
+    Ok(())
+}
+
+fn show(args: &WatchArgs, id: &str, state: &str, places: &[PlacementRow]) {
+    if args.at.client.json {
+        return line(json!({"id": id, "state": state, "placements": places}));
+    }
+    let places: String = places.iter().map(|place| format!(" {} ({})", place.pid, table::word(&place.role))).collect();
+    line(format_args!("{id} {state}{places}"));
+}

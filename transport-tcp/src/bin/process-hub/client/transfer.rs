@@ -1,0 +1,116 @@
+//! `process-hub export` and `import`: a hub's declared children as JSON lines.
+//!
+//! Export uses only routes that every release has, so that it can carry children out of an older cluster.
+
+use std::time::Duration;
+
+use process_hub_core::request::Status;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::http::segment;
+use super::start::{FRAME, batches, mapping_of};
+use super::{At, at, verdict};
+use crate::api::steering::{ExplanationRow, RuleRow, SteeringRow};
+use crate::api::{
+    ChildRow, LARGEST_BODY, Mapping, NewChild, RegistryRows, SpecRow, StartBody, StartResultRow, hex_args,
+};
+use crate::args::{HubArgs, ImportArgs};
+use crate::failure::{Failure, Outcome};
+use crate::manifest;
+use crate::output::{line, warn};
+
+/// One line of an export: an entry of a manifest.
+#[derive(Serialize)]
+struct Line<'a> {
+    #[serde(flatten)]
+    child: &'a NewChild,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    nodes: Option<&'a Vec<String>>,
+}
+
+/// `process-hub export`
+pub(crate) fn export(args: &HubArgs) -> Outcome {
+    let hub = at(args)?;
+    let children = declared(&hub)?;
+    let mapping = guided_nodes(&hub, &children)?;
+    if hub.is_locked()? {
+        warn(format_args!("hub {} has no quorum on this node, so the export may be out of date", hub.name));
+    }
+    for child in &children {
+        line(serde_json::to_string(&Line { child, nodes: mapping.get(&child.id) }).map_err(Failure::failed)?);
+    }
+    Ok(())
+}
+
+/// The declared children, sorted by id.
+fn declared(hub: &At) -> Outcome<Vec<NewChild>> {
+    let child = |row: ChildRow| {
+        let SpecRow { id, kind, args, restart, requires } = row.spec?;
+        let args_hex = hex_args(&args).map(str::to_owned);
+        let args = if args_hex.is_some() { Value::Null } else { args };
+        Some(NewChild { id, kind, args, args_hex, restart, metadata: row.metadata, requires })
+    };
+    Ok(hub.get::<RegistryRows>("/registry?exact=true")?.into_values().filter_map(child).collect())
+}
+
+/// In a guided hub, the nodes of each child, whether or not they are up. Empty for any other hub.
+fn guided_nodes(hub: &At, children: &[NewChild]) -> Outcome<Mapping> {
+    let mut is_guided = hub.get::<SteeringRow>("/steering")?.guided;
+    let mut mapping = Mapping::new();
+    for child in children {
+        let why: ExplanationRow = hub.get(&format!("/children/{}/explain", segment(&child.id))).map_err(|failure| {
+            failure.after("nothing was exported").hint("run the export again; a child may have been stopped meanwhile")
+        })?;
+        // Older nodes show only by this rule that the hub is guided.
+        is_guided |= matches!(why.rule, RuleRow::Mapping { .. });
+        match why.rule {
+            RuleRow::Mapping { nodes } | RuleRow::Assigned { nodes, .. } => {
+                drop(mapping.insert(child.id.clone(), nodes))
+            }
+            _ if is_guided => warn(format_args!("child `{}` has no nodes: add them before you import it", child.id)),
+            _ => break,
+        }
+    }
+    Ok(if is_guided { mapping } else { Mapping::new() })
+}
+
+/// `process-hub import`
+pub(crate) fn import(args: &ImportArgs) -> Outcome {
+    let manifest = manifest::read_export(&args.file)?;
+    let hub = at(&args.at)?;
+    let existing = declared(&hub)?;
+    let mut missing = Vec::new();
+    for child in &manifest.children {
+        match existing.binary_search_by(|other| other.id.cmp(&child.id)).map(|at| &existing[at]) {
+            Ok(same) if same == child => {}
+            Ok(_) => warn(format_args!("child `{}` exists with another spec, which it keeps", child.id)),
+            Err(_) => missing.push(child.clone()),
+        }
+    }
+    let (mut imported, mut errors) = (0, Vec::new());
+    for children in batches(&missing, LARGEST_BODY - FRAME)?.into_iter().filter(|batch| !batch.is_empty()) {
+        let body = StartBody {
+            check_existing: false,
+            child_mapping: manifest.mapping.as_ref().map(|mapping| mapping_of(children, mapping)),
+            timeout_ms: Some(args.timeout),
+            ..StartBody::of(children.to_vec())
+        };
+        let result: StartResultRow =
+            hub.post("/children", &body, Duration::from_millis(args.timeout)).map_err(|failure| {
+                manifest.place(failure).after(format_args!("the import stopped after {imported} children"))
+            })?;
+        imported += result.started.len();
+        errors.extend(result.errors);
+    }
+    let existed = manifest.children.len() - missing.len();
+    if args.at.client.json {
+        line(json!({"imported": imported, "existed": existed, "errors": errors}));
+    } else {
+        line(format_args!("{imported} imported, {existed} existed"));
+    }
+    let hint =
+        "children that timed out stay declared and start when they can; fix the others, and import the file again";
+    verdict(if errors.is_empty() { Status::Ok } else { Status::Error }, &errors, "start")
+        .map_err(|failure| failure.hint(hint))
+}

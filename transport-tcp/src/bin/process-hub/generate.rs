@@ -1,0 +1,30 @@
+//! `process-hub completions` and `man`: generated from the definition of the command line.
+
+use clap::CommandFactory;
+
+use crate::args::{Cli, CompletionsArgs, ManArgs};
+use crate::failure::{Failure, Outcome};
+use crate::output::line;
+
+pub(crate) fn completions(args: &CompletionsArgs) -> Outcome {
+    // The generator panics where it cannot write, as to a closed pipe.
+    let mut script = Vec::new();
+    clap_complete::generate(args.shell, &mut Cli::command(), "process-hub", &mut script);
+    // For bash it spells a program's hyphenated name in two ways, and then completes no command's flags.
+    line(String::from_utf8_lossy(&script).replace("process__subcmd__hub", "process__hub").trim_end());
+    Ok(())
+}
+
+pub(crate) fn man(args: &ManArgs) -> Outcome {
+    let command = Cli::command().disable_help_subcommand(true);
+    let Some(dir) = &args.out else {
+        let mut page = Vec::new();
+        clap_mangen::Man::new(command).render(&mut page).map_err(Failure::failed)?;
+        line(String::from_utf8_lossy(&page).trim_end());
+        return Ok(());
+    };
+    std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(command, dir)).map_err(|error| {
+        Failure::failed(format!("cannot write man pages to {}: {error}", dir.display()))
+            .hint("name a writable directory with --out")
+    })
+}

@@ -1,0 +1,128 @@
+//! The admin API in a user's program, with the user's kind of child.
+
+use std::fs;
+
+use axum::Router;
+use axum::routing::get;
+use process_hub::{Child, ChildError, Context, NodeHandle, SpecExt};
+use process_hub_core::config::HubConfig;
+use process_hub_core::spec::ChildSpec;
+use process_hub_tcp::Node;
+use process_hub_tcp::admin::{Admin, AdminError};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+
+use crate::support::http::{BEARER, raw, refused, text};
+use crate::support::process::run;
+
+#[derive(Serialize, Deserialize)]
+struct Cart {
+    limit: Option<f64>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "snake_case")]
+enum Message {
+    Put { item: Value },
+}
+
+impl Child for Cart {
+    const KIND: &'static str = "cart";
+    type Args = Self;
+    type Message = Message;
+    type Reply = Value;
+
+    async fn start(args: Self, _: &mut Context<Self>) -> Result<Self, ChildError> {
+        Ok(args)
+    }
+
+    async fn handle(&mut self, Message::Put { item }: Message, _: &mut Context<Self>) -> Value {
+        json!([item, self.limit.map(|limit| limit.to_string())])
+    }
+}
+
+/// A node with the hub `shop`, and a listener with its URL.
+async fn shop() -> (NodeHandle, TcpListener, String) {
+    let node = Node::builder("n1").listen("127.0.0.1:0").start().await.unwrap();
+    let hub = node.hub(HubConfig::new("shop".parse().unwrap())).child::<Cart>().start().await.unwrap();
+    let spec = ChildSpec::of::<Cart>("endless", Cart { limit: Some(f64::INFINITY) }).unwrap();
+    hub.start_child(spec).await.unwrap().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    (node, listener, url)
+}
+
+#[track_caller]
+fn says(command: &str, more: &[&str], words: &str) -> String {
+    let output = run(&[&command.split(' ').collect::<Vec<_>>(), more].concat());
+    let said = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(output.status.success() && said.contains(words), "{command}: {output:?}");
+    said
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_work_against_a_users_listener() {
+    let (node, listener, url) = shop().await;
+    let server = Admin::new(node.clone()).metrics(|| "carts 1\n".to_owned()).serve(listener).unwrap();
+    let at = ["--admin", &url];
+    for (command, words) in [
+        ("ready --wait", "ready"),
+        ("members", "n1"),
+        (r#"start c --kind cart --args {"limit":2.5}"#, "1 started"),
+        (r#"call c {"type":"put","item":{"a":[1]}}"#, r#"[{"a":[1]},"2.5"]"#),
+        ("get c", r#"{"limit":2.5}"#),
+        ("ls", "2 of 2"),
+        ("explain c", "n1"),
+        ("plan join n2", "n2"),
+        ("set-labels ssd --node n1", "n1"),
+        ("hubs", "shop"),
+        ("events --limit 1", "view"),
+    ] {
+        says(command, &at, words);
+    }
+    assert_eq!(text(&format!("{url}/metrics")), "carts 1\n");
+
+    // JSON has no infinity.
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, says("export", &at, r#""args":{"limit":2.5}"#).replace("endless", "copy")).unwrap();
+    says("import", &[file.path().to_str().unwrap(), "--admin", &url], "1 imported, 1 existed");
+    says(r#"call copy {"type":"put","item":1}"#, &at, r#"[1,"inf"]"#);
+
+    let agent: ureq::Agent = ureq::Agent::config_builder().proxy(None).build().into();
+    let mut stream = agent.get(format!("{url}/v1/hubs/shop/events")).call().unwrap();
+    server.stop().await;
+    assert!(stream.body_mut().read_to_string().unwrap().starts_with("data: "), "the stream ends with the server");
+    assert!(node.is_alive());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_users_router_keeps_its_own_routes_and_the_token_guards_ours() {
+    let (node, listener, url) = shop().await;
+    let admin = || Admin::new(node.clone());
+    assert!(matches!(admin().router::<()>(), Err(AdminError::TokenNeeded)));
+    assert!(matches!(admin().token("short").router::<()>(), Err(AdminError::TokenNeeded)));
+    assert!(matches!(admin().token("\n").router::<()>(), Err(AdminError::BadToken)));
+
+    let token = BEARER.trim_start_matches("Bearer ");
+    let guarded = admin().token(token);
+    assert!(!format!("{guarded:?}").contains(token));
+    let probes = guarded.probes();
+    let app = Router::new().route("/metrics", get(async || "1")).fallback(async || "2");
+    let app = app.merge(guarded.router().unwrap()).nest("/open", admin().without_token().router().unwrap());
+    tokio::spawn(axum::serve(listener, app).into_future());
+
+    let ask = |path: &str| raw("GET", &format!("{url}{path}"), &[], None);
+    assert_eq!((ask("/metrics"), ask("/elsewhere")), ((200, json!(1)), (200, json!(2))));
+    refused(&ask("/v1/hubs"), 401, "unauthorized");
+    refused(&ask("/v1/hubs/shop/events"), 401, "unauthorized");
+    assert_eq!(ask("/open/v1/hubs").1[0]["name"], "shop");
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, token).unwrap();
+    let at = ["--admin", &url, "--token-file", file.path().to_str().unwrap()];
+    says("ready --wait", &at, "ready");
+    says("events --limit 1", &at, "view");
+    assert!(probes.leave());
+    refused(&ask("/v1/ready"), 503, "leaving");
+}

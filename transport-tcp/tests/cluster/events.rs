@@ -1,0 +1,95 @@
+//! The event stream, `events` and `watch`.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+use std::process::{Child, Command, Stdio};
+use std::sync::{Arc, Mutex};
+
+use rustix::process::Signal;
+
+use crate::support::cluster::{agreed, cluster_with};
+use crate::support::http::refused;
+use crate::support::process::{Node, PROGRAM, client, keep, says};
+use crate::support::{until, when};
+
+/// A command that follows a node; killed when it goes out of scope.
+struct Follower(Child, Arc<Mutex<Vec<String>>>);
+
+impl Follower {
+    fn start(node: &Node, args: &[&str]) -> Self {
+        let mut command = Command::new(PROGRAM);
+        command.args(args).args(["--admin", &node.admin]).stdout(Stdio::piped()).stderr(Stdio::null());
+        let mut this = Self(command.spawn().unwrap(), Arc::default());
+        keep(this.0.stdout.take().unwrap(), this.1.clone());
+        this
+    }
+
+    /// Waits for a line that starts so. Returns all lines so far.
+    fn prints(&self, start: &str) -> Vec<String> {
+        until(start, || {
+            let lines = self.1.lock().unwrap().clone();
+            when(lines.iter().any(|line| line.starts_with(start)), lines)
+        })
+    }
+
+    fn status(&mut self) -> Option<i32> {
+        until("the command ends", || self.0.try_wait().unwrap().ok_or("it runs")).code()
+    }
+}
+
+impl Drop for Follower {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[test]
+fn commands_follow_a_child_and_end_with_their_node() {
+    let [n1, n2] = cluster_with(["n1", "n2"], &["--distribution", "guided"]);
+    says(&n1, &["start", "c", "--kind", "counter", "--on", "n1", "--metadata", "tag=blue"], "1 started");
+    says(&n1, &["start", "untagged", "--kind", "counter", "--on", "n2"], "1 started");
+    agreed(&[&n1, &n2], 2);
+    let mut watch = Follower::start(&n1, &["watch", "--tag", "blue"]);
+    let mut all = Follower::start(&n1, &["events", "--json"]);
+    let mut some = Follower::start(&n2, &["events", "--only", "view,child_registered"]);
+    watch.prints("c running n1/");
+    all.prints(r#"{"event":"view","nodes":["n1","n2"]}"#);
+    some.prints("view");
+
+    says(&n1, &["migrate", "c", "n2"], "n2");
+    watch.prints("c running n2/");
+    all.prints(r#"{"event":"child_unregistered","id":"c","node":"n1""#);
+    let lines = some.prints("child_registered id=c node=n2");
+    assert!(lines.iter().all(|line| line.starts_with("view") || line.starts_with("child_registered")), "{lines:?}");
+    says(&n1, &["stop", "c"], "stopped");
+    assert!(watch.prints("c stopped").iter().all(|line| line.starts_with("c ")));
+
+    n1.signal(Signal::TERM);
+    all.prints(r#"{"event":"coordinator_shutdown""#);
+    assert_eq!((all.status(), watch.status()), (Some(0), Some(0)));
+    n2.kill();
+    assert_eq!(some.status(), Some(3));
+}
+
+#[test]
+fn streams_leave_room_for_other_requests() {
+    let node = Node::start("n1", &[]);
+    assert_eq!(client(&node, &["events", "--only", "lunch"]).0, 2);
+    let (status, said) = client(&node, &["events", "--hub", "other"]);
+    assert!(status == 1 && said.contains("hub `other`"), "{said}");
+    let open = |_| {
+        let mut stream = TcpStream::connect(node.admin.trim_start_matches("http://")).unwrap();
+        stream.write_all(b"GET /v1/hubs/demo/events HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
+        assert_eq!(BufReader::new(&stream).lines().next().unwrap().unwrap(), "HTTP/1.1 200 OK");
+        stream
+    };
+    let streams: Vec<_> = (0..64).map(open).collect();
+    refused(&node.get("/v1/hubs/demo/events"), 503, "overloaded");
+    drop(streams);
+    says(&node, &["start", "c", "--kind", "counter"], "1 started");
+    until("closed streams make room", || {
+        let said = client(&node, &["events", "--limit", "1"]);
+        when(said == (0, "view nodes=[\"n1\"]\n".to_owned()), said)
+    });
+}
