@@ -10,6 +10,7 @@ mod admin;
 mod bad_input;
 mod behind_a_proxy;
 mod blackbox;
+mod changing;
 mod children;
 mod cli;
 mod demo;

@@ -1,0 +1,113 @@
+//! The commands of the page "Changing a running cluster", run on three nodes with TLS and data directories.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use rustix::process::Signal;
+
+use crate::support::cluster::{add, agreed, meet, start_counters};
+use crate::support::process::{Node, PROGRAM};
+
+const PAGE: &str = include_str!("../../../docs/upgrading.md");
+const NAMES: [&str; 3] = ["n1", "n2", "n3"];
+const COUNT: usize = 12;
+
+/// The page's blocks of commands. The test fails if one is added.
+fn blocks() -> [Vec<&'static str>; 5] {
+    let blocks = PAGE.split("```sh\n").skip(1).map(|rest| rest.split("```").next().unwrap());
+    let commands = |block: &'static str| block.lines().map(|line| line.split('#').next().unwrap().trim()).collect();
+    blocks.map(commands).collect::<Vec<_>>().try_into().unwrap()
+}
+
+struct Cluster {
+    nodes: BTreeMap<&'static str, Node>,
+    dir: tempfile::TempDir,
+}
+
+impl Cluster {
+    /// Runs a command for the node `name`. The test starts and signals nodes itself, so that none outlives it.
+    fn run(&mut self, name: &'static str, command: &str) {
+        match (command, command.strip_prefix("process-hub node --name $NAME $FLAGS")) {
+            ("kill $PID", _) => self.stop(name),
+            ("kill $OLD_PID", _) => self.stop("n3"),
+            (_, Some(flags)) => self.start(name, flags.trim_end_matches('&')),
+            _ => {
+                let mut shell = Command::new("/bin/sh");
+                shell.args(["-c", command]).current_dir(&self.dir).env("PATH", Path::new(PROGRAM).parent().unwrap());
+                let admin = self.nodes.get(name).map_or("off", |node| &node.admin);
+                let output =
+                    shell.envs([("NAME", name), ("OLD_NAME", "n3"), ("PROCESS_HUB_ADMIN", admin)]).output().unwrap();
+                assert!(output.status.success(), "{name}: {command}: {output:?}");
+            }
+        }
+    }
+
+    fn run_all(&mut self, name: &'static str, commands: &[&str]) {
+        commands.iter().for_each(|command| self.run(name, command));
+    }
+
+    fn start(&mut self, name: &'static str, more: &str) {
+        let joins: String = self.nodes.values().map(|node| format!(" --join {}", node.listen)).collect();
+        let flags = format!("--data-dir data/{name} --tls tls/{name} --handover --leave-delay 0{joins}{more}");
+        let mut command = Command::new(PROGRAM);
+        command.current_dir(&self.dir);
+        self.nodes.insert(name, Node::start_by(command, name, &flags.split_whitespace().collect::<Vec<_>>()));
+    }
+
+    fn stop(&mut self, name: &str) {
+        let node = self.nodes.remove(name).unwrap();
+        node.signal(Signal::TERM);
+        let (status, log) = node.ended();
+        // The last node says by its status that children have ended with it.
+        assert!(status.success() || self.nodes.is_empty(), "{log:#?}");
+    }
+
+    /// Every child runs once and has counted to `value`. Each then counts one more.
+    fn counts(&self, value: i64) {
+        let nodes: Vec<_> = self.nodes.values().collect();
+        meet(&nodes);
+        for id in agreed(&nodes, COUNT).keys() {
+            assert_eq!(add(nodes[0], id, 1), value + 1, "{id}");
+        }
+    }
+}
+
+#[test]
+fn every_command_of_the_page_does_what_it_says() {
+    let [node_by_node, all_at_once, transfer, certificate, rename] = blocks();
+    let mut cluster = Cluster { nodes: BTreeMap::new(), dir: tempfile::tempdir().unwrap() };
+    for name in NAMES {
+        cluster.run(name, "process-hub certificate --new-authority --name $NAME --out tls/$NAME");
+        cluster.start(name, "");
+    }
+    meet(&cluster.nodes.values().collect::<Vec<_>>());
+    start_counters(&cluster.nodes["n1"], "c", COUNT);
+    cluster.counts(0);
+
+    let file = cluster.dir.path().join("tls/n3/node.pem");
+    let before = fs::read(&file).unwrap();
+    cluster.run_all("n3", &certificate);
+    assert_ne!(fs::read(&file).unwrap(), before);
+
+    NAMES.into_iter().for_each(|name| cluster.run_all(name, &node_by_node));
+    cluster.counts(1);
+
+    cluster.run_all("n4", &rename);
+    cluster.counts(2);
+
+    for command in all_at_once {
+        ["n1", "n2", "n4"].into_iter().for_each(|name| cluster.run(name, command));
+    }
+    cluster.counts(0);
+
+    let [export, import] = transfer[..] else { panic!("{transfer:?}") };
+    cluster.run("n1", export);
+    cluster.nodes.clear();
+    fs::remove_dir_all(cluster.dir.path().join("data")).unwrap();
+    cluster.start("n1", "");
+    cluster.nodes["n1"].ready();
+    cluster.run("n1", import);
+    cluster.counts(0);
+}
