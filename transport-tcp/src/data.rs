@@ -77,7 +77,7 @@ pub enum DataDirError {
         source: SavedFileError,
     },
     /// A file has not the name that it was given as it was written: there may be another, newer one of that hub.
-    #[error("{} holds what was saved of hub `{hub}`: rename it to {name} if it is to be restored, or move it away", path.display())]
+    #[error("{} holds the data of hub `{hub}`: rename it to {name} if it is to be restored, or move it away", path.display())]
     Copy {
         /// The file.
         path: PathBuf,
@@ -87,7 +87,7 @@ pub enum DataDirError {
         name: String,
     },
     /// A file is of another cluster.
-    #[error("{} is of cluster `{of}`, and the node of `{cluster}`: name another directory", path.display())]
+    #[error("{} belongs to cluster `{of}`, and the node to `{cluster}`: name another directory", path.display())]
     OtherCluster {
         /// The file.
         path: PathBuf,
@@ -261,7 +261,7 @@ impl Writer {
         let dir = self.dir.display();
         if let Some(error) = error {
             if let Some(times) = self.troubles.entry(hub.clone()).or_default().happened(now) {
-                tracing::error!(%dir, %hub, %error, times, "what the hub has declared is not saved; it is tried again");
+                tracing::error!(%dir, %hub, %error, times, "what the hub has declared is not saved; retrying");
             }
         } else if is_saved && let Some(lasted) = self.troubles.get_mut(hub).and_then(|trouble| trouble.over(now)) {
             tracing::info!(%dir, %hub, seconds = lasted.as_secs(), "what the hub has declared is saved again");
@@ -393,7 +393,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         DataDir::open(dir.path(), "c").unwrap().save(part("h")).unwrap();
         let other = DataDir::open(dir.path(), "other").unwrap_err().to_string();
-        assert!(other.ends_with("is of cluster `c`, and the node of `other`: name another directory"), "{other}");
+        assert!(other.ends_with("belongs to cluster `c`, and the node to `other`: name another directory"), "{other}");
         let path = dir.path().join(name(&HubId::new("h").unwrap()));
         let bytes = fs::read(&path).unwrap();
         fs::write(&path, &bytes[..bytes.len() - 1]).unwrap();

@@ -234,7 +234,7 @@ impl NodeBuilder {
         // A port that the system chooses is another one after each restart: nobody can know it.
         options.awaits_others = resolved.iter().all(|addr| addr.port() != 0);
         if options.cookies.is_empty() {
-            tracing::warn!("no cookie was given: the public development cookie serves, on loopback only");
+            tracing::warn!("no cookie was given: using the public development cookie, on loopback only");
             let public = Cookie::new(DEVELOPMENT_COOKIE).map_err(|error| StartError::Node(error.into()))?;
             options.cookies.push(public);
         }
@@ -266,7 +266,7 @@ pub enum StartError {
     #[error(transparent)]
     Name(#[from] IdError),
     /// An address makes no sense.
-    #[error("`{addr}` is no address ({problem}): give HOST:PORT, such as 127.0.0.1:7401")]
+    #[error("`{addr}` is not a valid address ({problem}): give HOST:PORT, such as 127.0.0.1:7401")]
     BadAddress {
         /// Which.
         addr: Addr,
@@ -282,7 +282,7 @@ pub enum StartError {
         source: io::Error,
     },
     /// Somebody listens there already.
-    #[error("{addr} is in use: end whoever listens there, or choose another port (0 takes a free one)")]
+    #[error("{addr} is in use: stop the process that listens there, or choose another port (0 takes a free one)")]
     PortInUse {
         /// Where.
         addr: Addr,
@@ -295,7 +295,7 @@ pub enum StartError {
     },
     /// It would listen beyond loopback without TLS, and that was not accepted.
     #[error(
-        "{addr} can be reached from other machines, and nothing secures what is said: listen at 127.0.0.1, give files for TLS, or accept plaintext"
+        "{addr} can be reached from other machines, and its traffic is not encrypted: listen at 127.0.0.1, give files for TLS, or accept plaintext"
     )]
     PlaintextRefused {
         /// Where it would listen.
@@ -345,9 +345,9 @@ fn check_form(addr: &str) -> Result<(), StartError> {
         None => "it has no port",
         Some(("", _)) => "it has no host",
         Some((_, port)) => match port.parse::<u16>() {
-            Ok(0) => "nobody can be reached at port 0",
+            Ok(0) => "port 0 cannot be connected to",
             Ok(_) => return Ok(()),
-            Err(_) => "its port is no number up to 65535",
+            Err(_) => "its port is not a number up to 65535",
         },
     };
     Err(StartError::BadAddress { addr: Addr::new(addr), problem: problem.to_owned() })
@@ -411,13 +411,16 @@ mod tests {
             (Node::builder("n1").cookie("x"), "a cookie of 1 bytes is too short"),
             (Node::builder("n1").join(["somewhere"]), "it has no port"),
             (Node::builder("n1").join([":7401"]), "it has no host"),
-            (Node::builder("n1").join([""]), "`` is no address (it is empty): give HOST:PORT"),
+            (Node::builder("n1").join([""]), "`` is not a valid address (it is empty): give HOST:PORT"),
             (Node::builder("n1").join(["host:7401,"]), "it is empty"),
-            (Node::builder("n1").join(["host:7401, host:7402"]), "` host:7402` is no address (there is a blank in it)"),
-            (Node::builder("n1").join(["host:7401,host"]), "`host` is no address (it has no port)"),
+            (
+                Node::builder("n1").join(["host:7401, host:7402"]),
+                "` host:7402` is not a valid address (there is a blank in it)",
+            ),
+            (Node::builder("n1").join(["host:7401,host"]), "`host` is not a valid address (it has no port)"),
             (Node::builder("n1").join(["http://host:7401"]), "it is a URL"),
             (Node::builder("n1").join(["host/hub:7401"]), "there is a `/` in it"),
-            (Node::builder("n1").join(["host:seven"]), "no number up to 65535"),
+            (Node::builder("n1").join(["host:seven"]), "not a number up to 65535"),
             (Node::builder("n1").advertise("host:0"), "port 0"),
         ] {
             let said = refusal(builder).await;

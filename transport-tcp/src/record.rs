@@ -119,7 +119,7 @@ impl Writer {
             self.waiting.fetch_sub(size, Ordering::AcqRel);
             match &written {
                 Err(error) if !failing => {
-                    tracing::error!(dir = %self.dir.display(), %error, "the node's record has a gap from here on: see to its disk");
+                    tracing::error!(dir = %self.dir.display(), %error, "the node's record has a gap from here on: check its disk");
                 }
                 Ok(()) if failing => tracing::info!(dir = %self.dir.display(), "the node is recorded again"),
                 _ => {}

@@ -31,7 +31,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Sent<T> {
         let bytes = Bytes::from_request(Request::from_parts(parts.clone(), body), state).await;
         let bytes = bytes.map_err(|rejection| ApiError::from(JsonRejection::from(rejection)))?;
         let text = text::decode(&bytes)
-            .map_err(|problem| ApiError::bad("malformed_json", format!("the body is no JSON: {problem}"), ""))?;
+            .map_err(|problem| ApiError::bad("malformed_json", format!("the body is not JSON: {problem}"), ""))?;
         if let Some(number) = exact::beyond_64_bits(text) {
             return Err(ApiError::bad("inexact_number", exact::problem(number), "send it as text; nothing was done"));
         }

@@ -82,7 +82,7 @@ pub(super) async fn serve(listener: TcpListener, router: Router, places: usize, 
                 Ok(ended) => ended,
             };
             if let Err(error) = ended {
-                tracing::debug!(%error, "a client of the admin API was sent away, or has gone");
+                tracing::debug!(%error, "an admin API connection timed out or was closed");
             }
             drop(place);
         });
@@ -97,7 +97,7 @@ async fn without_a_clock(mut client: impl AsyncRead + AsyncWrite + Unpin) -> io:
     let error = ErrorRow {
         code: "no_clock".to_owned(),
         message: "the clock of this node's machine is before 1970".to_owned(),
-        hint: "set it: the node itself goes on, and answers from then on".to_owned(),
+        hint: "set the clock; the node keeps running and then answers again".to_owned(),
         child: None,
     };
     let body = serde_json::to_string(&ErrorBody { error })?;

@@ -84,7 +84,7 @@ impl From<JsonRejection> for ApiError {
             JsonRejection::MissingJsonContentType(_) => ("wrong_content_type", "send content-type: application/json"),
             JsonRejection::JsonSyntaxError(_) => ("malformed_json", "send one JSON value"),
             JsonRejection::JsonDataError(_) => ("malformed_request", "see the admin API's page for the shape"),
-            _ => ("unreadable_body", "send less, and all of it"),
+            _ => ("unreadable_body", "send a smaller, complete body"),
         };
         let status = match &rejection {
             // What is well-formed JSON of the wrong shape is a malformed request like any other.

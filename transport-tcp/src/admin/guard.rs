@@ -39,7 +39,7 @@ impl Guard {
                 "use localhost or an IP address, or start the node with --admin-host NAME (in a program: Admin::hosts)";
             return Err(forbidden(
                 "foreign_host",
-                &format!("this node does not go by the host name in `{host}`"),
+                &format!("this node does not accept the host name in `{host}`"),
                 hint,
             ));
         }

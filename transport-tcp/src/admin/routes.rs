@@ -91,8 +91,13 @@ async fn no_such_route(uri: Uri) -> ApiError {
 }
 
 async fn wrong_method(method: Method, uri: Uri) -> ApiError {
-    let message = format!("{} does not know the method {method}", uri.path());
-    ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "wrong_method", message, "the allow header names those it knows")
+    let message = format!("{} does not support the method {method}", uri.path());
+    ApiError::new(
+        StatusCode::METHOD_NOT_ALLOWED,
+        "wrong_method",
+        message,
+        "the Allow header lists the supported methods",
+    )
 }
 
 /// The hub of that name.

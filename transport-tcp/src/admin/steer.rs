@@ -123,7 +123,7 @@ pub(super) async fn leave(
     let left = left.map_err(|error| match &error {
         LeaveHubError::Refused(why) => ApiError::worded(StatusCode::NOT_FOUND, "unknown_hub", why),
         LeaveHubError::LastCopies(last) => {
-            let hint = "mend the other nodes, or leave all the same: leave-hub --force, or ?force=true";
+            let hint = "fix the other nodes, or leave anyway: leave-hub --force, or ?force=true";
             ApiError::new(StatusCode::CONFLICT, "last_copies", last, hint)
         }
         _ => closed(),

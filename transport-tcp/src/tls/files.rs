@@ -134,7 +134,7 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
 
 /// The text of a file in PEM, without a byte order mark: the line after one would not be seen.
 fn text<'a>(path: &Path, bytes: &'a [u8]) -> Result<&'a [u8], TlsError> {
-    let text = crate::text::decode(bytes).map_err(|problem| refused(path, format!("which is no PEM: {problem}")))?;
+    let text = crate::text::decode(bytes).map_err(|problem| refused(path, format!("which is not PEM: {problem}")))?;
     Ok(text.as_bytes())
 }
 
@@ -180,7 +180,7 @@ impl ServerCertVerifier for Signed {
         _: &CertificateDer<'_>,
         _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(Error::General("TLS 1.2 is not spoken".to_owned()))
+        Err(Error::General("TLS 1.2 is not supported".to_owned()))
     }
 
     fn verify_tls13_signature(

@@ -76,6 +76,6 @@ pub enum IdentityError {
     #[error(transparent)]
     Name(#[from] IdError),
     /// The bytes are no certificate.
-    #[error("it is no X.509 certificate: give one of version 3")]
+    #[error("it is not an X.509 certificate: give one of version 3")]
     Certificate,
 }

@@ -97,7 +97,7 @@ impl Tls {
     /// What is known of the other end once the stream is secured.
     fn channel<D>(&self, stream: &mut ConnectionCommon<D>) -> io::Result<Channel> {
         if stream.alpn_protocol() != Some(ALPN) {
-            return Err(io::Error::other("whoever is there speaks something else inside TLS"));
+            return Err(io::Error::other("the peer uses another protocol inside TLS"));
         }
         // What is written waits for a slow reader outside: a flush that makes headway is seen to.
         stream.set_buffer_limit(Some(BUFFER));
@@ -123,12 +123,12 @@ impl Inner {
             match read {
                 Ok(configs) => {
                     *loaded = Loaded { configs, stamp, complaint: String::new(), warned: None };
-                    tracing::info!("the files for TLS were read anew");
+                    tracing::info!("the files for TLS were reloaded");
                 }
                 Err(error) => {
                     let complaint = error.to_string();
                     if loaded.complaint != complaint {
-                        tracing::warn!(%error, "the files for TLS have changed and cannot be used: the former serve");
+                        tracing::warn!(%error, "the files for TLS have changed and cannot be used: keeping the previous ones");
                         loaded.complaint = complaint;
                     }
                 }
@@ -189,7 +189,7 @@ fn why(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(Expired | ExpiredContext { .. }) => "the certificate is over".to_owned(),
         Error::InvalidCertificate(NotValidYet | NotValidYetContext { .. }) => {
-            "the certificate is not good yet, or a clock is wrong".to_owned()
+            "the certificate is not valid yet, or a clock is wrong".to_owned()
         }
         Error::InvalidCertificate(UnknownIssuer) => "another authority has signed the certificate".to_owned(),
         Error::AlertReceived(alert) => format!("the other side does not take this node's certificate ({alert:?})"),

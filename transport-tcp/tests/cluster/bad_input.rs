@@ -97,7 +97,10 @@ fn addresses_that_cannot_be_are_refused_before_anything_starts() {
     };
     node(&["--join", "nowhere"], &["`nowhere`", "HOST:PORT"]);
     node(&["--join", "127.0.0.1:99999"], &["65535"]);
-    node(&["--join", "127.0.0.1:7401,127.0.0.1"], &["`127.0.0.1` is no address", "it has no port", "HOST:PORT"]);
+    node(
+        &["--join", "127.0.0.1:7401,127.0.0.1"],
+        &["`127.0.0.1` is not a valid address", "it has no port", "HOST:PORT"],
+    );
     node(&["--join", ""], &["it is empty", "HOST:PORT"]);
     node(&["--join", "127.0.0.1:7401, 127.0.0.1:7402"], &["` 127.0.0.1:7402`", "blank", "HOST:PORT"]);
     node(&["--join", "http://127.0.0.1:7401"], &["it is a URL", "HOST:PORT"]);
@@ -205,7 +208,7 @@ fn strategies_that_make_no_sense_start_nothing() {
     let path = dir.path().join("config.toml");
     let path = path.to_str().unwrap();
     for (text, words) in [
-        ("[hub\n", &["makes no sense"][..]),
+        ("[hub\n", &["is invalid"][..]),
         ("[hob]\n", &["unknown field `hob`"]),
         ("[hub]\nstop_timeout = \"5\"\n", &["[hub] stop_timeout", "write it as 10s"]),
         ("[hubs.x]\npartition = { strategy = \"static\", size = 3 }\n", &["[hubs.x] partition", "no option `size`"]),

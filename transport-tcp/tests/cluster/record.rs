@@ -73,7 +73,7 @@ fn a_killed_node_is_done_again_to_the_last_effect_and_shown() {
     std::fs::write(&file, bytes).unwrap();
     let (status, said, errors) = replay(&[&file]);
     assert!(status == 1 && errors.contains("its checksum does not match"), "{said} {errors}");
-    assert!(said.contains("were done again"), "{said}");
+    assert!(said.contains("were replayed"), "{said}");
     // The same in the file's head, before which nothing stands.
     let mut bytes = std::fs::read(&file).unwrap();
     bytes[40] ^= 4;

@@ -160,7 +160,7 @@ fn a_directory_that_cannot_be_used_is_refused_in_words() {
     until("it is kept", || when(kept(&dir) == 3, kept(&dir)));
     fails(&[], &["is in use by another process", "a directory of its own"]);
     n1.kill();
-    fails(&["--cluster", "other"], &["of cluster `default`, and the node of `other`"]);
+    fails(&["--cluster", "other"], &["belongs to cluster `default`, and the node to `other`"]);
     let path = file(&dir).unwrap();
     let mut bytes = fs::read(&path).unwrap();
     *bytes.last_mut().unwrap() ^= 1;

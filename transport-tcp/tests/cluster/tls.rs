@@ -126,7 +126,7 @@ fn an_authority_is_made_in_a_directory_that_is_there_already() {
     std::fs::remove_file(dir.path().join("authority.pem")).unwrap();
     let key = std::fs::read(dir.path().join("authority.key")).unwrap();
     let made = run(&[&args[..], &[out.to_str().unwrap()]].concat());
-    assert!(String::from_utf8_lossy(&made.stderr).contains("both of its files"));
+    assert!(String::from_utf8_lossy(&made.stderr).contains("needs two files"));
     assert_eq!(std::fs::read(dir.path().join("authority.key")).unwrap(), key);
 }
 
@@ -140,7 +140,7 @@ fn certificates_and_their_authority_are_changed_while_nodes_run() {
     certificates.sign("n1", "next");
     let n2 = Node::start("n2", &[&join[..], &["--tls", &certificates.sign("n2", "next")]].concat());
     meet(&[&n1, &n2]);
-    says(&n1, "read anew");
+    says(&n1, "were reloaded");
 }
 
 #[test]

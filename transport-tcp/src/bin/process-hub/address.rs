@@ -28,7 +28,7 @@ pub(crate) fn target(text: &str) -> Outcome<Target> {
         return Err(wrong("it is empty"));
     }
     if text == "off" {
-        return Err(wrong("only a node can be told `off`"));
+        return Err(wrong("`off` is valid only for a node"));
     }
     if let Some(port) = port_alone(text) {
         let port = port.filter(|port| *port != 0).ok_or_else(|| wrong("a port is 1 to 65535"))?;
@@ -37,7 +37,7 @@ pub(crate) fn target(text: &str) -> Outcome<Target> {
     let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
     let is_tls = scheme.eq_ignore_ascii_case("https");
     if !is_tls && !scheme.is_empty() && !scheme.eq_ignore_ascii_case("http") {
-        return Err(wrong(&format!("`{scheme}` is not spoken here")));
+        return Err(wrong(&format!("`{scheme}` is not supported")));
     }
     let url = format!("{}://{}", if is_tls { "https" } else { "http" }, rest.trim_end_matches('/'));
     let uri: Uri = url.parse().map_err(|error| wrong(&format!("{error}")))?;
@@ -81,9 +81,9 @@ pub(crate) fn to_serve(text: &str) -> Outcome<Option<String>> {
         None => Ok(Some(text.to_owned())),
         Some((scheme, host)) if scheme.eq_ignore_ascii_case("http") => Ok(Some(host.trim_end_matches('/').to_owned())),
         Some((scheme, _)) if scheme.eq_ignore_ascii_case("https") => {
-            Err(wrong("a node serves its admin API without TLS: have a proxy on its machine speak it"))
+            Err(wrong("a node serves its admin API without TLS: terminate TLS in a proxy on its machine"))
         }
-        Some((scheme, _)) => Err(wrong(&format!("`{scheme}` is not spoken here"))),
+        Some((scheme, _)) => Err(wrong(&format!("`{scheme}` is not supported"))),
     }
 }
 

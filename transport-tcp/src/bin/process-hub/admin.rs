@@ -39,7 +39,8 @@ pub(crate) async fn bind(args: &NodeArgs) -> Outcome<Option<Bound>> {
     };
     let no_address = |error: std::io::Error| match error.kind() {
         std::io::ErrorKind::InvalidInput => {
-            Failure::usage(format!("--admin {wanted} is no address ({error})")).hint("give a port, HOST:PORT, or off")
+            Failure::usage(format!("--admin {wanted} is not a valid address ({error})"))
+                .hint("give a port, HOST:PORT, or off")
         }
         _ => Failure::failed(format!("the host of --admin {wanted} cannot be looked up ({error})"))
             .hint("check the name, and that the name server answers"),

@@ -52,7 +52,7 @@ impl Authority {
             let path = dir.join(file);
             input::read(&path).map_err(|problem| {
                 Failure::usage(format!("cannot read {}: {problem}", path.display()))
-                    .hint("an authority is both of its files: a certificate, and the key that signs")
+                    .hint("an authority needs two files: its certificate and its signing key")
             })
         };
         let (certificate, key) = (read(CERTIFICATE)?, read(KEY)?);
@@ -60,10 +60,10 @@ impl Authority {
             let path = dir.join(KEY);
             let path = path.display();
             Failure::usage(format!("{path} holds no key that can sign here: RSA, P-256, P-384 or Ed25519, in PEM"))
-                .hint(format!("one that is encrypted is written anew by: openssl pkey -in {path} -out NEW"))
+                .hint(format!("decrypt an encrypted key with: openssl pkey -in {path} -out NEW"))
         })?;
         let issuer = Issuer::from_ca_cert_pem(&certificate, key)
-            .map_err(|error| Failure::usage(format!("{} is of no use: {error}", dir.join(CERTIFICATE).display())))?;
+            .map_err(|error| Failure::usage(format!("{} cannot be used: {error}", dir.join(CERTIFICATE).display())))?;
         Ok(Self { certificate, issuer })
     }
 

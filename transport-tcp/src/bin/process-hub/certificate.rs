@@ -63,7 +63,8 @@ pub(crate) fn unusual(cluster: &str) -> Option<String> {
 
 fn name_as_path(name: &str) -> Outcome<PathBuf> {
     let is_plain = name.chars().all(|c| c.is_alphanumeric() || "-_.".contains(c)) && !name.starts_with('.');
-    let usage = || Failure::usage(format!("`{name}` is no name for a directory")).hint("say where to write: --out DIR");
+    let usage =
+        || Failure::usage(format!("`{name}` is not a valid directory name")).hint("say where to write: --out DIR");
     if is_plain { Ok(PathBuf::from(name)) } else { Err(usage()) }
 }
 

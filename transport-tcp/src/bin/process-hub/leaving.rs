@@ -80,11 +80,11 @@ pub(crate) async fn until_left(
             }
             Ok(children) => {
                 tracing::error!(children, "left; these children had not moved in time, or no other node took them");
-                let hint = "nodes that share their hub start those again that they know of; start the others again";
+                let hint = "other nodes of the hub restart the children they know; start the rest yourself";
                 return Err(Failure::failed(format!("{children} children have ended with this node")).hint(hint));
             }
             Err(error) => {
-                tracing::warn!(%error, "left in a hurry");
+                tracing::warn!(%error, "left without finishing the handover");
                 return Ok(());
             }
         }
@@ -132,7 +132,7 @@ fn log(last: &LastCopies) {
     tracing::error!(
         hub = %last.hub, children = last.children,
         "not leaving: {last}. The node goes on. Give the other nodes the same settings, or undo what keeps them from taking \
-         children; a second signal within ten minutes has it leave all the same"
+         children; a second signal within ten minutes forces it to leave"
     );
 }
 

@@ -119,7 +119,7 @@ async fn start(args: &NodeArgs, membership: MembershipConfig) -> Outcome<NodeHan
         // Who accepts plaintext or has TLS leaves the machine; who does not stays on loopback.
         let leaves = args.accept_plaintext || args.tls.is_some();
         if let Some(weakness) = cookies.exposed.as_ref().or(cookies.short.as_ref()).filter(|_| leaves) {
-            return Err(Failure::usage(weakness).hint("beyond loopback, the cookie must be hard to come by"));
+            return Err(Failure::usage(weakness).hint("beyond loopback, the cookie must be long and private"));
         }
         // Of a short one the library warns.
         if let Some(exposed) = &cookies.exposed {
@@ -256,7 +256,8 @@ fn start_logging(args: &NodeArgs) -> Outcome<WorkerGuard> {
     use tracing_subscriber::EnvFilter;
     use tracing_subscriber::fmt;
     let filter = EnvFilter::try_new(&args.log).map_err(|error| {
-        Failure::usage(format!("--log {}: {error}", args.log)).hint("give a level, or such as info,process_hub=debug")
+        Failure::usage(format!("--log {}: {error}", args.log))
+            .hint("give a level, or a filter such as info,process_hub=debug")
     })?;
     let (writer, flushed) = tracing_appender::non_blocking(std::io::stderr());
     let builder = fmt().with_env_filter(filter).with_writer(writer).log_internal_errors(false);

@@ -73,7 +73,7 @@ pub(crate) fn notify(word: Word) {
         Word::Stopping => sd_notify::notify(&[NotifyState::Stopping]),
     };
     if let Err(error) = told {
-        tracing::warn!(%error, ?word, "systemd could not be told: is NOTIFY_SOCKET right?");
+        tracing::warn!(%error, ?word, "cannot notify systemd: is NOTIFY_SOCKET right?");
     }
 }
 

@@ -168,8 +168,8 @@ fn take_all(path: &Path, segment: Segment<'_>, replay: &mut Replay, done: &mut D
             let Some(recorder) = &mut done.recorder else { return };
             if exact && outcome.is_none() {
                 recorder.phase(t, "steps are missing or differ: the rest was not replayed");
-                recorder.happens(t, 0, What::Crash, "what it had come to is not known from here on", None);
-                recorder.happens(t, 0, What::Boot, "goes on, and is handed what follows", None);
+                recorder.happens(t, 0, What::Crash, "its state is unknown from here on", None);
+                recorder.happens(t, 0, What::Boot, "continues with the following inputs", None);
             }
             // Of what follows, so much that there is room on the page for what was done again.
             done.beyond += usize::from(outcome.is_none());
@@ -243,9 +243,9 @@ fn show(done: &Done, args: &ReplayArgs) {
     }
     line(format_args!("node {} boot {}, recorded by {}", head.beginning.config.name, head.boot(), head.program));
     let verdict = if equal { "all with the effects that were recorded" } else { "up to one whose effects differ" };
-    line(format_args!("{steps} steps over {:.3} s were done again, {verdict}", span.as_secs_f64()));
+    line(format_args!("{steps} steps over {:.3} s were replayed, {verdict}", span.as_secs_f64()));
     if missing > 0 {
-        line(format_args!("{missing} steps are missing; {beyond} after them can be seen, not done again"));
+        line(format_args!("{missing} steps are missing; {beyond} after them were read, but not replayed"));
     } else if beyond > 0 {
         line(format_args!("{beyond} later steps were read, but not replayed"));
     }

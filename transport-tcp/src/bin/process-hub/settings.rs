@@ -86,7 +86,7 @@ pub(crate) fn read(strategies: &Strategies, named: &[String], usual: &str) -> Ou
     settings(strategies, &file, named, usual).map_err(|problem| match problem {
         Problem::Arguments(problem) => Failure::usage(problem).hint("see process-hub node --help"),
         Problem::File(at, problem) => {
-            Failure::usage(format!("{path}: {at}: {problem}")).hint("nothing was started; mend the file")
+            Failure::usage(format!("{path}: {at}: {problem}")).hint("nothing was started; fix the file")
         }
     })
 }
@@ -98,7 +98,7 @@ fn file(path: &Path) -> Outcome<File> {
             .hint("name a file with [hub], [hubs.NAME] and [membership]")
     })?;
     let file: File = toml::from_str(&text).map_err(|error| {
-        Failure::usage(format!("--config: {name} makes no sense: {}", input::toml_problem(&text, &error)))
+        Failure::usage(format!("--config: {name} is invalid: {}", input::toml_problem(&text, &error)))
             .hint("its tables are [hub], [hubs.NAME] and [membership]")
     })?;
     // As a template leaves it that found nothing to fill in.
@@ -206,14 +206,14 @@ fn text(value: &Value) -> Result<String, String> {
             let mut words = name.clone();
             for (option, value) in options.iter().filter(|(option, _)| *option != "strategy") {
                 match value {
-                    Value::Table(_) => return Err(format!("{option}: a value is a text, a number or a truth")),
+                    Value::Table(_) => return Err(format!("{option}: give a string, a number or a boolean")),
                     value => words += &format!(":{option}={}", text(value)?),
                 }
             }
             Ok(words)
         }
         Value::Float(_) | Value::Array(_) | Value::Datetime(_) => {
-            Err(format!("a {} is of no use here: a value is a text, a whole number or a truth", value.type_str()))
+            Err(format!("a {} is not allowed here: give a string, an integer or a boolean", value.type_str()))
         }
     }
 }
@@ -297,7 +297,7 @@ mod tests {
             ("--set lease=soon", "", "write it as 10s"),
             ("", "[hub]\ncolour = \"red\"\n", "[hub] colour: "),
             ("", "[hub]\nstop_timeout = 5\n", "[hub] stop_timeout: "),
-            ("", "[hub]\nstop_timeout = 5.5\n", "is of no use here"),
+            ("", "[hub]\nstop_timeout = 5.5\n", "is not allowed here"),
             ("", "[hub]\nredundancy = { factor = 3 }\n", "a table needs a strategy"),
             ("", "[hubs.x]\npartition = { strategy = \"static\", quorum = 3 }\n", "`static` has no option `quorum`"),
             ("", "[hubs.x]\nconcurrent_moves = 0\n", "[hub] and [hubs.x]: configuration: concurrent_moves = 0"),

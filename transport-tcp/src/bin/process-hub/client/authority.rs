@@ -41,7 +41,7 @@ fn of_the_system() -> Outcome<Vec<Certificate<'static>>> {
     if found.certs.is_empty() {
         let problems: Vec<String> = found.errors.iter().map(ToString::to_string).collect();
         return Err(Failure::usage(
-            format!("this system names no authority to believe {}", problems.join("; ")).trim_end(),
+            format!("this system has no trusted certificate authority {}", problems.join("; ")).trim_end(),
         )
         .hint("name one with --admin-ca FILE"));
     }

@@ -258,5 +258,5 @@ fn to_json(value: &impl Serialize) -> Outcome<Value> {
 }
 
 fn from_json<T: DeserializeOwned>(value: Value) -> Outcome<T> {
-    serde_json::from_value(value).map_err(|error| Failure::failed(format!("the node's answer makes no sense: {error}")))
+    serde_json::from_value(value).map_err(|error| Failure::failed(format!("cannot parse the node's answer: {error}")))
 }

@@ -105,7 +105,7 @@ fn rule(rule: &RuleRow) -> String {
         RuleRow::LoadBalancer { nodes } => format!("the load balancer chose {}", nodes.join(", ")),
         RuleRow::Assigned { nodes, through } => format!("it was given to {} through {through}", nodes.join(", ")),
         RuleRow::Unassigned => "the load balancer has yet to choose".to_owned(),
-        RuleRow::Custom => "a strategy of the hub's own says so".to_owned(),
+        RuleRow::Custom => "a custom strategy chose it".to_owned(),
     }
 }
 
@@ -127,7 +127,7 @@ fn obstacle_words(obstacle: &ObstacleRow) -> String {
         ObstacleRow::OtherSettings { node, differs } => {
             format!("{node} does not share the hub, and may run a copy of its own: {}", table::differences(differs))
         }
-        ObstacleRow::Other => "something that this program does not know: use that of the node".to_owned(),
+        ObstacleRow::Other => "a reason unknown to this release: use the node's release".to_owned(),
     }
 }
 
@@ -203,7 +203,7 @@ pub(crate) fn drain(args: &DrainArgs) -> Outcome {
         Status::Error => {
             let text = format!("{} children still run on {}", drained.left, drained.node);
             Err(Failure::failed(text)
-                .hint("they move once somebody takes them; see process-hub explain for what is in the way"))
+                .hint("they move once another node can take them; see process-hub explain for what is in the way"))
         }
     }
 }

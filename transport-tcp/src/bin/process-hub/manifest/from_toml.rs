@@ -71,7 +71,7 @@ fn json(value: toml::Value) -> Result<Value, String> {
         toml::Value::Integer(number) => number.into(),
         toml::Value::Float(number) => serde_json::Number::from_f64(number)
             .map(Value::Number)
-            .ok_or_else(|| format!("{number} cannot be said in JSON: write it as text"))?,
+            .ok_or_else(|| format!("{number} cannot be represented in JSON: write it as text"))?,
         toml::Value::Boolean(truth) => truth.into(),
         toml::Value::Datetime(date) => return Err(format!("the date {date} must be text: put it in quotes")),
         toml::Value::Array(items) => items.into_iter().map(json).collect::<Result<Vec<_>, _>>()?.into(),

@@ -149,7 +149,7 @@ pub(crate) fn parse(text: &str) -> Result<Manifest, String> {
         let nodes = entry.nodes.clone();
         for child in expand(entry)? {
             if !seen.insert(child.id.clone()) {
-                return Err(format!("line {line}: the id `{}` stands there twice: give each child its own", child.id));
+                return Err(format!("line {line}: the id `{}` appears twice: give each child its own", child.id));
             }
             if !nodes.is_empty() {
                 mapping.insert(child.id.clone(), nodes.clone());
@@ -278,7 +278,7 @@ mod tests {
             ("[]".to_owned(), "it has no entries"),
             (format!("{good}\n{{\"id\": \"b\"}}\n"), "line 2: missing field `kind`"),
             (format!("[{good},\n {{\n\"id\": 7,\n\"kind\": \"echo\"}}]"), "line 3: invalid type: integer `7`"),
-            (format!("{good}\n\n{good}"), "line 3: the id `a` stands there twice"),
+            (format!("{good}\n\n{good}"), "line 3: the id `a` appears twice"),
             (format!("[{good},]"), "line 1 column"),
             (format!("{good}\n{{\"id\":\u{a0}\"b\"}}"), "line 2, column 7 has a no-break space"),
             (
