@@ -1,0 +1,62 @@
+//! Chat sessions as children, behind HTTP on every node. `rolling-restart` runs three such processes under load.
+
+mod session;
+mod store;
+
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use process_hub::{Hub, HubConfig, MessageFor, Migration};
+use process_hub_tcp::Node;
+use process_hub_tcp::admin::Admin;
+use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::session::{GetStatus, Invite, Post, Session};
+use crate::store::Store;
+
+#[tokio::main]
+async fn main() -> anyhow::Result<()> {
+    tracing_subscriber::fmt().init();
+    let args: Vec<String> = std::env::args().collect();
+    let [_, name, database, http, admin, listen, join @ ..] = &args[..] else {
+        bail!("usage: sessions NAME DATABASE HTTP_ADDRESS ADMIN_ADDRESS CLUSTER_ADDRESS [PEER_ADDRESS...]");
+    };
+    let store = Store::open(database).with_context(|| format!("cannot open {database}"))?;
+    let node = Node::builder(name).listen(listen).join(join).start().await?;
+    let config = HubConfig { migration: Migration::hot_swap().with_handover(), ..HubConfig::new("sessions".parse()?) };
+    let hub = node.hub(config).resource(store).child::<Session>().start().await?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    Admin::new(node.clone()).serve(bind(admin).await?)?;
+    hub.ready().await?;
+
+    let app = Router::new()
+        .route("/sessions/{id}", get(|hub, id| ask(hub, id, GetStatus)))
+        .route("/sessions/{id}/lines", post(|hub, id, text| ask(hub, id, Post(text))))
+        .route("/sessions/{id}/invitations", post(|hub, id, guest| ask(hub, id, Invite(guest))))
+        .with_state(hub);
+    let terminated = async move { terminate.recv().await.unwrap_or_default() };
+    // Finish the open requests first: they need the node.
+    axum::serve(bind(http).await?, app).with_graceful_shutdown(terminated).await?;
+    match node.leave(Duration::from_secs(30)).await? {
+        0 => Ok(()),
+        left => bail!("{left} sessions were not handed over"),
+    }
+}
+
+async fn bind(address: &str) -> anyhow::Result<TcpListener> {
+    TcpListener::bind(address).await.with_context(|| format!("cannot listen at {address}"))
+}
+
+async fn ask<M: MessageFor<Session>>(
+    State(hub): State<Hub>,
+    Path(id): Path<process_hub::ChildId>,
+    message: M,
+) -> Result<Json<M::Reply>, (StatusCode, String)> {
+    let reply = async { anyhow::Ok(hub.get_or_start::<Session>(id, ()).await?.ask(message).await?) };
+    reply.await.map(Json).map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, error.to_string()))
+}
