@@ -74,7 +74,7 @@ async fn begin(args: &NodeArgs, children: Option<Manifest>) -> Outcome<Running> 
         first.get_or_insert(hub);
     }
     let addr = bound.as_ref().map(|bound| format!("http://{}", bound.addr));
-    let serving = bound.map(|bound| admin::serve(bound, node.clone()));
+    let serving = bound.map(|bound| admin::serve(bound, node.clone())).transpose()?;
     let member = node.member();
     let admin = addr.as_deref().unwrap_or("off");
     tracing::info!(node = %member.node, boot = %member.boot, listen = %node.listens_at(), admin, "the node runs");
@@ -91,7 +91,7 @@ async fn serve(args: &NodeArgs, running: Running, mut signals: Signals) -> Outco
     let outcome =
         leaving::until_left(&node, serving.as_ref().map(|serving| &*serving.probes), args, &mut signals).await;
     if let Some(serving) = serving {
-        serving.stop().await;
+        serving.server.stop().await;
     }
     outcome
 }
@@ -119,7 +119,7 @@ async fn start(args: &NodeArgs, membership: MembershipConfig) -> Outcome<NodeHan
         // Who accepts plaintext or has TLS leaves the machine; who does not stays on loopback.
         let leaves = args.accept_plaintext || args.tls.is_some();
         if let Some(weakness) = cookies.exposed.as_ref().or(cookies.short.as_ref()).filter(|_| leaves) {
-            return Err(Failure::usage(weakness).hint("beyond loopback, the cookie must be hard to come by"));
+            return Err(Failure::usage(weakness).hint("beyond loopback, the cookie must be long and private"));
         }
         // Of a short one the library warns.
         if let Some(exposed) = &cookies.exposed {
@@ -256,7 +256,8 @@ fn start_logging(args: &NodeArgs) -> Outcome<WorkerGuard> {
     use tracing_subscriber::EnvFilter;
     use tracing_subscriber::fmt;
     let filter = EnvFilter::try_new(&args.log).map_err(|error| {
-        Failure::usage(format!("--log {}: {error}", args.log)).hint("give a level, or such as info,process_hub=debug")
+        Failure::usage(format!("--log {}: {error}", args.log))
+            .hint("give a level, or a filter such as info,process_hub=debug")
     })?;
     let (writer, flushed) = tracing_appender::non_blocking(std::io::stderr());
     let builder = fmt().with_env_filter(filter).with_writer(writer).log_internal_errors(false);
