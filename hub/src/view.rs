@@ -64,6 +64,8 @@ struct Placed {
 struct MemberCell {
     member: Member,
     alive: AtomicBool,
+    /// How many copies run there. A count on demand would lock out the driver, shard by shard, for as long as it takes to read all rows.
+    copies: AtomicUsize,
 }
 
 impl ReadView {
@@ -118,7 +120,9 @@ impl ReadView {
             placed: lookup.placements.into_iter().map(|placement| self.placed(placement)).collect(),
         });
         let mut shard = self.shard(hash).write().unwrap_or_else(PoisonError::into_inner);
-        match (shard.find_mut(hash, |row| row.id == *id), row) {
+        let old = shard.find_mut(hash, |row| row.id == *id);
+        recount(old.as_deref(), row.as_ref());
+        match (old, row) {
             (Some(old), Some(mut new)) => {
                 let wanted = self.wanted.load(Ordering::Relaxed);
                 let before = old.left_by(&new, &self.local, wanted);
@@ -207,7 +211,8 @@ impl ReadView {
         if let Some(cell) = cells.get(&member) {
             return cell.clone();
         }
-        let cell = Arc::new(MemberCell { member: member.clone(), alive: AtomicBool::new(true) });
+        let cell =
+            Arc::new(MemberCell { member: member.clone(), alive: AtomicBool::new(true), copies: AtomicUsize::new(0) });
         cells.insert(member, cell.clone());
         cell
     }
@@ -299,17 +304,9 @@ impl ReadView {
 
     /// How many copies run on each member of the view that runs any.
     pub(crate) fn copies(&self) -> BTreeMap<Member, usize> {
-        let mut copies: Vec<(Arc<MemberCell>, usize)> = Vec::new();
-        for shard in &self.shards {
-            let shard = shard.read().unwrap_or_else(PoisonError::into_inner);
-            for placed in shard.iter().flat_map(Row::live) {
-                match copies.iter_mut().find(|(cell, _)| Arc::ptr_eq(cell, &placed.member)) {
-                    Some((_, count)) => *count += 1,
-                    None => copies.push((placed.member.clone(), 1)),
-                }
-            }
-        }
-        copies.into_iter().map(|(cell, count)| (cell.member.clone(), count)).collect()
+        let cells = self.cells.lock().unwrap_or_else(PoisonError::into_inner);
+        let counts = cells.values().map(|cell| (cell.member.clone(), cell.copies.load(Ordering::Relaxed)));
+        counts.filter(|(_, count)| *count > 0).collect()
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -340,6 +337,23 @@ impl ReadView {
 
     fn read(&self, hash: u64) -> RwLockReadGuard<'_, HashTable<Row>> {
         self.shard(hash).read().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// One row replaces another. The count of a member that has a copy in both is not touched, so no reader sees it flicker.
+fn recount(old: Option<&Row>, new: Option<&Row>) {
+    fn only<'a>(row: Option<&'a Row>, other: Option<&'a Row>) -> impl Iterator<Item = &'a AtomicUsize> {
+        let cells = |row: Option<&'a Row>| row.into_iter().flat_map(Row::live).map(|placed| &placed.member);
+        let first = cells(row)
+            .enumerate()
+            .filter(move |(at, cell)| !cells(row).take(*at).chain(cells(other)).any(|same| Arc::ptr_eq(same, cell)));
+        first.map(|(_, cell)| &cell.copies)
+    }
+    for copies in only(old, new) {
+        copies.fetch_sub(1, Ordering::Relaxed);
+    }
+    for copies in only(new, old) {
+        copies.fetch_add(1, Ordering::Relaxed);
     }
 }
 

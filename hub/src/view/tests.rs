@@ -52,6 +52,11 @@ fn a_member_that_left_is_never_shown_even_before_its_rows_are_gone() {
     assert_eq!(view.pid(&id("b")), None);
     view.apply(&id("b"), lookup("b", &[(&n2, 9)]));
     assert_eq!(view.pid(&id("b")).unwrap().sequence, 9);
+    view.apply(&id("b"), lookup("b", &[(&n2, 10)]));
+    view.apply(&id("a"), lookup("a", &[(&n2, 7)]));
+    assert_eq!(view.copies(), BTreeMap::from([(n2.clone(), 2)]), "counts follow returns, restarts and moves");
+    view.apply(&id("a"), None);
+    assert_eq!(view.copies(), BTreeMap::from([(n2, 1)]));
 }
 
 #[test]
