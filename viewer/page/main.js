@@ -327,6 +327,7 @@ $('verdict').className = run.pins.length ? 'bad' : 'good';
 $('pin').hidden = !run.pins.length;
 $('parting').hidden = $('beside').hidden = !beside;
 if (beside) showBeside();
+showStory();
 $('only').append(new Option('every node', -1), ...run.lanes.map((lane, index) => new Option(lane.name, index)));
 for (const [keys, what] of KEYS) {
   const row = make('tr'), cell = make('td');
@@ -341,6 +342,6 @@ relist();
 if (fromLink()) around(run.at);
 else {
   choose(run.pins.length ? run.pins[0].at : 0, false);
-  if (beside) aroundParting(); else if (run.pins.length) around(run.pins[0].at); else look(start, end);
+  if (beside) aroundParting(); else if (story.lines.length) aroundStory(); else if (run.pins.length) around(run.pins[0].at); else look(start, end);
 }
 document.documentElement.dataset.ready = 'yes';

@@ -10,7 +10,9 @@ mod history;
 mod page;
 mod recorder;
 mod state;
+mod story;
 mod words;
 
 pub use history::{Act, Beside, Fate, History, HistoryError, Instance, Lane, Phase, Pin, Sent, Step, What};
 pub use recorder::{About, Recorder};
+pub use story::{Line, Story};

@@ -1,6 +1,7 @@
 //! The page: one HTML file with everything in it.
 
 use crate::history::{History, HistoryError};
+use crate::story::Story;
 
 const HTML: &str = include_str!("../page/index.html");
 const STYLE: &str = include_str!("../page/style.css");
@@ -10,6 +11,8 @@ const SCRIPTS: &[&str] = &[
     include_str!("../page/canvas.js"),
     include_str!("../page/arrows.js"),
     include_str!("../page/panel.js"),
+    include_str!("../page/promises.js"),
+    include_str!("../page/story.js"),
     include_str!("../page/export.js"),
     include_str!("../page/main.js"),
 ];
@@ -20,10 +23,25 @@ impl History {
     /// # Errors
     /// Never in practice: see [`History::json`].
     pub fn page(&self) -> Result<String, HistoryError> {
+        self.page_with(&Story::default())
+    }
+
+    /// The same page, which opens with this story of the failure.
+    ///
+    /// # Errors
+    /// Never in practice: see [`History::json`].
+    pub fn page_with(&self, story: &Story) -> Result<String, HistoryError> {
         // Nothing in a text may end the script that it stands in, or begin another.
         let data = self.json()?.replace('<', "\\u003c");
+        let story = serde_json::to_string(story)?.replace('&', "&amp;").replace('<', "&lt;").replace('"', "&quot;");
         let title = self.title.replace('&', "&amp;").replace('<', "&lt;");
-        Ok(fill(&[("title", &title), ("style", STYLE), ("script", &SCRIPTS.concat()), ("data", &data)]))
+        Ok(fill(&[
+            ("title", &title),
+            ("style", STYLE),
+            ("script", &SCRIPTS.concat()),
+            ("data", &data),
+            ("story", &story),
+        ]))
     }
 }
 

@@ -94,8 +94,9 @@ impl Recorder {
         self.first_hubs.push(String::new());
     }
 
-    /// The number that the next step gets.
-    fn next_step(&self) -> u64 {
+    /// The number of the step under way, or else of the next one.
+    #[must_use]
+    pub fn next_step(&self) -> u64 {
         self.history.first_step + self.history.steps.len() as u64
     }
 
@@ -218,6 +219,13 @@ impl Recorder {
         let (chatter, sort, text) = (words::is_chatter(message), words::sort(message), words::message(message));
         let (fate, until, why) = (Fate::Copy, None, None);
         Some(Sent { t, from, to, step: None, fate, until, handled: None, chatter, sort, text, why })
+    }
+
+    /// Replaces the text of the step under way, for a caller that knows more than the input says.
+    pub fn describe(&mut self, text: &str) {
+        if let Some(open) = &mut self.open {
+            open.step.text = words::cut(text.to_owned());
+        }
     }
 
     /// It wants something done.

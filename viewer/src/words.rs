@@ -6,16 +6,60 @@ use process_hub_core::id::{ChildId, HubId};
 use process_hub_core::message::{HubMessage, Message};
 use process_hub_core::request::{Reply, Request, StartOutcome, StopOutcome};
 use process_hub_core::spec::Role;
-use process_hub_core::{ChildEvent, Effect, Input};
+use process_hub_core::steering::Steer;
+use process_hub_core::{ChildEvent, DialFailure, Effect, ExitReason, Input, LinkEvent};
 
 use crate::history::{Act, What};
 
 /// The most characters of one text.
 const MOST: usize = 400;
 
-/// As it is printed for debugging, cut where it becomes too long.
-pub(crate) fn debugged(value: &dyn std::fmt::Debug) -> String {
-    cut(format!("{value:?}"))
+/// A value that has no sentence of its own, as its name and fields: `BatchAck { up_to: Some(3) }` is `batch ack (up to 3)`.
+fn plain(value: &dyn std::fmt::Debug) -> String {
+    let debugged = format!("{value:?}");
+    let (mut rest, mut words, mut closers) = (debugged.as_str(), String::new(), Vec::new());
+    while let Some(first) = rest.chars().next().filter(|_| words.len() <= 4 * MOST) {
+        let (name, after) = rest.split_at(rest.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(rest.len()));
+        rest = if first == '"' {
+            let (quoted, after) = rest.split_at(quoted_len(rest));
+            words += quoted;
+            after
+        } else if let Some(inner) = after.strip_prefix(" { ").or_else(|| after.strip_prefix('(')) {
+            let (opener, closer) = match name {
+                "Some" | "Ok" => (String::new(), ""),
+                "" => ("(".to_owned(), ")"),
+                _ => (spoken(name) + " (", ")"),
+            };
+            words += &opener;
+            closers.push(closer);
+            inner
+        } else if let Some(after) = rest.strip_prefix(" }").or_else(|| rest.strip_prefix(')')) {
+            words += closers.pop().unwrap_or(")");
+            after
+        } else if name.is_empty() {
+            words.push(first);
+            &rest[first.len_utf8()..]
+        } else if after.starts_with(": ") {
+            words += &name.replace('_', " ");
+            &after[1..]
+        } else {
+            // Any other word may be the name of a child or node.
+            words += &if name == "None" || name == debugged { spoken(name) } else { name.to_owned() };
+            after
+        };
+    }
+    cut(words)
+}
+
+/// The length of the string literal with which `text` begins.
+fn quoted_len(text: &str) -> usize {
+    let mut escaped = true;
+    let end = text.find(|c| {
+        let ends = c == '"' && !escaped;
+        escaped = c == '\\' && !escaped;
+        ends
+    });
+    end.map_or(text.len(), |end| end + 1)
 }
 
 pub(crate) fn cut(mut text: String) -> String {
@@ -36,10 +80,12 @@ pub(crate) fn role(role: Role) -> String {
 /// What an input is, in words. That of a message is told by [`message`].
 pub(crate) fn input(input: &Input) -> (What, String) {
     match input {
-        Input::Tick => (What::Tick, "tick".to_owned()),
-        Input::Message { from, message } => (What::Message, format!("{} from {}", sort(message), from.node)),
-        Input::Frame { from, bytes } => (What::Message, format!("frame of {} bytes from {}", bytes.len(), from.node)),
-        Input::Link(event) => (What::Link, debugged(event)),
+        Input::Tick => (What::Tick, "its timer ticks".to_owned()),
+        Input::Message { from, message } => (What::Message, format!("receives {} from {}", sort(message), from.node)),
+        Input::Frame { from, bytes } => {
+            (What::Message, format!("receives a frame of {} bytes from {}", bytes.len(), from.node))
+        }
+        Input::Link(event) => (What::Link, link(event)),
         Input::Request { id, request } => (What::Request, format!("request {}: {}", id.0, asked(request))),
         Input::Child { sequence, event, .. } => {
             let what = match event {
@@ -47,9 +93,47 @@ pub(crate) fn input(input: &Input) -> (What, String) {
                 ChildEvent::StartFailed { .. } | ChildEvent::Exited { .. } => What::Ended,
                 _ => What::Child,
             };
-            (what, format!("instance {sequence}: {}", debugged(event)))
+            (what, cut(format!("instance {sequence} {}", child(event))))
         }
-        other => (What::Other, debugged(other)),
+        other => (What::Other, plain(other)),
+    }
+}
+
+fn link(event: &LinkEvent) -> String {
+    match event {
+        LinkEvent::Up { member, .. } => format!("the link to {} opens", member.node),
+        LinkEvent::Down { member } => format!("the link to {} closes", member.node),
+        LinkEvent::Congested { member } => format!("the link to {} is congested", member.node),
+        LinkEvent::Drained { member } => format!("the link to {} is no longer congested", member.node),
+        LinkEvent::Failed { addr, reason, .. } => {
+            let why = match reason {
+                DialFailure::Refused => "nobody listens there",
+                DialFailure::Unreachable => "it is unreachable",
+                DialFailure::Rejected => "the handshake fails",
+                DialFailure::Myself => "that is this node",
+                DialFailure::Duplicate => "one is open already",
+            };
+            format!("opens no link to {addr}: {why}")
+        }
+    }
+}
+
+fn child(event: &ChildEvent) -> String {
+    match event {
+        ChildEvent::Started => "has started".to_owned(),
+        ChildEvent::StartFailed { reason } => format!("fails to start: {reason}"),
+        ChildEvent::Exited { reason: ExitReason::Normal } => "is done".to_owned(),
+        ChildEvent::Exited { reason: ExitReason::Shutdown } => "has stopped".to_owned(),
+        ChildEvent::Exited { reason: ExitReason::Killed } => "did not stop in time and is killed".to_owned(),
+        ChildEvent::Exited { reason: ExitReason::Error(error) } => format!("fails: {error}"),
+        ChildEvent::Replied { call, reply: Ok(_) } => format!("answers a call from {}", call.caller.node),
+        ChildEvent::Replied { reply: Err(error), .. } => format!("cannot answer a call: {error}"),
+        ChildEvent::Refused { .. } => "rejects a call, because its mailbox is full".to_owned(),
+        ChildEvent::State { state: Ok(state), .. } => format!("hands over {} bytes of state", state.len()),
+        ChildEvent::State { state: Err(error), .. } => format!("cannot hand its state over: {error}"),
+        ChildEvent::StateTaken { result: Ok(()) } => "has taken the state over".to_owned(),
+        ChildEvent::StateTaken { result: Err(error) } => format!("rejects the state: {error}"),
+        other => format!("reports: {}", plain(other)),
     }
 }
 
@@ -67,8 +151,10 @@ fn asked(request: &Request) -> String {
         Request::Cast { to, .. } => format!("cast to {}", to.id()),
         Request::Restore { part, .. } => format!("restore {} children of {}", part.len(), part.by()),
         Request::OpenHub(config) => format!("open hub {}", config.id),
+        Request::Steer { act: Steer::Migrate { id, to, .. }, .. } => format!("move {id} to {to}"),
+        Request::Steer { act, .. } => plain(act),
         Request::Leave { deadline } => format!("leave within {deadline:?}"),
-        other => debugged(other),
+        other => plain(other),
     }
 }
 
@@ -83,11 +169,19 @@ fn answered(reply: &Reply) -> String {
             }
             cut(text)
         }
+        Reply::Opened(Ok(())) | Reply::Restored(Ok(())) | Reply::Reset(Ok(())) => "done".to_owned(),
+        Reply::Call(Ok(reply)) => format!("the child's reply of {} bytes", reply.len()),
+        Reply::Cast(Ok(())) => "sent".to_owned(),
+        Reply::Call(Err(error)) | Reply::Cast(Err(error)) => cut(error.to_string()),
+        Reply::Start(Err(error)) => cut(error.to_string()),
+        Reply::Stop(Err(error)) => cut(error.to_string()),
+        Reply::Steered(Err(error)) => cut(error.to_string()),
+        Reply::Steered(Ok(done)) => plain(done),
         Reply::Stop(Ok(StopOutcome::Done(result))) => {
             let stopped: Vec<_> = result.cids().map(|id| id.as_str()).collect();
             cut(format!("stopped {}", stopped.join(" ")))
         }
-        other => debugged(other),
+        other => plain(other),
     }
 }
 
@@ -102,12 +196,9 @@ pub(crate) fn effect(effect: &Effect) -> Option<Act> {
             role: if *standby { "standby".to_owned() } else { role(*part) },
             token: token.to_string(),
         },
-        Effect::Stop { hub, id, sequence, why, .. } => Act::Stop {
-            hub: hub.as_str().to_owned(),
-            child: id.as_str().to_owned(),
-            seq: *sequence,
-            why: format!("{why:?}").to_lowercase(),
-        },
+        Effect::Stop { hub, id, sequence, why, .. } => {
+            Act::Stop { hub: hub.as_str().to_owned(), child: id.as_str().to_owned(), seq: *sequence, why: plain(why) }
+        }
         Effect::SetRole { hub, id, sequence, role: part, token } => {
             plays(hub, id, *sequence, role(*part), token.to_string())
         }
@@ -115,12 +206,19 @@ pub(crate) fn effect(effect: &Effect) -> Option<Act> {
         Effect::Serve { hub, id, sequence, token } => plays(hub, id, *sequence, role(Role::Active), token.to_string()),
         Effect::TakeState { hub, id, sequence, .. } => plays(hub, id, *sequence, "frozen".to_owned(), String::new()),
         Effect::Reply { id, reply } => Act::Reply { text: format!("request {}: {}", id.0, answered(reply)) },
-        Effect::Hook { event, .. } => Act::Hook { text: debugged(event) },
+        Effect::Hook { event, .. } => Act::Hook { text: plain(event) },
         Effect::Deliver { id, sequence, call, .. } => {
             let what = if call.is_some() { "a call" } else { "a cast" };
             Act::Other { text: format!("deliver {what} to {id}, instance {sequence}") }
         }
-        other => Act::Other { text: debugged(other) },
+        Effect::Dial { addr } => Act::Other { text: format!("connect to {addr}") },
+        Effect::Hangup { member, reason } => {
+            Act::Other { text: format!("close the link to {}: {reason}", member.node) }
+        }
+        Effect::GiveState { id, sequence, state, .. } => {
+            Act::Other { text: format!("give {} bytes of state to {id}, instance {sequence}", state.len()) }
+        }
+        other => Act::Other { text: plain(other) },
     })
 }
 
@@ -163,9 +261,25 @@ pub(crate) fn message(message: &Message) -> String {
     match message {
         Message::Keepalive => String::new(),
         Message::Swim(bytes) => format!("{} bytes", bytes.len()),
-        Message::Hub { body, .. } => debugged(body),
-        Message::Relay { to, body, .. } => cut(format!("to {to}: {} {body:?}", hub_sort(body))),
-        Message::Relayed { origin, body, .. } => cut(format!("of {origin}: {} {body:?}", hub_sort(body))),
-        other => debugged(other),
+        Message::Hub { body, .. } => plain(body),
+        Message::Relay { to, body, .. } => cut(format!("to {to}: {}", plain(body))),
+        Message::Relayed { origin, body, .. } => cut(format!("of {origin}: {}", plain(body))),
+        other => plain(other),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn values_lose_their_debug_syntax_and_keep_their_names_and_texts() {
+        for (debugged, words) in [
+            ("BatchAck { up_to: Some(3), by: None }", "batch ack (up to 3, by none)"),
+            ("NotNeeded", "not needed"),
+            ("Moved([(Änne_B, 1)])", "moved ([(Änne_B, 1)])"),
+            (r#"Failed { reason: "a \" Some(b) }" }"#, r#"failed (reason "a \" Some(b) }")"#),
+            (") \"open", ") \"open"),
+        ] {
+            assert_eq!(super::plain(&format_args!("{debugged}")), words);
+        }
     }
 }

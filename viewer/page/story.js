@@ -1,0 +1,51 @@
+// The summary of a failed run: the broken promise, what was seen, and the events that led to it.
+
+const story = JSON.parse($('story').dataset.story);
+const FAULTS = new Set(['crash', 'pause', 'cut']), RECOVERIES = new Set(['boot', 'resume', 'heal']);
+const DERIVED_LINES = 40;
+const sentence = (text) => `${text.charAt(0).toUpperCase()}${text.slice(1)}.`;
+
+// For a history without a story: the last faults before the violation, and what happened to its child.
+function deriveLines(pin) {
+  const { steps, lanes, firstStep } = runs[0], lines = [], children = new Map();
+  const concerns = (child) => !pin.child || child === pin.child;
+  steps.slice(0, pin.at + 1).forEach((step, at) => {
+    const say = (text) => lines.push({ t: step.t, step: firstStep + at, text: `${lanes[step.lane].name}: ${text}`, fault: FAULTS.has(step.what) });
+    const child = children.get(`${step.lane} ${instanceOf(step)}`);
+    if (FAULTS.has(step.what) || RECOVERIES.has(step.what)) say(step.text);
+    else if (step.what === 'request' && step.text.split(' ').some((word) => concerns(word) || word === 'drain' || word === 'leave')) say(step.text);
+    else if (child && ['started', 'ended', 'child'].includes(step.what)) say(`${child}, ${step.text}`);
+    for (const act of step.acts ?? []) {
+      if (act.act === 'start') children.set(`${step.lane} ${instanceOf(act)}`, concerns(act.child) && act.child);
+      if (act.child && concerns(act.child)) say(wordsOfAct(act));
+    }
+  });
+  return lines.slice(-DERIVED_LINES);
+}
+
+function showStory() {
+  const [pin] = runs[0].pins, { repeat } = runs[0].history;
+  if (!pin) return;
+  $('story').hidden = false;
+  for (const rule of new Set(runs[0].pins.map((it) => it.rule))) {
+    const promise = story.promise || PROMISES.get(rule), seen = runs[0].pins.find((it) => it.rule === rule);
+    if (promise) $('broken').append(make('h3', `Broken promise (${rule})`), make('p', sentence(promise)));
+    $('broken').append(make('h3', `What went wrong${seen.child ? ` with ${seen.child}` : ''}`), make('p', seen.text));
+  }
+  if (repeat) $('broken').append(make('h3', 'To repeat it'), make('code', repeat));
+  for (const line of story.lines.length ? story.lines : deriveLines(pin)) {
+    const item = make('li'), button = make('button');
+    button.append(make('span', `${(line.t / 1e6).toFixed(3)} s`, 't'), make('span', line.text, line.fault ? 'fault' : ''));
+    button.addEventListener('click', () => { if (run !== runs[0]) turn(); choose(run.place(line.step), true); around(run.at); });
+    item.append(button);
+    $('lines').append(item);
+  }
+}
+
+// A test usually finds the damage long after the fault, so the page opens at the first fault.
+function aroundStory() {
+  const first = story.lines.find((line) => line.fault) ?? story.lines[0], to = story.lines.at(-1).t;
+  const margin = Math.max((to - first.t) * .2, 5e4);
+  choose(run.place(first.step), false);
+  look(first.t - margin, to + margin);
+}
