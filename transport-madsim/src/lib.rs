@@ -27,20 +27,26 @@
 #[cfg(madsim)]
 mod cluster;
 #[cfg(madsim)]
-mod runtime;
+mod platform;
 #[cfg(madsim)]
-mod simulation;
+mod runtime;
 #[cfg(madsim)]
 mod transport;
 
 #[cfg(madsim)]
-pub use cluster::{Cluster, LONGEST, cluster, seed, simulate, until};
+pub use cluster::{cluster, simulate, until};
+#[cfg(madsim)]
+pub use process_hub_harness::{
+    Cluster, Database, Failure, Fault, Faults, Machine, Promise, Ran, platform::LONGEST, seed, seeds,
+};
 #[cfg(madsim)]
 pub use runtime::Madsim;
 #[cfg(madsim)]
-pub use simulation::{Ran, Simulation, seeds};
-#[cfg(madsim)]
 pub use transport::{MadsimListener, MadsimTcp};
+
+/// Simulates a cluster on madsim under many seeds.
+#[cfg(madsim)]
+pub type Simulation = process_hub_harness::Simulation<Madsim>;
 
 /// Put this once into each file of simulated tests: it fails, with words, where `--cfg madsim` is missing and the
 /// environment says that simulations are wanted (`PROCESS_HUB_SIM=1`) or that this is a CI (`CI`). Without it, such a

@@ -1,0 +1,163 @@
+//! Callers outside the cluster: a workload of operations that can be shrunk, and calls that retry.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::future::{Future, poll_fn};
+use std::pin::pin;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+use std::time::Duration;
+
+use process_hub::core::id::ChildId;
+use process_hub::core::request::{self, Target};
+use process_hub::{CallError, Child};
+use rand::RngExt;
+use serde::Serialize;
+
+use crate::cluster::{Cluster, TIMEOUT};
+use crate::failure::{Promise, Violation};
+use crate::faults::Drawn;
+use crate::log::{Event, spell};
+use crate::platform::name;
+use crate::world::{World, lock, stream};
+
+/// How long the first attempt of a call may take. Each further one may take twice as long, up to the hub's default.
+const FIRST_ATTEMPT: Duration = Duration::from_millis(250);
+const LONGEST_ATTEMPT: Duration = Duration::from_secs(5);
+
+impl Cluster {
+    /// Runs `count` operations at random times while the faults begin, concurrently, and returns their results in order.
+    ///
+    /// Each operation gets a number that is unique in the run. Shrinking leaves operations out, so derive what you expect from
+    /// the results, not from `count`.
+    pub async fn workload<T>(&self, count: u64, operation: impl AsyncFn(u64) -> T) -> Vec<T> {
+        let first = lock(&self.world.log).operations;
+        lock(&self.world.log).operations += count;
+        let mut rng = stream(self.world.seed, &format!("workload {first}"));
+        let mut times: Vec<_> = (0..count).map(|_| self.plan.operation_time(&mut rng)).collect();
+        times.sort();
+        // A workload that begins late gets a window of its own.
+        let origin = self.began().max(self.world.now().saturating_sub(self.plan.window.start));
+        let kept = (first..).zip(times).filter(|(number, _)| self.plan.keeps(Drawn::Operation(*number)));
+        let operation = &operation;
+        overlap(&self.world, kept.map(|(number, at)| (origin + at, async move { operation(number).await })).collect())
+            .await
+    }
+
+    /// A random one of `items`. It depends only on the seed and `key`, so shrinking does not change it.
+    ///
+    /// # Panics
+    /// When there are no items.
+    pub fn pick<T: Clone>(&self, key: impl Debug, items: &[T]) -> T {
+        assert!(!items.is_empty(), "cannot pick from an empty list: give at least one item");
+        items[stream(self.world.seed, &format!("pick {key:?}")).random_range(0..items.len())].clone()
+    }
+
+    /// Calls a child as a client would: through a random node, and again through the next one until a reply arrives. The
+    /// child may therefore receive the message more than once. Failure reports show the message and the reply.
+    ///
+    /// # Panics
+    /// When `child` is no valid id, or no reply has arrived two simulated minutes after the last fault.
+    pub async fn call<C: Child<Message: Clone>>(&self, child: &str, message: C::Message) -> C::Reply {
+        let id = ChildId::new(child).unwrap_or_else(|error| panic!("cannot call \"{child}\": {error}"));
+        lock(&self.world.log).called.insert(id.clone());
+        let text = text_of(&message);
+        let mut via = stream(self.world.seed, &format!("call {child} {text}")).random_range(0..self.size());
+        via += (self.plan.timing % self.size() as u64) as usize;
+        let (mut timeout, mut deadline, mut tried) = (FIRST_ATTEMPT, self.world.now() + TIMEOUT, Vec::new());
+        loop {
+            let mut order = (1..=self.size()).map(|step| (via + step) % self.size());
+            via = order.find(|index| self.machines[*index].running().is_some()).unwrap_or(via);
+            let hub = self.hub(via);
+            let first = tried.is_empty();
+            tried.push(name(via));
+            // The story has the first attempt and the last.
+            let note = |text| self.world.log(via, if first { Event::Note(text) } else { Event::Detail(text) });
+            note(format!("A caller sends {text} to {child} through {}.", name(via)));
+            let mut expired = self.world.sleep(timeout);
+            let mut call = pin!(hub.call_within::<C>(Target::Child(id.clone()), message.clone(), timeout));
+            // A paused node does not keep the timeout.
+            let outcome = poll_fn(|cx| match call.as_mut().poll(cx) {
+                Poll::Ready(outcome) => Poll::Ready(Some(outcome)),
+                Poll::Pending => expired.as_mut().poll(cx).map(|()| None),
+            })
+            .await;
+            let timed_out = outcome.is_none();
+            let problem = match outcome {
+                Some(Ok(_)) if self.replies.is_closed() => "the reply is lost".to_owned(),
+                Some(Ok(reply)) => {
+                    let when =
+                        if first { String::new() } else { format!(" after attempts through {}", tried.join(", ")) };
+                    let text = format!("{text} is acknowledged{when}: the caller receives {}.", text_of(&reply));
+                    self.world.log(via, Event::Note(text));
+                    return reply;
+                }
+                Some(Err(_)) if !hub.is_alive() => format!("{} is down", name(via)),
+                None | Some(Err(CallError::Refused(request::CallError::Timeout(_)))) => "the call times out".to_owned(),
+                Some(Err(error)) => error.to_string(),
+            };
+            note(format!("{text} is not acknowledged: {problem}. The caller retries."));
+            if self.injecting.load(Ordering::Relaxed) {
+                deadline = self.world.now() + TIMEOUT;
+            } else if self.world.now() > deadline {
+                self.world.fail(
+                    Promise::Progress,
+                    format!("{child} has not answered {text} for two simulated minutes: {problem}"),
+                );
+            }
+            if !timed_out {
+                expired.await;
+            }
+            timeout = (timeout * 2).min(LONGEST_ATTEMPT);
+        }
+    }
+
+    /// Checks that each acknowledged call took effect exactly once. `applied` lists the calls that your children's state or
+    /// database shows, by the same ids. A call that was not acknowledged may be among them, once.
+    ///
+    /// # Panics
+    /// When a call was lost or applied twice.
+    #[track_caller]
+    pub fn assert_applied_once<T: Ord + Debug>(
+        &self,
+        acknowledged: impl IntoIterator<Item = T>,
+        applied: impl IntoIterator<Item = T>,
+    ) {
+        let mut counts: BTreeMap<T, u64> = acknowledged.into_iter().map(|id| (id, 0)).collect();
+        applied.into_iter().for_each(|id| *counts.entry(id).or_default() += 1);
+        let (promise, text) = match counts.iter().find(|(_, count)| **count != 1) {
+            Some((id, 0)) => (Promise::NoCallLost, format!("call {id:?} was acknowledged, but its effect is lost")),
+            Some((id, count)) => (Promise::AppliedOnce, format!("call {id:?} took effect {count} times")),
+            None => return,
+        };
+        let place = Some(std::panic::Location::caller().to_string());
+        lock(&self.world.log).violate(Violation { promise, text: text.clone(), place });
+        panic!("{text}");
+    }
+}
+
+fn text_of<T: Serialize>(value: &T) -> String {
+    serde_json::to_value(value).map_or_else(|_| format!("a `{}`", std::any::type_name::<T>()), |value| spell(&value))
+}
+
+/// Starts each future at its time, which must ascend, and returns their outputs. They are always polled in the same order: that
+/// of their wake-ups can depend on a hash map.
+pub(crate) async fn overlap<F: Future>(world: &World, futures: Vec<(Duration, F)>) -> Vec<F::Output> {
+    let mut waiting = futures
+        .into_iter()
+        .enumerate()
+        .map(|(number, (at, future))| (world.platform.sleep_until(at), at, number, future))
+        .peekable();
+    let (mut started, mut outputs) = (Vec::new(), BTreeMap::new());
+    poll_fn(|cx| {
+        while waiting.peek_mut().is_some_and(|(due, at, ..)| *at <= world.now() || due.as_mut().poll(cx).is_ready()) {
+            started.extend(waiting.next().map(|(.., number, future)| (number, Box::pin(future))));
+        }
+        started.retain_mut(|(number, future)| {
+            future.as_mut().poll(cx).map(|output| outputs.insert(*number, output)).is_pending()
+        });
+        if started.is_empty() && waiting.peek().is_none() { Poll::Ready(()) } else { Poll::Pending }
+    })
+    .await;
+    outputs.into_values().collect()
+}

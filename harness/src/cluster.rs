@@ -1,0 +1,225 @@
+//! The cluster that a scenario drives.
+
+use std::any::Any;
+use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use process_hub::{Hub, HubBuilder, NodeHandle};
+
+use crate::database::Database;
+use crate::failure::Promise;
+use crate::faults::Plan;
+use crate::gate::{Cause, Gate};
+use crate::log::Event;
+use crate::machine::{Machine, Running, Software};
+use crate::platform::{Platform, name};
+use crate::world::{World, lock};
+
+/// How long a scenario waits for anything, in simulated time.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// A running cluster. Machine `i` runs the node `n{i+1}` with one hub.
+///
+/// Methods that take the index of a machine panic when there is no such machine.
+#[derive(Debug)]
+pub struct Cluster {
+    pub(crate) world: Arc<World>,
+    pub(crate) machines: Vec<Arc<Machine>>,
+    pub(crate) plan: Plan,
+    /// When the scenario began. The times of the plan count from here.
+    pub(crate) began: OnceLock<Duration>,
+    pub(crate) injecting: AtomicBool,
+    /// While closed, replies do not reach callers.
+    pub(crate) replies: Gate,
+}
+
+// All that changes is behind locks.
+impl UnwindSafe for Cluster {}
+impl RefUnwindSafe for Cluster {}
+
+impl Cluster {
+    /// Starts `size` nodes without a [`Simulation`](crate::Simulation), and waits until all are in each other's view.
+    pub async fn on(platform: Arc<dyn Platform>, seed: u64, size: usize, kinds: fn(HubBuilder) -> HubBuilder) -> Self {
+        let cluster =
+            Self::boot(World::new(platform, seed, size, Arc::default()), &Software::of(kinds), Plan::default());
+        cluster.complete(size).await;
+        cluster
+    }
+
+    pub(crate) fn boot(world: Arc<World>, software: &Software, plan: Plan) -> Self {
+        let machines: Vec<_> =
+            (0..world.size).map(|index| Machine::new(world.clone(), index, software.clone())).collect();
+        machines.iter().for_each(Machine::boot);
+        Self {
+            world,
+            machines,
+            plan,
+            began: OnceLock::new(),
+            injecting: AtomicBool::new(false),
+            replies: Gate::default(),
+        }
+    }
+
+    pub(crate) fn began(&self) -> Duration {
+        *self.began.get_or_init(|| self.world.now())
+    }
+
+    /// How many machines it has.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        self.machines.len()
+    }
+
+    /// The latest incarnation of the node on a machine.
+    #[must_use]
+    pub fn node(&self, index: usize) -> NodeHandle {
+        self.latest(index).node
+    }
+
+    /// The hub of the latest incarnation on a machine.
+    #[must_use]
+    pub fn hub(&self, index: usize) -> Hub {
+        self.latest(index).hub
+    }
+
+    /// The scenario's connection to the run's database.
+    #[must_use]
+    pub fn database(&self) -> Database {
+        Database { world: self.world.clone(), machine: None }
+    }
+
+    /// The run's one value of type `T`: see [`Machine::shared`].
+    #[must_use]
+    pub fn shared<T: Any + Default + Send + Sync>(&self) -> Arc<T> {
+        self.world.shared()
+    }
+
+    /// Kills a machine: its tasks stop where they are, and its sockets close.
+    pub fn kill(&self, index: usize) {
+        self.by_hand(index, "kills").kill();
+    }
+
+    /// Starts a new incarnation of a node. Kills the current one first, if there is one.
+    pub fn restart(&self, index: usize) {
+        self.by_hand(index, "restarts").boot();
+    }
+
+    /// Stops a machine's tasks until [`Cluster::resume`].
+    pub fn pause(&self, index: usize) {
+        self.by_hand(index, "pauses").pause(Cause::Scenario, true);
+    }
+
+    /// Lets a paused machine continue.
+    pub fn resume(&self, index: usize) {
+        self.by_hand(index, "resumes").pause(Cause::Scenario, false);
+    }
+
+    /// Cuts the link from one machine to another, in that direction only.
+    pub fn cut(&self, from: usize, to: usize) {
+        self.by_hand(to, &format!("cuts the link from {} to", name(self.machine(from).index())));
+        self.set_cut(Cause::Scenario, from, to, true);
+    }
+
+    /// Heals the link from one machine to another.
+    pub fn heal(&self, from: usize, to: usize) {
+        self.by_hand(to, &format!("heals the link from {} to", name(self.machine(from).index())));
+        self.set_cut(Cause::Scenario, from, to, false);
+    }
+
+    /// Cuts every link between the machines named and all others, in both directions.
+    pub fn isolate(&self, machines: &[usize]) {
+        self.links_around(machines).into_iter().for_each(|(from, to)| self.cut(from, to));
+    }
+
+    /// Heals every link between the machines named and all others.
+    pub fn rejoin(&self, machines: &[usize]) {
+        self.links_around(machines).into_iter().for_each(|(from, to)| self.heal(from, to));
+    }
+
+    /// How often children and hook handlers have panicked so far, in all incarnations.
+    #[must_use]
+    pub fn panics(&self) -> u64 {
+        self.machines.iter().map(|machine| machine.panics()).sum()
+    }
+
+    /// Waits for a span of simulated time.
+    pub async fn sleep(&self, span: Duration) {
+        self.world.sleep(span).await;
+    }
+
+    /// Waits until `done` returns true.
+    ///
+    /// # Panics
+    /// When that takes more than two simulated minutes. The message names `what`.
+    pub async fn until(&self, what: &str, mut done: impl FnMut() -> bool) {
+        let deadline = self.world.now() + TIMEOUT;
+        while !done() {
+            // A node that could not start, for example, would never be done.
+            let failed = lock(&self.world.log).violation.clone();
+            if let Some(violation) = failed {
+                self.world.fail(violation.promise, violation.text);
+            }
+            if self.world.now() > deadline {
+                self.world.fail(Promise::Progress, format!("waited two simulated minutes in vain: {what}"));
+            }
+            self.sleep(Duration::from_millis(5)).await;
+        }
+    }
+
+    /// Waits until every machine that is not down runs its hub and has `members` nodes in its view.
+    ///
+    /// # Panics
+    /// When that takes more than two simulated minutes.
+    pub async fn complete(&self, members: usize) {
+        let complete = |machine: &Arc<Machine>| {
+            machine.process().is_none() || machine.running().is_some_and(|it| it.hub.nodes(true).len() == members)
+        };
+        // The tasks of a machine that was killed just now end at the next turn.
+        self.sleep(Duration::from_millis(1)).await;
+        self.until("all views are complete", || self.machines.iter().all(complete)).await;
+    }
+
+    pub(crate) fn set_cut(&self, cause: Cause, from: usize, to: usize, cut: bool) {
+        let link = self.world.link(from, to);
+        let before = link.is_cut();
+        let below = cause == Cause::Scenario && self.world.platform.cut(from, to, cut);
+        if below { &link.cut_below } else { &link.cut }.set(cause, cut);
+        if link.is_cut() != before {
+            self.world.log(from, Event::Cut(to, cut));
+        }
+    }
+
+    /// The links between some machines and all others, in both directions.
+    pub(crate) fn links_around(&self, machines: &[usize]) -> Vec<(usize, usize)> {
+        let others = || (0..self.size()).filter(|other| !machines.contains(other));
+        machines.iter().flat_map(|&one| others().flat_map(move |other| [(one, other), (other, one)])).collect()
+    }
+
+    pub(crate) fn running(&self) -> Vec<Running> {
+        self.machines.iter().filter_map(|machine| machine.running()).collect()
+    }
+
+    /// A hash of the nodes' counters, which tells two runs apart.
+    pub(crate) fn tally(&self) -> u64 {
+        let stats = self.machines.iter().filter_map(|machine| Some(machine.latest()?.node.stats()));
+        let counts = stats.flat_map(|stats| stats.iter().map(|(_, count)| count).collect::<Vec<_>>());
+        counts.fold(0, |tally: u64, count| tally.wrapping_mul(0x0100_0000_01b3).wrapping_add(count))
+    }
+
+    fn by_hand(&self, index: usize, verb: &str) -> &Arc<Machine> {
+        let machine = self.machine(index);
+        self.world.log(index, Event::Fault(format!("The test {verb} {}.", name(index))));
+        machine
+    }
+
+    fn machine(&self, index: usize) -> &Arc<Machine> {
+        let size = self.size();
+        self.machines.get(index).unwrap_or_else(|| panic!("there is no machine {index}: use an index below {size}"))
+    }
+
+    fn latest(&self, index: usize) -> Running {
+        self.machine(index).latest().unwrap_or_else(|| unreachable!("a scenario begins once every node has started"))
+    }
+}

@@ -1,0 +1,59 @@
+//! The disk on which a node saves the declared children.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+
+use process_hub::core::id::{ChildId, HubId};
+use process_hub::saved::{Outcome, SavedPart, SavedStore};
+
+use crate::gate::Gate;
+use crate::world::lock;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Disk {
+    /// While closed, every write fails.
+    pub(crate) full: Arc<Gate>,
+    files: Arc<Mutex<BTreeMap<HubId, File>>>,
+}
+
+#[derive(Debug, Default)]
+struct File {
+    complete: Vec<SavedPart>,
+    partial: Vec<SavedPart>,
+    failed: bool,
+}
+
+impl Disk {
+    pub(crate) fn wipe(&self) {
+        lock(&self.files).clear();
+    }
+
+    pub(crate) fn children(&self, hub: &HubId) -> BTreeSet<ChildId> {
+        self.load(hub).iter().flat_map(SavedPart::children).map(|spec| spec.id.clone()).collect()
+    }
+}
+
+impl SavedStore for Disk {
+    fn load(&self, hub: &HubId) -> Vec<SavedPart> {
+        lock(&self.files).get(hub).map(|file| file.complete.clone()).unwrap_or_default()
+    }
+
+    fn save(&self, part: Box<SavedPart>) -> Result<(), Box<SavedPart>> {
+        let mut files = lock(&self.files);
+        let file = files.entry(part.hub().clone()).or_default();
+        if part.is_first() {
+            (file.partial, file.failed) = (Vec::new(), false);
+        }
+        file.failed |= self.full.is_closed();
+        let last = part.is_last();
+        file.partial.push(*part);
+        if last && !file.failed {
+            file.complete = std::mem::take(&mut file.partial);
+        }
+        Ok(())
+    }
+
+    fn outcome(&self, hub: &HubId) -> Outcome {
+        if lock(&self.files).get(hub).is_some_and(|file| file.failed) { Outcome::Lost } else { Outcome::Written }
+    }
+}

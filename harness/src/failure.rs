@@ -1,0 +1,130 @@
+//! The report of a failed run.
+
+use std::fmt;
+use std::path::PathBuf;
+
+/// The most lines of the story that a report prints. The page has all.
+const LINES: usize = 40;
+
+/// What a run must keep.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Promise {
+    /// The scenario's own assertions hold.
+    Assertion,
+    /// No child, hook handler or node panics.
+    NoPanic,
+    /// After the faults, the nodes form one cluster and answer calls.
+    Progress,
+    /// At rest, each child runs once, or as often as its redundancy says.
+    EachChildOnce,
+    /// At rest, all registries are equal and list the instances that really run.
+    RegistriesAgree,
+    /// Children answer each attempt of a call at most once.
+    AnsweredOnce,
+    /// No acknowledged call is lost: see [`Cluster::assert_applied_once`](crate::Cluster::assert_applied_once).
+    NoCallLost,
+    /// A call takes effect once, however often it is sent: see the same.
+    AppliedOnce,
+    /// A seed gives the same run every time.
+    Deterministic,
+}
+
+impl fmt::Display for Promise {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Assertion => "the test's own assertions hold",
+            Self::NoPanic => "no child, hook handler or node panics",
+            Self::Progress => "after the faults, the nodes form one cluster and answer calls",
+            Self::EachChildOnce => "at rest, each child runs once, or as often as its redundancy says",
+            Self::RegistriesAgree => "at rest, all registries are equal and list the instances that really run",
+            Self::AnsweredOnce => "children answer each attempt of a call at most once",
+            Self::NoCallLost => "no acknowledged call is lost",
+            Self::AppliedOnce => "a call takes effect once, however often the caller sends it",
+            Self::Deterministic => "a seed gives the same run every time",
+        })
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Violation {
+    pub(crate) promise: Promise,
+    pub(crate) text: String,
+    /// The file and line of the assertion or panic.
+    pub(crate) place: Option<String>,
+}
+
+impl Violation {
+    /// Whether shrinking may take the two for one failure.
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
+        (self.promise, &self.place) == (other.promise, &other.place)
+    }
+}
+
+/// A failed run, after shrinking. Printing it gives the report.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Failure {
+    /// The first seed that failed.
+    pub seed: u64,
+    /// The promise that the run broke.
+    pub promise: Promise,
+    /// How it broke it.
+    pub message: String,
+    /// The file and line of the assertion or panic, if there is one.
+    pub place: Option<String>,
+    /// How many faults and operations the seed drew.
+    pub drawn: usize,
+    /// How many of them are left.
+    pub events: usize,
+    /// What happened, in sentences that begin with their time.
+    pub story: Vec<String>,
+    /// Repeats the run, as the value of `SIM_CASE` or through [`Simulation::case`](crate::Simulation::case).
+    pub case: String,
+    /// The page of the run, or why it could not be written. None without [`Simulation::record`](crate::Simulation::record).
+    pub page: Option<Result<PathBuf, String>>,
+}
+
+impl Failure {
+    pub(crate) fn outcome(&self) -> String {
+        self.place.as_ref().map_or_else(|| self.message.clone(), |place| format!("{} ({place})", self.message))
+    }
+
+    pub(crate) fn size(&self) -> Option<String> {
+        let Self { drawn, events, .. } = self;
+        (events < drawn).then(|| format!("Shrunk from {drawn} faults and operations to {events}."))
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "the simulation failed with seed {}: {}", self.seed, self.outcome())?;
+        writeln!(f, "Broken promise: {}.", self.promise)?;
+        if let Some(size) = self.size() {
+            writeln!(f, "{size}")?;
+        }
+        let omitted = LINES / 2..self.story.len().saturating_sub(LINES / 2);
+        for (number, line) in self.story.iter().enumerate() {
+            if !omitted.contains(&number) {
+                writeln!(f, "  {line}")?;
+            } else if number == omitted.start {
+                writeln!(f, "  ({} more lines)", omitted.len())?;
+            }
+        }
+        match &self.page {
+            Some(Ok(path)) => writeln!(f, "Page: {}", path.display())?,
+            Some(Err(problem)) => writeln!(f, "No page: {problem}")?,
+            None => writeln!(f, "For a page of this run, add `.record(DIR)` to the simulation.")?,
+        }
+        write!(f, "to repeat this simulation: SIM_CASE={}", self.case)
+    }
+}
+
+/// The report, so that `unwrap` prints it.
+impl fmt::Debug for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+impl std::error::Error for Failure {}

@@ -1,0 +1,227 @@
+//! The families of faults, and the plan that a seed draws from them.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+
+use rand::RngExt;
+use rand_chacha::ChaCha8Rng;
+
+use crate::world::stream;
+
+/// A family of faults. A fault lasts between 20 ms and 6 s.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum Fault {
+    /// A node crashes and restarts later, one time in four with an empty disk.
+    Crash,
+    /// A node crashes and restarts at once.
+    Restart,
+    /// All nodes crash and restart from their disks. Skipped while children are not saved yet.
+    PowerLoss,
+    /// Up to half of the nodes are cut off from the others.
+    Partition,
+    /// The link between two nodes is cut in both directions.
+    Cut,
+    /// The link between two nodes is cut in one direction.
+    OneWayCut,
+    /// A node's process is paused.
+    Pause,
+    /// A node runs for only a tenth of the time.
+    Slow,
+    /// A node's connections break with the messages in flight, and its new ones lose packets.
+    Loss,
+    /// Replies do not reach the callers of [`Cluster::call`](crate::Cluster::call), which send their messages again.
+    LostReplies,
+    /// A node cannot write to its disk.
+    FullDisk,
+    /// A node's wall clock jumps by up to an hour, and its monotonic clock drifts within `clock_drift_ppm`, for the rest of the run.
+    Clock,
+    /// An operator drains a node.
+    Drain,
+    /// An operator cordons a node.
+    Cordon,
+    /// An operator moves a child.
+    Migration,
+    /// A node leaves and restarts with other settings: see [`Simulation::reconfigure`](crate::Simulation::reconfigure).
+    Settings,
+    /// A node leaves and restarts with the next version: see [`Simulation::upgrade`](crate::Simulation::upgrade).
+    Upgrade,
+}
+
+impl Fault {
+    /// Every family.
+    pub const ALL: &[Self] = &[
+        Self::Crash,
+        Self::Restart,
+        Self::PowerLoss,
+        Self::Partition,
+        Self::Cut,
+        Self::OneWayCut,
+        Self::Pause,
+        Self::Slow,
+        Self::Loss,
+        Self::LostReplies,
+        Self::FullDisk,
+        Self::Clock,
+        Self::Drain,
+        Self::Cordon,
+        Self::Migration,
+        Self::Settings,
+        Self::Upgrade,
+    ];
+
+    fn ends_one_node(self) -> bool {
+        matches!(self, Self::Crash | Self::Restart | Self::Settings | Self::Upgrade)
+    }
+
+    fn needs_two_nodes(self) -> bool {
+        self.ends_one_node()
+            || matches!(
+                self,
+                Self::Partition | Self::Cut | Self::OneWayCut | Self::Loss | Self::Drain | Self::Migration
+            )
+    }
+}
+
+/// The faults that a simulation draws.
+///
+/// One node of each run ends only in a [`Fault::PowerLoss`], because no guarantee covers the loss of all nodes that know a child.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use]
+pub struct Faults {
+    families: BTreeSet<Fault>,
+    most: usize,
+    window: Range<Duration>,
+}
+
+impl Default for Faults {
+    fn default() -> Self {
+        Self::none()
+    }
+}
+
+impl Faults {
+    /// All families.
+    pub fn any() -> Self {
+        Self::only(Fault::ALL.iter().copied())
+    }
+
+    /// No faults.
+    pub fn none() -> Self {
+        Self::only([])
+    }
+
+    /// These families.
+    pub fn only(families: impl IntoIterator<Item = Fault>) -> Self {
+        Self { families: families.into_iter().collect(), most: 12, window: millis(500)..millis(5_000) }
+    }
+
+    /// Switches a family off.
+    pub fn without(mut self, family: Fault) -> Self {
+        self.families.remove(&family);
+        self
+    }
+
+    /// The most faults in one run. Default 12.
+    pub fn at_most(mut self, faults: usize) -> Self {
+        self.most = faults;
+        self
+    }
+
+    /// When faults and operations begin, counted from the start of the scenario. The default, 0.5 s to 5 s, leaves the scenario
+    /// half a second to start its children.
+    ///
+    /// # Panics
+    /// When the range is empty.
+    pub fn between(mut self, window: Range<Duration>) -> Self {
+        assert!(!window.is_empty(), "faults cannot begin in {window:?}: give a range that ends after its start");
+        self.window = window;
+        self
+    }
+
+    pub(crate) fn draw(&self, seed: u64, size: usize) -> Plan {
+        let mut rng = stream(seed, "faults");
+        let mut plan = Plan { spared: rng.random_range(0..size), window: self.window.clone(), ..Plan::default() };
+        let possible: Vec<_> = self.families.iter().copied().filter(|it| size > 1 || !it.needs_two_nodes()).collect();
+        if possible.is_empty() || self.most == 0 {
+            return plan;
+        }
+        for _ in 0..rng.random_range(self.most.div_ceil(3)..=self.most) {
+            let family = possible[rng.random_range(0..possible.len())];
+            // Bugs hide where faults overlap, so half of them begin soon after another one.
+            let at = match plan.faults.last() {
+                Some(last) if rng.random_bool(0.5) => (last.at + millis(rng.random_range(0..300))).min(self.window.end),
+                _ => plan.any_time(&mut rng),
+            };
+            let other_than = |machine, rng: &mut ChaCha8Rng| (machine + rng.random_range(1..size.max(2))) % size;
+            let machine =
+                if family.ends_one_node() { other_than(plan.spared, &mut rng) } else { rng.random_range(0..size) };
+            let peer = other_than(machine, &mut rng);
+            // Shorter than failure detection takes, about as long, or longer.
+            let span = [20..500, 500..2_500, 2_500..6_000][rng.random_range(0..3)].clone();
+            let span = millis(rng.random_range(span));
+            plan.faults.push(Planned { family, at, span, machine, peer, choice: rng.random() });
+        }
+        plan.faults.sort_by_key(|fault| fault.at);
+        plan
+    }
+}
+
+fn millis(count: u64) -> Duration {
+    Duration::from_millis(count)
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Planned {
+    pub(crate) family: Fault,
+    pub(crate) at: Duration,
+    pub(crate) span: Duration,
+    pub(crate) machine: usize,
+    pub(crate) peer: usize,
+    /// A random number for the family's other choices.
+    pub(crate) choice: u16,
+}
+
+/// An event that shrinking can remove from a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Drawn {
+    Fault(usize),
+    Operation(u64),
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Plan {
+    pub(crate) faults: Vec<Planned>,
+    /// The machine that only a power loss ends.
+    pub(crate) spared: usize,
+    /// That of the case. It also varies the nodes that callers use.
+    pub(crate) timing: u64,
+    pub(crate) window: Range<Duration>,
+    /// The events that take place, in order; none for all. The others stay in the plan, because times depend on them.
+    pub(crate) kept: Option<Vec<Drawn>>,
+}
+
+impl Default for Plan {
+    fn default() -> Self {
+        Self { faults: Vec::new(), spared: 0, timing: 0, window: Faults::none().window, kept: None }
+    }
+}
+
+impl Plan {
+    pub(crate) fn keeps(&self, event: Drawn) -> bool {
+        self.kept.as_ref().is_none_or(|kept| kept.binary_search(&event).is_ok())
+    }
+
+    fn any_time(&self, rng: &mut ChaCha8Rng) -> Duration {
+        rng.random_range(self.window.clone())
+    }
+
+    /// A time for an operation. Half of them are in flight when a fault begins.
+    pub(crate) fn operation_time(&self, rng: &mut ChaCha8Rng) -> Duration {
+        if self.faults.is_empty() || rng.random_bool(0.5) {
+            return self.any_time(rng);
+        }
+        self.faults[rng.random_range(0..self.faults.len())].at.saturating_sub(millis(rng.random_range(0..25)))
+    }
+}

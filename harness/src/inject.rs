@@ -1,0 +1,230 @@
+//! Carrying out the faults of a plan.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::client::overlap;
+use crate::cluster::Cluster;
+use crate::faults::{Drawn, Fault, Planned};
+use crate::gate::Cause;
+use crate::log::Event;
+use crate::machine::{Machine, Release};
+use crate::platform::name;
+use crate::world::lock;
+
+/// How long a node may take to hand its children over before it restarts.
+const LEAVE: Duration = Duration::from_secs(10);
+
+/// Carries out every fault and its end, then completes the rollouts that faults began.
+pub(crate) async fn inject(cluster: &Cluster) {
+    let kept = cluster.plan.faults.iter().enumerate().filter(|(number, _)| cluster.plan.keeps(Drawn::Fault(*number)));
+    let faults = kept.map(|(number, &fault)| {
+        let injection = Injection { cluster, cause: Cause::Fault(number), fault };
+        (cluster.began() + fault.at, injection.run())
+    });
+    overlap(&cluster.world, faults.collect()).await;
+    complete_rollout(cluster).await;
+}
+
+/// Nodes with different settings may never share a hub, so a change that the test supplied must reach all of them.
+async fn complete_rollout(cluster: &Cluster) {
+    let any = |has: fn(&Release) -> bool| cluster.machines.iter().any(|machine| has(&lock(&machine.release)));
+    let (upgraded, reconfigured) = (any(|it| it.upgraded), any(|it| it.reconfigured));
+    for machine in &cluster.machines {
+        let has = *lock(&machine.release);
+        let lacks = Release {
+            upgraded: upgraded && !has.upgraded && machine.software.next_kinds.is_some(),
+            reconfigured: reconfigured && !has.reconfigured && machine.software.next_settings.is_some(),
+        };
+        if lacks != Release::default() {
+            // Like an operator, give the last node time to rejoin before restarting the next one.
+            cluster.sleep(Duration::from_secs(3)).await;
+            redeploy(cluster, machine, lacks).await;
+        }
+    }
+}
+
+async fn redeploy(cluster: &Cluster, machine: &Arc<Machine>, change: Release) {
+    let Some(running) = machine.running() else { return };
+    let say =
+        |text: &str| cluster.world.log(machine.index(), Event::Fault(format!("{} {text}.", name(machine.index()))));
+    say(if change.upgraded { "leaves the cluster for an upgrade" } else { "leaves the cluster for new settings" });
+    {
+        let mut release = lock(&machine.release);
+        release.upgraded |= change.upgraded;
+        release.reconfigured |= change.reconfigured;
+    }
+    // It fails when another fault ends the node meanwhile. That fault restarts it.
+    let _ = running.node.leave(LEAVE).await;
+    if !running.process.is_killed() {
+        say("restarts");
+        machine.boot();
+    }
+}
+
+struct Injection<'a> {
+    cluster: &'a Cluster,
+    cause: Cause,
+    fault: Planned,
+}
+
+impl Injection<'_> {
+    async fn run(self) {
+        let Self { cluster, cause, fault: Planned { family, machine: index, peer, choice, .. } } = self;
+        let (machine, node, other) = (self.machine(), name(index), name(peer));
+        match family {
+            Fault::Crash | Fault::Restart => self.crash().await,
+            Fault::PowerLoss => self.power_loss().await,
+            Fault::Partition => {
+                let count = 1 + usize::from(choice) % (cluster.size() / 2);
+                let side: Vec<_> = (index..index + count).map(|index| index % cluster.size()).collect();
+                let names = side.iter().copied().map(name).collect::<Vec<_>>().join(", ");
+                self.cut(format!("A partition cuts {names} off from the other nodes"), &cluster.links_around(&side))
+                    .await;
+            }
+            Fault::Cut => {
+                self.cut(format!("{node} and {other} cannot reach each other"), &[(index, peer), (peer, index)]).await
+            }
+            Fault::OneWayCut => self.cut(format!("Nothing that {node} sends reaches {other}"), &[(index, peer)]).await,
+            Fault::Pause | Fault::Slow if machine.process().is_none() => {}
+            Fault::Pause => self.during(format!("{node} is paused"), |on| machine.pause(cause, on)).await,
+            Fault::Slow => self.slow().await,
+            Fault::Loss => {
+                let links: Vec<_> =
+                    cluster.links_around(&[index]).iter().map(|(from, to)| cluster.world.link(*from, *to)).collect();
+                links.iter().for_each(|link| link.reset());
+                let lossy = |on| links.iter().for_each(|link| _ = link.lossy.set(cause, on));
+                self.during(format!("The connections of {node} break, and its new ones lose packets"), lossy).await;
+            }
+            Fault::LostReplies => {
+                self.during("Replies to callers are lost".to_owned(), |on| _ = cluster.replies.set(cause, on)).await;
+            }
+            Fault::FullDisk => {
+                self.during(format!("The disk of {node} is full"), |on| _ = machine.disk.full.set(cause, on)).await
+            }
+            Fault::Clock => self.skew(),
+            Fault::Drain | Fault::Cordon | Fault::Migration => self.steer().await,
+            Fault::Settings => redeploy(cluster, machine, Release { reconfigured: true, upgraded: false }).await,
+            Fault::Upgrade => redeploy(cluster, machine, Release { reconfigured: false, upgraded: true }).await,
+        }
+    }
+
+    fn machine(&self) -> &Arc<Machine> {
+        &self.cluster.machines[self.fault.machine]
+    }
+
+    fn say(&self, text: String) {
+        self.cluster.world.log(self.fault.machine, Event::Fault(text));
+    }
+
+    fn say_for_span(&self, text: String) {
+        self.say(format!("{text} for {:.2} s.", self.fault.span.as_secs_f64()));
+    }
+
+    async fn during(&self, text: String, switch: impl Fn(bool)) {
+        self.say_for_span(text);
+        switch(true);
+        self.cluster.sleep(self.fault.span).await;
+        switch(false);
+        let node = name(self.fault.machine);
+        self.say(match self.fault.family {
+            Fault::Pause => format!("The pause of {node} ends."),
+            Fault::Loss => format!("The packet loss at {node} ends."),
+            Fault::LostReplies => "The loss of replies ends.".to_owned(),
+            Fault::FullDisk => format!("The disk of {node} has room again."),
+            _ => format!("The cut at {node} heals."),
+        });
+    }
+
+    async fn cut(&self, text: String, links: &[(usize, usize)]) {
+        self.during(text, |on| links.iter().for_each(|(from, to)| self.cluster.set_cut(self.cause, *from, *to, on)))
+            .await;
+    }
+
+    async fn crash(&self) {
+        let (machine, node) = (self.machine(), name(self.fault.machine));
+        if !machine.kill() {
+            return;
+        }
+        if self.fault.family == Fault::Restart {
+            self.say(format!("{node} crashes and restarts at once."));
+            return machine.boot();
+        }
+        let wiped = machine.software.disks && self.fault.choice.is_multiple_of(4);
+        if wiped {
+            machine.disk.wipe();
+        }
+        self.say(format!("{node} crashes{}.", if wiped { " and loses its disk" } else { "" }));
+        self.cluster.sleep(self.fault.span).await;
+        self.say(format!("{node} restarts."));
+        machine.boot();
+    }
+
+    async fn power_loss(&self) {
+        let spared = &self.cluster.machines[self.cluster.plan.spared];
+        let saved = self
+            .cluster
+            .running()
+            .iter()
+            .all(|it| spared.disk.children(it.hub.id()).into_iter().eq(it.hub.registry_dump().into_keys()));
+        if !saved || spared.running().is_none() {
+            return;
+        }
+        self.say("All nodes lose power.".to_owned());
+        let killed: Vec<_> = self.cluster.machines.iter().filter(|machine| machine.kill()).collect();
+        self.cluster.sleep(self.fault.span).await;
+        self.say("The nodes restart from their disks.".to_owned());
+        killed.into_iter().for_each(Machine::boot);
+    }
+
+    async fn slow(&self) {
+        self.say_for_span(format!("{} is slow", name(self.fault.machine)));
+        let end = self.cluster.world.now() + self.fault.span;
+        while self.cluster.world.now() < end {
+            for (paused, millis) in [(true, 90), (false, 10)] {
+                self.machine().pause(self.cause, paused);
+                self.cluster.sleep(Duration::from_millis(millis)).await;
+            }
+        }
+    }
+
+    fn skew(&self) {
+        let jump = i64::from(self.fault.choice % 7_200) - 3_600;
+        // Half of the bound, because two clocks may drift in opposite directions.
+        let most = (self.cluster.hub(self.fault.machine).config().clock_drift_ppm / 2).cast_signed();
+        let drift = if jump % 2 == 0 { most } else { -most };
+        self.say(format!("The clock of {} jumps by {jump} s and drifts by {drift} ppm.", name(self.fault.machine)));
+        lock(&self.machine().clock).skew(self.cluster.world.now(), drift, jump * 1_000);
+    }
+
+    /// Acts as an operator. The hub may reject a request because of other faults; nothing changes then.
+    async fn steer(&self) {
+        let Some(hub) = self.machine().running().map(|running| running.hub) else { return };
+        let (node, span) = (&hub.member().node, self.fault.span);
+        let end = self.cluster.world.sleep(span);
+        match self.fault.family {
+            Fault::Drain => {
+                self.say_for_span(format!("An operator drains {node}"));
+                if hub.drain(span).await.is_ok() {
+                    end.await;
+                    let _ = hub.undrain().await;
+                }
+            }
+            Fault::Cordon => {
+                self.say_for_span(format!("An operator cordons {node}"));
+                if hub.cordon().await.is_ok() {
+                    end.await;
+                    let _ = hub.uncordon().await;
+                }
+            }
+            _ => {
+                let mut children = hub.registry_dump().into_keys();
+                let Some(child) = children.nth(usize::from(self.fault.choice) % children.len().max(1)) else { return };
+                let here = hub.get_pid(&child).is_some_and(|pid| pid.node == *node);
+                let to = if here { self.cluster.hub(self.fault.peer).member().node.clone() } else { node.clone() };
+                self.say(format!("An operator moves {child} to {to}."));
+                let _ = hub.migrate(&child, &to, span).await;
+            }
+        }
+    }
+}

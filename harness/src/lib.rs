@@ -1,0 +1,36 @@
+//! Simulation tests for your own children: random faults, invariants, shrinking and failure reports.
+//!
+//! Use this crate through `process-hub-madsim` or `process-hub-turmoil`, which supply the simulator and re-export what a
+//! test needs. `docs/simulate-your-cluster.md` is the guide. To add another simulator, implement the traits in [`platform`].
+
+#![forbid(unsafe_code)]
+
+mod client;
+mod cluster;
+mod database;
+mod disk;
+mod failure;
+mod faults;
+mod gate;
+mod inject;
+mod invariants;
+mod log;
+mod machine;
+mod network;
+mod panics;
+pub mod platform;
+mod process;
+mod replay;
+mod run;
+mod seeds;
+mod shrink;
+mod simulation;
+mod world;
+
+pub use cluster::Cluster;
+pub use database::Database;
+pub use failure::{Failure, Promise};
+pub use faults::{Fault, Faults};
+pub use machine::Machine;
+pub use seeds::{seed, seeds};
+pub use simulation::{Ran, Simulation};

@@ -1,0 +1,79 @@
+//! The log of a run, from which a failure is explained.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use process_hub::core::CallKey;
+use process_hub::core::id::{ChildId, HubId};
+use process_hub::record::Piece;
+use process_hub_viewer::What;
+use serde_json::Value;
+
+use crate::failure::Violation;
+
+#[derive(Debug)]
+pub(crate) enum Event {
+    /// A piece of the node's flight record.
+    Tape(Piece),
+    /// The process booted, ended, was paused or was resumed.
+    Process(What, &'static str),
+    /// The link to another machine was cut or healed.
+    Cut(usize, bool),
+    /// A sentence about a fault.
+    Fault(String),
+    /// A sentence about a caller or the database.
+    Note(String),
+    /// A sentence that only the page's full list of steps shows.
+    Detail(String),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Log {
+    /// Whether events are kept. Only the run that explains a failure needs them.
+    pub(crate) detailed: bool,
+    /// The time, machine and event, up to the violation.
+    pub(crate) events: Vec<(Duration, usize, Event)>,
+    pub(crate) end: Duration,
+    pub(crate) violation: Option<Violation>,
+    /// How many operations the workloads have numbered.
+    pub(crate) operations: u64,
+    /// The calls that an instance has answered.
+    pub(crate) answered: BTreeSet<(HubId, CallKey)>,
+    /// The children that callers addressed.
+    pub(crate) called: BTreeSet<ChildId>,
+}
+
+impl Log {
+    pub(crate) fn push(&mut self, now: Duration, machine: usize, event: Event) {
+        if self.detailed && self.violation.is_none() {
+            // Machines take turns within a tick of the simulator, so their clocks can be one tick apart.
+            self.end = self.end.max(now);
+            self.events.push((self.end, machine, event));
+        }
+    }
+
+    pub(crate) fn violate(&mut self, violation: Violation) {
+        self.violation.get_or_insert(violation);
+    }
+}
+
+/// A value much as Rust code spells it, such as `Pay { id: 3 }`. Long lists are cut.
+pub(crate) fn spell(value: &Value) -> String {
+    const ITEMS: usize = 8;
+    let list = |items: &mut dyn ExactSizeIterator<Item = String>| {
+        let more = (items.len() > ITEMS).then(|| format!("and {} more", items.len() - ITEMS));
+        items.take(ITEMS).chain(more).collect::<Vec<_>>().join(", ")
+    };
+    match value {
+        Value::Null => "()".to_owned(),
+        Value::Array(items) => format!("[{}]", list(&mut items.iter().map(spell))),
+        Value::Object(fields) => match fields.iter().next() {
+            Some((variant, inner)) if fields.len() == 1 && variant.starts_with(char::is_uppercase) => match inner {
+                Value::Object(_) => format!("{variant} {}", spell(inner)),
+                _ => format!("{variant}({})", spell(inner)),
+            },
+            _ => format!("{{ {} }}", list(&mut fields.iter().map(|(name, value)| format!("{name}: {}", spell(value))))),
+        },
+        other => other.to_string(),
+    }
+}

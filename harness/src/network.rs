@@ -1,0 +1,149 @@
+//! Network faults, as a layer over a simulator's transport, so that they mean the same on every simulator.
+
+use std::future::poll_fn;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use process_hub::core::id::Addr;
+use process_hub::{ConnectError, Connection, Transport};
+use rand::RngExt;
+use rand_chacha::ChaCha8Rng;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::gate::Gate;
+use crate::platform::{Task, ip};
+use crate::process::Process;
+use crate::world::{World, lock};
+
+/// How long a stream stalls until a lost packet is sent again.
+const RETRANSMISSION: Duration = Duration::from_millis(200);
+/// The share of packets that a lossy link loses.
+const LOSSY: f64 = 0.3;
+
+/// One direction between two machines.
+#[derive(Debug)]
+pub(crate) struct Link {
+    /// While closed, nothing arrives and no connection opens.
+    pub(crate) cut: Gate,
+    /// Closed while the simulator itself cuts the link.
+    pub(crate) cut_below: Gate,
+    pub(crate) lossy: Gate,
+    /// The share of packets that it always loses.
+    pub(crate) loss: Mutex<f64>,
+    resets: AtomicU64,
+    rng: Mutex<ChaCha8Rng>,
+}
+
+impl Link {
+    pub(crate) fn new(rng: ChaCha8Rng) -> Self {
+        let (cut, cut_below, lossy, loss, resets) = Default::default();
+        Self { cut, cut_below, lossy, loss, resets, rng: Mutex::new(rng) }
+    }
+
+    pub(crate) fn is_cut(&self) -> bool {
+        self.cut.is_closed() || self.cut_below.is_closed()
+    }
+
+    /// Breaks the open connections. The bytes in flight are lost.
+    pub(crate) fn reset(&self) {
+        self.resets.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn loses_a_packet(&self) -> bool {
+        let share = lock(&self.loss).max(if self.lossy.is_closed() { LOSSY } else { 0.0 });
+        share > 0.0 && lock(&self.rng).random_bool(share)
+    }
+}
+
+pub(crate) struct Faulty<T> {
+    inner: T,
+    world: Arc<World>,
+    machine: usize,
+}
+
+impl<T: Transport> Faulty<T> {
+    pub(crate) fn new(inner: T, process: &Process) -> Self {
+        Self { inner, world: process.world.clone(), machine: process.machine }
+    }
+
+    /// The machine at an address. A stranger counts as this machine, whose link to itself has no faults.
+    fn machine_at(&self, addr: Option<IpAddr>) -> usize {
+        (0..self.world.size).find(|machine| Some(ip(*machine)) == addr).unwrap_or(self.machine)
+    }
+
+    fn wrap(&self, Connection { stream, peer, channel }: Connection<T::Stream>) -> Connection<Stream<T::Stream>> {
+        let (from, to, world) = (self.machine_at(peer.ip), self.machine, self.world.clone());
+        let resets = world.link(from, to).resets.load(Ordering::Relaxed);
+        Connection { stream: Stream { inner: stream, world, from, to, resets, stall: None }, peer, channel }
+    }
+}
+
+impl<T: Transport> Transport for Faulty<T> {
+    type Stream = Stream<T::Stream>;
+    type Incoming = T::Incoming;
+    type Listener = T::Listener;
+
+    async fn listen(&self, addr: &Addr) -> io::Result<T::Listener> {
+        self.inner.listen(addr).await
+    }
+
+    async fn connect(&self, addr: &Addr) -> Result<Connection<Self::Stream>, ConnectError> {
+        let peer = self.machine_at(addr.parse().ok().map(|addr: SocketAddr| addr.ip()));
+        for (from, to) in [(self.machine, peer), (peer, self.machine)] {
+            poll_fn(|cx| self.world.link(from, to).cut.poll_open(cx)).await;
+        }
+        Ok(self.wrap(self.inner.connect(addr).await?))
+    }
+
+    async fn establish(&self, incoming: T::Incoming) -> io::Result<Connection<Self::Stream>> {
+        Ok(self.wrap(self.inner.establish(incoming).await?))
+    }
+}
+
+/// A stream that applies the faults of its incoming link as it reads.
+pub(crate) struct Stream<S> {
+    inner: S,
+    world: Arc<World>,
+    from: usize,
+    to: usize,
+    /// The link's count of resets when the stream was opened.
+    resets: u64,
+    stall: Option<Task>,
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Stream<S> {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        let link = this.world.link(this.from, this.to);
+        if let Some(stall) = &mut this.stall {
+            ready!(stall.as_mut().poll(cx));
+            this.stall = None;
+        }
+        ready!(link.cut.poll_open(cx));
+        if link.resets.load(Ordering::Relaxed) != this.resets {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+        }
+        let read = ready!(Pin::new(&mut this.inner).poll_read(cx, buf));
+        this.stall = link.loses_a_packet().then(|| this.world.sleep(RETRANSMISSION));
+        Poll::Ready(read)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Stream<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.inner).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_shutdown(cx)
+    }
+}

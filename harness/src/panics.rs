@@ -1,0 +1,53 @@
+//! Catching the panics by which a run fails, and keeping those of shrinking off the screen.
+
+use std::any::Any;
+use std::cell::{Cell, RefCell};
+use std::future::Future;
+use std::panic::{AssertUnwindSafe, catch_unwind, set_hook, take_hook};
+use std::pin::Pin;
+use std::sync::Once;
+use std::task::{Context, Poll};
+
+use crate::failure::{Promise, Violation};
+
+pub(crate) type Payload = Box<dyn Any + Send>;
+
+thread_local! {
+    static SILENT: Cell<bool> = const { Cell::new(false) };
+    /// The message and the place of this thread's last panic.
+    static LAST: RefCell<(String, Option<String>)> = const { RefCell::new((String::new(), None)) };
+}
+
+/// Notes the panics of this thread. They reach the former hook unless `silent`; those of other threads always do.
+pub(crate) fn watch(silent: bool) {
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let former = take_hook();
+        set_hook(Box::new(move |panic| {
+            let noted = (text(panic.payload()), panic.location().map(ToString::to_string));
+            // It fails only while the thread ends.
+            let _ = LAST.try_with(|last| last.replace(noted));
+            if !SILENT.get() {
+                former(panic);
+            }
+        }));
+    });
+    SILENT.set(silent);
+}
+
+pub(crate) fn last() -> (String, Option<String>) {
+    LAST.with_borrow(Clone::clone)
+}
+
+pub(crate) fn violation(promise: Promise, panic: &Payload) -> Violation {
+    Violation { promise, text: text(&**panic), place: last().1 }
+}
+
+pub(crate) fn poll<F: Future>(future: Pin<&mut F>, cx: &mut Context<'_>) -> Poll<Result<F::Output, Payload>> {
+    catch_unwind(AssertUnwindSafe(|| future.poll(cx)))?.map(Ok)
+}
+
+fn text(payload: &(dyn Any + Send)) -> String {
+    let text = payload.downcast_ref::<String>().map(String::as_str).or_else(|| payload.downcast_ref().copied());
+    text.unwrap_or("a panic without a message").to_owned()
+}

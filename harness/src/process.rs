@@ -1,0 +1,258 @@
+//! One incarnation of a node: its runtime, which faults can pause and skew, and the tap on its flight record.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::future::Future;
+use std::ops::Deref;
+use std::panic::resume_unwind;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use process_hub::Runtime;
+use process_hub::core::id::HubId;
+use process_hub::core::wire::record::Entry;
+use process_hub::core::{ChildEvent, ExitReason, Input, Time};
+use process_hub::record::{Piece, RecordSink};
+use rand::Rng;
+use rand_chacha::ChaCha8Rng;
+
+use crate::failure::Promise;
+use crate::gate::Gate;
+use crate::log::Event;
+use crate::panics;
+use crate::platform::{Task, name};
+use crate::world::{World, lock, micros, stream};
+
+/// The wall clock when a run begins, in milliseconds since 1970.
+const EPOCH: u64 = 1_700_000_000_000;
+const MILLION: i128 = 1_000_000;
+
+/// The clocks of a machine. Times are in microseconds.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Clock {
+    /// The true time of the last change.
+    since: u64,
+    /// What the monotonic clock showed then.
+    showed: u64,
+    drift_ppm: i32,
+    wall_offset_ms: i64,
+}
+
+impl Clock {
+    fn shows(&self, now: Duration) -> u64 {
+        let passed = i128::from(micros(now).saturating_sub(self.since)) * self.rate() / MILLION;
+        self.showed.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX))
+    }
+
+    /// The earliest true time at which it shows `time`.
+    fn reaches(&self, time: u64) -> Duration {
+        let left = (i128::from(time.saturating_sub(self.showed)) * MILLION + self.rate() - 1) / self.rate();
+        Duration::from_micros(self.since.saturating_add(u64::try_from(left).unwrap_or(u64::MAX)))
+    }
+
+    fn rate(&self) -> i128 {
+        (MILLION + i128::from(self.drift_ppm)).max(1)
+    }
+
+    pub(crate) fn skew(&mut self, now: Duration, drift_ppm: i32, jump_ms: i64) {
+        let wall_offset_ms = self.wall_offset_ms + jump_ms;
+        *self = Self { since: micros(now), showed: self.shows(now), drift_ppm, wall_offset_ms };
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Process(Arc<State>);
+
+#[derive(Debug)]
+pub(crate) struct State {
+    pub(crate) world: Arc<World>,
+    pub(crate) machine: usize,
+    pub(crate) paused: Gate,
+    /// The instances whose tasks have reported their start and not their end.
+    pub(crate) instances: Mutex<BTreeSet<(HubId, u64)>>,
+    /// When an instance last failed, or failed to start.
+    pub(crate) last_failure: Mutex<Option<Duration>>,
+    killed: AtomicBool,
+    tasks: Mutex<Tasks>,
+    clock: Arc<Mutex<Clock>>,
+    /// What the machine's clock showed at the boot.
+    origin: u64,
+    rng: Mutex<ChaCha8Rng>,
+}
+
+impl Deref for Process {
+    type Target = State;
+
+    fn deref(&self) -> &State {
+        &self.0
+    }
+}
+
+impl Process {
+    pub(crate) fn new(world: Arc<World>, machine: usize, incarnation: u64, clock: Arc<Mutex<Clock>>) -> Self {
+        let rng = Mutex::new(stream(world.seed, &format!("node {machine} {incarnation}")));
+        let origin = lock(&clock).shows(world.now());
+        let (paused, instances, last_failure, killed, tasks) = Default::default();
+        Self(Arc::new(State { world, machine, paused, instances, last_failure, killed, tasks, clock, origin, rng }))
+    }
+
+    pub(crate) fn kill(&self) {
+        self.killed.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_killed(&self) -> bool {
+        self.killed.load(Ordering::Relaxed)
+    }
+
+    fn observe(&self, hub: HubId, sequence: u64, event: ChildEvent) {
+        if matches!(event, ChildEvent::StartFailed { .. } | ChildEvent::Exited { reason: ExitReason::Error(_) }) {
+            *lock(&self.last_failure) = Some(self.world.now());
+        }
+        match event {
+            ChildEvent::Started => drop(lock(&self.instances).insert((hub, sequence))),
+            ChildEvent::Exited { .. } => drop(lock(&self.instances).remove(&(hub, sequence))),
+            ChildEvent::Replied { call, reply: Ok(_) } => {
+                let first = lock(&self.world.log).answered.insert((hub, call.clone()));
+                if !first {
+                    let (node, number, caller) = (name(self.machine), call.number, call.caller.node);
+                    let text =
+                        format!("instance {sequence} on {node} gave a second answer to call {number} of {caller}");
+                    self.world.violate(Promise::AnsweredOnce, text);
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+/// The tasks of a process, by the order in which they were spawned.
+#[derive(Default)]
+struct Tasks {
+    spawned: u64,
+    waiting: BTreeMap<u64, Task>,
+}
+
+impl fmt::Debug for Tasks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.waiting.keys()).finish()
+    }
+}
+
+/// What the simulator runs in place of a task.
+struct Spawned {
+    process: Process,
+    number: u64,
+}
+
+impl Future for Spawned {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        let Self { process, number } = &*self;
+        if process.is_killed() {
+            return Poll::Pending;
+        }
+        ready!(process.paused.poll_open(cx));
+        let Some(mut task) = lock(&process.tasks).waiting.remove(number) else { return Poll::Ready(()) };
+        match panics::poll(Pin::new(&mut task), cx) {
+            Poll::Pending => {
+                lock(&process.tasks).waiting.insert(*number, task);
+                Poll::Pending
+            }
+            Poll::Ready(Ok(())) => Poll::Ready(()),
+            // tokio would swallow the panic.
+            Poll::Ready(Err(panic)) => {
+                lock(&process.world.log).violate(panics::violation(Promise::NoPanic, &panic));
+                resume_unwind(panic)
+            }
+        }
+    }
+}
+
+impl Drop for Spawned {
+    /// After a crash, the first task drops them all. tokio's own order depends on earlier runs, and would decide which socket
+    /// closes first.
+    fn drop(&mut self) {
+        let mut tasks = lock(&self.process.tasks);
+        let all = self.process.is_killed().then(|| std::mem::take(&mut tasks.waiting));
+        let own = tasks.waiting.remove(&self.number);
+        // A task may spawn another as it is dropped.
+        drop(tasks);
+        drop((all, own));
+    }
+}
+
+impl Runtime for Process {
+    fn spawn<F: Future<Output = ()> + Send + 'static>(&self, future: F) {
+        if self.is_killed() {
+            return;
+        }
+        let mut tasks = lock(&self.tasks);
+        let number = tasks.spawned;
+        tasks.spawned += 1;
+        tasks.waiting.insert(number, Box::pin(future));
+        drop(tasks);
+        self.world.platform.spawn(Box::pin(Spawned { process: self.clone(), number }));
+    }
+
+    fn now(&self) -> Time {
+        Time(lock(&self.clock).shows(self.world.now()).saturating_sub(self.origin))
+    }
+
+    fn sleep_until(&self, at: Time) -> impl Future<Output = ()> + Send + 'static {
+        let process = self.clone();
+        async move {
+            // The clock may slow down during the sleep.
+            loop {
+                let due = lock(&process.clock).reaches(at.0.saturating_add(process.origin));
+                process.world.platform.sleep_until(due).await;
+                if process.now() >= at {
+                    return;
+                }
+            }
+        }
+    }
+
+    fn wall_clock_ms(&self) -> u64 {
+        let clock = *lock(&self.clock);
+        (EPOCH + clock.shows(self.world.now()) / 1_000).saturating_add_signed(clock.wall_offset_ms)
+    }
+
+    fn fill(&self, bytes: &mut [u8]) {
+        lock(&self.rng).fill_bytes(bytes);
+    }
+}
+
+/// The steps in a piece of a flight record, with their numbers.
+pub(crate) fn steps(piece: &Piece) -> impl Iterator<Item = (u64, Entry)> {
+    let (first, mut bytes) = match piece {
+        Piece::Steps { first, bytes, .. } => (*first, bytes.as_slice()),
+        _ => (0, [].as_slice()),
+    };
+    (first..).map_while(move |number| {
+        let (entry, len) = (!bytes.is_empty()).then(|| Entry::decode(bytes))?.ok()?;
+        bytes = &bytes[len..];
+        Some((number, entry))
+    })
+}
+
+impl RecordSink for Process {
+    fn put(&self, piece: Piece) -> Result<(), Piece> {
+        if self.is_killed() {
+            return Ok(());
+        }
+        let reports: Vec<_> = steps(&piece)
+            .filter_map(|(_, entry)| match entry.input {
+                Input::Child { hub, sequence, event } => Some((hub, sequence, event)),
+                _ => None,
+            })
+            .collect();
+        // First, because a violation closes the log.
+        self.world.log(self.machine, Event::Tape(piece));
+        reports.into_iter().for_each(|(hub, sequence, event)| self.observe(hub, sequence, event));
+        Ok(())
+    }
+}

@@ -1,0 +1,223 @@
+//! Turning the log of a failed run into its story and its page, by replaying the nodes' flight records.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::error::Error;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use process_hub::State;
+use process_hub::core::id::{HubId, NodeId};
+use process_hub::core::spec::ChildSpec;
+use process_hub::core::wire::record::Entry;
+use process_hub::core::{CallKey, ChildEvent, Effect, Effects, ExitReason, Input, Lane, Message, Node, StateUse};
+use process_hub::record::Piece;
+use process_hub_viewer::{About, History, Recorder, Story, What};
+
+use crate::failure::Failure;
+use crate::log::{Event, Log, spell};
+use crate::platform::name;
+use crate::process::steps;
+use crate::run::Runner;
+use crate::world::micros;
+
+/// Adds the story to a failure, and writes its page into `dir`.
+pub(crate) fn illustrate(failure: &mut Failure, log: &Log, runner: &Runner, dir: Option<&Path>) {
+    // The test harness names a test's thread after it.
+    let test = std::thread::current().name().unwrap_or("simulation").to_owned();
+    let recorder = Recorder::new(About {
+        title: format!("{test}, seed {}", failure.seed),
+        key: failure.seed.to_string(),
+        repeat: format!("SIM_CASE={}", failure.case),
+        about: format!("{} nodes. {}", runner.size, failure.size().unwrap_or_default()),
+        late_after: 2 * micros(runner.latency.end),
+        lanes: (0..runner.size).map(|machine| (name(machine), false)).collect(),
+        most_steps: About::MOST_STEPS,
+    });
+    let (story, nodes, instances, calls, in_flight) = Default::default();
+    let mut replay = Replay { log, recorder, story, nodes, instances, calls, in_flight, t: 0, lane: 0 };
+    if !log.events.iter().any(|(.., event)| matches!(event, Event::Tape(_))) {
+        replay.tell("The nodes' own steps are not shown: this run has no flight records.", false);
+    }
+    for (at, machine, event) in &log.events {
+        (replay.t, replay.lane) = (micros(*at), lane(*machine));
+        replay.event(event);
+    }
+    let Replay { mut recorder, mut story, t, .. } = replay;
+    recorder.happens(t, 0, What::Other, "The test fails.", None);
+    recorder.violation(t, None, &format!("{:?}", failure.promise), None, &failure.outcome());
+    story.promise = failure.promise.to_string();
+    failure.story = story.lines.iter().map(|line| format!("{:7.3} s  {}", line.t as f64 / 1e6, line.text)).collect();
+    failure.page = dir.map(|dir| {
+        let file = format!("{}-{}.html", test.replace(|c: char| !c.is_alphanumeric(), "_"), failure.seed);
+        write(dir, &file, &recorder.finish(t), &story).map_err(|error| {
+            format!("cannot write into {}: {error}; give `record` a writable directory", dir.display())
+        })
+    });
+}
+
+fn write(dir: &Path, file: &str, history: &History, story: &Story) -> Result<PathBuf, Box<dyn Error>> {
+    std::fs::create_dir_all(dir)?;
+    let path = std::path::absolute(dir.join(file))?;
+    std::fs::write(&path, history.page_with(story)?)?;
+    Ok(path)
+}
+
+fn lane(machine: usize) -> u32 {
+    u32::try_from(machine).unwrap_or(u32::MAX)
+}
+
+struct Instance {
+    spec: Arc<ChildSpec>,
+    standby: bool,
+    merging: bool,
+}
+
+struct Replay<'a> {
+    log: &'a Log,
+    recorder: Recorder,
+    story: Story,
+    /// The core of each lane, while its record has no gap.
+    nodes: BTreeMap<u32, Node>,
+    instances: BTreeMap<(u32, HubId, u64), Instance>,
+    /// The text of each message that awaits a reply.
+    calls: BTreeMap<(HubId, CallKey), String>,
+    /// The messages that have not arrived, with their numbers, by sender, receiver and queue.
+    in_flight: BTreeMap<(u32, u32, Lane), VecDeque<(u64, Message)>>,
+    /// The time and the lane of the current event.
+    t: u64,
+    lane: u32,
+}
+
+impl Replay<'_> {
+    fn event(&mut self, event: &Event) {
+        match event {
+            Event::Tape(Piece::Beginning(it)) => {
+                self.nodes.extend(Node::new(it.config.clone(), it.boot, it.seed).map(|node| (self.lane, node)));
+            }
+            Event::Tape(Piece::Gap { .. }) => {
+                if self.nodes.remove(&self.lane).is_some() {
+                    let node = name(self.lane as usize);
+                    self.tell(
+                        &format!("The children of {node} are not shown: a custom strategy cannot be replayed."),
+                        false,
+                    );
+                }
+            }
+            Event::Tape(piece) => steps(piece).for_each(|(_, entry)| self.step(entry)),
+            Event::Process(what, text) => self.recorder.happens(self.t, self.lane, *what, text, None),
+            Event::Cut(to, cut) => self.recorder.cut(self.t, self.lane, lane(*to), *cut),
+            Event::Fault(text) => self.tell(text, true),
+            Event::Note(text) => self.tell(text, false),
+            Event::Detail(text) => self.recorder.happens(self.t, self.lane, What::Other, text, None),
+        }
+    }
+
+    fn tell(&mut self, text: &str, fault: bool) {
+        self.story.push(self.t, self.recorder.next_step(), text, fault);
+        self.recorder.happens(self.t, self.lane, What::Other, text, None);
+    }
+
+    fn step(&mut self, Entry { now, input, .. }: Entry) {
+        // The driver makes up keep-alives for members that it has heard. Like a tick, one is shown only if it has an effect.
+        let keepalive = matches!(input, Input::Message { message: Message::Keepalive, .. });
+        if let (Input::Message { from, message }, false) = (&input, keepalive) {
+            self.arrive(&from.node, message);
+        }
+        self.recorder.begin(self.t, self.lane, if keepalive { &Input::Tick } else { &input });
+        if let Input::Child { hub, sequence, event } = &input {
+            self.report(hub, *sequence, event);
+        }
+        let mut effects = Effects::new();
+        if let Some(node) = self.nodes.get_mut(&self.lane) {
+            node.handle(now, input, &mut effects);
+        }
+        effects.into_iter().for_each(|effect| self.effect(effect));
+        self.recorder.end(self.nodes.get(&self.lane));
+    }
+
+    /// Finds the sending of a message. A queue keeps its order, so the messages before it were lost.
+    fn arrive(&mut self, from: &NodeId, message: &Message) {
+        let from = self.recorder.lane(from.as_str());
+        for queue in [Lane::Probe, Lane::Bulk] {
+            let queue = self.in_flight.entry((from, self.lane, queue)).or_default();
+            if let Some(at) = queue.iter().position(|(_, sent)| sent == message) {
+                queue.drain(..at).for_each(|(number, _)| self.recorder.lost(self.t, number, "its connection broke"));
+                queue.pop_front().into_iter().for_each(|(number, _)| self.recorder.arriving(number));
+                return;
+            }
+        }
+    }
+
+    fn effect(&mut self, effect: Effect) {
+        self.recorder.effect(&effect);
+        match effect {
+            Effect::Send { message: Message::Keepalive, .. } => {}
+            Effect::Send { to, lane, message } => {
+                let to = self.recorder.lane(to.node.as_str());
+                let number = self.recorder.sent(self.t, self.lane, to, &message);
+                self.in_flight.entry((self.lane, to, lane)).or_default().push_back((number, message));
+            }
+            Effect::Start { hub, spec, pid, standby, .. } => {
+                self.instances.insert((self.lane, hub, pid.sequence), Instance { spec, standby, merging: false });
+            }
+            Effect::GiveState { hub, sequence, why, .. } => {
+                self.instances
+                    .entry((self.lane, hub, sequence))
+                    .and_modify(|it| it.merging = why != StateUse::Handover);
+            }
+            Effect::Deliver { hub, sequence, call, payload, .. } => {
+                let Some(it) = self.instances.get(&(self.lane, hub.clone(), sequence)) else { return };
+                let (spec, text) = (it.spec.clone(), decoded(&payload));
+                match call {
+                    Some(call) => drop(self.calls.insert((hub, call), text)),
+                    None => drop(self.about(&spec, &format!("receives {text}"))),
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn report(&mut self, hub: &HubId, sequence: u64, event: &ChildEvent) {
+        let Some(it) = self.instances.get(&(self.lane, hub.clone(), sequence)) else { return };
+        let does = match event {
+            ChildEvent::Started if it.standby => "starts as a standby".to_owned(),
+            ChildEvent::Started => "starts".to_owned(),
+            ChildEvent::StartFailed { reason } => format!("fails to start: {reason}"),
+            ChildEvent::Exited { reason: ExitReason::Error(error) } => format!("fails: {error}"),
+            ChildEvent::Exited { .. } => "stops".to_owned(),
+            ChildEvent::State { state: Ok(state), .. } if state.is_empty() => "has no state to hand over".to_owned(),
+            ChildEvent::State { state: Ok(state), .. } => {
+                format!("hands its state over (`prepare_handover`): {}", decoded(state))
+            }
+            ChildEvent::State { state: Err(error), .. } => format!("cannot hand its state over: {error}"),
+            ChildEvent::StateTaken { result: Ok(()) } if it.merging => "merges that state (`merge`)".to_owned(),
+            ChildEvent::StateTaken { result: Ok(()) } => "takes that state over (`accept_handover`)".to_owned(),
+            ChildEvent::StateTaken { result: Err(error) } => format!("rejects that state: {error}"),
+            ChildEvent::Replied { call, reply } => {
+                let message = self.calls.get(&(hub.clone(), call.clone())).map_or("a message", String::as_str);
+                match reply {
+                    Ok(reply) => format!("answers {message} with {}", decoded(reply)),
+                    Err(error) => format!("cannot answer {message}: {error}"),
+                }
+            }
+            _ => return,
+        };
+        let text = self.about(&it.spec.clone(), &does);
+        self.recorder.describe(&text);
+    }
+
+    /// A sentence about a child in the current step. Where callers addressed some children, the story is about those only.
+    fn about(&mut self, spec: &ChildSpec, does: &str) -> String {
+        let text = format!("{} on {} {does}.", spec.id, name(self.lane as usize));
+        if self.log.called.is_empty() || self.log.called.contains(&spec.id) {
+            self.story.push(self.t, self.recorder.next_step(), &text, false);
+        }
+        text
+    }
+}
+
+/// A message, reply or state. Only the default encoding can be read without its type.
+fn decoded(bytes: &[u8]) -> String {
+    let value = State::from_bytes(bytes.to_vec()).and_then(|state| state.read());
+    value.map_or_else(|_| format!("{} bytes", bytes.len()), |value| spell(&value))
+}

@@ -1,0 +1,164 @@
+//! One run of a scenario, on a thread of its own.
+
+use std::cell::RefCell;
+use std::future::{Future, poll_fn};
+use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use rand::RngExt;
+
+use crate::cluster::Cluster;
+use crate::failure::{Promise, Violation};
+use crate::faults::{Faults, Plan};
+use crate::inject::inject;
+use crate::log::Log;
+use crate::machine::Software;
+use crate::panics::{self, Payload};
+use crate::platform::{Main, Setup};
+use crate::seeds::Case;
+use crate::world::{World, lock, stream};
+
+pub(crate) type Scenario = Arc<dyn Fn(Arc<Cluster>) -> Pin<Box<dyn Future<Output = ()>>> + Send + Sync>;
+
+/// What all runs of a simulation have in common.
+#[derive(Clone)]
+pub(crate) struct Runner {
+    pub(crate) simulator: fn(Setup, Main),
+    pub(crate) software: Software,
+    pub(crate) size: usize,
+    pub(crate) faults: Faults,
+    pub(crate) loss: f64,
+    pub(crate) latency: Range<Duration>,
+    pub(crate) may_panic: bool,
+    pub(crate) invariants: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// Prints panics.
+    Search,
+    Shrink,
+    /// Keeps the log.
+    Explain,
+}
+
+/// What two runs of a seed are compared by.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Mark {
+    took: Duration,
+    tally: u64,
+    random: u64,
+}
+
+pub(crate) struct Outcome {
+    pub(crate) log: Log,
+    pub(crate) ended: Result<Mark, Payload>,
+}
+
+impl Runner {
+    pub(crate) fn run(&self, scenario: &Scenario, case: &Case, purpose: Purpose) -> Outcome {
+        let (runner, scenario, case) = (self.clone(), scenario.clone(), case.clone());
+        // Simulators and tests keep state in thread-locals.
+        let thread = std::thread::spawn(move || runner.run_here(scenario, case, purpose));
+        thread.join().unwrap_or_else(|panic| resume_unwind(panic))
+    }
+
+    fn run_here(mut self, scenario: Scenario, case: Case, purpose: Purpose) -> Outcome {
+        panics::watch(purpose != Purpose::Search);
+        self.software.recorded = case.is_recorded();
+        let plan = Plan { kept: case.kept.clone(), timing: case.timing, ..self.faults.draw(case.seed, self.size) };
+        let (simulator, setup) = (self.simulator, self.setup(&case, &plan));
+        let log = Arc::new(Mutex::new(Log { detailed: purpose == Purpose::Explain, ..Log::default() }));
+        let ended = Rc::new(RefCell::new(None));
+        let (shared_log, result) = (log.clone(), ended.clone());
+        let main: Main = Box::new(move |platform| {
+            let world = World::new(platform, case.seed, self.size, shared_log);
+            Box::pin(async move { drop(result.replace(Some(self.main(world, plan, scenario).await))) })
+        });
+        let ended = catch_unwind(AssertUnwindSafe(|| simulator(setup, main)))
+            .and_then(|()| ended.take().unwrap_or_else(|| Err(Box::new("the simulator ended before the scenario"))));
+        let mut log = std::mem::take(&mut *lock(&log));
+        if let Err(panic) = &ended {
+            log.violate(panics::violation(Promise::Assertion, panic));
+        }
+        Outcome { log, ended }
+    }
+
+    fn setup(&self, case: &Case, plan: &Plan) -> Setup {
+        let seed = case.seed ^ case.timing.rotate_left(40);
+        let mut rng = stream(seed, "latency");
+        let fixed = |delay| delay..delay + Duration::from_nanos(1);
+        let latency = if self.latency.is_empty() {
+            fixed(self.latency.start)
+        } else if case.timing > 0 || !plan.faults.is_empty() && rng.random_bool(0.5) {
+            // With one delay for all packets, removing an event leaves the timing of the others as it is.
+            fixed(rng.random_range(self.latency.clone()))
+        } else {
+            self.latency.clone()
+        };
+        Setup { seed, machines: self.size, latency }
+    }
+
+    async fn main(&self, world: Arc<World>, plan: Plan, scenario: Scenario) -> Result<Mark, Payload> {
+        if !world.platform.lose_packets(self.loss) {
+            world.links().iter().for_each(|link| *lock(&link.loss) = self.loss);
+        }
+        let cluster = Arc::new(Cluster::boot(world.clone(), &self.software, plan));
+        let mut test = pin!(self.test(&cluster, scenario));
+        let ended = poll_fn(|cx| panics::poll(test.as_mut(), cx)).await;
+        if let Err(panic) = &ended {
+            lock(&world.log).violate(panics::violation(Promise::Assertion, panic));
+        }
+        let mark = Mark { took: world.now(), tally: cluster.tally(), random: world.platform.fingerprint() };
+        // Tasks that are not ended would leak their memory.
+        cluster.machines.iter().for_each(|machine| _ = machine.kill());
+        world.sleep(Duration::from_millis(2)).await;
+        ended.map(|()| mark)
+    }
+
+    async fn test(&self, cluster: &Arc<Cluster>, scenario: Scenario) {
+        cluster.complete(self.size).await;
+        if !cluster.plan.faults.is_empty() {
+            cluster
+                .until("all nodes are ready", || cluster.running().iter().all(|it| it.hub.readiness().is_ok()))
+                .await;
+            cluster.injecting.store(true, Ordering::Relaxed);
+        }
+        cluster.began();
+        let mut faults = pin!(inject(cluster));
+        let mut scenario = pin!(async {
+            scenario(cluster.clone()).await;
+            self.check_panics(cluster);
+            if self.invariants {
+                cluster.check_invariants().await;
+            }
+            // Drawn faults can outlast the scenario.
+            if !cluster.plan.faults.is_empty() {
+                self.check_panics(cluster);
+            }
+        });
+        poll_fn(|cx| {
+            if cluster.injecting.load(Ordering::Relaxed) && faults.as_mut().poll(cx).is_ready() {
+                cluster.injecting.store(false, Ordering::Relaxed);
+            }
+            scenario.as_mut().poll(cx)
+        })
+        .await;
+    }
+
+    fn check_panics(&self, cluster: &Cluster) {
+        let (count, (last, place)) = (cluster.panics(), panics::last());
+        if count > 0 && !self.may_panic {
+            let text = format!(
+                "children or handlers panicked {count} times, last with \"{last}\": if they may, say so with `may_panic()`"
+            );
+            lock(&cluster.world.log).violate(Violation { promise: Promise::NoPanic, text: text.clone(), place });
+            panic!("{text}");
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! The environment variables that choose which runs to simulate.
+
+use std::env::var;
+use std::fmt;
+use std::ops::Range;
+
+use crate::faults::Drawn;
+
+/// The seed in `MADSIM_TEST_SEED`, or 1.
+///
+/// # Panics
+/// When the variable is set and no number.
+#[must_use]
+pub fn seed() -> u64 {
+    match var("MADSIM_TEST_SEED") {
+        Ok(text) => text.parse().unwrap_or_else(|_| panic!("MADSIM_TEST_SEED = {text}: it must be a number")),
+        Err(_) => 1,
+    }
+}
+
+/// The seeds to simulate with: the one in `MADSIM_TEST_SEED`, or else `SIM_SEEDS=A..B`, or else `usual`.
+///
+/// # Panics
+/// When a variable is set and invalid.
+#[must_use]
+pub fn seeds(usual: Range<u64>) -> Range<u64> {
+    if std::env::var_os("MADSIM_TEST_SEED").is_some() {
+        return seed()..seed().saturating_add(1);
+    }
+    let Ok(text) = var("SIM_SEEDS") else { return usual };
+    let range = text.split_once("..").and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
+    range
+        .filter(|range: &Range<u64>| !range.is_empty())
+        .unwrap_or_else(|| panic!("SIM_SEEDS = {text}: it must be a range that is not empty, such as 0..100"))
+}
+
+/// All that decides a run. It is written `SEED`, or `SEED:TIMING:EVENTS` once shrunk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Case {
+    pub(crate) seed: u64,
+    /// Varies the delays and the order of tasks, but not the events.
+    pub(crate) timing: u64,
+    /// The events that take place, in order; none for all.
+    pub(crate) kept: Option<Vec<Drawn>>,
+}
+
+impl Case {
+    pub(crate) fn whole(seed: u64) -> Self {
+        Self { seed, timing: 0, kept: None }
+    }
+
+    /// Whether nodes write flight records. A node that records takes other paths than one in production, so one seed in four
+    /// runs without.
+    pub(crate) fn is_recorded(&self) -> bool {
+        self.timing > 0 || self.seed % 4 != 3
+    }
+
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let Some((seed, rest)) = text.split_once(':') else { return text.parse().ok().map(Self::whole) };
+        let (timing, events) = rest.split_once(':')?;
+        let event = |text: &str| match text.split_at_checked(1)? {
+            ("f", number) => number.parse().ok().map(Drawn::Fault),
+            ("o", number) => number.parse().ok().map(Drawn::Operation),
+            _ => None,
+        };
+        let mut kept = events.split_terminator(',').map(event).collect::<Option<Vec<_>>>()?;
+        kept.sort();
+        Some(Self { seed: seed.parse().ok()?, timing: timing.parse().ok()?, kept: Some(kept) })
+    }
+}
+
+impl fmt::Display for Case {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some(kept) = &self.kept else { return write!(f, "{}", self.seed) };
+        let events = kept.iter().map(|event| match event {
+            Drawn::Fault(number) => format!("f{number}"),
+            Drawn::Operation(number) => format!("o{number}"),
+        });
+        write!(f, "{}:{}:{}", self.seed, self.timing, events.collect::<Vec<_>>().join(","))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Case;
+
+    #[test]
+    fn a_case_reads_as_it_is_written() {
+        for text in ["7", "7:0:", "7:2:f1,f10,o3"] {
+            assert_eq!(Case::parse(text).unwrap().to_string(), text);
+        }
+        for text in ["", "x", "7:", "7:0", "7:0:g1", "7:0:f", "7:0:é", "7:0:,"] {
+            assert_eq!(Case::parse(text), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Removing the events that a failure does not need.
+
+use crate::faults::Drawn;
+use crate::seeds::Case;
+
+/// Removing an event shifts delays, which can hide a race. So an event stays only if the run passes under this many timings.
+const TIMINGS: u64 = 3;
+
+/// The smallest case found within `budget` runs that still `fails`. The whole seed, with all of `events`, must fail.
+pub(crate) fn shrink(
+    seed: u64,
+    mut events: Vec<Drawn>,
+    mut budget: usize,
+    mut fails: impl FnMut(&Case) -> bool,
+) -> Case {
+    let mut best = Case::whole(seed);
+    for timings in [1, TIMINGS] {
+        let mut chunk = events.len().div_ceil(2);
+        while chunk > 0 {
+            let (before, mut end) = (events.len(), events.len());
+            // From the end, because later events cannot have caused earlier ones.
+            while end > 0 {
+                let start = end.saturating_sub(chunk);
+                let rest = [&events[..start], &events[end..]].concat();
+                for timing in best.timing..best.timing + timings {
+                    let Some(left) = budget.checked_sub(1) else { return best };
+                    budget = left;
+                    let case = Case { seed, timing, kept: Some(rest.clone()) };
+                    if fails(&case) {
+                        (best, events) = (case, rest);
+                        break;
+                    }
+                }
+                end = start;
+            }
+            chunk = if chunk == 1 && events.len() == before { 0 } else { chunk.min(events.len()).div_ceil(2) };
+        }
+    }
+    best
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn events() -> Vec<Drawn> {
+        (0..50).map(Drawn::Operation).collect()
+    }
+
+    fn has(case: &Case, number: u64) -> bool {
+        case.kept.as_ref().unwrap().contains(&Drawn::Operation(number))
+    }
+
+    #[test]
+    fn an_event_that_only_shifts_the_timing_is_removed() {
+        let fails = |case: &Case| has(case, 3) && has(case, 41) && (has(case, 20) || case.timing == 2);
+        assert_eq!(shrink(7, events(), 500, fails).to_string(), "7:2:o3,o41");
+    }
+
+    #[test]
+    fn the_budget_limits_the_runs() {
+        let mut runs = 0;
+        let passes = |_: &Case| {
+            runs += 1;
+            false
+        };
+        assert_eq!(shrink(7, events(), 10, passes), Case::whole(7));
+        assert_eq!(runs, 10);
+    }
+}

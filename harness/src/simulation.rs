@@ -1,0 +1,279 @@
+//! A scenario under many seeds: the builder, and the search for a failing seed.
+
+use std::fmt;
+use std::future::Future;
+use std::marker::PhantomData;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use process_hub::HubBuilder;
+use process_hub::core::config::HubConfig;
+
+use crate::cluster::Cluster;
+use crate::failure::{Failure, Promise, Violation};
+use crate::faults::{Drawn, Faults};
+use crate::machine::{Machine, Software};
+use crate::panics::Payload;
+use crate::platform::Simulator;
+use crate::replay::illustrate;
+use crate::run::{Outcome, Purpose, Runner, Scenario};
+use crate::seeds::{Case, seeds};
+use crate::shrink::shrink;
+
+/// One seed in so many runs twice.
+const TWICE: u64 = 8;
+const OUTSIDE: &str = "something takes time, randomness or an order from outside the simulation";
+
+/// Simulates a cluster on the simulator `S` under many seeds. Each seed gives other faults, delays and orders.
+#[derive(Clone)]
+#[must_use = "nothing is simulated until it is run"]
+pub struct Simulation<S> {
+    search: Search,
+    simulator: PhantomData<fn() -> S>,
+}
+
+#[derive(Clone)]
+struct Search {
+    runner: Runner,
+    seeds: Range<u64>,
+    case: Option<String>,
+    disks: Option<bool>,
+    shrink_runs: usize,
+    record: Option<PathBuf>,
+}
+
+/// What was run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ran {
+    /// How many seeds.
+    pub seeds: u64,
+    /// How many of them twice, to check that both runs are the same.
+    pub twice: u64,
+}
+
+impl<S: Simulator> Simulation<S> {
+    /// Three nodes, each with the hub `sim` and the kinds that `kinds` registers, under seeds 0 to 15 and without faults.
+    pub fn of(kinds: fn(HubBuilder) -> HubBuilder) -> Self {
+        let runner = Runner {
+            simulator: S::run,
+            software: Software::of(kinds),
+            size: 3,
+            faults: Faults::none(),
+            loss: 0.0,
+            latency: Duration::from_millis(1)..Duration::from_millis(10),
+            may_panic: false,
+            invariants: true,
+        };
+        let case = std::env::var("SIM_CASE").ok();
+        let search = Search { runner, seeds: seeds(0..16), case, disks: None, shrink_runs: 400, record: None };
+        Self { search, simulator: PhantomData }
+    }
+
+    /// The number of nodes, at most 250.
+    pub fn nodes(mut self, nodes: usize) -> Self {
+        self.search.runner.size = nodes.clamp(1, 250);
+        self
+    }
+
+    /// Changes the hub's configuration.
+    pub fn hub(mut self, settings: fn(&mut HubConfig)) -> Self {
+        self.search.runner.software.settings = settings;
+        self
+    }
+
+    /// Adds resources to the hub whenever a machine boots. Every hub has a [`Database`](crate::Database) already.
+    pub fn resources(mut self, add: impl Fn(HubBuilder, &Machine) -> HubBuilder + Send + Sync + 'static) -> Self {
+        self.search.runner.software.resources.push(Arc::new(add));
+        self
+    }
+
+    /// These seeds, unless the environment says otherwise: see [`seeds()`].
+    pub fn seeds(mut self, usual: Range<u64>) -> Self {
+        self.search.seeds = seeds(usual);
+        self
+    }
+
+    /// Runs only the case that a failure report names, as `SIM_CASE` does.
+    pub fn case(mut self, case: &str) -> Self {
+        self.search.case = Some(case.to_owned());
+        self
+    }
+
+    /// Draws faults from each seed and injects them while the scenario runs.
+    pub fn faults(mut self, faults: Faults) -> Self {
+        self.search.runner.faults = faults;
+        self
+    }
+
+    /// The kinds of the next version, for [`Fault::Upgrade`](crate::Fault::Upgrade). Once one node has it, the others follow
+    /// after the last fault. Default: the node restarts with the same kinds.
+    pub fn upgrade(mut self, kinds: fn(HubBuilder) -> HubBuilder) -> Self {
+        self.search.runner.software.next_kinds = Some(kinds);
+        self
+    }
+
+    /// The change that [`Fault::Settings`](crate::Fault::Settings) makes. Once one node has it, the others follow after the
+    /// last fault. Default: the node restarts with weight 2 and moves one child at a time.
+    pub fn reconfigure(mut self, change: fn(&mut HubConfig)) -> Self {
+        self.search.runner.software.next_settings = Some(change);
+        self
+    }
+
+    /// Whether nodes save the declared children on disks that survive crashes. Default: only with [`Simulation::faults`].
+    pub fn disks(mut self, disks: bool) -> Self {
+        self.search.disks = Some(disks);
+        self
+    }
+
+    /// Whether each run ends with the checks of [`Cluster::quiet`]. Default: yes, unless the scenario leaves a link cut or a
+    /// node paused.
+    pub fn invariants(mut self, check: bool) -> Self {
+        self.search.runner.invariants = check;
+        self
+    }
+
+    /// The share of packets that are lost, from 0 to 1. Streams send them again, so loss appears as delay.
+    pub fn packet_loss(mut self, share: f64) -> Self {
+        self.search.runner.loss = share.clamp(0.0, 1.0);
+        self
+    }
+
+    /// How long a packet takes. Default 1 to 10 ms.
+    pub fn latency(mut self, between: Range<Duration>) -> Self {
+        self.search.runner.latency = between;
+        self
+    }
+
+    /// Lets children and hook handlers panic. Without this a panic fails the run, although the node contains it.
+    pub fn may_panic(mut self) -> Self {
+        self.search.runner.may_panic = true;
+        self
+    }
+
+    /// The most runs spent on shrinking a failure. Default 400; 0 switches shrinking off.
+    pub fn shrink_runs(mut self, runs: usize) -> Self {
+        self.search.shrink_runs = runs;
+        self
+    }
+
+    /// Writes an HTML page of a failed run into this directory, which is created if needed.
+    pub fn record(mut self, dir: impl Into<PathBuf>) -> Self {
+        self.search.record = Some(dir.into());
+        self
+    }
+
+    /// Runs `scenario` once for each seed, on a cluster whose nodes are in each other's view. Every eighth seed runs twice, and
+    /// both runs must be the same, so the scenario must take time and randomness from the simulation.
+    ///
+    /// # Panics
+    /// At the first seed that breaks a [`Promise`], after printing the report; and as [`Simulation::try_run`].
+    pub fn run<F>(self, scenario: impl Fn(Arc<Cluster>) -> F + Send + Sync + 'static) -> Ran
+    where
+        F: Future<Output = ()> + 'static,
+    {
+        self.search.run(Arc::new(move |cluster| Box::pin(scenario(cluster)))).unwrap_or_else(|(failure, panic)| {
+            eprintln!("\n{failure}");
+            std::panic::resume_unwind(panic)
+        })
+    }
+
+    /// Like [`Simulation::run`], but returns the failure.
+    ///
+    /// # Errors
+    /// At the first seed that breaks a [`Promise`].
+    ///
+    /// # Panics
+    /// When there are no seeds or the case is invalid: a test that ran nothing must not pass.
+    pub fn try_run<F>(self, scenario: impl Fn(Arc<Cluster>) -> F + Send + Sync + 'static) -> Result<Ran, Box<Failure>>
+    where
+        F: Future<Output = ()> + 'static,
+    {
+        self.search.run(Arc::new(move |cluster| Box::pin(scenario(cluster)))).map_err(|(failure, _)| failure)
+    }
+}
+
+impl<S> fmt::Debug for Simulation<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Search { runner, seeds, .. } = &self.search;
+        f.debug_struct("Simulation").field("nodes", &runner.size).field("seeds", seeds).finish_non_exhaustive()
+    }
+}
+
+impl Search {
+    fn run(mut self, scenario: Scenario) -> Result<Ran, (Box<Failure>, Payload)> {
+        self.runner.software.disks = self.disks.unwrap_or(self.runner.faults != Faults::none());
+        let only = self.case.as_deref().map(|text| {
+            Case::parse(text).unwrap_or_else(|| {
+                panic!("\"{text}\" is no case: copy SIM_CASE from a failure report, such as 7 or 7:0:f1,o12")
+            })
+        });
+        assert!(only.is_some() || !self.seeds.is_empty(), "there are no seeds to simulate with: nothing was tested");
+        let seeds = if only.is_some() { 0..0 } else { self.seeds.clone() };
+        let mut ran = Ran { seeds: 0, twice: 0 };
+        for case in only.into_iter().chain(seeds.map(Case::whole)) {
+            let Outcome { mut log, ended } = self.runner.run(&scenario, &case, Purpose::Search);
+            ran.seeds += 1;
+            if let (None, Ok(once), true) = (&log.violation, &ended, case.seed.is_multiple_of(TWICE)) {
+                let again = self.runner.run(&scenario, &case, Purpose::Search);
+                ran.twice += 1;
+                log.violation = again.log.violation;
+                if let Some(again) = again.ended.ok().filter(|again| again != once) {
+                    let text =
+                        format!("seed {} gives two different runs ({once:?}, then {again:?}): {OUTSIDE}", case.seed);
+                    log.violate(Violation { promise: Promise::Deterministic, text, place: None });
+                }
+            }
+            if let Some(violation) = log.violation {
+                let panic = ended.err().unwrap_or_else(|| Box::new(violation.text.clone()));
+                return Err((self.explain(&scenario, case, log.operations, violation), panic));
+            }
+        }
+        Ok(ran)
+    }
+
+    /// Shrinks a failed case, and runs the result once more with the log on.
+    fn explain(&self, scenario: &Scenario, mut case: Case, operations: u64, found: Violation) -> Box<Failure> {
+        let faults = self.runner.faults.draw(case.seed, self.runner.size).faults.len();
+        let events: Vec<_> = (0..faults).map(Drawn::Fault).chain((0..operations).map(Drawn::Operation)).collect();
+        let drawn = events.len();
+        let repeat = |case: &Case, purpose| {
+            let mut log = self.runner.run(scenario, case, purpose).log;
+            log.violation.take().filter(|violation| violation.is_like(&found)).map(|violation| (violation, log))
+        };
+        let (violation, log) = if found.promise == Promise::Deterministic {
+            (found, None)
+        } else {
+            if case.kept.is_none() {
+                let fails = |case: &Case| repeat(case, Purpose::Shrink).is_some();
+                case = shrink(case.seed, events.clone(), self.shrink_runs, fails);
+                if !case.is_recorded() {
+                    // A run with flight records explains more.
+                    let kept = Some(case.kept.clone().unwrap_or(events));
+                    let others = (1..=16).map(|timing| Case { seed: case.seed, timing, kept: kept.clone() });
+                    case = others.take(self.shrink_runs).find(fails).unwrap_or(case);
+                }
+            }
+            match repeat(&case, Purpose::Explain) {
+                Some((violation, log)) => (violation, Some(log)),
+                None => (Violation { text: format!("{}; this does not repeat: {OUTSIDE}", found.text), ..found }, None),
+            }
+        };
+        let mut failure = Box::new(Failure {
+            seed: case.seed,
+            promise: violation.promise,
+            message: violation.text,
+            place: violation.place,
+            drawn,
+            events: case.kept.as_ref().map_or(drawn, Vec::len),
+            story: Vec::new(),
+            case: case.to_string(),
+            page: self.record.as_ref().map(|_| Err("the run does not repeat".to_owned())),
+        });
+        if let Some(log) = log {
+            illustrate(&mut failure, &log, &self.runner, self.record.as_deref());
+        }
+        failure
+    }
+}

@@ -1,0 +1,92 @@
+//! The state of a run that outlives its nodes.
+
+use std::any::{Any, TypeId};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use process_hub::core::hashing::stable_hash;
+use rand::SeedableRng;
+use rand_chacha::ChaCha8Rng;
+use serde_json::Value;
+
+use crate::failure::{Promise, Violation};
+use crate::log::{Event, Log};
+use crate::network::Link;
+use crate::platform::{Platform, Task};
+
+/// Locks a mutex even after a panic, which is how a scenario fails.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A random stream for one purpose. Streams are independent, so that removing an event from a run changes no other choice.
+pub(crate) fn stream(seed: u64, purpose: &str) -> ChaCha8Rng {
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
+    rng.set_stream(stable_hash(purpose.as_bytes()));
+    rng
+}
+
+pub(crate) fn micros(span: Duration) -> u64 {
+    u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
+}
+
+pub(crate) struct World {
+    pub(crate) platform: Arc<dyn Platform>,
+    pub(crate) seed: u64,
+    pub(crate) size: usize,
+    pub(crate) log: Arc<Mutex<Log>>,
+    pub(crate) rows: Mutex<BTreeMap<String, Value>>,
+    links: Vec<Link>,
+    shared: Mutex<BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>>,
+}
+
+impl World {
+    pub(crate) fn new(platform: Arc<dyn Platform>, seed: u64, size: usize, log: Arc<Mutex<Log>>) -> Arc<Self> {
+        let links = (0..size * size).map(|link| Link::new(stream(seed, &format!("link {link}")))).collect();
+        Arc::new(Self { platform, seed, size, log, links, rows: Mutex::default(), shared: Mutex::default() })
+    }
+
+    pub(crate) fn now(&self) -> Duration {
+        self.platform.now()
+    }
+
+    pub(crate) fn sleep(&self, span: Duration) -> Task {
+        self.platform.sleep_until(self.now().saturating_add(span))
+    }
+
+    pub(crate) fn link(&self, from: usize, to: usize) -> &Link {
+        &self.links[from * self.size + to]
+    }
+
+    pub(crate) fn links(&self) -> &[Link] {
+        &self.links
+    }
+
+    pub(crate) fn log(&self, machine: usize, event: Event) {
+        lock(&self.log).push(self.now(), machine, event);
+    }
+
+    /// Marks the run as failed, unless it has failed already.
+    pub(crate) fn violate(&self, promise: Promise, text: String) {
+        lock(&self.log).violate(Violation { promise, text, place: None });
+    }
+
+    /// Marks the run as failed and ends the scenario.
+    pub(crate) fn fail(&self, promise: Promise, text: String) -> ! {
+        self.violate(promise, text.clone());
+        panic!("{text}");
+    }
+
+    pub(crate) fn shared<T: Any + Default + Send + Sync>(&self) -> Arc<T> {
+        let value = lock(&self.shared).entry(TypeId::of::<T>()).or_insert_with(|| Arc::new(T::default())).clone();
+        value.downcast().unwrap_or_else(|_| unreachable!("the key is the value's type"))
+    }
+}
+
+impl fmt::Debug for World {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("World").field("seed", &self.seed).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,90 @@
+//! madsim as the harness's simulator.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use madsim::net::NetSim;
+use madsim::runtime::{Handle, Runtime};
+use madsim::task::NodeId;
+use madsim::time::Instant;
+use process_hub::{NodeHandle, StartNodeError};
+use process_hub_harness::platform::{LONGEST, Main, NodeStart, Platform, Setup, Simulator, Task, ip, name};
+
+use crate::{Madsim, MadsimTcp};
+
+pub(crate) fn runtime(seed: u64) -> Runtime {
+    let mut runtime = Runtime::with_seed_and_config(seed, Default::default());
+    // The nodes' timers keep a run going while its scenario waits for ever.
+    runtime.set_time_limit(LONGEST);
+    runtime
+}
+
+impl Simulator for Madsim {
+    fn run(setup: Setup, main: Main) {
+        runtime(setup.seed).block_on(async move {
+            NetSim::current().update_config(|config| config.send_latency = setup.latency);
+            main(Machines::create(setup.machines)).await;
+        });
+    }
+}
+
+pub(crate) struct Machines {
+    ids: Vec<NodeId>,
+    origin: Instant,
+}
+
+impl Machines {
+    pub(crate) fn create(count: usize) -> Arc<Self> {
+        let create = |machine| Handle::current().create_node().name(name(machine)).ip(ip(machine)).build().id();
+        Arc::new(Self { ids: (0..count).map(create).collect(), origin: Instant::now() })
+    }
+}
+
+impl Platform for Machines {
+    fn now(&self) -> Duration {
+        self.origin.elapsed()
+    }
+
+    fn sleep_until(&self, at: Duration) -> Task {
+        Box::pin(madsim::time::sleep_until(self.origin + at.min(2 * LONGEST)))
+    }
+
+    fn spawn(&self, task: Task) {
+        madsim::task::spawn(task);
+    }
+
+    fn boot(&self, machine: usize, program: Task) {
+        Handle::current().restart(self.ids[machine]);
+        if let Some(node) = Handle::current().get_node(self.ids[machine]) {
+            node.spawn(program);
+        }
+    }
+
+    fn kill(&self, machine: usize) {
+        Handle::current().kill(self.ids[machine]);
+    }
+
+    fn start_node(&self, node: NodeStart) -> Task<Result<NodeHandle, StartNodeError>> {
+        node.on(MadsimTcp)
+    }
+
+    fn fingerprint(&self) -> u64 {
+        madsim::rand::random()
+    }
+
+    fn pause(&self, machine: usize, paused: bool) {
+        let id = self.ids[machine];
+        if paused { Handle::current().pause(id) } else { Handle::current().resume(id) }
+    }
+
+    fn cut(&self, from: usize, to: usize, cut: bool) -> bool {
+        let act = if cut { NetSim::clog_link } else { NetSim::unclog_link };
+        act(&NetSim::current(), self.ids[from], self.ids[to]);
+        true
+    }
+
+    fn lose_packets(&self, share: f64) -> bool {
+        NetSim::current().update_config(|config| config.packet_loss_rate = share);
+        true
+    }
+}

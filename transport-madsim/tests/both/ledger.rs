@@ -1,0 +1,153 @@
+//! A ledger whose callers retry their payments: correct, and with three bugs.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use process_hub::core::config::Migration;
+use process_hub::core::spec::ChildSpec;
+use process_hub::{Child, ChildError, Context, SpecExt, State};
+use serde::{Deserialize, Serialize};
+
+use crate::sim::{Cluster, Database, Failure, Fault, Faults, Promise, Simulation};
+
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+enum Bug {
+    /// It replies first and saves 5 ms later.
+    RepliesEarly,
+    /// It does not hand over which payments it has seen.
+    ForgetsIds,
+    /// It saves without checking that no other instance has written.
+    Overwrites,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Book {
+    payments: Vec<u64>,
+    seen: BTreeSet<u64>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+enum Ask {
+    Pay { id: u64 },
+    Save { id: u64 },
+}
+
+struct Ledger {
+    bug: Option<Bug>,
+    database: Arc<Database>,
+    book: Book,
+}
+
+impl Ledger {
+    /// During a partition two instances may serve, so the write is conditional.
+    async fn save(&mut self, name: &str, id: u64) {
+        while !self.book.seen.contains(&id) {
+            let mut next = self.book.clone();
+            next.payments.push(id);
+            next.seen.insert(id);
+            let unchanged = |stored: Option<Book>| {
+                stored.unwrap_or_default().payments == self.book.payments || self.bug == Some(Bug::Overwrites)
+            };
+            let written = self.database.put_if(name, &next, unchanged).await;
+            self.book = if written { next } else { self.database.get(name).await.unwrap_or_default() };
+        }
+    }
+}
+
+impl Child for Ledger {
+    const KIND: &'static str = "ledger";
+    type Args = Option<Bug>;
+    type Message = Ask;
+    type Reply = String;
+
+    async fn start(bug: Option<Bug>, ctx: &mut Context<Self>) -> Result<Self, ChildError> {
+        let database = ctx.resource::<Database>()?;
+        Ok(Self { bug, book: database.get(ctx.id().as_str()).await.unwrap_or_default(), database })
+    }
+
+    async fn handle(&mut self, message: Ask, ctx: &mut Context<Self>) -> String {
+        match message {
+            Ask::Pay { id } if self.bug == Some(Bug::RepliesEarly) => {
+                ctx.send_after(Duration::from_millis(5), Ask::Save { id });
+            }
+            Ask::Pay { id } | Ask::Save { id } => self.save(ctx.id().as_str(), id).await,
+        }
+        "paid".to_owned()
+    }
+
+    async fn prepare_handover(&mut self, _: &mut Context<Self>) -> Result<Option<State>, ChildError> {
+        let mut book = self.book.clone();
+        if self.bug == Some(Bug::ForgetsIds) {
+            book.seen.clear();
+        }
+        State::of(&book).map(Some)
+    }
+
+    async fn accept_handover(&mut self, state: State, _: &mut Context<Self>) -> Result<(), ChildError> {
+        self.book = state.read()?;
+        Ok(())
+    }
+}
+
+fn simulation() -> Simulation {
+    Simulation::of(|hub| hub.child::<Ledger>())
+        .hub(|config| config.migration = Migration::hot_swap().with_handover())
+        .faults(Faults::any())
+        .seeds(0..50)
+        .record(concat!(env!("CARGO_TARGET_TMPDIR"), "/", env!("CARGO_PKG_NAME")))
+}
+
+async fn payday(cluster: Arc<Cluster>, bug: Option<Bug>) {
+    let names = ["rent", "food", "fuel", "tax"];
+    cluster.hub(0).start_children(names.map(|name| ChildSpec::of::<Ledger>(name, bug).unwrap())).await.unwrap();
+    let pay = async |id| {
+        cluster.call::<Ledger>(cluster.pick(id, &names), Ask::Pay { id }).await;
+        id
+    };
+    let acknowledged = cluster.workload(60, pay).await;
+    cluster.quiet().await;
+    let mut booked = Vec::new();
+    for name in names {
+        booked.extend(cluster.database().get::<Book>(name).await.unwrap_or_default().payments);
+    }
+    cluster.assert_applied_once(acknowledged, booked);
+}
+
+/// Finds a bug, and checks that the report is small, repeats itself and has its page.
+fn find(bug: Bug, promise: Promise) -> Box<Failure> {
+    let failure = simulation().try_run(move |cluster| payday(cluster, Some(bug))).unwrap_err();
+    println!("{failure}");
+    assert_eq!(failure.promise, promise);
+    assert!(failure.drawn > 60 && failure.events <= 8);
+    let page = std::fs::read_to_string(failure.page.clone().unwrap().unwrap()).unwrap();
+    assert!(
+        page.contains(&promise.to_string()) && page.contains("Pay { id: ") && page.contains("\"fate\":\"arrived\"")
+    );
+    let again = simulation().case(&failure.case).try_run(move |cluster| payday(cluster, Some(bug))).unwrap_err();
+    assert_eq!((&again.message, &again.story), (&failure.message, &failure.story));
+    simulation().case(&failure.case).run(|cluster| payday(cluster, None));
+    failure
+}
+
+#[test]
+fn the_correct_ledger_survives_all_faults() {
+    simulation().seeds(0..12).run(|cluster| payday(cluster, None));
+}
+
+#[test]
+fn a_reply_before_the_save_loses_a_payment() {
+    assert!(find(Bug::RepliesEarly, Promise::NoCallLost).to_string().contains("} is acknowledged"));
+}
+
+#[test]
+fn a_handover_without_ids_books_a_payment_twice() {
+    assert!(find(Bug::ForgetsIds, Promise::AppliedOnce).to_string().contains("], seen: [] }"));
+}
+
+#[test]
+fn an_unconditional_write_loses_a_payment_in_a_partition() {
+    let simulation = simulation().faults(Faults::only([Fault::Partition])).shrink_runs(0);
+    let failure = simulation.try_run(|cluster| payday(cluster, Some(Bug::Overwrites))).unwrap_err();
+    assert_eq!((failure.promise, failure.events), (Promise::NoCallLost, failure.drawn));
+}

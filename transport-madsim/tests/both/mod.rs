@@ -1,0 +1,7 @@
+//! Tests of the harness that `transport-turmoil` runs too. `crate::sim` is the simulator's crate.
+
+#![allow(clippy::unwrap_used, reason = "a test")]
+
+mod families;
+mod ledger;
+mod promises;

@@ -1,0 +1,92 @@
+//! What fails a run, what does not, and what the report says.
+
+use std::sync::Arc;
+
+use process_hub::core::id::ChildId;
+use process_hub::core::spec::ChildSpec;
+use process_hub::{Child, ChildError, Context, SpecExt};
+
+use super::families::{Probe, probes, start};
+use crate::sim::{Cluster, Faults, Promise, Simulation};
+
+enum Broken {}
+
+impl Child for Broken {
+    const KIND: &'static str = "broken";
+    /// Whether its start hangs. Otherwise it fails.
+    type Args = bool;
+    type Message = ();
+    type Reply = ();
+
+    async fn start(hangs: bool, _: &mut Context<Self>) -> Result<Self, ChildError> {
+        if hangs { std::future::pending().await } else { Err(ChildError::new("it cannot start")) }
+    }
+
+    async fn handle(&mut self, (): (), _: &mut Context<Self>) {}
+}
+
+async fn start_broken(cluster: Arc<Cluster>, hangs: bool) {
+    cluster.hub(0).start_children([ChildSpec::of::<Broken>("c", hangs).unwrap()]).initiate().await.unwrap();
+}
+
+#[test]
+fn a_child_that_never_comes_up_breaks_the_invariants() {
+    let simulation = Simulation::of(|hub| hub.child::<Broken>()).nodes(1).seeds(1..2);
+    let failure = simulation.clone().try_run(|cluster| start_broken(cluster, true)).unwrap_err();
+    assert_eq!(failure.promise, Promise::EachChildOnce);
+    assert!(failure.message.contains("c runs on no node"), "{failure}");
+    simulation.clone().invariants(false).run(|cluster| start_broken(cluster, true));
+    simulation.run(|cluster| start_broken(cluster, false));
+}
+
+#[test]
+fn a_scenario_may_leave_the_cluster_damaged() {
+    let damages: [fn(&Cluster); 3] = [|it| it.kill(1), |it| it.pause(1), |it| it.isolate(&[1])];
+    for damage in damages {
+        probes(Faults::none()).run(move |cluster| async move {
+            start(&cluster).await;
+            damage(&cluster);
+        });
+    }
+}
+
+#[test]
+fn a_call_that_is_never_answered_fails_the_run() {
+    let call = |cluster: Arc<Cluster>| async move { _ = cluster.call::<Probe<1>>("nobody", 7).await };
+    let failure = probes(Faults::none()).nodes(1).try_run(call).unwrap_err();
+    assert_eq!(failure.promise, Promise::Progress);
+    assert!(failure.message.starts_with("nobody has not answered 7"), "{failure}");
+}
+
+#[test]
+fn shrinking_keeps_to_the_assertion_that_failed() {
+    let scenario = |cluster: Arc<Cluster>| async move {
+        let done = cluster.workload(8, async |id| id).await;
+        assert!(done.contains(&2), "another failure");
+        assert!(!done.contains(&5), "the first failure");
+    };
+    let failure = probes(Faults::none()).nodes(1).try_run(scenario).unwrap_err();
+    assert_eq!((failure.promise, failure.message.as_str()), (Promise::Assertion, "the first failure"));
+    assert!(failure.case.ends_with(":o2,o5"), "{failure}");
+}
+
+#[test]
+fn a_bad_configuration_and_a_bad_directory_are_reported() {
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
+    let simulation = Simulation::of(|hub| hub).hub(|config| config.concurrent_moves = 0).record(file);
+    let report = simulation.try_run(|_| async {}).unwrap_err().to_string();
+    assert!(report.contains("concurrent_moves") && report.contains("give `record` a writable directory"), "{report}");
+}
+
+/// The fourth seed runs without flight records at first.
+#[test]
+fn a_report_names_the_faults_and_calls_that_the_test_made_by_hand() {
+    let scenario = |cluster: Arc<Cluster>| async move {
+        start(&cluster).await;
+        cluster.kill(2);
+        cluster.quiet().await;
+        assert_eq!(cluster.hub(0).call::<Probe<1>>(&ChildId::new("a").unwrap(), 77).await, Ok(2));
+    };
+    let report = probes(Faults::none()).seeds(3..4).try_run(scenario).unwrap_err().to_string();
+    assert!(report.contains("The test kills n3.") && report.contains("answers 77 with 1."), "{report}");
+}

@@ -1,0 +1,11 @@
+//! All simulated tests, as one program.
+
+mod database;
+mod failover;
+mod faults;
+mod harness;
+
+#[cfg(madsim)]
+mod both;
+#[cfg(madsim)]
+use process_hub_madsim as sim;

@@ -1,0 +1,27 @@
+//! ProcessHub on turmoil: simulated clusters in which children can use `tokio::time`, `tokio::spawn` and `turmoil::net`.
+//!
+//! It needs no compiler flag. [`Simulation`] is the same harness as that of `process-hub-madsim`, and
+//! `docs/simulate-your-cluster.md` is its guide. To run nodes in a `turmoil::Sim` of your own, give [`Turmoil`] and
+//! [`TurmoilTcp`] to [`process_hub::start`].
+//!
+//! ```
+//! use process_hub_turmoil::{Faults, Simulation};
+//!
+//! Simulation::of(|hub| hub).faults(Faults::any()).seeds(0..2).run(|cluster| async move {
+//!     cluster.quiet().await;
+//!     assert_eq!(cluster.hub(0).nodes(true).len(), 3);
+//! });
+//! ```
+
+#![forbid(unsafe_code)]
+
+mod platform;
+mod runtime;
+mod transport;
+
+pub use process_hub_harness::{Cluster, Database, Failure, Fault, Faults, Machine, Promise, Ran, seeds};
+pub use runtime::Turmoil;
+pub use transport::{TurmoilListener, TurmoilTcp};
+
+/// Simulates a cluster on turmoil under many seeds.
+pub type Simulation = process_hub_harness::Simulation<Turmoil>;

@@ -1,0 +1,75 @@
+//! The harness's tests on turmoil, and what only turmoil can do.
+
+#![allow(clippy::unwrap_used, reason = "a test")]
+
+#[path = "../../transport-madsim/tests/both/mod.rs"]
+mod both;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use process_hub::core::id::NodeId;
+use process_hub::core::spec::ChildSpec;
+use process_hub::{Child, ChildError, Context, Cookie, NodeOptions, SpecExt};
+use process_hub_turmoil::{self as sim, Simulation, Turmoil, TurmoilTcp};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::sleep;
+use turmoil::net::{TcpListener, TcpStream};
+
+/// Counts seconds in a task of its own, and answers with what a server sends.
+struct Fetcher;
+
+impl Child for Fetcher {
+    const KIND: &'static str = "fetcher";
+    type Args = ();
+    type Message = ();
+    type Reply = u8;
+
+    async fn start((): (), ctx: &mut Context<Self>) -> Result<Self, ChildError> {
+        let seconds = ctx.resource::<Arc<AtomicU64>>()?;
+        tokio::spawn(async move {
+            loop {
+                sleep(Duration::from_secs(1)).await;
+                seconds.fetch_add(1, Ordering::Relaxed);
+            }
+        });
+        Ok(Self)
+    }
+
+    async fn handle(&mut self, (): (), _: &mut Context<Self>) -> u8 {
+        TcpStream::connect("test:80").await.unwrap().read_u8().await.unwrap()
+    }
+}
+
+#[test]
+fn children_use_tokio_and_their_tasks_end_with_the_machine() {
+    let simulation = Simulation::of(|hub| hub.child::<Fetcher>()).nodes(1).seeds(0..1);
+    simulation.resources(|hub, machine| hub.resource(machine.shared::<AtomicU64>())).run(|cluster| async move {
+        let server = TcpListener::bind("0.0.0.0:80").await.unwrap();
+        tokio::spawn(async move { server.accept().await.unwrap().0.write_u8(42).await.unwrap() });
+        cluster.hub(0).start_child(ChildSpec::of::<Fetcher>("f", ()).unwrap()).await.unwrap().unwrap();
+        assert_eq!(cluster.call::<Fetcher>("f", ()).await, 42);
+        sleep(Duration::from_millis(3_500)).await;
+        cluster.kill(0);
+        sleep(Duration::from_secs(3)).await;
+        assert_eq!(cluster.shared::<AtomicU64>().load(Ordering::Relaxed), 3);
+    });
+}
+
+#[test]
+fn nodes_meet_in_a_plain_turmoil_simulation() {
+    let (mut sim, runtime) = (turmoil::Builder::new().rng_seed(1).build(), Turmoil::seeded(1));
+    for (name, other) in [("a", "b:1"), ("b", "a:1")] {
+        let runtime = runtime.clone();
+        sim.client(name, async move {
+            let mut options = NodeOptions::new(NodeId::new(name)?, format!("{name}:1"));
+            (options.join, options.cookies) = (vec![other.into()], vec![Cookie::new("only for simulations")?]);
+            let node = process_hub::start(options, runtime, TurmoilTcp).await?;
+            sleep(Duration::from_secs(3)).await;
+            assert_eq!(node.members().len(), 2);
+            Ok(())
+        });
+    }
+    sim.run().unwrap();
+}
