@@ -2,6 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
+#[path = "../../transport-tcp/tests/guide/shell.rs"]
+mod shell;
+
 use std::process::Command;
 
 /// Status, output and errors.
@@ -17,6 +20,18 @@ fn last(text: &str) -> &str {
 
 fn json(text: &str) -> serde_json::Value {
     serde_json::from_str(text).unwrap()
+}
+
+#[test]
+fn the_manual_uses_commands_and_flags_that_exist() {
+    assert_eq!(sim("run --no-such-flag --help").0, 2, "--help does not hide a mistake before it");
+    let uses = shell::uses("process-hub-sim");
+    assert!(uses.len() > 5, "{uses:?}");
+    // The defects need a build with a feature, and their page shows a placeholder for the name.
+    for (page, args) in uses.into_iter().filter(|(_, args)| !args.iter().any(|arg| arg == "--sabotage")) {
+        let (status, _, errors) = sim(&format!("{} --help", args.join(" ")));
+        assert_eq!(status, 0, "{}: {args:?}: {errors}", page.display());
+    }
 }
 
 #[test]

@@ -22,6 +22,7 @@ mod files;
 #[cfg(target_os = "linux")]
 mod finding;
 mod generated;
+mod manual;
 mod metrics;
 mod names;
 mod numbers;

@@ -1,6 +1,8 @@
 //! What can be said on the command line.
 
 mod client;
+#[cfg(test)]
+mod manual;
 mod node;
 
 use std::path::PathBuf;

@@ -2,12 +2,18 @@
 
 #![expect(clippy::unwrap_used, reason = "a test ends where what it needs is not there")]
 
+mod commands;
+mod history;
+mod links;
+mod shell;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use process_hub_core::config::{HubConfig, MembershipConfig, limits};
+use process_hub_core::hook::HookKind;
 use process_hub_core::id::HubId;
 
 fn repository() -> PathBuf {
@@ -22,7 +28,7 @@ fn read(path: &str) -> String {
 #[test]
 fn the_tutorial_shows_its_example() {
     // The pages are compiled as documentation; an example's first line is for its readers only.
-    let (_, code) = include_str!("../examples/scores.rs").split_once("\n\n").unwrap();
+    let (_, code) = include_str!("../../examples/scores.rs").split_once("\n\n").unwrap();
     assert!(read("docs/tutorial.md").contains(code), "docs/tutorial.md differs from transport-tcp/examples/scores.rs");
 }
 
@@ -115,106 +121,9 @@ fn sources(dir: &Path, all: &mut String) {
 }
 
 #[test]
-fn links_between_pages_lead_somewhere_and_no_page_is_forgotten() {
-    let summary = read("docs/SUMMARY.md");
-    let mut pages =
-        ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"].map(|page| repository().join(page)).to_vec();
-    for entry in fs::read_dir(repository().join("docs")).unwrap() {
-        let path = entry.unwrap().path();
-        let name = path.file_name().unwrap().to_string_lossy().into_owned();
-        if name.ends_with(".md") && name != "SUMMARY.md" {
-            assert!(summary.contains(&format!("({name})")), "docs/SUMMARY.md lacks {name}");
-        }
-        if name.ends_with(".md") {
-            pages.push(path);
-        }
+fn the_guide_lists_every_hook() {
+    let page = read("docs/hooks.md");
+    for key in HookKind::ALL.iter().map(|kind| kind.key()) {
+        assert!(page.contains(&format!("`{key}`")), "docs/hooks.md lacks {key}");
     }
-    for page in pages {
-        let text = fs::read_to_string(&page).unwrap();
-        for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
-            check_link(&page, link);
-        }
-    }
-}
-
-fn check_link(page: &Path, link: &str) {
-    if link.contains("://") || link.contains(' ') {
-        return;
-    }
-    let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
-    let target = if file.is_empty() { page.to_owned() } else { page.parent().unwrap().join(file) };
-    assert!(target.exists(), "{}: nothing lies at {link}", page.display());
-    if !anchor.is_empty() {
-        let text = fs::read_to_string(&target).unwrap();
-        let headings = text.lines().filter(|line| line.starts_with('#')).map(slug);
-        assert!(headings.into_iter().any(|slug| slug == anchor), "{}: no heading for {link}", page.display());
-    }
-}
-
-/// The anchor of a heading.
-fn slug(heading: &str) -> String {
-    let text = heading.trim_start_matches('#').trim().to_lowercase();
-    text.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c)).map(|c| if c == ' ' { '-' } else { c }).collect()
-}
-
-#[test]
-fn the_guide_tells_the_present_and_no_history() {
-    for entry in fs::read_dir(repository().join("docs")).unwrap() {
-        let path = entry.unwrap().path();
-        // The one exception: it is written anew together with the protocol that it argues.
-        if path.extension().is_some_and(|end| end == "md") && !path.ends_with("ALGORITHM.md") {
-            let found = history(&fs::read_to_string(&path).unwrap());
-            assert!(
-                found.is_empty(),
-                "{}: dates, seeds and commits belong in commit messages: {found:?}",
-                path.display()
-            );
-        }
-    }
-    assert_eq!(history(&read("README.md")), Vec::<String>::new(), "README.md");
-}
-
-/// Dates, numbers of seeds and ids of commits in a page, but for what stands in blocks of code.
-fn history(page: &str) -> Vec<String> {
-    let prose = page.split("```").step_by(2).collect::<Vec<_>>().join(" ");
-    let words: Vec<&str> =
-        prose.split(|c: char| !c.is_ascii_alphanumeric() && c != '-').filter(|word| !word.is_empty()).collect();
-    let number = |word: &str| word.bytes().all(|byte| byte.is_ascii_digit());
-    let is_day = |word: &str| {
-        let parts: Vec<&str> = word.split('-').collect();
-        parts.iter().all(|part| number(part)) && parts.iter().map(|part| part.len()).eq([4, 2, 2])
-    };
-    let is_commit = |word: &str| {
-        let hex = word.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
-        hex && (7..=40).contains(&word.len()) && !number(word) && word.bytes().any(|byte| byte.is_ascii_digit())
-    };
-    let is_year = |word: &str| number(word) && word.len() == 4 && word.starts_with("20");
-    let alone = words.iter().filter(|word| is_day(word) || is_commit(word)).map(|word| (*word).to_owned());
-    let pairs = words.windows(2).filter(|pair| match pair[0] {
-        "seed" | "seeds" | "Seed" | "Seeds" => number(pair[1]),
-        month => MONTHS.contains(&month) && is_year(pair[1]),
-    });
-    alone.chain(pairs.map(|pair| pair.join(" "))).collect()
-}
-
-const MONTHS: [&str; 12] = [
-    "January",
-    "February",
-    "March",
-    "April",
-    "May",
-    "June",
-    "July",
-    "August",
-    "September",
-    "October",
-    "November",
-    "December",
-];
-
-#[test]
-fn history_is_dates_seeds_and_commits() {
-    let page = "On 2026-11-28 (`38dce10`) seed 4593 failed, as in December 2026.\n```sh\nrun at 2026-11-28\n```\n\
-                `run --seed 7` takes 2000 ms, a 64-bit number and 1882597942887516030; see RUSTSEC-2025-0141, decade, March.";
-    assert_eq!(history(page), ["2026-11-28", "38dce10", "seed 4593", "December 2026"]);
 }
