@@ -1,9 +1,6 @@
 //! A scoreboard on several nodes, whose scores outlive the restart of each: the service of the tutorial.
 
-use process_hub::core::config::{HubConfig, Migration};
-use process_hub::core::id::{ChildId, HubId};
-use process_hub::core::spec::ChildSpec;
-use process_hub::{Child, ChildError, Context, Hub, SpecExt, State};
+use process_hub::prelude::*;
 use process_hub_tcp::Node;
 use std::error::Error;
 use std::io::stdin;
@@ -37,20 +34,14 @@ impl Child for Game {
     }
 }
 
-/// Carries out one line that somebody typed.
+/// Adds points to a game, and creates the game if it is new.
 async fn command(hub: &Hub, line: &str) -> Result<String, Box<dyn Error>> {
-    match line.split_whitespace().collect::<Vec<_>>()[..] {
-        ["new", name] => {
-            let started = hub.start_child(ChildSpec::of::<Game>(name, ())?).await?;
-            let pid = started.map_err(|failure| failure.reason)?;
-            Ok(format!("{name} runs on {}", pid.node))
-        }
-        [name, points] => {
-            let score = hub.call::<Game>(&ChildId::new(name)?, points.parse()?).await?;
-            Ok(format!("{name} has {score}"))
-        }
-        _ => Ok("type `new NAME` or `NAME POINTS`".to_owned()),
-    }
+    let (name, points) = line.split_once(' ').ok_or("type a name and points, such as `chess 5`")?;
+    let points = points.trim().parse()?;
+    let game = hub.get_or_start::<Game>(name, ()).await?;
+    let score = game.call(points).await?;
+    let place = game.pid().map(|pid| format!(" on {}", pid.node)).unwrap_or_default();
+    Ok(format!("{name} has {score}{place}"))
 }
 
 #[tokio::main]
@@ -68,7 +59,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     hub.ready().await?;
     println!("{name} is ready");
 
-    // A thread of its own reads what is typed, since reading blocks.
+    // Reading standard input blocks, so it gets a thread.
     let (send, mut lines) = tokio::sync::mpsc::channel(1);
     std::thread::spawn(move || stdin().lines().map_while(Result::ok).try_for_each(|line| send.blocking_send(line)));
     while let Some(line) = lines.recv().await {
