@@ -76,7 +76,7 @@ impl Hub {
             if seen.upto == ALL {
                 of.0 = Some(seen.origin.boot);
             } else if upto.get(&seen.origin.node).is_some_and(|upto| seen.origin.boot <= *upto) {
-                of.1 = of.1.wrapping_add(digest_of_seen(seen.origin.boot, seen.upto, &seen.beyond));
+                of.1 = of.1.wrapping_add(digest_of_seen(seen.origin.boot, seen.upto, seen.beyond.iter().copied()));
             }
         }
         for (node, _, seen) in &past {

@@ -1,9 +1,10 @@
 //! The causal context: every dot seen, as one counter for each incarnation and the few dots beyond a gap. Closed
 //! incarnations take one entry for each name.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use super::counters::Counters;
 use super::declared::mix;
 use super::key::Dot;
 use crate::id::{Boot, NodeId};
@@ -22,12 +23,12 @@ pub(crate) struct Context {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Seen {
     upto: u64,
-    beyond: BTreeSet<u64>,
+    beyond: Counters,
 }
 
 impl Seen {
     fn covers(&self, counter: u64) -> bool {
-        counter <= self.upto || self.beyond.contains(&counter)
+        counter <= self.upto || self.beyond.contains(counter)
     }
 
     fn is_empty(&self) -> bool {
@@ -49,14 +50,14 @@ impl Seen {
     fn raise(&mut self, upto: u64) {
         if upto > self.upto {
             self.upto = upto;
-            self.beyond = self.beyond.split_off(&upto.saturating_add(1));
+            self.beyond.remove_upto(upto);
             self.close_gap();
         }
     }
 
     fn close_gap(&mut self) {
         while let Some(next) = self.upto.checked_add(1) {
-            if !self.beyond.remove(&next) {
+            if !self.beyond.remove(next) {
                 break;
             }
             self.upto = next;
@@ -110,7 +111,7 @@ impl Context {
             if !seen.is_empty() {
                 let slot = self.slot(origin);
                 slot.raise(seen.upto);
-                for &counter in &seen.beyond {
+                for counter in seen.beyond.iter() {
                     slot.insert(counter);
                 }
             }
@@ -120,14 +121,14 @@ impl Context {
     /// A digest of all that was seen, by this node's indices.
     pub(crate) fn print(&self) -> u64 {
         let closed = self.closed.values().fold(0, |print, boot| mix(print ^ boot.0));
-        let seen = |print, (origin, upto, beyond): (u16, u64, &BTreeSet<u64>)| {
+        let seen = |print, (origin, upto, beyond): (u16, u64, &Counters)| {
             mix(print ^ mix(u64::from(origin) ^ mix(upto ^ mix(beyond.len() as u64))))
         };
         self.iter().fold(closed, seen)
     }
 
     /// What was seen of each origin that is not closed: its index, the contiguous part, and what lies beyond.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (u16, u64, &BTreeSet<u64>)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u16, u64, &Counters)> {
         (0u16..)
             .zip(&self.seen)
             .filter(|(_, seen)| !seen.is_empty() && seen.upto != ALL)
@@ -135,7 +136,7 @@ impl Context {
     }
 
     /// The contiguous part and what lies beyond of one origin.
-    pub(crate) fn of(&self, origin: u16) -> Option<(u64, &BTreeSet<u64>)> {
+    pub(crate) fn of(&self, origin: u16) -> Option<(u64, &Counters)> {
         self.seen.get(usize::from(origin)).map(|seen| (seen.upto, &seen.beyond))
     }
 
@@ -178,7 +179,7 @@ mod tests {
             b.insert(Dot::new(0, counter));
         }
         a.join(&b);
-        let seen: Vec<_> = a.iter().map(|(_, upto, beyond)| (upto, beyond.clone())).collect();
-        assert_eq!(seen, [(4, BTreeSet::from([7, 9]))]);
+        let seen: Vec<_> = a.iter().map(|(_, upto, beyond)| (upto, beyond.iter().collect::<Vec<_>>())).collect();
+        assert_eq!(seen, [(4, Vec::from([7, 9]))]);
     }
 }

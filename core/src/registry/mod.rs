@@ -9,6 +9,7 @@ mod assigned;
 #[cfg(feature = "buggify")]
 mod audit;
 mod context;
+mod counters;
 mod declared;
 mod few;
 mod key;

@@ -77,9 +77,9 @@ impl Origins {
 }
 
 /// A digest of what was seen of an incarnation.
-pub(crate) fn digest_of_seen<'a>(boot: Boot, upto: u64, beyond: impl IntoIterator<Item = &'a u64>) -> u64 {
+pub(crate) fn digest_of_seen(boot: Boot, upto: u64, beyond: impl IntoIterator<Item = u64>) -> u64 {
     let mut text = Vec::with_capacity(24);
-    for word in [boot.0, upto].into_iter().chain(beyond.into_iter().copied()) {
+    for word in [boot.0, upto].into_iter().chain(beyond) {
         text.extend_from_slice(&word.to_le_bytes());
     }
     stable_hash(&text)
@@ -154,7 +154,7 @@ impl Registry {
         let one_by_one = self.origins.index.iter().filter_map(|(member, at)| {
             let (upto, beyond) = self.seen.of(*at).filter(|(upto, beyond)| *upto > 0 || !beyond.is_empty())?;
             let counts = upto != ALL && is_past(member);
-            counts.then(|| (member, digest_of_seen(member.boot, upto, beyond)))
+            counts.then(|| (member, digest_of_seen(member.boot, upto, beyond.iter())))
         });
         let lives: Vec<(&Member, u64)> = one_by_one.collect();
         let mut past: Vec<(NodeId, Boot, u64)> = Vec::new();
@@ -214,7 +214,7 @@ impl Registry {
         let (upto, beyond) = self.seen.of(at).map(|(upto, beyond)| (upto, beyond.clone())).unwrap_or_default();
         let known_as = self.origin(former)?;
         self.seen.raise(known_as, upto);
-        beyond.into_iter().for_each(|counter| self.seen.insert(Dot::new(known_as, counter)));
+        beyond.iter().for_each(|counter| self.seen.insert(Dot::new(known_as, counter)));
         Some((live, known_as))
     }
 

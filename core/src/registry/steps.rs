@@ -46,7 +46,7 @@ fn digests_are_what_they_always_were() {
     let (b, second) = declare(&mut registry, &member("n", 5), 2, "b");
     registry.assign(&b, second, given(1, "m"));
     assert_eq!(registry.declared_digest(), 0xf911_7029_b680_469c);
-    assert_eq!(digest_of_seen(Boot(5), 3, &[7]), 0xd6bd_15a9_9ea8_e81e);
+    assert_eq!(digest_of_seen(Boot(5), 3, [7]), 0xd6bd_15a9_9ea8_e81e);
     registry.remove(&a, first);
     registry.remove(&b, second);
     assert_eq!((registry.declared_digest(), registry.buckets()[923], registry.is_empty()), (0, 0, true));

@@ -214,7 +214,7 @@ impl World {
         for (member, upto, beyond) in seen {
             let origin = self.replicas[at].origin(&member).unwrap();
             context.raise(origin, upto);
-            beyond.into_iter().for_each(|counter| context.insert(Dot::new(origin, counter)));
+            beyond.iter().for_each(|counter| context.insert(Dot::new(origin, counter)));
         }
         context
     }

@@ -325,7 +325,7 @@ impl Hub {
             (None, WireSeen { origin, upto: ALL, beyond: Vec::new() })
         });
         let seen = context.iter().map(move |(life, upto, beyond)| {
-            let (origin, beyond) = (self.registry.origin_at(life).clone(), beyond.iter().take(most).copied().collect());
+            let (origin, beyond) = (self.registry.origin_at(life).clone(), beyond.iter().take(most).collect());
             (Some(life), WireSeen { origin, upto, beyond })
         });
         closed.chain(seen)
