@@ -208,13 +208,13 @@ impl World {
         let seen: Vec<(Member, u64, BTreeSet<u64>)> = self.replicas[of]
             .context()
             .iter()
-            .map(|(origin, upto, beyond)| (self.replicas[of].origin_at(origin).clone(), upto, beyond.clone()))
+            .map(|(origin, upto, beyond)| (self.replicas[of].origin_at(origin).clone(), upto, beyond.iter().collect()))
             .collect();
         let mut context = Context::default();
         for (member, upto, beyond) in seen {
             let origin = self.replicas[at].origin(&member).unwrap();
             context.raise(origin, upto);
-            beyond.iter().for_each(|counter| context.insert(Dot::new(origin, counter)));
+            beyond.into_iter().for_each(|counter| context.insert(Dot::new(origin, counter)));
         }
         context
     }

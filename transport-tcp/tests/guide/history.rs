@@ -8,8 +8,7 @@ use crate::{read, repository};
 fn the_guide_tells_the_present_and_no_history() {
     for entry in fs::read_dir(repository().join("docs")).unwrap() {
         let path = entry.unwrap().path();
-        // The one exception: it is written anew together with the protocol that it argues.
-        if path.extension().is_some_and(|end| end == "md") && !path.ends_with("ALGORITHM.md") {
+        if path.extension().is_some_and(|end| end == "md") {
             let found = history(&fs::read_to_string(&path).unwrap());
             assert!(
                 found.is_empty(),

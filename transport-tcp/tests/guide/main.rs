@@ -129,10 +129,12 @@ fn the_guide_lists_every_hook() {
 }
 
 #[test]
-fn the_pages_for_users_stay_under_20_000_words() {
-    let summary = read("docs/SUMMARY.md");
-    let (for_users, _) = summary.split_once("# Internals").unwrap();
-    let pages = for_users.split(['(', ')']).filter(|part| part.ends_with(".md")).chain(["../README.md"]);
-    let words: usize = pages.map(|page| read(&format!("docs/{page}")).split_whitespace().count()).sum();
-    assert!(words < 20_000, "{words} words: shorten a page, or move details to rustdoc");
+fn the_manual_stays_within_its_words() {
+    let summary = format!("(../README.md){}", read("docs/SUMMARY.md"));
+    let (for_users, internals) = summary.split_once("# Internals").unwrap();
+    for (part, most) in [(for_users, 20_000), (internals, 12_000)] {
+        let pages = part.split(['(', ')']).filter(|part| part.ends_with(".md"));
+        let words: usize = pages.map(|page| read(&format!("docs/{page}")).split_whitespace().count()).sum();
+        assert!(words < most, "{words} words: shorten a page, or move details to rustdoc");
+    }
 }
