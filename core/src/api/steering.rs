@@ -221,7 +221,7 @@ pub enum Obstacle {
     ViewIncomplete(Vec<NodeId>),
     /// Rebalancing is paused in the hub.
     Paused,
-    /// It is about to be moved: its copies must be known everywhere first.
+    /// Never reported: moves wait for no hold. It is here for programs that name it.
     Held,
     /// A copy has to end first.
     Occupied(NodeId),
