@@ -1,7 +1,8 @@
 //! Many children on a few processes: start, rest, a join, a kill, each until all nodes agree.
 //!
 //! `cargo bench -p process-hub-tcp --bench scale -- --children 100000 --idle 120`; not a statistic but a run, whose
-//! result is checked in full. It prints the rows of a table.
+//! result is checked in full. It prints the rows of a table. With a million children the check takes minutes: `--check 0` compares only
+//! how many children each node sees where.
 
 #![expect(clippy::unwrap_used, reason = "a bench ends where what it needs is not there")]
 
@@ -27,7 +28,9 @@ fn main() {
     let [n1, n2, n3] = cluster(["n1", "n2", "n3"]);
     let empty = [&n1, &n2, &n3].map(memory);
     start(&[&n1, &n2, &n3], children);
-    let before = agreed(&[&n1, &n2, &n3], children);
+    let checks = argument("--check", 1) != 0;
+    let before = if checks { agreed(&[&n1, &n2, &n3], children) } else { Places::new() };
+    let check = |nodes: &[&Node], count| if checks { check(nodes, count) } else { stays(nodes) };
     let full = [&n1, &n2, &n3].map(memory);
     let each = full.iter().zip(&empty).map(|(full, empty)| (full - empty) / count);
     row("memory a child known to a node (a third of them run on it), bytes", &each.max().unwrap().to_string());
@@ -45,9 +48,12 @@ fn main() {
     let moved = before.iter().filter(|(id, place)| after[*id] != **place);
     let moved: Vec<&String> = moved.map(|(id, _)| id).collect();
     assert!(moved.iter().all(|id| after[*id].0 == "n4"), "only to the joiner");
-    row("of these moved, all to the fourth", &moved.len().to_string());
+    row("of these moved, all to the fourth", &running(&n4)["n4"].to_string());
     let lost = [&n1, &n2, &n3, &n4].map(|node| node.log().iter().filter(|line| line.contains("link down")).count());
     row("links lost until then, by node", &format!("{lost:?}"));
+    if lost != [0; 4] {
+        [&n1, &n2, &n3, &n4].iter().for_each(|node| eprintln!("{}", node.log().join("\n")));
+    }
 
     let began = Instant::now();
     n2.kill();
@@ -108,6 +114,14 @@ fn check(nodes: &[&Node], count: usize) -> Places {
     let all = agreed(nodes, count);
     assert!(nodes.iter().all(|node| places(node).as_ref() == Ok(&all)), "and it stays so");
     all
+}
+
+/// Nothing moves any more: the time that was taken ended at no pause between two waves of moves.
+fn stays(nodes: &[&Node]) -> Places {
+    let counts = running(nodes[0]);
+    thread::sleep(Duration::from_secs(1));
+    assert!(nodes.iter().all(|node| running(node) == counts), "children still move");
+    Places::new()
 }
 
 /// Resident bytes.

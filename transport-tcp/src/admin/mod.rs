@@ -22,6 +22,7 @@ mod events;
 #[doc(hidden)]
 pub mod exact;
 mod guard;
+mod large;
 mod probe;
 mod read;
 mod routes;

@@ -20,7 +20,7 @@ use super::api::LARGEST_BODY;
 use super::error::ApiError;
 use super::events::{Streams, events};
 use super::guard::{Guard, guard};
-use super::{Admin, Metrics, connections, probe, read, steer, write};
+use super::{Admin, Metrics, connections, large, probe, read, steer, write};
 
 /// How long a busy node may take to refresh its gauges. After that, a scrape gets their last values.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -58,6 +58,7 @@ fn routes(admin: &Admin) -> Router<NodeHandle> {
         .method_not_allowed_fallback(wrong_method)
         .route_layer(DefaultBodyLimit::max(LARGEST_BODY))
         .route_layer(middleware::from_fn(connections::hurry))
+        .route_layer(middleware::from_fn(large::off_the_workers))
 }
 
 async fn metrics(State(node): State<NodeHandle>, Extension(render): Extension<Metrics>) -> impl IntoResponse {
