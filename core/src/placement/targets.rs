@@ -56,7 +56,9 @@ pub(super) fn targets<'a>(wanted: &Wanted<'a>, claims: &[Claim<'a>]) -> Owners<'
     }
     if wanted.paused && targets.len() > wanted.copies {
         let claim = |node: &NodeId| running.iter().find(|claim| claim.node == node);
-        targets.sort_by_key(|node| Reverse(claim(node).map(|claim| claim.is(RowState::Running))));
+        // A draining node keeps a copy only in place of a cordoned owner, never of one that could start it.
+        let drains = |node: &NodeId| !wanted.members.get(node).is_some_and(Seat::owns);
+        targets.sort_by_key(|node| (drains(node), Reverse(claim(node).map(|claim| claim.is(RowState::Running)))));
     }
     targets.truncate(wanted.copies);
     targets

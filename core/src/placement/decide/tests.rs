@@ -242,3 +242,17 @@ fn copies_stay_in_a_pause_and_where_no_node_takes_them() {
         }
     }
 }
+
+#[test]
+fn a_pause_and_a_cordon_keep_no_copy_from_an_owner_that_could_take_it() {
+    let (nodes, cordoned) = (Nodes::new(), NodeId::new("d").unwrap());
+    let seat = |draining| Seat {
+        boot: Boot(1),
+        phase: Phase::Ready,
+        attributes: Attributes { draining, ..Attributes::default() },
+    };
+    let members: Members = nodes.0.iter().cloned().zip([true, true, false].map(seat)).collect();
+    let (owners, cordoned) = ([&nodes.0[2], &cordoned][..].into(), [&cordoned][..].into());
+    let wanted = Wanted { members: &members, owners, cordoned, copies: 2, paused: true };
+    assert_eq!(targets(&wanted, &nodes.claims("a:serves b:serves")).to_vec(), nodes.named("cb"));
+}
