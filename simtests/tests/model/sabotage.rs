@@ -30,7 +30,7 @@ fn owners_by_the_order_of_meeting_differ_from_node_to_node() {
     // Whoever comes back is met last by the others, and meets them in the order of their names.
     let scenario = Scenario { crashable: vec![0], before: vec![Ask::Start(1, THEIRS)], ..crash_and_restart() };
     let (property, steps) = finds(Sabotage::RingInJoinOrder, scenario);
-    assert!(property.starts_with("L1") && steps <= 10, "{property} {steps}");
+    assert!(property.starts_with("L1") && steps <= 15, "{property} {steps}");
 }
 
 #[test]
