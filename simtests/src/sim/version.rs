@@ -37,7 +37,9 @@ impl World {
             return true;
         }
         self.count("frame_of_other_encoding");
-        if super::codec::changed(&letter.message, |bytes| bytes[0] = ENCODING.wrapping_add_signed(newer)).is_ok() {
+        // Neighbouring protocol versions read each other, so each step is two of them.
+        let first = ENCODING.wrapping_add_signed(newer.saturating_mul(2));
+        if super::codec::changed(&letter.message, |bytes| bytes[0] = first).is_ok() {
             let text = format!("n{} takes a message in another encoding for one in its own", host + 1);
             self.watch.fail("CFG", self.now, text);
         }
