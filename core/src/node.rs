@@ -15,6 +15,7 @@ use crate::request::{CallError, LeaveHubError, Reply, Request, ResetError, Start
 use crate::saved::RestoreError;
 use crate::steering::SteerError;
 use crate::time::Time;
+use crate::wire::version;
 
 /// A member's state, as this node sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
@@ -56,6 +57,8 @@ pub struct Node {
     /// Hubs that are being left, and those that were: this incarnation takes no part in them again.
     closing: BTreeMap<HubId, Leaving>,
     closed: BTreeSet<HubId>,
+    /// The highest protocol version of the hubs that it opens.
+    max_protocol: u16,
     now: Time,
 }
 
@@ -88,6 +91,7 @@ impl Node {
             leaving: None,
             closing: BTreeMap::new(),
             closed: BTreeSet::new(),
+            max_protocol: version::PROTOCOL,
             now: Time::ZERO,
         })
     }
@@ -130,6 +134,10 @@ impl Node {
 
     fn frame(&mut self, from: Member, bytes: &[u8], effects: &mut Effects) {
         match crate::wire::decode(bytes) {
+            // See `Input::max_protocol`.
+            Ok(Message::Keepalive) if from == *self.member() => {
+                self.max_protocol = version::of_first_byte(bytes[0]).unwrap_or(self.max_protocol);
+            }
             Ok(message) => self.message(from, message, effects),
             Err(error) => {
                 let reason = smol_str::format_smolstr!("bad frame: {error}");
@@ -186,14 +194,14 @@ impl Node {
         effects.push(Effect::Send { to, lane: Lane::Bulk, message });
     }
 
-    /// Hub messages to members without a link go through another member.
+    /// Hub messages to members without a link go through another member. A relay decodes what it forwards, so it must
+    /// speak a version that has the message.
     fn route(&self, effects: &mut Effects, begin: usize) {
         for effect in effects.since(begin) {
             let Effect::Send { to, message, .. } = effect else { continue };
-            if !matches!(message, Message::Hub { .. }) {
-                continue;
-            }
-            if let Route::Via(relay) = self.membership.route(to) {
+            let Message::Hub { hub, body } = &*message else { continue };
+            let speaks = |relay: &NodeId| self.hubs.get(hub).map_or(version::PREVIOUS, |hub| hub.protocol_of(relay));
+            if let Route::Via(relay) = self.membership.route_among(to, |relay| speaks(relay) >= body.since()) {
                 let target = mem::replace(to, relay);
                 if let Message::Hub { hub, body } = mem::replace(message, Message::Keepalive) {
                     *message = Message::Relay { to: target, hub, body };
@@ -288,7 +296,8 @@ impl Node {
         // Whoever is new to the hub is known by nobody.
         let waits = self.seeks || (self.waits && !config.first_start);
         let alone = others.is_empty() && !waits;
-        let mut hub = Hub::with_attributes(config, me, self.attributes.clone(), alone, self.now)?;
+        let hub = Hub::with_attributes(config, me, self.attributes.clone(), alone, self.now)?;
+        let mut hub = hub.with_max_protocol(self.max_protocol);
         hub.handle(self.now, HubInput::Tick, effects);
         for member in others {
             hub.handle(self.now, HubInput::MemberUp(member), effects);

@@ -3,7 +3,7 @@
 //!
 //! A fixture is added with a new encoding, and none is changed: `fixtures/encoding-N.txt` holds lines of a name and bytes.
 
-use process_hub_core::wire::{DecodeError, ENCODING, decode, encode};
+use process_hub_core::wire::{DecodeError, ENCODING, PROTOCOL, decode, encode, encode_in};
 
 /// Every encoding there was, with what it wrote.
 const FIXTURES: [(u8, &str); 4] = [
@@ -31,11 +31,11 @@ pub(crate) fn check(name: &str, version: u8, bytes: &[u8]) {
     match decode(bytes) {
         Ok(message) => {
             let mut again = Vec::new();
-            encode(&message, &mut again).expect("what was decoded can be encoded");
-            assert_eq!(decode(&again), Ok(message), "{name}");
-            assert!(version != ENCODING || again == bytes, "{name} is written as it was");
+            let protocol = PROTOCOL - u16::from(ENCODING - version);
+            encode_in(protocol, &message, &mut again).expect("what was decoded can be encoded");
+            assert_eq!(again, bytes, "{name} is written as it was");
         }
-        Err(DecodeError::Version(refused)) => assert!(refused == version && version != ENCODING, "{name}"),
+        Err(DecodeError::Version(refused)) => assert!(refused == version && version < ENCODING - 1, "{name}"),
         Err(error) => panic!("{name} was understood once: {error}"),
     }
 }

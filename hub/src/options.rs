@@ -5,7 +5,7 @@ use std::time::Duration;
 use process_hub_core::config::{ConfigError, MembershipConfig, limits};
 use process_hub_core::id::{Addr, Boot, NodeId};
 use process_hub_core::spec::Labels;
-use process_hub_core::wire::Cookie;
+use process_hub_core::wire::{self, Cookie};
 use smol_str::{SmolStr, ToSmolStr};
 
 use crate::record::Sink;
@@ -39,6 +39,9 @@ pub struct NodeOptions {
     pub weight: u32,
     /// What it has that children can ask for. Default none.
     pub labels: Labels,
+    /// The highest protocol version that it speaks, one of [`wire::VERSIONS`]. Give an upgraded node that of the previous release
+    /// for as long as you may go back. Default [`wire::PROTOCOL`].
+    pub max_protocol: u16,
     /// What strangers and slow peers may cost.
     pub limits: LinkLimits,
     /// Messages that may wait for one child. Default 1,024.
@@ -67,6 +70,7 @@ impl NodeOptions {
             membership: MembershipConfig::default(),
             weight: 1,
             labels: Labels::new(),
+            max_protocol: wire::PROTOCOL,
             limits: LinkLimits::default(),
             mailbox_capacity: 1_024,
             boot: None,
@@ -79,6 +83,7 @@ impl NodeOptions {
 impl NodeOptions {
     /// What the core does not look at.
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
+        wire::versions_up_to(self.max_protocol)?;
         let at_least = [
             ("mailbox_capacity", self.mailbox_capacity, 1),
             // The listing that opens a stream has to fit in, with room to spare: it holds itself back at half of this.

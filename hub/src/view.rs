@@ -38,6 +38,8 @@ pub(crate) struct ReadView {
     steering: RwLock<Arc<Steering>>,
     /// Members that do not share the hub.
     apart: RwLock<Arc<[Mismatch]>>,
+    /// The highest protocol version of each member.
+    protocols: RwLock<Arc<BTreeMap<NodeId, u16>>>,
 }
 
 struct Row {
@@ -80,6 +82,7 @@ impl ReadView {
             locks: AtomicU64::new(0),
             steering: RwLock::default(),
             apart: RwLock::new(Arc::new([])),
+            protocols: RwLock::default(),
         }
     }
 
@@ -104,6 +107,10 @@ impl ReadView {
         if *self.mismatches() != *mismatches {
             *self.apart.write().unwrap_or_else(PoisonError::into_inner) = mismatches.into();
         }
+    }
+
+    pub(crate) fn set_protocols(&self, protocols: BTreeMap<NodeId, u16>) {
+        *self.protocols.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(protocols);
     }
 
     /// How many copies of each child are to run from here on.
@@ -218,6 +225,10 @@ impl ReadView {
     }
 
     // ---- reading: anybody
+
+    pub(crate) fn protocols(&self) -> Arc<BTreeMap<NodeId, u16>> {
+        self.protocols.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
 
     pub(crate) fn is_locked(&self) -> bool {
         is_odd(self.locks.load(Ordering::Acquire))

@@ -52,6 +52,7 @@ impl Node {
             membership: MembershipConfig::default(),
             weight: 1,
             labels: Labels::new(),
+            max_protocol: None,
             boot: None,
             record: None,
             data: None,
@@ -75,6 +76,7 @@ pub struct NodeBuilder {
     membership: MembershipConfig,
     weight: u32,
     labels: Labels,
+    max_protocol: Option<u16>,
     boot: Option<Boot>,
     record: Option<(PathBuf, u64)>,
     data: Option<PathBuf>,
@@ -153,6 +155,13 @@ impl NodeBuilder {
     /// What it has that children can ask for with [`ChildSpec::requires`](process_hub_core::spec::ChildSpec::requires).
     pub fn labels<L: AsRef<str>>(mut self, labels: impl IntoIterator<Item = L>) -> Self {
         self.labels = labels.into_iter().collect();
+        self
+    }
+
+    /// The highest protocol version that it speaks. Give an upgraded node that of the previous release for as long as you may go
+    /// back. Default: [the newest](process_hub_core::wire::PROTOCOL).
+    pub fn max_protocol(mut self, version: u16) -> Self {
+        self.max_protocol = Some(version);
         self
     }
 
@@ -243,6 +252,7 @@ impl NodeBuilder {
         }
         options.membership = self.membership;
         (options.weight, options.labels) = (self.weight, self.labels);
+        options.max_protocol = self.max_protocol.unwrap_or(options.max_protocol);
         options.boot = self.boot;
         if let Some((dir, limit)) = self.record {
             let files = RecordFiles::create(&dir, limit).map_err(|source| StartError::Record { dir, source })?;

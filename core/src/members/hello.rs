@@ -31,7 +31,7 @@ impl Hub {
             memory: self.wire_memory(step.now),
             known: self.part.incarnations.past(&member),
         };
-        self.send(step, &member, HubMessage::Hello(hello));
+        self.send(step, &member, HubMessage::Hello(self.with_protocol(hello)));
     }
 
     /// The phase for hellos and stream openings: `Joining` until this node may have started something. The real phase
@@ -46,6 +46,9 @@ impl Hub {
     pub(crate) fn hello(&mut self, step: &mut Step<'_>, from: &NodeId, hello: Hello, delivery: Delivery) {
         if let Some(known) = &hello.known {
             return self.handle_rejection(step, from, known);
+        }
+        if let Some(peer) = self.peers.get_mut(from) {
+            peer.protocol = super::protocol::announced(&hello);
         }
         #[cfg(feature = "sabotage")]
         let hello = Hello {

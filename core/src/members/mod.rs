@@ -8,6 +8,7 @@ pub(crate) mod incarnations;
 mod join;
 mod leave;
 pub(crate) mod peer;
+mod protocol;
 pub(crate) mod readiness;
 pub(crate) mod terms;
 
@@ -53,6 +54,8 @@ pub(crate) struct Participation {
     /// Since when it may have started something.
     acts_since: Option<Time>,
     was_ready: readiness::WasReady,
+    /// The highest protocol version that this node speaks.
+    max_protocol: u16,
 }
 
 impl Participation {
@@ -77,6 +80,7 @@ impl Participation {
             ready_op: if is_ready { 0 } else { u64::MAX },
             acts_since: None,
             was_ready: readiness::WasReady::default(),
+            max_protocol: crate::wire::PROTOCOL,
         }
     }
 

@@ -58,6 +58,8 @@ pub(crate) struct Peer {
     listed: Option<(u32, u64)>,
     /// It was behind for too long: nothing waits for it until it has caught up.
     pub(crate) slow: bool,
+    /// The highest protocol version that it speaks, by its hello.
+    pub(crate) protocol: u16,
     hello_at: Time,
     hello_wait: Duration,
 }
@@ -85,6 +87,7 @@ impl Peer {
             congested: false,
             slow: false,
             listed: None,
+            protocol: crate::wire::version::PREVIOUS,
             hello_at: now + HELLO_MIN,
             hello_wait: HELLO_MIN,
         }

@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use super::{Membership, Route};
 use crate::hashing::stable_hash;
-use crate::id::Member;
+use crate::id::{Member, NodeId};
 use crate::time::Time;
 
 /// How long a relay is avoided after a failure.
@@ -13,6 +13,11 @@ const DEAD_END: Duration = Duration::from_secs(1);
 impl Membership {
     /// How a message reaches `to`. The relay chosen for a member changes only when links do, or on a failure.
     pub(crate) fn route(&self, to: &Member) -> Route {
+        self.route_among(to, |_| true)
+    }
+
+    /// The same, with only those members as relays that `may_relay` accepts.
+    pub(crate) fn route_among(&self, to: &Member, may_relay: impl Fn(&NodeId) -> bool) -> Route {
         if self.names.has_link(to) {
             return Route::Direct;
         }
@@ -21,7 +26,9 @@ impl Membership {
         };
         let open = |failed: &Time| self.now.since(*failed) >= DEAD_END;
         let relays = self.names.linked().filter(|(node, name)| {
-            name.link.as_ref().map(|link| link.boot) == name.up && target.dead_ends.get(*node).is_none_or(open)
+            name.link.as_ref().map(|link| link.boot) == name.up
+                && target.dead_ends.get(*node).is_none_or(open)
+                && may_relay(node)
         });
         // A different order for each pair spreads the load; the same one every time keeps a stream on one path.
         let mut pair = [0; 24];

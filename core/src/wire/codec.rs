@@ -1,16 +1,16 @@
 //! Messages to bytes and back. The only module that knows which format is used.
 
+use alloc::borrow::Cow;
+use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use bincode::config::{self, Config};
 use bincode::enc::write::Writer;
 
+use super::version::{self, ENCODING, PROTOCOL, VERSIONS};
 use crate::config::limits;
 use crate::message::Message;
-
-/// The version of the encoding: the first byte of every message. The handshake refuses nodes with another one.
-pub const ENCODING: u8 = 4;
 
 /// A message could not be encoded. The buffer is as it was.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -22,6 +22,9 @@ pub enum EncodeError {
     /// A field cannot be expressed.
     #[error("the message cannot be encoded: {0}")]
     Unsupported(String),
+    /// This protocol version has no such message, or this build does not speak it.
+    #[error("the message cannot be said in protocol version {0}")]
+    Version(u16),
 }
 
 /// Bytes are no message. Nothing was kept of them.
@@ -31,8 +34,8 @@ pub enum DecodeError {
     /// There are more than a frame may hold.
     #[error("a message of {0} bytes is over the limit of {limit}", limit = limits::FRAME)]
     TooLarge(usize),
-    /// They were written by another version of the encoding.
-    #[error("the message has encoding {0}, this node speaks {ENCODING}")]
+    /// Their first byte is that of a protocol version which this build does not speak.
+    #[error("the message has encoding {0}, this node reads {previous} and {ENCODING}", previous = ENCODING - 1)]
     Version(u8),
     /// They end before the message does.
     #[error("the message is cut short")]
@@ -45,21 +48,31 @@ pub enum DecodeError {
     Malformed(String),
 }
 
-/// Appends `message` to `out`, at most [`limits::FRAME`] bytes.
+/// Appends `message` to `out` in the newest protocol version, at most [`limits::FRAME`] bytes.
 ///
 /// # Errors
 /// When it does not fit into a frame; `out` is then as it was.
 pub fn encode(message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+    encode_in(PROTOCOL, message, out)
+}
+
+/// The same in the version of a link, [`Peer::version`](super::Peer::version). Fields that it lacks are left out.
+///
+/// # Errors
+/// When the message does not fit into a frame, or the version has no such message; `out` is then as it was.
+pub fn encode_in(version: u16, message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+    let message = message.in_version(version).filter(|_| VERSIONS.contains(&version));
+    let message = message.ok_or(EncodeError::Version(version))?;
     let start = out.len();
-    out.push(ENCODING);
-    let result = encode_body(message, limits::FRAME - 1, out);
+    out.push(version::first_byte(version));
+    let result = encode_body(&*message, limits::FRAME - 1, out);
     if result.is_err() {
         out.truncate(start);
     }
     result
 }
 
-/// The message that is the whole of `bytes`.
+/// The message that is the whole of `bytes`, in any of [`VERSIONS`].
 ///
 /// # Errors
 /// When they are anything else. Room is made only for what has really arrived.
@@ -67,11 +80,14 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
     if bytes.len() > limits::FRAME {
         return Err(DecodeError::TooLarge(bytes.len()));
     }
-    match bytes.split_first() {
-        None => Err(DecodeError::Truncated),
-        Some((&ENCODING, body)) => decode_body(body),
-        Some((&version, _)) => Err(DecodeError::Version(version)),
+    let (&first, body) = bytes.split_first().ok_or(DecodeError::Truncated)?;
+    let version = version::of_first_byte(first).ok_or(DecodeError::Version(first))?;
+    let message: Message = decode_body(body)?;
+    // A node of that version could not have read it.
+    if !matches!(message.in_version(version), Some(Cow::Borrowed(_))) {
+        return Err(DecodeError::Malformed(format!("it has a part that protocol version {version} lacks")));
     }
+    Ok(message)
 }
 
 /// The library counts a number's size in memory against its limit, not its size on the wire, where eight bytes may be

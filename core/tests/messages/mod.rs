@@ -5,13 +5,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, Token};
 use process_hub_core::message::{
-    Assignment, Attributes, Batch, HandoverStep, Hello, HubMessage, Known, Mark, Pause, Phase, RowState, Snapshot,
-    Standing, StateUse, WireAssign, WireContext, WireDot, WireEntry, WireFailure, WireGone, WireLife, WireLoss,
-    WireMemory, WireRow, WireSeen, WireStop,
+    Act, Assignment, Attributes, Batch, HandoverStep, Hello, HubMessage, Known, Mark, Pause, Phase, RowState, Snapshot,
+    Stamp, Standing, StateUse, WireAssign, WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant, WireLife,
+    WireLoss, WireMemory, WireRow, WireSeen, WireStop,
 };
 use process_hub_core::request::CallError;
 use process_hub_core::spec::{ChildSpec, MetaValue, Metadata, Restart, Role};
-use process_hub_core::{LoadSample, Message};
+use process_hub_core::{LoadSample, Message, StopReason};
 
 pub(crate) fn hub() -> HubId {
     HubId::new("demo").unwrap()
@@ -79,6 +79,29 @@ fn batch() -> Batch {
         token: 300,
         restarted: vec![5],
     }
+}
+
+/// A grant of each sort.
+fn grants() -> Batch {
+    use StopReason::{Leaving, Locked, Moved, NotNeeded, RolledBack, Stopped, Superseded};
+    let (to, claim) = (member("n2").node, Stamp { sequence: 5, state: RowState::Running, role: Role::Active });
+    let acts = [
+        Act::Run,
+        Act::Replace,
+        Act::StandBy { inherits: true },
+        Act::Serve,
+        Act::Keep { yields: true },
+        Act::HandOver(to.clone(), 6),
+        Act::Merge(to.clone(), 7),
+        Act::Promote,
+        Act::Demote,
+    ];
+    let ends = [Stopped, Moved, Superseded, RolledBack, Locked, Leaving, NotNeeded].map(Act::End);
+    let grants = acts.into_iter().chain(ends).map(Some).chain([None]).map(|act| {
+        let (id, to, claim) = (child("c1"), to.clone(), Some(claim));
+        WireGrant { id, dot: dot(1), to, view: (300, 2), number: 3, token: 9, claim, act }
+    });
+    Batch { origins: vec![member("n1"), member("n2")], grants: grants.collect(), ..Batch::default() }
 }
 
 fn attributes() -> Attributes {
@@ -162,6 +185,7 @@ fn bodies() -> Vec<HubMessage> {
     vec![
         HubMessage::Hello(hello()),
         HubMessage::Batch { epoch: 2, number: 77, batch: Arc::new(batch()) },
+        HubMessage::Batch { epoch: 2, number: 78, batch: Arc::new(grants()) },
         HubMessage::BatchAck { epoch: 2, number: 77, told: (3, 8) },
         HubMessage::Resync { epoch: 2 },
         HubMessage::Pull { round: 4, root: 5, lives: 6 },
@@ -242,6 +266,7 @@ fn step_name(step: &HandoverStep) -> &'static str {
 fn body_name(body: &HubMessage) -> String {
     match body {
         HubMessage::Hello(_) => "hello".into(),
+        HubMessage::Batch { batch, .. } if !batch.grants.is_empty() => "batch.grants".into(),
         HubMessage::Batch { .. } => "batch".into(),
         HubMessage::BatchAck { .. } => "batch_ack".into(),
         HubMessage::Resync { .. } => "resync".into(),

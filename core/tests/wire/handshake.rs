@@ -81,7 +81,12 @@ impl Pair {
 }
 
 fn peer(name: &str, known: u64) -> Peer {
-    Peer { member: member(name), addr: format!("{name}:7401").into(), known: Some(Boot(known)), version: 2 }
+    Peer {
+        member: member(name),
+        addr: format!("{name}:7401").into(),
+        known: Some(Boot(known)),
+        version: *VERSIONS.end(),
+    }
 }
 
 #[test]
@@ -98,7 +103,8 @@ fn two_nodes_with_one_cookie_accept_each_other() {
 
 #[test]
 fn the_handshakes_bytes_never_change() {
-    let mut pair = Pair::new(config("n1"), config("n2"));
+    // The versions stand in every message, so the file has those of the first release that wrote it.
+    let mut pair = Pair::new(config("n1").versions(2..=2), config("n2").versions(2..=2));
     pair.run().0.unwrap();
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/handshake.txt");
     let words: String =

@@ -63,6 +63,8 @@ pub(crate) struct World {
     /// The roles that copies were told, in order.
     pub(crate) roles: Vec<(ChildId, NodeId, Role)>,
     pub(crate) config: HubConfig,
+    /// The highest protocol version of the nodes that join from now on.
+    pub(crate) max_protocol: u16,
     /// The state of each live instance, where children give and take theirs by themselves.
     pub(crate) states: Option<BTreeMap<(ChildId, NodeId), Bytes>>,
     /// How often each instance was given one.
@@ -135,6 +137,7 @@ impl World {
             hooks: Vec::new(),
             roles: Vec::new(),
             config,
+            max_protocol: wire::PROTOCOL,
             states: None,
             given: BTreeMap::new(),
             takes: Duration::ZERO,
@@ -149,7 +152,8 @@ impl World {
     /// A node with a new boot; the first one knows that it is alone.
     pub(crate) fn join(&mut self, name: &str, boot: u64, alone: bool) {
         let me = Member { node: node(name), boot: Boot(boot) };
-        let hub = Hub::new(self.config.clone(), me.clone(), alone, self.now).unwrap();
+        let hub =
+            Hub::new(self.config.clone(), me.clone(), alone, self.now).unwrap().with_max_protocol(self.max_protocol);
         let others: Vec<Member> = self.hubs.keys().filter_map(|other| self.member(other.as_str())).collect();
         self.joined.insert(me.node.clone(), me.clone());
         self.hubs.insert(me.node.clone(), hub);

@@ -18,6 +18,7 @@ use crate::handle::HubSlot;
 use crate::hooks::{Change, HookError, discard};
 use crate::instance::mailbox::Take;
 use crate::session::outbox::Pushed;
+use crate::view::ReadView;
 
 impl Driver {
     pub(super) fn carry_out(&mut self, now: Time, effect: Effect) {
@@ -138,6 +139,7 @@ impl Driver {
             view.want(core.copies());
             view.lock(core.is_locked());
             view.steer(core.steering());
+            show_protocols(id, view, core);
             hub.shared().phase.send_if_modified(|phase| {
                 let changed = *phase != Some(core.phase());
                 *phase = Some(core.phase());
@@ -257,6 +259,18 @@ impl Driver {
     pub(super) fn hubs_mut(&self) -> RwLockWriteGuard<'_, HubSlot> {
         self.shared.hubs.write().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Mirrors the members' protocol versions, and logs when that of the hub changes.
+fn show_protocols(hub: &HubId, view: &ReadView, core: &process_hub_core::Hub) {
+    let (protocols, protocol) = (core.protocols(), core.protocol());
+    if view.protocols().values().min() != Some(&protocol) {
+        let older = protocols.iter().filter(|(_, version)| **version < core.max_protocol());
+        let held_by =
+            Some(older.map(|(node, _)| node.as_str()).collect::<Vec<_>>().join(" ")).filter(|it| !it.is_empty());
+        tracing::info!(%hub, protocol, held_by, "the hub uses the highest protocol version that all its members speak");
+    }
+    view.set_protocols(protocols);
 }
 
 /// Until when the core would deliver messages if it received no further input.

@@ -129,6 +129,9 @@ pub async fn start<R: Runtime, T: Transport>(
     driver.contest = Contest::new(&options.membership);
     driver.saver = options.store.map(Saver::new);
     driver.tape = options.record.zip(beginning).and_then(|(sink, beginning)| Tape::begin(sink, beginning));
+    if options.max_protocol != process_hub_core::wire::PROTOCOL {
+        driver.handle(runtime.now(), Input::max_protocol(shared.member.clone(), options.max_protocol)?);
+    }
     for addr in &options.join {
         runtime.spawn(session::look_again(links.clone(), addr.clone()).instrument(span.clone()));
     }

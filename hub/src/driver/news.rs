@@ -60,7 +60,7 @@ impl Driver {
     }
 
     fn link_opened(&mut self, now: Time, opened: Opened) {
-        let Opened { link, member, addr, known, dialled, outbox, urgent, keep } = opened;
+        let Opened { link, member, addr, known, version, dialled, outbox, urgent, keep } = opened;
         // Both ends go by what the one that dialled decides: see `offer`.
         let superfluous = dialled.as_ref().is_some_and(Dialled::is_chance) && self.links.has(&member)
             // Two of one name have come at the same time: this one is told when it comes again.
@@ -76,7 +76,7 @@ impl Driver {
             return;
         }
         self.shared.stats.links_up.one();
-        tracing::info!(peer = %member, %addr, opened_by_us = dialled.is_some(), "link up");
+        tracing::info!(peer = %member, %addr, opened_by_us = dialled.is_some(), protocol = version, "link up");
         // The first frame tells the other end that the link was kept.
         self.links.send(&member, Lane::Probe, Message::Keepalive);
         self.handle(now, Input::Link(LinkEvent::Up { member, addr, dialled, known }));

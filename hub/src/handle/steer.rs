@@ -132,6 +132,12 @@ impl Hub {
         self.shared().view.mismatches()
     }
 
+    /// The highest protocol version that each member of the view speaks. The hub uses the lowest of them.
+    #[must_use]
+    pub fn protocols(&self) -> Arc<std::collections::BTreeMap<NodeId, u16>> {
+        self.shared().view.protocols()
+    }
+
     /// Hands this node's children of this hub to others and takes part in it no more; the node stays a member of the
     /// cluster, with its other hubs. Returns how many children have ended with the hub here: those that still ran when `deadline`
     /// had passed, and those that no other node took although others stay. To take part again the node must be started anew.

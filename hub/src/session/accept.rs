@@ -118,7 +118,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
         let outbox = Arc::new(Outbox::new(self.limits.outbound_bytes));
         let urgent = Arc::new(Urgent::default());
         let (keep, kept) = oneshot::channel();
-        let handshake::Proved { member, addr, known, frames } = proved;
+        let handshake::Proved { member, addr, known, version, frames } = proved;
         if let Some(dialled) = &dialled {
             self.places.met(&dialled.at, &member);
         }
@@ -127,6 +127,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
             member: member.clone(),
             addr: addr.clone(),
             known,
+            version,
             dialled,
             outbox: outbox.clone(),
             urgent: urgent.clone(),
@@ -142,6 +143,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
             news: self.news.clone(),
             id,
             member,
+            version,
             outbox,
             urgent,
             write_timeout: self.limits.write_timeout,

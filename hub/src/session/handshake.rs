@@ -1,6 +1,7 @@
 //! The opening of a link: the core's sans-IO handshake, carried over a stream.
 
 use std::io;
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use process_hub_core::config::ConfigError;
@@ -24,6 +25,7 @@ pub(crate) struct Credentials {
     addr: Addr,
     current: wire::Cookie,
     previous: Option<wire::Cookie>,
+    versions: RangeInclusive<u16>,
 }
 
 impl Credentials {
@@ -33,7 +35,8 @@ impl Credentials {
         let mut cookies = options.cookies.iter().cloned();
         let current = cookies.next().ok_or(StartNodeError::NoCookie)?;
         let previous = cookies.next();
-        let this = Self { cluster: options.cluster.clone(), addr: advertises.clone(), current, previous };
+        let versions = wire::versions_up_to(options.max_protocol)?;
+        let this = Self { cluster: options.cluster.clone(), addr: advertises.clone(), current, previous, versions };
         this.config(member, Channel::default())?;
         Ok(this)
     }
@@ -41,7 +44,7 @@ impl Credentials {
     /// For one handshake, in the life that the node goes by now.
     fn config(&self, member: &Member, channel: Channel) -> Result<HandshakeConfig, ConfigError> {
         let mut config = HandshakeConfig::new(member.clone(), &self.addr, &self.cluster, &self.current)?;
-        config = config.exporter(channel.exporter);
+        config = config.exporter(channel.exporter).versions(self.versions.clone());
         if let Some(names) = channel.certified {
             config = config.certified(names);
         }
@@ -68,6 +71,8 @@ pub(crate) struct Proved {
     pub(crate) member: Member,
     pub(crate) addr: Addr,
     pub(crate) known: Option<Boot>,
+    /// The protocol version of the link.
+    pub(crate) version: u16,
     /// What has arrived beyond the handshake.
     pub(crate) frames: FrameReader,
 }
@@ -165,7 +170,8 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
                     send(stream, &last).await?;
                 }
                 frames.set_limit(process_hub_core::config::limits::FRAME);
-                return Ok(Proved { member: peer.member, addr: peer.addr, known: peer.known, frames });
+                let Peer { member, addr, known, version } = peer;
+                return Ok(Proved { member, addr, known, version, frames });
             }
             Err(error) => {
                 if let Some(refusal) = handshake.refusal() {

@@ -36,6 +36,8 @@ pub(crate) struct Link<R> {
     pub(crate) news: NewsSender,
     pub(crate) id: LinkId,
     pub(crate) member: Member,
+    /// The protocol version that messages are written in.
+    pub(crate) version: u16,
     pub(crate) outbox: Arc<Outbox>,
     pub(crate) urgent: Arc<Urgent>,
     pub(crate) write_timeout: Duration,
@@ -187,7 +189,7 @@ impl<R: Runtime> Link<R> {
         for message in messages.drain(..) {
             let start = buffer.len();
             buffer.extend_from_slice(&[0; wire::PREFIX]);
-            let framed = wire::encode(&message, buffer)
+            let framed = wire::encode_in(self.version, &message, buffer)
                 .map_err(|error| error.to_string())
                 .and_then(|()| wire::prefix(buffer.len() - start - wire::PREFIX).map_err(|error| error.to_string()));
             match framed {

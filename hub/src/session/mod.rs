@@ -62,6 +62,8 @@ pub(crate) struct Opened {
     pub(crate) addr: Addr,
     /// The highest boot the member knows of our name.
     pub(crate) known: Option<Boot>,
+    /// The protocol version of the link.
+    pub(crate) version: u16,
     /// How we came to dial; `None` if the member dialled us.
     pub(crate) dialled: Option<Dialled>,
     pub(crate) outbox: Arc<Outbox>,

@@ -24,6 +24,7 @@ const PIECE: usize = 512;
 
 pub(super) async fn members(State(node): State<NodeHandle>) -> Json<Vec<MemberRow>> {
     let hubs: Vec<(String, _)> = node.hubs().iter().map(|hub| (hub.id().to_string(), hub.mismatches())).collect();
+    let protocols: Vec<_> = node.hubs().iter().map(Hub::protocols).collect();
     let members = node.members();
     let row = |info: &process_hub_core::MemberInfo| {
         let differing = hubs.iter().filter_map(|(hub, mismatches)| {
@@ -34,6 +35,7 @@ pub(super) async fn members(State(node): State<NodeHandle>) -> Json<Vec<MemberRo
             name: info.member.node.to_string(),
             boot: info.member.boot.to_string(),
             state: info.state,
+            protocol: protocols.iter().find_map(|protocols| protocols.get(&info.member.node)).copied(),
             other_settings: differing.collect(),
         }
     };

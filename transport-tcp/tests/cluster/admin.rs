@@ -31,7 +31,8 @@ fn the_shapes_are_those_of_the_manual() {
     assert!(boot.parse::<u64>().is_ok());
     let wanted = json!({"status": "ok", "node": "n1", "boot": boot, "cluster": "blue", "hubs": ["demo"]});
     assert_eq!((status, &health), (200, &wanted));
-    assert_eq!(node.get("/v1/members"), (200, json!([{"name": "n1", "boot": boot, "state": "up"}])));
+    let member = json!({"name": "n1", "boot": boot, "state": "up", "protocol": process_hub_core::wire::PROTOCOL});
+    assert_eq!(node.get("/v1/members"), (200, json!([member])));
     assert_eq!(node.get("/v1/hubs"), (200, json!([{"name": "demo", "nodes": ["n1"], "children": 0, "running": {}}])));
 
     let child =

@@ -15,7 +15,7 @@ pub enum HandshakeError {
     Stranger,
     /// The nodes have no protocol version in common.
     #[error(
-        "the other side speaks protocol versions {} to {}, this node {} to {}: upgrade the older one",
+        "the other side speaks protocol versions {} to {}, this node {} to {}: upgrade the older one, by one version at a time",
         theirs.start(), theirs.end(), ours.start(), ours.end()
     )]
     Version {

@@ -28,7 +28,7 @@ use smol_str::SmolStr;
 
 use crate::config::ConfigError;
 use crate::id::{Addr, Boot, Member, NodeId};
-use crate::wire::ENCODING;
+use crate::wire::VERSIONS;
 
 pub use error::HandshakeError;
 pub use said::HANDSHAKE_LIMIT;
@@ -36,17 +36,6 @@ pub use secret::{Cookie, CookieError};
 
 use said::{Hello, Proof, Sort, Taken};
 use secret::{Claim, HASH, Key, Prover};
-
-/// How often messages of the fourth encoding have come to mean something else while their bytes stayed the same.
-const MEANINGS: u8 = 1;
-
-/// The versions of the protocol that this build speaks: one, which counts the encodings of messages and what they mean. So nodes that
-/// would misunderstand each other find out as they meet.
-pub const VERSIONS: RangeInclusive<u16> = {
-    // Version 1 is the fourth encoding.
-    let version = u16::from_be_bytes([0, ENCODING - 3 + MEANINGS]);
-    version..=version
-};
 
 /// Random bytes that no handshake uses twice.
 pub type Nonce = [u8; HASH];

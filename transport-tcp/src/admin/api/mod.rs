@@ -40,6 +40,9 @@ pub struct MemberRow {
     pub name: String,
     pub boot: String,
     pub state: MemberState,
+    /// The highest protocol version that it speaks. Present where it shares a hub with the asked node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub protocol: Option<u16>,
     /// Hubs that it does not share with the asked node, and what differs. Present where there are some.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub other_settings: BTreeMap<String, Vec<DifferenceRow>>,

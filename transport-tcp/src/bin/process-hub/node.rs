@@ -110,7 +110,7 @@ async fn start(args: &NodeArgs, membership: MembershipConfig) -> Outcome<NodeHan
         }
     }
     let mut builder = Node::builder(&args.name).listen(&args.listen).join(&args.join).cluster(&args.cluster);
-    builder = builder.membership(membership).weight(args.weight).labels(&args.label);
+    builder = builder.membership(membership).weight(args.weight).labels(&args.label).max_protocol(args.max_protocol);
     if let Some(advertise) = &args.advertise {
         builder = builder.advertise(advertise);
     }

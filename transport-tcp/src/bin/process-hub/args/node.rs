@@ -44,6 +44,9 @@ pub(crate) struct NodeArgs {
     /// A label of the node, which children can require; can be given several times
     #[arg(long, value_name = "LABEL")]
     pub(crate) label: Vec<String>,
+    /// The highest protocol version to speak: that of the previous release, for as long as you may go back to it
+    #[arg(long, value_name = "VERSION", default_value_t = process_hub_core::wire::PROTOCOL)]
+    pub(crate) max_protocol: u16,
     /// How long children may take to move or end when the node leaves, in seconds. The service manager must wait longer
     /// than this (Docker's --stop-timeout defaults to 10)
     #[arg(long, value_name = "SECONDS", default_value_t = 15)]

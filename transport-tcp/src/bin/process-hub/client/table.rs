@@ -25,9 +25,10 @@ pub(crate) fn print(table: &Table) {
 }
 
 pub(crate) fn members(rows: &[MemberRow]) -> Table {
-    let mut table = plain(["NAME", "STATE", "BOOT"]);
+    let mut table = plain(["NAME", "STATE", "BOOT", "PROTOCOL"]);
     for row in rows {
-        table.add_row([&row.name, &word(&row.state), &row.boot]);
+        let protocol = row.protocol.map(|version| version.to_string()).unwrap_or_default();
+        table.add_row([&row.name, &word(&row.state), &row.boot, &protocol]);
     }
     table
 }

@@ -1,0 +1,116 @@
+//! The protocol version, and how a message of the newest one is said in the one before.
+//!
+//! One number covers everything that is said on a link: bytes and meaning, membership datagrams included. The types in
+//! [`message`](super::message) are those of the newest version. This file holds all that the previous one lacks.
+//! `docs/wire.md` says how to change a message.
+
+use alloc::borrow::Cow;
+use alloc::format;
+use alloc::vec::Vec;
+use core::ops::RangeInclusive;
+
+use crate::config::ConfigError;
+use crate::id::Member;
+use crate::input::Input;
+use crate::message::{HubMessage, Message};
+
+/// The newest protocol version that this build speaks.
+pub const PROTOCOL: u16 = 3;
+
+/// The oldest one.
+pub(crate) const PREVIOUS: u16 = PROTOCOL - 1;
+
+/// The protocol versions that this build speaks: its own and the previous one. A link uses the highest that both ends
+/// speak, and the handshake refuses a node that has none of them.
+pub const VERSIONS: RangeInclusive<u16> = PREVIOUS..=PROTOCOL;
+
+/// The first byte of a message in version [`PROTOCOL`]. Each version has its own, so a frame needs no context.
+pub const ENCODING: u8 = first_byte(PROTOCOL);
+
+/// Two encodings came before the first version that has a byte of its own.
+pub(super) const fn first_byte(version: u16) -> u8 {
+    version.to_be_bytes()[1].wrapping_add(2)
+}
+
+/// The version of a message that begins with this byte, if this build speaks it.
+pub(crate) fn of_first_byte(byte: u8) -> Option<u16> {
+    VERSIONS.into_iter().find(|version| first_byte(*version) == byte)
+}
+
+/// The versions of a node that speaks none above `max_protocol`, for [`HandshakeConfig::versions`](super::HandshakeConfig::versions).
+///
+/// # Errors
+/// When `max_protocol` is not among [`VERSIONS`].
+pub fn versions_up_to(max_protocol: u16) -> Result<RangeInclusive<u16>, ConfigError> {
+    if !VERSIONS.contains(&max_protocol) {
+        let problem = format!("this release speaks protocol versions {PREVIOUS} and {PROTOCOL}: name one of them");
+        return Err(ConfigError::new("max_protocol", max_protocol, &problem));
+    }
+    Ok(PREVIOUS..=max_protocol)
+}
+
+impl Input {
+    /// Makes the node `me` use no protocol version above `max_protocol` in the hubs that it opens afterwards. The
+    /// driver limits its handshakes with [`versions_up_to`].
+    ///
+    /// The input is a keep-alive in that version from the node to itself, so the previous release can read a flight
+    /// record that has it.
+    ///
+    /// # Errors
+    /// When `max_protocol` is not among [`VERSIONS`].
+    pub fn max_protocol(me: Member, max_protocol: u16) -> Result<Input, ConfigError> {
+        versions_up_to(max_protocol)?;
+        let mut bytes = Vec::new();
+        super::encode_in(max_protocol, &Message::Keepalive, &mut bytes)
+            .map_err(|error| ConfigError::new("max_protocol", max_protocol, &format!("{error}")))?;
+        Ok(Input::Frame { from: me, bytes: bytes.into() })
+    }
+}
+
+impl HubMessage {
+    /// The oldest of [`VERSIONS`] that has this message. Send it only to members that speak that version.
+    #[must_use]
+    pub fn since(&self) -> u16 {
+        // A variant that is not listed is new.
+        let is_in_previous = matches!(
+            self,
+            HubMessage::Hello(_)
+                | HubMessage::Batch { .. }
+                | HubMessage::BatchAck { .. }
+                | HubMessage::Resync { .. }
+                | HubMessage::Pull { .. }
+                | HubMessage::Same { .. }
+                | HubMessage::Digests { .. }
+                | HubMessage::PullRange { .. }
+                | HubMessage::Listing { .. }
+                | HubMessage::Call { .. }
+                | HubMessage::CallReply { .. }
+                | HubMessage::Rumor { .. }
+                | HubMessage::LeaseAsk { .. }
+                | HubMessage::LeaseGrant { .. }
+                | HubMessage::LeaseRelease { .. }
+                | HubMessage::Memory(_)
+                | HubMessage::Load(_)
+                | HubMessage::Bye
+                | HubMessage::Handover { .. }
+                | HubMessage::Reset(_)
+        );
+        if is_in_previous { PREVIOUS } else { PROTOCOL }
+    }
+}
+
+impl Message {
+    /// The oldest of [`VERSIONS`] that has this message.
+    #[must_use]
+    pub fn since(&self) -> u16 {
+        match self {
+            Message::Keepalive | Message::Swim(_) | Message::Refused { .. } | Message::RelayFailed { .. } => PREVIOUS,
+            Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. } => body.since(),
+        }
+    }
+
+    /// This message as a node of `version` knows it: borrowed if nothing is left out, `None` if that version lacks it.
+    pub(super) fn in_version(&self, version: u16) -> Option<Cow<'_, Message>> {
+        (self.since() <= version).then_some(Cow::Borrowed(self))
+    }
+}

@@ -1,0 +1,71 @@
+//! Two protocol versions: the bytes of the previous one, and which one a hub uses.
+
+use process_hub_core::config::{HubConfig, NodeConfig};
+use process_hub_core::id::{Boot, RequestId};
+use process_hub_core::request::Request;
+use process_hub_core::wire::{EncodeError, PROTOCOL, VERSIONS, decode, encode_in};
+use process_hub_core::{Effects, Hub, Input, Message, Node, Time};
+
+use crate::messages::one_of_each;
+use crate::world::{World, hub_id, node};
+
+const PREVIOUS: u16 = *VERSIONS.start();
+
+/// What the encoder of the previous release wrote for each message that it had.
+const RELEASED: &str = include_str!("../../../fuzz/fixtures/encoding-4.txt");
+
+#[test]
+fn the_previous_version_is_written_and_read_as_its_release_did() {
+    let mut compared = 0;
+    for (name, message) in one_of_each() {
+        let mut bytes = Vec::new();
+        let written = encode_in(PREVIOUS, &message, &mut bytes);
+        let Some(released) = RELEASED.lines().find_map(|line| line.strip_prefix(&name)?.strip_prefix(' ')) else {
+            assert_eq!((written, bytes.len()), (Err(EncodeError::Version(PREVIOUS)), 0), "{name} is new");
+            continue;
+        };
+        assert_eq!(bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), released, "{name}");
+        assert_eq!(decode(&bytes), Ok(message), "{name}");
+        compared += 1;
+    }
+    assert_eq!(compared, RELEASED.lines().count());
+}
+
+#[test]
+fn no_other_version_is_written() {
+    for version in [0, PREVIOUS - 1, PROTOCOL + 1, PROTOCOL + 256] {
+        assert_eq!(encode_in(version, &Message::Keepalive, &mut Vec::new()), Err(EncodeError::Version(version)));
+    }
+}
+
+#[test]
+fn a_hub_uses_the_highest_version_that_all_members_speak() {
+    let mut world = World::new(&["n1", "n2"]);
+    let used = |world: &World| world.hubs.values().map(Hub::protocol).collect::<Vec<_>>();
+    assert_eq!(used(&world), [PROTOCOL; 2]);
+
+    world.max_protocol = PREVIOUS;
+    world.join("n3", 1, false);
+    assert_eq!(used(&world), [PREVIOUS; 3]);
+    let spoken = [(node("n1"), PROTOCOL), (node("n2"), PROTOCOL), (node("n3"), PREVIOUS)];
+    assert!(world.hubs.values().all(|hub| hub.protocols() == spoken.clone().into()));
+
+    world.crash("n3");
+    assert_eq!(used(&world), [PROTOCOL; 2]);
+    world.max_protocol = PROTOCOL;
+    world.join("n3", 2, false);
+    assert_eq!(used(&world), [PROTOCOL; 3]);
+}
+
+#[test]
+fn a_node_is_held_to_a_version_that_it_speaks() {
+    let mut held = Node::new(NodeConfig::new(node("n1"), "n1:1"), Boot(1), 7).unwrap();
+    let refused = Input::max_protocol(held.member().clone(), PROTOCOL + 1).unwrap_err().to_string();
+    assert!(refused.contains("max_protocol") && refused.contains("versions 2 and 3"), "{refused}");
+
+    let open = Input::Request { id: RequestId(1), request: Request::OpenHub(HubConfig::new(hub_id())) };
+    for input in [Input::max_protocol(held.member().clone(), PREVIOUS).unwrap(), open] {
+        held.handle(Time::ZERO, input, &mut Effects::new());
+    }
+    assert_eq!(held.hub(&hub_id()).map(Hub::max_protocol), Some(PREVIOUS));
+}
