@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use process_hub::core::config::{HubConfig, Migration};
-use process_hub::core::request::Target;
+use process_hub::core::id::Pid;
+use process_hub::core::request::{ChildFailure, Target};
 use process_hub::core::spec::ChildSpec;
 use process_hub::core::steering::Obstacle;
 use process_hub::{Child, ChildError, Context, Hub, NodeHandle, OldArgs, SpecExt, State};
@@ -92,12 +93,7 @@ release!(
 
 async fn open<C: Child>(network: &Network, name: &str, migration: &Migration) -> (NodeHandle, Hub) {
     let node = node(network, name, &["n1"]).await;
-    let hub = node
-        .hub(HubConfig { migration: migration.clone().with_handover(), ..config() })
-        .child::<C>()
-        .start()
-        .await
-        .unwrap();
+    let hub = node.hub(HubConfig { migration: migration.clone(), ..config() }).child::<C>().start().await.unwrap();
     hub.joined().await.unwrap();
     (node, hub)
 }
@@ -108,7 +104,7 @@ async fn add_one(hub: &Hub, child: &str) -> u32 {
 
 #[tokio::test(start_paused = true)]
 async fn a_child_moves_to_a_new_release_and_back_with_its_state() {
-    let (network, migration) = (Network::default(), HOT);
+    let (network, migration) = (Network::default(), HOT.with_handover());
     let (_n1, old) = open::<First>(&network, "n1", &migration).await;
     old.start_child(ChildSpec::of::<First>("old", First { total: 10 }).unwrap()).await.unwrap().unwrap();
     let args = Second { region: "eu".into(), total: 20 };
@@ -137,25 +133,86 @@ async fn bincode_arguments_are_migrated_and_a_bincode_call_is_answered_in_bincod
     assert_eq!(&reply[..], b"\x08migrated\x07");
 }
 
+const COUNT: usize = 24;
+
+fn names() -> impl Iterator<Item = String> {
+    (0..COUNT).map(|at| format!("c{at}"))
+}
+
+fn pids(hub: &Hub) -> Vec<Option<Pid>> {
+    names().map(|name| hub.get_pid(&id(&name))).collect()
+}
+
+fn on(hub: &Hub, node: &str) -> usize {
+    pids(hub).iter().flatten().filter(|pid| pid.node.as_str() == node).count()
+}
+
+async fn start_all(hub: &Hub) {
+    let specs = names().map(|name| ChildSpec::of::<First>(name.as_str(), First { total: 0 }).unwrap());
+    assert_eq!(hub.start_children(specs).await.unwrap().started.len(), COUNT);
+}
+
+async fn all_count_to(hub: &Hub, total: u32) {
+    for name in names() {
+        assert_eq!(add_one(hub, &name).await, total, "{name}");
+    }
+}
+
+/// With labels a child's home is often not its owner, and has to be told.
 #[tokio::test(start_paused = true)]
-async fn an_owner_that_cannot_read_the_arguments_says_why_and_a_hot_move_leaves_the_child_running() {
-    for migration in [HOT, Migration::cold_swap()] {
+async fn an_owner_that_cannot_read_the_arguments_leaves_the_child_where_it_runs_and_says_why() {
+    let cold = Migration::cold_swap();
+    for migration in [HOT.with_handover(), HOT, cold.clone().with_handover(), cold] {
         let network = Network::default();
         let (_n1, old) = open::<First>(&network, "n1", &migration).await;
-        old.start_child(ChildSpec::of::<First>("c", First { total: 0 }).unwrap()).await.unwrap().unwrap();
-        assert_eq!(add_one(&old, "c").await, 1);
-        let (n2, new) = open::<Broken>(&network, "n2", &migration).await;
-        until("both share the hub", || old.nodes(true).len() == 2).await;
+        let (_n3, idle) = open::<First>(&network, "n3", &migration).await;
+        old.set_labels(["accounts"].into_iter().collect()).await.unwrap();
+        let specs = names().map(|name| ChildSpec::of::<First>(name.as_str(), First { total: 0 }).unwrap());
+        old.start_children(specs.map(|spec| spec.requires(["accounts"]))).await.unwrap();
+        all_count_to(&old, 1).await;
+        let before = pids(&old);
 
-        old.migrate(&id("c"), &n2.member().node, SOON).await.unwrap_err();
-        // A cold move has ended the child before its new owner sees the arguments.
-        if migration == HOT {
-            assert_eq!(add_one(&new, "c").await, 2);
-        }
-        let obstacles = new.explain(&id("c")).await.unwrap().obstacles;
+        let (n2, new) = open::<Broken>(&network, "n2", &migration).await;
+        new.set_labels(["accounts"].into_iter().collect()).await.unwrap();
+        tokio::time::sleep(SOON).await;
+        assert_eq!(pids(&old), before, "{migration:?}");
+        all_count_to(&new, 2).await;
         let names_field = |obstacle: &_| matches!(obstacle, Obstacle::Failed { reason, .. } if reason.contains("missing field `region`"));
-        assert!(obstacles.iter().any(names_field), "{migration:?}: {obstacles:?}");
-        n2.shutdown().await;
-        until("the child runs on n1", || old.get_pid(&id("c")).is_some()).await;
+        let mut its = 0;
+        for name in names() {
+            let why = idle.explain(&id(&name)).await.unwrap();
+            assert_eq!(why.owners == [n2.member().node.clone()], why.obstacles.iter().any(names_field), "{why:?}");
+            its += usize::from(!why.obstacles.is_empty());
+        }
+        let refused = old.migrate(&id("c0"), &n2.member().node, SOON).await.unwrap_err().to_string();
+        assert!(its > 0 && refused.contains("missing field `region`"), "{its}: {refused}");
+
+        assert_eq!(n2.leave(SOON).await, Ok(0));
+        let (_n2, mended) = open::<Second>(&network, "n2", &migration).await;
+        mended.set_labels(["accounts"].into_iter().collect()).await.unwrap();
+        until("a release that can read them gets its children", || on(&old, "n2") == its).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_and_moving_children_pass_over_a_node_that_cannot_read_them() {
+    let (network, migration) = (Network::default(), Migration::cold_swap().with_handover());
+    let (_n1, first) = open::<First>(&network, "n1", &migration).await;
+    let (_n2, broken) = open::<Broken>(&network, "n2", &migration).await;
+    let (n3, _) = open::<First>(&network, "n3", &migration).await;
+    let n4 = node(&network, "n4", &["n1"]).await;
+    let without_the_kind = n4.hub(HubConfig { migration, ..config() }).start().await.unwrap();
+    without_the_kind.joined().await.unwrap();
+    until("all share the hub", || first.nodes(true).len() == 4).await;
+
+    start_all(&first).await;
+    all_count_to(&broken, 1).await;
+    assert!(on(&first, "n3") > 0);
+    assert_eq!(n3.leave(SOON).await, Ok(0));
+    all_count_to(&broken, 2).await;
+    assert_eq!(on(&first, "n1"), COUNT);
+
+    let garbage = ChildSpec::new(id("garbage"), "account".parse().unwrap(), []);
+    let failed = first.start_child(garbage).await.unwrap().unwrap_err();
+    assert!(matches!(failed.reason, ChildFailure::StartFailed(_)), "no node can read it: {failed:?}");
 }

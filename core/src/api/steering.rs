@@ -55,6 +55,15 @@ pub enum Steer {
         /// Its name.
         node: NodeId,
     },
+    /// This node cannot read the spec of a declared child, so it is given the child only if no other node can have it.
+    /// A driver sends this right after the [`Effect::RegistryChanged`](crate::Effect::RegistryChanged) that shows the
+    /// spec. It holds for that start, until this node restarts.
+    Unreadable {
+        /// The child.
+        id: ChildId,
+        /// Why, for operators.
+        reason: SmolStr,
+    },
 }
 
 /// The outcome of a [`Steer`] that was not refused.
@@ -132,6 +141,16 @@ pub enum SteerError {
     /// Too many requests are open on this node. Nothing changed.
     #[error("{0} requests are open on this node already: wait for some to be answered")]
     Overloaded(usize),
+    /// The node's release lacks the child's kind, or has other types for its arguments. Nothing changed.
+    #[error("node `{node}` cannot run child `{id}` ({reason}): name another node, or give that one a release that can")]
+    Unreadable {
+        /// The child.
+        id: ChildId,
+        /// The node.
+        node: NodeId,
+        /// What the node has reported.
+        reason: SmolStr,
+    },
 }
 
 /// A hub's steering settings, as one node knows them.
@@ -233,7 +252,7 @@ pub enum Obstacle {
     Queued,
     /// Its owner has yet to start it.
     Starting(NodeId),
-    /// It could not be started on this node, or failed there, and has not come up since.
+    /// It could not be started on this node, or failed there, and has not come up since. Or the node cannot read its spec.
     Failed {
         /// The node.
         node: NodeId,

@@ -81,9 +81,10 @@ impl Hub {
         if self.is_paused() && !misplaced.is_empty() {
             obstacles.push(Obstacle::Paused);
         }
-        if let Some((node, reason)) =
-            self.supervisor.failing.of(key).filter(|(node, _)| self.view.members().contains_key(node))
-        {
+        let failed = self.supervisor.failing.of(key).filter(|(node, _)| self.view.members().contains_key(node));
+        let unable = owners.iter().filter(|owner| failed.is_none_or(|(node, _)| node != *owner));
+        let unable = unable.filter_map(|owner| Some((owner, self.unreadable_on(owner, key)?)));
+        for (node, reason) in failed.map(|(node, reason)| (node, reason)).into_iter().chain(unable) {
             obstacles.push(Obstacle::Failed { node: node.clone(), reason: reason.clone() });
         }
         obstacles.extend(misplaced.into_iter().cloned().map(Obstacle::Occupied));

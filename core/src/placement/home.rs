@@ -138,7 +138,9 @@ impl Hub {
     pub(super) fn wanted(&self, subject: &Subject<'_>, claims: &[Claim<'_>]) -> Wanted<'_> {
         let owners = self.view.owners(subject);
         let is_new = |node: &NodeId| claims.iter().all(|claim| claim.node != node || claim.outdated);
-        let cordoned = owners.iter().copied().filter(|node| is_new(node) && self.is_barred(node, subject)).collect();
+        let passed_over = self.passed_over(subject, &owners, claims);
+        let is_barred = |node: &&NodeId| is_new(node) && (self.is_barred(node, subject) || passed_over.contains(node));
+        let cordoned = owners.iter().copied().filter(is_barred).collect();
         Wanted { members: self.view.members(), owners, cordoned, copies: self.view.copies(), paused: self.is_paused() }
     }
 

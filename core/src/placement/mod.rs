@@ -8,6 +8,7 @@
 //! | `obey` | receives grants, and carries them out |
 //! | `grants` | the grants that stand in the installed view |
 //! | `pins`, `balance` | preferences beside the ring: of operators, for cordons, of the load balancer |
+//! | `unreadable` | the members that cannot read a child's spec |
 //! | `steer`, `moves` | operators' requests |
 //!
 //! The rules (V1 to M4) and the argument are in `docs/placement.md`.
@@ -24,6 +25,7 @@ mod reconcile;
 mod sabotage;
 mod steer;
 mod targets;
+mod unreadable;
 
 #[cfg(any(test, feature = "buggify"))]
 pub use decide::Grant;
@@ -39,6 +41,7 @@ use crate::time::Time;
 pub(crate) struct Placement {
     pub(crate) grants: grants::Grants,
     pub(crate) moves: moves::Moves,
+    pub(crate) unreadable: unreadable::Unreadable,
     balancer: Balancer,
     load_at: Option<Time>,
     pause: Option<Pause>,

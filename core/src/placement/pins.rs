@@ -10,7 +10,7 @@ use crate::config::Distribution;
 use crate::hashing::Subject;
 use crate::hub::{Hub, Step};
 use crate::id::NodeId;
-use crate::message::Assignment;
+use crate::message::{Assignment, RowState};
 use crate::registry::{Assigned, Dot, Key, Record};
 
 impl Hub {
@@ -53,9 +53,14 @@ impl Hub {
         let (subject, claims) = (record.subject(key)?, self.claims(record));
         let wanted = Some(self.wanted(&subject, &claims)).filter(|wanted| !wanted.cordoned.is_empty())?;
         let mut others = self.view.takers(&subject);
-        others.retain(|node| !wanted.owners.contains(node));
+        others.retain(|node| !wanted.owners.contains(node) && self.unreadable_on(node, key).is_none());
         others.sort_by_key(|node| claims.iter().all(|claim| claim.node != *node));
         others.truncate(wanted.cordoned.len());
+        // Without a pin the child moves to its owner as soon as that runs a release which can read it.
+        let serves = |node: &&NodeId| claims.iter().any(|claim| claim.node == *node && claim.is(RowState::Running));
+        if others.iter().all(serves) && !wanted.cordoned.iter().any(|node| self.is_barred(node, &subject)) {
+            return None;
+        }
         let staying = wanted.owners.iter().copied().filter(|node| !wanted.cordoned.contains(node));
         (!others.is_empty()).then(|| staying.chain(others).cloned().collect())
     }

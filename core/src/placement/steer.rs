@@ -53,6 +53,7 @@ impl Hub {
             Steer::Weight(weight) => self.set_weight(step, weight),
             Steer::Labels(labels) => self.set_labels(step, labels),
             Steer::Forget { node } => self.forget_name(&node),
+            Steer::Unreadable { id: child, reason } => self.cannot_read(step, &child, reason),
             Steer::Pause => {
                 self.set_pause(step, true);
                 Ok(())
@@ -128,6 +129,9 @@ impl Hub {
         let (start, subject) = record.winner().zip(record.subject(&key)).ok_or_else(not_found)?;
         if !self.view.can_own(&to, &subject) {
             return Err(SteerError::NotAMember(to));
+        }
+        if let Some(reason) = self.unreadable_on(&to, &key) {
+            return Err(SteerError::Unreadable { id: child.clone(), node: to, reason: reason.clone() });
         }
         if self.view.owner(&subject) == Some(&to) {
             return Err(SteerError::SameNode { id: child.clone(), node: to });

@@ -3,6 +3,7 @@
 //! | where | new copies | copies that run |
 //! |---|---|---|
 //! | a cordoned node | only if a pin names the node | stay |
+//! | a node that cannot read the spec | only if no other node can have them | |
 //! | a node that drains or has weight 0 | none | move; they stay while no node takes them |
 //! | a leaving node | none | move or end |
 //! | a paused hub | on the first owners without one, if too few run | stay, except on nodes that drain or leave |
@@ -20,7 +21,7 @@ pub(super) struct Wanted<'a> {
     pub(super) members: &'a Members,
     /// By pins and distribution, the first owner first.
     pub(super) owners: Owners<'a>,
-    /// The owners that a cordon keeps from starting a copy.
+    /// The owners that a cordon, or a spec that they cannot read, keeps from starting a copy.
     pub(super) cordoned: Owners<'a>,
     pub(super) copies: usize,
     pub(super) paused: bool,

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use crate::hook::HookEvent;
 use crate::hub::{Hub, Step};
 use crate::id::{ChildId, Member, NodeId, Pid};
-use crate::message::{Batch, Phase, RowState, Snapshot, WireAssign, WireDot, WireEntry, WireRow};
+use crate::message::{Batch, Phase, RowState, Snapshot, WireAssign, WireDot, WireEntry, WireFailure, WireRow};
 use crate::registry::{Assigned, Declared, Dot, HostIx, Key, ME, Record, Row};
 use crate::request::ChildFailure;
 use crate::requests::Outcome;
@@ -53,6 +53,11 @@ impl Hub {
         for failure in &batch.failures {
             if let Some(dot) = resolve(&origins, failure.dot) {
                 self.start_failed_there(step, from, &failure.id, dot, failure.reason.clone());
+            }
+        }
+        for WireFailure { id, dot, reason } in &batch.unreadable {
+            if let Some(dot) = resolve(&origins, *dot) {
+                self.unreadable_there(step, from, Key::new(id), dot, reason.clone());
             }
         }
         self.apply_marks(step, from, batch);
@@ -187,6 +192,7 @@ impl Hub {
         if !self.registry.record(key).is_some_and(|record| record.is_declared()) {
             self.supervisor.forget(key);
             self.supervisor.failing.forget(key);
+            self.placement.unreadable.forget(key);
             self.migrations.arrived(key);
             self.refuse_waiting(step, key);
         }

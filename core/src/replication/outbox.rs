@@ -157,6 +157,12 @@ impl Outbox {
         self.open.failures.push(WireFailure { id: id.clone(), dot, reason });
     }
 
+    pub(crate) fn unreadable(&mut self, registry: &Registry, id: &ChildId, dot: Dot, reason: SmolStr) {
+        self.room(id.as_str().len() + reason.len() + 24, self.open.unreadable.len());
+        let dot = self.table.dot(registry, dot);
+        self.open.unreadable.push(WireFailure { id: id.clone(), dot, reason });
+    }
+
     pub(crate) fn phase(&mut self, phase: Phase) {
         self.open.phase = Some(phase);
         self.bytes += 1;

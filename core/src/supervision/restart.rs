@@ -37,7 +37,11 @@ impl Hub {
 
     /// To give a claim up is always safe: the home grants the child again.
     fn may_keep_claim(&self, key: &Key) -> bool {
-        !self.quorum.locked && self.owns(key) && !self.is_crowded(key) && !self.may_race_for_token(key)
+        !self.quorum.locked
+            && self.owns(key)
+            && !self.is_crowded(key)
+            && !self.may_race_for_token(key)
+            && !self.is_passed_over(key)
     }
 
     /// Whether a home may be starting a second copy that serves, where leases promise that the later copy has the higher token.

@@ -118,6 +118,7 @@ impl Hub {
         }
         (self.quorum.marked, self.quorum.mark_at) = (None, None);
         self.view.claiming = Some(0);
+        self.placement.unreadable.announce_again();
         self.claim_starting(step);
     }
 
@@ -162,6 +163,9 @@ impl Hub {
     /// claims precede it.
     fn claim_starting(&mut self, step: &mut Step<'_>) {
         let Some(from) = self.view.claiming else { return };
+        if self.announce_unreadable_slice() {
+            return;
+        }
         let starting = self.supervisor.starting_after(from).take(self.config.slice());
         let starting: Vec<(u64, Key)> = starting.map(|(sequence, key)| (sequence, key.clone())).collect();
         self.view.claiming = starting.last().filter(|_| starting.len() == self.config.slice()).map(|(last, _)| *last);

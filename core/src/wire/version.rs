@@ -6,13 +6,14 @@
 
 use alloc::borrow::Cow;
 use alloc::format;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
 use crate::config::ConfigError;
 use crate::id::Member;
 use crate::input::Input;
-use crate::message::{HubMessage, Message};
+use crate::message::{Batch, HubMessage, Message};
 
 /// The newest protocol version that this build speaks.
 pub const PROTOCOL: u16 = 3;
@@ -97,6 +98,22 @@ impl HubMessage {
         );
         if is_in_previous { PREVIOUS } else { PROTOCOL }
     }
+
+    /// This message without the fields that the previous version lacks; `None` if it uses none of them.
+    fn in_previous(&self) -> Option<HubMessage> {
+        let older = |batch: &Batch| {
+            (!batch.unreadable.is_empty()).then(|| Arc::new(Batch { unreadable: Vec::new(), ..batch.clone() }))
+        };
+        Some(match self {
+            HubMessage::Batch { epoch, number, batch } => {
+                HubMessage::Batch { epoch: *epoch, number: *number, batch: older(batch)? }
+            }
+            HubMessage::Rumor { origin, view, told, batch } => {
+                HubMessage::Rumor { batch: older(batch)?, origin: origin.clone(), view: *view, told: told.clone() }
+            }
+            _ => return None,
+        })
+    }
 }
 
 impl Message {
@@ -111,6 +128,19 @@ impl Message {
 
     /// This message as a node of `version` knows it: borrowed if nothing is left out, `None` if that version lacks it.
     pub(super) fn in_version(&self, version: u16) -> Option<Cow<'_, Message>> {
-        (self.since() <= version).then_some(Cow::Borrowed(self))
+        if self.since() > version {
+            return None;
+        }
+        let (Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. }) = self else {
+            return Some(Cow::Borrowed(self));
+        };
+        let Some(older) = (version < PROTOCOL).then(|| body.in_previous()).flatten() else {
+            return Some(Cow::Borrowed(self));
+        };
+        let mut message = self.clone();
+        if let Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. } = &mut message {
+            *body = older;
+        }
+        Some(Cow::Owned(message))
     }
 }

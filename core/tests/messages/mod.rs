@@ -54,6 +54,7 @@ fn batch() -> Batch {
     Batch {
         origins: vec![member("n1"), member("n2")],
         grants: Vec::new(),
+        unreadable: Vec::new(),
         starts: vec![WireEntry { dot: dot(1), spec: Arc::new(spec("c1", &[1, 2, 3])) }],
         stops: vec![WireStop { id: child("c2"), dots: vec![dot(2), dot(3)] }],
         rows: [RowState::Starting, RowState::Running, RowState::Stopping, RowState::Standby, RowState::Kept]
@@ -186,6 +187,7 @@ fn bodies() -> Vec<HubMessage> {
         HubMessage::Hello(hello()),
         HubMessage::Batch { epoch: 2, number: 77, batch: Arc::new(batch()) },
         HubMessage::Batch { epoch: 2, number: 78, batch: Arc::new(grants()) },
+        HubMessage::Batch { epoch: 2, number: 78, batch: Arc::new(Batch { unreadable: batch().failures, ..grants() }) },
         HubMessage::BatchAck { epoch: 2, number: 77, told: (3, 8) },
         HubMessage::Resync { epoch: 2 },
         HubMessage::Pull { round: 4, root: 5, lives: 6 },
@@ -266,6 +268,7 @@ fn step_name(step: &HandoverStep) -> &'static str {
 fn body_name(body: &HubMessage) -> String {
     match body {
         HubMessage::Hello(_) => "hello".into(),
+        HubMessage::Batch { batch, .. } if !batch.unreadable.is_empty() => "batch.unreadable".into(),
         HubMessage::Batch { batch, .. } if !batch.grants.is_empty() => "batch.grants".into(),
         HubMessage::Batch { .. } => "batch".into(),
         HubMessage::BatchAck { .. } => "batch_ack".into(),

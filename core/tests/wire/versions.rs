@@ -1,12 +1,15 @@
 //! Two protocol versions: the bytes of the previous one, and which one a hub uses.
 
+use std::sync::Arc;
+
 use process_hub_core::config::{HubConfig, NodeConfig};
 use process_hub_core::id::{Boot, RequestId};
+use process_hub_core::message::{Batch, HubMessage};
 use process_hub_core::request::Request;
 use process_hub_core::wire::{EncodeError, PROTOCOL, VERSIONS, decode, encode_in};
 use process_hub_core::{Effects, Hub, Input, Message, Node, Time};
 
-use crate::messages::one_of_each;
+use crate::messages::{member, one_of_each};
 use crate::world::{World, hub_id, node};
 
 const PREVIOUS: u16 = *VERSIONS.start();
@@ -17,7 +20,7 @@ const RELEASED: &str = include_str!("../../../fuzz/fixtures/encoding-4.txt");
 #[test]
 fn the_previous_version_is_written_and_read_as_its_release_did() {
     let mut compared = 0;
-    for (name, message) in one_of_each() {
+    for (name, message) in one_of_each().into_iter().filter(|(name, _)| name != "hub.batch.unreadable") {
         let mut bytes = Vec::new();
         let written = encode_in(PREVIOUS, &message, &mut bytes);
         let Some(released) = RELEASED.lines().find_map(|line| line.strip_prefix(&name)?.strip_prefix(' ')) else {
@@ -29,6 +32,35 @@ fn the_previous_version_is_written_and_read_as_its_release_did() {
         compared += 1;
     }
     assert_eq!(compared, RELEASED.lines().count());
+}
+
+#[test]
+fn a_new_field_is_left_out_on_every_way_to_the_previous_version() {
+    let batch = |name: &str| match one_of_each().into_iter().find(|(its, _)| its == name) {
+        Some((_, Message::Hub { body: HubMessage::Batch { batch, .. }, .. })) => batch,
+        other => panic!("{other:?}"),
+    };
+    let ways = |batch: Arc<Batch>| {
+        let direct = HubMessage::Batch { epoch: 1, number: 2, batch: batch.clone() };
+        let rumor = HubMessage::Rumor { origin: member("n1"), view: 3, told: [1][..].into(), batch };
+        [direct, rumor].into_iter().flat_map(|body| {
+            [
+                Message::Hub { hub: hub_id(), body: body.clone() },
+                Message::Relay { to: member("n2"), hub: hub_id(), body: body.clone() },
+                Message::Relayed { origin: member("n1"), hub: hub_id(), body },
+            ]
+        })
+    };
+    for (new, old) in ways(batch("hub.batch.unreadable")).zip(ways(batch("hub.batch.grants"))) {
+        let [mut newest, previous] = [PROTOCOL, PREVIOUS].map(|version| {
+            let mut bytes = Vec::new();
+            encode_in(version, &new, &mut bytes).unwrap();
+            bytes
+        });
+        assert_eq!((decode(&newest), decode(&previous)), (Ok(new), Ok(old)));
+        newest[0] = previous[0];
+        assert!(decode(&newest).unwrap_err().to_string().contains("protocol version 2 lacks"));
+    }
 }
 
 #[test]

@@ -292,6 +292,7 @@ impl Draw<'_> {
             log: self.number(),
             token: self.number(),
             restarted: self.some(Self::number),
+            unreadable: self.some(|draw| WireFailure { id: draw.child(), dot: draw.dot(), reason: "no".into() }),
             grants: self.some(Self::grant),
             pause: (self.byte() > 223).then(|| Pause { version: self.number(), by: self.node(), paused: self.coin() }),
         }

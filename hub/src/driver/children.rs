@@ -126,9 +126,7 @@ impl Children {
             return Err(format_smolstr!("this node does not take part in hub `{id}`"));
         };
         let shared = local.hub.shared().clone();
-        let Some(kind) = shared.kinds.get(&spec.kind) else {
-            return Err(format_smolstr!("unknown kind `{}`, this node knows: {}", spec.kind, shared.kinds.known()));
-        };
+        let kind = shared.kinds.find(&spec.kind)?;
         let mailbox = Arc::new(Mailbox::default());
         let sequence = pid.sequence;
         let instance = Instance {

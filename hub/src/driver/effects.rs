@@ -107,8 +107,13 @@ impl Driver {
             self.journal.forget(id, child);
         }
         self.unseen.update(hub, child, lookup.as_ref());
+        let spec = lookup.as_ref().and_then(|lookup| lookup.spec.as_ref());
+        let unreadable = spec.and_then(|spec| super::unreadable::check(hub, spec).map(|reason| (spec.clone(), reason)));
         if let Some(from) = view.apply(child, lookup) {
             self.journal.came(now, id, from);
+        }
+        if let Some((spec, reason)) = unreadable {
+            self.cannot_read(now, id, &spec, reason);
         }
     }
 

@@ -15,6 +15,7 @@ mod news;
 mod parting;
 mod saving;
 mod start_once;
+mod unreadable;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -200,6 +201,8 @@ struct Driver {
     apart: Apart,
     /// Whether another process has this node's name.
     contest: Contest,
+    /// Specs that this node cannot read, for the log.
+    unreadable: crate::trouble::Trouble,
 }
 
 /// Who waits for a reply of the core.
@@ -255,6 +258,7 @@ impl Driver {
             parting: Parting::default(),
             apart: Apart::default(),
             contest: Contest::new(&Default::default()),
+            unreadable: Default::default(),
         }
     }
 

@@ -10,16 +10,21 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use process_hub_core::id::Kind;
+use smol_str::{SmolStr, format_smolstr};
 
 use crate::child::Child;
+use crate::codec;
 use crate::error::OpenHubError;
-use crate::instance::{Job, run};
+use crate::instance::{Job, caught, run};
 use crate::runtime::BoxFuture;
 
 /// How to run children of one kind.
 pub(crate) trait AnyKind: Send + Sync {
     /// The task of one instance, from its start to its end.
     fn task(&self, job: Job) -> BoxFuture<()>;
+
+    /// Why no instance could start with these arguments, if they cannot be read.
+    fn check_args(&self, args: &[u8]) -> Result<(), SmolStr>;
 
     /// The type that implements [`Child`].
     fn child_type(&self) -> TypeId;
@@ -33,6 +38,13 @@ pub(crate) struct Typed<C>(PhantomData<fn() -> C>);
 impl<C: Child> AnyKind for Typed<C> {
     fn task(&self, job: Job) -> BoxFuture<()> {
         Box::pin(run::<C>(job))
+    }
+
+    fn check_args(&self, args: &[u8]) -> Result<(), SmolStr> {
+        match caught(|| codec::decode_args::<C>(args).map(drop)) {
+            Ok(read) => read.map_err(|error| format_smolstr!("its arguments do not fit: {error}")),
+            Err(panic) => Err(format_smolstr!("reading its arguments panicked: {panic}")),
+        }
     }
 
     fn child_type(&self) -> TypeId {
@@ -65,6 +77,11 @@ impl Kinds {
 
     pub(crate) fn get(&self, kind: &Kind) -> Option<&dyn AnyKind> {
         self.0.get(kind).map(Arc::as_ref)
+    }
+
+    /// The same, or why a child of that kind cannot start.
+    pub(crate) fn find(&self, kind: &Kind) -> Result<&dyn AnyKind, SmolStr> {
+        self.get(kind).ok_or_else(|| format_smolstr!("unknown kind `{kind}`, this node knows: {}", self.known()))
     }
 
     pub(crate) fn position(&self, kind: &Kind) -> u32 {

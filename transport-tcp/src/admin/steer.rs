@@ -256,6 +256,7 @@ impl From<SteerError> for ApiError {
             Why::BadLabels => (StatusCode::BAD_REQUEST, "bad_labels"),
             Why::NotAMember(_) => (StatusCode::CONFLICT, "not_a_member"),
             Why::SameNode { .. } => (StatusCode::CONFLICT, "same_node"),
+            Why::Unreadable { .. } => (StatusCode::CONFLICT, "unreadable"),
             Why::StillHere(_) => (StatusCode::CONFLICT, "still_here"),
             Why::Draining => (StatusCode::CONFLICT, "draining"),
             Why::NoTargetNodes => (StatusCode::CONFLICT, "no_target_nodes"),

@@ -216,16 +216,24 @@ async fn a_child_that_cannot_be_started_is_in_the_log_and_in_explain() {
     let hub = own.hub(HubConfig::new(HubId::new("demo").unwrap())).child::<Foreign>().start().await.unwrap();
     let children: Vec<_> = (0..20).map(|n| ChildSpec::of::<Foreign>(&format!("f{n}"), ()).unwrap()).collect();
     assert!(hub.start_children(children).await.unwrap().errors.is_empty());
-    // Some of them come to a node that cannot run them.
+    // Some of them belong to a node that cannot run them. They come there only when no other node is left.
     let n1 = Node::start("n1", &["--join", own.listens_at()]);
     let said = "unknown kind `foreign`, this node knows: `counter`, `echo`";
+    logs(&n1, &[" WARN ", "cannot read a child's spec", said]);
+    n1.ready();
+    let failed = |obstacle: &Obstacle| matches!(obstacle, Obstacle::Failed { reason, .. } if reason == said);
+    let mut passed_over = 0;
+    for id in (0..20).map(|n| ChildId::new(format!("f{n}")).unwrap()) {
+        let why = hub.explain(&id).await.unwrap();
+        assert_eq!(why.copies[0].pid.node.as_str(), "own");
+        passed_over += usize::from(why.obstacles.iter().any(failed));
+    }
+    assert!(passed_over > 0, "the other node says why");
+    own.shutdown().await;
     logs(&n1, &[" WARN ", "a child cannot be started", "hub=demo", "kind=\"foreign\"", said]);
     let line = lines(&n1, &["a child cannot be started"]).remove(0);
     let id = line.split(" id=").nth(1).unwrap().split(' ').next().unwrap();
     says(&n1, &["explain", id], &format!("it failed on n1: {said}"));
-    let why = hub.explain(&ChildId::new(id).unwrap()).await.unwrap();
-    let failed = |obstacle: &Obstacle| matches!(obstacle, Obstacle::Failed { reason, .. } if reason == said);
-    assert!(why.obstacles.iter().any(failed), "the other node says {:?}", why.obstacles);
     let failures = Metrics::of(&n1).get("process_hub_start_failures_total", &[]);
     assert!(failures >= 1.0, "{failures}");
     // However often that is.
@@ -235,7 +243,6 @@ async fn a_child_that_cannot_be_started_is_in_the_log_and_in_explain() {
     });
     let about = lines(&n1, &["a child cannot be started", &format!(" id={id} ")]);
     assert!(about.len() <= 4, "{about:#?}");
-    own.shutdown().await;
 }
 
 /// Where no more descriptors may be opened the log has a line for that, not ten a second, and one when it is over.

@@ -74,6 +74,9 @@ pub struct Batch {
     /// What the sender grants as the home of children.
     #[serde(skip)]
     pub grants: Vec<WireGrant>,
+    /// Starts whose specs the sender cannot read, applied with the failures. Since protocol version 3.
+    #[serde(skip)]
+    pub unreadable: Vec<WireFailure>,
 }
 
 impl Batch {
@@ -81,20 +84,25 @@ impl Batch {
     #[must_use]
     pub fn changes(&self) -> usize {
         let declared = self.starts.len() + self.assigns.len() + self.stops.len() + self.failures.len();
-        declared + self.rows.len() + self.gone.len() + self.grants.len()
+        declared + self.rows.len() + self.gone.len() + self.grants.len() + self.unreadable.len()
     }
 }
 
 /// The end of an encoded batch. Its first two variants have the bytes of an `Option<Pause>`, with which batches end in
-/// flight records from before grants.
+/// flight records from before grants. A new field gets a new variant, so batches without it keep their bytes.
 #[derive(Serialize, Deserialize)]
 enum Tail<'a> {
     Empty,
     Pause(Pause),
-    Grants(Option<Pause>, #[serde(deserialize_with = "grants")] Cow<'a, [WireGrant]>),
+    Grants(Option<Pause>, #[serde(deserialize_with = "list")] Cow<'a, [WireGrant]>),
+    Unreadable(
+        Option<Pause>,
+        #[serde(deserialize_with = "list")] Cow<'a, [WireGrant]>,
+        #[serde(deserialize_with = "list")] Cow<'a, [WireFailure]>,
+    ),
 }
 
-fn grants<'de, 'a, D: Deserializer<'de>>(from: D) -> Result<Cow<'a, [WireGrant]>, D::Error> {
+fn list<'de, 'a, D: Deserializer<'de>, T: Clone + Deserialize<'de>>(from: D) -> Result<Cow<'a, [T]>, D::Error> {
     bounded::list::deserialize(from).map(Cow::Owned)
 }
 
@@ -103,10 +111,11 @@ impl Serialize for Batch {
         #[derive(Serialize)]
         struct Parts<'a>(#[serde(with = "Batch")] &'a Batch, Tail<'a>);
 
-        let tail = match (self.pause.clone(), &self.grants[..]) {
-            (None, []) => Tail::Empty,
-            (Some(pause), []) => Tail::Pause(pause),
-            (pause, grants) => Tail::Grants(pause, Cow::Borrowed(grants)),
+        let tail = match (self.pause.clone(), &self.grants[..], &self.unreadable[..]) {
+            (None, [], []) => Tail::Empty,
+            (Some(pause), [], []) => Tail::Pause(pause),
+            (pause, grants, []) => Tail::Grants(pause, Cow::Borrowed(grants)),
+            (pause, grants, unreadable) => Tail::Unreadable(pause, Cow::Borrowed(grants), Cow::Borrowed(unreadable)),
         };
         Parts(self, tail).serialize(to)
     }
@@ -121,6 +130,9 @@ impl<'de> Deserialize<'de> for Batch {
             Parts(batch, Tail::Empty) => batch,
             Parts(batch, Tail::Pause(pause)) => Batch { pause: Some(pause), ..batch },
             Parts(batch, Tail::Grants(pause, grants)) => Batch { pause, grants: grants.into_owned(), ..batch },
+            Parts(batch, Tail::Unreadable(pause, grants, unreadable)) => {
+                Batch { pause, grants: grants.into_owned(), unreadable: unreadable.into_owned(), ..batch }
+            }
         })
     }
 }

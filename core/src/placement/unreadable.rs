@@ -1,0 +1,143 @@
+//! Members that cannot read a child's spec: their release lacks its kind, or has other types for its arguments.
+//!
+//! Each member announces those children ahead of every mark. A home then passes over such an owner like over a cordoned
+//! one, provided that the child has another place. Without one the owner tries, so that the start fails aloud.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::ops::Bound;
+
+use smol_str::SmolStr;
+
+use super::decide::Claim;
+use crate::config::Distribution;
+use crate::hashing::Subject;
+use crate::hub::{Hub, Step, bounded};
+use crate::id::{ChildId, Member, NodeId};
+use crate::message::{Phase, RowState};
+use crate::registry::{Dot, Key, Record};
+use crate::steering::SteerError;
+use crate::view::Owners;
+
+/// The starts that members cannot read, with their reasons.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Unreadable {
+    mine: BTreeMap<Key, (Dot, SmolStr)>,
+    /// At most one entry for each name.
+    theirs: BTreeMap<Key, Vec<(Member, Dot, SmolStr)>>,
+    /// From where on `mine` has yet to be announced in this view.
+    unannounced: Option<Bound<Key>>,
+}
+
+impl Unreadable {
+    /// A view is installed, perhaps with members that have missed earlier announcements.
+    pub(crate) fn announce_again(&mut self) {
+        self.unannounced = (!self.mine.is_empty()).then_some(Bound::Unbounded);
+    }
+
+    /// A child is declared no more.
+    pub(crate) fn forget(&mut self, key: &Key) {
+        self.mine.remove(key);
+        self.theirs.remove(key);
+    }
+
+    fn is_empty(&self) -> bool {
+        self.mine.is_empty() && self.theirs.is_empty()
+    }
+}
+
+impl Hub {
+    /// The driver cannot read the spec of a child's winning start.
+    pub(super) fn cannot_read(&mut self, step: &mut Step<'_>, id: &ChildId, reason: SmolStr) -> Result<(), SteerError> {
+        let key = Key::new(id);
+        let dot = self.winner_of(&key).ok_or_else(|| SteerError::NotFound(id.clone()))?;
+        self.placement.unreadable.mine.insert(key.clone(), (dot, bounded(reason)));
+        if self.phase != Phase::Joining {
+            self.announce_unreadable(&key);
+        }
+        step.look_at(&key);
+        Ok(())
+    }
+
+    /// Announces a slice of what this node cannot read. Returns whether more is left.
+    pub(crate) fn announce_unreadable_slice(&mut self) -> bool {
+        let Some(from) = self.placement.unreadable.unannounced.take() else { return false };
+        let slice = self.placement.unreadable.mine.range((from, Bound::Unbounded)).take(self.config.slice());
+        let mut keys: Vec<Key> = slice.map(|(key, _)| key.clone()).collect();
+        keys.iter().for_each(|key| self.announce_unreadable(key));
+        let is_full = keys.len() == self.config.slice();
+        self.placement.unreadable.unannounced = keys.pop().filter(|_| is_full).map(Bound::Excluded);
+        is_full
+    }
+
+    /// Nothing is said of a child that labels keep from this node anyway.
+    fn announce_unreadable(&mut self, key: &Key) {
+        let Some(start) = self.registry.record(key).and_then(Record::winner) else { return };
+        let is_due =
+            |(dot, _): &&(Dot, SmolStr)| *dot == start.dot && self.attributes.labels.cover(&start.spec.requires);
+        if let Some((dot, reason)) = self.placement.unreadable.mine.get(key).filter(is_due) {
+            self.outbox.unreadable(&self.registry, &key.id, *dot, reason.clone());
+        }
+    }
+
+    /// Another member cannot read a start.
+    pub(crate) fn unreadable_there(&mut self, step: &mut Step<'_>, from: &NodeId, key: Key, dot: Dot, reason: SmolStr) {
+        let is_declared = self.registry.record(&key).is_some_and(|record| record.has(dot));
+        let Some(peer) = self.peers.get(from).filter(|_| is_declared) else { return };
+        step.look_at(&key);
+        let members = self.placement.unreadable.theirs.entry(key).or_default();
+        members.retain(|(member, ..)| member.node != *from && self.peers.contains_key(&member.node));
+        members.push((peer.member.clone(), dot, bounded(reason)));
+    }
+
+    /// Why a member of the view cannot read the winning start of a child, if it has said so.
+    pub(crate) fn unreadable_on(&self, node: &NodeId, key: &Key) -> Option<&SmolStr> {
+        let (dot, reason) = if *node == self.me.node {
+            self.placement.unreadable.mine.get(key).map(|(dot, reason)| (dot, reason))?
+        } else {
+            let members = self.placement.unreadable.theirs.get(key)?;
+            let its = members.iter().find(|(member, ..)| member.node == *node && self.view.has(member));
+            its.map(|(_, dot, reason)| (dot, reason))?
+        };
+        (self.winner_of(key) == Some(*dot)).then_some(reason)
+    }
+
+    /// The owners that are passed over: they cannot read the child, and it runs or can be pinned elsewhere.
+    pub(super) fn passed_over<'a>(
+        &self,
+        subject: &Subject<'_>,
+        owners: &Owners<'a>,
+        claims: &[Claim<'_>],
+    ) -> Owners<'a> {
+        let Some(spec) = subject.spec.filter(|_| !self.placement.unreadable.is_empty()) else { return Owners::new() };
+        let key = Key::new(&spec.id);
+        let reads = |node: &NodeId| self.unreadable_on(node, &key).is_none();
+        let mut unable: Owners<'a> = owners.iter().copied().filter(|node| !reads(node)).collect();
+        let is_other = |node: &NodeId| !owners.contains(&node) && reads(node);
+        let stays = |claim: &Claim<'_>| {
+            let is_ready = self.view.members().get(claim.node).is_some_and(|seat| seat.phase == Phase::Ready);
+            (claim.is(RowState::Running) || claim.is(RowState::Kept)) && is_ready && is_other(claim.node)
+        };
+        let has_taker = || {
+            self.config.distribution == Distribution::ConsistentHashing
+                && self.view.takers(subject).into_iter().any(is_other)
+        };
+        if !unable.is_empty() && !claims.iter().any(stays) && !has_taker() {
+            unable.clear();
+        }
+        unable
+    }
+
+    /// Whether this node is an owner that is passed over.
+    pub(crate) fn is_passed_over(&self, key: &Key) -> bool {
+        let record = self.unreadable_on(&self.me.node, key).and_then(|_| self.registry.record(key));
+        let Some((record, subject)) = record.and_then(|record| Some((record, record.subject(key)?))) else {
+            return false;
+        };
+        self.passed_over(&subject, &self.view.owners(&subject), &self.claims(record)).contains(&&self.me.node)
+    }
+
+    fn winner_of(&self, key: &Key) -> Option<Dot> {
+        self.registry.record(key).and_then(Record::winner).map(|start| start.dot)
+    }
+}

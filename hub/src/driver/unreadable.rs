@@ -1,0 +1,43 @@
+//! Checks each spec as it arrives, so that no child is ended for a move to this node if it could not start here.
+
+use std::sync::Arc;
+
+use process_hub_core::hook::HookKind;
+use process_hub_core::id::{HubId, RequestId};
+use process_hub_core::request::Request;
+use process_hub_core::spec::ChildSpec;
+use process_hub_core::steering::Steer;
+use process_hub_core::{Input, Time};
+use smol_str::SmolStr;
+use tokio::sync::oneshot;
+
+use crate::driver::{Caller, Driver};
+use crate::handle::Hub;
+
+/// Why this node cannot read a spec that the read view does not have yet.
+pub(super) fn check(hub: &Hub, spec: &Arc<ChildSpec>) -> Option<SmolStr> {
+    let shared = hub.shared();
+    if shared.view.declared(&spec.id).is_some_and(|(known, _)| Arc::ptr_eq(&known, spec)) {
+        return None;
+    }
+    let reason = shared.kinds.find(&spec.kind).and_then(|kind| kind.check_args(&spec.args)).err()?;
+    // An alter handler may mend the spec.
+    (!shared.hooks.wants(HookKind::ChildDataAlter)).then_some(reason)
+}
+
+impl Driver {
+    /// Reports an unreadable spec to the core, after the present step.
+    pub(super) fn cannot_read(&mut self, now: Time, hub: &HubId, spec: &ChildSpec, reason: SmolStr) {
+        // Labels are how a cluster keeps children from nodes that lack their kind.
+        if spec.requires.is_empty()
+            && let Some(times) = self.unreadable.happened(now)
+        {
+            tracing::warn!(%hub, child = %spec.id, %reason, times, "this node cannot read a child's spec: the child stays on other nodes, if any can run it");
+        }
+        let id = RequestId(self.next_request);
+        self.next_request += 1;
+        self.callers.insert(id, Caller::Handle(oneshot::channel().0));
+        let request = Request::Steer { hub: hub.clone(), act: Steer::Unreadable { id: spec.id.clone(), reason } };
+        self.later.push_back(Input::Request { id, request });
+    }
+}
