@@ -38,4 +38,5 @@ mod settings;
 mod steering;
 mod strategies;
 mod tls;
+mod upgrades;
 mod whom_to_ask;

@@ -5,12 +5,14 @@ pub(crate) mod cluster;
 pub(crate) mod history;
 pub(crate) mod http;
 pub(crate) mod links;
+pub(crate) mod load;
 #[cfg(target_os = "linux")]
 pub(crate) mod namespaces;
 /// The network of the demonstration: a door in front of each node, at which links can be cut.
 #[path = "../../../src/bin/process-hub/demo/network.rs"]
 pub(crate) mod network;
 pub(crate) mod process;
+pub(crate) mod service;
 
 use std::fmt::Debug;
 use std::thread;

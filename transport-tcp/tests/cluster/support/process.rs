@@ -130,12 +130,17 @@ impl Node {
 
     /// Tells it to leave, waits until it has, and starts it anew at the same addresses.
     pub(crate) fn restart(self, args: &[&str]) -> Node {
+        self.restart_by(Command::new(PROGRAM), args)
+    }
+
+    /// The same by another program, as in [`Node::start_by`].
+    pub(crate) fn restart_by(self, command: Command, args: &[&str]) -> Node {
         let (name, listen, admin) = (self.name.clone(), self.listen.clone(), self.admin.clone());
         self.signal(Signal::TERM);
         let (status, log) = self.ended();
         assert!(status.success(), "{log:#?}");
         let admin = admin.trim_start_matches("http://");
-        Node::start(&name, &[&["--listen", &listen, "--admin", admin], args].concat())
+        Node::start_by(command, &name, &[&["--listen", &listen, "--admin", admin], args].concat())
     }
 
     /// What it has logged so far.

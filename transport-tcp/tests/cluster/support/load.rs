@@ -1,0 +1,144 @@
+//! Callers that add to counters through the nodes that say at `/v1/ready` that they are ready, and the check of their books.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+use ureq::Agent;
+
+use super::cluster::{CHILDREN, call};
+use super::http::raw;
+use super::process::Node;
+
+const CALLERS: usize = 8;
+
+/// One of the addresses that callers choose from.
+struct Target {
+    admin: String,
+    /// Its life as callers see it: even while it is not ready.
+    life: AtomicUsize,
+}
+
+/// What became of the calls.
+#[derive(Default)]
+struct Book {
+    over: AtomicBool,
+    /// By child.
+    acknowledged: Vec<AtomicU64>,
+    took: Mutex<Vec<Duration>>,
+    failed: Mutex<Vec<String>>,
+}
+
+/// Looks whether a node is ready, as a load balancer does.
+fn watch(target: &Target, book: &Book) {
+    while !book.over.load(SeqCst) {
+        let is_ready = raw("GET", &format!("{}/v1/ready", target.admin), &[], None).0 == 200;
+        if is_ready != (target.life.load(SeqCst) % 2 == 1) {
+            target.life.fetch_add(1, SeqCst);
+        }
+        thread::sleep(Duration::from_millis(50));
+    }
+}
+
+fn agent() -> Agent {
+    let config = Agent::config_builder().http_status_as_error(false).proxy(None);
+    config.timeout_global(Some(Duration::from_secs(30))).build().into()
+}
+
+/// Adds 1 to one child after the other, each time through the next node that is ready, once in each `interval`.
+fn add_on(number: usize, targets: &[Target], book: &Book, interval: Duration) {
+    let mut agents: Vec<(usize, Agent)> = targets.iter().map(|_| (0, agent())).collect();
+    let (mut took, mut due) = (Vec::new(), Instant::now());
+    for turn in (number..).step_by(CALLERS) {
+        due += interval;
+        thread::sleep(due.saturating_duration_since(Instant::now()));
+        if book.over.load(SeqCst) {
+            break;
+        }
+        let child = turn % book.acknowledged.len();
+        let ready = |at: &usize| targets[*at].life.load(SeqCst) % 2 == 1;
+        let Some(at) = (turn..turn + targets.len()).map(|at| at % targets.len()).find(ready) else {
+            thread::sleep(Duration::from_millis(1));
+            continue;
+        };
+        let life = targets[at].life.load(SeqCst);
+        if agents[at].0 != life {
+            // Connections to a process that has ended are of no use.
+            agents[at] = (life, agent());
+        }
+        let began = Instant::now();
+        let url = format!("{}{CHILDREN}/c{child}/call", targets[at].admin);
+        let sent = agents[at].1.post(&url).header("content-type", "application/json").send(r#"{"add":1}"#);
+        took.push(began.elapsed());
+        let answer = sent.and_then(|mut answer| Ok((answer.status().as_u16(), answer.body_mut().read_to_string()?)));
+        match answer {
+            Ok((200, _)) => drop(book.acknowledged[child].fetch_add(1, SeqCst)),
+            other => book
+                .failed
+                .lock()
+                .unwrap()
+                .push(format!("c{child} at node {at}, after {:?}: {other:?}", began.elapsed())),
+        }
+    }
+    book.took.lock().unwrap().append(&mut took);
+}
+
+/// Calls under way.
+pub(crate) struct Load {
+    book: Arc<Book>,
+    threads: Vec<JoinHandle<()>>,
+    began: Instant,
+}
+
+impl Load {
+    /// Calls the counters `c0` and up through the addresses of these nodes: so often in a second, or without a pause.
+    pub(crate) fn begin(nodes: &[&Node], children: usize, rate: Option<u32>) -> Load {
+        let target = |node: &&Node| Target { admin: node.admin.clone(), life: AtomicUsize::new(0) };
+        let targets: Arc<[Target]> = nodes.iter().map(target).collect();
+        let acknowledged = (0..children).map(|_| AtomicU64::new(0)).collect();
+        let book = Arc::new(Book { acknowledged, ..Book::default() });
+        let interval = rate.map_or(Duration::ZERO, |rate| Duration::from_secs(CALLERS as u64) / rate);
+        let watchers = (0..targets.len()).map(|at| {
+            let (targets, book) = (targets.clone(), book.clone());
+            thread::spawn(move || watch(&targets[at], &book))
+        });
+        let callers = (0..CALLERS).map(|number| {
+            let (targets, book) = (targets.clone(), book.clone());
+            thread::spawn(move || add_on(number, &targets, &book, interval))
+        });
+        let threads = watchers.chain(callers).collect();
+        Load { book, threads, began: Instant::now() }
+    }
+
+    /// Ends the calls. None has failed, and each counter holds exactly the acknowledged additions. Returns what the calls took.
+    pub(crate) fn check(mut self, nodes: &[&Node], what: &str) -> String {
+        self.book.over.store(true, SeqCst);
+        self.threads.drain(..).for_each(|thread| thread.join().unwrap());
+        let lasted = self.began.elapsed();
+        let failed = self.book.failed.lock().unwrap();
+        for (n, acknowledged) in self.book.acknowledged.iter().enumerate() {
+            let (node, id, count) = (nodes[n % nodes.len()], format!("c{n}"), acknowledged.load(SeqCst));
+            // Back to zero, for the next load.
+            let rest = call(node, &id, &json!({"add": -count.cast_signed()}));
+            assert_eq!(rest, (200, json!({"value": 0})), "{what}: {id} after {count} additions; failed: {failed:#?}");
+        }
+        assert!(failed.is_empty(), "{what}: {failed:#?}");
+        let mut took = std::mem::take(&mut *self.book.took.lock().unwrap());
+        took.sort();
+        assert!(took.len() >= self.book.acknowledged.len(), "{what}: only {} calls", took.len());
+        let [p50, p99, p999, longest] =
+            [500, 990, 999, 1_000].map(|at| took[(took.len() * at / 1_000).min(took.len() - 1)]);
+        let calls = took.len();
+        format!(
+            "{what}: {calls} calls in {lasted:.1?}; p50 {p50:.1?}, p99 {p99:.1?}, p99.9 {p999:.1?}, longest {longest:.1?}"
+        )
+    }
+}
+
+impl Drop for Load {
+    fn drop(&mut self) {
+        self.book.over.store(true, SeqCst);
+    }
+}

@@ -1,0 +1,228 @@
+//! Releases, settings and types are changed node by node, and changed back.
+//!
+//! `PROCESS_HUB_PREVIOUS` names the program of the previous release, which `.ci/run` builds. Without it, this program stands in with
+//! `--max-protocol`.
+
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::path::Path;
+use std::process::Command;
+use std::thread;
+
+use process_hub_core::wire::{PREFIX, PROTOCOL};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use crate::support::cluster::{CHILDREN, add, agreed, cluster, meet, start_counters};
+use crate::support::load::Load;
+use crate::support::process::{Node, PROGRAM, run};
+use crate::support::{service, until, when};
+
+const COUNT: usize = 60;
+const CALLS_A_SECOND: u32 = 200;
+
+/// What the nodes run.
+#[derive(Clone, Copy, Debug)]
+enum Release {
+    Previous,
+    /// With these flags.
+    This(&'static str),
+    /// That release of a user's program.
+    Service(u8),
+}
+
+impl Release {
+    fn program(self) -> (Command, String) {
+        match (self, std::env::var_os("PROCESS_HUB_PREVIOUS")) {
+            (Release::Previous, Some(program)) => (Command::new(program), String::new()),
+            (Release::Previous, None) => (Command::new(PROGRAM), format!("--max-protocol {}", PROTOCOL - 1)),
+            (Release::This(flags), _) => (Command::new(PROGRAM), flags.to_owned()),
+            (Release::Service(release), _) => (service::command(release), String::new()),
+        }
+    }
+
+    fn start(self, name: &str, flags: &[&str]) -> Node {
+        let (command, own) = self.program();
+        Node::start_by(command, name, &[flags, &own.split_whitespace().collect::<Vec<_>>()].concat())
+    }
+}
+
+/// A change that is rolled out to all nodes, and a check that it has taken effect.
+type Step = (&'static str, Release, fn(&[&Node]));
+
+const USUAL: Release = Release::This("");
+
+const STEPS: &[Step] = &[
+    ("the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
+    ("back to the previous release", Release::Previous, |_| {}),
+    ("the new release again", USUAL, |nodes| speak(nodes, PROTOCOL)),
+    ("another max_restarts", Release::This("--set max_restarts=7"), |_| {}),
+    ("back to the usual max_restarts", USUAL, |_| {}),
+    ("a user's program", Release::Service(1), |nodes| assert_eq!(start_with_bonus(nodes[0], "first"), 5)),
+    ("one more field in the arguments", Release::Service(2), |nodes| {
+        assert_eq!(start_with_bonus(nodes[0], "second"), 7)
+    }),
+    ("back to the former arguments", Release::Service(1), |nodes| {
+        let values: Vec<_> =
+            (0..3).flat_map(|at| ["first", "second"].map(|id| add(nodes[at], &format!("{id}{at}"), 0))).collect();
+        assert_eq!(values, [5, 7, 5, 7, 5, 7]);
+        assert_eq!(start_with_bonus(nodes[0], "third"), 5);
+    }),
+];
+
+/// Every node takes every member to speak this version.
+fn speak(nodes: &[&Node], version: u16) {
+    for node in nodes {
+        let (_, members) = node.get("/v1/members");
+        let versions: Vec<&Value> = members.as_array().unwrap().iter().map(|row| &row["protocol"]).collect();
+        assert_eq!(versions, [&json!(version); 3], "{}", node.name);
+    }
+}
+
+/// Starts three counters whose arguments have the added field. Returns where they begin to count.
+fn start_with_bonus(node: &Node, prefix: &str) -> i64 {
+    let child = |at| json!({"id": format!("{prefix}{at}"), "kind": "counter", "args": {"from": 5, "bonus": 2}});
+    let (_, result) = node.post(CHILDREN, &json!({"children": ([0, 1, 2].map(child))}));
+    assert_eq!(result["status"], "ok", "{result}");
+    add(node, &format!("{prefix}0"), 0)
+}
+
+fn declared(node: &Node) -> usize {
+    node.get("/v1/hubs").1[0]["children"].as_u64().unwrap() as usize
+}
+
+fn flags(dir: &Path, name: &str, join: &str) -> Vec<String> {
+    let data = dir.join(name).display().to_string();
+    ["--handover", "--leave-delay", "1", "--data-dir", &data, "--join", join].map(str::to_owned).into()
+}
+
+#[test]
+fn every_change_is_rolled_out_and_back_under_load() {
+    service::run_if_asked();
+    let dir = tempfile::tempdir().unwrap();
+    let n1 = Release::Previous.start("n1", &["--handover", "--leave-delay", "1"]);
+    let join = n1.listen.clone();
+    let joiner = |name| {
+        Release::Previous.start(name, &flags(dir.path(), name, &join).iter().map(String::as_str).collect::<Vec<_>>())
+    };
+    let mut nodes = [n1, joiner("n2"), joiner("n3")];
+    let join = nodes.each_ref().map(|node| node.listen.as_str()).join(",");
+    meet(&nodes.each_ref());
+    start_counters(&nodes[0], "c", COUNT);
+
+    for (what, release, has_taken_effect) in STEPS {
+        let children = declared(&nodes[0]);
+        let load = Load::begin(&nodes.each_ref(), COUNT, Some(CALLS_A_SECOND));
+        nodes = nodes.map(|node| {
+            let ((command, own), usual) = (release.program(), flags(dir.path(), &node.name, &join));
+            let all: Vec<&str> = usual.iter().map(String::as_str).chain(own.split_whitespace()).collect();
+            let node = node.restart_by(command, &all);
+            until(&format!("{what}: {} is ready", node.name), || {
+                when(node.get("/v1/ready").0 == 200, node.get("/v1/ready"))
+            });
+            node
+        });
+        meet(&nodes.each_ref());
+        has_taken_effect(&nodes.each_ref());
+        let children = children.max(declared(&nodes[0]));
+        agreed(&nodes.each_ref(), children);
+        eprintln!("{}", load.check(&nodes.each_ref(), what));
+    }
+}
+
+#[test]
+fn members_and_the_log_show_which_node_holds_the_version_back() {
+    let [n1, n2] = cluster(["n1", "n2"]);
+    let n3 = Release::Previous.start("n3", &["--join", &n1.listen]);
+    meet(&[&n1, &n2, &n3]);
+    let table = String::from_utf8(run(&["members", "--admin", &n2.admin]).stdout).unwrap();
+    let column: Vec<&str> = table.lines().filter_map(|line| line.split_whitespace().next_back()).collect();
+    assert_eq!(column, ["PROTOCOL", "3", "3", "2"]);
+
+    n3.signal(Signal::TERM);
+    n3.ended();
+    until("the version has fallen and risen", || {
+        let log = n1.log();
+        let said: Vec<_> = log.iter().filter_map(|line| Some(line.split_once("members speak hub=demo ")?.1)).collect();
+        when(said == ["protocol=3", "protocol=2 held_by=\"n3\"", "protocol=3"], format!("{said:?}"))
+    });
+
+    let refused = run(&["node", "--name", "n4", "--listen", "127.0.0.1:0", "--admin", "off", "--max-protocol", "1"]);
+    let said = String::from_utf8(refused.stderr).unwrap();
+    assert!(refused.status.code() == Some(2) && said.contains("protocol versions 2 and 3"), "{said}");
+}
+
+#[test]
+fn the_previous_release_opens_what_this_one_has_saved() {
+    let dir = tempfile::tempdir().unwrap();
+    let [data, record] = ["data", "record"].map(|name| dir.path().join(name).display().to_string());
+    let flags = ["--data-dir", &data, "--set", "recovery_grace=0s"];
+    let node = Release::This("--max-protocol 2").start("n1", &[&flags[..], &["--record", &record]].concat());
+    node.ready();
+    start_counters(&node, "c", COUNT);
+    let child =
+        json!({"id": "full", "kind": "counter", "args": -3, "restart": "transient", "metadata": {"tag": "blue"}});
+    assert_eq!(node.post(CHILDREN, &json!({"children": [child]})).0, 200);
+    let specs = |node: &Node| run(&["export", "--admin", &node.admin]).stdout;
+    let saved = specs(&node);
+    node.signal(Signal::TERM);
+    node.ended();
+
+    let node = Release::Previous.start("n1", &flags);
+    agreed(&[&node], COUNT + 1);
+    assert_eq!((specs(&node), add(&node, "full", 0)), (saved, -3));
+
+    // Another release may decide otherwise, but it reads every step. This one repeats them.
+    let [now, before] = [USUAL, Release::Previous].map(|release| {
+        let output = release.program().0.args(["replay", &record, "--json"]).output().unwrap();
+        serde_json::from_slice::<Value>(&output.stdout).unwrap()
+    });
+    let count = |key: &str| before[key].as_u64().unwrap();
+    let read = count("replayed") + u64::from(before["equal"] == false) + count("not_replayed");
+    assert_eq!((&now["equal"], &now["replayed"]), (&json!(true), &json!(read)), "{before}");
+}
+
+/// Passes on the first frame of a handshake, with its versions shifted.
+fn shift(mut from: &TcpStream, mut to: &TcpStream, by: i16) -> io::Result<()> {
+    let mut prefix = [0; PREFIX];
+    from.read_exact(&mut prefix)?;
+    let mut frame = vec![0; u32::from_be_bytes(prefix) as usize];
+    from.read_exact(&mut frame)?;
+    for version in frame[4..8].chunks_mut(2) {
+        let shifted = u16::from_be_bytes([version[0], version[1]]).saturating_add_signed(by);
+        version.copy_from_slice(&shifted.to_be_bytes());
+    }
+    to.write_all(&[&prefix[..], &frame].concat())
+}
+
+/// An address of `node` at which each side takes the other to be two versions away: the one that dials is the newer.
+fn two_versions_apart(node: &Node) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (addr, target) = (listener.local_addr().unwrap().to_string(), node.listen.clone());
+    thread::spawn(move || {
+        for newer in listener.incoming().flatten() {
+            let Ok(older) = TcpStream::connect(&target) else { return };
+            let _ = shift(&newer, &older, 2).and_then(|()| shift(&older, &newer, -2));
+            let _ = newer.shutdown(Shutdown::Write);
+        }
+    });
+    addr
+}
+
+#[test]
+fn a_node_two_versions_apart_is_refused_aloud_and_the_others_keep_their_children() {
+    let [n1, n2] = cluster(["n1", "n2"]);
+    start_counters(&n1, "c", COUNT);
+    let before = agreed(&[&n1, &n2], COUNT);
+
+    let n3 = Node::start("n3", &["--join", &two_versions_apart(&n1)]);
+    for (node, theirs) in [(&n1, "4 to 5"), (&n3, "0 to 1")] {
+        let words = format!("the other side speaks protocol versions {theirs}, this node 2 to 3");
+        until(&words, || {
+            when(node.log().iter().any(|line| line.contains("ERROR") && line.contains(&words)), node.log())
+        });
+    }
+    meet(&[&n1, &n2]);
+    assert_eq!(n1.get("/v1/members").1.as_array().unwrap().len(), 2);
+    assert_eq!((agreed(&[&n1, &n2], COUNT), declared(&n3)), (before, 0));
+}
