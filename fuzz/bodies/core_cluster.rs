@@ -134,6 +134,7 @@ impl Draw<'_> {
             overlong: false,
             steered: seed % 10 == 9,
             relays: false,
+            two_releases: seed % 4 == 1,
             neighbour: seed % 7 == 6,
             seeds: usize::from(seed % 17 == 16),
             window: (seed % 11 == 10).then_some(4 << 10),

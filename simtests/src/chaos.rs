@@ -249,8 +249,8 @@ impl Chaos {
                 self.at(until, Act::SlowNode { host, service: 0 });
             }
             Family::Save => self.at(now, Act::Save { host }),
-            Family::Skew => {
-                self.at(now, Act::Skew { host });
+            Family::Skew | Family::Types => {
+                self.at(now, if family == Family::Skew { Act::Skew { host } } else { Act::Retype { host } });
                 self.at(until, Act::Crash { host, silent: false });
                 self.restart(until + 1, host);
             }

@@ -96,6 +96,8 @@ pub(crate) enum Family {
     Leader,
     /// A host is lost after the first of several parts of what it says, or saves.
     Midway,
+    /// A host comes back with other types of children, and later with its own.
+    Types,
 }
 
 impl Family {
@@ -300,6 +302,7 @@ impl Plan {
             plan.draw_overlong(options.seconds);
             plan.draw_last();
         }
+        plan.draw_releases();
         plan
     }
 
@@ -553,6 +556,14 @@ mod tests {
         let (three, nine) = (plan(Some(3)), plan(Some(9)));
         assert_eq!(three.world.hub, nine.world.hub);
         assert_eq!((three.world.nodes.len(), nine.world.nodes.len()), (3, 9));
+    }
+
+    #[test]
+    fn half_of_the_seeds_have_two_releases_and_half_have_two_types() {
+        let plans = || (0..2_000).map(|seed| Plan::draw(&Options { seed, ..Options::default() }));
+        let releases = plans().filter(|plan| plan.rarer.two_releases).count();
+        let types = plans().filter(|plan| plan.families.contains_key(&Family::Types)).count();
+        assert!([releases, types].iter().all(|on| (900..1_100).contains(on)), "{releases} and {types} of 2000");
     }
 
     #[test]

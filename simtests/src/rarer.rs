@@ -36,6 +36,8 @@ pub(crate) struct Rarer {
     pub(crate) steered: bool,
     /// Whether what members pass on for others comes in time, so that such others are judged as those with a link are.
     pub(crate) relays: bool,
+    /// Whether some incarnations run the previous release.
+    pub(crate) two_releases: bool,
 }
 
 /// How often a cluster with disks starts anew with other settings of the hub, in millionths; and where a seed dwells on disks.
@@ -125,6 +127,17 @@ impl Plan {
         let is_balanced = matches!(self.world.hub.distribution, Distribution::CentralizedLoadBalancer(_));
         if is_balanced && !self.calm && !self.rarer.overlong && random.coin() {
             self.families.insert(Family::Leader, random.log_between(2 * SECOND, 20 * SECOND));
+        }
+    }
+
+    /// Half of the seeds have two releases, and half have nodes with other types of children for a while. Seeds that keep to few
+    /// faults on purpose have no such nodes, so the others have them more often.
+    pub(crate) fn draw_releases(&mut self) {
+        let mut random = Random::keyed(self.world.seed, Purpose::Faults, [u64::MAX - 20]);
+        self.rarer.two_releases = random.coin();
+        let keeps_to_few = self.calm || self.rarer.overlong || self.families.len() < 3;
+        if !keeps_to_few && random.chance(650_000) {
+            self.families.insert(Family::Types, random.log_between(3 * SECOND, 20 * SECOND));
         }
     }
 

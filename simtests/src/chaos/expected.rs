@@ -1,7 +1,7 @@
 //! The faults that a sweep must have seen, so that none is drawn in vain.
 
 /// The faults that a sweep must have seen, by the names under which they are counted.
-pub(crate) const EXPECTED: [&str; 68] = [
+pub(crate) const EXPECTED: [&str; 73] = [
     "crash",
     "silent_crash",
     "restart",
@@ -45,6 +45,11 @@ pub(crate) const EXPECTED: [&str; 68] = [
     "codec_round_trip",
     "other_settings",
     "other_encoding",
+    "other_types",
+    "spec_unreadable",
+    "release_rolled_forward",
+    "release_rolled_back",
+    "frame_of_previous_version",
     "dial_rejected",
     "frame_of_other_encoding",
     "blackout",

@@ -57,6 +57,11 @@ pub enum Act {
         #[serde(with = "named")]
         host: HostId,
     },
+    /// The process of a host ends and starts again at once, with types that cannot read the arguments of some children.
+    Retype {
+        #[serde(with = "named")]
+        host: HostId,
+    },
     /// A host speaks an encoding so much newer than the first one: its process starts anew, if it spoke another one or is down.
     Upgrade {
         #[serde(with = "named")]
@@ -315,6 +320,7 @@ impl Act {
                 world.crash(host, false);
                 world.boot_with(host, false, true);
             }
+            Act::Retype { host } => world.retype(host),
             Act::Upgrade { host, encoding } => {
                 if encoding != world.common_encoding() {
                     world.count("other_encoding");
@@ -469,7 +475,7 @@ fn heal(world: &mut World, core: &[HostId], crashed: &[HostId], silenced: &[Host
         if world.hosts[host].life.as_ref().is_some_and(|life| life.leaving.is_some()) {
             world.crash(host, false);
         }
-        if world.hosts[host].skewed {
+        if world.hosts[host].skewed || world.is_retyped(host) {
             world.crash(host, false);
         }
         world.speak(host, encoding);

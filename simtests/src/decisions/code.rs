@@ -26,6 +26,7 @@ impl Act {
             Act::Crash { host, silent: false } => format!("crash({})", node(*host)),
             Act::Crash { host, silent: true } => format!("switch_off({})", node(*host)),
             Act::Skew { host } => format!("skew({})", node(*host)),
+            Act::Retype { host } => format!("retype({})", node(*host)),
             Act::Upgrade { host, encoding } => format!("upgrade({}, {encoding})", node(*host)),
             Act::Reconfigure => "reconfigure()".to_owned(),
             Act::Save { host } => format!("save({})", node(*host)),
@@ -116,6 +117,9 @@ impl Decisions {
         }
         if setup.steered {
             let _ = writeln!(code, "        setup.steered = true;");
+        }
+        if setup.two_releases {
+            let _ = writeln!(code, "        setup.two_releases = true;");
         }
         if setup.relays {
             let _ = writeln!(code, "        setup.relays = true;");

@@ -105,6 +105,7 @@ impl Act {
             | Act::Crash { host, .. }
             | Act::KillLeaver { host }
             | Act::Skew { host }
+            | Act::Retype { host }
             | Act::Upgrade { host, .. }
             | Act::Save { host }
             | Act::Pause { host, .. }

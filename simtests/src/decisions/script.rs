@@ -73,6 +73,7 @@ impl Script {
             overlong: false,
             steered: false,
             relays: false,
+            two_releases: false,
             mailbox: None,
             neighbour: false,
             window: None,
@@ -154,6 +155,11 @@ impl Script {
     /// The process of a node ends, and starts again at once with other settings of the hub.
     pub fn skew(&mut self, node: &str) -> &mut Self {
         self.act(Act::Skew { host: host(node) })
+    }
+
+    /// The process of a node ends, and starts again at once with types that cannot read the arguments of some children.
+    pub fn retype(&mut self, node: &str) -> &mut Self {
+        self.act(Act::Retype { host: host(node) })
     }
 
     /// The process of a node ends, and starts again at once with an encoding so much newer than the first one.

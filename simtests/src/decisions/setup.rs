@@ -74,6 +74,9 @@ pub struct Setup {
     /// Whether what members pass on for others comes in time, so that such others are judged as those with a link are.
     #[serde(default)]
     pub relays: bool,
+    /// Whether some incarnations run the previous release.
+    #[serde(default)]
+    pub two_releases: bool,
     /// How many messages the mailbox of a child holds; `None` for as many as come.
     #[serde(default)]
     pub mailbox: Option<usize>,
@@ -144,6 +147,7 @@ impl Setup {
             overlong: plan.rarer.overlong,
             steered: plan.rarer.steered,
             relays: plan.rarer.relays,
+            two_releases: plan.rarer.two_releases,
             mailbox: plan.mailbox,
             neighbour: plan.neighbour,
             window: plan.rarer.window,
@@ -250,6 +254,7 @@ impl Setup {
         world.altering = self.altering;
         (world.disks, world.disks_lag, world.clocks_jump) = (self.disks, self.disks_lag, self.clocks_jump);
         world.slow_disks = self.part.is_some();
+        world.two_releases = self.two_releases;
         world.has_neighbour = self.neighbour;
         (world.apart, world.steered) = (self.apart, self.steered);
         if self.apart > 0 {

@@ -33,6 +33,7 @@ impl fmt::Display for Act {
             Act::RollOut { order, .. } => write!(f, "{} restart one by one with another setting", nodes(order)),
             Act::Reconfigure => write!(f, "all go down, to start with other settings"),
             Act::Skew { host } => write!(f, "{} starts with other settings", Node(*host)),
+            Act::Retype { host } => write!(f, "{} starts with other types of children", Node(*host)),
             Act::Upgrade { host, encoding } => write!(f, "{} starts with encoding {encoding:+}", Node(*host)),
             Act::Save { host } => write!(f, "{} saves what is declared", Node(*host)),
             Act::KillLeaver { host } => write!(f, "{} is killed as it leaves", Node(*host)),

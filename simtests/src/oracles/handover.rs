@@ -440,7 +440,9 @@ impl Oracle for Autonomous {
         }
         match *seen {
             Seen::Input { input: Input::Request { request, .. }, .. } => match request {
-                Request::Steer { act: Steer::Migrate { id, .. }, .. } => drop(self.given.insert(id.clone())),
+                Request::Steer { act: Steer::Migrate { id, .. } | Steer::Unreadable { id, .. }, .. } => {
+                    self.given.insert(id.clone());
+                }
                 // What undoes something changes nothing where nothing was done.
                 Request::Steer { act: Steer::Undrain | Steer::Uncordon | Steer::Resume | Steer::Weight(1), .. } => {}
                 Request::Steer { .. } => self.all_given = true,

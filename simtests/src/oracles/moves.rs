@@ -85,7 +85,9 @@ impl PureOwner {
     fn note(&mut self, seen: &Seen<'_>) {
         match seen {
             Seen::Input { input: Input::Request { request, .. }, .. } => match request {
-                Request::Steer { act: Steer::Migrate { id, .. }, .. } => drop(self.given.insert(id.clone())),
+                Request::Steer { act: Steer::Migrate { id, .. } | Steer::Unreadable { id, .. }, .. } => {
+                    self.given.insert(id.clone());
+                }
                 // All weigh 1 until somebody says another weight.
                 Request::Steer { act: Steer::Weight(1), .. } => {}
                 Request::Steer { act: Steer::Cordon | Steer::Drain { .. } | Steer::Weight(_), .. } => {

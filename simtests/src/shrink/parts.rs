@@ -121,6 +121,7 @@ fn sort(run: &Decisions, at: usize) -> Option<u8> {
         | Act::Boot { .. }
         | Act::Crash { .. }
         | Act::Skew { .. }
+        | Act::Retype { .. }
         | Act::Upgrade { .. }
         | Act::Leave { .. }
         | Act::KillLeaver { .. } => 0,

@@ -31,6 +31,7 @@ impl Shrinker {
         self.change(|run| run.setup.neighbour = false);
         self.change(|run| run.setup.seeds = 0);
         self.change(|run| run.setup.codec = false);
+        self.change(|run| run.setup.two_releases = false);
     }
 
     pub(super) fn plainer_setup(&mut self) {

@@ -42,7 +42,10 @@ impl World {
                     self.hooks.push((self.now, host, event));
                 }
             }
-            Effect::RegistryChanged { id, .. } => changed.push(id),
+            Effect::RegistryChanged { id, .. } => {
+                self.check_spec(host, &id);
+                changed.push(id);
+            }
             // The host ends with the answer that follows.
             Effect::ViewChanged { .. } | Effect::HubClosed { .. } => {}
             Effect::SampleLoad { hub } => self.sample_load(host, hub),
@@ -97,7 +100,7 @@ impl World {
             self.batches += 1;
         }
         let message = self.forge(host, peer, message);
-        let Some(message) = self.code(message) else { return };
+        let Some(message) = self.code(message).and_then(|message| self.in_version_of(link, message)) else { return };
         let letter = Letter { number, message, encoding: self.hosts[host].encoding };
         if !self.is_acknowledged_late(host, peer, &letter) {
             self.enqueue(link, dir, lane, Frame::Message(letter));

@@ -61,7 +61,7 @@ impl World {
         let mut roll = self.dice.roll(Occasion::Start, host, running.id.as_str());
         let slow = self.dice.is_odd(&roll, Oddity::StartSlow, self.child_faults.start_slow);
         let fails = self.dice.is_odd(&roll, Oddity::StartFails, self.child_faults.start_fails);
-        let fails = fails || self.hosts[host].starts_fail;
+        let fails = fails || self.hosts[host].starts_fail || self.cannot_read(host, &running.id);
         let hangs = self.dice.is_odd(&roll, Oddity::StartHangs, self.child_faults.start_hangs);
         let takes = match (hangs, slow) {
             (true, _) => roll.span(1_000_000, 10_000_000),

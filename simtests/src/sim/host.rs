@@ -197,6 +197,10 @@ pub(crate) struct Host {
     pub(crate) setting: Option<u8>,
     /// How much newer the encoding is that it speaks than what all do at first.
     pub(crate) encoding: i8,
+    /// The highest protocol version of each of its incarnations.
+    pub(crate) protocols: Vec<u16>,
+    /// The last incarnation that had other types of children, and the start of each child that it has found unreadable.
+    pub(crate) retyped: Option<(u32, BTreeMap<ChildId, u64>)>,
     /// Whether no instance comes up here.
     pub(crate) starts_fail: bool,
     /// What no earlier life used as a boot.
@@ -231,6 +235,8 @@ impl Host {
             skewed: false,
             setting: None,
             encoding: 0,
+            protocols: Vec::new(),
+            retyped: None,
             starts_fail: false,
             boots: Vec::new(),
             disk: Vec::new(),

@@ -38,6 +38,7 @@ impl World {
             if self.want_moments {
                 self.moments.push((host, Moment::View));
             }
+            self.check_protocols(host);
         }
         viewed
     }

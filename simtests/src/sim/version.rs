@@ -1,4 +1,4 @@
-//! Hosts that speak another encoding than others, as while a cluster is upgraded: the handshake keeps them apart, and what
+//! Hosts whose encodings are too far apart, as when an upgrade skips a version: the handshake keeps them apart, and what
 //! reaches one of them all the same is refused by the decoder.
 
 use process_hub_core::wire::ENCODING;
@@ -25,9 +25,9 @@ impl World {
         encodings.max_by_key(|encoding| (speakers(*encoding), *encoding)).unwrap_or_default()
     }
 
-    /// Whether a host starts anew when the faults end: its hub has other settings, or it speaks what most do not.
+    /// Whether a host starts anew when the faults end: its hub has other settings or types, or it speaks what most do not.
     pub(crate) fn is_odd(&self, host: HostId) -> bool {
-        self.hosts[host].skewed || self.hosts[host].encoding != self.common_encoding()
+        self.hosts[host].skewed || self.is_retyped(host) || self.hosts[host].encoding != self.common_encoding()
     }
 
     /// Whether a host speaks the encoding that a message was written in. If not, its decoder has to refuse it.

@@ -1,7 +1,6 @@
 //! The simulated world: hosts, the network between them, virtual time, and one loop that moves all of it on.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::LazyLock;
 
 use process_hub_core::config::{HubConfig, NodeConfig, limits};
 use process_hub_core::hook::HookEvent;
@@ -15,6 +14,7 @@ use super::dice::{Dice, Occasion, Oddity};
 use super::event::{Event, HostId, Queue};
 use super::host::{Arrival, Clock, Host, Life};
 use super::moment::Moment;
+pub(crate) use super::names::{address, alias, node_name};
 use super::net::{Letter, Net};
 use super::random::{Purpose, Random};
 use super::rollout::{Rollout, change_own_setting};
@@ -88,6 +88,8 @@ pub(crate) struct World {
     /// How often what is on a disk cannot be read when a process starts, in millionths.
     pub(crate) disk_fails: u32,
     pub(crate) clocks_jump: bool,
+    /// Whether some incarnations run the previous release.
+    pub(crate) two_releases: bool,
     /// How many messages a child's mailbox holds.
     pub(crate) mailbox: usize,
     /// How long after another a frame comes on the same link, in microseconds.
@@ -126,29 +128,6 @@ pub(crate) struct World {
     effects: Effects,
 }
 
-/// The name of a host.
-pub(crate) fn node_name(host: HostId) -> NodeId {
-    static NAMES: LazyLock<Vec<NodeId>> = LazyLock::new(|| (0..64).map(named).collect());
-    NAMES.get(host).cloned().unwrap_or_else(|| named(host))
-}
-
-fn named(host: HostId) -> NodeId {
-    match NodeId::new(format!("n{}", host + 1)) {
-        Ok(name) => name,
-        Err(error) => unreachable!("a short name: {error}"),
-    }
-}
-
-/// The address of a host.
-pub(crate) fn address(host: HostId) -> String {
-    format!("n{}:1", host + 1)
-}
-
-/// Another name for an address: whoever is reached there says that it listens elsewhere.
-pub(crate) fn alias(address: &str) -> String {
-    format!("alias-of-{address}")
-}
-
 impl World {
     pub(crate) fn new(config: WorldConfig, mut watch: Watch) -> Self {
         watch.truth.slices = config.hub.slice.map_or(limits::SLICE + limits::PASS, |slice| 2 * slice);
@@ -170,6 +149,7 @@ impl World {
             slow_disks: false,
             disk_fails: 0,
             clocks_jump: false,
+            two_releases: false,
             mailbox: usize::MAX,
             apart: 0,
             steered: false,
@@ -288,6 +268,7 @@ impl World {
         });
         self.tell(&Seen::Booted { host, member: &member, skewed });
         self.trace.mark(self.now, host, "boot", boot.0);
+        self.install_release(host);
         let mut hub = self.config.hub.clone();
         hub.first_start = self.hosts[host].lives == 1;
         if let Some(setting) = self.hosts[host].setting {
