@@ -15,7 +15,7 @@ const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 const COUNT: usize = 12;
 
 /// The page's blocks of commands. The test fails if one is added.
-fn blocks() -> [Vec<&'static str>; 5] {
+fn blocks() -> [Vec<&'static str>; 6] {
     let blocks = PAGE.split("```sh\n").skip(1).map(|rest| rest.split("```").next().unwrap());
     let commands = |block: &'static str| block.lines().map(|line| line.split('#').next().unwrap().trim()).collect();
     blocks.map(commands).collect::<Vec<_>>().try_into().unwrap()
@@ -76,7 +76,7 @@ impl Cluster {
 
 #[test]
 fn every_command_of_the_page_does_what_it_says() {
-    let [node_by_node, all_at_once, transfer, certificate, rename] = blocks();
+    let [node_by_node, all_at_once, hold_back, transfer, certificate, rename] = blocks();
     let mut cluster = Cluster { nodes: BTreeMap::new(), dir: tempfile::tempdir().unwrap() };
     for name in NAMES {
         cluster.run(name, "process-hub certificate --new-authority --name $NAME --out tls/$NAME");
@@ -94,6 +94,8 @@ fn every_command_of_the_page_does_what_it_says() {
     NAMES.into_iter().for_each(|name| cluster.run_all(name, &node_by_node));
     cluster.counts(1);
 
+    cluster.run_all("n3", &hold_back);
+    assert_eq!(cluster.nodes["n1"].get("/v1/members").1[2]["protocol"], 2);
     cluster.run_all("n4", &rename);
     cluster.counts(2);
 
