@@ -315,7 +315,7 @@ impl Hub {
     fn thaw(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, renewed: bool) {
         self.abort_sending(step, sequence);
         let Some(mut source) = self.migrations.end_source(sequence) else { return };
-        let Some(row) = self.registry.edit_mine(key, |row| row.succeeded = false).cloned() else { return };
+        let Some(row) = self.registry.record(key).and_then(Record::mine).cloned() else { return };
         let (hub, id, token) = (self.config.id.clone(), key.id.clone(), self.registry.token(&row));
         step.fx.push(Effect::Serve { hub, id, sequence, token });
         for message in source.take_buffer(true) {

@@ -63,6 +63,8 @@ pub(crate) struct Given {
     pub(crate) result: Result<(), SmolStr>,
     /// True for a merge. False for a handover, whose source may have resumed since.
     pub(crate) merged: bool,
+    /// After `Commit`, the token that the copy had as a standby; else 0. A source that resumes takes a higher one.
+    pub(crate) frozen_below: u64,
 }
 
 /// The budgets for concurrent moves. With a single one, two nodes could fill theirs and wait for each other.
@@ -250,6 +252,19 @@ impl Migrations {
     pub(crate) fn has_taken(&self, sequence: u64, of: &StateId) -> Option<&Result<(), SmolStr>> {
         let taken = self.taken.get(&sequence)?;
         taken.iter().find(|given| given.whose == *of).map(|given| &given.result)
+    }
+
+    /// The source of the state that a standby has taken has sent `Commit`. `token` is the standby's.
+    pub(crate) fn committed(&mut self, sequence: u64, token: u64) {
+        if let Some(given) = self.taken.get_mut(&sequence).and_then(|taken| taken.last_mut()) {
+            given.frozen_below = token;
+        }
+    }
+
+    /// Whether an instance has committed its state to this copy, and its token shows that it has not resumed since.
+    pub(crate) fn has_succeeded(&self, sequence: u64, source: &Target, token: u64) -> bool {
+        let its = |given: &Given| given.whose.0 == *source && token < given.frozen_below;
+        self.taken.get(&sequence).is_some_and(|taken| taken.iter().any(its))
     }
 
     /// Whether it has merged the state of that instance.

@@ -199,7 +199,7 @@ impl Hub {
         let (from, attempt, checksum) = (transfer.from.clone(), transfer.attempt, transfer.checksum);
         let merged = transfer.why != StateUse::Handover;
         let whose = (self.as_minted(&from), checksum);
-        self.migrations.took(sequence, Given { whose, result: result.clone(), merged });
+        self.migrations.took(sequence, Given { whose, result: result.clone(), merged, frozen_below: 0 });
         if from.0 != self.me {
             let mark = Mark { from: &from.0, source: from.1, to: sequence, attempt };
             self.answer_transfer(step, &key, mark, HandoverStep::Taken(result.clone()));
@@ -370,10 +370,22 @@ impl Hub {
         let taken = self.transfer(mark).is_some_and(|transfer| transfer.stage == TransferStage::Taken(Ok(())));
         let waits = |row: &Row| matches!(row.state, RowState::Standby | RowState::Kept);
         let another = |row: &Row| !waits(row) && self.target(row) != mark.target();
-        let alone = self.registry.record(key).is_none_or(|record| !record.theirs(&self.registry).any(another));
+        let Some(record) = self.registry.record(key) else { return };
+        let alone = !record.theirs(&self.registry).any(another);
         if taken && alone && self.migrations.stands_by(mark.to) && !self.quorum.locked {
+            self.migrations.committed(mark.to, record.mine().map_or(0, |row| row.token));
             self.serve(step, key, mark.to);
         }
+    }
+
+    /// Whether another member has a copy or a state that can go on in place of this one. Its frozen predecessor cannot,
+    /// although that row says that it serves: only this node knows of the `Commit`.
+    pub(crate) fn has_rival(&self, key: &Key, sequence: u64) -> bool {
+        let goes_on = |row: &Row| {
+            matches!(row.state, RowState::Running | RowState::Kept)
+                && !self.migrations.has_succeeded(sequence, &self.as_minted(&self.target(row)), row.token)
+        };
+        self.registry.record(key).is_some_and(|record| record.theirs(&self.registry).any(goes_on))
     }
 
     fn serve(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
@@ -385,7 +397,6 @@ impl Hub {
         self.migrations.end_taker(sequence);
         self.registry.edit_mine(key, |row| row.state = RowState::Running);
         let Some(row) = self.publish(key) else { return };
-        self.registry.succeeded_by(key, &row);
         let (hub, id, token) = (self.config.id.clone(), key.id.clone(), self.registry.token(&row));
         step.fx.push(Effect::Serve { hub, id, sequence, token });
         self.child_is_up(step, key, &row);

@@ -355,10 +355,11 @@ fn deadlines_expire_on_time() {
 #[test]
 fn taken_states_and_abandoned_standbys_are_remembered_until_the_copy_ends() {
     let mut moves = Migrations::default();
-    (0..=TAKEN as u64).for_each(|of| moves.took(1, Given { whose: (target(of), 7), result: Ok(()), merged: true }));
+    (0..=TAKEN as u64)
+        .for_each(|of| moves.took(1, Given { whose: (target(of), 7), result: Ok(()), merged: true, frozen_below: 0 }));
     assert!(moves.has_taken(1, &(target(0), 7)).is_none() && moves.has_taken(1, &(target(1), 7)).is_some());
     assert!(moves.has_taken(1, &(target(TAKEN as u64), 7)).is_some() && moves.has_taken(2, &(target(1), 7)).is_none());
-    let given = |of, result, merged| Given { whose: (target(of), 7), result, merged };
+    let given = |of, result, merged| Given { whose: (target(of), 7), result, merged, frozen_below: 0 };
     moves.took(1, given(100, Err("no".into()), true));
     moves.took(1, given(101, Ok(()), false));
     let merged = |of| moves.has_merged(1, &target(of));

@@ -25,8 +25,6 @@ pub(super) struct Claim<'a> {
     pub(super) token: (u32, u64),
     /// Its last instance failed, and the next one is not up.
     pub(super) backs_off: bool,
-    /// A standby has begun to serve in its place.
-    pub(super) succeeded: bool,
     /// It is of another start than the winner. Its member ends it unasked; until then it takes a place.
     pub(super) outdated: bool,
 }
@@ -116,9 +114,11 @@ impl<'a> Child<'a> {
             return;
         }
         let mut serving = self.all(Running);
-        // At the end of a hot move both rows say that they serve. The successor stays, even if the child is wanted back
-        // by now.
-        serving.sort_by_key(|claim| claim.succeeded);
+        if self.how.hot && !self.how.merges {
+            // At the end of a hot move both rows say that they serve, and only the later copy has the state. It stays,
+            // even if the child is wanted back by now.
+            serving.sort_by_key(|claim| Reverse(claim.rank()));
+        }
         let mut kept = self.all(Kept);
         kept.sort_by_key(|claim| Reverse(claim.rank()));
 

@@ -128,7 +128,6 @@ impl Hub {
             node: self.registry.node_of(row),
             stamp: row.stamp(),
             token: (row.lineage, row.token),
-            succeeded: row.succeeded,
             backs_off: row.is_waiting(),
             outdated: Some(row.dot()) != winner,
         };

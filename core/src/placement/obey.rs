@@ -78,6 +78,7 @@ impl Hub {
             let why = if has_lost { StopReason::Superseded } else { StopReason::Stopped };
             return self.stop_instance(step, key, sequence, why);
         }
+        let act = act.filter(|act| !self.would_yield_in_vain(key, mine, act));
         if self.migrations.source(sequence).is_some() {
             return self.follow(step, key, sequence, act);
         }
@@ -92,6 +93,15 @@ impl Hub {
             (RowState::Starting, _) => self.serve_inherited(step, key, sequence),
             _ => {}
         }
+    }
+
+    /// Whether a grant ends a serving copy in favour of one that does not go on. The home withdraws it when it sees
+    /// that one end.
+    fn would_yield_in_vain(&self, key: &Key, mine: &Row, act: &Act) -> bool {
+        matches!(act, Act::Keep { yields: true } | Act::End(StopReason::Superseded))
+            && mine.state == RowState::Running
+            && self.way(key).hands_over
+            && !self.has_rival(key, mine.sequence)
     }
 
     /// Starts a copy that was granted, unless it has to wait for a back-off or for room. The grant stands meanwhile.

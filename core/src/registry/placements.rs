@@ -46,9 +46,6 @@ pub(crate) struct Row {
     pub(crate) state: RowState,
     /// Whether it was broadcast (own rows only).
     pub(crate) published: bool,
-    /// It says that it serves, but a standby has begun to since: it is frozen, and about to end. Each node notes that
-    /// for itself.
-    pub(crate) succeeded: bool,
 }
 
 impl Row {
@@ -58,7 +55,7 @@ impl Row {
     /// A new, unpublished claim.
     pub(crate) fn new(host: HostIx, dot: Dot, sequence: u64, lineage: u32, token: u64) -> Self {
         let (role, state) = (Role::Active, RowState::Starting);
-        Self { sequence, token, dot, host, lineage, role, state, published: false, succeeded: false }
+        Self { sequence, token, dot, host, lineage, role, state, published: false }
     }
 
     /// Whether the same incarnation wrote this row after `other`.
@@ -176,14 +173,6 @@ impl Registry {
             self.origins.drop_one(row.dot);
         }
         taken
-    }
-
-    /// A standby serves now, in place of the copies with earlier tokens. The next row of such a copy says whether it
-    /// goes on after all.
-    pub(crate) fn succeeded_by(&mut self, key: &Key, heir: &Row) {
-        for row in self.records.get_mut(key).into_iter().flat_map(|record| record.rows.iter_mut()) {
-            row.succeeded = row.state == RowState::Running && (row.lineage, row.token) < (heir.lineage, heir.token);
-        }
     }
 
     /// Changes this node's own row for a child, and returns it.

@@ -261,18 +261,11 @@ impl Hub {
             row = newer.clone();
             row.host = host;
         }
-        // A listing repeats the row of a frozen copy. One that resumes has a new token.
-        row.succeeded = replaced.as_ref().is_some_and(|before| before.succeeded && !row.is_newer_than(before));
         let before = self.registry.put_row(&key, row.clone()).or(replaced);
         self.placement.grants.claimed(&key, from, row.stamp());
         step.look_at(&key);
         let was_up = before.as_ref().is_some_and(|before| before.state == RowState::Running);
         let same = before.as_ref().is_some_and(|before| before.sequence == row.sequence);
-        if row.state == RowState::Running
-            && before.as_ref().is_some_and(|before| same && before.state == RowState::Standby)
-        {
-            self.registry.succeeded_by(&key, &row);
-        }
         let before_role = before.as_ref().map(|before| before.role);
         // The copy was resumed, or promoted and demoted between two rows.
         let renewed = before.as_ref().is_some_and(|before| (before.lineage, before.token) != (row.lineage, row.token));

@@ -1,9 +1,11 @@
 //! Handovers and merges while the view changes.
 
-use crate::world::World;
 use crate::world::build::{handing_over, steer, way};
+use crate::world::{World, id, node, spec};
+use process_hub_core::config::{HubConfig, Partition};
 use process_hub_core::hook::HookKind;
-use process_hub_core::message::{HandoverStep, HubMessage};
+use process_hub_core::message::{HandoverStep, HubMessage, RowState};
+use process_hub_core::request::StartOptions;
 use process_hub_core::steering::Steer;
 use process_hub_core::{ChildEvent, ExitReason, HubInput};
 use std::collections::BTreeMap;
@@ -76,4 +78,44 @@ fn a_state_that_was_refused_is_never_told_to_be_delivered() {
     let told = |kind| world.hooks.iter().filter(|(_, event)| event.kind() == kind).count();
     assert_eq!(told(HookKind::HandoverDelivered), 0);
     assert!(told(HookKind::MigrationFailed) > 0);
+}
+
+/// The rows of both copies say that they serve, and the home has forgotten which of them stood by.
+#[test]
+fn a_move_that_is_reversed_while_the_home_loses_the_old_node_keeps_the_successor() {
+    let quorum = Partition::DynamicQuorum { quorum_size: 50, threshold_time: Duration::from_secs(30) };
+    for partition in [Partition::Divergence, quorum] {
+        let mut world = World::with(&["n1", "n2", "n3"], HubConfig { partition, ..handing_over() });
+        world.states = Some(BTreeMap::new());
+        let mut names = (0..).map(|at| id(format!("c{at}")));
+        let child = names.find(|child| world.hubs["n1"].owner(child) == Some(&node("n1"))).unwrap();
+        world.start("n1", vec![spec(child.as_str())], StartOptions::default()).unwrap();
+        let migrate = |world: &mut World, to: &str| {
+            let (id, to, timeout) = (child.clone(), node(to), Duration::from_secs(60));
+            world.request("n1", steer(Steer::Migrate { id, to, timeout }));
+        };
+        migrate(&mut world, "n2");
+        // n2 commits to n3, and does not see it serve.
+        world.loses = Some(|from, to, body| {
+            let HubMessage::Batch { batch, .. } = body else { return false };
+            (from.as_str(), to.as_str()) == ("n3", "n2") && batch.rows.iter().any(|row| row.state == RowState::Running)
+        });
+        migrate(&mut world, "n3");
+        let (before, successor) = (world.live.clone(), (child.clone(), node("n3")));
+        assert_eq!((world.count("n2"), world.count("n3")), (1, 1));
+        world.states.as_mut().unwrap().insert(successor, "work of n3".into());
+
+        let old = world.member("n2").unwrap();
+        world.down("n1", &old);
+        world.input("n1", HubInput::MemberUp(old));
+        world.run();
+        migrate(&mut world, "n2");
+        assert_eq!(world.hubs["n1"].owner(&child), Some(&node("n2")));
+        assert_eq!(world.live, before);
+
+        world.loses = None;
+        world.run_for(5_000);
+        world.assert_converged(1);
+        assert_eq!(world.states.unwrap()[&(child, node("n2"))], "work of n3");
+    }
 }

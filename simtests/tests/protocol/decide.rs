@@ -3,14 +3,14 @@
 use std::cmp::Reverse;
 
 use crate::hub::{Hub, Rule};
-use crate::words::{Act, Claim, Nodes, Phase};
+use crate::words::{Act, Claim, Phase};
 
 /// At most one act for each member.
 pub(crate) type Acts = Vec<(usize, Act)>;
 
 /// **`decide`.** Members may carry out the acts of one decision in any order, and any of them never.
-pub(crate) fn decide(hub: &Hub, start: u8, claims: &[(usize, Claim)], succeeded: Nodes, targets: &[usize]) -> Acts {
-    let mut decision = Decision { hub, start, claims, succeeded, targets, acts: Acts::new() };
+pub(crate) fn decide(hub: &Hub, start: u8, claims: &[(usize, Claim)], targets: &[usize]) -> Acts {
+    let mut decision = Decision { hub, start, claims, targets, acts: Acts::new() };
     if hub.hands_over() {
         decision.place_with_state();
     } else {
@@ -32,8 +32,6 @@ struct Decision<'a> {
     /// The winning start. A member ends a claim of another one unasked; until then that claim takes a place.
     start: u8,
     claims: &'a [(usize, Claim)],
-    /// The members whose claims a standby has succeeded.
-    succeeded: Nodes,
     targets: &'a [usize],
     acts: Acts,
 }
@@ -57,13 +55,16 @@ impl Decision<'_> {
             return;
         }
         let (mut serving, standbys) = (self.all(Phase::Serving), self.all(Phase::Standby));
-        if self.hub.keeps(Rule::KeepSuccessor) {
-            // At the end of a move both claims say that they serve. The successor stays, even if the child is wanted back.
-            serving.sort_by_key(|(node, _)| self.succeeded.has(*node));
+        if self.hub.leases {
+            // At the end of a move both claims say that they serve. With no merges, only the later one may stay.
+            serving.sort_by_key(|claim| Reverse(rank(claim)));
         }
         self.end(&self.misplaced(Phase::Waiting));
         match (&serving[..], self.targets.first()) {
-            ([_, _, ..], _) => self.end(&[&serving[1..], &standbys].concat()),
+            ([_, _, ..], _) => {
+                serving[1..].iter().for_each(|(node, _)| self.grant(*node, Act::Yield));
+                self.end(&standbys);
+            }
             _ if !self.acts.is_empty() => {}
             ([], _) => self.start_afresh(&standbys),
             ([_], None) => self.end(&[serving, standbys].concat()),

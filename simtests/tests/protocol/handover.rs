@@ -5,7 +5,7 @@
 
 use crate::hub::{Hub, Rule};
 use crate::node::{Effect, Node};
-use crate::words::{Boot, CHILDREN, Claim, Phase, Report};
+use crate::words::{Boot, Claim, Phase};
 
 /// The instance at the other end of a handover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -53,7 +53,6 @@ impl Node {
                 if self.instances[child].standby_epoch.take() != Some(self.view.epoch) {
                     self.renew_token(child);
                 }
-                self.succeeded_by(child, self.at);
                 effects.push(Effect::Serves { child });
             }
             _ => self.end(child),
@@ -63,33 +62,26 @@ impl Node {
     /// Gives this node's claim a token above all that it has seen.
     pub(crate) fn renew_token(&mut self, child: usize) {
         self.token += 1;
-        self.succeeded[child].remove(self.at);
         if let Some(claim) = &mut self.reports[self.at].claims[child] {
             claim.token = self.token;
         }
     }
 
-    /// A standby has begun to serve, in place of the copies with earlier tokens. Each node notes that for itself.
-    fn succeeded_by(&mut self, child: usize, heir: usize) {
-        let Some(heir) = self.reports[heir].claims[child] else { return };
-        let earlier = self.claims(child).filter(|(_, claim)| claim.phase == Phase::Serving && claim.token < heir.token);
-        self.succeeded[child] = earlier.map(|(node, _)| node).collect();
+    /// A standby receives the commit of its source.
+    pub(crate) fn committed(&mut self, child: usize, effects: &mut Vec<Effect>) {
+        let token = self.own().claims[child].map(|claim| claim.token);
+        self.instances[child].predecessor = self.instances[child].source.zip(token);
+        self.succeed(child, effects);
     }
 
-    /// Looks at the claims that a member has changed. A new claim does not count as succeeded.
-    pub(crate) fn note_successors(&mut self, from: usize, before: &Report) {
-        for child in 0..CHILDREN {
-            let (old, new) = (before.claims[child], self.reports[from].claims[child]);
-            if old != new {
-                self.succeeded[child].remove(from);
-            }
-            if let Some((old, new)) = old.zip(new)
-                && old.sequence == new.sequence
-                && (old.phase, new.phase) == (Phase::Standby, Phase::Serving)
-            {
-                self.succeeded_by(child, from);
-            }
-        }
+    /// Whether another copy serves. The claim of the predecessor says so too, but it has not resumed unless its token is new.
+    pub(crate) fn has_rival(&self, child: usize) -> bool {
+        let is_frozen = |node: usize| {
+            self.instances[child].predecessor.is_some_and(|(source, token)| {
+                source.node == node && self.partner(child, source).is_some_and(|claim| claim.token < token)
+            })
+        };
+        self.claims(child).any(|(node, claim)| node != self.at && claim.phase == Phase::Serving && !is_frozen(node))
     }
 
     /// A commit outlasts its grant. The source ends when it sees its heir serve, and serves again when the heir is gone.

@@ -39,7 +39,7 @@ impl Node {
                 continue;
             }
             if grant.to == self.at {
-                if self.can_carry_out(&grant) {
+                if self.can_carry_out(hub, &grant) {
                     self.carry_out(hub, &grant, effects);
                 }
             } else if self.pending.iter().all(|pending| pending.grant != grant) {
@@ -55,7 +55,7 @@ impl Node {
         let Some(wanted) = self.wanted(hub, child) else { return vec![] };
         let start = wanted.start;
         let grant = |(to, act): (usize, Act)| Grant { child, start, to, claim: self.reports[to].stamp(child), act };
-        decide(hub, start, claims, self.succeeded[child], &wanted.targets(claims)).into_iter().map(grant).collect()
+        decide(hub, start, claims, &wanted.targets(claims)).into_iter().map(grant).collect()
     }
 
     /// Withdraws the pending grants that are no part of a decision. True if no withdrawal is under way.

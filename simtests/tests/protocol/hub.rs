@@ -40,7 +40,7 @@ pub(crate) enum Rule {
     LastingCommits,
     /// Handover: the home lets a standby go on whose predecessor is gone.
     Succession,
-    /// Handover: of two claims that serve, the home ends the one that a standby has succeeded.
+    /// Handover: a copy does not yield to the source that has committed to it.
     KeepSuccessor,
     /// Handover: a standby ends when it is offered a second state.
     UsedStandbys,

@@ -35,15 +35,16 @@ impl Node {
     pub(crate) fn due(&self, hub: &Hub, child: usize) -> Option<Grant> {
         let grant = self.received[child]?;
         let is_known = self.declared[child].winner() == Some(grant.start) || !hub.keeps(Rule::KnownStart);
-        (self.complete && is_known && !self.lease.locked && self.can_carry_out(&grant)).then_some(grant)
+        (self.complete && is_known && !self.lease.locked && self.can_carry_out(hub, &grant)).then_some(grant)
     }
 
     /// A source that has committed obeys nothing, and it commits only to a standby whose claim it has received.
-    pub(crate) fn can_carry_out(&self, grant: &Grant) -> bool {
+    pub(crate) fn can_carry_out(&self, hub: &Hub, grant: &Grant) -> bool {
         let phase = |to, sequence| self.claim_of(grant.child, to, sequence).map(|claim| claim.phase);
         self.instances[grant.child].heir.is_none()
             && match grant.act {
                 Act::HandOver { to, sequence } => phase(to, sequence) == Some(Phase::Standby),
+                Act::Yield => self.has_rival(grant.child) || !hub.keeps(Rule::KeepSuccessor),
                 _ => true,
             }
     }
@@ -60,7 +61,7 @@ impl Node {
                 self.instances[child].standby_epoch = Some(self.view.epoch);
             }
             (Act::Run | Act::Replace | Act::StandBy, Some(_)) | (_, None) => {}
-            (Act::End, Some(_)) => self.end(child),
+            (Act::End | Act::Yield, Some(_)) => self.end(child),
             // The claim stays as it is, and so does the grant.
             (Act::HandOver { to, sequence }, Some(_)) => return self.commit(child, to, sequence, effects),
             (Act::Serve, Some(_)) => self.succeed(child, effects),
@@ -114,7 +115,6 @@ impl Node {
     pub(crate) fn unclaim(&mut self, child: usize) {
         self.own_mut().claims[child] = None;
         self.instances[child] = Default::default();
-        self.succeeded[child].remove(self.at);
     }
 
     /// **M2.** The claim of a failed instance passes to the next one, which starts after a back-off without a grant.

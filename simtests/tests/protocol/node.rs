@@ -32,8 +32,6 @@ pub(crate) struct Node {
     pub(crate) unseen: [bool; CHILDREN],
     /// The highest token that it has seen or issued.
     pub(crate) token: u8,
-    /// The members whose claims say that they serve, although a standby has begun to since.
-    pub(crate) succeeded: [Nodes; CHILDREN],
 
     // As a member:
     /// The grants that stand.
@@ -59,6 +57,8 @@ pub(crate) struct Instance {
     pub(crate) heir: Option<Partner>,
     /// The instance whose state it has taken as a standby.
     pub(crate) source: Option<Partner>,
+    /// The source that has committed to it, and the token that it had as a standby.
+    pub(crate) predecessor: Option<(Partner, u8)>,
     /// The epoch in which it began to stand by. To serve in a later one it needs a new token.
     pub(crate) standby_epoch: Option<u8>,
 }
@@ -247,7 +247,7 @@ impl Node {
                 }
             }
             Event::Offered { child, heir, source } => self.take_state(hub, child, heir, source),
-            Event::Committed { child } => self.succeed(child, effects),
+            Event::Committed { child } => self.committed(child, effects),
             Event::Compared(declared) => self.merge(hub, &declared),
             Event::Start { child, start } => self.write(hub, child, Starts::start(start), effects),
             Event::Stop { child } => self.write(hub, child, self.declared[child].stop(), effects),
@@ -297,8 +297,6 @@ impl Node {
                     begins.add(from);
                 }
                 self.merge(hub, &declared);
-                // A listing replaces all claims, also those that have not changed.
-                self.succeeded.iter_mut().for_each(|nodes| nodes.remove(from));
                 self.learn(from, report);
             }
             _ if !in_stream => {}
@@ -316,8 +314,7 @@ impl Node {
     }
 
     fn learn(&mut self, from: usize, report: Report) {
-        let before = std::mem::replace(&mut self.reports[from], report);
-        self.note_successors(from, &before);
+        self.reports[from] = report;
         self.token = report.claims.iter().flatten().map(|claim| claim.token).fold(self.token, u8::max);
         self.own_mut().pauses = self.own().pauses.max(report.pauses);
         self.drop_outdated_grants(from);
@@ -331,7 +328,6 @@ impl Node {
         self.doubt_claims_of(hub, node);
         self.peers[node] = 0;
         self.streams.remove(node);
-        self.succeeded.iter_mut().for_each(|nodes| nodes.remove(node));
         self.reports[node] = Report::default();
     }
 

@@ -24,7 +24,7 @@ pub(crate) fn all() -> Vec<Property<Scenario>> {
         }),
         Property::always(ALWAYS_THERE, |scenario: &Scenario, cluster: &Cluster| {
             let stops = scenario.script.iter().any(|ask| matches!(ask, Ask::Stop { .. }));
-            let is_calm = scenario.hub.hot && scenario.left == Left::default() && !stops;
+            let is_calm = scenario.hub.hot && Left { losses: 0, ..scenario.left } == Left::default() && !stops;
             let keeps = |node: &Node| node.own().claims[0].is_some_and(|claim| claim.phase == Phase::Serving);
             !is_calm || cluster.nodes.iter().any(keeps)
         }),

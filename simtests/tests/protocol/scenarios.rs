@@ -326,6 +326,13 @@ fn a_child_that_is_moved_back_is_always_there() {
     }
 }
 
+#[test]
+fn a_child_that_is_moved_back_is_there_while_rows_are_listed_again() {
+    let script = vec![move_to(2, 0), move_to(2, 1)];
+    let left = Left { losses: 1, ..Left::default() };
+    explore("hot move between others and back, loss", Scenario { runs: Some(ON_N2), script, left, ..hot() });
+}
+
 /// A standby may outlast its source, and meet the next one.
 pub(crate) fn second_source() -> Scenario {
     let left = Left { suspicions: 1, ends: 1, ..Left::default() };

@@ -72,7 +72,7 @@ fn a_stopped_child_starts_if_a_member_does_not_check_the_start() {
 }
 
 #[test]
-fn a_hot_move_that_is_taken_back_ends_both_copies_if_the_home_prefers_the_target() {
+fn a_hot_move_that_is_taken_back_ends_both_copies_if_the_successor_yields() {
     assert_needed(ALWAYS_THERE, &[(Rule::KeepSuccessor, hot_and_back())]);
 }
 

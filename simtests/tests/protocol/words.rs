@@ -219,6 +219,8 @@ pub(crate) enum Act {
     /// To a standby: its predecessor is gone.
     Serve,
     End,
+    /// End, since another copy with a state serves.
+    Yield,
     Promote,
     Demote,
 }

@@ -46,7 +46,6 @@ impl Nodes {
                 node: self.named(node)[0],
                 stamp,
                 token: (0, token),
-                succeeded: does == "succeeded",
                 backs_off: does == "fails",
                 outdated: does == "outdated",
             }
@@ -155,8 +154,8 @@ fn the_states_of_two_sides_are_merged_or_one_is_dropped() {
     check(
         How { merges: false, ..HOT_STATE },
         &[
-            ("a:serves b:serves", "a", "b End(Superseded)"),
-            ("a:succeeded b:serves", "a", "a End(Superseded)"),
+            ("a:serves b:serves", "a", "a End(Superseded)"),
+            ("b:serves a:serves", "a", "b End(Superseded)"),
             ("a:serves b:kept", "a", "b End(Superseded)"),
             ("a:serves b:kept", "c", "a End(Superseded)"),
             ("a:kept b:kept", "a", "a End(Superseded)"),
