@@ -40,7 +40,7 @@ impl Hub {
             self.phase = Phase::Ready;
             self.replication.count_op();
             self.part.ready_op = self.replication.op();
-            self.part.searches_until = None;
+            (self.part.searches_until, self.part.founds) = (None, !knowing);
             self.outbox.phase(Phase::Ready);
             self.refuse_undeclared(step);
             // Sent with the phase, so that all members with this node in their view agree on seniority.
@@ -51,6 +51,18 @@ impl Hub {
             // A peer has yet to answer; the comparison continues.
             self.part.searches_until = None;
         }
+    }
+
+    /// Whether a joiner may have become ready with this node, so that both would start the same children. Its
+    /// acknowledgement of this node's phase comes behind its own.
+    pub(crate) fn may_have_cofounder(&self) -> bool {
+        let unaware = |peer: &Peer| peer.phase == Some(Phase::Joining) && peer.acked_op() < self.part.ready_op;
+        self.part.founds && self.peers.values().any(unaware)
+    }
+
+    /// Stops waiting for joiners: a view is complete, or they have not answered in time.
+    pub(crate) fn end_founding(&mut self) {
+        self.part.founds = false;
     }
 
     /// Extends the search: other nodes exist, though they have not admitted this one yet.

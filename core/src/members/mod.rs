@@ -51,6 +51,8 @@ pub(crate) struct Participation {
     grace: Option<Time>,
     /// The change by which others learn that this node takes part.
     ready_op: u64,
+    /// It became ready among joiners only, which may have done so at the same time.
+    founds: bool,
     /// Since when it may have started something.
     acts_since: Option<Time>,
     was_ready: readiness::WasReady,
@@ -78,6 +80,7 @@ impl Participation {
             searches_until: (!alone).then(|| now + SEARCH),
             grace: None,
             ready_op: if is_ready { 0 } else { u64::MAX },
+            founds: false,
             acts_since: None,
             was_ready: readiness::WasReady::default(),
             max_protocol: crate::wire::PROTOCOL,

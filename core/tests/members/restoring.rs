@@ -137,3 +137,41 @@ fn a_hub_that_is_opened_while_the_node_leaves_does_not_hold_it_up() {
     let left = |effect: &Effect| matches!(effect, Effect::Reply { reply: Reply::Left(0), .. });
     assert!(effects.iter().any(left));
 }
+
+/// Three nodes that have lost power together, and have restored the same 30 children at the same instant.
+fn restored_together() -> World {
+    let names = ["n1", "n2", "n3"];
+    let mut world = World::new(&names);
+    world.start_ok("n1", 30);
+    let mut saving = world.hubs["n1"].begin_saving();
+    let part = Box::new(world.hubs["n1"].save_part(&mut saving).unwrap());
+    names.iter().for_each(|name| world.crash(name));
+    world.starts = 0;
+    world.steps = Some(0);
+    for name in names {
+        world.join(name, 2, false);
+        world.request(name, Request::Restore { hub: hub_id(), part: part.clone() });
+    }
+    world.steps = None;
+    world.run_for(1_000);
+    assert_eq!(world.starts, 0);
+    world
+}
+
+#[test]
+fn nodes_whose_grace_ends_at_the_same_instant_start_each_child_once() {
+    let mut world = restored_together();
+    world.trickle = Duration::from_millis(20);
+    world.run_for(20_000);
+    world.assert_converged(30);
+    assert_eq!(world.starts, 30);
+}
+
+#[test]
+fn a_silent_joiner_delays_restored_children_no_longer_than_the_barrier() {
+    let mut world = restored_together();
+    world.hubs.retain(|name, _| *name == node("n1"));
+    let bound = world.config.recovery_grace + world.config.barrier_timeout;
+    world.run_for(bound.as_millis().try_into().unwrap());
+    assert_eq!(world.count("n1"), 30);
+}
