@@ -57,7 +57,6 @@ fn s3_an_overlap_that_lasts() {
     bench.assert_fired("S3");
 }
 
-/// Seed 363235 of `hell`.
 #[test]
 fn s12_a_copy_that_hangs_as_it_starts_while_the_one_before_it_goes_on() {
     let mut bench = Bench::settled(2);
