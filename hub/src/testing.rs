@@ -74,6 +74,7 @@ impl Alone {
             watchdog: Default::default(),
             direct: true,
             on_blocked: Default::default(),
+            takeover_delays: Default::default(),
             resources: Default::default(),
             events: broadcast::channel(8).0,
             hooks: Hooks::default(),

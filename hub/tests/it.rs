@@ -32,3 +32,4 @@ mod start_cause;
 mod starts;
 mod steering;
 mod support;
+mod takeover_delay;

@@ -266,6 +266,8 @@ pub enum Obstacle {
         /// What differs.
         fields: Vec<Difference>,
     },
+    /// This node delays its start, so that this lost node can return. Only a driver reports it.
+    AwaitsNode(NodeId),
 }
 
 /// A change of the members, to be planned.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use process_hub_core::hook::HookEvent;
-use process_hub_core::id::{ChildId, HubId, Pid, Token};
+use process_hub_core::id::{ChildId, HubId, Member, NodeId, Pid, Token};
 use process_hub_core::spec::{ChildSpec, Role};
 use process_hub_core::steering::{Explanation, SteerError};
 use process_hub_core::{CallKey, ChildEvent, ExitReason, StopReason, Time};
@@ -13,6 +13,7 @@ use smol_str::{SmolStr, format_smolstr};
 
 use crate::child::StartCause;
 use crate::driver::blocked::{Blocked, OnBlocked};
+use crate::driver::takeovers::Takeovers;
 use crate::handle::Hub;
 use crate::hooks::Queue;
 use crate::instance::mailbox::{Envelope, Freeze, Mailbox, Take};
@@ -33,6 +34,7 @@ struct Local {
     /// The instances that a direct route leads to.
     routed: HashMap<u64, ChildId>,
     blocked: Blocked,
+    takeovers: Takeovers,
 }
 
 #[derive(Debug)]
@@ -60,6 +62,16 @@ struct Ending {
 /// what it holds. Only a callback that keeps its thread takes longer.
 const LAST_MOMENTS: Duration = Duration::from_millis(50);
 
+/// Delayed takeovers that begin in one turn of the driver.
+const TAKEOVERS: usize = 1_024;
+
+/// Spawns the task of an instance whose kind the hub knows.
+fn spawn(hub: &Hub, job: Job) {
+    if let Some(kind) = hub.shared().kinds.get(&job.spec.kind) {
+        hub.runtime().spawn(kind.task(job));
+    }
+}
+
 impl Local {
     fn close_route(&mut self, sequence: u64) {
         if let Some(id) = self.routed.remove(&sequence) {
@@ -86,10 +98,8 @@ impl Local {
 impl Children {
     pub(crate) fn open(&mut self, hub: Hub) {
         let hooks = Queue::open(hub.clone());
-        self.hubs.insert(
-            hub.id().clone(),
-            Local { hub, hooks, instances: HashMap::new(), routed: HashMap::new(), blocked: Blocked::default() },
-        );
+        let (instances, routed, blocked, takeovers) = Default::default();
+        self.hubs.insert(hub.id().clone(), Local { hub, hooks, instances, routed, blocked, takeovers });
     }
 
     pub(crate) fn hub(&self, id: &HubId) -> Option<&Hub> {
@@ -102,8 +112,27 @@ impl Children {
 
     /// Has the handlers of an event run.
     pub(crate) fn hook(&mut self, id: &HubId, event: &HookEvent) {
-        if let Some(Local { hub, hooks, .. }) = self.hubs.get_mut(id) {
+        if let Some(Local { hub, hooks, takeovers, .. }) = self.hubs.get_mut(id) {
+            if let HookEvent::PostNodeJoin { node } = event {
+                takeovers.joined(node);
+            }
             hooks.tell(hub, event);
+        }
+    }
+
+    /// A hub has a new view.
+    pub(crate) fn install_view(&mut self, now: Time, id: &HubId, members: &[Member]) {
+        if let Some(local) = self.hubs.get_mut(id)
+            && let Some(longest) = local.hub.shared().takeover_delays.values().max()
+        {
+            local.takeovers.install(now, members, *longest);
+        }
+    }
+
+    /// Starts instances that have waited long enough for a lost node.
+    pub(crate) fn take_over(&mut self, now: Time) {
+        for Local { hub, takeovers, .. } in self.hubs.values_mut() {
+            std::iter::from_fn(|| takeovers.next_due(now)).take(TAKEOVERS).for_each(|job| spawn(hub, job));
         }
     }
 
@@ -120,13 +149,13 @@ impl Children {
         pid: &Pid,
         (token, role): (Token, Role),
         standby: bool,
-        cause: StartCause,
+        (cause, awaits): (StartCause, Option<(NodeId, Duration)>),
     ) -> Result<(), SmolStr> {
         let Some(local) = self.hubs.get_mut(id) else {
             return Err(format_smolstr!("this node does not take part in hub `{id}`"));
         };
         let shared = local.hub.shared().clone();
-        let kind = shared.kinds.find(&spec.kind)?;
+        shared.kinds.find(&spec.kind)?;
         let mailbox = Arc::new(Mailbox::default());
         let sequence = pid.sequence;
         let instance = Instance {
@@ -137,8 +166,12 @@ impl Children {
             ending: None,
         };
         local.instances.insert(sequence, instance);
-        let task = kind.task(Job { hub: local.hub.clone(), spec, sequence, token, role, mailbox, standby, cause });
-        shared.node.runtime.spawn(task);
+        let job = Job { hub: local.hub.clone(), spec, sequence, token, role, mailbox, standby, cause };
+        let job = match awaits {
+            Some((node, delay)) => local.takeovers.hold(job, node, delay),
+            None => Some(job),
+        };
+        job.into_iter().for_each(|job| spawn(&local.hub, job));
         Ok(())
     }
 
@@ -152,6 +185,9 @@ impl Children {
         now: Time,
         within: Duration,
     ) {
+        if let Some(job) = self.hubs.get_mut(hub).and_then(|local| local.takeovers.remove(sequence)) {
+            return job.hub.shared().report(sequence, ChildEvent::StartFailed { reason: KILLED_EARLY });
+        }
         self.close_route(hub, sequence);
         let Some(instance) = self.instance(hub, sequence) else { return };
         if instance.ending.is_none() {
@@ -253,10 +289,10 @@ impl Children {
 
     /// Adds what only the driver knows to the core's explanation.
     pub(crate) fn explain(&self, hub: &HubId, why: Result<Explanation, SteerError>) -> Result<Explanation, SteerError> {
-        match self.hubs.get(hub) {
-            Some(local) => local.blocked.explain(&local.hub, why),
-            None => why,
-        }
+        let Some(local) = self.hubs.get(hub) else { return why };
+        let mut why = local.blocked.explain(&local.hub, why)?;
+        local.takeovers.explain(&local.hub.member().node, &mut why);
+        Ok(why)
     }
 
     /// Takes note of what an instance reports; whether the core is to hear of it.
@@ -284,15 +320,20 @@ impl Children {
         true
     }
 
-    /// When the next instance must have ended.
+    /// When the next instance must have ended, or is to start.
     pub(crate) fn next_deadline(&self) -> Option<Time> {
+        let takeovers = self.hubs.values().filter_map(|local| local.takeovers.deadline());
+        takeovers.chain(self.next_end()).min()
+    }
+
+    fn next_end(&self) -> Option<Time> {
         self.deadlines.first_key_value().map(|((at, ..), _)| *at)
     }
 
     /// Kills instances that should have ended by now. Abandons one that did not even end by that, and says what the core is to
     /// hear of it.
     pub(crate) fn overdue(&mut self, now: Time) -> Option<(HubId, u64, ChildEvent)> {
-        while self.next_deadline()? <= now {
+        while self.next_end()? <= now {
             let ((_, hub, sequence), id) = self.deadlines.pop_first()?;
             let Some(instance) = self.instance(&hub, sequence) else { continue };
             let Some(ending) = &mut instance.ending else { continue };

@@ -44,7 +44,8 @@ impl Driver {
             }
             Effect::Start { hub, spec, pid, token, role, standby } => {
                 let cause = self.start_cause(&hub, &spec.id, standby);
-                if let Err(reason) = self.children.start(&hub, spec, &pid, (token, role), standby, cause) {
+                let awaits = self.awaited_node(&hub, &spec, cause);
+                if let Err(reason) = self.children.start(&hub, spec, &pid, (token, role), standby, (cause, awaits)) {
                     self.later.push_back(Input::Child {
                         hub,
                         sequence: pid.sequence,
@@ -90,7 +91,7 @@ impl Driver {
             Effect::ViewChanged { hub: None } => {
                 self.shared.members.send_replace(self.node.members().into());
             }
-            Effect::ViewChanged { hub: Some(hub) } => self.install_view(&hub),
+            Effect::ViewChanged { hub: Some(hub) } => self.install_view(now, &hub),
         }
     }
 
@@ -130,9 +131,10 @@ impl Driver {
         }
     }
 
-    fn install_view(&mut self, id: &HubId) {
+    fn install_view(&mut self, now: Time, id: &HubId) {
         let Some(core) = self.node.hub(id) else { return };
         let members = core.view();
+        self.children.install_view(now, id, &members);
         if let Some(hub) = self.children.hub(id) {
             hub.shared().routes.serve_until(serves_until(core));
             let shown: Vec<_> = core.registry().shown().collect();

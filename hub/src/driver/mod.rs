@@ -16,6 +16,7 @@ mod parting;
 mod saving;
 mod start_once;
 mod unreadable;
+mod takeovers;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -360,6 +361,7 @@ impl Driver {
 
     fn tick(&mut self) {
         let now = self.now();
+        self.children.take_over(now);
         while let Some((hub, sequence, event)) = self.children.overdue(now) {
             self.handle(now, Input::Child { hub, sequence, event });
         }

@@ -1,6 +1,7 @@
 //! Opening a hub on a node.
 
 use std::any::Any;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,6 +44,7 @@ pub struct HubBuilder {
     min_nodes: usize,
     direct: bool,
     on_blocked: OnBlocked,
+    takeover_delays: BTreeMap<&'static str, Duration>,
 }
 
 impl HubBuilder {
@@ -59,6 +61,7 @@ impl HubBuilder {
             min_nodes: 1,
             direct: true,
             on_blocked: OnBlocked::default(),
+            takeover_delays: BTreeMap::new(),
         }
     }
 
@@ -86,6 +89,19 @@ impl HubBuilder {
     /// What this node does about a child that blocks its thread beyond `stop_timeout`. Default: [`OnBlocked::Abandon`].
     pub fn on_blocked(mut self, on_blocked: OnBlocked) -> Self {
         self.on_blocked = on_blocked;
+        self
+    }
+
+    /// Lets children of the kind `C` wait for their lost node, up to `delay` after its loss, before this node starts them. Use it
+    /// for children whose data lie on their node. Default: they start at once.
+    ///
+    /// If a node of that name returns in time, the children go where they belong, which under consistent hashing is that node.
+    /// Meanwhile messages to them wait until their deadlines, and [`Hub::explain`] on this node names the awaited node.
+    ///
+    /// Children do not wait for a node that has left in order. A node that joins during the wait has not seen the loss, and starts
+    /// its share at once. So does a replica that is to become the active one among others that run.
+    pub fn takeover_delay<C: Child>(mut self, delay: Duration) -> Self {
+        self.takeover_delays.insert(C::KIND, delay);
         self
     }
 
@@ -117,8 +133,7 @@ impl HubBuilder {
     /// # Errors
     /// See [`OpenHubError`]; the node is as it was.
     pub async fn start(self) -> Result<Hub, OpenHubError> {
-        let Self { node, config, kinds, hooks: changes, children, resources, needs, min_nodes, direct, on_blocked } =
-            self;
+        let Self { node, config, kinds, hooks: changes, children, resources, needs, min_nodes, .. } = self;
         config.check()?;
         needs.iter().try_for_each(|(kind, needs)| resources.check(kind, needs))?;
         if let Partition::DynamicQuorum { quorum_size: percent @ ..=50, .. } = config.partition {
@@ -134,8 +149,9 @@ impl HubBuilder {
         let hub = Hub(Arc::new(HubShared {
             routes: Routes::new(node.map_seed),
             watchdog: Default::default(),
-            direct,
-            on_blocked,
+            direct: self.direct,
+            on_blocked: self.on_blocked,
+            takeover_delays: self.takeover_delays,
             config,
             node,
             kinds: kinds?,

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, btree_map};
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 #[cfg(feature = "json")]
 use bytes::Bytes;
@@ -45,6 +46,8 @@ pub(crate) struct HubShared {
     /// Whether the driver opens routes.
     pub(crate) direct: bool,
     pub(crate) on_blocked: OnBlocked,
+    /// By kind.
+    pub(crate) takeover_delays: BTreeMap<&'static str, Duration>,
     pub(crate) events: broadcast::Sender<HubEvent>,
     pub(crate) hooks: Hooks,
     pub(crate) timing: Timing,

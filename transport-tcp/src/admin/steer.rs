@@ -237,6 +237,7 @@ fn obstacle(obstacle: &Obstacle) -> ObstacleRow {
         Obstacle::OtherSettings { node, fields } => {
             ObstacleRow::OtherSettings { node: node.to_string(), differs: encode::differences(fields) }
         }
+        Obstacle::AwaitsNode(node) => ObstacleRow::AwaitsNode { node: node.to_string() },
         _ => ObstacleRow::Other,
     }
 }

@@ -188,6 +188,9 @@ pub enum ObstacleRow {
         node: String,
         differs: Vec<DifferenceRow>,
     },
+    AwaitsNode {
+        node: String,
+    },
     /// One that this program does not know.
     #[serde(other)]
     Other,

@@ -1,0 +1,141 @@
+//! Children wait for their lost node to return.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use process_hub::core::steering::Obstacle;
+use process_hub::prelude::*;
+use process_hub::{ListScope, NodeHandle};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::support::{Counter, Network, Slow, config, id, options, until};
+
+const DELAY: Duration = Duration::from_secs(40);
+
+async fn member(network: &Network, name: &str, config: &HubConfig) -> (NodeHandle, Hub) {
+    let options = options(name, &["n1", "n2"]);
+    let node = process_hub::start(options, crate::support::TestRuntime::current(), network.clone()).await.unwrap();
+    let builder = node.hub(config.clone()).child::<Counter>().child::<Slow>().takeover_delay::<Counter>(DELAY);
+    let hub = builder.start().await.unwrap();
+    (node, hub)
+}
+
+struct Cluster {
+    network: Network,
+    config: HubConfig,
+    nodes: Vec<(NodeHandle, Hub)>,
+    /// The counters that ran on `n3`.
+    theirs: Vec<ChildId>,
+}
+
+impl Cluster {
+    async fn new(settings: &[(&str, &str)]) -> Self {
+        let (network, mut config) = (Network::slow(Duration::from_millis(2)), config());
+        settings.iter().for_each(|(option, value)| config.set(option, value).unwrap());
+        let mut nodes = Vec::new();
+        for name in ["n1", "n2", "n3"] {
+            nodes.push(member(&network, name, &config).await);
+        }
+        sleep(Duration::from_secs(20)).await;
+        let counters = (0..30).map(|n| ChildSpec::of::<Counter>(format!("c{n}"), 0).unwrap());
+        assert_eq!(nodes[0].1.start_children(counters).await.unwrap().errors, []);
+        let theirs = local(&nodes[2].1);
+        assert!(!theirs.is_empty());
+        Self { network, config, nodes, theirs }
+    }
+
+    fn hub(&self) -> &Hub {
+        &self.nodes[0].1
+    }
+
+    async fn lose_n3(&self) -> Instant {
+        self.nodes[2].0.shutdown().await;
+        until("n3 is lost", || self.hub().nodes(true).len() == 2).await;
+        Instant::now()
+    }
+
+    fn running(&self) -> usize {
+        self.theirs.iter().filter(|id| self.hub().get_pid(id).is_some()).count()
+    }
+
+    fn started_on_survivors(&self) -> u64 {
+        self.nodes[..2].iter().map(|(node, _)| node.stats().children_started).sum()
+    }
+}
+
+fn local(hub: &Hub) -> Vec<ChildId> {
+    hub.process_list(ListScope::Local).into_iter().map(|(id, _)| id).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn children_wait_for_their_lost_node_and_start_only_there() {
+    let settings: [&[_]; 6] = [
+        &[],
+        &[("migration", "hot")],
+        &[("migration", "hot,handover=true")],
+        &[("migration", "autonomous")],
+        &[("partition", "static:2")],
+        &[("redundancy", "replication:2")],
+    ];
+    for (settings, away) in settings.into_iter().flat_map(|settings| [0, 15].map(|away| (settings, away))) {
+        let cluster = Cluster::new(settings).await;
+        let before = cluster.started_on_survivors();
+        cluster.nodes[2].0.shutdown().await;
+        sleep(Duration::from_secs(away)).await;
+        let (_node, back) = member(&cluster.network, "n3", &cluster.config).await;
+        sleep(Duration::from_secs(20)).await;
+        assert_eq!(local(&back), cluster.theirs, "{settings:?}, {away} s");
+        sleep(DELAY).await;
+        assert_eq!(cluster.started_on_survivors(), before, "{settings:?}, {away} s");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn others_take_over_after_the_delay_and_other_kinds_at_once() {
+    let cluster = Cluster::new(&[]).await;
+    let hub = cluster.hub();
+    hub.start_children((0..30).map(|n| ChildSpec::of::<Slow>(format!("s{n}"), Some(0)).unwrap())).await.unwrap();
+    let lost = cluster.lose_n3().await;
+    sleep_until(lost + DELAY - Duration::from_secs(2)).await;
+    assert!((0..30).all(|n| hub.get_pid(&id(&format!("s{n}"))).is_some()));
+    assert_eq!(cluster.running(), 0);
+    let mut obstacles = BTreeSet::new();
+    for (_, hub) in &cluster.nodes[..2] {
+        obstacles.extend(hub.explain(&cluster.theirs[0]).await.unwrap().obstacles);
+    }
+    assert!(obstacles.contains(&Obstacle::AwaitsNode("n3".parse().unwrap())), "{obstacles:?}");
+    sleep(Duration::from_secs(4)).await;
+    assert_eq!(cluster.running(), cluster.theirs.len());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_second_loss_or_a_stop_does_not_disturb_the_wait() {
+    let cluster = Cluster::new(&[]).await;
+    let lost = cluster.lose_n3().await;
+    sleep(Duration::from_secs(10)).await;
+    cluster.hub().stop_child(cluster.theirs[0].clone()).await.unwrap().unwrap();
+    cluster.nodes[1].0.shutdown().await;
+    sleep_until(lost + DELAY - Duration::from_secs(1)).await;
+    assert_eq!(cluster.running(), 0);
+    sleep(Duration::from_secs(2)).await;
+    assert_eq!(cluster.running(), cluster.theirs.len() - 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_wait_ends_when_the_node_returns_and_the_children_stay_here() {
+    let cluster = Cluster::new(&[("distribution", "load-balancer")]).await;
+    cluster.lose_n3().await;
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(cluster.running(), 0);
+    let _back = member(&cluster.network, "n3", &cluster.config).await;
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(cluster.running(), cluster.theirs.len());
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_waits_for_a_node_that_has_left() {
+    let cluster = Cluster::new(&[]).await;
+    assert_eq!(cluster.nodes[2].0.leave(Duration::from_secs(5)).await, Ok(0));
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(cluster.running(), cluster.theirs.len());
+}
