@@ -92,6 +92,16 @@ pub trait Child: Sized + Send + 'static {
         async {}
     }
 
+    /// While this returns a limit, the instance puts a move to another node off and goes on serving: until it returns `None`, or the
+    /// limit has passed since the move was first due. The node asks after each callback, so keep it cheap. Default: `None`.
+    ///
+    /// It holds back rebalancing, [`Hub::migrate`](crate::Hub::migrate), a drain, and a leave up to the leave's deadline. It does
+    /// not hold back a stop, a lost quorum, or a move that has begun. It has no effect where the successor does not wait for this
+    /// instance: under hot swap without handover, and under autonomous migration.
+    fn defer_move(&self) -> Option<Duration> {
+        None
+    }
+
     /// How long a handover waits for the replies of [`Context::reply_later`], up to half of the migration's query timeout. Timers
     /// and the results of tasks are handled meanwhile; new messages wait for the successor.
     const REPLY_GRACE: Duration = Duration::from_secs(1);

@@ -226,6 +226,18 @@ impl<C: Child> Context<C> {
         self.token = token;
     }
 
+    /// Reports what [`Child::defer_move`] returns, if that has changed.
+    pub(crate) fn note_deferral(&mut self, child: &C) {
+        let limit = child.defer_move();
+        let deferral = match limit {
+            Some(_) => Some(self.background.get_or_insert_default().deferral.get_or_insert_default()),
+            None => self.background.as_mut().and_then(|background| background.deferral.as_mut()),
+        };
+        if let Some(unread) = deferral.and_then(|deferral| deferral.set(limit.unwrap_or_default())) {
+            self.hub.shared().report(self.sequence, unread);
+        }
+    }
+
     pub(crate) fn waits_only_for_messages(&self) -> bool {
         self.end.is_none() && self.background.is_none()
     }

@@ -16,7 +16,7 @@ use tokio::sync::{broadcast, mpsc, watch};
 
 pub(crate) use self::support::TestRuntime;
 use crate::child::{Child, StartCause};
-use crate::driver::ChildReport;
+use crate::driver::{ChildReport, Report};
 use crate::handle::{Command, Hub, HubShared, NodeShared};
 use crate::hooks::Hooks;
 use crate::instance::Job;
@@ -123,7 +123,10 @@ impl Alone {
 
     /// What the next report says.
     pub(crate) async fn event(&mut self) -> ChildEvent {
-        self.reports.recv().await.unwrap().event
+        match self.reports.recv().await.unwrap().report {
+            Report::Event(event) => event,
+            other => panic!("{other:?}"),
+        }
     }
 
     /// A call of `message` with this number, put into a mailbox.

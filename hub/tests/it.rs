@@ -7,6 +7,7 @@ mod blocked;
 mod changed_types;
 mod cluster;
 mod defects;
+mod defer_move;
 mod direct;
 mod ends;
 mod get_or_start;

@@ -64,6 +64,14 @@ pub enum Steer {
         /// Why, for operators.
         reason: SmolStr,
     },
+    /// Let an instance of this node serve on for up to `limit` after its move is first granted. A driver sends this for a busy
+    /// child. It has no effect where the successor does not wait: under hot swap without handover, and autonomous migration.
+    DeferMove {
+        /// The instance. One that has ended is ignored.
+        sequence: u64,
+        /// Replaces an earlier limit; zero lets the instance move.
+        limit: Duration,
+    },
 }
 
 /// The outcome of a [`Steer`] that was not refused.
@@ -246,7 +254,7 @@ pub enum Obstacle {
     Occupied(NodeId),
     /// It failed on this node and waits for its next start.
     BackOff,
-    /// Its copy on this node refused to be moved, or its move failed: that is tried again in a second.
+    /// Its copy on this node puts its move off or has refused it, or the move failed. The move is tried again.
     Deferred,
     /// It waits for the limit on concurrent moves from or to this node.
     Queued,

@@ -91,6 +91,8 @@ impl Hub {
         if self.supervisor.is_held(key) {
             let runs = record.mine().is_some_and(|mine| mine.state == RowState::Running);
             obstacles.push(if runs { Obstacle::Deferred } else { Obstacle::BackOff });
+        } else if record.mine().is_some_and(|mine| self.placement.deferrals.holds(mine.sequence)) {
+            obstacles.push(Obstacle::Deferred);
         }
         if self.migrations.waits(key) {
             obstacles.push(Obstacle::Queued);

@@ -30,6 +30,8 @@ enum Timer {
     Call,
     /// A child that failed, or failed to move, may be tried again.
     BackOff,
+    /// A busy instance has put its move off for as long as it may.
+    Deferral,
     /// A joining node stops looking for others.
     Join,
     /// The deadline of an operator's move or drain.
@@ -40,7 +42,7 @@ enum Timer {
 
 impl Timer {
     /// In the order in which they expire within one tick: nothing starts before the quorum is checked.
-    const ALL: [Self; 14] = [
+    const ALL: [Self; 15] = [
         Self::Quorum,
         Self::Barrier,
         Self::Sync,
@@ -52,6 +54,7 @@ impl Timer {
         Self::Request,
         Self::Call,
         Self::BackOff,
+        Self::Deferral,
         Self::Join,
         Self::Steering,
         Self::Broadcast,
@@ -93,6 +96,7 @@ impl Hub {
             Timer::Request => self.requests.deadline(),
             Timer::Call => self.calls.deadline(),
             Timer::BackOff => self.supervisor.deadline(),
+            Timer::Deferral => self.placement.deferrals.deadline(),
             Timer::Join => self.join_deadline(),
             Timer::Steering => self.placement.moves.deadline(),
             Timer::Broadcast => self.broadcast_at(),
@@ -126,6 +130,7 @@ impl Hub {
                     step.look_at(&key);
                 }
             }
+            Timer::Deferral => self.expire_deferrals(step),
             // Other inputs may end these waits, too, so the end of each step looks at them.
             Timer::Join | Timer::Steering | Timer::Broadcast => {}
         }

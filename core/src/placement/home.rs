@@ -22,6 +22,10 @@ pub(super) struct Decision {
 }
 
 impl Decision {
+    pub(super) fn is_at_rest(&self) -> bool {
+        self.grants.is_empty()
+    }
+
     pub(super) fn act_of(&self, node: &NodeId) -> Option<Act> {
         self.grants.iter().find(|grant| grant.to == *node).map(|grant| grant.act.clone())
     }

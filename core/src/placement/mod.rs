@@ -6,6 +6,7 @@
 //! | `targets`, `decide` | pure functions: where the copies belong, and which grants bring them there |
 //! | `home` | gathers the claims, sends and withdraws grants |
 //! | `obey` | receives grants, and carries them out |
+//! | `defer` | lets a busy instance put its move off |
 //! | `grants` | the grants that stand in the installed view |
 //! | `pins`, `balance` | preferences beside the ring: of operators, for cordons, of the load balancer |
 //! | `unreadable` | the members that cannot read a child's spec |
@@ -15,6 +16,7 @@
 
 mod balance;
 mod decide;
+mod defer;
 mod grants;
 mod home;
 pub(crate) mod moves;
@@ -42,6 +44,7 @@ pub(crate) struct Placement {
     pub(crate) grants: grants::Grants,
     pub(crate) moves: moves::Moves,
     pub(crate) unreadable: unreadable::Unreadable,
+    pub(crate) deferrals: defer::Deferrals,
     balancer: Balancer,
     load_at: Option<Time>,
     pause: Option<Pause>,

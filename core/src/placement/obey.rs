@@ -82,6 +82,9 @@ impl Hub {
         if self.migrations.source(sequence).is_some() {
             return self.follow(step, key, sequence, act);
         }
+        if mine.state == RowState::Running && self.defers(step, key, sequence, act.as_ref()) {
+            return;
+        }
         match (mine.state, act) {
             (_, Some(Act::End(why))) => self.end(step, key, mine, why),
             (RowState::Running, Some(Act::Keep { yields })) => self.freeze(step, key, sequence, yields),

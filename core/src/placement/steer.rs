@@ -19,6 +19,10 @@ use crate::time::Time;
 impl Hub {
     pub(crate) fn steer(&mut self, step: &mut Step<'_>, id: RequestId, act: Steer) {
         let done = match act {
+            Steer::DeferMove { sequence, limit } => {
+                self.set_deferral(step, sequence, limit);
+                Ok(())
+            }
             _ if self.phase == Phase::Leaving => Err(SteerError::Leaving),
             Steer::Migrate { .. } | Steer::Drain { .. } if self.quorum.locked => {
                 Err(SteerError::Locked(self.config.id.clone()))

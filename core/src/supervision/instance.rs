@@ -160,6 +160,7 @@ impl Hub {
             self.supervisor.release(&key);
         }
         self.migrations.forget(sequence);
+        self.placement.deferrals.forget(sequence);
         let local = self.supervisor.remove(sequence)?;
         self.answer_orphans(step, sequence, &key);
         let row = self.registry.take_row(&key, ME, Some(sequence))?;

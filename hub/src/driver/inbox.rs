@@ -9,6 +9,7 @@ use process_hub_core::{ChildEvent, Time};
 use tokio::sync::mpsc;
 
 use crate::handle::Command;
+use crate::instance::deferral::Unread;
 use crate::runtime::{AnyRuntime, BoxFuture};
 use crate::session::News;
 
@@ -20,11 +21,29 @@ const BATCH: usize = 512;
 pub(crate) struct ChildReport {
     pub(crate) hub: HubId,
     pub(crate) sequence: u64,
-    pub(crate) event: ChildEvent,
+    pub(crate) report: Report,
 }
 
-/// To the driver from the children. Not bounded by itself: an instance reports its start, its end, and one reply a
-/// message it was given, and all of these are bounded.
+#[derive(Debug)]
+pub(crate) enum Report {
+    Event(ChildEvent),
+    Deferral(Unread),
+}
+
+impl From<ChildEvent> for Report {
+    fn from(event: ChildEvent) -> Self {
+        Self::Event(event)
+    }
+}
+
+impl From<Unread> for Report {
+    fn from(unread: Unread) -> Self {
+        Self::Deferral(unread)
+    }
+}
+
+/// To the driver from the children. Not bounded by itself: an instance reports its start, its end, one deferral at a
+/// time, and one reply a message it was given, and all of these are bounded.
 pub(crate) type ChildReports = mpsc::UnboundedSender<ChildReport>;
 
 /// The receiving ends, and what was taken from them.

@@ -28,8 +28,9 @@ use process_hub_core::hook::HookKind;
 use process_hub_core::id::{Addr, Boot, HubId, RequestId};
 use process_hub_core::request::{Reply, Request};
 use process_hub_core::saved::SavedPart;
+use process_hub_core::steering::Steer;
 use process_hub_core::wire::record::Beginning;
-use process_hub_core::{Effects, Input, Node, Time};
+use process_hub_core::{ChildEvent, Effects, Input, Node, Time};
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::Instrument;
 
@@ -54,7 +55,7 @@ use crate::stats::Stats;
 use crate::transport::{Listener, Transport};
 
 pub use crate::driver::blocked::OnBlocked;
-pub(crate) use crate::driver::inbox::{ChildReport, ChildReports};
+pub(crate) use crate::driver::inbox::{ChildReport, ChildReports, Report};
 pub(crate) use crate::driver::start_once::Decision;
 
 /// Requests that may wait for the driver; callers beyond wait in line.
@@ -341,22 +342,33 @@ impl Driver {
             let now = self.breathe_out().await;
             self.news(now, news);
         }
-        for ChildReport { hub, sequence, mut event } in inbox.reports.drain(..) {
+        for ChildReport { hub, sequence, report } in inbox.reports.drain(..) {
             // Before the report, which takes what waits out of a frozen child's mailbox: what is due may have it go on.
             let now = self.breathe_out().await;
-            if self.children.report(&hub, sequence, &mut event) {
-                if Journal::reads(&event)
-                    && let Some(core) = self.node.hub(&hub)
-                {
-                    self.journal.report(now, core, sequence, &event);
+            match report {
+                Report::Event(event) => self.child_event(now, hub, sequence, event),
+                Report::Deferral(unread) => {
+                    let act = Steer::DeferMove { sequence, limit: unread.take().unwrap_or_default() };
+                    self.request(now, Request::Steer { hub, act }, Caller::Handle(oneshot::channel().0));
                 }
-                self.handle(now, Input::Child { hub, sequence, event });
             }
         }
         for command in inbox.commands.drain(..) {
             let now = self.breathe_out().await;
             self.command(now, command);
         }
+    }
+
+    fn child_event(&mut self, now: Time, hub: HubId, sequence: u64, mut event: ChildEvent) {
+        if !self.children.report(&hub, sequence, &mut event) {
+            return;
+        }
+        if Journal::reads(&event)
+            && let Some(core) = self.node.hub(&hub)
+        {
+            self.journal.report(now, core, sequence, &event);
+        }
+        self.handle(now, Input::Child { hub, sequence, event });
     }
 
     fn tick(&mut self) {

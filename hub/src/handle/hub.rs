@@ -13,13 +13,13 @@ use process_hub_core::id::{ChildId, HubId, Kind, Member, NodeId, Pid};
 use process_hub_core::message::Phase;
 use process_hub_core::request::{ChildFailure, Failure};
 use process_hub_core::spec::{ChildSpec, MetaValue};
-use process_hub_core::{ChildEvent, NotReady};
+use process_hub_core::NotReady;
 use smol_str::SmolStr;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
 use crate::direct::Routes;
 use crate::direct::watchdog::Watchdog;
-use crate::driver::{ChildReport, OnBlocked};
+use crate::driver::{ChildReport, OnBlocked, Report};
 use crate::error::{Closed, StartError, StopError};
 use crate::events::{Events, HubEvent};
 use crate::handle::{ChildList, ChildLookup, Command, NodeShared, StartChildren, StopChildren, answered};
@@ -69,8 +69,8 @@ pub enum ListScope {
 
 impl HubShared {
     /// Tells the driver what happened to an instance; nobody listens any more once the node has ended.
-    pub(crate) fn report(&self, sequence: u64, event: ChildEvent) {
-        let _ = self.node.reports.send(ChildReport { hub: self.config.id.clone(), sequence, event });
+    pub(crate) fn report(&self, sequence: u64, report: impl Into<Report>) {
+        let _ = self.node.reports.send(ChildReport { hub: self.config.id.clone(), sequence, report: report.into() });
     }
 
     /// The node has left the hub, or has ended.

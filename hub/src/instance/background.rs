@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, watch};
 use crate::child::Child;
 use crate::context::Context;
 use crate::instance::caught;
+use crate::instance::deferral::Deferral;
 use crate::instance::mailbox::Freeze;
 use crate::instance::reply::Deferred;
 use crate::instance::timers::Timers;
@@ -34,12 +35,13 @@ pub(crate) struct Background<C: Child> {
     pub(crate) deferred: Option<Arc<Deferred<C>>>,
     /// A handover that waits for deferred replies, and the end of that wait.
     pub(crate) handover: Option<Box<(Freeze, BoxFuture<()>)>>,
+    pub(crate) deferral: Option<Deferral>,
     timers_next: bool,
 }
 
 impl<C: Child> Default for Background<C> {
     fn default() -> Self {
-        Self { timers: Timers::default(), tasks: None, deferred: None, handover: None, timers_next: false }
+        Self { timers: Timers::default(), tasks: None, deferred: None, handover: None, deferral: None, timers_next: false }
     }
 }
 

@@ -1,6 +1,7 @@
 //! One running child: its mailbox, and the task that runs its callbacks.
 
 pub(crate) mod background;
+pub(crate) mod deferral;
 mod handover;
 pub(crate) mod mailbox;
 pub(crate) mod reply;
@@ -104,7 +105,10 @@ async fn begin<C: Child>(job: Job) -> Option<Alive<C>> {
     let args = caught(|| codec::decode_args::<C>(&spec.args));
     let mut ctx = Context::<C>::new(hub, spec, sequence, token, role, cause);
     let started = match args {
-        Ok(Ok(args)) => guarded(&mailbox, async { C::start(args, &mut ctx).await }).await,
+        Ok(Ok(args)) => {
+            let start = async { C::start(args, &mut ctx).await.inspect(|child| ctx.note_deferral(child)) };
+            guarded(&mailbox, start).await
+        }
         Ok(Err(error)) => Ok(Err(ChildError::new(format!("its arguments do not fit: {error}")))),
         Err(text) => Err(Cut::Panicked(text)),
     };
@@ -182,6 +186,7 @@ impl<C: Child> Alive<C> {
     /// Runs callbacks until the instance ends.
     async fn serve(&mut self) -> ExitReason {
         loop {
+            self.ctx.note_deferral(&self.child);
             self.turn += 1;
             if self.turn == TURN {
                 self.turn = 0;
@@ -360,7 +365,13 @@ async fn answer<C: Child>(
         deferred.discard_unbound();
     }
     let through_driver = matches!(caller, Some(Caller::Encoded(..)));
-    let (reply, cut) = match guarded(mailbox, async { child.handle(message, ctx).await }).await {
+    let handle = async {
+        let reply = child.handle(message, ctx).await;
+        // Before the reply: a caller that hears "the job has begun" can rely on its deferral.
+        ctx.note_deferral(child);
+        reply
+    };
+    let (reply, cut) = match guarded(mailbox, handle).await {
         Ok(reply) => (Ok(reply), None),
         Err(Cut::Panicked(text)) => (Err(text.clone()), Some(Cut::Panicked(text))),
         Err(killed) => return outcome(ctx, Some(killed)),

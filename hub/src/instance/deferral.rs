@@ -1,0 +1,32 @@
+//! Brings what [`Child::defer_move`](crate::Child::defer_move) returns to the driver.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+/// The limit that the driver has yet to read. A newer one replaces it, so an instance has at most one such report under way.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Unread(Arc<Mutex<Option<Duration>>>);
+
+impl Unread {
+    pub(crate) fn take(&self) -> Option<Duration> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+}
+
+/// For how long an instance puts a move off.
+#[derive(Debug, Default)]
+pub(crate) struct Deferral {
+    limit: Duration,
+    unread: Unread,
+}
+
+impl Deferral {
+    /// Returns the report to send, if the limit has changed and no report is under way.
+    pub(crate) fn set(&mut self, limit: Duration) -> Option<Unread> {
+        if std::mem::replace(&mut self.limit, limit) == limit {
+            return None;
+        }
+        let before = self.unread.0.lock().unwrap_or_else(PoisonError::into_inner).replace(limit);
+        before.is_none().then(|| self.unread.clone())
+    }
+}
