@@ -85,7 +85,7 @@ pub enum OpenHubError {
     Closed(#[from] Closed),
 }
 
-/// A start was refused as a whole. Nothing changed, unless it was initiated and timed out.
+/// A start was refused as a whole. Nothing changed, unless it was initiated and timed out, or was not saved.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
@@ -95,9 +95,12 @@ pub enum StartError {
     /// The node was shut down. If that happened while the start was awaited, it may have been carried out in part.
     #[error(transparent)]
     Closed(#[from] Closed),
+    /// A durable start is not known to be on the disk. Unless the node has no store at all, the start is in effect.
+    #[error(transparent)]
+    NotSaved(#[from] SaveError),
 }
 
-/// A stop was refused as a whole. Nothing changed, unless it was initiated and timed out.
+/// A stop was refused as a whole. Nothing changed, unless it was initiated and timed out, or was not saved.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StopError {
@@ -107,6 +110,9 @@ pub enum StopError {
     /// The node was shut down. If that happened while the stop was awaited, it may have been carried out in part.
     #[error(transparent)]
     Closed(#[from] Closed),
+    /// A durable stop is not known to be on the disk. Unless the node has no store at all, the stop is in effect.
+    #[error(transparent)]
+    NotSaved(#[from] SaveError),
 }
 
 /// Steering was refused, did not come to its end, or cannot be answered.

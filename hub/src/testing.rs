@@ -57,6 +57,7 @@ impl Alone {
             failure: Default::default(),
             map_seed: 7,
             mailbox_capacity: 4,
+            has_store: false,
             keepalive: Duration::from_millis(500),
             runtime: AnyRuntime::new(TestRuntime::current()),
             commands,

@@ -284,3 +284,32 @@ async fn a_save_is_answered_once_the_disk_has_it() {
     let diskless = hub(&crate::support::node(&Network::default(), "n1", &[]).await).await;
     assert_eq!(diskless.save(soon).await, Err(SaveError::NoStore(diskless.id().clone())));
 }
+
+#[tokio::test(start_paused = true)]
+async fn durable_starts_and_stops_are_answered_once_the_disk_has_them() {
+    use process_hub::{SaveError, StartError};
+
+    let disk = Disk::default();
+    let (_, saving) = node_on(&Network::default(), "n1", &[], &disk).await;
+    let start = |number: usize| saving.start_children(counters(number..number + 1)).durable(true);
+    let stop = |number: usize| saving.stop_children(counters(number..number + 1).into_iter().map(|spec| spec.id));
+    start(0).await.unwrap();
+    assert_eq!(disk.kept(), 1);
+    start(1).submit().await.unwrap().await.unwrap();
+    assert_eq!(disk.kept(), 2);
+    start(2).initiate().await.unwrap();
+    assert_eq!(disk.kept(), 3);
+    stop(0).durable(true).await.unwrap();
+    assert_eq!(disk.kept(), 2);
+    stop(1).durable(true).initiate().await.unwrap();
+    assert_eq!(disk.kept(), 1);
+
+    disk.0.lock().unwrap().is_pending = true;
+    assert_eq!(start(3).await, Err(StartError::NotSaved(SaveError::Timeout(saving.id().clone()))));
+    assert_eq!(saving.registry_dump().len(), 2, "the start is in effect");
+
+    let diskless = hub(&crate::support::node(&Network::default(), "n1", &[]).await).await;
+    let refused = diskless.start_children(counters(0..1)).durable(true).await;
+    assert_eq!(refused, Err(StartError::NotSaved(SaveError::NoStore(diskless.id().clone()))));
+    assert!(diskless.registry_dump().is_empty());
+}

@@ -114,6 +114,7 @@ pub async fn start<R: Runtime, T: Transport>(
         failure: Default::default(),
         map_seed: runtime.random_u64(),
         mailbox_capacity: options.mailbox_capacity,
+        has_store: options.store.is_some(),
         keepalive: options.membership.keepalive,
         runtime: AnyRuntime::new(runtime.clone()),
         commands,

@@ -37,6 +37,7 @@ pub(crate) struct NodeShared {
     pub(crate) failure: OnceLock<NodeFailure>,
     pub(crate) map_seed: u64,
     pub(crate) mailbox_capacity: usize,
+    pub(crate) has_store: bool,
     /// Each link carries something in each such period.
     pub(crate) keepalive: Duration,
     pub(crate) runtime: AnyRuntime,

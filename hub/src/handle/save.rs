@@ -1,5 +1,7 @@
 //! Waiting until starts and stops are on the disk.
 
+use std::future::poll_fn;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::oneshot;
@@ -16,10 +18,33 @@ impl Hub {
     /// See [`SaveError`]. The starts and stops stay in effect.
     pub async fn save(&self, timeout: Duration) -> Result<(), SaveError> {
         let (answer, saved) = oneshot::channel();
-        let deadline = self.runtime().sleep_until(self.runtime().now() + timeout);
+        // The lock makes this future `Sync`, which `Pending` is.
+        let mut sleep = Mutex::new(self.runtime().sleep_until(self.runtime().now() + timeout));
+        let deadline = poll_fn(move |cx| sleep.get_mut().unwrap_or_else(PoisonError::into_inner).as_mut().poll(cx));
         self.commands().send(Command::Save { hub: self.id().clone(), answer }).await.map_err(|_| Closed)?;
         unless(deadline, answered(self.commands(), saved))
             .await
             .map_err(|()| SaveError::Timeout(self.id().clone()))??
+    }
+}
+
+/// Whether a start or a stop waits for the disk, and for how long.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Durability(Option<Duration>);
+
+impl Durability {
+    /// Fails before anything changes if the node has no store.
+    pub(super) fn new(hub: &Hub, durable: bool, timeout: Duration) -> Result<Self, SaveError> {
+        if durable && !hub.0.node.has_store {
+            return Err(SaveError::NoStore(hub.id().clone()));
+        }
+        Ok(Self(durable.then_some(timeout)))
+    }
+
+    pub(super) async fn wait(self, hub: &Hub) -> Result<(), SaveError> {
+        match self.0 {
+            Some(timeout) => hub.save(timeout).await,
+            None => Ok(()),
+        }
     }
 }

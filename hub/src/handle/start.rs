@@ -9,8 +9,9 @@ use process_hub_core::request::{
 };
 use process_hub_core::spec::{ChildSpec, Metadata};
 
-use crate::error::{Closed, StartError};
-use crate::handle::{Hub, Pending, ask, submit};
+use crate::error::{Closed, SaveError, StartError};
+use crate::handle::save::Durability;
+use crate::handle::{Hub, Pending, answered, ask, submit};
 use crate::runtime::BoxFuture;
 
 /// A start in the making: await it for the outcome, [`StartChildren::submit`] it to await the outcome later, or
@@ -21,6 +22,7 @@ pub struct StartChildren {
     hub: Hub,
     children: Vec<ChildSpec>,
     options: StartOptions,
+    durable: bool,
     silent: bool,
     patient: bool,
 }
@@ -30,7 +32,7 @@ const AGAIN: Duration = Duration::from_millis(100);
 
 impl StartChildren {
     pub(crate) fn new(hub: Hub, children: Vec<ChildSpec>) -> Self {
-        Self { hub, children, options: StartOptions::default(), silent: false, patient: false }
+        Self { hub, children, options: StartOptions::default(), durable: false, silent: false, patient: false }
     }
 
     /// Attaches this metadata to every child of the batch that has none of its own.
@@ -82,6 +84,14 @@ impl StartChildren {
         self
     }
 
+    /// Answers only once this node's store has written the start, so that it survives a crash of all nodes: see [`Hub::save`]. The
+    /// save has a timeout of its own, as long as the start's; after it the error is [`StartError::NotSaved`]. A node without a store
+    /// refuses the start. Default: no.
+    pub fn durable(mut self, durable: bool) -> Self {
+        self.durable = durable;
+        self
+    }
+
     /// Has an awaited start wait for as long as the hub has no quorum, or too many requests under way, and would refuse it. The
     /// deadline counts from when it is accepted. Default: no, it is refused at once.
     pub fn wait_for_quorum(mut self, wait: bool) -> Self {
@@ -102,10 +112,11 @@ impl StartChildren {
     /// When the batch is refused as a whole, and nothing is started; or when the time was over before all was declared.
     pub async fn initiate(mut self) -> Result<(), StartError> {
         self.options.wait = false;
+        let durability = self.durability()?;
         let (hub, request) = self.request();
         match ask(hub.commands(), request).await? {
             Reply::Start(outcome) => match outcome? {
-                StartOutcome::Initiated => Ok(()),
+                StartOutcome::Initiated => Ok(durability.wait(&hub).await?),
                 StartOutcome::Done(_) => Err(Refusal::TimedOut.into()),
             },
             _ => Err(Closed.into()),
@@ -118,9 +129,21 @@ impl StartChildren {
     /// # Errors
     /// When the node was shut down.
     pub async fn submit(self) -> Result<Pending<StartResult, StartError>, Closed> {
+        let durability = match self.durability() {
+            Ok(durability) => durability,
+            Err(error) => return Ok(Pending::new(async { Err(error.into()) })),
+        };
         let (hub, request) = self.request();
         let reply = submit(hub.commands(), request).await?;
-        Ok(Pending::new(hub.commands().clone(), reply, outcome))
+        Ok(Pending::new(async move {
+            let result = outcome(answered(hub.commands(), reply).await?)?;
+            durability.wait(&hub).await?;
+            Ok(result)
+        }))
+    }
+
+    fn durability(&self) -> Result<Durability, SaveError> {
+        Durability::new(&self.hub, self.durable, self.options.timeout)
     }
 
     fn request(self) -> (Hub, Request) {
@@ -159,13 +182,14 @@ impl IntoFuture for StartChildren {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let (hub, silent) = (self.hub.clone(), self.silent);
+            let (hub, silent, durability) = (self.hub.clone(), self.silent, self.durability()?);
             let result = outcome(self.ask().await?)?;
             if !silent {
                 for failure in &result.errors {
                     tracing::warn!(hub = %hub.id(), id = %failure.id, reason = %failure.reason, "a child was not started");
                 }
             }
+            durability.wait(&hub).await?;
             Ok(result)
         })
     }

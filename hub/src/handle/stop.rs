@@ -6,8 +6,9 @@ use std::time::Duration;
 use process_hub_core::id::ChildId;
 use process_hub_core::request::{Reply, Request, StopError as Refusal, StopOptions, StopOutcome, StopResult};
 
-use crate::error::{Closed, StopError};
-use crate::handle::{Hub, Pending, ask, submit};
+use crate::error::{Closed, SaveError, StopError};
+use crate::handle::save::Durability;
+use crate::handle::{Hub, Pending, answered, ask, submit};
 use crate::runtime::BoxFuture;
 
 /// A stop in the making: await it for the outcome, [`StopChildren::submit`] it to await the outcome later, or
@@ -18,16 +19,25 @@ pub struct StopChildren {
     hub: Hub,
     ids: Vec<ChildId>,
     options: StopOptions,
+    durable: bool,
 }
 
 impl StopChildren {
     pub(crate) fn new(hub: Hub, ids: Vec<ChildId>) -> Self {
-        Self { hub, ids, options: StopOptions::default() }
+        Self { hub, ids, options: StopOptions::default(), durable: false }
     }
 
     /// One deadline for the whole stop. Default 10 s.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.options.timeout = timeout;
+        self
+    }
+
+    /// Answers only once this node's store has written the stop, so that it survives a crash of all nodes: see [`Hub::save`]. The
+    /// save has a timeout of its own, as long as the stop's; after it the error is [`StopError::NotSaved`]. A node without a store
+    /// refuses the stop. Default: no.
+    pub fn durable(mut self, durable: bool) -> Self {
+        self.durable = durable;
         self
     }
 
@@ -37,10 +47,11 @@ impl StopChildren {
     /// When the stop is refused as a whole, and nothing is stopped; or when the time was over before all was removed.
     pub async fn initiate(mut self) -> Result<(), StopError> {
         self.options.wait = false;
+        let durability = self.durability()?;
         let (hub, request) = self.request();
         match ask(hub.commands(), request).await? {
             Reply::Stop(outcome) => match outcome? {
-                StopOutcome::Initiated => Ok(()),
+                StopOutcome::Initiated => Ok(durability.wait(&hub).await?),
                 StopOutcome::Done(_) => Err(Refusal::TimedOut.into()),
             },
             _ => Err(Closed.into()),
@@ -53,13 +64,25 @@ impl StopChildren {
     /// # Errors
     /// When the node was shut down.
     pub async fn submit(self) -> Result<Pending<StopResult, StopError>, Closed> {
+        let durability = match self.durability() {
+            Ok(durability) => durability,
+            Err(error) => return Ok(Pending::new(async { Err(error.into()) })),
+        };
         let (hub, request) = self.request();
         let reply = submit(hub.commands(), request).await?;
-        Ok(Pending::new(hub.commands().clone(), reply, outcome))
+        Ok(Pending::new(async move {
+            let result = outcome(answered(hub.commands(), reply).await?)?;
+            durability.wait(&hub).await?;
+            Ok(result)
+        }))
+    }
+
+    fn durability(&self) -> Result<Durability, SaveError> {
+        Durability::new(&self.hub, self.durable, self.options.timeout)
     }
 
     fn request(self) -> (Hub, Request) {
-        let Self { hub, ids, options } = self;
+        let Self { hub, ids, options, .. } = self;
         let id = hub.id().clone();
         (hub, Request::Stop { hub: id, ids, options })
     }
@@ -78,9 +101,6 @@ impl IntoFuture for StopChildren {
     type IntoFuture = BoxFuture<Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move {
-            let (hub, request) = self.request();
-            outcome(ask(hub.commands(), request).await?)
-        })
+        Box::pin(async move { self.submit().await?.await })
     }
 }
