@@ -29,6 +29,10 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 const ACTORS: usize = 64;
 const PAYLOADS: [usize; 2] = [8, 1_024];
 const CALLERS: [usize; 3] = [1, 64, 512];
+/// Small calls are timed beside so many callers with a payload near the limit, for so long.
+const LARGE_CALLERS: usize = 8;
+const LARGE: usize = 500 << 10;
+const BESIDE: Duration = Duration::from_secs(2);
 const ROUNDS: usize = 15;
 const ROUND: Duration = Duration::from_millis(100);
 
@@ -84,12 +88,26 @@ async fn remote() -> Result<()> {
             rounds.push(rate(&ours, len, callers).await);
         }
         let p50 = if callers == 1 {
-            format!("{:.0}", tokio::spawn(latency(ours[0].clone(), len)).await?)
+            format!("{:.0}", tokio::spawn(latency(ours[0].clone(), len, ROUND * 5)).await?)
         } else {
             String::new()
         };
         println!("| {len} | {callers} | {:.0} | {p50} |", median(rounds));
     }
+    let (mut large, began) = (JoinSet::new(), Instant::now());
+    for child in ours.iter().skip(1).take(LARGE_CALLERS).cloned() {
+        large.spawn(async move {
+            let (payload, mut calls) = (Bytes::from(vec![7; LARGE]), 0_u32);
+            while began.elapsed() < BESIDE {
+                child.echo(payload.clone()).await;
+                calls += 1;
+            }
+            calls
+        });
+    }
+    let p50 = tokio::spawn(latency(ours[0].clone(), PAYLOADS[0], BESIDE)).await?;
+    let large = f64::from(large.join_all().await.iter().sum::<u32>()) / began.elapsed().as_secs_f64();
+    println!("\nBeside {LARGE_CALLERS} callers of {LARGE} bytes, who make {large:.0} calls a second: p50 {p50:.0} µs");
     host.wait()?;
     Ok(())
 }
@@ -134,9 +152,9 @@ async fn rate(actors: &[impl Address], len: usize, callers: usize) -> f64 {
 }
 
 /// The median time of a call, in microseconds.
-async fn latency(actor: impl Address, len: usize) -> f64 {
-    let mut times = Vec::new();
-    for _ in 0..5_000 {
+async fn latency(actor: impl Address, len: usize, span: Duration) -> f64 {
+    let (mut times, end) = (Vec::new(), Instant::now() + span);
+    while Instant::now() < end {
         let began = Instant::now();
         actor.echo(vec![7; len].into()).await;
         times.push(began.elapsed().as_secs_f64() * 1e6);

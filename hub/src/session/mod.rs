@@ -4,6 +4,7 @@
 //! them reaches it as [`News`], in order for each link.
 
 mod accept;
+mod bulk;
 mod dial;
 mod gate;
 mod handshake;

@@ -7,6 +7,8 @@ use std::task::{Context, Poll, Waker};
 use process_hub_core::message::{Assignment, Batch, HandoverStep, Hello, HubMessage, WireContext, WireMemory};
 use process_hub_core::{Lane, Message};
 
+use crate::session::bulk::Bulk;
+
 /// Bytes of probes that may wait: they are tiny, and stale ones are worthless.
 const PROBE_BYTES: usize = 256 << 10;
 /// Bytes of a frame beyond what its message carries, as an estimate.
@@ -39,8 +41,7 @@ pub(crate) struct Outbox {
 struct State {
     probes: VecDeque<Message>,
     probe_bytes: usize,
-    bulk: VecDeque<Message>,
-    bulk_bytes: usize,
+    bulk: Bulk,
     congested: bool,
     closing: bool,
     waker: Option<Waker>,
@@ -76,13 +77,12 @@ impl Outbox {
                 Pushed::Queued
             }
             Lane::Bulk if state.congested => Pushed::Dropped,
-            Lane::Bulk if state.bulk_bytes + weight > self.high => {
+            Lane::Bulk if state.bulk.bytes() + weight > self.high => {
                 state.congested = true;
                 Pushed::Overflowed
             }
             Lane::Bulk => {
-                state.bulk_bytes += weight;
-                state.bulk.push_back(message);
+                state.bulk.push(message, weight);
                 Pushed::Queued
             }
         }
@@ -100,7 +100,7 @@ impl Outbox {
     #[cfg(feature = "metrics")]
     pub(crate) fn bytes(&self) -> usize {
         let state = self.state();
-        state.probe_bytes + state.bulk_bytes
+        state.probe_bytes + state.bulk.bytes()
     }
 
     /// Has the writer close the link once what waits was written; nothing more is taken.
@@ -113,7 +113,7 @@ impl Outbox {
     pub(crate) fn abort(&self) {
         let mut state = self.state();
         state.probes = VecDeque::new();
-        state.bulk = VecDeque::new();
+        state.bulk = Bulk::default();
         state.closing = true;
         drop(state);
         self.flush();
@@ -124,15 +124,8 @@ impl Outbox {
         let mut state = self.state();
         into.extend(state.probes.drain(..));
         state.probe_bytes = 0;
-        let mut taken = 0;
-        while taken < room {
-            let Some(message) = state.bulk.pop_front() else { break };
-            let weight = weight(&message);
-            taken += weight;
-            state.bulk_bytes = state.bulk_bytes.saturating_sub(weight);
-            into.push(message);
-        }
-        let drained = state.congested && state.bulk_bytes <= self.high / 4;
+        state.bulk.take(room, into);
+        let drained = state.congested && state.bulk.bytes() <= self.high / 4;
         if drained {
             state.congested = false;
         }

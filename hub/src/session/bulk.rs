@@ -1,0 +1,141 @@
+//! The bulk lane of a link: in order, except that small calls and replies overtake whatever else waits.
+//!
+//! A call never overtakes one to the same child, and nothing overtakes a small call or reply.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use process_hub_core::Message;
+use process_hub_core::id::ChildId;
+use process_hub_core::message::HubMessage;
+
+/// The most bytes that a message may weigh and still overtake.
+const SMALL: usize = 8 << 10;
+/// By how many places a message can be overtaken. A receiver takes a call for a duplicate if it comes behind 4,096 later ones.
+const LEAD: u64 = 2_048;
+
+#[derive(Debug, Default)]
+pub(super) struct Bulk {
+    express: VecDeque<Entry>,
+    rest: VecDeque<Entry>,
+    /// How many calls to each child are in `rest`.
+    behind: BTreeMap<ChildId, usize>,
+    pushed: u64,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct Entry {
+    place: u64,
+    weight: usize,
+    message: Message,
+}
+
+impl Bulk {
+    /// The weight of all that waits.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn push(&mut self, message: Message, weight: usize) {
+        let overtakes = match &message {
+            Message::Hub { body: HubMessage::Call { id, .. }, .. } => {
+                let overtakes = weight <= SMALL && !self.behind.contains_key(id);
+                if !overtakes {
+                    *self.behind.entry(id.clone()).or_default() += 1;
+                }
+                overtakes
+            }
+            Message::Hub { body: HubMessage::CallReply { .. }, .. } => weight <= SMALL,
+            _ => false,
+        };
+        self.pushed += 1;
+        self.bytes += weight;
+        let queue = if overtakes { &mut self.express } else { &mut self.rest };
+        queue.push_back(Entry { place: self.pushed, weight, message });
+    }
+
+    /// Moves about `room` bytes of small calls and replies to `into`, and as many of the rest, so that neither starves the other.
+    pub(super) fn take(&mut self, room: usize, into: &mut Vec<Message>) {
+        let last = self.rest.front().map_or(u64::MAX, |first| first.place + LEAD);
+        self.bytes -= take(&mut self.express, last, room, into);
+        let (last, from) = (self.express.front().map_or(u64::MAX, |first| first.place), into.len());
+        self.bytes -= take(&mut self.rest, last, room, into);
+        for message in &into[from..] {
+            if let Message::Hub { body: HubMessage::Call { id, .. }, .. } = message
+                && let Some(count) = self.behind.get_mut(id)
+            {
+                *count -= 1;
+                if *count == 0 {
+                    self.behind.remove(id);
+                }
+            }
+        }
+    }
+}
+
+/// Takes entries up to the place `last`, and returns their weight.
+fn take(queue: &mut VecDeque<Entry>, last: u64, room: usize, into: &mut Vec<Message>) -> usize {
+    let mut taken = 0;
+    while let Some(entry) = queue.pop_front_if(|entry| taken < room && entry.place <= last) {
+        taken += entry.weight;
+        into.push(entry.message);
+    }
+    taken
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use process_hub_core::id::HubId;
+
+    use super::*;
+
+    const LARGE: usize = 500 << 10;
+    const ROOM: usize = 64 << 10;
+
+    fn call(bulk: &mut Bulk, child: &str, weight: usize) {
+        let (number, id) = (bulk.pushed, ChildId::new(child).unwrap());
+        let body = HubMessage::Call { number, id, sequence: 1, reply: true, payload: Bytes::new() };
+        bulk.push(Message::Hub { hub: HubId::new("demo").unwrap(), body }, weight);
+    }
+
+    /// The numbers of the calls in the order in which they are written; `u64::MAX` for any other message.
+    fn written(bulk: &mut Bulk) -> Vec<u64> {
+        let mut messages = Vec::new();
+        while bulk.bytes() > 0 {
+            bulk.take(ROOM, &mut messages);
+        }
+        assert!(bulk.behind.is_empty());
+        let number = |message| match message {
+            Message::Hub { body: HubMessage::Call { number, .. }, .. } => number,
+            _ => u64::MAX,
+        };
+        messages.into_iter().map(number).collect()
+    }
+
+    #[test]
+    fn a_small_call_overtakes_large_ones_to_other_children_only() {
+        let mut bulk = Bulk::default();
+        for (child, weight) in [("a", LARGE), ("b", LARGE), ("a", 64), ("c", 64), ("c", LARGE), ("c", 64)] {
+            call(&mut bulk, child, weight);
+        }
+        assert_eq!(written(&mut bulk), [3, 0, 1, 2, 4, 5]);
+    }
+
+    #[test]
+    fn a_goodbye_stays_behind_all_small_calls() {
+        let mut bulk = Bulk::default();
+        (0..100).for_each(|_| call(&mut bulk, "a", SMALL));
+        bulk.push(Message::Hub { hub: HubId::new("demo").unwrap(), body: HubMessage::Bye }, 64);
+        assert!(written(&mut bulk).is_sorted());
+    }
+
+    #[test]
+    fn no_call_falls_so_far_behind_that_it_looks_like_a_duplicate() {
+        let mut bulk = Bulk::default();
+        (0..16).for_each(|_| call(&mut bulk, "large", LARGE));
+        (0..20_000).for_each(|_| call(&mut bulk, "small", 64));
+        let late = (0..).zip(written(&mut bulk)).map(|(at, number): (u64, _)| at.saturating_sub(number)).max();
+        assert!(late.is_some_and(|late| (1_000..4_096).contains(&late)), "{late:?}");
+    }
+}
