@@ -292,7 +292,7 @@ async fn durable_starts_and_stops_are_answered_once_the_disk_has_them() {
     let disk = Disk::default();
     let (_, saving) = node_on(&Network::default(), "n1", &[], &disk).await;
     let start = |number: usize| saving.start_children(counters(number..number + 1)).durable(true);
-    let stop = |number: usize| saving.stop_children(counters(number..number + 1).into_iter().map(|spec| spec.id));
+    let stop = |number: usize| saving.stop_children(counters(number..number + 1).map(|spec| spec.id));
     start(0).await.unwrap();
     assert_eq!(disk.kept(), 1);
     start(1).submit().await.unwrap().await.unwrap();

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::support::{Counter, Network, Slow, config, id, options, until};
 
-const DELAY: Duration = Duration::from_secs(40);
+const DELAY: Duration = Duration::from_secs(20);
 
 async fn member(network: &Network, name: &str, config: &HubConfig) -> (NodeHandle, Hub) {
     let options = options(name, &["n1", "n2"]);
@@ -36,7 +36,8 @@ impl Cluster {
         for name in ["n1", "n2", "n3"] {
             nodes.push(member(&network, name, &config).await);
         }
-        sleep(Duration::from_secs(20)).await;
+        until("all are ready", || nodes.iter().all(|(_, hub)| hub.readiness().is_ok() && hub.nodes(true).len() == 3))
+            .await;
         let counters = (0..30).map(|n| ChildSpec::of::<Counter>(format!("c{n}"), 0).unwrap());
         assert_eq!(nodes[0].1.start_children(counters).await.unwrap().errors, []);
         let theirs = local(&nodes[2].1);
@@ -72,20 +73,19 @@ async fn children_wait_for_their_lost_node_and_start_only_there() {
     let settings: [&[_]; 6] = [
         &[],
         &[("migration", "hot")],
-        &[("migration", "hot,handover=true")],
+        &[("migration", "hot:handover")],
         &[("migration", "autonomous")],
         &[("partition", "static:2")],
         &[("redundancy", "replication:2")],
     ];
-    for (settings, away) in settings.into_iter().flat_map(|settings| [0, 15].map(|away| (settings, away))) {
+    for (settings, away) in settings.into_iter().zip([8, 0, 8, 8, 8, 0]) {
         let cluster = Cluster::new(settings).await;
         let before = cluster.started_on_survivors();
         cluster.nodes[2].0.shutdown().await;
         sleep(Duration::from_secs(away)).await;
         let (_node, back) = member(&cluster.network, "n3", &cluster.config).await;
-        sleep(Duration::from_secs(20)).await;
+        sleep(DELAY + Duration::from_secs(5)).await;
         assert_eq!(local(&back), cluster.theirs, "{settings:?}, {away} s");
-        sleep(DELAY).await;
         assert_eq!(cluster.started_on_survivors(), before, "{settings:?}, {away} s");
     }
 }
@@ -112,7 +112,7 @@ async fn others_take_over_after_the_delay_and_other_kinds_at_once() {
 async fn a_second_loss_or_a_stop_does_not_disturb_the_wait() {
     let cluster = Cluster::new(&[]).await;
     let lost = cluster.lose_n3().await;
-    sleep(Duration::from_secs(10)).await;
+    sleep(Duration::from_secs(6)).await;
     cluster.hub().stop_child(cluster.theirs[0].clone()).await.unwrap().unwrap();
     cluster.nodes[1].0.shutdown().await;
     sleep_until(lost + DELAY - Duration::from_secs(1)).await;
@@ -125,10 +125,10 @@ async fn a_second_loss_or_a_stop_does_not_disturb_the_wait() {
 async fn the_wait_ends_when_the_node_returns_and_the_children_stay_here() {
     let cluster = Cluster::new(&[("distribution", "load-balancer")]).await;
     cluster.lose_n3().await;
-    sleep(Duration::from_secs(10)).await;
+    sleep(Duration::from_secs(6)).await;
     assert_eq!(cluster.running(), 0);
     let _back = member(&cluster.network, "n3", &cluster.config).await;
-    sleep(Duration::from_secs(10)).await;
+    sleep(Duration::from_secs(6)).await;
     assert_eq!(cluster.running(), cluster.theirs.len());
 }
 

@@ -10,7 +10,7 @@
 mod echo;
 
 use std::error::Error;
-use std::process::{Command, Stdio};
+use std::process::{self, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -43,8 +43,9 @@ async fn main() -> Result<()> {
         [] => local().await.and(remote().await),
         ["local"] => local().await,
         ["remote"] => remote().await,
+        ["profile", len, callers, calls] => profile(len.parse()?, callers.parse()?, calls.parse()?).await,
         ["host", join] => host(join).await,
-        _ => Err("usage: peers [local|remote]".into()),
+        _ => Err("usage: peers [local | remote | profile BYTES CALLERS CALLS]".into()),
     }
 }
 
@@ -75,12 +76,32 @@ async fn local() -> Result<()> {
     Ok(())
 }
 
-async fn remote() -> Result<()> {
+/// Starts the second process, and the children on it.
+async fn pair() -> Result<(process::Child, Vec<ChildRef<Echo>>)> {
     let node = Node::builder("caller").listen("127.0.0.1:0").weight(0).start().await?;
     let hub = open(&node).await?;
-    let mut host =
-        Command::new(std::env::current_exe()?).args(["host", node.listens_at()]).stdin(Stdio::piped()).spawn()?;
-    let ours = children(&hub).await?;
+    let host = Command::new(std::env::current_exe()?).args(["host", node.listens_at()]).stdin(Stdio::piped()).spawn()?;
+    Ok((host, children(&hub).await?))
+}
+
+/// A fixed number of remote calls, so that a profiler's counts can be compared between builds.
+async fn profile(len: usize, callers: usize, calls: usize) -> Result<()> {
+    let (mut host, ours) = pair().await?;
+    let mut tasks = JoinSet::new();
+    for child in ours.into_iter().cycle().take(callers) {
+        tasks.spawn(async move {
+            for _ in 0..calls / callers {
+                child.echo(vec![7; len].into()).await;
+            }
+        });
+    }
+    tasks.join_all().await;
+    host.wait()?;
+    Ok(())
+}
+
+async fn remote() -> Result<()> {
+    let (mut host, ours) = pair().await?;
     println!("\n| remote: bytes | callers | k/s | p50 µs |\n|---|---|---|---|");
     for (len, callers) in cases() {
         let mut rounds = Vec::new();
