@@ -179,7 +179,7 @@ async fn as_many_copies_run_as_the_factor_says() {
     let nodes = cluster_with(&network, 4, config).await;
     let started = nodes[0].1.start_children(counters(20)).await.unwrap();
     assert!(started.started.iter().all(|(_, pids)| pids.len() == 3), "{started:?}");
-    assert_eq!(nodes[3].1.copies_by_node().values().sum::<usize>(), 60);
+    until("another node sees all copies", || nodes[3].1.copies_by_node().values().sum::<usize>() == 60).await;
 }
 
 /// Defect 22 of the original: it counts every node that is there.
