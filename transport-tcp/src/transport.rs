@@ -98,6 +98,9 @@ async fn first_of(mut addrs: impl Iterator<Item = SocketAddr>) -> io::Result<Tcp
 fn connection(stream: TcpStream, peer: Peer) -> io::Result<Connection<TcpStream>> {
     // Frames are small and awaited: none may wait for the next one.
     stream.set_nodelay(true)?;
+    // A backlog stays in the link's outbox, where probes and small calls can overtake it. Links also work without this option.
+    #[cfg(target_os = "linux")]
+    let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(128 << 10);
     Ok(Connection { stream, peer, channel: Channel::default() })
 }
 
