@@ -80,7 +80,8 @@ async fn local() -> Result<()> {
 async fn pair() -> Result<(process::Child, Vec<ChildRef<Echo>>)> {
     let node = Node::builder("caller").listen("127.0.0.1:0").weight(0).start().await?;
     let hub = open(&node).await?;
-    let host = Command::new(std::env::current_exe()?).args(["host", node.listens_at()]).stdin(Stdio::piped()).spawn()?;
+    let host =
+        Command::new(std::env::current_exe()?).args(["host", node.listens_at()]).stdin(Stdio::piped()).spawn()?;
     Ok((host, children(&hub).await?))
 }
 

@@ -69,6 +69,9 @@ impl OnTheWay {
 
     /// The next ones to be looked at.
     pub(crate) fn next(&mut self, most: usize) -> Vec<Dot> {
+        if self.left == 0 {
+            return Vec::new();
+        }
         let after = (self.last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         let before = self.last.into_iter().flat_map(|last| self.moving.range(..=last));
         let next: Vec<Dot> =

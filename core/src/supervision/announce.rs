@@ -68,6 +68,9 @@ impl Hub {
 
     /// Emits the hooks for the moves of this step, grouped by target node.
     pub(crate) fn announce_moves(&mut self, step: &mut Step<'_>) {
+        if [&step.moving, &step.delivered, &step.forwarded, &step.moved].into_iter().all(Vec::is_empty) {
+            return;
+        }
         let (at, event) = step.moving_at;
         for (node, children) in by_node(&mut step.moving).into_iter().rev() {
             let event = HookEvent::PreChildrenRedistribution { event, node, children };

@@ -1,6 +1,6 @@
 //! The instances of this node, as the driver keeps them.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use smol_str::{SmolStr, format_smolstr};
 
 use crate::child::StartCause;
 use crate::driver::blocked::{Blocked, OnBlocked};
+use crate::driver::counted::ByNumber;
 use crate::driver::takeovers::Takeovers;
 use crate::handle::Hub;
 use crate::hooks::Queue;
@@ -30,9 +31,9 @@ pub(crate) struct Children {
 struct Local {
     hub: Hub,
     hooks: Queue,
-    instances: HashMap<u64, Instance>,
+    instances: ByNumber<u64, Instance>,
     /// The instances that a direct route leads to.
-    routed: HashMap<u64, ChildId>,
+    routed: ByNumber<u64, ChildId>,
     blocked: Blocked,
     takeovers: Takeovers,
 }

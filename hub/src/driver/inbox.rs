@@ -78,9 +78,9 @@ impl Inbox {
         Self { from_handles, from_children, from_links, commands, reports, news, sleep: None }
     }
 
-    /// Waits until something has arrived or `wake` has come.
-    pub(crate) async fn wait(&mut self, runtime: &AnyRuntime, wake: Option<Time>) -> Woken {
-        let due = wake.is_some_and(|at| at <= runtime.now());
+    /// Waits until something has arrived or `wake` has come. `now` may be a little old.
+    pub(crate) async fn wait(&mut self, runtime: &AnyRuntime, now: Time, wake: Option<Time>) -> Woken {
+        let due = wake.is_some_and(|at| at <= now);
         // A sleep that ends too early does no harm, and most are never waited for to their end: making one anew costs
         // more than waking once in vain.
         let ends = self.sleep.as_ref().map(|(at, _)| *at);

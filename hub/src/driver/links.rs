@@ -85,11 +85,13 @@ impl Links {
 
     /// What has arrived on the links and is urgent.
     pub(crate) fn urgent(&self) -> Vec<(LinkId, Member, Message)> {
-        let all = self.open.values().flat_map(|link| {
-            let messages = link.urgent.take().into_iter();
-            messages.map(|message| (link.id, link.member.clone(), message))
-        });
-        all.collect()
+        let mut all = Vec::new();
+        for link in self.open.values() {
+            for message in link.urgent.take() {
+                all.push((link.id, link.member.clone(), message));
+            }
+        }
+        all
     }
 
     /// Members that were heard since this was asked last, though what they said may wait still.
@@ -107,12 +109,13 @@ impl Links {
         Some(link.outbox.push(lane, message))
     }
 
-    /// Wakes the writers of all links that were sent on.
-    pub(crate) fn flush(&mut self) {
+    /// Wakes the writers of all links that were sent on. After a `lone` input that concerns one link, writes in its writer's place.
+    pub(crate) fn flush(&mut self, lone: bool) {
+        let here = lone && self.unflushed.len() == 1;
         for node in self.unflushed.drain(..) {
             if let Some(link) = self.open.get_mut(&node) {
                 link.unflushed = false;
-                link.outbox.flush();
+                if here { link.outbox.flush_here() } else { link.outbox.flush() }
             }
         }
     }

@@ -3,6 +3,7 @@
 mod apart;
 mod blocked;
 mod children;
+mod counted;
 mod effects;
 mod history;
 mod inbox;
@@ -18,7 +19,7 @@ mod start_once;
 mod unreadable;
 mod takeovers;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -36,6 +37,7 @@ use tracing::Instrument;
 
 use crate::driver::apart::Apart;
 use crate::driver::children::Children;
+use crate::driver::counted::ByNumber;
 use crate::driver::history::Unseen;
 use crate::driver::inbox::{Inbox, Woken};
 use crate::driver::journal::Journal;
@@ -176,7 +178,7 @@ struct Driver {
     dialler: Box<dyn Dial>,
     // Dropped to stop listening.
     listening: Option<Stop>,
-    callers: HashMap<RequestId, Caller>,
+    callers: ByNumber<RequestId, Caller>,
     journal: Journal,
     #[cfg(feature = "metrics")]
     meter: measure::Meter,
@@ -193,6 +195,10 @@ struct Driver {
     heard: Time,
     // When other tasks had a turn on its thread.
     gave_way: Time,
+    // The core's next timeout, unless it has taken a step since.
+    timeout: Option<Option<Time>>,
+    // The core's steps since the driver last waited.
+    steps: usize,
     stopping: bool,
     /// What is recorded of the node, if anything is.
     tape: Option<Tape>,
@@ -246,7 +252,7 @@ impl Driver {
             dialler,
             listening: Some(stop),
             shared,
-            callers: HashMap::new(),
+            callers: ByNumber::default(),
             next_request: 0,
             effects: Effects::new(),
             later: VecDeque::new(),
@@ -255,6 +261,8 @@ impl Driver {
             looked_after: Time::ZERO,
             heard: Time::ZERO,
             gave_way: Time::ZERO,
+            timeout: None,
+            steps: 0,
             stopping: false,
             tape: None,
             saver: None,
@@ -269,16 +277,19 @@ impl Driver {
         tracing::info!(addr = %self.shared.advertises, "node started");
         while !self.stopping {
             let saves = self.saver.as_ref().and_then(Saver::next_due);
-            let wake = [self.node.next_timeout(), self.children.next_deadline(), saves].into_iter().flatten().min();
-            let woken = inbox.wait(&self.shared.runtime, wake).await;
-            self.looked_after = self.now();
+            let wake = [self.next_timeout(), self.children.next_deadline(), saves].into_iter().flatten().min();
+            let woken = inbox.wait(&self.shared.runtime, self.looked_after, wake).await;
+            (self.looked_after, self.steps) = (self.now(), 0);
             match woken {
                 Woken::Inputs => self.take(&mut inbox).await,
                 Woken::Time => {}
                 Woken::Busy => self.give_way().await,
             }
+            // Under load, the tasks that this turn has woken run first. Otherwise the first of them to answer would wake the driver
+            // again, and each message would take a turn and a write of its own.
+            let gathers = self.steps > 1;
             self.look_after();
-            if self.now().since(self.gave_way) >= TURN {
+            if gathers || self.looked_after.since(self.gave_way) >= TURN {
                 self.give_way().await;
             }
         }
@@ -294,9 +305,10 @@ impl Driver {
             self.heard = now;
             self.note_heard();
         }
-        self.tick();
+        let is_lone = self.steps == 1;
+        self.tick(now);
         self.shared.stats.timeout_factor.set(self.node.timeout_factor().into());
-        self.links.flush();
+        self.links.flush(is_lone);
         self.tell_readiness();
         if let Some(tape) = &mut self.tape {
             tape.flush();
@@ -372,13 +384,16 @@ impl Driver {
         self.handle(now, Input::Child { hub, sequence, event });
     }
 
-    fn tick(&mut self) {
-        let now = self.now();
+    fn next_timeout(&mut self) -> Option<Time> {
+        *self.timeout.get_or_insert_with(|| self.node.next_timeout())
+    }
+
+    fn tick(&mut self, now: Time) {
         self.children.take_over(now);
         while let Some((hub, sequence, event)) = self.children.overdue(now) {
             self.handle(now, Input::Child { hub, sequence, event });
         }
-        if self.node.next_timeout().is_some_and(|at| at <= now) {
+        if self.next_timeout().is_some_and(|at| at <= now) {
             self.handle(now, Input::Tick);
         }
     }
@@ -470,6 +485,7 @@ impl Driver {
 
     fn step(&mut self, now: Time, input: Input) {
         self.shared.stats.inputs.one();
+        (self.timeout, self.steps) = (None, self.steps + 1);
         let mut effects = std::mem::take(&mut self.effects);
         if let Some(tape) = &mut self.tape {
             tape.input(now, &input);
@@ -517,7 +533,7 @@ impl Driver {
             saver.finish(&self.node, &self.shared.runtime, until).await;
         }
         while (listening || !self.links.all_ended()) && self.now() < until {
-            inbox.wait(&self.shared.runtime, Some(until)).await;
+            inbox.wait(&self.shared.runtime, self.now(), Some(until)).await;
             for news in inbox.news.drain(..) {
                 match news {
                     News::Lost { link, member, .. } => drop(self.links.lost(link, &member)),

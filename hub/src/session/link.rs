@@ -19,6 +19,7 @@ use crate::session::idle::Idle;
 use crate::session::outbox::{Outbox, Work};
 use crate::session::urgent::Urgent;
 use crate::session::wait::{unless, within, write_all};
+use crate::session::writer::Writer;
 use crate::session::{LinkId, News, NewsSender};
 use crate::trouble::Trouble;
 
@@ -54,7 +55,9 @@ impl<R: Runtime> Link<R> {
         let this = Arc::new(self);
         let (reading, read) = oneshot::channel();
         let (writing, written) = oneshot::channel();
-        this.runtime.spawn(this.clone().write(writer, read, writing));
+        let writer = Writer::new(Box::pin(this.clone().write(writer, read, writing)));
+        this.outbox.attach(&writer);
+        this.runtime.spawn(writer.run());
         let why = match unless(written, this.read(reader, frames)).await {
             Ok(why) => why,
             Err(written) => written.ok().flatten().unwrap_or(SmolStr::new_static("closed here")),

@@ -14,6 +14,7 @@ pub(crate) mod outbox;
 mod places;
 pub(crate) mod urgent;
 pub(crate) mod wait;
+mod writer;
 
 use std::sync::Arc;
 

@@ -1,16 +1,19 @@
 //! What waits to be sent to one peer: two lanes, bounded by bytes.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::task::{Context, Poll, Waker};
 
 use process_hub_core::message::{Assignment, Batch, HandoverStep, Hello, HubMessage, WireContext, WireMemory};
 use process_hub_core::{Lane, Message};
 
 use crate::session::bulk::Bulk;
+use crate::session::writer::Writer;
 
 /// Bytes of probes that may wait: they are tiny, and stale ones are worthless.
 const PROBE_BYTES: usize = 256 << 10;
+/// The most bytes that the driver writes itself.
+const FEW_BYTES: usize = 8 << 10;
 /// Bytes of a frame beyond what its message carries, as an estimate.
 const OVERHEAD: usize = 64;
 /// Bytes of an entry in a batch or listing beyond its names and arguments, as an estimate. Not more than the core's own,
@@ -35,6 +38,7 @@ pub(crate) enum Pushed {
 pub(crate) struct Outbox {
     high: usize,
     state: Mutex<State>,
+    writer: OnceLock<Weak<Writer>>,
 }
 
 #[derive(Debug, Default)]
@@ -59,7 +63,7 @@ pub(crate) enum Work {
 impl Outbox {
     /// An outbox that is congested when more than `high` bytes wait.
     pub(crate) fn new(high: usize) -> Self {
-        Self { high, state: Mutex::default() }
+        Self { high, state: Mutex::default(), writer: OnceLock::new() }
     }
 
     /// Puts a message at the end of its lane. The writer hears of it at the next [`Outbox::flush`].
@@ -94,6 +98,23 @@ impl Outbox {
         if let Some(waker) = waker {
             waker.wake();
         }
+    }
+
+    /// The same, but if little waits, the calling task writes it. That never waits.
+    pub(crate) fn flush_here(&self) {
+        let mut state = self.state();
+        let (waker, few) = (state.waker.take(), state.bulk.bytes() <= FEW_BYTES);
+        drop(state);
+        match (waker, self.writer.get().filter(|_| few).and_then(Weak::upgrade)) {
+            (Some(waker), Some(writer)) => writer.poll_for(waker),
+            (Some(waker), None) => waker.wake(),
+            (None, _) => {}
+        }
+    }
+
+    /// Names the writer that empties it.
+    pub(super) fn attach(&self, writer: &Arc<Writer>) {
+        self.writer.get_or_init(|| Arc::downgrade(writer));
     }
 
     /// About how many bytes wait.

@@ -1,0 +1,30 @@
+use tokio::sync::mpsc;
+
+use super::*;
+
+#[tokio::test]
+async fn the_task_goes_on_where_another_has_left_off_and_ends_after_a_panic() {
+    let ((work, mut todo), (done, mut written)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+    let writer = Writer::new(Box::pin(async move {
+        loop {
+            let number: u8 = todo.recv().await.unwrap();
+            assert_ne!(number, 0, "asked to");
+            done.send(number).unwrap();
+        }
+    }));
+    let (wakers, mut waker) = mpsc::unbounded_channel();
+    let own = writer.clone();
+    let task = tokio::spawn(async move {
+        poll_fn(|cx| Poll::Ready(wakers.send(cx.waker().clone()).unwrap())).await;
+        own.run().await;
+    });
+    let waker = waker.recv().await.unwrap();
+    work.send(1).unwrap();
+    writer.poll_for(waker.clone());
+    assert_eq!(written.try_recv(), Ok(1));
+    work.send(2).unwrap();
+    assert_eq!(written.recv().await, Some(2));
+    work.send(0).unwrap();
+    writer.poll_for(waker);
+    task.await.unwrap();
+}
