@@ -16,8 +16,8 @@ mod news;
 mod parting;
 mod saving;
 mod start_once;
-mod unreadable;
 mod takeovers;
+mod unreadable;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
