@@ -15,7 +15,7 @@ async fn the_task_goes_on_where_another_has_left_off_and_ends_after_a_panic() {
     let (wakers, mut waker) = mpsc::unbounded_channel();
     let own = writer.clone();
     let task = tokio::spawn(async move {
-        poll_fn(|cx| Poll::Ready(wakers.send(cx.waker().clone()).unwrap())).await;
+        wakers.send(poll_fn(|cx| Poll::Ready(cx.waker().clone())).await).unwrap();
         own.run().await;
     });
     let waker = waker.recv().await.unwrap();
