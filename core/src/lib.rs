@@ -71,6 +71,7 @@ pub mod quorum;
 pub mod registry;
 mod replication;
 mod requests;
+mod settings;
 mod supervision;
 mod view;
 pub mod wire;
@@ -87,7 +88,7 @@ pub use members::readiness::NotReady;
 pub use message::{Message, StateUse};
 pub use node::{MemberInfo, MemberState, Node};
 
-pub use members::terms::Difference;
 #[cfg(any(test, feature = "buggify"))]
 pub use placement::Grant;
+pub use settings::Difference;
 pub use time::Time;

@@ -15,6 +15,7 @@ mod placement;
 mod quorum;
 mod replication;
 mod requests;
+mod settings;
 mod supervision;
 mod wire;
 mod world;

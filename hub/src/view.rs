@@ -15,7 +15,7 @@ use process_hub_core::Mismatch;
 use process_hub_core::id::{ChildId, Member, NodeId, Pid, Token};
 use process_hub_core::registry::{Lookup, Placement};
 use process_hub_core::spec::{ChildSpec, Role};
-use process_hub_core::steering::Steering;
+use process_hub_core::steering::{SharedSettings, Steering};
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -36,6 +36,7 @@ pub(crate) struct ReadView {
     /// How often the hub was locked or unlocked: odd while it has no quorum, so that all of this may be out of date.
     locks: AtomicU64,
     steering: RwLock<Arc<Steering>>,
+    settings: RwLock<Arc<SharedSettings>>,
     /// Members that do not share the hub.
     apart: RwLock<Arc<[Mismatch]>>,
     /// The highest protocol version of each member.
@@ -81,6 +82,7 @@ impl ReadView {
             cells: Mutex::default(),
             locks: AtomicU64::new(0),
             steering: RwLock::default(),
+            settings: RwLock::default(),
             apart: RwLock::new(Arc::new([])),
             protocols: RwLock::default(),
         }
@@ -100,6 +102,10 @@ impl ReadView {
     /// What operators have said, as of here.
     pub(crate) fn steer(&self, steering: Steering) {
         *self.steering.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(steering);
+    }
+
+    pub(crate) fn set_settings(&self, settings: SharedSettings) {
+        *self.settings.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(settings);
     }
 
     /// The members that do not share the hub, as of here.
@@ -330,6 +336,10 @@ impl ReadView {
 
     pub(crate) fn mismatches(&self) -> Arc<[Mismatch]> {
         self.apart.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn settings(&self) -> Arc<SharedSettings> {
+        self.settings.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(crate) fn steering(&self) -> Arc<Steering> {

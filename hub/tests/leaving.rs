@@ -1,26 +1,46 @@
 //! What ends with a node that leaves: nothing that others take over, and the rest not without a word.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use process_hub::core::NotTaking;
 use process_hub::core::config::{HubConfig, Migration};
 use process_hub::core::steering::Obstacle;
-use process_hub::{Hub, LeaveError, LeaveHubError, ListScope, NodeHandle, SpecExt};
+use process_hub::core::strategy::Migrate;
+use process_hub::{ChildSpec, Hub, LeaveError, LeaveHubError, ListScope, NodeHandle, SpecExt};
 
-use crate::support::{Counter, Network, cluster, config, hub, hub_with, id, log, node, until};
+use crate::support::{Counter, Network, cluster, config, hub_with, id, log, node, until};
 
 const SOON: Duration = Duration::from_secs(10);
 
 async fn start(hub: &Hub, count: usize) {
-    let children = (0..count).map(|at| process_hub::core::spec::ChildSpec::of::<Counter>(format!("c{at}"), 0).unwrap());
+    let children = (0..count).map(|at| ChildSpec::of::<Counter>(format!("c{at}"), 0).unwrap());
     assert!(hub.start_children(children).await.unwrap().errors().is_empty());
 }
 
-/// A node with some children, and another one that runs the hub with these settings.
-async fn two(other: HubConfig) -> ((NodeHandle, Hub), (NodeHandle, Hub)) {
+/// A migration that only nodes with its code can follow.
+struct Own;
+
+impl Migrate for Own {
+    fn name(&self) -> &str {
+        "own"
+    }
+
+    fn way(&self, _: &ChildSpec) -> Migration {
+        Migration::cold_swap()
+    }
+}
+
+/// Two nodes that cannot agree on the settings.
+async fn apart() -> ((NodeHandle, Hub), (NodeHandle, Hub)) {
+    two(HubConfig { migration: Migration::Custom(Arc::new(Own)), ..config() }, config()).await
+}
+
+/// A node with some children, and another one that joins it.
+async fn two(one: HubConfig, other: HubConfig) -> ((NodeHandle, Hub), (NodeHandle, Hub)) {
     let network = Network::default();
     let n1 = node(&network, "n1", &[]).await;
-    let first = hub(&n1).await;
+    let first = hub_with(&n1, one).await;
     start(&first, 50).await;
     let n2 = node(&network, "n2", &["n1"]).await;
     let second = hub_with(&n2, other).await;
@@ -31,16 +51,35 @@ async fn two(other: HubConfig) -> ((NodeHandle, Hub), (NodeHandle, Hub)) {
 
 #[tokio::test(start_paused = true)]
 async fn children_move_to_a_node_with_another_restart_limit() {
-    let ((n1, _), (_, second)) = two(HubConfig { max_restarts: 5, stop_timeout: SOON, ..config() }).await;
+    let ((n1, _), (_, second)) = two(config(), HubConfig { max_restarts: 5, stop_timeout: SOON, ..config() }).await;
     assert_eq!(n1.try_leave(SOON).await, Ok(0));
     until("all run there", || second.process_list(ListScope::Local).len() == 50).await;
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_wish_waits_aloud_and_takes_effect_when_the_last_other_node_has_left() {
+    log::listen();
+    let ((n1, first), (n2, second)) = two(config(), HubConfig { migration: Migration::hot_swap(), ..config() }).await;
+    let wish = vec![("migration".into(), "cold".into(), "hot".into())];
+    assert_eq!(first.settings().waiting, [(n2.member().node.clone(), wish)].into());
+    let said = log::about("settings wait (migration from cold to hot), because other settings are wished by n1");
+    assert!(said.len() == 1 && said[0].starts_with("WARN"), "{said:?}");
+
+    assert_eq!(n1.try_leave(SOON).await, Ok(0));
+    until("it is effective", || second.settings().effective == second.config().shared_fields()).await;
+    assert_eq!(second.process_list(ListScope::Local).len(), 50);
+    assert_eq!(log::about("settings have changed: migration from cold to hot").len(), 1);
+
+    second.change_setting("migration", "cold:handover").await.unwrap();
+    assert!(second.settings().effective.contains(&("migration".into(), "cold:handover".into())));
+}
+
+#[tokio::test(start_paused = true)]
 async fn nodes_that_do_not_share_a_hub_say_what_differs() {
     log::listen();
-    let ((n1, first), (n2, second)) = two(HubConfig { migration: Migration::hot_swap(), ..config() }).await;
-    for (hub, other, ours, theirs) in [(&first, &n2, "cold", "hot"), (&second, &n1, "hot", "cold")] {
+    let ((n1, first), (n2, second)) = apart().await;
+    for (hub, other, ours, theirs) in [(&first, &n2, "custom own v1", "cold"), (&second, &n1, "cold", "custom own v1")]
+    {
         let [mismatch] = &*hub.mismatches() else { panic!("{:?}", hub.mismatches()) };
         assert_eq!(mismatch.member.node, other.member().node);
         assert_eq!(mismatch.fields, [("migration".into(), ours.into(), theirs.into())]);
@@ -48,7 +87,7 @@ async fn nodes_that_do_not_share_a_hub_say_what_differs() {
     let why = first.explain(&id("c1")).await.unwrap().obstacles;
     assert!(matches!(&why[..], [Obstacle::OtherSettings { node, .. }] if *node == n2.member().node), "{why:?}");
     let said = log::about("do not share this hub");
-    for words in ["migration is cold here and hot there", "migration is hot here and cold there"] {
+    for words in ["migration is cold here and custom own v1 there", "migration is custom own v1 here and cold there"] {
         let lines = said.iter().filter(|line| line.contains(words));
         assert!(lines.clone().all(|line| line.starts_with("ERROR")) && (1..=2).contains(&lines.count()), "{said:?}");
     }
@@ -59,7 +98,7 @@ async fn nodes_that_do_not_share_a_hub_say_what_differs() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leave_that_would_end_the_last_copies_is_refused_and_else_counts_them() {
-    let ((n1, first), (n2, second)) = two(HubConfig { migration: Migration::hot_swap(), ..config() }).await;
+    let ((n1, first), (n2, second)) = apart().await;
     let Err(LeaveError::LastCopies(last)) = n1.try_leave(SOON).await else { panic!("it has left") };
     assert_eq!((last.len(), last[0].children), (1, 50));
     assert!(matches!(&last[0].others[..], [(node, NotTaking::OtherSettings(_))] if *node == n2.member().node));
@@ -71,7 +110,7 @@ async fn a_leave_that_would_end_the_last_copies_is_refused_and_else_counts_them(
 
 #[tokio::test(start_paused = true)]
 async fn a_hub_that_is_left_says_what_has_ended_with_it() {
-    let ((_n1, first), _n2) = two(HubConfig { migration: Migration::hot_swap(), ..config() }).await;
+    let ((_n1, first), _n2) = apart().await;
     assert_eq!(first.leave(SOON).await, Ok(50));
 }
 

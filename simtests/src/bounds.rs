@@ -137,3 +137,41 @@ fn promises(partition: &Partition, nodes: usize) -> (usize, bool) {
         _ => (0, false),
     }
 }
+
+impl Bounds {
+    /// These promises, with the time that the slower of two settings takes.
+    pub(crate) fn with_times_of(self, other: &Self) -> Self {
+        Self {
+            overlap: self.overlap.max(other.overlap),
+            converge: self.converge.max(other.converge),
+            turn: self.turn.max(other.turn),
+            answers: self.answers.max(other.answers),
+            leaves: self.leaves.max(other.leaves),
+            stop: self.stop.max(other.stop),
+            sync: self.sync.min(other.sync),
+            lease: [self.lease, other.lease].into_iter().filter(|every| *every > 0).min().unwrap_or(0),
+            ..self
+        }
+    }
+
+    /// What holds where some nodes have one of two settings, and some the other.
+    pub(crate) fn either(self, other: &Self) -> Self {
+        Self {
+            copies: self.copies.max(other.copies),
+            one_active: self.one_active && other.one_active,
+            by_recipe: self.by_recipe || other.by_recipe,
+            quorum: self.quorum.min(other.quorum),
+            tokens: self.tokens && other.tokens,
+            mutex: self.mutex && other.mutex,
+            cold: self.cold && other.cold,
+            hot: self.hot && other.hot,
+            hands_over: self.hands_over && other.hands_over,
+            all_hand_over: self.all_hand_over && other.all_hand_over,
+            merges: self.merges && other.merges,
+            overlaps: self.overlaps || other.overlaps,
+            keeps: self.keeps.min(other.keeps),
+            autonomous: self.autonomous && other.autonomous,
+            ..self.with_times_of(other)
+        }
+    }
+}

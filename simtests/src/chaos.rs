@@ -16,6 +16,7 @@ mod expected;
 mod long;
 mod midway;
 mod rolling;
+mod settings;
 
 pub(crate) use expected::{EXPECTED, EXPECTED_AT_LENGTH, EXPECTED_OF_INSIDERS, EXPECTED_OF_STRATEGIES};
 
@@ -254,6 +255,7 @@ impl Chaos {
                 self.at(until, Act::Crash { host, silent: false });
                 self.restart(until + 1, host);
             }
+            Family::Settings => self.change_settings(world, now, host, until),
             Family::Blackout => {
                 world.count("blackout");
                 for host in up {

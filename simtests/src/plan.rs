@@ -98,6 +98,8 @@ pub(crate) enum Family {
     Midway,
     /// A host comes back with other types of children, and later with its own.
     Types,
+    /// Shared settings change while the hub runs.
+    Settings,
 }
 
 impl Family {
@@ -301,6 +303,7 @@ impl Plan {
         if options.profile.draws_strategies() {
             plan.draw_overlong(options.seconds);
             plan.draw_last();
+            plan.draw_settings(options);
         }
         plan.draw_releases();
         plan

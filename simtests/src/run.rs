@@ -338,6 +338,7 @@ impl Run {
             self.world.tell(&Seen::Finished);
         }
         self.stage = Stage::Join;
+        self.world.align_wishes(core[0]);
         self.rest_steered(&core);
         let core = self.join(core);
         self.trial(&core);
@@ -515,6 +516,9 @@ impl Run {
             }
             // What was done last has to be heard of.
             self.world.run_until(self.world.now + 20 * self.bounds().delay + PROBE);
+        }
+        if let Some(lacks) = self.world.settings_lack(core) {
+            self.world.watch.fail("CFG", self.world.now, lacks);
         }
         for host in core {
             let Some(hub) = self.world.hub(*host) else { continue };

@@ -10,4 +10,5 @@ mod placement;
 mod quorum;
 mod replication;
 mod requests;
+mod settings;
 mod simulator;

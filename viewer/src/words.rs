@@ -151,6 +151,7 @@ fn asked(request: &Request) -> String {
         Request::Cast { to, .. } => format!("cast to {}", to.id()),
         Request::Restore { part, .. } => format!("restore {} children of {}", part.len(), part.by()),
         Request::OpenHub(config) => format!("open hub {}", config.id),
+        Request::Steer { act: Steer::Set { name, value }, .. } => format!("set {name} to {value} on all nodes"),
         Request::Steer { act: Steer::Migrate { id, to, .. }, .. } => format!("move {id} to {to}"),
         Request::Steer { act, .. } => plain(act),
         Request::Leave { deadline } => format!("leave within {deadline:?}"),

@@ -222,6 +222,11 @@ pub enum HookEvent {
         /// The member that reported it.
         by: NodeId,
     },
+    /// Other shared settings have taken effect on this node. A joiner also reports those that it adopts.
+    SettingsChanged {
+        /// The fields: name, before, now.
+        fields: Vec<(SmolStr, SmolStr, SmolStr)>,
+    },
 }
 
 /// The kinds of [`HookEvent`], and the alter hook.
@@ -286,6 +291,8 @@ pub enum HookKind {
     ConfigMismatch,
     /// This node is leaving the hub.
     CoordinatorShutdown,
+    /// Other shared settings have taken effect.
+    SettingsChanged,
 }
 
 impl HookKind {
@@ -320,6 +327,7 @@ impl HookKind {
         HookKind::NameForgotten,
         HookKind::ConfigMismatch,
         HookKind::CoordinatorShutdown,
+        HookKind::SettingsChanged,
     ];
 
     /// Its key, as in ProcessHub for Elixir.
@@ -355,6 +363,7 @@ impl HookKind {
             HookKind::NameForgotten => "name_forgotten",
             HookKind::ConfigMismatch => "config_mismatch",
             HookKind::CoordinatorShutdown => "coordinator_shutdown",
+            HookKind::SettingsChanged => "settings_changed",
         }
     }
 }
@@ -411,6 +420,7 @@ impl HookEvent {
             HookEvent::NameForgotten { .. } => HookKind::NameForgotten,
             HookEvent::ConfigMismatch { .. } => HookKind::ConfigMismatch,
             HookEvent::CoordinatorShutdown { .. } => HookKind::CoordinatorShutdown,
+            HookEvent::SettingsChanged { .. } => HookKind::SettingsChanged,
         }
     }
 

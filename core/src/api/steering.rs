@@ -1,16 +1,17 @@
 //! Operator commands and queries about placement.
 
 use alloc::collections::BTreeMap;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-use crate::config::limits;
+use crate::config::{ConfigError, limits};
 use crate::hashing::MAX_WEIGHT;
 use crate::id::{ChildId, HubId, NodeId, Pid};
-use crate::members::terms::Difference;
+use crate::settings::Difference;
 use crate::spec::{Labels, Role};
 
 /// An operator's command about placement.
@@ -71,6 +72,14 @@ pub enum Steer {
         sequence: u64,
         /// Replaces an earlier limit; zero lets the instance move.
         limit: Duration,
+    },
+    /// Change one of the [shared settings](crate::config::HubConfig::shared_fields) on all members, and their wishes with
+    /// it. Answered once this node has changed; [`SharedSettings::behind`] names those that have not.
+    Set {
+        /// The setting.
+        name: SmolStr,
+        /// Its value, as for [`HubConfig::set`](crate::config::HubConfig::set).
+        value: SmolStr,
     },
 }
 
@@ -159,6 +168,67 @@ pub enum SteerError {
         /// What the node has reported.
         reason: SmolStr,
     },
+    /// The setting is unknown or not shared, or its value is wrong. Nothing changed.
+    #[error(transparent)]
+    BadSetting(ConfigError),
+    /// The setting cannot take effect now. Nothing changed.
+    #[error("the setting cannot take effect: {0}")]
+    Hindered(Hindrance),
+}
+
+/// The settings that the members of a hub must agree on, as one node knows them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SharedSettings {
+    /// The names and values that are in effect.
+    pub effective: Vec<(SmolStr, SmolStr)>,
+    /// The members, this node included, that wish for others: name, effective value, wished value.
+    pub waiting: BTreeMap<NodeId, Vec<Difference>>,
+    /// Why this node's wish has not taken effect, if it waits.
+    pub hindrance: Option<Hindrance>,
+    /// The members that still follow earlier settings, as far as this node knows.
+    pub behind: Vec<NodeId>,
+}
+
+/// Why settings cannot take effect now.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Hindrance {
+    /// These members wish for something else.
+    #[error("other settings are wished by {}: restart each with the same ones, or change the setting for all", names(.0))]
+    OtherWishes(Vec<NodeId>),
+    /// These members were lost, and no more than as many are left. They may be running, and wish for something else.
+    #[error("too many members were lost ({}): bring them back, or change the setting for all", names(.0))]
+    MembersLost(Vec<NodeId>),
+    /// These members speak a protocol version whose settings are fixed.
+    #[error("an older protocol version is spoken by {}: finish the upgrade first", names(.0))]
+    OlderRelease(Vec<NodeId>),
+    /// The hub has lost its quorum.
+    #[error("the hub is locked: bring enough nodes back first")]
+    Locked,
+    /// The members would have no quorum under the new partition strategy.
+    #[error("{members} members would have no quorum under the new partition strategy: start more nodes first")]
+    NoQuorum {
+        /// How many there are.
+        members: u32,
+        /// How many are needed, if the strategy has a fixed number.
+        needed: Option<u32>,
+    },
+    /// The hub knows more names than the new partition strategy admits.
+    #[error(
+        "the hub knows {names} nodes, and the new partition strategy admits {most}: choose a larger quorum, or remove nodes \
+         and reset the cluster's size"
+    )]
+    TooManyNames {
+        /// How many it knows.
+        names: u32,
+        /// How many the strategy admits.
+        most: u32,
+    },
+}
+
+fn names(nodes: &[NodeId]) -> String {
+    nodes.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ")
 }
 
 /// A hub's steering settings, as one node knows them.

@@ -13,7 +13,8 @@ use super::{ConfigError, as_text, limits, positive};
 use crate::hashing::stable_hash;
 use crate::id::HubId;
 
-/// The configuration of a hub. Two nodes share a hub only if its [`HubConfig::shared_fields`] are equal; all other fields may differ.
+/// The configuration of a hub. Its [`HubConfig::shared_fields`] are a wish: a node joins under the hub's values, which
+/// change once all members wish the same. All other fields are each node's own.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct HubConfig {
     /// Its name.

@@ -2,14 +2,19 @@
 
 use alloc::format;
 use alloc::string::{String, ToString};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use smol_str::SmolStr;
 
-use super::{Distribution, HubConfig, LoadBalancer, Migration, Partition, Redundancy, Signal, Synchronization};
+use super::{
+    ConfigError, Distribution, HubConfig, LoadBalancer, Migration, Partition, Redundancy, Signal, Synchronization,
+};
+use crate::hashing::stable_hash;
+use crate::settings::Difference;
 
 impl HubConfig {
-    /// What two nodes must agree on to share the hub, by the names of the fields, with values as text: where children run, how many
+    /// What the members of a hub must agree on, by the names of the fields, with values as text: where children run, how many
     /// copies, how they move, how changes spread, and who serves during a partition. Of a strategy's options only those are in
     /// the text that decide this.
     ///
@@ -34,6 +39,25 @@ impl HubConfig {
             ]);
         }
         shared
+    }
+
+    /// This configuration with one shared field set from text.
+    pub(crate) fn with_shared(&self, name: &str, value: &str) -> Result<Self, ConfigError> {
+        let mut config = self.clone();
+        config.set(name, value)?;
+        config.check()?;
+        let (shared, all) = (config.shared_fields(), config.fields());
+        let field = Self::SETTINGS.iter().chain(Self::LOCAL_SETTINGS).find(|known| **known == name).unwrap_or(&"hub");
+        let problem = match value_of(&shared, name) {
+            None => "each node has its own value here: restart the nodes with it, one by one".to_string(),
+            Some(text) if Some(text) != value_of(&all, name) => {
+                format!(
+                    "each node has its own value of these options: set `{text}`, and restart the nodes with the rest"
+                )
+            }
+            Some(_) => return Ok(if shared == self.shared_fields() { self.clone() } else { config }),
+        };
+        Err(ConfigError::new(field, value, &problem))
     }
 }
 
@@ -93,4 +117,101 @@ impl Partition {
             other => other.clone(),
         }
     }
+}
+
+/// The values of the settings that nodes must agree on, as text. Cheap to clone and to compare.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Shared {
+    /// Of all fields, and of those that decide who serves in a partition. They come first, so that unequal settings
+    /// differ at once.
+    digests: (u64, u64),
+    fields: Arc<[Field]>,
+}
+
+type Field = (SmolStr, SmolStr);
+
+/// The times that are shared under leases.
+const TIMES: [&str; 4] = ["lease", "stop_timeout", "pause_bound", "clock_drift_ppm"];
+
+impl Shared {
+    pub(crate) fn of(config: &HubConfig) -> Self {
+        Self::from_fields(config.shared_fields()).unwrap_or_default()
+    }
+
+    /// `None` without any field. Of a hostile list it takes only what a later release may plausibly have.
+    pub(crate) fn from_fields(fields: impl IntoIterator<Item = Field>) -> Option<Self> {
+        let fields: Arc<[Field]> = fields.into_iter().take(64).collect();
+        let digest = |counts: fn(&str) -> bool| {
+            let parts = fields.iter().filter(|(name, _)| counts(name)).flat_map(|(name, value)| [name, value]);
+            parts.fold(0, |digest: u64, part| digest.rotate_left(7) ^ stable_hash(part.as_bytes()))
+        };
+        let digests = (digest(|_| true), digest(|name| name == "partition" || TIMES.contains(&name)));
+        (!fields.is_empty()).then_some(Self { digests, fields })
+    }
+
+    pub(crate) fn fields(&self) -> &[Field] {
+        &self.fields
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<&SmolStr> {
+        value_of(&self.fields, name)
+    }
+
+    pub(crate) fn is_leased(&self) -> bool {
+        self.get("lease").is_some()
+    }
+
+    /// Whether both have the same partition strategy and lease times.
+    pub(crate) fn has_rule_of(&self, other: &Self) -> bool {
+        self.digests.1 == other.digests.1
+    }
+
+    /// The custom strategies. They are code, so no node can read one from its name.
+    pub(crate) fn custom(&self) -> impl Iterator<Item = &Field> {
+        self.fields.iter().filter(|(_, value)| value.starts_with("custom "))
+    }
+
+    /// The fields that `theirs` has with another value: name, this one, that one. A field that only one side has depends
+    /// on another field, which differs itself.
+    pub(crate) fn differences(&self, theirs: &Self) -> Vec<Difference> {
+        theirs.differences_from(&self.fields)
+    }
+
+    /// The same for any list of fields: name, its value there, its value here.
+    pub(crate) fn differences_from(&self, before: &[Field]) -> Vec<Difference> {
+        let differing = |(name, value): &Field| {
+            let before = value_of(before, name).filter(|before| *before != value)?;
+            Some((name.clone(), before.clone(), value.clone()))
+        };
+        self.fields.iter().filter_map(differing).collect()
+    }
+
+    /// What these settings change of a configuration: name, its value there, its value here.
+    pub(crate) fn changes_since(&self, config: &HubConfig) -> Vec<Difference> {
+        self.differences_from(&[config.shared_fields(), config.fields()].concat())
+    }
+
+    /// A node's configuration under these settings. All that need not be shared is as in its `wish`; a strategy that it
+    /// does not wish for keeps its options, or its code, from `present`. `None` if the node lacks a strategy.
+    pub(crate) fn applied_to(&self, wish: &HubConfig, present: &HubConfig) -> Option<HubConfig> {
+        let mut config = wish.clone();
+        let (wished, effective) = (wish.shared_fields(), present.shared_fields());
+        for field in self.fields.iter().filter(|field| !wished.contains(field)) {
+            match field.0.as_str() {
+                "distribution" if effective.contains(field) => config.distribution = present.distribution.clone(),
+                "redundancy" if effective.contains(field) => config.redundancy = present.redundancy.clone(),
+                "migration" if effective.contains(field) => config.migration = present.migration.clone(),
+                "synchronization" if effective.contains(field) => {
+                    config.synchronization = present.synchronization.clone();
+                }
+                "partition" if effective.contains(field) => config.partition = present.partition.clone(),
+                name => config.set(name, &field.1).ok()?,
+            }
+        }
+        (config.check().is_ok() && config.shared_fields() == *self.fields).then_some(config)
+    }
+}
+
+fn value_of<'a>(fields: &'a [Field], name: &str) -> Option<&'a SmolStr> {
+    fields.iter().find(|(other, _)| other == name).map(|(_, value)| value)
 }

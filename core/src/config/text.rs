@@ -518,12 +518,15 @@ const UNITS: &[(&str, u64)] = &[
     ("ns", 1),
 ];
 
-/// Reads a span of time: a whole number and its unit.
+/// Reads a span of time: a number and its unit. It takes all that `Debug` writes, as nodes exchange it.
 fn span(text: &str) -> Result<Duration, String> {
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (count, unit) = text.split_at(digits);
-    let nanos = UNITS.iter().find(|(name, _)| *name == unit.trim()).map(|(_, nanos)| *nanos);
-    let nanos = count.parse::<u64>().ok().zip(nanos).and_then(|(count, nanos)| count.checked_mul(nanos));
+    let (count, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
+    let (whole, fraction) = count.split_once('.').unwrap_or((count, ""));
+    let unit = UNITS.iter().find(|(name, _)| *name == unit.trim().replace('µ', "u")).map(|(_, nanos)| *nanos);
+    let nanos = unit.and_then(|unit| {
+        let scaled = format!("{whole}{fraction}").parse::<u128>().ok()?.checked_mul(u128::from(unit))?;
+        u64::try_from(scaled / 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?).ok()
+    });
     nanos
         .map(Duration::from_nanos)
         .ok_or_else(|| format!("`{text}` is not a duration: write it as 10s, 500ms, 2m or 1h"))

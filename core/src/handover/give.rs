@@ -410,7 +410,7 @@ impl Hub {
     }
 
     /// Drops a kept state that no copy has taken.
-    fn lose_state(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, reason: &'static str) {
+    pub(super) fn lose_state(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, reason: &'static str) {
         let node = self.successor(key).unwrap_or_else(|| self.me.node.clone());
         self.hook(step, HookEvent::MigrationFailed { id: key.id.clone(), node, reason: SmolStr::new_static(reason) });
         self.abort_sending(step, sequence);

@@ -1,8 +1,9 @@
 //! How a child moves, where to, and whether there is room for one more move.
 
 use crate::config::{Redundancy, Way};
+use crate::effect::StopReason;
 use crate::handover::{Room, Target};
-use crate::hub::Hub;
+use crate::hub::{Hub, Step};
 use crate::id::NodeId;
 use crate::message::RowState;
 use crate::registry::{Key, Record, Row};
@@ -18,6 +19,21 @@ impl Hub {
         // A custom strategy cannot be validated when the hub opens.
         way.hands_over &= self.config.redundancy == Redundancy::Singularity;
         way
+    }
+
+    /// Ends a standby, or drops a kept state, of a child that no longer hands its state over: no home would grant the
+    /// next step. Returns whether it did.
+    pub(crate) fn drop_handover(&mut self, step: &mut Step<'_>, key: &Key, mine: &Row) -> bool {
+        let is_kept = mine.state == RowState::Kept;
+        if !(is_kept || self.migrations.stands_by(mine.sequence)) || self.way(key).hands_over {
+            return false;
+        }
+        if is_kept {
+            self.lose_state(step, key, mine.sequence, "the hub no longer hands states over");
+        } else {
+            self.stop_instance(step, key, mine.sequence, StopReason::NotNeeded);
+        }
+        true
     }
 
     pub(crate) fn target(&self, row: &Row) -> Target {

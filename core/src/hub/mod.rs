@@ -27,6 +27,7 @@ use crate::replication::outbox::Outbox;
 use crate::request::Request;
 use crate::requests::Requests;
 use crate::requests::calls::Calls;
+use crate::settings::Settings;
 use crate::supervision::Supervisor;
 use crate::time::Time;
 use crate::view::View;
@@ -95,6 +96,7 @@ pub enum HubInput {
 /// One named group of nodes and its children, as seen by one node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Hub {
+    /// The effective configuration.
     pub(crate) config: HubConfig,
     // This node, as other members see it:
     pub(crate) me: Member,
@@ -102,6 +104,7 @@ pub struct Hub {
     pub(crate) attributes: Attributes,
     // The topics. Each has its state beside its flows.
     pub(crate) part: Participation,
+    pub(crate) settings: Settings,
     pub(crate) peers: BTreeMap<NodeId, Peer>,
     pub(crate) view: View,
     pub(crate) quorum: Quorum,
@@ -158,7 +161,8 @@ impl Hub {
             phase: if is_ready { Phase::Ready } else { Phase::Joining },
             // The first node of a cluster is the most senior.
             attributes: Attributes { seniority: u64::from(is_ready), ..attributes },
-            part: Participation::new(&config, &me, alone, is_ready, now),
+            part: Participation::new(&me, alone, is_ready, now),
+            settings: Settings::new(&config),
             peers: BTreeMap::new(),
             view,
             quorum,
@@ -184,7 +188,8 @@ impl Hub {
         self.config.sabotage == Some(by)
     }
 
-    /// This hub's configuration.
+    /// The effective configuration: this node's [wish](Hub::wish), with the hub's values for the
+    /// [shared fields](HubConfig::shared_fields).
     #[must_use]
     pub fn config(&self) -> &HubConfig {
         &self.config

@@ -148,6 +148,7 @@ impl Hub {
         self.complete_view(step);
         self.note_acting(step.now);
         self.note_readiness();
+        self.follow_wishes(step);
         self.reconcile_queued(step);
         self.release_lease(step);
         self.answer_requests(step);
@@ -212,6 +213,7 @@ impl Hub {
             }
             HubMessage::CallReply { number, reply } => self.call_answered(step, &from, number, reply),
             _ if !self.peers.get(&from.node).is_some_and(crate::members::peer::Peer::is_accepted) => (),
+            _ if body.is_about_quorum() && !self.peers.get(&from.node).is_some_and(|peer| self.has_my_rule(peer)) => (),
             HubMessage::Batch { epoch, number, batch } => self.batch(step, &from.node, epoch, number, &batch),
             HubMessage::BatchAck { epoch, number, told } => self.batch_ack(step, &from.node, (epoch, number), told),
             HubMessage::Resync { epoch } => self.begin_epoch(step, &from.node, epoch),

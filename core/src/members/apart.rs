@@ -8,10 +8,10 @@ use core::fmt;
 use crate::config::Distribution;
 use crate::hub::Hub;
 use crate::id::{HubId, Member, NodeId};
-use crate::members::terms::Difference;
 use crate::message::{Phase, RowState};
 use crate::node::{MemberState, Node};
 use crate::registry::Key;
+use crate::settings::Difference;
 
 /// A member that runs a hub with other settings than this node, of those that must be equal: the two do not share it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -1,5 +1,7 @@
 //! A member joins, leaves, or becomes reachable again.
 
+use alloc::vec::Vec;
+
 use crate::hub::work::Job;
 use crate::hub::{Hub, Step};
 use crate::id::{Member, NodeId};
@@ -9,6 +11,7 @@ use crate::message::{HubMessage, Phase};
 use crate::registry::HostIx;
 use crate::replication::stream::Inbound;
 use crate::request::CallError;
+use crate::time::Time;
 
 impl Hub {
     /// A member is up: a hello finds out whether it runs this hub.
@@ -114,21 +117,25 @@ impl Hub {
 
     /// Sends again what members have not answered in time.
     pub(crate) fn expire_peers(&mut self, step: &mut Step<'_>) {
-        let due = self.peers.values().filter(|peer| peer.deadline().is_some_and(|deadline| deadline <= step.now));
-        let due: alloc::vec::Vec<_> = due.map(|peer| (peer.member.node.clone(), peer.is_accepted())).collect();
-        for (node, is_accepted) in due {
-            if is_accepted {
-                self.expire_stream(step, &node);
-            } else {
+        let is_due = |deadline: Option<Time>| deadline.is_some_and(|deadline| deadline <= step.now);
+        let due = self.peers.values().filter(|peer| is_due(peer.deadline()));
+        let due: Vec<_> = due.map(|peer| (peer.member.node.clone(), is_due(peer.hello_deadline()))).collect();
+        for (node, greets) in due {
+            if greets {
                 self.send_hello(step, &node, true);
             }
+            self.expire_stream(step, &node);
         }
     }
 
     /// A route to a member has opened: retransmits at once what the old one may have lost.
     pub(crate) fn reachable(&mut self, step: &mut Step<'_>, member: &Member) {
         let Some(peer) = self.peers.get(&member.node).filter(|peer| peer.member == *member) else { return };
-        if peer.is_accepted() {
+        let (is_accepted, greets) = (peer.is_accepted(), peer.hello_deadline().is_some());
+        if greets {
+            self.send_hello(step, &member.node, true);
+        }
+        if is_accepted {
             self.release(&member.node);
             self.resend(step, &member.node);
             self.replication.pulls.again(&member.node);
@@ -137,8 +144,6 @@ impl Hub {
                 // New names are sent only once, outside the stream.
                 self.send_first(step, member, HubMessage::Memory(self.wire_memory(step.now)));
             }
-        } else {
-            self.send_hello(step, &member.node, true);
         }
     }
 

@@ -8,20 +8,21 @@ use crate::hub::{Delivery, Step};
 use crate::id::NodeId;
 use crate::members::incarnations::Incarnation;
 use crate::members::peer::Peer;
-use crate::members::terms::Difference;
 use crate::message::{Hello, HubMessage, Phase};
+use crate::settings::Difference;
 
 impl Hub {
     pub(crate) fn send_hello(&mut self, step: &mut Step<'_>, to: &NodeId, answer: bool) {
-        let (unsent, phase) = (self.outbox.batches(), self.greeting_phase());
+        let (unsent, phase, is_fixed) = (self.outbox.batches(), self.greeting_phase(), self.has_fixed_settings());
         let Some(peer) = self.peers.get_mut(to) else { return };
         peer.hello_sent(step.now);
         peer.missed = false;
         // The hello acknowledges changes whose consequences may still be in the outbox, so count those batches in.
         let (member, position, told) = (peer.member.clone(), peer.inb.position(), peer.position_after(unsent));
+        let (config, fields) = self.settings.for_hello(peer.terms.as_ref(), is_fixed);
         let hello = Hello {
-            config: self.part.terms.digest,
-            fields: self.part.terms.fields.clone(),
+            config,
+            fields,
             phase,
             minted: self.part.minted,
             position,
@@ -50,19 +51,11 @@ impl Hub {
         if let Some(peer) = self.peers.get_mut(from) {
             peer.protocol = super::protocol::announced(&hello);
         }
-        #[cfg(feature = "sabotage")]
-        let hello = Hello {
-            config: if self.is_sabotaged(crate::config::Sabotage::LetIn) {
-                self.part.terms.digest
-            } else {
-                hello.config
-            },
-            ..hello
-        };
-        if let Some(differing) = self.part.terms.differing(&hello) {
+        if let Err(differing) = self.meet_settings(step, from, &hello, delivery) {
             return self.refuse(step, from, &hello, differing);
         }
         let Some(peer) = self.peers.get_mut(from) else { return };
+        (peer.mismatch, peer.has_other_settings) = (None, false);
         // A relayed hello may be stale. A member that became ready knowing this node has sent that in its stream.
         peer.advance_phase(hello.phase, true);
         peer.minted = hello.minted;
@@ -96,7 +89,9 @@ impl Hub {
         // The peer has dropped any question that came before it accepted this node.
         self.replication.pulls.again(from);
         self.replication.pulls.want(from);
-        self.remember(step, from, &hello.memory);
+        if self.peers.get(from).is_some_and(|peer| self.has_my_rule(peer)) {
+            self.remember(step, from, &hello.memory);
+        }
         self.refuse_joiner(step, from);
         self.refresh_view(step);
     }
@@ -116,7 +111,7 @@ impl Hub {
         self.hook(step, HookEvent::JoinerRefused { node, names });
     }
 
-    /// Keeps a member with incompatible settings out of the view, and reports the fields by a hook.
+    /// Keeps a member with settings that cannot be reconciled out of the view, and reports the fields by a hook.
     fn refuse(&mut self, step: &mut Step<'_>, from: &NodeId, hello: &Hello, fields: Vec<Difference>) {
         let Some(peer) = self.peers.get_mut(from) else { return };
         if peer.is_accepted() {
@@ -128,7 +123,7 @@ impl Hub {
         }
         let Some(peer) = self.peers.get_mut(from) else { return };
         peer.has_other_settings = hello.phase != Phase::Joining;
-        if peer.mismatch.is_some() {
+        if peer.mismatch.as_ref() == Some(&fields) {
             return;
         }
         peer.mismatch = Some(fields.clone());

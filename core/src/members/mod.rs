@@ -10,12 +10,10 @@ mod leave;
 pub(crate) mod peer;
 mod protocol;
 pub(crate) mod readiness;
-pub(crate) mod terms;
 
 use alloc::collections::BTreeSet;
 use core::time::Duration;
 
-use crate::config::HubConfig;
 use crate::id::{Boot, Member, NodeId};
 use crate::time::Time;
 use incarnations::{Incarnation, Incarnations};
@@ -27,8 +25,6 @@ const SEARCH: Duration = Duration::from_secs(3);
 /// This node's part in a hub, from joining to leaving.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Participation {
-    /// The shared settings, as each hello names them.
-    terms: terms::Terms,
     minted: Boot,
     mints: Boot,
     incarnations: Incarnations,
@@ -62,11 +58,10 @@ pub(crate) struct Participation {
 
 impl Participation {
     /// With `alone` it looks for no other node; with `is_ready` it takes part from the beginning.
-    pub(crate) fn new(config: &HubConfig, me: &Member, alone: bool, is_ready: bool, now: Time) -> Self {
+    pub(crate) fn new(me: &Member, alone: bool, is_ready: bool, now: Time) -> Self {
         let mut incarnations = Incarnations::default();
         incarnations.meet(&me.node, Incarnation { boot: me.boot, mints: me.boot, forgotten: false });
         Self {
-            terms: terms::Terms::of(config),
             minted: me.boot,
             mints: me.boot,
             incarnations,

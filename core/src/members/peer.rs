@@ -4,9 +4,10 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::id::{Boot, Member};
-use crate::members::terms::Difference;
 use crate::message::{Attributes, Mark, Phase};
 use crate::replication::stream::{Inbound, Outbound};
+use crate::settings::Difference;
+use crate::settings::terms::Terms;
 use crate::time::Time;
 use crate::view::View;
 
@@ -30,6 +31,10 @@ pub(crate) struct Peer {
     pub(crate) attributes: Attributes,
     /// The boot in its pids.
     pub(crate) minted: Boot,
+    /// What its last hello said of its settings.
+    pub(crate) terms: Option<Terms>,
+    /// It has yet to acknowledge this node's settings, so hellos are repeated.
+    pub(crate) is_untold: bool,
     /// The settings that keep it from sharing the hub, once the hook has reported them.
     pub(crate) mismatch: Option<Vec<Difference>>,
     /// It has finished joining a hub with incompatible settings.
@@ -72,6 +77,8 @@ impl Peer {
             since: now,
             phase: None,
             attributes: Attributes::default(),
+            terms: None,
+            is_untold: false,
             mismatch: None,
             has_other_settings: false,
             refused: false,
@@ -176,7 +183,12 @@ impl Peer {
 
     /// When to repeat the hello.
     pub(crate) fn hello_deadline(&self) -> Option<Time> {
-        (!self.is_accepted()).then_some(self.hello_at)
+        (!self.is_accepted() || self.is_untold).then_some(self.hello_at)
+    }
+
+    /// This node has news for a hello: the next one is due at once.
+    pub(crate) fn greet_at(&mut self, now: Time) {
+        (self.hello_at, self.hello_wait) = (now, HELLO_MIN);
     }
 
     pub(crate) fn hello_sent(&mut self, now: Time) {

@@ -77,7 +77,7 @@ impl Hub {
     /// The owners of a child and as many more nodes as it lacks: those that run it already, then by the scoreboard.
     /// `None` if no further node can take it.
     pub(super) fn balance(&mut self, key: &Key) -> Option<Vec<NodeId>> {
-        let options = self.balancing().filter(|_| self.leads() && !self.quorum.locked)?;
+        let options = self.balancing().filter(|_| self.leads())?;
         let record = self.registry.record(key)?;
         let subject = record.subject(key)?;
         let mut nodes: Vec<NodeId> = self.view.owners(&subject).into_iter().cloned().collect();
@@ -91,7 +91,8 @@ impl Hub {
             }
         }
         let mut candidates = self.view.takers(&subject);
-        while nodes.len() < self.view.copies() {
+        // A locked leader chooses no node, but leaves the copies of members that serve where they are.
+        while nodes.len() < self.view.copies() && !self.quorum.locked {
             candidates.retain(|candidate| !nodes.contains(candidate));
             let Some(chosen) = self.placement.balancer.choose(&candidates, &options) else { break };
             nodes.push(chosen);

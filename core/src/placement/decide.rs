@@ -68,6 +68,8 @@ pub(super) fn decide(claims: &[Claim<'_>], targets: &[&NodeId], how: How) -> Sev
     }
     if how.one_active {
         child.cast_roles();
+    } else {
+        child.activate();
     }
     child.grants
 }
@@ -211,6 +213,16 @@ impl<'a> Child<'a> {
         if let Some(first) = first.filter(|claim| claim.is(Running) && !self.claims.iter().any(is_active)) {
             self.grant(first.node, Act::Promote);
         }
+    }
+
+    /// Copies may be passive from an earlier redundancy. They become active as far as places are free.
+    fn activate(&mut self) {
+        let is_passive = |claim: &&Claim<'_>| claim.stamp.role == Role::Passive;
+        let passive = self.claims.iter().filter(is_passive);
+        let free = self.targets.len().saturating_sub(self.claims.len() - passive.clone().count());
+        let placed: Several<_> =
+            passive.filter(|claim| claim.is(Running) && self.is_placed(claim)).take(free).collect();
+        placed.into_iter().for_each(|claim| self.grant(claim.node, Act::Promote));
     }
 
     /// Why a misplaced copy ends.

@@ -52,8 +52,17 @@ pub(crate) struct Placement {
 
 impl Placement {
     pub(crate) fn new(config: &HubConfig, now: Time) -> Self {
-        let load_at = matches!(config.distribution, Distribution::CentralizedLoadBalancer(_)).then_some(now);
-        Self { load_at, ..Self::default() }
+        let mut placement = Self::default();
+        placement.switch(config, now);
+        placement
+    }
+
+    /// Begins or ends the sampling of loads, as the distribution needs it.
+    pub(crate) fn switch(&mut self, config: &HubConfig, now: Time) {
+        let balances = matches!(config.distribution, Distribution::CentralizedLoadBalancer(_));
+        if balances != self.load_at.is_some() {
+            (self.load_at, self.balancer) = (balances.then_some(now), Balancer::default());
+        }
     }
 
     /// When this node's load is sampled next, under the load balancer.

@@ -58,7 +58,7 @@ impl Hub {
         match self.decision(key).act_of(&self.me.node) {
             // What stays for a pause is known only with the rows of all.
             Some(Act::Run) if !self.is_paused() || self.view.is_complete() => Some(Act::Run),
-            Some(Act::End(why)) if !self.awaits_balancer(key) => Some(Act::End(why)),
+            Some(Act::End(why)) if !self.awaits_balancer(key) && self.in_place(key).is_none() => Some(Act::End(why)),
             _ => {
                 self.work.stay(key);
                 None
@@ -77,6 +77,9 @@ impl Hub {
             let has_lost = self.registry.record(key).is_some_and(|record| record.has(mine.dot()));
             let why = if has_lost { StopReason::Superseded } else { StopReason::Stopped };
             return self.stop_instance(step, key, sequence, why);
+        }
+        if self.drop_handover(step, key, mine) {
+            return;
         }
         let act = act.filter(|act| !self.would_yield_in_vain(key, mine, act));
         if self.migrations.source(sequence).is_some() {

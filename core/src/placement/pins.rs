@@ -12,6 +12,7 @@ use crate::hub::{Hub, Step};
 use crate::id::NodeId;
 use crate::message::{Assignment, RowState};
 use crate::registry::{Assigned, Dot, Key, Record};
+use crate::view::Owners;
 
 impl Hub {
     /// Applies a pin that was received, or written here.
@@ -41,9 +42,29 @@ impl Hub {
         let nodes = match self.config.distribution {
             Distribution::ConsistentHashing => self.past_cordons(key),
             Distribution::CentralizedLoadBalancer(_) => self.balance(key),
-            Distribution::Guided | Distribution::Custom(_) => None,
+            Distribution::Guided => self.in_place(key),
+            Distribution::Custom(_) => None,
         };
         nodes.and_then(|nodes| self.assign(step, key, nodes)).is_some()
+    }
+
+    /// The mapping of a child from before its hub became guided: the nodes that run it. One that has no pin at all gets
+    /// further nodes by its hash. `None` if that adds no owner.
+    pub(super) fn in_place(&self, key: &Key) -> Option<Vec<NodeId>> {
+        let record = self.registry.record(key).filter(|_| self.config.distribution == Distribution::Guided)?;
+        let subject = record.subject(key).filter(|subject| subject.assigned.is_none() || self.settings.is_pinning())?;
+        let (owners, claims) = (self.view.owners(&subject), self.claims(record));
+        let running = claims.iter().filter(|claim| !claim.outdated).map(|claim| claim.node);
+        let mut takers = if subject.assigned.is_none() { self.view.takers(&subject) } else { Owners::new() };
+        let first = key.hash.checked_rem(takers.len() as u64).unwrap_or(0);
+        takers.rotate_left(usize::try_from(first).unwrap_or(0));
+        let mut nodes: Vec<NodeId> = Vec::new();
+        for node in owners.iter().copied().chain(running).chain(takers) {
+            if nodes.len() < self.view.copies() && !nodes.contains(node) && self.view.can_own(node, &subject) {
+                nodes.push(node.clone());
+            }
+        }
+        (nodes.len() > owners.len()).then_some(nodes)
     }
 
     /// The owners of a child with others in place of cordoned ones: nodes that run it already, then the next on the

@@ -96,7 +96,7 @@ impl Hub {
             if self.is_concerned(key, record) {
                 step.look_at(key);
             }
-            if self.config.redundancy.is_several() && self.awaits_winner(record) {
+            if self.requests.awaits_starts() && self.awaits_winner(record) {
                 awaited.push(key.clone());
             }
         }

@@ -28,7 +28,9 @@ impl Hub {
                 Err(SteerError::Locked(self.config.id.clone()))
             }
             // A joiner does not know the current pause yet, whose version would outrank its own.
-            Steer::Migrate { .. } | Steer::Pause | Steer::Resume if self.phase == Phase::Joining => {
+            Steer::Migrate { .. } | Steer::Pause | Steer::Resume | Steer::Set { .. }
+                if self.phase == Phase::Joining =>
+            {
                 Err(SteerError::Joining(self.config.id.clone()))
             }
             Steer::Migrate { id: child, to, timeout } => {
@@ -56,6 +58,7 @@ impl Hub {
             }
             Steer::Weight(weight) => self.set_weight(step, weight),
             Steer::Labels(labels) => self.set_labels(step, labels),
+            Steer::Set { name, value } => self.order_setting(step, &name, &value),
             Steer::Forget { node } => self.forget_name(&node),
             Steer::Unreadable { id: child, reason } => self.cannot_read(step, &child, reason),
             Steer::Pause => {

@@ -179,6 +179,26 @@ impl Lease {
         self.answers.clear();
     }
 
+    /// Other spans from now on. The lease lasts no longer than they allow, and no grant is fenced sooner than before.
+    pub(crate) fn switch(&mut self, spans: Spans, now: Time) {
+        let (until, sooner) = (self.until, self.spans.fence.saturating_sub(spans.fence));
+        self.clear();
+        self.until = until.map(|until| until.min(now + spans.lease));
+        self.given.values_mut().for_each(|(given, _)| *given += sooner);
+        self.spans = spans;
+    }
+
+    /// A lease that no quorum has granted, for a node that served without one until now.
+    pub(crate) fn take_unasked(&mut self, now: Time) {
+        self.until = Some(now + self.spans.lease);
+    }
+
+    /// The hub needs no leases any more.
+    pub(crate) fn end_all(&mut self) {
+        self.clear();
+        self.given.clear();
+    }
+
     /// This node serves nothing any more, for good. Returns its last round.
     pub(crate) fn release(&mut self) -> u64 {
         self.clear();
@@ -193,8 +213,8 @@ impl Lease {
 
     /// Lets a member serve, from its asking in this round on.
     pub(crate) fn give(&mut self, to: &Member, round: u64, now: Time) {
-        let round = self.given.get(to).map_or(round, |(_, before)| round.max(*before));
-        self.given.insert(to.clone(), (now, round));
+        let last = self.given.entry(to.clone()).or_insert((now, round));
+        *last = (now.max(last.0), round.max(last.1));
     }
 
     /// A member has released the leases of all rounds up to this one.

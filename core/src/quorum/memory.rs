@@ -8,8 +8,8 @@ use crate::id::{Boot, Member, NodeId};
 use crate::message::Known;
 use crate::time::Time;
 
-/// What is remembered. Two nodes' memories are joined by the maximum; only an operator's reset, which is a new *epoch*,
-/// makes anything smaller.
+/// What is remembered. Two nodes' memories are joined by the maximum; only a new *epoch* makes anything
+/// smaller: an operator's reset, or another partition strategy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Memory {
     known: Known,
@@ -40,11 +40,7 @@ impl Memory {
     pub(crate) fn join(&mut self, theirs: Known) -> bool {
         let before = self.known;
         if theirs.epoch > before.epoch {
-            (self.known.epoch, self.known.size) = (theirs.epoch, theirs.size);
-            self.names.clear();
-            self.promised.clear();
-            self.lost.clear();
-            self.lost_boots.clear();
+            self.begin_epoch(theirs.epoch, theirs.size);
         } else if theirs.epoch == before.epoch {
             self.known.size = before.size.max(theirs.size);
         }
@@ -133,9 +129,13 @@ impl Memory {
 
     /// An operator's reset: sets the size, begins a new lineage, and forgets all names and losses.
     pub(crate) fn reset(&mut self, size: u32) {
-        self.known.epoch = self.known.epoch.saturating_add(1);
-        self.known.size = size;
+        self.begin_epoch(self.known.epoch.saturating_add(1), size);
         self.begin_lineage();
+    }
+
+    /// Forgets all names and losses.
+    pub(crate) fn begin_epoch(&mut self, epoch: u32, size: u32) {
+        (self.known.epoch, self.known.size) = (epoch, size);
         self.names.clear();
         self.promised.clear();
         self.lost.clear();

@@ -4,6 +4,7 @@
 mod lease;
 mod memory;
 mod serve;
+mod switch;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tokens;
@@ -62,10 +63,7 @@ impl Quorum {
         let spans = Spans::new(config.lease, config.stop_timeout, config.pause_bound, config.clock_drift_ppm);
         #[cfg(feature = "sabotage")]
         let spans = spans.cut_short(config);
-        let size = match &partition {
-            Partition::MajorityQuorum { initial_cluster_size, .. } => *initial_cluster_size,
-            _ => 0,
-        };
+        let size = switch::first_size(&partition);
         let confirmed = match &partition {
             Partition::StaticQuorum { startup_confirm, .. } => *startup_confirm,
             Partition::MajorityQuorum { .. } => true,

@@ -25,7 +25,7 @@ impl Hub {
     /// Locks or unlocks the hub by what is known now. Returns whether it did: either changes the view, since a hub that
     /// locks becomes another member, and one that unlocks admits new ones.
     pub(crate) fn apply_verdict(&mut self, step: &mut Step<'_>) -> bool {
-        if self.config.partition == Partition::Divergence {
+        if self.config.partition == Partition::Divergence && !self.quorum.locked {
             return false;
         }
         self.quorum.lease.expire(step.now);
@@ -254,7 +254,7 @@ impl Hub {
     }
 
     /// Whether this node takes part in the hub, or did before it began to leave.
-    fn has_taken_part(&self) -> bool {
+    pub(super) fn has_taken_part(&self) -> bool {
         self.phase == Phase::Ready || self.attributes.seniority > 0
     }
 
@@ -341,7 +341,8 @@ impl Hub {
     pub(crate) fn wire_memory(&self, now: crate::time::Time) -> WireMemory {
         let memory = &self.quorum.memory;
         if self.config.partition == Partition::Divergence {
-            return WireMemory::default();
+            // Tokens keep the lineage of an earlier strategy, and a later one begins above its epoch.
+            return WireMemory { known: memory.known(), ..WireMemory::default() };
         }
         let micros = |span: core::time::Duration| u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
         let losses = memory.losses(now, self.quorum.losses_count_for()).take(limits::BATCH);

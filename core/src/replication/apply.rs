@@ -251,6 +251,9 @@ impl Hub {
         let mut row = Row::new(host, dot, received.sequence, received.lineage, received.token);
         (row.role, row.state) = (received.role, received.state);
         self.record_token(row.token);
+        if self.quorum.needed().is_none() {
+            self.quorum.memory.continue_lineage(row.lineage);
+        }
         let older = self.older_row(from, &key, host);
         let hidden = older.is_some_and(|older| !self.registry.is_visible(older));
         let replaced = older.and_then(|older| self.registry.take_row(&key, older, None));

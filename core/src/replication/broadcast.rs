@@ -58,7 +58,7 @@ impl Hub {
         }
     }
 
-    fn listeners(&self) -> impl Iterator<Item = &NodeId> {
+    pub(super) fn listeners(&self) -> impl Iterator<Item = &NodeId> {
         self.peers.iter().filter(|(_, peer)| peer.is_accepted() && peer.out.is_some()).map(|(node, _)| node)
     }
 

@@ -46,6 +46,15 @@ impl Hub {
         self.forward(step, &me, reached, batch, &me.node);
     }
 
+    /// The hub begins to gossip. The log has stood still, so the offsets of all streams are wrong: they begin again. The
+    /// leap keeps a rumor out of an old stream, in which it would lie too far ahead to be buffered.
+    pub(crate) fn begin_gossip(&mut self, step: &mut Step<'_>) {
+        self.replication.log += 1 << 32;
+        for node in self.listeners().cloned().collect::<Vec<_>>() {
+            self.begin_epoch(step, &node, 0);
+        }
+    }
+
     /// A change of `origin`'s has come through `from`.
     pub(crate) fn rumor(
         &mut self,

@@ -60,8 +60,8 @@ impl Hub {
         if self.is_sabotaged(crate::config::Sabotage::RepeatTokens) && self.quorum.token() > 0 {
             return Some(self.quorum.token());
         }
-        if self.quorum.needed().is_some() && !self.quorum.is_leased() {
-            // No confirmed view has set the lineage yet, and an earlier incarnation may have seen a reset.
+        if !self.quorum.is_leased() {
+            // No confirmed view sets the lineage, and a reset or an earlier strategy may have raised it.
             self.quorum.lineage = self.quorum.lineage.max(self.quorum.memory.known().lineage);
         }
         let token = self.next_token();

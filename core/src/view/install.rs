@@ -244,9 +244,10 @@ impl Hub {
         }
     }
 
-    /// The members that have not marked this view.
+    /// The members that have not marked this view, or follow other settings.
     pub(crate) fn silent(&self) -> impl Iterator<Item = &NodeId> {
-        let installed = |node: &NodeId| self.peers.get(node).is_some_and(|peer| peer.mark_of(&self.view).is_some());
+        let agrees = |peer: &Peer| peer.mark_of(&self.view).is_some() && self.has_my_settings(peer);
+        let installed = move |node: &NodeId| self.peers.get(node).is_some_and(agrees);
         self.view.members().keys().filter(move |node| **node != self.me.node && !installed(node))
     }
 

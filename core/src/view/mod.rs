@@ -157,6 +157,13 @@ impl View {
         }
     }
 
+    /// Other strategies from now on. The caller installs a view next, whose completion reconciles every child.
+    pub(crate) fn switch(&mut self, config: &HubConfig) {
+        (self.distribution, self.redundancy) = (config.distribution.clone(), config.redundancy.clone());
+        self.candidates.clear();
+        self.forget();
+    }
+
     pub(crate) fn members(&self) -> &Members {
         &self.members
     }

@@ -6,4 +6,3 @@ mod leaving;
 mod nodes;
 mod readiness;
 mod restoring;
-mod settings;

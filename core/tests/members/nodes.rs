@@ -12,6 +12,8 @@ use process_hub_core::{
     ChildEvent, DialFailure, Effect, Effects, ExitReason, Input, Lane, LinkEvent, Node, NotTaking, Time,
 };
 
+use crate::world::build::{config, own_migration};
+
 fn name(text: &str) -> NodeId {
     NodeId::new(text).unwrap()
 }
@@ -139,9 +141,7 @@ impl Net {
         panic!("{at} does not answer");
     }
 
-    fn open_with(&mut self, at: &str, settings: &[(&str, &str)]) {
-        let mut config = HubConfig::new(hub_id());
-        settings.iter().for_each(|(field, value)| config.set(field, value).unwrap());
+    fn open_with(&mut self, at: &str, config: HubConfig) {
         self.ask(at, Request::OpenHub(config));
         self.run_for(Duration::from_secs(10));
     }
@@ -228,7 +228,8 @@ fn a_node_that_leaves_at_its_deadline_undoes_what_it_was_asked_to_start_in_whole
 #[test]
 fn last_copies_are_reported_before_a_node_leaves() {
     let mut net = Net::new(&["n1", "n2", "n3"]);
-    net.open_with("n1", &[]);
+    let custom = HubConfig { migration: own_migration(), ..config(&[]) };
+    net.open_with("n1", custom.clone());
     let spec = |at: usize| ChildSpec::new(ChildId::new(format!("c{at}")).unwrap(), Kind::new("k").unwrap(), Vec::new());
     let start =
         Request::Start { hub: hub_id(), children: (0..20).map(spec).collect(), options: StartOptions::default() };
@@ -239,14 +240,14 @@ fn last_copies_are_reported_before_a_node_leaves() {
     };
     assert_eq!(last(&net), Some((20, vec![NotTaking::NotInHub; 2])));
 
-    net.open_with("n2", &[("migration", "hot"), ("max_restarts", "3")]);
-    let differs = NotTaking::OtherSettings(vec![("migration".into(), "cold".into(), "hot".into())]);
+    net.open_with("n2", config(&[("migration", "hot"), ("max_restarts", "3")]));
+    let differs = NotTaking::OtherSettings(vec![("migration".into(), "custom own v1".into(), "hot".into())]);
     assert_eq!(last(&net), Some((20, vec![differs.clone(), NotTaking::NotInHub])));
     let theirs = net.nodes[&name("n2")].hub(&hub_id()).unwrap().mismatches();
     assert_eq!((theirs.len(), theirs[0].member.node.as_str()), (1, "n1"));
-    assert_eq!(theirs[0].words(), "migration is hot here and cold there");
+    assert_eq!(theirs[0].words(), "migration is hot here and custom own v1 there");
 
-    net.open_with("n3", &[("max_restarts", "3")]);
+    net.open_with("n3", HubConfig { max_restarts: 3, ..custom });
     assert_eq!(last(&net), None, "n3 takes them");
     let drain = Request::Steer { hub: hub_id(), act: Steer::Drain { deadline: Duration::from_secs(5) } };
     assert!(matches!(net.ask("n3", drain), Reply::Steered(Ok(Steered::Drained(0)))));

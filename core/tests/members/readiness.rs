@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use process_hub_core::config::{HubConfig, Partition, Redundancy};
+use process_hub_core::config::{HubConfig, Partition};
 use process_hub_core::{HubInput, NotReady};
 
+use crate::world::build::own_migration;
 use crate::world::{World, hub_id, node};
 
 fn readiness(world: &World, name: &str) -> Result<(), NotReady> {
@@ -86,14 +87,14 @@ fn waiting_for_more_nodes_differs_from_waiting_for_a_place_among_them() {
     assert!(["n1", "n2", "n3"].iter().all(|name| readiness(&world, name).is_ok()));
 }
 
-/// Whoever restarts nodes with another setting, one after the other, stops at the first: no children are lost.
+/// A roll-out stops at the first node that cannot follow the hub's settings, so no children are lost.
 #[test]
-fn a_node_with_other_settings_than_those_that_were_there_is_not_ready() {
-    let mut world = World::new(&["n1", "n2"]);
+fn a_node_without_the_hub_s_custom_strategy_is_not_ready() {
+    let mut world = World::with(&["n1", "n2"], HubConfig { migration: own_migration(), ..HubConfig::new(hub_id()) });
     world.run_for(1_000);
     world.crash("n2");
     let before = world.config.clone();
-    world.config.redundancy = Redundancy::replication(2);
+    world.config = HubConfig::new(hub_id());
     world.join("n2", 2, false);
     world.run_for(20_000);
     assert_eq!((readiness(&world, "n1"), readiness(&world, "n2")), (Ok(()), Err(NotReady::ConfigMismatch)));

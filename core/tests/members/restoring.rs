@@ -1,5 +1,6 @@
 //! What a node does before it knows what is declared, with and without a disk, and as it leaves.
 
+use crate::world::build::own_migration;
 use crate::world::{World, hub_id, id, node, spec};
 use process_hub_core::config::{HubConfig, Migration, NodeConfig};
 use process_hub_core::hook::HookKind;
@@ -69,10 +70,10 @@ fn a_node_that_has_met_only_another_joiner_starts_nothing() {
     world.assert_converged(20);
 }
 
-/// Nodes are started anew with another configuration, one after the other, and have disks.
+/// A node with a disk is restarted without the hub's custom strategy.
 #[test]
 fn restored_children_are_not_started_beside_members_with_other_settings() {
-    let mut world = World::new(&["n1", "n2"]);
+    let mut world = World::with(&["n1", "n2"], HubConfig { migration: own_migration(), ..HubConfig::new(hub_id()) });
     world.start_ok("n1", 30);
     let mut saving = world.hubs["n1"].begin_saving();
     let part = Box::new(world.hubs["n1"].save_part(&mut saving).unwrap());

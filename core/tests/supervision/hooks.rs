@@ -8,6 +8,7 @@ use process_hub_core::id::{Boot, Member, NodeId, Pid, Token};
 use process_hub_core::request::{ChildFailure, StartOptions, Status};
 use process_hub_core::{ChildEvent, ExitReason, HubInput};
 
+use crate::world::build::own_migration;
 use crate::world::{World, hub_id, id, node, spec};
 
 fn of(kinds: &[HookKind]) -> impl Fn(&HookEvent) -> bool {
@@ -207,10 +208,10 @@ fn a_child_that_fails_too_often_is_told_and_waits() {
     world.assert_converged(1);
 }
 
-/// Each of two nodes that speak for one hub with different settings is told once who the other is and what differs.
+/// Each of two nodes that cannot agree on the settings reports once who the other is and what differs.
 #[test]
 fn another_configuration_is_told_once_with_what_differs() {
-    let mut world = World::new(&["n1"]);
+    let mut world = World::with(&["n1"], HubConfig { migration: own_migration(), ..HubConfig::new(hub_id()) });
     world.config.migration = Migration::hot_swap();
     world.config.redundancy = Redundancy::replication(3);
     world.config.max_restarts = 7;
@@ -223,7 +224,7 @@ fn another_configuration_is_told_once_with_what_differs() {
             .map(|(at, name)| (name.into(), ours[at].into(), theirs[at].into()))
             .collect::<Vec<_>>()
     };
-    let (one, other) = (["singularity", "cold"], ["replication:3", "hot"]);
+    let (one, other) = (["singularity", "custom own v1"], ["replication:3", "hot"]);
     let expected = vec![
         (node("n1"), HookEvent::ConfigMismatch { node: member("n2", 1), fields: fields(one, other) }),
         (node("n2"), HookEvent::ConfigMismatch { node: member("n1", 1), fields: fields(other, one) }),

@@ -6,6 +6,7 @@ use process_hub_core::id::NodeId;
 use process_hub_core::request::{Request, StartOptions};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::steering::Steer;
+use process_hub_core::strategy::Migrate;
 
 pub(crate) fn way(from: &str, to: &str) -> (NodeId, NodeId) {
     (node(from), node(to))
@@ -29,6 +30,31 @@ pub(crate) fn balanced() -> HubConfig {
     let redundancy = Redundancy::Replication { factor, model, signal };
     let distribution = Distribution::CentralizedLoadBalancer(LoadBalancer::default());
     HubConfig { redundancy, distribution, ..HubConfig::new(hub_id()) }
+}
+
+/// The defaults with these settings.
+pub(crate) fn config(settings: &[(&str, &str)]) -> HubConfig {
+    let mut config = HubConfig::new(hub_id());
+    settings.iter().for_each(|(field, value)| config.set(field, value).unwrap());
+    config.check().unwrap();
+    config
+}
+
+/// A migration that only nodes with its code can follow. It prints as `custom own v1`.
+pub(crate) fn own_migration() -> Migration {
+    struct Own;
+
+    impl Migrate for Own {
+        fn name(&self) -> &str {
+            "own"
+        }
+
+        fn way(&self, _: &ChildSpec) -> Migration {
+            Migration::cold_swap()
+        }
+    }
+
+    Migration::Custom(std::sync::Arc::new(Own))
 }
 
 pub(crate) fn handing_over() -> HubConfig {

@@ -66,7 +66,7 @@ impl Draw<'_> {
     }
 
     fn steer(&mut self) -> Steer {
-        match self.below(10) {
+        match self.below(11) {
             0 => Steer::Migrate { id: self.child(), to: self.node(), timeout: self.span() },
             1 => Steer::Cordon,
             2 => Steer::Uncordon,
@@ -76,6 +76,11 @@ impl Draw<'_> {
             6 => Steer::Labels(self.labels()),
             7 => Steer::Pause,
             8 => Steer::Resume,
+            9 => {
+                let fields = self.config().shared_fields();
+                let (name, value) = self.one(&fields);
+                Steer::Set { name, value }
+            }
             _ => Steer::Forget { node: self.node() },
         }
     }

@@ -60,7 +60,7 @@ fn log(hub: &HubId, mismatch: &Mismatch) {
     let settings: Vec<&str> = mismatch.fields.iter().map(|(name, ..)| name.as_str()).collect();
     tracing::error!(
         %hub, %peer, settings = settings.join(" "),
-        "the nodes do not share this hub, and neither takes over the other's children: {}. Give both the same settings",
+        "the nodes do not share this hub, and neither takes over the other's children: {}. One of them lacks a custom strategy, or speaks an older protocol version: restart it with the settings of the other",
         mismatch.words()
     );
 }

@@ -147,6 +147,7 @@ impl Driver {
             view.lock(core.is_locked());
             view.steer(core.steering());
             show_protocols(id, view, core);
+            view.set_settings(core.settings());
             hub.shared().phase.send_if_modified(|phase| {
                 let changed = *phase != Some(core.phase());
                 *phase = Some(core.phase());

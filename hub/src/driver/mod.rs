@@ -18,6 +18,7 @@ mod saving;
 mod start_once;
 mod takeovers;
 mod unreadable;
+mod wishes;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -208,6 +209,7 @@ struct Driver {
     parting: Parting,
     /// Who does not share its hubs.
     apart: Apart,
+    wishes: wishes::Wishes,
     /// Whether another process has this node's name.
     contest: Contest,
     /// Specs that this node cannot read, for the log.
@@ -268,6 +270,7 @@ impl Driver {
             saver: None,
             parting: Parting::default(),
             apart: Apart::default(),
+            wishes: wishes::Wishes::default(),
             contest: Contest::new(&Default::default()),
             unreadable: Default::default(),
         }
@@ -321,6 +324,7 @@ impl Driver {
         #[cfg(feature = "metrics")]
         self.measure_in_time(self.looked_after);
         self.look_for_mismatches(self.looked_after);
+        self.look_at_wishes(self.looked_after);
     }
 
     /// Whatever was woken here, such as the task that writes to a link, may be next on this very thread, and no other takes it over: it would

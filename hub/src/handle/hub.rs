@@ -112,7 +112,7 @@ impl Hub {
         &self.0.config.id
     }
 
-    /// What it was told at its start.
+    /// The configuration that it was started with. The hub may have other [shared settings](Hub::settings).
     #[must_use]
     pub fn config(&self) -> &HubConfig {
         &self.0.config

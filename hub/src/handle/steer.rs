@@ -7,7 +7,7 @@ use process_hub_core::Mismatch;
 use process_hub_core::id::{ChildId, NodeId, Pid};
 use process_hub_core::request::{Reply, Request};
 use process_hub_core::spec::Labels;
-use process_hub_core::steering::{Change, Explanation, Plan, Steer, Steered, Steering};
+use process_hub_core::steering::{Change, Explanation, Plan, SharedSettings, Steer, Steered, Steering};
 
 use crate::error::{Closed, LeaveHubError, ResetError, SteerError};
 use crate::handle::{Hub, ask, last_copies};
@@ -124,9 +124,27 @@ impl Hub {
         self.shared().view.steering()
     }
 
-    /// The members that run this hub with other settings, and what differs: this node does not share the hub with them, and neither
-    /// takes over the other's children. Each is logged as an error and told as a hook event when it is met. From a mirror,
-    /// without waiting.
+    /// The effective values of the [settings that members must agree on](crate::HubConfig::shared_fields), and the wishes
+    /// that wait. [`Hub::config`] is this node's wish. From a mirror that is at most a second old.
+    #[must_use]
+    pub fn settings(&self) -> Arc<SharedSettings> {
+        self.shared().view.settings()
+    }
+
+    /// Changes one of these settings on all members, such as `migration` to `hot:handover`. Returns once this node has
+    /// changed; the others follow within a round trip. No child restarts that need not move.
+    ///
+    /// The change is not saved. Put it into the nodes' configuration too, or it is undone once all have restarted.
+    ///
+    /// # Errors
+    /// `BadSetting`, `Hindered`, `Joining`, `Leaving`: nothing changed.
+    pub async fn change_setting(&self, name: &str, value: &str) -> Result<(), SteerError> {
+        self.steer(Steer::Set { name: name.into(), value: value.into() }).await.map(drop)
+    }
+
+    /// The members that cannot agree with this node on the hub's settings, and what differs: one lacks the other's custom
+    /// strategy, or speaks an older protocol version. Neither takes over the other's children. Each is logged as an error
+    /// and reported by a hook when it is met. From a mirror, without waiting.
     #[must_use]
     pub fn mismatches(&self) -> Arc<[Mismatch]> {
         self.shared().view.mismatches()

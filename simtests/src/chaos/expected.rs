@@ -78,7 +78,7 @@ pub(crate) const EXPECTED: [&str; 73] = [
 ];
 
 /// The same for those that take strategies of their own to happen: where these are drawn.
-pub(crate) const EXPECTED_OF_STRATEGIES: [&str; 12] = [
+pub(crate) const EXPECTED_OF_STRATEGIES: [&str; 16] = [
     "child_altered",
     "compares_seldom",
     "corruption_that_decodes",
@@ -87,6 +87,10 @@ pub(crate) const EXPECTED_OF_STRATEGIES: [&str; 12] = [
     "restored",
     "saved",
     "second_hub",
+    "other_wish",
+    "setting_ordered",
+    "settings_adopted",
+    "settings_switched",
     "state_given",
     "state_merged",
     "state_taken",

@@ -76,6 +76,20 @@ pub enum Act {
         deadline: u64,
         setting: Option<u8>,
     },
+    /// From its next start on, a host has this value of a setting.
+    Wish {
+        #[serde(with = "named")]
+        host: HostId,
+        field: String,
+        value: String,
+    },
+    /// An operator changes a shared setting for all, through a host.
+    Set {
+        #[serde(with = "named")]
+        host: HostId,
+        field: String,
+        value: String,
+    },
     /// All processes end, and the next ones have other settings of the hub.
     Reconfigure,
     /// A host saves what is declared, as it knows it.
@@ -312,6 +326,9 @@ fn mapping(world: &World, children: &[Declared], copies: usize) -> Option<ChildM
 impl Act {
     /// Does it.
     pub(crate) fn carry_out(&self, world: &mut World) {
+        if matches!(self, Act::Pause { .. } | Act::SlowNode { .. }) {
+            world.note_stall();
+        }
         match *self {
             Act::Boot { host, lower } => boot(world, host, lower),
             Act::Crash { host, silent } => world.crash(host, silent),
@@ -329,6 +346,8 @@ impl Act {
                 world.boot(host, false);
             }
             Act::RollOut { ref order, deadline, setting } => world.roll_out(order, deadline, setting),
+            Act::Wish { host, ref field, ref value } => world.wish(host, field, value),
+            Act::Set { host, ref field, ref value } => world.set(host, field, value),
             Act::Reconfigure => world.reconfigure(),
             Act::Save { host } => world.save(host),
             Act::KillLeaver { host } => {
@@ -460,6 +479,7 @@ fn boot(world: &mut World, host: HostId, lower: bool) {
 fn heal(world: &mut World, core: &[HostId], crashed: &[HostId], silenced: &[HostId]) {
     world.healed = true;
     world.rollout = None;
+    world.two_releases &= !world.may_have_other_settings();
     world.want_moments = false;
     world.child_faults = ChildFaults::default();
     world.net_faults =
@@ -475,7 +495,7 @@ fn heal(world: &mut World, core: &[HostId], crashed: &[HostId], silenced: &[Host
         if world.hosts[host].life.as_ref().is_some_and(|life| life.leaving.is_some()) {
             world.crash(host, false);
         }
-        if world.hosts[host].skewed || world.is_retyped(host) {
+        if world.hosts[host].skewed || world.is_retyped(host) || world.is_held_back(host) {
             world.crash(host, false);
         }
         world.speak(host, encoding);
@@ -485,6 +505,10 @@ fn heal(world: &mut World, core: &[HostId], crashed: &[HostId], silenced: &[Host
         if core.contains(&host) && !world.is_up(host) {
             world.boot(host, false);
         }
+    }
+    // The oracles judge by one set of settings in the end.
+    if world.settings_differ() {
+        (0..hosts).filter(|host| !core.contains(host)).for_each(|host| world.crash(host, false));
     }
     for from in 0..hosts {
         for to in 0..hosts {

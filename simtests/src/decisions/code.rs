@@ -28,6 +28,8 @@ impl Act {
             Act::Skew { host } => format!("skew({})", node(*host)),
             Act::Retype { host } => format!("retype({})", node(*host)),
             Act::Upgrade { host, encoding } => format!("upgrade({}, {encoding})", node(*host)),
+            Act::Wish { host, field, value } => format!("wish({}, {field:?}, {value:?})", node(*host)),
+            Act::Set { host, field, value } => format!("order({}, {field:?}, {value:?})", node(*host)),
             Act::Reconfigure => "reconfigure()".to_owned(),
             Act::Save { host } => format!("save({})", node(*host)),
             Act::KillLeaver { host } => format!("kill_leaver({})", node(*host)),

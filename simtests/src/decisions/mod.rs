@@ -106,6 +106,8 @@ impl Act {
             | Act::KillLeaver { host }
             | Act::Skew { host }
             | Act::Retype { host }
+            | Act::Wish { host, .. }
+            | Act::Set { host, .. }
             | Act::Upgrade { host, .. }
             | Act::Save { host }
             | Act::Pause { host, .. }

@@ -167,6 +167,16 @@ impl Script {
         self.act(Act::Upgrade { host: host(node), encoding })
     }
 
+    /// From its next start on, a node has this value of a setting.
+    pub fn wish(&mut self, node: &str, field: &str, value: &str) -> &mut Self {
+        self.act(Act::Wish { host: host(node), field: field.to_owned(), value: value.to_owned() })
+    }
+
+    /// An operator changes a shared setting for all, through a node.
+    pub fn order(&mut self, node: &str, field: &str, value: &str) -> &mut Self {
+        self.act(Act::Set { host: host(node), field: field.to_owned(), value: value.to_owned() })
+    }
+
     /// All processes end; those that start from now on have the settings that are the hub's in the end.
     pub fn reconfigure(&mut self) -> &mut Self {
         self.act(Act::Reconfigure)

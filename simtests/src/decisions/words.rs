@@ -31,6 +31,8 @@ impl fmt::Display for Act {
             Act::Crash { host, silent: true } => write!(f, "{} is switched off", Node(*host)),
             Act::RollOut { order, setting: None, .. } => write!(f, "{} restart one by one", nodes(order)),
             Act::RollOut { order, .. } => write!(f, "{} restart one by one with another setting", nodes(order)),
+            Act::Wish { host, field, value } => write!(f, "{} is to start with {field} = {value}", Node(*host)),
+            Act::Set { host, field, value } => write!(f, "{} sets {field} = {value} for all", Node(*host)),
             Act::Reconfigure => write!(f, "all go down, to start with other settings"),
             Act::Skew { host } => write!(f, "{} starts with other settings", Node(*host)),
             Act::Retype { host } => write!(f, "{} starts with other types of children", Node(*host)),

@@ -46,7 +46,8 @@ impl Oracle for Continuity {
     }
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
-        if !truth.bounds.hot {
+        // Other settings may come to promise it, so what registries show is noted meanwhile.
+        if !(truth.bounds.hot || truth.mixed && matches!(seen, Seen::Row { .. })) {
             return;
         }
         match *seen {
@@ -436,6 +437,8 @@ impl Oracle for Autonomous {
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         if !truth.bounds.autonomous {
+            // What operators do under other settings goes unnoticed.
+            self.all_given = true;
             return;
         }
         match *seen {

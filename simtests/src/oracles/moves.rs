@@ -196,7 +196,7 @@ impl Oracle for PureOwner {
             self.settings = truth.settings;
         }
         let Seen::Row { host, id, lookup, owners } = *seen else { return };
-        if self.all_given || self.given.contains(id) {
+        if self.all_given || self.given.contains(id) || truth.mixed {
             return;
         }
         if truth.bounds.by_recipe && lookup.is_none_or(|row| row.spec.is_none()) {

@@ -29,6 +29,7 @@ impl Owed {
 
     pub(super) fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         if !truth.bounds.all_hand_over {
+            self.states.clear();
             return;
         }
         match *seen {

@@ -176,6 +176,9 @@ impl Oracle for TokenOrder {
             self.chain(seen, truth, verdict);
         }
         if !truth.bounds.tokens {
+            // Other settings may promise it later, from then on.
+            self.handed.clear();
+            self.shown.clear();
             return;
         }
         match *seen {

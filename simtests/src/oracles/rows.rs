@@ -48,8 +48,8 @@ impl Oracle for Monotonic {
             Seen::Size { host, size } => {
                 let before = self.sizes.insert(host, size).unwrap_or_default();
                 verdict.checked();
-                // Who says anything says that as well.
-                if size < before && !self.told && truth.insider.is_none() {
+                // Who says anything says that as well. Another partition strategy begins with its own size.
+                if size < before && !self.told && !truth.switched && truth.insider.is_none() {
                     let text = format!("it took the cluster to be of {before} nodes, now of {size}");
                     verdict.fails(Some(host), None, text);
                 }
@@ -215,7 +215,7 @@ impl Oracle for Mirror {
     }
 }
 
-/// Who has other settings of the hub than the others, or speaks another encoding, is in none of their views, nor they in its.
+/// CFG: no view is complete with a member that has never had its settings, and none has a member with another encoding.
 #[derive(Debug)]
 pub(super) struct Alike;
 
@@ -225,16 +225,26 @@ impl Oracle for Alike {
     }
 
     fn wants(&self) -> u32 {
-        kind::VIEW
+        kind::VIEW | kind::PROBE
     }
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
+        for (host, here) in truth.hosts.iter().enumerate().filter(|(_, here)| here.is_settled) {
+            let (Seen::Probe, Some(settings)) = (seen, here.settings.last()) else { continue };
+            let lacks = |there: HostId| {
+                let had = &truth.hosts[there].settings;
+                !had.is_empty() && !had.contains(settings)
+            };
+            if let Some(member) = here.view.iter().find(|member| truth.host_of(member).is_some_and(lacks)) {
+                verdict.fails(Some(host), None, format!("its view is complete, and {member} has other settings"));
+            }
+        }
         let Seen::View { host, view, .. } = *seen else { return };
         verdict.checked();
-        let kind = |host: HostId| (truth.hosts[host].skewed, truth.hosts[host].encoding);
+        let kind = |host: HostId| truth.hosts[host].encoding;
         let other = |member: &&Member| truth.host_of(member).is_some_and(|there| kind(there) != kind(host));
         if let Some(member) = view.iter().find(other) {
-            verdict.fails(Some(host), None, format!("{member} is in its view and has other settings or encoding"));
+            verdict.fails(Some(host), None, format!("{member} is in its view and has another encoding"));
         }
     }
 }

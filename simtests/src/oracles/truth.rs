@@ -142,8 +142,10 @@ impl Instance {
 pub(crate) struct HostTruth {
     /// How many lives it had.
     pub(crate) lives: u32,
-    /// Whether its hub has other settings than those of the others.
-    pub(crate) skewed: bool,
+    /// Digests of the shared settings that this life has followed, in order; empty while all hosts have those of the setup.
+    pub(crate) settings: Vec<u64>,
+    /// Whether its view is complete and it has nothing left to do. Kept up to date together with `settings`.
+    pub(crate) is_settled: bool,
     /// The encoding that its lives speak.
     pub(crate) encoding: i8,
     /// Who it is, while it lives.
@@ -187,8 +189,12 @@ pub(crate) struct Truth {
     pub(crate) relays: bool,
     /// Whether it does so in the names of others, too.
     pub(crate) in_all_names: bool,
-    /// How often all nodes started with other settings.
+    /// How often all nodes came to other settings.
     pub(crate) settings: u32,
+    /// Several settings are in effect, or were a moment ago.
+    pub(crate) mixed: bool,
+    /// Some node has changed its settings while it ran.
+    pub(crate) switched: bool,
     /// How many bytes a member can be sent at one time, where that is few: requests may wait for that.
     pub(crate) window: Option<usize>,
     /// How many children one step may look at, of all that waits to be looked at.
@@ -315,14 +321,13 @@ impl Truth {
         let now = self.now;
         ledger::see(self, seen);
         match *seen {
-            Seen::Booted { host, member, skewed } => {
+            Seen::Booted { host, member } => {
                 let lives = self.hosts[host].lives + 1;
                 let encoding = self.hosts[host].encoding;
                 let lost = std::mem::take(&mut self.hosts[host].lost);
                 self.members.insert(member.clone(), (host, lives));
                 self.hosts[host] = HostTruth {
                     lives,
-                    skewed,
                     encoding,
                     member: Some(member.clone()),
                     disturbed: now,

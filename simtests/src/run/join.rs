@@ -92,7 +92,7 @@ impl Run {
     /// Whether a cluster with a quorum of a certain size admits one name more: beyond, two parts of it could both have one.
     pub(super) fn has_room(&self) -> bool {
         let names = self.setup.nodes + 1;
-        match self.world.config.hub.partition {
+        match self.world.hub_in_effect().partition {
             Partition::StaticQuorum { .. } => names < 2 * self.bounds().quorum,
             Partition::MajorityQuorum { initial_cluster_size, track_max_size: false } => {
                 names <= initial_cluster_size as usize

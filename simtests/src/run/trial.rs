@@ -34,7 +34,7 @@ impl Run {
         if self.world.counts.contains_key(PARTED_FOR_GOOD) {
             return self.pass_on(core);
         }
-        let is_balanced = matches!(self.world.config.hub.distribution, Distribution::CentralizedLoadBalancer(_));
+        let is_balanced = matches!(self.world.hub_in_effect().distribution, Distribution::CentralizedLoadBalancer(_));
         let drawn = self.setup.seed.is_multiple_of(if is_balanced { SAMPLE / 2 } else { SAMPLE });
         // A quorum that has lost some for good may not outlive one more.
         let spare = self.bounds().lease == 0 || (0..self.setup.nodes).all(|host| core.contains(&host));
@@ -243,7 +243,7 @@ impl Run {
         let Some(leader) = leader else { return };
         let stay: Vec<_> = core.iter().copied().filter(|host| *host != leader).collect();
         // What is left must serve, whatever it takes for a quorum.
-        let serves = match self.world.config.hub.partition {
+        let serves = match self.world.hub_in_effect().partition {
             Partition::Divergence => true,
             _ => self.bounds().quorum > 0 && stay.len() >= self.bounds().quorum,
         };

@@ -122,6 +122,8 @@ fn sort(run: &Decisions, at: usize) -> Option<u8> {
         | Act::Crash { .. }
         | Act::Skew { .. }
         | Act::Retype { .. }
+        | Act::Wish { .. }
+        | Act::Set { .. }
         | Act::Upgrade { .. }
         | Act::Leave { .. }
         | Act::KillLeaver { .. } => 0,

@@ -252,8 +252,7 @@ impl Host {
     }
 }
 
-/// Has a hub differ from the others' in settings that nodes must share, and in no more than it can without serving by other rules while it
-/// is alone. No two hosts come to the same settings: two that did would share a hub that no oracle knows the rules of.
+/// Has a hub wish for shared settings that differ slightly from the others', and from those of any other host.
 pub(crate) fn change_shared_settings(hub: &mut HubConfig, which: u64, host: HostId) {
     let tick = Duration::from_micros(1);
     let own = 1 + u32::try_from(host).unwrap_or(0);
@@ -273,7 +272,8 @@ pub(crate) fn change_shared_settings(hub: &mut HubConfig, which: u64, host: Host
         0 if hub.distribution == Distribution::ConsistentHashing => {
             hub.distribution = Distribution::CentralizedLoadBalancer(LoadBalancer::default());
         }
-        1 => match &mut hub.redundancy {
+        // Callers of a guided hub name a node for each copy.
+        1 if hub.distribution != Distribution::Guided => match &mut hub.redundancy {
             Redundancy::Replication { factor: Factor::Copies(copies), .. } => *copies += own,
             Redundancy::Singularity if !hub.migration.hands_over() => hub.redundancy = Redundancy::replication(1 + own),
             _ => {}

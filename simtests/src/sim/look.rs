@@ -28,10 +28,13 @@ impl World {
         (life.view_hash, life.phase) = (hash, Some(phase));
         let (size, locked) = (hub.cluster_size(), hub.is_locked());
         self.watch.truth.hosts[host].locked = locked;
-        if std::mem::replace(&mut life.size, size) != size {
+        let is_resized = std::mem::replace(&mut life.size, size) != size;
+        self.look_at_settings(host, viewed);
+        if is_resized {
             self.watch.see(self.now, &Seen::Size { host, size });
         }
-        if viewed {
+        let Some(life) = self.hosts[host].life.as_ref() else { return false };
+        if let Some(hub) = life.node.hub(&self.config.hub.id).filter(|_| viewed) {
             let view = hub.view();
             let seen = Seen::View { host, member: life.node.member(), view: &view, hash, phase };
             self.watch.see(self.now, &seen);

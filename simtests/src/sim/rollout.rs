@@ -43,6 +43,7 @@ impl World {
         (self.config.hub, self.config.bounds) = *later;
         self.watch.truth.bounds = self.config.bounds;
         self.watch.truth.settings += 1;
+        (self.settings, self.watch.truth.mixed) = (super::settings::Settings::default(), false);
     }
 
     /// Begins to restart these hosts one after the other.

@@ -27,7 +27,10 @@ impl World {
 
     /// Whether a host starts anew when the faults end: its hub has other settings or types, or it speaks what most do not.
     pub(crate) fn is_odd(&self, host: HostId) -> bool {
-        self.hosts[host].skewed || self.is_retyped(host) || self.hosts[host].encoding != self.common_encoding()
+        self.hosts[host].skewed
+            || self.is_held_back(host)
+            || self.is_retyped(host)
+            || self.hosts[host].encoding != self.common_encoding()
     }
 
     /// Whether a host speaks the encoding that a message was written in. If not, its decoder has to refuse it.

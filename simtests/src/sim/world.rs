@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use process_hub_core::config::{HubConfig, NodeConfig, limits};
 use process_hub_core::hook::HookEvent;
-use process_hub_core::id::{Boot, HubId, Member, NodeId, RequestId};
+use process_hub_core::id::{HubId, Member, NodeId, RequestId};
 use process_hub_core::message::HubMessage;
 use process_hub_core::request::{Reply, Request};
 use process_hub_core::{Effects, Hub, Input, Node};
@@ -12,12 +12,12 @@ use process_hub_core::{Effects, Hub, Input, Node};
 use super::child::ChildFaults;
 use super::dice::{Dice, Occasion, Oddity};
 use super::event::{Event, HostId, Queue};
-use super::host::{Arrival, Clock, Host, Life};
+use super::host::{Arrival, Clock, Host};
 use super::moment::Moment;
 pub(crate) use super::names::{address, alias, node_name};
 use super::net::{Letter, Net};
-use super::random::{Purpose, Random};
-use super::rollout::{Rollout, change_own_setting};
+use super::rollout::Rollout;
+use super::settings::Settings;
 use super::trace::Trace;
 use super::{parts, size};
 use crate::history::Tap;
@@ -121,6 +121,7 @@ pub(crate) struct World {
     pub(crate) batches: u64,
     /// Hosts that an operator restarts one after the other.
     pub(crate) rollout: Option<Rollout>,
+    pub(crate) settings: Settings,
     /// Hosts that left and whose process ended by itself.
     pub(crate) left: Vec<HostId>,
     pub(crate) inputs: u64,
@@ -171,6 +172,7 @@ impl World {
             sent: vec![0; count],
             batches: 0,
             rollout: None,
+            settings: Settings::default(),
             left: Vec::new(),
             inputs: 0,
             next_request: 0,
@@ -203,119 +205,13 @@ impl World {
     }
 
     pub(crate) fn tell(&mut self, seen: &Seen<'_>) {
+        if matches!(seen, Seen::Probe | Seen::Census { .. }) {
+            self.narrow_promises(!matches!(seen, Seen::Probe));
+        }
         if let Some(history) = &mut self.history {
             history.see(self.now, seen);
         }
         self.watch.see(self.now, seen);
-    }
-
-    /// Starts the process of a host in a new life: with a boot above all former ones, or below the last.
-    pub(crate) fn boot(&mut self, host: HostId, lower: bool) {
-        self.boot_with(host, lower, false);
-    }
-
-    /// The same, and with other settings of the hub than all others have if `skewed`.
-    pub(crate) fn boot_with(&mut self, host: HostId, lower: bool, skewed: bool) {
-        if self.is_up(host) {
-            return;
-        }
-        let former = self.hosts[host].boots.last().copied();
-        let key = [host as u64, u64::from(self.hosts[host].lives)];
-        let mut random = Random::keyed(self.config.seed, Purpose::Nodes, key);
-        let mut boot = Boot(1_000_000_000 + self.now / 1_000 * 1_000 + random.between(0, 999));
-        if let (true, Some(former)) = (lower, former) {
-            boot = Boot(former.0.saturating_sub(random.between(1, 1_000_000)));
-        }
-        if self.clocks_jump && random.chance(200_000) {
-            // By a second to a day. The next life is named below this one, unless its clock is ahead, too.
-            boot.0 += random.log_between(1_000_000, 86_400_000_000);
-            self.count("clock_ahead");
-        }
-        while self.hosts[host].boots.contains(&boot) {
-            boot.0 += 1;
-        }
-        let seed = random.any();
-        let this = &mut self.hosts[host];
-        let Ok(node) = Node::new(this.config.clone(), boot, seed) else {
-            unreachable!("the configuration was checked")
-        };
-        this.boots.push(boot);
-        if this.lives > 0 {
-            // A driver's clock begins with its process.
-            (this.clock.began, this.clock.offset) = (self.now, 1);
-        }
-        this.lives += 1;
-        this.left_before = std::mem::take(&mut this.has_left);
-        this.skewed = skewed;
-        this.powered = true;
-        this.tick_at = None;
-        this.busy_until = 0;
-        this.inbox.clear();
-        let member = node.member().clone();
-        let (number, instances, altering) = (this.lives, BTreeMap::new(), BTreeMap::new());
-        this.life = Some(Life {
-            number,
-            node,
-            instances,
-            size: 0,
-            altering,
-            view_hash: 0,
-            phase: None,
-            leaving: None,
-            told: VecDeque::new(),
-            told_until: 0,
-            to_restore: VecDeque::new(),
-        });
-        self.tell(&Seen::Booted { host, member: &member, skewed });
-        self.trace.mark(self.now, host, "boot", boot.0);
-        self.install_release(host);
-        let mut hub = self.config.hub.clone();
-        hub.first_start = self.hosts[host].lives == 1;
-        if let Some(setting) = self.hosts[host].setting {
-            change_own_setting(&mut hub, setting);
-        }
-        let second = hub.clone();
-        if skewed {
-            super::host::change_shared_settings(&mut hub, random.any(), host);
-        }
-        self.request(host, Request::OpenHub(hub));
-        if self.altering {
-            self.arrive(host, Arrival::Altering);
-        }
-        self.open_neighbour(host, second);
-        self.restore(host);
-        if self.want_moments {
-            self.moments.push((host, Moment::Boot));
-        }
-    }
-
-    /// Ends the process of a host at once. A silent machine answers nothing; else its sockets close.
-    pub(crate) fn crash(&mut self, host: HostId, silent: bool) {
-        if !self.is_up(host) {
-            return;
-        }
-        if self.disks && !self.disks_lag {
-            self.save_last(host);
-        }
-        self.cut_short(host);
-        self.tell(&Seen::Died { host });
-        self.trace.mark(self.now, host, "crash", u64::from(silent));
-        let this = &mut self.hosts[host];
-        this.life = None;
-        this.powered = !silent;
-        let unread = std::mem::take(&mut this.inbox);
-        this.tick_at = None;
-        this.busy_until = 0;
-        for (peer, link) in self.net.open_links(host) {
-            self.close_end(link, host, silent);
-            self.net.set_slot(host, peer, None);
-        }
-        self.abandon_dials(host);
-        for arrival in unread {
-            if let Arrival::Frame { letter, .. } | Arrival::Late { letter, .. } = arrival {
-                self.lose(letter.number, "its receiver is no more");
-            }
-        }
     }
 
     /// Has a host handle nothing until `until`; what comes in waits.

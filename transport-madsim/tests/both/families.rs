@@ -148,6 +148,7 @@ fn new_settings_reach_all_nodes() {
         cluster.quiet().await;
         for hub in (0..3).map(|index| cluster.hub(index)) {
             assert_eq!((&hub.config().migration, hub.child_count()), (&Migration::hot_swap(), NAMES.len()));
+            assert_eq!(hub.settings().effective, hub.config().shared_fields());
         }
     });
 }

@@ -111,6 +111,10 @@ fn fields(event: &HookEvent) -> Value {
         }
         E::CoordinatorShutdown { reason } => json!({"reason": reason}),
         E::ConfigMismatch { node, fields } => json!({"node": node.node, "differs": encode::differences(fields)}),
+        E::SettingsChanged { fields } => {
+            let changed = fields.iter().map(|(name, from, to)| json!({"setting": name, "from": from, "to": to}));
+            json!({"changed": changed.collect::<Value>()})
+        }
         E::QuorumLost { members, needed } => json!({"members": members, "needed": needed}),
         E::QuorumRegained { members } => json!({"members": members}),
         E::JoinerRefused { node, names } => json!({"node": node.node, "names": names}),

@@ -70,6 +70,7 @@ async fn metrics(State(node): State<NodeHandle>, Extension(render): Extension<Me
 fn steering() -> Router<NodeHandle> {
     Router::new()
         .route("/v1/hubs/{hub}/steering", get(steer::steering))
+        .route("/v1/hubs/{hub}/settings", get(steer::settings).post(steer::change_setting))
         .route("/v1/hubs/{hub}/plan", post(steer::plan))
         .route("/v1/hubs/{hub}/cordon", post(steer::cordon))
         .route("/v1/hubs/{hub}/uncordon", post(steer::uncordon))
@@ -85,7 +86,7 @@ fn steering() -> Router<NodeHandle> {
 }
 
 async fn no_such_route(uri: Uri) -> ApiError {
-    let hint = "the routes are /metrics, /v1/health, /v1/ready, /v1/members, /v1/hubs; /registry, /events, /children, /steering, /plan, /cordon, \
+    let hint = "the routes are /metrics, /v1/health, /v1/ready, /v1/members, /v1/hubs; /registry, /events, /children, /steering, /settings, /plan, /cordon, \
                 /uncordon, /drain, /undrain, /leave, /pause, /resume, /weight, /labels, /forget, /cluster-size under \
                 /v1/hubs/{hub}; /call, /explain, /migrate under /v1/hubs/{hub}/children/{id}";
     ApiError::not_found("unknown_route", format!("there is nothing at {}", uri.path()), hint)

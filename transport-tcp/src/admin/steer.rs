@@ -7,14 +7,14 @@ use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use process_hub::{Hub, LeaveHubError, NodeHandle, ResetError, SteerError};
-use process_hub_core::config::Distribution;
+use process_hub_core::Difference;
 use process_hub_core::id::NodeId;
 use process_hub_core::request::{ResetError as NoReset, Status};
 use process_hub_core::steering::{Change, Explanation, Obstacle, Plan, Rule, SteerError as Why};
 
 use super::api::steering::{
     CopyRow, Done, DrainedRow, ExplanationRow, ForgetBody, LabelsBody, MigrateBody, MigratedRow, NodeRow, ObstacleRow,
-    PlanBody, RuleRow, SizeBody, SteeringRow, WeightBody,
+    PlanBody, RuleRow, SettingBody, SettingsRow, SizeBody, SteeringRow, WeightBody,
 };
 use super::body::Sent;
 use super::encode;
@@ -40,8 +40,31 @@ pub(super) async fn steering(State(node): State<NodeHandle>, path: Named) -> Res
         (name.to_string(), row)
     });
     let concurrent_moves = hub.config().concurrent_moves;
-    let guided = matches!(hub.config().distribution, Distribution::Guided);
+    let guided = hub.settings().effective.iter().any(|(name, value)| name == "distribution" && value == "guided");
     Ok(Json(SteeringRow { guided, paused: steering.paused, concurrent_moves, nodes: nodes.collect() }))
+}
+
+pub(super) async fn settings(State(node): State<NodeHandle>, path: Named) -> Result<Json<SettingsRow>, ApiError> {
+    let Path(name) = path?;
+    let settings = hub(&node, &name)?.settings();
+    let wished =
+        |fields: &[Difference]| fields.iter().map(|(name, _, to)| (name.to_string(), to.to_string())).collect();
+    Ok(Json(SettingsRow {
+        effective: settings.effective.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
+        waiting: settings.waiting.iter().map(|(node, fields)| (node.to_string(), wished(fields))).collect(),
+        hindrance: settings.hindrance.as_ref().map(ToString::to_string),
+        behind: names(&settings.behind),
+    }))
+}
+
+pub(super) async fn change_setting(
+    State(node): State<NodeHandle>,
+    path: Named,
+    body: Body<SettingBody>,
+) -> Result<Json<SettingsRow>, ApiError> {
+    let (Path(name), Sent(body)) = (path?, body?);
+    hub(&node, &name)?.change_setting(&body.name, &body.value).await?;
+    settings(State(node), Ok(Path(name))).await
 }
 
 pub(super) async fn cordon(State(node): State<NodeHandle>, path: Named) -> Result<Json<Done>, ApiError> {
@@ -255,6 +278,8 @@ impl From<SteerError> for ApiError {
             Why::UnknownName(_) => (StatusCode::NOT_FOUND, "unknown_name"),
             Why::TooHeavy(_) => (StatusCode::BAD_REQUEST, "bad_weight"),
             Why::BadLabels => (StatusCode::BAD_REQUEST, "bad_labels"),
+            Why::BadSetting(_) => (StatusCode::BAD_REQUEST, "bad_setting"),
+            Why::Hindered(_) => (StatusCode::CONFLICT, "hindered"),
             Why::NotAMember(_) => (StatusCode::CONFLICT, "not_a_member"),
             Why::SameNode { .. } => (StatusCode::CONFLICT, "same_node"),
             Why::Unreadable { .. } => (StatusCode::CONFLICT, "unreadable"),

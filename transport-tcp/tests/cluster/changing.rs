@@ -60,8 +60,7 @@ impl Cluster {
         let node = self.nodes.remove(name).unwrap();
         node.signal(Signal::TERM);
         let (status, log) = node.ended();
-        // The last node says by its status that children have ended with it.
-        assert!(status.success() || self.nodes.is_empty(), "{log:#?}");
+        assert!(status.success(), "{log:#?}");
     }
 
     /// Every child runs once and has counted to `value`. Each then counts one more.
@@ -76,7 +75,7 @@ impl Cluster {
 
 #[test]
 fn every_command_of_the_page_does_what_it_says() {
-    let [node_by_node, all_at_once, hold_back, transfer, certificate, rename] = blocks();
+    let [node_by_node, settings, hold_back, transfer, certificate, rename] = blocks();
     let mut cluster = Cluster { nodes: BTreeMap::new(), dir: tempfile::tempdir().unwrap() };
     for name in NAMES {
         cluster.run(name, "process-hub certificate --new-authority --name $NAME --out tls/$NAME");
@@ -99,10 +98,9 @@ fn every_command_of_the_page_does_what_it_says() {
     cluster.run_all("n4", &rename);
     cluster.counts(2);
 
-    for command in all_at_once {
-        ["n1", "n2", "n4"].into_iter().for_each(|name| cluster.run(name, command));
-    }
-    cluster.counts(0);
+    cluster.run_all("n2", &settings);
+    assert_eq!(cluster.nodes["n4"].get("/v1/hubs/demo/settings").1["effective"]["migration"], "hot:handover");
+    cluster.counts(3);
 
     let [export, import] = transfer[..] else { panic!("{transfer:?}") };
     cluster.run("n1", export);

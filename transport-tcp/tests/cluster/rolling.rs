@@ -105,12 +105,12 @@ fn a_manifest_that_all_nodes_have_starts_nothing_anew_when_the_first_is_restarte
     ids.iter().for_each(|id| assert_eq!(add(&n2, id, 1), 8, "{id} was started anew"));
 }
 
-/// A roll-out of a setting that all nodes must share stops at the first node, where it would have cost all children.
+/// A roll-out stops at the first node that cannot follow the hub's settings, where it would have cost all children.
 #[test]
 fn a_node_that_comes_back_with_another_shared_setting_is_not_ready() {
     let [n1, n2] = cluster_with(["n1", "n2"], &[]);
     start_counters(&n1, "c", 20);
-    let n1 = n1.restart(&["--redundancy", "replication:2", "--join", &n2.listen]);
+    let n1 = n1.restart(&["--redundancy", "replication:2", "--max-protocol", "2", "--join", &n2.listen]);
     until("n1 says why it is not ready", || {
         let answer = n1.get("/v1/ready");
         when(answer.1["error"]["code"] == "config_mismatch", answer)

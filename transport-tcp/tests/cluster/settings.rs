@@ -1,4 +1,4 @@
-//! Settings that are changed node by node: what may differ loses nothing, and what may not is refused aloud.
+//! Settings that are changed node by node: nothing is lost, and nodes that cannot agree say so.
 
 use std::time::Duration;
 
@@ -8,6 +8,9 @@ use serde_json::{Value, json};
 use crate::support::cluster::{add, agreed, cluster, cluster_with, meet, start_counters, with_state};
 use crate::support::process::{Node, client, says};
 use crate::support::{until, when};
+
+/// In this protocol version a node follows no settings but its own.
+const FIXED: [&str; 2] = ["--max-protocol", "2"];
 
 /// Stops a node in order, and starts it at its old address with these arguments, told where the others are.
 fn restart(node: Node, others: &[&Node], args: &[&str]) -> Node {
@@ -54,11 +57,41 @@ fn a_changed_restart_limit_is_rolled_out_and_all_children_stay() {
 }
 
 #[test]
+fn a_wish_is_shown_while_it_waits_and_an_order_changes_all_nodes() {
+    let [n1, n2, n3] = cluster(["n1", "n2", "n3"]);
+    start_counters(&n1, "c", 20);
+    let n1 = restart(n1, &[&n2, &n3], &["--migration", "hot"]);
+    n1.ready();
+    let before = agreed(&[&n1, &n2, &n3], 20);
+    until("n2 knows the wish", || {
+        let (_, settings) = n2.get("/v1/hubs/demo/settings");
+        when(settings["waiting"] == json!({"n1": {"migration": "hot"}}), settings)
+    });
+    says(&n1, &["settings"], "hot by n1");
+    says(&n1, &["settings"], "this node's wish waits, because other settings are wished by n2, n3");
+
+    for (change, status, words) in [
+        ("partition", 2, "write it as migration=hot:handover"),
+        ("max_restarts=5", 1, "restart the nodes with it"),
+        ("partition=majority:7", 1, "start more nodes first"),
+        ("partition=majority:3", 0, "changed on all nodes"),
+    ] {
+        let said = client(&n2, &["settings", "--set", change]);
+        assert!(said.0 == status && said.1.contains(words), "{said:?}");
+    }
+    for node in [&n1, &n2, &n3] {
+        let (_, settings) = node.get("/v1/hubs/demo/settings");
+        assert_eq!(settings["effective"]["partition"], "majority:initial_cluster_size=3");
+    }
+    assert_eq!(agreed(&[&n1, &n2, &n3], 20), before);
+}
+
+#[test]
 fn a_setting_that_must_be_equal_is_refused_aloud_and_nothing_is_lost() {
     let [mut n1, mut n2, mut n3] = cluster_with(["n1", "n2", "n3"], &["--leave-timeout", "60"]);
     start_counters(&n1, "c", 50);
     agreed(&[&n1, &n2, &n3], 50);
-    let changed = ["--migration", "hot"];
+    let changed = [FIXED, ["--migration", "hot"]].concat();
     n1 = restart(n1, &[&n2, &n3], &changed);
     logs_error(&n1, &["migration is hot here and cold there", "n2"]);
     logs_error(&n2, &["migration is cold here and hot there", "n1"]);
@@ -120,7 +153,7 @@ fn what_is_on_disk_comes_back_with_its_node() {
     let disk = ["--data-dir", dir.path().to_str().unwrap()];
     let n1 = Node::start("n1", &disk);
     start_counters(&n1, "c", 20);
-    let n2 = Node::start("n2", &["--join", &n1.listen, "--redundancy", "replication:2"]);
+    let n2 = Node::start("n2", &[&FIXED[..], &["--join", &n1.listen, "--redundancy", "replication:2"]].concat());
     sees_up(&n1, 2);
     logs_error(&n1, &["redundancy is singularity here and replication:2 there"]);
     n1.signal(Signal::TERM);
@@ -137,7 +170,7 @@ fn what_is_on_disk_comes_back_with_its_node() {
 fn nodes_that_are_all_told_to_leave_end_although_they_share_nothing() {
     let n1 = Node::start("n1", &[]);
     start_counters(&n1, "c", 5);
-    let n2 = Node::start("n2", &["--join", &n1.listen, "--migration", "hot"]);
+    let n2 = Node::start("n2", &[&FIXED[..], &["--join", &n1.listen, "--migration", "hot"]].concat());
     sees_up(&n1, 2);
     logs_error(&n1, &["do not share this hub"]);
     n1.signal(Signal::TERM);

@@ -58,6 +58,13 @@ const STEPS: &[Step] = &[
     ("the new release again", USUAL, |nodes| speak(nodes, PROTOCOL)),
     ("another max_restarts", Release::This("--set max_restarts=7"), |_| {}),
     ("back to the usual max_restarts", USUAL, |_| {}),
+    ("hot swap", Release::This("--migration hot"), |nodes| follow(nodes, "migration", "hot:handover")),
+    ("back to cold swap", USUAL, |nodes| follow(nodes, "migration", "cold:handover")),
+    // A restarted node waits out lease, stop_timeout and pause_bound.
+    ("a majority quorum", Release::This("--partition majority:3 --set stop_timeout=1s"), |nodes| {
+        follow(nodes, "partition", "majority:initial_cluster_size=3")
+    }),
+    ("back to divergence", USUAL, |nodes| follow(nodes, "partition", "divergence")),
     ("a user's program", Release::Service(1), |nodes| assert_eq!(start_with_bonus(nodes[0], "first"), 5)),
     ("one more field in the arguments", Release::Service(2), |nodes| {
         assert_eq!(start_with_bonus(nodes[0], "second"), 7)
@@ -76,6 +83,16 @@ fn speak(nodes: &[&Node], version: u16) {
         let (_, members) = node.get("/v1/members");
         let versions: Vec<&Value> = members.as_array().unwrap().iter().map(|row| &row["protocol"]).collect();
         assert_eq!(versions, [&json!(version); 3], "{}", node.name);
+    }
+}
+
+/// This value is effective on every node, and no wish waits.
+fn follow(nodes: &[&Node], setting: &str, value: &str) {
+    for node in nodes {
+        until(&format!("{} has {setting} {value}", node.name), || {
+            let (_, settings) = node.get("/v1/hubs/demo/settings");
+            when(settings["effective"][setting] == value && settings["waiting"] == json!({}), settings)
+        });
     }
 }
 

@@ -293,6 +293,11 @@ pub enum HubMessage {
 }
 
 impl HubMessage {
+    /// Whether it means something only under its sender's partition strategy.
+    pub(crate) fn is_about_quorum(&self) -> bool {
+        matches!(self, Self::LeaseAsk { .. } | Self::LeaseGrant { .. } | Self::Memory(_) | Self::Reset(_))
+    }
+
     /// Whether it announces that its sender leaves, or has left.
     pub(crate) fn is_farewell(&self) -> bool {
         match self {

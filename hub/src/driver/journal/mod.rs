@@ -103,6 +103,9 @@ impl Journal {
                 let children = hub.local_len();
                 tracing::warn!(hub = %id, nodes = members, needed, children, "the hub is locked: it has lost its quorum, and its children on this node end");
             }
+            HookEvent::SettingsChanged { fields } => {
+                tracing::info!(hub = %id, "the hub's settings have changed: {}", super::wishes::words(fields));
+            }
             HookEvent::QuorumRegained { members } => {
                 tracing::info!(hub = %id, nodes = members, "the hub is unlocked: it has its quorum, and its children start");
             }

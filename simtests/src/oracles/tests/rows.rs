@@ -42,7 +42,7 @@ fn s7_what_was_stopped_as_it_was_saved_is_back() {
         bench.show(0, None, 0);
         bench.see(&Seen::Saved { host: 0 });
         bench.see(&Seen::Died { host: 0 });
-        bench.see(&Seen::Booted { host: 0, member: &lived(0, 2), skewed: false });
+        bench.see(&Seen::Booted { host: 0, member: &lived(0, 2) });
         let hub = Hub::new(HubConfig::new(hub_id()), lived(0, 1), true, Time::ZERO).expect("the defaults");
         let part = Box::new(hub.save_part(&mut hub.begin_saving()).expect("there is a first part"));
         bench.input(0, &Input::Request { id: RequestId(1), request: Request::Restore { hub: hub_id(), part } });
@@ -163,12 +163,12 @@ fn a_change_of_the_registry_that_no_effect_tells() {
 #[test]
 fn a_member_with_other_settings() {
     let mut bench = Bench::settled(2);
-    bench.see(&Seen::Died { host: 1 });
-    bench.see(&Seen::Booted { host: 1, member: &lived(1, 2), skewed: true });
-    bench.view(0, &[0]);
+    let hosts = &mut bench.watch.truth.hosts;
+    (hosts[0].settings, hosts[0].is_settled, hosts[1].settings) = (vec![1], true, vec![1, 2]);
+    bench.see(&Seen::Probe);
     bench.assert_quiet();
-    let both = [member(0), lived(1, 2)];
-    bench.see(&Seen::View { host: 0, member: &both[0], view: &both, hash: 99, phase: Phase::Ready });
+    bench.watch.truth.hosts[1].settings = vec![2];
+    bench.see(&Seen::Probe);
     bench.assert_fired("CFG");
 }
 
@@ -177,7 +177,7 @@ fn a_member_with_another_encoding() {
     let mut bench = Bench::settled(2);
     bench.see(&Seen::Died { host: 1 });
     bench.see(&Seen::Speaks { host: 1, encoding: -1 });
-    bench.see(&Seen::Booted { host: 1, member: &lived(1, 2), skewed: false });
+    bench.see(&Seen::Booted { host: 1, member: &lived(1, 2) });
     bench.view(0, &[0]);
     bench.assert_quiet();
     let both = [member(0), lived(1, 2)];

@@ -21,6 +21,28 @@ pub struct SteeringRow {
     pub nodes: BTreeMap<String, NodeRow>,
 }
 
+/// `GET /v1/hubs/{hub}/settings`, and the answer to a `POST` there.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SettingsRow {
+    /// The settings that all members follow, by name.
+    pub effective: BTreeMap<String, String>,
+    /// The values that nodes wish for instead, by node and name.
+    pub waiting: BTreeMap<String, BTreeMap<String, String>>,
+    /// Why the wish of the node that was asked waits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hindrance: Option<String>,
+    /// The nodes that have yet to follow the last change.
+    pub behind: Vec<String>,
+}
+
+/// `POST /v1/hubs/{hub}/settings`
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SettingBody {
+    pub name: String,
+    pub value: String,
+}
+
 /// What a node is to be given.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct NodeRow {

@@ -65,6 +65,7 @@ fn main() -> ExitCode {
         Command::Resume(args) => client::resume(&args),
         Command::SetWeight(args) => client::set_weight(&args),
         Command::SetLabels(args) => client::set_labels(&args),
+        Command::Settings(args) => client::settings(&args),
         Command::Forget(args) => client::forget(&args),
         Command::ResetClusterSize(args) => client::reset_cluster_size(&args),
         Command::Certificate(args) => certificate::run(&args),

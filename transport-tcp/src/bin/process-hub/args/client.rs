@@ -269,6 +269,19 @@ pub(crate) struct LabelsArgs {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct SettingsArgs {
+    /// Change this setting on all nodes now, such as `migration=hot:handover`. Change the nodes' flags too, or it is undone
+    /// once all have restarted
+    #[arg(long, value_name = "NAME=VALUE")]
+    pub(crate) set: Option<String>,
+    /// How long to wait until all nodes have the change, in milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 10_000)]
+    pub(crate) timeout: u64,
+    #[command(flatten)]
+    pub(crate) at: HubArgs,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct ForgetArgs {
     /// The node
     pub(crate) node: String,

@@ -13,8 +13,8 @@ use crate::failure::Failure;
 use crate::output;
 pub(crate) use client::{
     CallArgs, ClientArgs, DrainArgs, EventsArgs, ExplainArgs, ForgetArgs, GetArgs, HubArgs, ImportArgs, LabelsArgs,
-    LeaveHubArgs, LsArgs, MigrateArgs, OneNodeArgs, PlanArgs, PlanChange, ReadyArgs, ResetArgs, StartArgs, StopArgs,
-    WatchArgs, WeightArgs,
+    LeaveHubArgs, LsArgs, MigrateArgs, OneNodeArgs, PlanArgs, PlanChange, ReadyArgs, ResetArgs, SettingsArgs,
+    StartArgs, StopArgs, WatchArgs, WeightArgs,
 };
 pub(crate) use node::{LogFormat, NodeArgs};
 
@@ -106,6 +106,8 @@ pub(crate) enum Command {
     SetWeight(WeightArgs),
     /// Set the labels of a node, which children can require
     SetLabels(LabelsArgs),
+    /// Show the settings that all nodes of a hub share and the wishes that wait, or change one for all nodes
+    Settings(SettingsArgs),
     /// Remove a node that is gone for good
     Forget(ForgetArgs),
     /// Set the size of a cluster with a quorum, after nodes were removed for good

@@ -6,6 +6,7 @@ mod hints;
 pub(crate) mod http;
 mod named;
 mod ready;
+mod settings;
 mod start;
 mod steer;
 pub(crate) mod table;
@@ -26,6 +27,7 @@ use crate::{exact, input};
 pub(crate) use follow::{events, watch};
 use http::{Client, segment};
 pub(crate) use ready::ready;
+pub(crate) use settings::settings;
 pub(crate) use start::start;
 pub(crate) use steer::{
     cordon, drain, explain, forget, hubs, leave_hub, migrate, pause, plan, reset_cluster_size, resume, set_labels,

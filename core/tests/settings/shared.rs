@@ -9,33 +9,27 @@ use process_hub_core::id::NodeId;
 use process_hub_core::message::HubMessage;
 use process_hub_core::{Effect, Effects, Hub, HubInput, Message};
 
-use crate::world::{World, hub_id, node};
+use crate::world::build::config;
+use crate::world::{World, node};
 
-/// A hub with these settings, and where they are not each other's, the field that must be equal.
-fn config(settings: &[(&str, &str)]) -> HubConfig {
-    let mut config = HubConfig::new(hub_id());
-    settings.iter().for_each(|(field, value)| config.set(field, value).unwrap());
-    config.check().unwrap();
-    config
-}
-
-/// Which fields keep two nodes with these settings apart, as each of them is told.
-fn apart(one: &[(&str, &str)], other: &[(&str, &str)]) -> BTreeSet<String> {
-    let mut world = World::with(&["n1"], config(one));
+/// The fields that wait on a node with `other` settings that joins a hub with `one`.
+fn waiting(one: &[(&str, &str)], other: &[(&str, &str)]) -> BTreeSet<String> {
+    let mut world = World::with(&["n1", "n2"], HubConfig { first_start: true, ..config(one) });
     world.config = config(other);
-    world.join("n2", 1, false);
+    world.join("n3", 1, false);
     world.run_for(30_000);
-    let told = world.hooks_of(HookKind::ConfigMismatch);
-    let fields = |at: &str| -> Option<BTreeSet<String>> {
-        told.iter().find(|(node, _)| node.as_str() == at).map(|(_, event)| match event {
-            HookEvent::ConfigMismatch { fields, .. } => fields.iter().map(|(name, ..)| name.to_string()).collect(),
-            _ => BTreeSet::new(),
-        })
-    };
-    assert_eq!(fields("n1"), fields("n2"), "both know");
-    let members = if told.is_empty() { 2 } else { 1 };
-    assert!(world.hubs.values().all(|hub| hub.view().len() == members), "{told:?}");
-    fields("n1").unwrap_or_default()
+    assert_eq!(world.hooks_of(HookKind::ConfigMismatch), []);
+    let settings = world.hubs["n1"].settings();
+    assert_eq!(settings.effective, config(one).shared_fields());
+    for hub in world.hubs.values() {
+        assert_eq!((hub.view().len(), hub.readiness()), (3, Ok(())));
+        assert_eq!(
+            (hub.settings().effective, hub.settings().waiting),
+            (settings.effective.clone(), settings.waiting.clone())
+        );
+    }
+    assert!(settings.waiting.keys().all(|node| node.as_str() == "n3"));
+    settings.waiting.into_values().flatten().map(|(name, ..)| name.to_string()).collect()
 }
 
 #[test]
@@ -59,12 +53,12 @@ fn local_settings_may_differ() {
         (("distribution", "load-balancer"), ("distribution", "load-balancer:push_interval=1s:max_history_size=3")),
         (("partition", "dynamic:50"), ("partition", "dynamic:50:threshold_time=1s")),
     ] {
-        assert_eq!(apart(&[ours], &[theirs]), BTreeSet::new(), "{theirs:?}");
+        assert_eq!(waiting(&[ours], &[theirs]), BTreeSet::new(), "{theirs:?}");
     }
 }
 
 #[test]
-fn placement_settings_must_be_equal() {
+fn a_joiner_follows_the_hub_s_strategies_and_says_which_wishes_wait() {
     for (ours, theirs) in [
         (("distribution", "consistent-hashing"), ("distribution", "load-balancer")),
         (("redundancy", "singularity"), ("redundancy", "replication:2")),
@@ -74,19 +68,22 @@ fn placement_settings_must_be_equal() {
         (("synchronization", "pubsub"), ("synchronization", "gossip")),
         (("partition", "divergence"), ("partition", "dynamic:50")),
         (("partition", "dynamic:50"), ("partition", "dynamic:60")),
+        (("partition", "divergence"), ("partition", "majority:7")),
+        (("partition", "majority:3"), ("partition", "majority:7")),
+        (("partition", "majority:3"), ("partition", "divergence")),
     ] {
-        assert_eq!(apart(&[ours], &[theirs]), BTreeSet::from([ours.0.to_owned()]), "{theirs:?}");
+        assert_eq!(waiting(&[ours], &[theirs]), BTreeSet::from([ours.0.to_owned()]), "{theirs:?}");
     }
 }
 
 /// Who takes over from a node that is lost waits until that one's lease, by its own spans, must be over.
 #[test]
-fn under_leases_the_spans_must_be_equal_too() {
+fn under_leases_the_times_are_shared_too() {
     let quorum = ("partition", "static:2");
-    for span in [("lease", "1s"), ("stop_timeout", "50s"), ("pause_bound", "2s"), ("clock_drift_ppm", "1")] {
-        assert_eq!(apart(&[quorum], &[quorum, span]), BTreeSet::from([span.0.to_owned()]));
+    for span in [("lease", "1500ms"), ("stop_timeout", "50s"), ("pause_bound", "2s"), ("clock_drift_ppm", "1")] {
+        assert_eq!(waiting(&[quorum], &[quorum, span]), BTreeSet::from([span.0.to_owned()]));
     }
-    assert_eq!(apart(&[quorum], &[quorum, ("max_restarts", "1"), ("barrier_timeout", "9s")]), BTreeSet::new());
+    assert_eq!(waiting(&[quorum], &[quorum, ("max_restarts", "1"), ("barrier_timeout", "9s")]), BTreeSet::new());
 }
 
 /// A build that compares every field refuses whoever differs in any. So it is refused in turn: no node counts on another that

@@ -1,0 +1,108 @@
+//! The partition strategy, or the times of its leases, change in a running hub.
+//!
+//! From one rule with leases to another, one side alone serves throughout: the names stay, both quorums are majorities of
+//! them, and a member grants leases only under the rule that it has itself. From a rule without leases, that holds once
+//! all members have confirmed a view under the new one.
+
+use alloc::vec::Vec;
+
+use super::{Count, Quorum, Verdict, grants, most_names, verdict};
+use crate::config::{HubConfig, Partition};
+use crate::hub::Hub;
+use crate::id::{Member, NodeId};
+use crate::message::{Phase, WireMemory};
+use crate::steering::Hindrance;
+use crate::time::Time;
+
+impl Hub {
+    /// Why the present members could not serve under this rule, or could not all be members.
+    pub(crate) fn misfit(&self, partition: &Partition) -> Option<Hindrance> {
+        if *partition == self.quorum.partition {
+            return None;
+        }
+        let staying = self.view.members().iter().filter(|(_, seat)| seat.phase == Phase::Ready);
+        let staying: Vec<Member> = staying.map(|(node, seat)| Member { node: node.clone(), boot: seat.boot }).collect();
+        let count = |len: usize| u32::try_from(len).unwrap_or(u32::MAX);
+        let (members, names) = (count(staying.len()), count(self.names_that_stay().len()));
+        let size = match partition {
+            Partition::MajorityQuorum { initial_cluster_size, track_max_size: true } => {
+                names.max(*initial_cluster_size)
+            }
+            partition => first_size(partition),
+        };
+        if let Some(most) = most_names(partition, size).filter(|most| names > *most) {
+            return Some(Hindrance::TooManyNames { names, most });
+        }
+        let holds = match partition {
+            Partition::Custom(rule) => rule.holds(&staying, &[]),
+            _ => verdict(partition, Count { connected: members, lost: 0, size }) == Verdict::Held,
+        };
+        (!holds).then(|| Hindrance::NoQuorum { members, needed: grants(partition, size) })
+    }
+
+    /// The names that count under the next rule. With leases an absent one may be part of a quorum under this rule.
+    fn names_that_stay(&self) -> Vec<NodeId> {
+        if self.quorum.needed().is_some() {
+            return self.quorum.memory.names().iter().cloned().collect();
+        }
+        self.view.members().iter().filter(|(_, seat)| seat.counts()).map(|(node, _)| node.clone()).collect()
+    }
+
+    /// Follows the rule of the hub's configuration from now on. The node that writes the change begins a new epoch of the
+    /// memory, which outdates the sizes of the old rule; the others take `theirs` over from it.
+    pub(crate) fn switch_rule(&mut self, now: Time, theirs: Option<&WireMemory>) {
+        let (epoch, names) = match theirs {
+            Some(theirs) => (theirs.known.epoch, theirs.names.clone()),
+            None => (self.quorum.memory.known().epoch.saturating_add(1), self.names_that_stay()),
+        };
+        let takes_part = self.phase != Phase::Joining && self.has_taken_part();
+        let only_times = self.quorum.partition == self.config.partition;
+        self.quorum.switch(&self.config, now, takes_part);
+        if only_times {
+            return;
+        }
+        self.quorum.memory.begin_epoch(epoch, first_size(&self.config.partition));
+        let most = self.quorum.names_to_learn();
+        self.quorum.memory.join_names(epoch, &names, most);
+        if self.quorum.grows() {
+            self.quorum.memory.grow(self.quorum.size());
+        }
+    }
+}
+
+impl Quorum {
+    fn switch(&mut self, config: &HubConfig, now: Time, takes_part: bool) {
+        let (fresh, was_leased) = (Self::new(config, now), self.is_leased());
+        (self.partition, self.custom) = (fresh.partition, fresh.custom);
+        self.lease.switch(fresh.lease.spans(), now);
+        if !takes_part {
+            // It runs nothing, and an earlier incarnation may have granted leases: as if it had begun under this rule.
+            (self.standing, self.waits_until, self.locked) = (fresh.standing, fresh.waits_until, fresh.locked);
+            (self.seen, self.met) = (false, false);
+        }
+        if self.needed().is_none() {
+            self.lease.end_all();
+        } else if takes_part {
+            (self.seen, self.met) = (true, true);
+            if !was_leased && !self.locked {
+                self.lease.take_unasked(now);
+            }
+        }
+    }
+
+    /// A member of the view has this node's rule from now on. Its first lease under it may be one that it took unasked,
+    /// so it counts as granted here.
+    pub(crate) fn has_switched(&mut self, member: &Member, now: Time) {
+        if self.needed().is_some() {
+            self.lease.give(member, 0, now);
+        }
+    }
+}
+
+/// The size that a cluster is taken to have before any member was met.
+pub(super) fn first_size(partition: &Partition) -> u32 {
+    match partition {
+        Partition::MajorityQuorum { initial_cluster_size, .. } => *initial_cluster_size,
+        _ => 0,
+    }
+}

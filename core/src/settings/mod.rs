@@ -1,0 +1,88 @@
+//! The settings that the members of a hub must agree on.
+//!
+//! A hub has one set of *effective* settings, and each node has a *wish*: the configuration that it opened the hub with.
+//! The effective ones are a register. Of two [`Agreement`]s the higher holds on every node, so a joiner adopts those of
+//! the hub, and parts of a cluster that meet come to the same ones. A node writes the next generation once all members
+//! wish the same, or on an operator's order.
+//!
+//! | file | its job |
+//! |---|---|
+//! | `terms` | what a hello says of all this |
+//! | `agree` | when a node adopts or writes a generation |
+//! | `switch` | what each topic does when the effective settings change |
+//! | `report` | what an operator is shown |
+
+mod agree;
+mod report;
+mod switch;
+pub(crate) mod terms;
+
+use alloc::vec::Vec;
+
+use smol_str::SmolStr;
+
+use crate::config::{HubConfig, Shared};
+
+/// A setting that differs: its name, this node's value, the other one.
+pub type Difference = (SmolStr, SmolStr, SmolStr);
+
+/// The cap on generations, so that a forged one leaves room for the next.
+const LAST_GENERATION: u64 = 1 << 48;
+
+/// Effective settings, with their rank.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Agreement {
+    /// How often they were changed. All nodes begin with their own wish, as generation 0.
+    generation: u64,
+    /// The most members that have completed a view under them. Within a generation, a joiner so yields to any member,
+    /// and a node that began alone to a cluster.
+    reach: u32,
+    /// The setting that an operator has ordered with this generation: it replaces the members' wishes.
+    ordered: Option<SmolStr>,
+    shared: Shared,
+}
+
+impl Agreement {
+    /// Nodes that start together with different wishes prefer leases, which promise more.
+    fn outranks(&self, other: &Self) -> bool {
+        let rank = |one: &Self| (one.generation, one.reach, one.shared.is_leased());
+        (rank(self), self.shared.fields()) > (rank(other), other.shared.fields())
+    }
+}
+
+/// This node's wish, and the agreement that [`Hub::config`](crate::Hub::config) follows.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Settings {
+    wish: HubConfig,
+    wished: Shared,
+    agreed: Agreement,
+    /// How often the wish or the generation has changed in this incarnation. Peers acknowledge it in their hellos.
+    version: u64,
+    /// The fields of the effective configuration, and their digest, for hellos.
+    all: (Vec<(SmolStr, SmolStr)>, u64),
+    /// The hub has become guided, and homes have yet to pin the children where they run.
+    is_pinning: bool,
+}
+
+impl Settings {
+    pub(crate) fn new(config: &HubConfig) -> Self {
+        let shared = Shared::of(config);
+        Self {
+            wish: config.clone(),
+            wished: shared.clone(),
+            agreed: Agreement { generation: 0, reach: 0, ordered: None, shared },
+            version: 0,
+            all: (config.fields(), config.digest()),
+            is_pinning: false,
+        }
+    }
+
+    pub(crate) fn is_pinning(&self) -> bool {
+        self.is_pinning
+    }
+
+    fn set_wish(&mut self, wish: HubConfig) {
+        self.wished = Shared::of(&wish);
+        self.wish = wish;
+    }
+}

@@ -1,0 +1,33 @@
+//! What an operator is shown of the settings.
+
+use alloc::collections::BTreeMap;
+
+use crate::config::{HubConfig, Shared};
+use crate::hub::Hub;
+use crate::steering::SharedSettings;
+
+impl Hub {
+    /// The configuration that this node wishes for: the one that it opened the hub with, as operators have changed it
+    /// since. [`Hub::config`] is the effective one.
+    #[must_use]
+    pub fn wish(&self) -> &HubConfig {
+        &self.settings.wish
+    }
+
+    /// The effective values of the settings that members must agree on, and the wishes that wait.
+    #[must_use]
+    pub fn settings(&self) -> SharedSettings {
+        let effective = &self.settings.agreed.shared;
+        let peers = || self.peers.values().filter(|peer| peer.is_accepted());
+        let theirs = peers().filter_map(|peer| Some((&peer.member.node, &peer.terms.as_ref()?.wished)));
+        let waiting = |wished: &Shared| (wished != effective).then(|| wished.changes_since(&self.config));
+        let wishes = theirs.chain([(&self.me.node, &self.settings.wished)]);
+        let waiting: BTreeMap<_, _> = wishes.filter_map(|(node, wish)| Some((node.clone(), waiting(wish)?))).collect();
+        SharedSettings {
+            effective: effective.fields().to_vec(),
+            hindrance: waiting.contains_key(&self.me.node).then(|| self.hindrance()).flatten(),
+            waiting,
+            behind: peers().filter(|peer| !self.has_my_settings(peer)).map(|peer| peer.member.node.clone()).collect(),
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! What each topic does when the effective settings change. No instance is ended for the change itself: the next
+//! complete view moves only the children that the new settings place elsewhere.
+
+use alloc::vec::Vec;
+
+use super::Agreement;
+use crate::config::{Distribution, HubConfig};
+use crate::hook::HookEvent;
+use crate::hub::work::Job;
+use crate::hub::{Hub, Step};
+use crate::id::NodeId;
+use crate::message::{Phase, WireMemory};
+
+impl Hub {
+    /// Follows an agreement from now on, with `config` as its configuration here. `theirs` is the quorum's memory at the
+    /// peer that this node has it from, if it has not written the agreement itself.
+    pub(super) fn switch(
+        &mut self,
+        step: &mut Step<'_>,
+        agreed: Agreement,
+        config: HubConfig,
+        theirs: Option<&WireMemory>,
+    ) {
+        let before = core::mem::replace(&mut self.settings.agreed, agreed);
+        let agreed = &self.settings.agreed;
+        let is_next = agreed.generation > before.generation;
+        let (differs, same_rule) = (agreed.shared != before.shared, agreed.shared.has_rule_of(&before.shared));
+        // A node that was started since an order keeps the wish that it was started with.
+        if is_next && self.phase != Phase::Joining {
+            self.wish_as_ordered(&config);
+        }
+        if is_next || differs {
+            self.announce_settings(step);
+        }
+        if !differs {
+            return;
+        }
+        let before = core::mem::replace(&mut self.config, config);
+        self.settings.all = (self.config.fields(), self.config.digest());
+        if !same_rule {
+            self.switch_rule(step.now, theirs);
+        }
+        self.view.switch(&self.config);
+        self.placement.switch(&self.config, step.now);
+        let is_guided = |config: &HubConfig| config.distribution == Distribution::Guided;
+        self.settings.is_pinning |= is_guided(&self.config) && !is_guided(&before) && self.phase != Phase::Joining;
+        if self.config.synchronization.passes_on() && !before.synchronization.passes_on() {
+            self.begin_gossip(step);
+        }
+        if self.acts_alone() {
+            self.work.add_ranges([(0, u64::MAX)], Job::Reconcile);
+        }
+        let fields = self.settings.agreed.shared.changes_since(&before);
+        self.hook(step, HookEvent::SettingsChanged { fields });
+        // A new view for all members: each marks it behind what it has done under the old settings.
+        self.attributes.version += 1;
+        self.outbox.attributes(self.attributes.clone());
+        self.refresh_view(step);
+    }
+
+    fn wish_as_ordered(&mut self, effective: &HubConfig) {
+        let Agreement { ordered: Some(name), shared, .. } = &self.settings.agreed else { return };
+        let Some(value) =
+            shared.get(name).filter(|value| self.settings.wished.get(name).is_some_and(|wished| wished != *value))
+        else {
+            return;
+        };
+        // The rest of the wish goes only if it contradicts the order.
+        let wish = self.settings.wish.with_shared(name, value).unwrap_or_else(|_| effective.clone());
+        self.settings.set_wish(wish);
+    }
+
+    /// Has a hello sent to every peer at the next tick.
+    fn announce_settings(&mut self, step: &Step<'_>) {
+        self.settings.version += 1;
+        for node in self.peers.keys().cloned().collect::<Vec<NodeId>>() {
+            self.note_untold(&node);
+        }
+        self.peers.values_mut().for_each(|peer| peer.greet_at(step.now));
+    }
+}

@@ -1,0 +1,310 @@
+//! The shared settings change while the hub runs.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use process_hub_core::config::{HubConfig, Migration};
+use process_hub_core::hook::{HookEvent, HookKind};
+use process_hub_core::id::{ChildId, Token};
+use process_hub_core::message::HubMessage;
+use process_hub_core::request::Reply;
+use process_hub_core::spec::Role;
+use process_hub_core::steering::{Hindrance, Steer, SteerError};
+use process_hub_core::{HubInput, NotReady};
+
+use crate::world::build::{config, own_migration, steer};
+use crate::world::{World, id, node};
+
+const NODES: [&str; 3] = ["n1", "n2", "n3"];
+const COUNT: usize = 30;
+
+/// Three nodes whose children each have their name as their state.
+fn running(config: HubConfig) -> World {
+    let mut world = World::with(&NODES, HubConfig { first_start: true, ..config });
+    world.config.first_start = false;
+    world.states = Some(BTreeMap::new());
+    world.run_for(1_000);
+    world.start_ok("n1", COUNT);
+    for ((id, _), state) in world.states.iter_mut().flatten() {
+        *state = Bytes::from(id.to_string());
+    }
+    world
+}
+
+fn assert_states_are_kept(world: &World) {
+    for copy in world.live.keys() {
+        assert_eq!(world.states.as_ref().unwrap()[copy], copy.0.as_str());
+    }
+}
+
+fn set(world: &mut World, at: &str, name: &str, value: &str) -> Result<(), SteerError> {
+    let request = world.request(at, steer(Steer::Set { name: name.into(), value: value.into() }));
+    let Some(Reply::Steered(done)) = world.replies.remove(&request) else { panic!("no answer") };
+    done.map(drop)
+}
+
+fn assert_effective(world: &World, config: &HubConfig) {
+    for (name, hub) in &world.hubs {
+        assert_eq!(hub.settings().effective, config.shared_fields(), "{name}");
+        assert_eq!((hub.settings().behind, hub.readiness()), (Vec::new(), Ok(())), "{name}");
+    }
+}
+
+fn restart(world: &mut World, name: &str, config: &HubConfig) {
+    let boot = world.member(name).unwrap().boot.0 + 1;
+    world.input(name, HubInput::Leave);
+    world.run_for(2_000);
+    assert!(world.hubs[name].has_left(), "{name}");
+    world.crash(name);
+    world.config = config.clone();
+    world.join(name, boot, false);
+    world.run_for(12_000);
+    assert_eq!(world.hubs[name].readiness(), Ok(()), "{name}");
+}
+
+fn tokens(world: &World) -> BTreeMap<ChildId, Token> {
+    let rows = world.hubs.values().next().unwrap().registry().iter();
+    rows.map(|(id, row)| (id.clone(), row.placements[0].token.clone())).collect()
+}
+
+#[test]
+fn a_wish_takes_effect_with_the_last_node_and_is_taken_back_the_same_way() {
+    let old = config(&[("migration", "cold:handover")]);
+    for change in [
+        ("migration", "hot:handover"),
+        ("partition", "majority:3"),
+        ("partition", "static:2:startup-confirm"),
+        ("partition", "dynamic:60"),
+        ("synchronization", "gossip:recipients=1"),
+        ("distribution", "load-balancer"),
+    ] {
+        let new = config(&[("migration", "cold:handover"), change]);
+        let mut world = running(old.clone());
+        for (from, to) in [(&old, &new), (&new, &old)] {
+            for name in NODES {
+                assert_effective(&world, from);
+                let before = tokens(&world);
+                restart(&mut world, name, to);
+                assert!(tokens(&world).iter().all(|(id, token)| *token >= before[id]), "{change:?}");
+            }
+            assert_effective(&world, to);
+            world.assert_converged(COUNT);
+            assert_states_are_kept(&world);
+        }
+    }
+}
+
+#[test]
+fn an_order_changes_all_nodes_and_restarts_no_child() {
+    let mut world = running(config(&[]));
+    let before = world.live.clone();
+    let mut wanted = config(&[]);
+    for (at, (name, value)) in [
+        ("migration", "hot:handover"),
+        ("partition", "majority:3"),
+        ("lease", "1500ms"),
+        ("partition", "static:2"),
+        ("synchronization", "gossip"),
+        ("distribution", "load-balancer"),
+        ("migration", "autonomous"),
+        ("partition", "dynamic:60"),
+        ("distribution", "consistent-hashing"),
+        ("synchronization", "pubsub"),
+        ("partition", "divergence"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        world.hooks.clear();
+        assert_eq!(set(&mut world, NODES[at % 3], name, value), Ok(()), "{name} {value}");
+        wanted.set(name, value).unwrap();
+        world.run_for(20_000);
+        assert_effective(&world, &wanted);
+        assert!(world.hubs.values().all(|hub| hub.settings().waiting.is_empty()));
+        assert_eq!(world.hooks_of(HookKind::SettingsChanged).len(), 3, "{name} {value}");
+        assert_eq!(world.live, before, "{name} {value}");
+        world.assert_converged(COUNT);
+    }
+}
+
+#[test]
+fn the_hook_names_both_values() {
+    let mut world = running(config(&[]));
+    set(&mut world, "n1", "migration", "hot").unwrap();
+    let changed = HookEvent::SettingsChanged { fields: vec![("migration".into(), "cold".into(), "hot".into())] };
+    assert_eq!(world.told("n2", |event| event.kind() == HookKind::SettingsChanged), [changed]);
+}
+
+#[test]
+fn children_are_mapped_to_where_they_run_when_a_hub_becomes_guided() {
+    for migration in ["cold", "autonomous"] {
+        let mut world = running(config(&[("migration", migration)]));
+        // Its pin names a node that is gone.
+        world.join("n4", 1, false);
+        let moved =
+            (0..COUNT).map(|at| id(format!("c{at}"))).find(|id| world.hubs["n1"].owner(id) != Some(&node("n4")));
+        let timeout = std::time::Duration::from_secs(5);
+        world.request("n1", steer(Steer::Migrate { id: moved.unwrap(), to: node("n4"), timeout }));
+        world.crash("n4");
+        world.run_for(1_000);
+
+        let before = world.live.clone();
+        set(&mut world, "n2", "distribution", "guided").unwrap();
+        world.join("n5", 1, false);
+        world.run_for(20_000);
+        assert_eq!(world.live, before);
+        world.assert_converged(COUNT);
+    }
+}
+
+#[test]
+fn copies_come_and_go_with_the_redundancy_and_none_stays_passive() {
+    let mut world = running(config(&[]));
+    let first = world.live.clone();
+    for (value, copies, active) in [
+        ("replication:3:active-passive", 3, 1),
+        ("replication:2", 2, 2),
+        ("replication:2:active-passive", 2, 1),
+        ("singularity", 1, 1),
+    ] {
+        set(&mut world, "n1", "redundancy", value).unwrap();
+        world.run_for(2_000);
+        for (id, row) in world.hubs["n3"].registry().iter() {
+            let serving = row.placements.iter().filter(|copy| copy.role == Role::Active).count();
+            assert_eq!((row.placements.len(), serving), (copies, active), "{id} {value}");
+        }
+        assert!(first.iter().all(|(copy, sequence)| world.live.get(copy) == Some(sequence)), "{value}");
+    }
+}
+
+#[test]
+fn a_new_quorum_locks_the_smaller_side_and_its_end_unlocks_it() {
+    let mut world = running(config(&[]));
+    set(&mut world, "n1", "partition", "majority:3").unwrap();
+    world.run_for(100);
+    world.partition(&["n1"], &["n2", "n3"]);
+    world.run_for(12_000);
+    assert_eq!((world.count("n1"), world.count("n2") + world.count("n3")), (0, COUNT));
+    assert_eq!(set(&mut world, "n1", "partition", "divergence"), Err(SteerError::Hindered(Hindrance::Locked)));
+    set(&mut world, "n2", "partition", "divergence").unwrap();
+    world.heal();
+    world.run_for(2_000);
+    assert_effective(&world, &config(&[]));
+    world.assert_converged(COUNT);
+}
+
+#[test]
+fn a_quorum_that_the_members_do_not_fit_is_refused() {
+    let mut world = running(config(&[]));
+    for (value, why) in [
+        ("majority:7", Hindrance::NoQuorum { members: 3, needed: Some(4) }),
+        ("static:4", Hindrance::NoQuorum { members: 3, needed: Some(4) }),
+        ("static:1", Hindrance::TooManyNames { names: 3, most: 1 }),
+    ] {
+        assert_eq!(set(&mut world, "n1", "partition", value), Err(SteerError::Hindered(why)));
+    }
+    // An absent member may be part of a quorum under the old rule.
+    set(&mut world, "n1", "partition", "majority:3").unwrap();
+    world.join("n4", 1, false);
+    world.run_for(12_000);
+    world.crash("n4");
+    let why = Hindrance::TooManyNames { names: 4, most: 3 };
+    assert_eq!(set(&mut world, "n1", "partition", "static:2"), Err(SteerError::Hindered(why)));
+}
+
+#[test]
+fn an_order_for_a_wrong_or_unshared_setting_says_what_to_do() {
+    let mut world = running(config(&[("migration", "hot:handover")]));
+    for (name, value, words) in [
+        ("max_restarts", "5", "restart the nodes with it"),
+        ("lease", "5s", "restart the nodes with it"),
+        ("migration", "hot:retention=1s", "set `hot`"),
+        ("migration", "warm", "use one of cold, hot, autonomous"),
+        ("redundancy", "replication:2", "handover moves the state of one copy"),
+        ("colour", "red", "there is no such option"),
+    ] {
+        let error = set(&mut world, "n1", name, value).unwrap_err().to_string();
+        assert!(error.contains(words), "{error}");
+    }
+    assert_eq!(world.hooks_of(HookKind::SettingsChanged), []);
+}
+
+#[test]
+fn a_node_that_is_cut_off_does_not_impose_its_wish() {
+    let (old, new) = (config(&[]), config(&[("migration", "hot")]));
+    let mut world = running(old.clone());
+    restart(&mut world, "n1", &new);
+    assert_eq!(world.hubs["n1"].settings().hindrance, Some(Hindrance::OtherWishes(vec![node("n2"), node("n3")])));
+    world.partition(&["n1"], &["n2", "n3"]);
+    world.run_for(10_000);
+    assert_eq!(world.hubs["n1"].settings().hindrance, Some(Hindrance::MembersLost(vec![node("n2"), node("n3")])));
+    world.heal();
+    world.run_for(2_000);
+    assert_effective(&world, &old);
+    world.assert_converged(COUNT);
+}
+
+#[test]
+fn a_node_that_began_alone_yields_to_the_cluster() {
+    for (ours, theirs) in [("cold", "hot"), ("hot", "cold")] {
+        let mut world = running(config(&[("migration", ours)]));
+        world.config = config(&[("migration", theirs)]);
+        world.cut.extend(NODES.into_iter().flat_map(|other| [(node("n4"), node(other)), (node(other), node("n4"))]));
+        world.join("n4", 1, true);
+        world.run_for(1_000);
+        assert_eq!(world.hubs["n4"].readiness(), Ok(()));
+        world.heal();
+        world.run_for(20_000);
+        assert_effective(&world, &config(&[("migration", ours)]));
+        world.assert_converged(COUNT);
+    }
+}
+
+#[test]
+fn a_change_is_repeated_until_it_arrives_and_no_home_decides_before() {
+    let mut world = running(config(&[]));
+    world.loses = Some(|_, to, body| to.as_str() == "n3" && matches!(body, HubMessage::Hello(_)));
+    set(&mut world, "n1", "redundancy", "replication:2").unwrap();
+    world.run_for(1_000);
+    assert_eq!((world.hubs["n1"].settings().behind, world.live.len()), (vec![node("n3")], COUNT));
+    world.loses = None;
+    world.run_for(2_000);
+    assert_effective(&world, &config(&[("redundancy", "replication:2")]));
+    assert_eq!(world.live.len(), 2 * COUNT);
+}
+
+#[test]
+fn a_custom_strategy_is_rolled_in_and_must_be_replaced_before_it_is_rolled_out() {
+    let (plain, custom) = (config(&[]), HubConfig { migration: own_migration(), ..config(&[]) });
+    let mut world = running(plain.clone());
+    NODES.into_iter().for_each(|name| restart(&mut world, name, &custom));
+    assert_effective(&world, &custom);
+
+    world.config = plain.clone();
+    world.join("n4", 1, false);
+    world.run_for(20_000);
+    assert_eq!(world.hubs["n4"].readiness(), Err(NotReady::ConfigMismatch));
+    set(&mut world, "n1", "migration", "cold").unwrap();
+    world.run_for(2_000);
+    assert_effective(&world, &plain);
+    assert!(
+        world.hubs.values().all(|hub| hub.mismatches().is_empty() && hub.wish().migration == Migration::cold_swap())
+    );
+    world.assert_converged(COUNT);
+}
+
+#[test]
+fn a_move_that_is_under_way_ends_when_handover_is_turned_off() {
+    for from in ["cold:handover", "hot:handover"] {
+        for to in ["cold", "hot", "autonomous"] {
+            let mut world = running(config(&[("migration", from)]));
+            world.loses = Some(|_, _, body| matches!(body, HubMessage::Handover { .. }));
+            world.join("n4", 1, false);
+            world.run_for(100);
+            assert!(world.hubs["n4"].migrations() > 0);
+            set(&mut world, "n1", "migration", to).unwrap();
+            world.run_for(3_000);
+            world.assert_converged(COUNT);
+        }
+    }
+}

@@ -1,0 +1,4 @@
+//! Which settings the members of a hub share, and how these change.
+
+mod changes;
+mod shared;

@@ -1,0 +1,49 @@
+//! The shared settings of each hub: mirrored for handles, and logged while this node's wish waits.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use process_hub_core::id::HubId;
+use process_hub_core::{Difference, Time};
+
+use crate::driver::Driver;
+use crate::trouble::Trouble;
+
+/// Other members' wishes change without an effect of the core, so the driver looks at them this often.
+const EVERY: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Default)]
+pub(super) struct Wishes {
+    next: Time,
+    waiting: BTreeMap<HubId, Trouble>,
+}
+
+impl Driver {
+    pub(super) fn look_at_wishes(&mut self, now: Time) {
+        if self.wishes.next > now {
+            return;
+        }
+        self.wishes.next = now + EVERY;
+        let mut former = std::mem::take(&mut self.wishes.waiting);
+        for core in self.node.hubs() {
+            let (hub, settings) = (&core.config().id, core.settings());
+            if let Some((fields, why)) = settings.waiting.get(&self.node.member().node).zip(settings.hindrance.as_ref())
+            {
+                let mut trouble = former.remove(hub).unwrap_or_default();
+                if core.readiness().is_ok() && trouble.happened(now).is_some() {
+                    tracing::warn!(%hub, "this node's settings wait ({}), because {why}", words(fields));
+                }
+                self.wishes.waiting.insert(hub.clone(), trouble);
+            }
+            if let Some(hub) = self.children.hub(hub) {
+                hub.shared().view.set_settings(settings);
+            }
+        }
+    }
+}
+
+/// Changes of settings, in words.
+pub(super) fn words(fields: &[Difference]) -> String {
+    let words = |(name, from, to): &Difference| format!("{name} from {from} to {to}");
+    fields.iter().map(words).collect::<Vec<_>>().join(", ")
+}

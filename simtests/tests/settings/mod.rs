@@ -1,0 +1,41 @@
+//! Shared settings change while nodes fail.
+
+use process_hub_simtests::decisions::{Act, Declared, Restarts, Script};
+
+/// Starts these children through a host.
+fn start(host: usize, children: impl IntoIterator<Item = usize>) -> Act {
+    let declared = |child| Declared { child, version: child as u64 + 1, restart: Restarts::Permanent, tagged: false };
+    let children = children.into_iter().map(declared).collect();
+    Act::Start { host, children, wait: true, timeout: 1_000_000, check_existing: true, rollback: false, mapped: 0 }
+}
+
+/// By the custom rule n3 is locked and n4 is not, in one view.
+#[test]
+fn a_locked_leader_ends_no_child_from_before_the_load_balancer() {
+    let mut script = Script::new(648, 4);
+    script.set("partition", "more-than-lost");
+    script.at(0).boot("n1").boot("n2").boot("n3");
+    script.at(3_000_000).pause("n2", 12_000_000).pause("n1", 11_400_000);
+    script.at(4_158_738).boot("n4");
+    script.at(4_725_081).act(start(3, [19]));
+    script.at(5_641_343).order("n4", "distribution", "load-balancer");
+    script.until(5_700_000);
+    script.assert_holds();
+}
+
+/// The cut falls between the node that has the new lease time and those that have not.
+#[test]
+fn one_side_serves_while_the_lease_time_changes_in_a_partition() {
+    for (before, after) in [("8s", "1s"), ("1s", "8s")] {
+        for late in [0, 300, 700, 1_500] {
+            let mut script = Script::new(1, 3);
+            script.set("partition", "majority:3").set("lease", before).set("stop_timeout", "100ms");
+            script.at(0).boot("n1").boot("n2").boot("n3");
+            script.at(2_000_000).act(start(0, 0..12));
+            script.at(3_000_000).order("n2", "lease", after);
+            script.at(3_000_000 + late).cut("n1", "n2").cut("n2", "n1").cut("n1", "n3").cut("n3", "n1");
+            script.until(20_000_000);
+            script.assert_holds();
+        }
+    }
+}
