@@ -89,6 +89,8 @@ pub(crate) fn places(node: &Node) -> Result<Places, String> {
     let mut places = Places::new();
     for (id, row) in rows {
         match row["placements"].as_array().map(Vec::as_slice) {
+            // A row may arrive before its start, and calls need both.
+            _ if row["spec"].is_null() => return Err(format!("{} lacks the spec of {id}", node.name)),
             Some([one]) => {
                 let text = |key: &str| one[key].as_str().unwrap().to_owned();
                 places.insert(id.clone(), (text("node"), text("pid")));
