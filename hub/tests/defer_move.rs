@@ -86,7 +86,8 @@ async fn a_busy_child_puts_its_move_off_until_it_is_done_or_the_limit_is_reached
                 assert!(hub.explain(child.id()).await.unwrap().obstacles.contains(&Obstacle::Deferred));
                 assert_eq!(child.call(Duration::from_secs(1)).await, Ok(2), "the same instance serves");
             };
-            let (took, ()) = tokio::join!(seconds(async { hub.migrate(child.id(), to, LONG).await.unwrap() }), meanwhile);
+            let (took, ()) =
+                tokio::join!(seconds(async { hub.migrate(child.id(), to, LONG).await.unwrap() }), meanwhile);
             assert_eq!(took, waits, "{migration}");
         }
     }

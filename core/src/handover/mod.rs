@@ -59,12 +59,12 @@ type StateId = (Target, u64);
 /// A state that a copy here was given, and whether it has taken it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Given {
-    pub(crate) whose: StateId,
-    pub(crate) result: Result<(), SmolStr>,
+    whose: StateId,
+    result: Result<(), SmolStr>,
     /// True for a merge. False for a handover, whose source may have resumed since.
-    pub(crate) merged: bool,
+    merged: bool,
     /// After `Commit`, the token that the copy had as a standby; else 0. A source that resumes takes a higher one.
-    pub(crate) frozen_below: u64,
+    frozen_below: u64,
 }
 
 /// The budgets for concurrent moves. With a single one, two nodes could fill theirs and wait for each other.

@@ -29,20 +29,20 @@ pub(crate) enum Stage {
 /// A migrating copy, or its kept state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Source {
-    pub(crate) key: Key,
-    pub(crate) attempt: u32,
-    pub(crate) stage: Stage,
+    pub(super) key: Key,
+    pub(super) attempt: u32,
+    pub(super) stage: Stage,
     /// When it was asked.
-    pub(crate) since: Time,
+    pub(super) since: Time,
     /// When the present stage has lasted too long; `None` where it ends by itself.
-    pub(crate) until: Option<Time>,
+    pub(super) until: Option<Time>,
     /// The next owner has started a copy, so its being busy no longer extends the deadline.
-    pub(crate) tried: bool,
+    pub(super) tried: bool,
     /// It has lost to another copy, which is to merge its state.
-    pub(crate) yields: bool,
+    pub(super) yields: bool,
     /// The epoch of the view in which its home granted that.
-    pub(crate) granted_in: u64,
-    pub(crate) sending: Option<Sending>,
+    pub(super) granted_in: u64,
+    pub(super) sending: Option<Sending>,
     state: Option<Bytes>,
     checksum: u64,
     /// Messages that its copy has not handled, oldest first.
@@ -186,19 +186,19 @@ impl Source {
 /// A state on its way.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Sending {
-    pub(crate) to: Target,
-    pub(crate) why: StateUse,
+    pub(super) to: Target,
+    pub(super) why: StateUse,
     /// The receiver's lineage and token when it was chosen. Its descendants have later ones.
-    pub(crate) token: (u32, u64),
+    pub(super) token: (u32, u64),
     /// `Commit` was sent.
-    pub(crate) committed: bool,
+    pub(super) committed: bool,
     /// Whether the receiver has served, once its rows have shown that it does or that it never will.
-    pub(crate) served: Option<bool>,
+    pub(super) served: Option<bool>,
     offered: bool,
     acked: usize,
     sent: usize,
     granted: usize,
-    pub(crate) repeat_at: Time,
+    pub(super) repeat_at: Time,
 }
 
 impl Sending {

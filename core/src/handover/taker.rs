@@ -37,25 +37,25 @@ impl TransferStage {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Offer {
     /// The source.
-    pub(crate) from: Target,
-    pub(crate) attempt: u32,
-    pub(crate) len: u64,
-    pub(crate) checksum: u64,
-    pub(crate) why: StateUse,
+    pub(super) from: Target,
+    pub(super) attempt: u32,
+    pub(super) len: u64,
+    pub(super) checksum: u64,
+    pub(super) why: StateUse,
 }
 
 /// A state on its way to a copy of this node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Transfer {
     /// The source.
-    pub(crate) from: Target,
-    pub(crate) attempt: u32,
-    pub(crate) why: StateUse,
-    pub(crate) stage: TransferStage,
+    pub(super) from: Target,
+    pub(super) attempt: u32,
+    pub(super) why: StateUse,
+    pub(super) stage: TransferStage,
     /// When the transfer times out unless a chunk arrives.
     idle_at: Time,
     len: usize,
-    pub(crate) checksum: u64,
+    pub(super) checksum: u64,
     got: Vec<u8>,
 }
 
@@ -105,22 +105,27 @@ impl Transfer {
 /// A copy that takes over: it stands by for its predecessor, or serves and merges what a loser has left.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Taker {
-    pub(crate) key: Key,
-    pub(crate) stands_by: bool,
+    pub(super) key: Key,
+    pub(super) stands_by: bool,
     /// Its predecessor had ended when it was started, and had left its state.
-    pub(crate) inherits: bool,
+    pub(super) inherits: bool,
     /// The epoch of the view in which its token was issued.
-    pub(crate) view: u64,
-    pub(crate) transfer: Option<Transfer>,
+    pub(super) view: u64,
+    pub(super) transfer: Option<Transfer>,
     /// Until when it counts against the budget without an offer: its predecessor may never give a snapshot.
-    pub(crate) counts_until: Option<Time>,
+    pub(super) counts_until: Option<Time>,
     /// A state that this node had kept. It stays until this copy serves, in case the copy fails.
-    pub(crate) inherited: Option<Source>,
+    pub(super) inherited: Option<Source>,
 }
 
 impl Taker {
     pub(crate) fn new(key: Key, stands_by: bool, view: u64) -> Self {
         Self { key, stands_by, inherits: false, view, transfer: None, counts_until: None, inherited: None }
+    }
+
+    /// A copy that stands by, and counts against the budget until then.
+    pub(crate) fn standby(key: Key, inherits: bool, view: u64, until: Time) -> Self {
+        Self { inherits, counts_until: Some(until), ..Self::new(key, true, view) }
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {

@@ -50,8 +50,11 @@ impl Deferrals {
 
     /// Replaces an instance's deferral, and cancels its timer.
     fn set(&mut self, sequence: u64, deferral: Deferral) {
-        let before =
-            if deferral == Deferral::default() { self.asked.remove(&sequence) } else { self.asked.insert(sequence, deferral) };
+        let before = if deferral == Deferral::default() {
+            self.asked.remove(&sequence)
+        } else {
+            self.asked.insert(sequence, deferral)
+        };
         if let Some(until) = before.and_then(Deferral::until) {
             self.due.remove(&(until, sequence));
         }

@@ -21,12 +21,12 @@ pub(crate) enum Stage {
 /// A child on its way to the node that an operator chose.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Moving {
-    pub(crate) caller: RequestId,
-    pub(crate) key: Key,
-    pub(crate) dot: Dot,
-    pub(crate) to: NodeId,
-    pub(crate) stage: Stage,
-    pub(crate) deadline: Time,
+    pub(super) caller: RequestId,
+    pub(super) key: Key,
+    pub(super) dot: Dot,
+    pub(super) to: NodeId,
+    pub(super) stage: Stage,
+    pub(super) deadline: Time,
 }
 
 /// Children that operators move from here, by their starts: looked at in turn, a few in each step.

@@ -15,25 +15,25 @@ use crate::time::Time;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Call {
     /// The caller's request; `None` for a bounced cast that this node forwards.
-    pub(crate) caller: Option<RequestId>,
+    pub(super) caller: Option<RequestId>,
     pub(crate) key: Key,
     /// Only this instance will do.
-    pub(crate) pid: Option<Pid>,
-    pub(crate) payload: Bytes,
+    pub(super) pid: Option<Pid>,
+    pub(super) payload: Bytes,
     /// Whether it is a call; a cast is answered when it is sent.
-    pub(crate) reply: bool,
-    pub(crate) deadline: Time,
+    pub(super) reply: bool,
+    pub(super) deadline: Time,
     /// The copies that it was sent to, one for each member, the latest last.
-    pub(crate) sent: SmallVec<[Sent; 1]>,
+    pub(super) sent: SmallVec<[Sent; 1]>,
 }
 
 /// The copy that a message was sent to: as long as it holds that token, it is not tried again.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Sent {
-    pub(crate) to: Member,
-    pub(crate) sequence: u64,
+    pub(super) to: Member,
+    pub(super) sequence: u64,
     /// The counter of its token.
-    pub(crate) token: u64,
+    pub(super) token: u64,
 }
 
 impl Call {

@@ -34,22 +34,22 @@ pub(crate) enum Outcome {
 /// A start under way.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct StartRequest {
-    pub(crate) reply: Option<RequestId>,
+    reply: Option<RequestId>,
     /// Whether the reply is for the outcome, or only for the batch being accepted.
-    pub(crate) wait: bool,
-    pub(crate) todo: VecDeque<ChildSpec>,
+    wait: bool,
+    todo: VecDeque<ChildSpec>,
     /// The nodes that the caller has chosen for those of `todo`.
-    pub(crate) mapping: ChildMapping,
+    mapping: ChildMapping,
     /// How many of `todo` were checked against the registry; `None` once the check is over (or not wanted).
-    pub(crate) checked: Option<usize>,
-    pub(crate) existing: Vec<ChildId>,
+    checked: Option<usize>,
+    existing: Vec<ChildId>,
     slots: Vec<(ChildId, Option<Dot>, Outcome)>,
     /// For replicated children, the copies that failed to start, by the child's slot.
     failed: BTreeMap<usize, Vec<(NodeId, ChildFailure)>>,
     pending: usize,
     pub(crate) op: u64,
-    pub(crate) deadline: Time,
-    pub(crate) on_failure: OnFailure,
+    deadline: Time,
+    on_failure: OnFailure,
 }
 
 impl StartRequest {
@@ -160,27 +160,27 @@ pub(crate) struct StopSlot {
     pub(crate) id: ChildId,
     pub(crate) dots: SmallVec<[Dot; 1]>,
     /// The nodes that ran it.
-    pub(crate) nodes: Vec<NodeId>,
-    pub(crate) failure: Option<(Option<NodeId>, ChildFailure)>,
-    pub(crate) pending: bool,
+    nodes: Vec<NodeId>,
+    failure: Option<(Option<NodeId>, ChildFailure)>,
+    pending: bool,
 }
 
 /// A stop under way.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct StopRequest {
-    pub(crate) reply: Option<RequestId>,
+    reply: Option<RequestId>,
     /// Whether the reply is for the outcome, or only for the children being declared no more.
-    pub(crate) wait: bool,
+    wait: bool,
     /// The children left to process. A rollback names the one start that it removes.
-    pub(crate) todo: VecDeque<(ChildId, Option<Dot>)>,
+    todo: VecDeque<(ChildId, Option<Dot>)>,
     pub(crate) slots: Vec<StopSlot>,
-    pub(crate) pending: usize,
-    pub(crate) op: u64,
-    pub(crate) deadline: Time,
+    pending: usize,
+    op: u64,
+    deadline: Time,
     /// It undoes a start.
-    pub(crate) undoes: bool,
+    undoes: bool,
     /// The answer for the caller of that start.
-    pub(crate) rollback: Option<StartResult>,
+    rollback: Option<StartResult>,
 }
 
 impl StopRequest {

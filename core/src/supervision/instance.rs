@@ -31,8 +31,7 @@ impl Hub {
         let until = step.now + 2 * self.config.stop_timeout;
         match *act {
             Act::StandBy { inherits } => {
-                let taker = Taker::new(key.clone(), true, self.view.epoch());
-                self.migrations.add_taker(sequence, Taker { inherits, counts_until: Some(until), ..taker });
+                self.migrations.add_taker(sequence, Taker::standby(key.clone(), inherits, self.view.epoch(), until));
             }
             Act::Replace => self.migrations.comes(sequence, until),
             _ => {}

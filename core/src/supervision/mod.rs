@@ -42,9 +42,9 @@ impl Local {
 /// When a child that failed is to be started again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
-    pub(crate) at: Time,
+    at: Time,
     /// Its restart intensity is reached: it waits until the window has room.
-    pub(crate) intense: bool,
+    intense: bool,
 }
 
 /// A child's restart history.

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 #[cfg(feature = "json")]
 use bytes::Bytes;
+use process_hub_core::NotReady;
 use process_hub_core::config::HubConfig;
 use process_hub_core::hook::HookKind;
 use process_hub_core::id::{ChildId, HubId, Kind, Member, NodeId, Pid};
 use process_hub_core::message::Phase;
 use process_hub_core::request::{ChildFailure, Failure};
 use process_hub_core::spec::{ChildSpec, MetaValue};
-use process_hub_core::NotReady;
 use smol_str::SmolStr;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 

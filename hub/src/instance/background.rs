@@ -41,7 +41,14 @@ pub(crate) struct Background<C: Child> {
 
 impl<C: Child> Default for Background<C> {
     fn default() -> Self {
-        Self { timers: Timers::default(), tasks: None, deferred: None, handover: None, deferral: None, timers_next: false }
+        Self {
+            timers: Timers::default(),
+            tasks: None,
+            deferred: None,
+            handover: None,
+            deferral: None,
+            timers_next: false,
+        }
     }
 }
 

@@ -127,7 +127,9 @@ fn obstacle_words(obstacle: &ObstacleRow) -> String {
         ObstacleRow::OtherSettings { node, differs } => {
             format!("{node} does not share the hub, and may run a copy of its own: {}", table::differences(differs))
         }
-        ObstacleRow::AwaitsNode { node } => format!("it waits for {node} to return, up to the takeover delay of its kind"),
+        ObstacleRow::AwaitsNode { node } => {
+            format!("it waits for {node} to return, up to the takeover delay of its kind")
+        }
         ObstacleRow::Other => "a reason unknown to this release: use the node's release".to_owned(),
     }
 }
