@@ -197,8 +197,8 @@ pub enum Hindrance {
     /// These members wish for something else.
     #[error("other settings are wished by {}: restart each with the same ones, or change the setting for all", names(.0))]
     OtherWishes(Vec<NodeId>),
-    /// These members were lost, and no more than as many are left. They may be running, and wish for something else.
-    #[error("too many members were lost ({}): bring them back, or change the setting for all", names(.0))]
+    /// These members were lost and may still run: at least half of all, or one of an older protocol version.
+    #[error("members were lost that may still run ({}): bring them back, or change the setting for all", names(.0))]
     MembersLost(Vec<NodeId>),
     /// These members speak a protocol version whose settings are fixed.
     #[error("an older protocol version is spoken by {}: finish the upgrade first", names(.0))]

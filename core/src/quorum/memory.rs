@@ -102,6 +102,11 @@ impl Memory {
         self.names.contains(name) || self.promised.contains_key(name)
     }
 
+    /// The names that have a place, or are promised one.
+    pub(crate) fn places(&self) -> impl Iterator<Item = &NodeId> {
+        self.names.iter().chain(self.promised.keys())
+    }
+
     /// How many places are taken.
     pub(crate) fn taken(&self) -> usize {
         self.names.len() + self.promised.len()

@@ -43,7 +43,7 @@ impl Hub {
     /// The names that count under the next rule. With leases an absent one may be part of a quorum under this rule.
     fn names_that_stay(&self) -> Vec<NodeId> {
         if self.quorum.needed().is_some() {
-            return self.quorum.memory.names().iter().cloned().collect();
+            return self.quorum.memory.places().cloned().collect();
         }
         self.view.members().iter().filter(|(_, seat)| seat.counts()).map(|(node, _)| node.clone()).collect()
     }

@@ -1,17 +1,22 @@
 //! When a node adopts another's settings, and when it writes the next generation.
 
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use smol_str::SmolStr;
 
 use super::terms::Terms;
-use super::{Agreement, Difference, LAST_GENERATION};
-use crate::config::{HubConfig, Shared};
+use super::{Agreement, Difference, LAST_GENERATION, Settings};
+use crate::config::{ConfigError, HubConfig, Shared};
 use crate::hub::{Delivery, Hub, Step};
 use crate::id::NodeId;
 use crate::members::peer::Peer;
-use crate::message::{Hello, Phase};
+use crate::message::{Hello, Phase, WireMemory};
 use crate::steering::{Hindrance, SteerError};
+
+/// The shortest lease that an operator may order. One that runs out within a round locks the hub, which then takes no
+/// further order.
+const SHORTEST_LEASE: Duration = Duration::from_millis(500);
 
 impl Hub {
     /// Takes in what a hello says of its sender's settings, and adopts them if they outrank this node's.
@@ -49,11 +54,17 @@ impl Hub {
         let they_yield = !yields && !self.has_fixed_settings() && terms.can_adopt(agreed);
         let agree = theirs.shared == *agreed || adopted.is_some() || they_yield;
         let differences = (!agree).then(|| self.differences(&terms));
-        if let Some(peer) = self.peers.get_mut(from) {
-            peer.terms = Some(terms);
-        }
+        // An order is for the members of its time. A node that was started since keeps the wish that it was started with.
+        let obeys = self.phase != Phase::Joining && self.view.has(&peer.member);
+        self.note_terms(from, terms);
         if let Some(config) = adopted {
+            if obeys && theirs.generation > self.settings.agreed.generation {
+                self.settings.wish_as_ordered(&theirs, &config);
+            }
             self.switch(step, theirs, config, Some(&hello.memory));
+        }
+        if agree {
+            self.count_votes(step);
         }
         if let Some(peer) = self.peers.get(from).filter(|peer| self.has_my_rule(peer) && self.view.has(&peer.member))
             && !had_my_rule
@@ -62,6 +73,32 @@ impl Hub {
         }
         self.note_untold(from);
         differences.map_or(Ok(()), Err)
+    }
+
+    fn note_terms(&mut self, node: &NodeId, terms: Terms) {
+        let (peers, lost) = (&self.peers, self.quorum.memory.lost_members());
+        let is_known = |name: &NodeId| peers.contains_key(name) || lost.iter().any(|member| member.node == *name);
+        self.settings.fixed.retain(|name| name != node && is_known(name));
+        self.settings.fixed.extend(terms.is_fixed.then(|| node.clone()));
+        if let Some(peer) = self.peers.get_mut(node) {
+            peer.terms = Some(terms);
+        }
+    }
+
+    /// While no member was ever ready, proposes this node's wish if more nodes share it than the present settings.
+    fn count_votes(&mut self, step: &mut Step<'_>) {
+        let Settings { agreed, wished, .. } = &self.settings;
+        let wishes = || self.peers.values().filter_map(|peer| Some(&peer.terms.as_ref()?.wished));
+        let is_contested = *wished != agreed.shared || wishes().any(|wish| wish != wished);
+        if (agreed.generation, agreed.reach) != (0, 0) || !is_contested || self.has_fixed_settings() {
+            return;
+        }
+        let votes = u32::try_from(wishes().filter(|wish| *wish == wished).count()).unwrap_or(u32::MAX);
+        let proposal = Agreement { generation: 0, reach: 0, votes, ordered: None, shared: wished.clone() };
+        if proposal.outranks(agreed) {
+            // Without a new epoch of the quorum's memory, which would reset that of a cluster that this node meets later.
+            self.switch(step, proposal, self.settings.wish.clone(), Some(&WireMemory::default()));
+        }
     }
 
     /// Whether this node is held to protocol version 2, in which settings never change.
@@ -114,10 +151,10 @@ impl Hub {
         if !others.is_empty() {
             return Some(Hindrance::OtherWishes(others));
         }
-        // Or a node that is cut off would impose its wish on all others when it is back.
-        let lost = self.quorum.memory.lost_members();
-        if lost.len() >= self.view.members().len() {
-            return Some(Hindrance::MembersLost(lost.into_iter().map(|member| member.node).collect()));
+        // A node that is cut off must not impose its wish on all others, nor they change what it could not follow.
+        let lost: Vec<NodeId> = self.quorum.memory.lost_members().into_iter().map(|member| member.node).collect();
+        if lost.len() >= self.view.members().len() || lost.iter().any(|node| self.settings.fixed.contains(node)) {
+            return Some(Hindrance::MembersLost(lost));
         }
         self.bars(&self.settings.wish)
     }
@@ -145,17 +182,29 @@ impl Hub {
     /// An operator's order: one setting changes on all members, whatever they wish.
     pub(crate) fn order_setting(&mut self, step: &mut Step<'_>, name: &str, value: &str) -> Result<(), SteerError> {
         let config = self.config.with_shared(name, value).map_err(SteerError::BadSetting)?;
+        if name == "lease" && config.lease < SHORTEST_LEASE {
+            let problem = "a lease that runs out within a round trip locks the hub for good: name 500ms or more";
+            return Err(SteerError::BadSetting(ConfigError::new("lease", value, problem)));
+        }
         if let Some(hindrance) = self.bars(&config) {
             return Err(SteerError::Hindered(hindrance));
         }
-        self.write_generation(step, config, Some(SmolStr::new(name)));
+        // An order that changes nothing must not raise the generation, and with it this node's rank.
+        let wanted = Shared::of(&config);
+        let differs = |shared: &Shared| shared.get(name) != wanted.get(name);
+        let Settings { agreed, wished, .. } = &self.settings;
+        if differs(&agreed.shared) || differs(wished) || !self.peers_with(|terms| differs(&terms.wished)).is_empty() {
+            self.write_generation(step, config, Some(SmolStr::new(name)));
+        }
         Ok(())
     }
 
     fn write_generation(&mut self, step: &mut Step<'_>, config: HubConfig, ordered: Option<SmolStr>) {
         let (generation, reach) = (self.settings.agreed.generation + 1, self.quorum.connected);
         if generation <= LAST_GENERATION {
-            self.switch(step, Agreement { generation, reach, ordered, shared: Shared::of(&config) }, config, None);
+            let agreed = Agreement { generation, reach, votes: 0, ordered, shared: Shared::of(&config) };
+            self.settings.wish_as_ordered(&agreed, &config);
+            self.switch(step, agreed, config, None);
         }
     }
 }

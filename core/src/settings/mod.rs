@@ -17,11 +17,13 @@ mod report;
 mod switch;
 pub(crate) mod terms;
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use smol_str::SmolStr;
 
 use crate::config::{HubConfig, Shared};
+use crate::id::NodeId;
 
 /// A setting that differs: its name, this node's value, the other one.
 pub type Difference = (SmolStr, SmolStr, SmolStr);
@@ -37,15 +39,18 @@ pub(crate) struct Agreement {
     /// The most members that have completed a view under them. Within a generation, a joiner so yields to any member,
     /// and a node that began alone to a cluster.
     reach: u32,
+    /// Before any member is ready: how many nodes wish for them beside the one that proposes them. So of nodes that start
+    /// together, one with a wrong flag yields to the others.
+    votes: u32,
     /// The setting that an operator has ordered with this generation: it replaces the members' wishes.
     ordered: Option<SmolStr>,
     shared: Shared,
 }
 
 impl Agreement {
-    /// Nodes that start together with different wishes prefer leases, which promise more.
+    /// A tie goes to leases, which promise more.
     fn outranks(&self, other: &Self) -> bool {
-        let rank = |one: &Self| (one.generation, one.reach, one.shared.is_leased());
+        let rank = |one: &Self| (one.generation, one.reach, one.votes, one.shared.is_leased());
         (rank(self), self.shared.fields()) > (rank(other), other.shared.fields())
     }
 }
@@ -60,6 +65,8 @@ pub(crate) struct Settings {
     version: u64,
     /// The fields of the effective configuration, and their digest, for hellos.
     all: (Vec<(SmolStr, SmolStr)>, u64),
+    /// The peers, present or lost, whose settings are fixed: they could follow no change.
+    fixed: BTreeSet<NodeId>,
     /// The hub has become guided, and homes have yet to pin the children where they run.
     is_pinning: bool,
 }
@@ -70,9 +77,10 @@ impl Settings {
         Self {
             wish: config.clone(),
             wished: shared.clone(),
-            agreed: Agreement { generation: 0, reach: 0, ordered: None, shared },
+            agreed: Agreement { generation: 0, reach: 0, votes: 0, ordered: None, shared },
             version: 0,
             all: (config.fields(), config.digest()),
+            fixed: BTreeSet::new(),
             is_pinning: false,
         }
     }
@@ -81,8 +89,16 @@ impl Settings {
         self.is_pinning
     }
 
-    fn set_wish(&mut self, wish: HubConfig) {
-        self.wished = Shared::of(&wish);
-        self.wish = wish;
+    /// Takes the setting that an operator has ordered with an agreement, if any, into this node's wish.
+    fn wish_as_ordered(&mut self, agreed: &Agreement, effective: &HubConfig) {
+        let Some((name, value)) = agreed.ordered.as_ref().and_then(|name| Some((name, agreed.shared.get(name)?)))
+        else {
+            return;
+        };
+        if self.wished.get(name).is_some_and(|wished| wished != value) {
+            // The rest of the wish goes only if it contradicts the order.
+            self.wish = self.wish.with_shared(name, value).unwrap_or_else(|_| effective.clone());
+            self.wished = Shared::of(&self.wish);
+        }
     }
 }

@@ -25,10 +25,6 @@ impl Hub {
         let agreed = &self.settings.agreed;
         let is_next = agreed.generation > before.generation;
         let (differs, same_rule) = (agreed.shared != before.shared, agreed.shared.has_rule_of(&before.shared));
-        // A node that was started since an order keeps the wish that it was started with.
-        if is_next && self.phase != Phase::Joining {
-            self.wish_as_ordered(&config);
-        }
         if is_next || differs {
             self.announce_settings(step);
         }
@@ -56,18 +52,6 @@ impl Hub {
         self.attributes.version += 1;
         self.outbox.attributes(self.attributes.clone());
         self.refresh_view(step);
-    }
-
-    fn wish_as_ordered(&mut self, effective: &HubConfig) {
-        let Agreement { ordered: Some(name), shared, .. } = &self.settings.agreed else { return };
-        let Some(value) =
-            shared.get(name).filter(|value| self.settings.wished.get(name).is_some_and(|wished| wished != *value))
-        else {
-            return;
-        };
-        // The rest of the wish goes only if it contradicts the order.
-        let wish = self.settings.wish.with_shared(name, value).unwrap_or_else(|_| effective.clone());
-        self.settings.set_wish(wish);
     }
 
     /// Has a hello sent to every peer at the next tick.

@@ -18,6 +18,7 @@ const WISHED: &str = "wished ";
 /// A hello without it is of protocol version 2, whose settings are fixed.
 const GENERATION: &str = "settings generation";
 const REACH: &str = "settings reach";
+const VOTES: &str = "settings votes";
 const ORDERED: &str = "settings ordered";
 const VERSION: &str = "settings version";
 const SEEN: &str = "settings seen";
@@ -49,9 +50,15 @@ impl Settings {
         if self.wished != self.agreed.shared {
             add(WISHED, &self.wished);
         }
-        let Agreement { generation, reach, ordered, .. } = &self.agreed;
+        let Agreement { generation, reach, votes, ordered, .. } = &self.agreed;
         let seen = peer.map_or(0, |peer| peer.version);
-        let numbers = [(GENERATION, *generation), (REACH, u64::from(*reach)), (VERSION, self.version), (SEEN, seen)];
+        let numbers = [
+            (GENERATION, *generation),
+            (REACH, u64::from(*reach)),
+            (VOTES, u64::from(*votes)),
+            (VERSION, self.version),
+            (SEEN, seen),
+        ];
         let numbers = numbers.into_iter().filter(|(name, number)| *number > 0 || *name == GENERATION);
         fields.extend(numbers.map(|(name, number)| (SmolStr::new_static(name), SmolStr::new(number.to_string()))));
         fields.extend(ordered.clone().map(|name| (SmolStr::new_static(ORDERED), name)));
@@ -76,6 +83,7 @@ impl Settings {
         let agreed = Agreement {
             generation: number(GENERATION).min(LAST_GENERATION),
             reach: u32::try_from(number(REACH)).unwrap_or(u32::MAX),
+            votes: u32::try_from(number(VOTES)).unwrap_or(u32::MAX),
             ordered: text(ORDERED).filter(|name| effective.get(name).is_some()).cloned(),
             shared: effective.clone(),
         };

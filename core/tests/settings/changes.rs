@@ -227,6 +227,8 @@ fn an_order_for_a_wrong_or_unshared_setting_says_what_to_do() {
         assert!(error.contains(words), "{error}");
     }
     assert_eq!(world.hooks_of(HookKind::SettingsChanged), []);
+    set(&mut world, "n1", "partition", "majority:3").unwrap();
+    assert!(set(&mut world, "n1", "lease", "1ms").unwrap_err().to_string().contains("500ms or more"));
 }
 
 #[test]
@@ -258,6 +260,52 @@ fn a_node_that_began_alone_yields_to_the_cluster() {
         assert_effective(&world, &config(&[("migration", ours)]));
         world.assert_converged(COUNT);
     }
+}
+
+#[test]
+fn of_nodes_that_start_together_one_with_a_wrong_flag_yields() {
+    for (name, right, wrong) in [
+        ("partition", "majority:3", "majority:7"),
+        ("partition", "majority:3", "static:1"),
+        ("migration", "cold", "hot"),
+    ] {
+        for odd in NODES {
+            let mut world = World::new(&[]);
+            for node in NODES {
+                world.config = config(&[(name, if node == odd { wrong } else { right })]);
+                world.join(node, 1, false);
+            }
+            world.run_for(15_000);
+            assert_effective(&world, &config(&[(name, right)]));
+        }
+    }
+}
+
+#[test]
+fn a_wish_waits_for_a_lost_member_that_could_not_follow_it() {
+    let (old, new) = (config(&[]), config(&[("migration", "hot")]));
+    let mut world = running(old.clone());
+    world.hubs.entry(node("n3")).and_modify(|hub| *hub = hub.clone().with_max_protocol(2));
+    ["n1", "n2"].into_iter().for_each(|name| restart(&mut world, name, &new));
+    world.partition(&["n3"], &["n1", "n2"]);
+    world.run_for(10_000);
+    assert_eq!(world.hubs["n1"].settings().hindrance, Some(Hindrance::MembersLost(vec![node("n3")])));
+    world.heal();
+    world.run_for(2_000);
+    assert_effective(&world, &old);
+    world.assert_converged(COUNT);
+    restart(&mut world, "n3", &new);
+    assert_effective(&world, &new);
+}
+
+#[test]
+fn an_earlier_order_leaves_the_wish_of_a_node_that_began_alone() {
+    let mut world = running(config(&[]));
+    set(&mut world, "n1", "migration", "hot").unwrap();
+    world.join("n4", 1, true);
+    world.run_for(2_000);
+    assert_effective(&world, &config(&[("migration", "hot")]));
+    assert_eq!(world.hubs["n4"].wish().migration, Migration::cold_swap());
 }
 
 #[test]
