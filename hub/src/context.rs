@@ -48,33 +48,33 @@ impl<C: Child> Context<C> {
         &self.spec.id
     }
 
-    /// The recipe it was started from.
+    /// The spec it was started from.
     #[must_use]
     pub fn spec(&self) -> &ChildSpec {
         &self.spec
     }
 
-    /// What the user attached to it.
+    /// The metadata of its spec.
     #[must_use]
     pub fn metadata(&self) -> &Metadata {
         &self.spec.metadata
     }
 
-    /// This very instance.
+    /// The id of this instance.
     #[must_use]
     pub fn pid(&self) -> Pid {
         let member = self.hub.member();
         Pid { node: member.node.clone(), boot: member.boot, sequence: self.sequence }
     }
 
-    /// Its ownership token: greater than that of any earlier owner it could know of. Hand it to a resource that must
-    /// refuse an owner that was replaced.
+    /// Its fencing token: greater than that of any earlier owner known to this node. Pass it to a resource that must
+    /// reject a replaced owner.
     #[must_use]
     pub fn token(&self) -> &Token {
         &self.token
     }
 
-    /// The part it plays.
+    /// Its role among the child's copies.
     #[must_use]
     pub fn role(&self) -> Role {
         self.role
@@ -86,8 +86,8 @@ impl<C: Child> Context<C> {
         self.cause
     }
 
-    /// The hub it lives in, on this node: to look up and call other children. A child that *calls itself* waits for
-    /// its own mailbox and gets a timeout.
+    /// Its hub on this node, to look up and call other children. A child that *calls itself* waits for its own mailbox
+    /// and gets a timeout.
     #[must_use]
     pub fn hub(&self) -> &Hub {
         &self.hub
@@ -113,19 +113,20 @@ impl<C: Child> Context<C> {
         runtime.sleep_until(runtime.now() + span)
     }
 
-    /// Has `message` handled when `span` has passed. Timers end with the instance.
+    /// Sends `message` to this instance after `span`. Timers end with the instance.
     pub fn send_after(&mut self, span: Duration, message: C::Message) -> TimerKey {
         let at = self.now() + span;
         self.background.get_or_insert_default().timers.once(at, Event::Message(message))
     }
 
-    /// Has a message made and handled whenever `period` has passed, first after one period. Periods missed because
-    /// the child was busy are skipped. A period below 1 ms counts as 1 ms.
+    /// Sends this instance a new message every `period`, first after one period. Periods missed because the child was
+    /// busy are skipped. A period below 1 ms counts as 1 ms.
     pub fn interval(&mut self, period: Duration, mut make: impl FnMut() -> C::Message + Send + 'static) -> TimerKey {
         self.every(period, move || Event::Message(make()))
     }
 
-    /// [`Context::send_after`] with a closure on the child in place of a message: nothing is encoded, and nobody else can send it.
+    /// [`Context::send_after`] with a closure on the child in place of a message. Nothing is encoded, and other
+    /// children cannot send it.
     pub fn run_after(&mut self, span: Duration, run: impl FnOnce(&mut C, &mut Self) + Send + 'static) -> TimerKey {
         let at = self.now() + span;
         self.background.get_or_insert_default().timers.once(at, Event::Run(Box::new(run)))
@@ -146,7 +147,7 @@ impl<C: Child> Context<C> {
         self.background.get_or_insert_default().timers.every(now, period, Box::new(make))
     }
 
-    /// Ends a timer; does nothing if it is over.
+    /// Cancels a timer; does nothing if it has already ended.
     pub fn cancel(&mut self, timer: TimerKey) {
         if let Some(background) = &mut self.background {
             background.timers.cancel(timer);
@@ -197,13 +198,13 @@ impl<C: Child> Context<C> {
         deferred.get_or_insert_with(|| Arc::new(Deferred::new(self.hub.clone(), self.sequence))).responder()
     }
 
-    /// Ends this instance after the present callback: it is done. A permanent child is started again, another is
-    /// stopped in the whole cluster.
+    /// Ends this instance normally after the current callback. A permanent child is restarted; any other is removed
+    /// from the hub.
     pub fn stop(&mut self) {
         self.end.get_or_insert_with(|| Box::new(StopCause::Done));
     }
 
-    /// Ends this instance after the present callback: it failed. Unless it is temporary, it is started again.
+    /// Fails this instance after the current callback. The child is restarted unless it is temporary.
     pub fn fail(&mut self, error: impl Into<ChildError>) {
         let error = error.into();
         self.end.get_or_insert_with(|| Box::new(StopCause::Failed(error)));

@@ -9,15 +9,15 @@ use tokio::sync::{broadcast, mpsc, watch};
 use crate::handle::Command;
 use crate::session::wait::unless;
 
-/// One thing that happened in a hub on this node.
+/// An event in a hub on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum HubEvent {
     /// A hook event.
     Hook(HookEvent),
-    /// The view is now of these members, this node included, sorted by name.
+    /// The view changed to these members, this node included, sorted by name.
     View(Vec<Member>),
-    /// A handler of hook events panicked, took too long, or answered nonsense; it stays registered.
+    /// A hook handler panicked, timed out, or returned an invalid spec; it stays registered.
     HandlerFailed {
         /// What it handles.
         kind: HookKind,
@@ -26,11 +26,11 @@ pub enum HubEvent {
         /// What happened.
         why: SmolStr,
     },
-    /// This many events were dropped because this receiver was slow: read the state anew.
+    /// This many events were dropped because this receiver was slow: read the registry again.
     Lagged(u64),
 }
 
-/// A receiver of [`HubEvent`]s, from the moment it was made.
+/// A receiver of the [`HubEvent`]s that occur after its creation.
 #[derive(Debug)]
 pub struct Events {
     events: broadcast::Receiver<HubEvent>,

@@ -1,12 +1,12 @@
-//! ProcessHub's async face: typed children, handles to start, find and call them from any node, and the loop that
-//! drives the pure core of `process-hub-core`.
+//! ProcessHub's async API: typed children, handles to start, find and call them from any node, and the loop that drives
+//! the pure core of `process-hub-core`.
 //!
 //! Everything here is generic over a [`Runtime`] (tasks, clock, randomness) and a [`Transport`] (streams of bytes);
 //! `process-hub-tcp` supplies both for tokio and TCP, `process-hub-madsim` for a deterministic simulation. The loop that
 //! runs in production is the very loop that runs in the simulation.
 //!
-//! A program starts a node with [`start`] (or the shorter way of its transport's crate), opens hubs on it with
-//! [`NodeHandle::hub`], registering its [`Child`] types, and works with the [`Hub`] it gets.
+//! A program starts a node with [`start`] or its transport's builder, opens hubs with [`NodeHandle::hub`], registers
+//! its [`Child`] types, and then uses the returned [`Hub`].
 
 #![forbid(unsafe_code)]
 
@@ -72,7 +72,7 @@ pub use stats::StatsSnapshot;
 pub use transport::{Channel, ConnectError, Connection, Listener, Peer, Transport};
 pub use trouble::Trouble;
 
-/// The pure core, whose ids, recipes, results, hook events and configuration this crate's interface speaks in.
+/// The pure core, which defines the ids, specs, results, hook events and configuration used by this crate.
 pub use process_hub_core as core;
 pub use process_hub_core::NotReady;
 pub use process_hub_core::wire::{Cookie, CookieError};

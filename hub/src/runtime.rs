@@ -23,15 +23,15 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     /// Ends when [`Runtime::now`] has reached `at`; at once if it has already.
     fn sleep_until(&self, at: Time) -> impl Future<Output = ()> + Send + 'static;
 
-    /// Milliseconds since 1970. Used for the boot of a node, and to tell operators when something was; may jump.
+    /// Milliseconds since 1970. Used for a node's boot and for timestamps shown to operators; may jump.
     fn wall_clock_ms(&self) -> u64;
 
     /// Fills `bytes` with randomness fit for secrets.
     fn fill(&self, bytes: &mut [u8]);
 
-    /// How busy the process is: processor, tasks ready to run, memory. (Children are counted by the hub.) Asked for once
-    /// a `push_interval` of a load-balanced hub, by the driver, which waits meanwhile. Default: not at all, so that children
-    /// alone count; in a simulation anything else would have to be a function of it.
+    /// The load of the process: processor, runnable tasks and memory. (The hub counts children itself.) The driver
+    /// calls this once per `push_interval` of a load-balanced hub, so it must not block. Default: zero, so that only
+    /// children count. In a simulation it must be deterministic.
     fn load(&self) -> LoadSample {
         LoadSample::default()
     }

@@ -12,7 +12,7 @@ pub trait SpecExt: Sized {
     /// A permanent child of the kind `C`, with these arguments and no metadata.
     ///
     /// # Errors
-    /// When the id is no name, or the arguments cannot be encoded.
+    /// When the id is invalid, or the arguments cannot be encoded.
     fn of<C: Child>(id: impl AsRef<str>, args: C::Args) -> Result<Self, SpecError>;
 }
 

@@ -8,8 +8,8 @@ use serde::de::DeserializeOwned;
 use crate::child::ChildError;
 use crate::codec::{self, Encoding};
 
-/// The state of a child on its way to its successor: any value that serde can write and read, or bytes of the child's own
-/// making. At most [`State::MAX_LEN`] bytes encoded.
+/// The state that a child hands to its successor: any serde value, or raw bytes. At most [`State::MAX_LEN`] bytes
+/// encoded.
 ///
 /// A successor may run a newer program. Fields are matched by name, so its type may have new ones with defaults. After a larger
 /// change it tries [`State::read`] with one type after the other, the newest first.
@@ -20,7 +20,7 @@ impl State {
     /// The largest state that can be handed over, in bytes.
     pub const MAX_LEN: usize = limits::STATE;
 
-    /// A state that is this value.
+    /// Encodes a value as a state.
     ///
     /// # Errors
     /// When serde cannot write the value, or it has more than [`State::MAX_LEN`] bytes encoded.
@@ -36,7 +36,7 @@ impl State {
         Ok(State(codec::encode_state(value, encoding)?))
     }
 
-    /// A state that is these bytes, without another copy of them.
+    /// Uses these bytes as a state, without copying them.
     ///
     /// # Errors
     /// When there are more than [`State::MAX_LEN`].
@@ -46,21 +46,21 @@ impl State {
         Ok(State(bytes))
     }
 
-    /// The value that it is.
+    /// Decodes the state.
     ///
     /// # Errors
-    /// When it is not all of one such value.
+    /// When the state is not exactly one value of that type.
     pub fn read<T: DeserializeOwned>(&self) -> Result<T, ChildError> {
         Ok(codec::decode_state(&self.0)?)
     }
 
-    /// The bytes that it is.
+    /// The encoded state.
     #[must_use]
     pub fn bytes(&self) -> &Bytes {
         &self.0
     }
 
-    /// The bytes that it is, to be kept.
+    /// Returns the encoded state.
     #[must_use]
     pub fn into_bytes(self) -> Bytes {
         self.0

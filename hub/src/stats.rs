@@ -59,7 +59,7 @@ counters! {
     bytes_received as received_bytes,
     /// Frames that did not decode or broke a limit; each closed its link.
     frames_bad,
-    /// Messages dropped because the queue of their link was over its mark.
+    /// Messages dropped because the queue of their link was full.
     messages_dropped,
     /// Messages dropped because there was no link to their receiver.
     messages_unsent,
@@ -69,19 +69,19 @@ counters! {
     links_down,
     /// Handshakes that failed, on either side.
     handshakes_failed,
-    /// Connections dropped at the door because too many strangers stood there.
+    /// Connections dropped because too many were still unauthenticated.
     strangers_refused,
     /// Instances started.
     children_started,
-    /// Instances ended, in whatever way.
+    /// Instances ended, for any reason.
     children_ended,
-    /// Panics of children, in whatever of theirs.
+    /// Panics in callbacks and tasks of children.
     children_panicked,
     /// Instances that still ran after their time to stop, because they blocked their thread.
     children_blocked,
     /// Messages refused because a mailbox was full.
     mailbox_full,
-    /// Handlers of hooks that panicked, took too long, or answered nonsense.
+    /// Hook handlers that panicked, timed out, or returned an invalid spec.
     hook_handlers_failed,
     /// Panics among these.
     hook_handlers_panicked,

@@ -17,18 +17,18 @@ pub trait Transport: Send + Sync + 'static {
     /// Where connections arrive.
     type Listener: Listener<Incoming = Self::Incoming>;
 
-    /// Begins to accept connections at `addr`, in this transport's own notation.
+    /// Starts accepting connections at `addr`, in this transport's own notation.
     ///
     /// # Errors
-    /// When the address makes no sense or is taken.
+    /// When the address is invalid or in use.
     fn listen(&self, addr: &Addr) -> impl Future<Output = io::Result<Self::Listener>> + Send;
 
-    /// Every address that `addr` stands for, in this transport's own notation: a name may stand for several nodes, and a node that is to
-    /// join by it opens a link to each. One look-up at a time is made for an address, and not cut short. Default: `addr` stands for
-    /// itself, and is given to [`Transport::connect`] as it is.
+    /// Resolves `addr` to the addresses of one or more nodes, in this transport's own notation; a joining node dials
+    /// each. The node runs one lookup at a time per address, and never cancels it. Default: `addr` itself, which goes
+    /// to [`Transport::connect`] unchanged.
     ///
     /// # Errors
-    /// When there is no such name, or nobody can tell just now. It is tried again.
+    /// When the name does not exist or the lookup fails. The node retries.
     fn resolve(&self, addr: &Addr) -> impl Future<Output = io::Result<Vec<Addr>>> + Send {
         std::future::ready(Ok(vec![addr.clone()]))
     }
@@ -43,9 +43,9 @@ pub trait Transport: Send + Sync + 'static {
     /// after the limits on strangers were applied. The caller limits the time.
     ///
     /// # Errors
-    /// When the other end cannot be secured; it is closed then. `PermissionDenied` is for one that has shown who it is, in vain: the log
-    /// tells an operator of that. `ConnectionAborted` is for one that hung up before it said anything, as health checks do: its address
-    /// need not wait before it comes again.
+    /// When the connection cannot be secured; it is closed then. Return `PermissionDenied` if the peer's credentials
+    /// were rejected, which the node logs. Return `ConnectionAborted` if the peer closed before sending anything, as
+    /// health checks do; its address then gets no back-off.
     fn establish(&self, incoming: Self::Incoming) -> impl Future<Output = io::Result<Connection<Self::Stream>>> + Send;
 
     /// Why a stream that was opened has broken, where a security layer knows more than the error's own words: the other end may refuse
@@ -61,35 +61,35 @@ pub trait Listener: Send + 'static {
     /// What arrives.
     type Incoming: Send + 'static;
 
-    /// The next connection. Must return quickly: whatever takes time belongs into [`Transport::establish`].
+    /// The next connection. Must return quickly: slow work belongs in [`Transport::establish`].
     ///
     /// # Errors
-    /// When none could be accepted just now (out of descriptors, say). The caller waits a little and tries again.
+    /// When accepting fails for now, for example for lack of descriptors. The caller waits briefly and retries.
     fn accept(&mut self) -> impl Future<Output = io::Result<(Self::Incoming, Peer)>> + Send;
 
-    /// Where it really listens: the port is filled in if none was named.
+    /// The bound address, with the actual port.
     fn local_addr(&self) -> Addr;
 }
 
-/// An open stream, and what is known of it.
+/// An open stream, and its peer.
 #[derive(Debug)]
 pub struct Connection<S> {
     /// The stream.
     pub stream: S,
-    /// Who is at the other end, as the network sees it.
+    /// The peer's network address.
     pub peer: Peer,
-    /// What its security layer says, if it has one.
+    /// The facts from its security layer, if it has one.
     pub channel: Channel,
 }
 
-/// What a stream's security layer says. The default is that of a stream without one.
+/// The facts that a stream's security layer provides. The default is that of a stream without one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Channel {
-    /// 32 bytes that both ends of this one stream know and nobody between can choose (RFC 9266 under TLS); zeros on a
-    /// stream without such a thing.
+    /// 32 bytes that both ends of this stream share and no intermediary can choose (RFC 9266 under TLS); zeros without
+    /// a security layer.
     pub exporter: [u8; 32],
-    /// The names by which the other end may go in this cluster, as a certificate says; `None` where nothing says so, and
-    /// whoever has the cookie goes by any name.
+    /// The node names that the peer's certificate allows in this cluster. With `None`, any peer that has the cookie may
+    /// use any name.
     pub certified: Option<Vec<NodeId>>,
 }
 
@@ -103,7 +103,7 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// What one host may have all addresses of: under IPv6 the network of 64 bits that this one is in, else the address itself.
+    /// The network that one host may control: the /64 of an IPv6 address, or else the address itself.
     #[must_use]
     pub fn network(ip: IpAddr) -> IpAddr {
         match ip.to_canonical() {
@@ -122,10 +122,10 @@ impl fmt::Display for Peer {
 /// A connection could not be opened. Nothing is left open.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
-    /// The host answered that nobody listens there.
+    /// The host refused the connection.
     #[error("the host refused the connection: is a node running there?")]
     Refused,
-    /// No answer, or no way there.
+    /// The host did not answer, or there is no route to it.
     #[error("no answer from there: check the address and the network")]
     Unreachable,
     /// Anything else: a bad address, a failed security handshake.

@@ -3,9 +3,9 @@
 //! There is something in this crate only when it is compiled with `--cfg madsim`: run its tests with `cargo sim`, and
 //! set `MADSIM_TEST_SEED` to run them with another seed.
 //!
-//! `Simulation` is the way in for tests of one's own children; `docs/simulate-your-cluster.md` is its guide.
-//! The same seed gives the same run. What is simulated here is what lies around the pure core; the core itself has a
-//! faster and nastier simulator of its own. `cluster` starts a cluster within a simulation:
+//! Use `Simulation` to test your own children; `docs/simulate-your-cluster.md` is its guide. The same seed gives the
+//! same run. This crate simulates the driver around the pure core, which has a faster simulator of its own. `cluster`
+//! starts a cluster within a simulation:
 //!
 //! ```
 //! # #[cfg(madsim)]
@@ -48,7 +48,7 @@ pub use transport::{MadsimListener, MadsimTcp};
 #[cfg(madsim)]
 pub type Simulation = process_hub_harness::Simulation<Madsim>;
 
-/// Put this once into each file of simulated tests: it fails, with words, where `--cfg madsim` is missing and the
+/// Put this once into each file of simulated tests: it fails with an explanation if `--cfg madsim` is missing and the
 /// environment says that simulations are wanted (`PROCESS_HUB_SIM=1`) or that this is a CI (`CI`). Without it, such a
 /// file has no tests there, and is green. `PROCESS_HUB_SIM=0` says that a command is meant to run without simulations, in
 /// a CI too.

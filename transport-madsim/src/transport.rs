@@ -6,8 +6,7 @@ use madsim::net::{TcpListener, TcpStream};
 use process_hub::core::id::Addr;
 use process_hub::{Channel, ConnectError, Connection, Listener, Peer, Transport};
 
-/// Simulated TCP; addresses are `IP:PORT`. A cut link refuses new connections here, as if nobody listened, and stalls
-/// those that are open.
+/// Simulated TCP; addresses are `IP:PORT`. A cut link refuses new connections, and stalls open ones.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MadsimTcp;
 

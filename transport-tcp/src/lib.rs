@@ -1,4 +1,4 @@
-//! ProcessHub on tokio and TCP: [`Node::builder`] is the way in, `process_hub` has everything after it.
+//! ProcessHub on tokio and TCP. Start a node with [`Node::builder`], then use the types of `process_hub`.
 
 #![forbid(unsafe_code)]
 

@@ -15,11 +15,10 @@ use crate::{DataDir, DataDirError, RecordFiles, Tcp, Tokio};
 #[cfg(feature = "tls")]
 use crate::{Identity, Tls, TlsError, TlsFiles};
 
-/// The cookie of nodes that were given none. It is public, and keeps strangers out of nothing: such nodes speak over
-/// loopback only.
+/// The default cookie. It is public and protects nothing, so nodes that use it listen on loopback only.
 pub const DEVELOPMENT_COOKIE: &str = "process-hub development cookie: public, for loopback only";
 
-/// The way to a node.
+/// The entry point for starting a node: see [`Node::builder`].
 ///
 /// ```no_run
 /// # async fn example(secret: &str) -> Result<(), Box<dyn std::error::Error>> {
@@ -60,7 +59,7 @@ impl Node {
     }
 }
 
-/// What a node is told at its start.
+/// Configures and starts a node.
 #[derive(Debug)]
 #[must_use = "there is no node until it is started"]
 pub struct NodeBuilder {
@@ -95,12 +94,12 @@ impl NodeBuilder {
         self
     }
 
-    /// Where other nodes may be, as `HOST:PORT`; several in one text are separated by commas. They are looked for for ever; none of
-    /// them has to be there. A host name may stand for several nodes, this one too: it is looked up for as long as the node runs, and
-    /// all nodes behind it are found.
+    /// Addresses of other nodes, as `HOST:PORT`; one text may hold several, separated by commas. The node retries them
+    /// for ever, so none has to be up. A host name may stand for several nodes, including this one: the node resolves
+    /// it repeatedly and finds all of them.
     ///
-    /// A node that is given none, and listens at a port of its own, may be known to others from before it was restarted: it waits up to 3 s
-    /// for them to find it before it starts anything, unless a hub has
+    /// A node with a fixed port and no such addresses may be known to others from before a restart. So it waits up to 3
+    /// s to be found before it starts anything, unless a hub has
     /// [`first_start`](process_hub_core::config::HubConfig::first_start).
     pub fn join<A: Into<String>>(mut self, addrs: impl IntoIterator<Item = A>) -> Self {
         for addrs in addrs {
@@ -109,9 +108,9 @@ impl NodeBuilder {
         self
     }
 
-    /// The cluster's secret, best of 32 random bytes: the log warns of a shorter one. Without one, [`DEVELOPMENT_COOKIE`] serves, on
-    /// loopback only. Given twice, the first is the current one, and the second the previous one, which is accepted while it is being
-    /// changed; further ones are not used.
+    /// The cluster's secret, ideally 32 random bytes: the log warns of a shorter one. Default: [`DEVELOPMENT_COOKIE`],
+    /// on loopback only. To rotate it, call this twice: first with the new cookie, then with the previous one, which is
+    /// still accepted. Further calls are ignored.
     pub fn cookie(mut self, secret: impl AsRef<[u8]>) -> Self {
         self.cookies = self.cookies.and_then(|mut cookies| {
             cookies.push(Cookie::new(secret)?);
@@ -126,33 +125,32 @@ impl NodeBuilder {
         self
     }
 
-    /// Listens beyond loopback although nothing that nodes say is hidden from the network, or safe from it.
+    /// Allows listening beyond loopback without TLS, where others on the network can read and change the traffic.
     pub fn accept_plaintext(mut self) -> Self {
         self.accept_plaintext = true;
         self
     }
 
-    /// Speaks to others inside mutual TLS 1.3 only, with what these files hold. All nodes of a cluster must, or none.
+    /// Uses mutual TLS 1.3 with these files for all links. All nodes of a cluster must use TLS, or none.
     #[cfg(feature = "tls")]
     pub fn tls(mut self, files: TlsFiles) -> Self {
         self.tls = Some(files);
         self
     }
 
-    /// How it watches the others.
+    /// The timing of failure detection.
     pub fn membership(mut self, membership: MembershipConfig) -> Self {
         self.membership = membership;
         self
     }
 
-    /// Its share of the children relative to the others', where that is by consistent hashing. 0 is given nothing.
-    /// Default 1, at most 64.
+    /// Its share of the children under consistent hashing; 0 is none. Default 1, at most 64.
     pub fn weight(mut self, weight: u32) -> Self {
         self.weight = weight;
         self
     }
 
-    /// What it has that children can ask for with [`ChildSpec::requires`](process_hub_core::spec::ChildSpec::requires).
+    /// Labels that children can require with [`ChildSpec::requires`](process_hub_core::spec::ChildSpec::requires).
     pub fn labels<L: AsRef<str>>(mut self, labels: impl IntoIterator<Item = L>) -> Self {
         self.labels = labels.into_iter().collect();
         self
@@ -165,21 +163,21 @@ impl NodeBuilder {
         self
     }
 
-    /// This life of the node's name: greater than any earlier one. Default: from the wall clock and randomness.
+    /// The node's incarnation: higher than any earlier one of its name. Default: from the wall clock and randomness.
     pub fn boot(mut self, boot: Boot) -> Self {
         self.boot = Some(boot);
         self
     }
 
-    /// Writes down what the node is handed, into files in this directory that take about `limit` bytes in all, so that it
-    /// can be replayed: see [`process_hub::record`] for what that is good for and [`RecordFiles`] for the files. Default not.
+    /// Records the node's inputs for a replay, in files in this directory of about `limit` bytes in total. See
+    /// [`process_hub::record`] and [`RecordFiles`]. Default: off.
     pub fn record(mut self, dir: impl Into<PathBuf>, limit: u64) -> Self {
         self.record = Some((dir.into(), limit));
         self
     }
 
-    /// Keeps what its hubs have declared in this directory, and restores it from there: a cluster that ends as a whole comes
-    /// back with its children. See [`process_hub::saved`] and [`DataDir`]. Default not.
+    /// Saves the declared children in this directory and restores them from there, so that they survive the loss of all
+    /// nodes. See [`process_hub::saved`] and [`DataDir`]. Default: off.
     pub fn data_dir(mut self, dir: impl Into<PathBuf>) -> Self {
         self.data = Some(dir.into());
         self
@@ -189,7 +187,7 @@ impl NodeBuilder {
     /// returns.
     ///
     /// # Errors
-    /// See [`StartError`]; nothing of the node is left then.
+    /// See [`StartError`]; nothing is left running then.
     pub async fn start(self) -> Result<NodeHandle, StartError> {
         #[cfg(feature = "tls")]
         let files = self.tls.clone();
@@ -268,17 +266,17 @@ impl NodeBuilder {
     }
 }
 
-/// A node could not be started. Nothing of it is left.
+/// A node could not be started. Nothing is left running.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// Its name is no name.
+    /// Its name is invalid.
     #[error(transparent)]
     Name(#[from] IdError),
-    /// An address makes no sense.
+    /// An address is invalid.
     #[error("`{addr}` is not a valid address ({problem}): give HOST:PORT, such as 127.0.0.1:7401")]
     BadAddress {
-        /// Which.
+        /// The address.
         addr: Addr,
         /// Why not.
         problem: String,
@@ -291,10 +289,10 @@ pub enum StartError {
         /// Why not.
         source: io::Error,
     },
-    /// Somebody listens there already.
+    /// The port is in use.
     #[error("{addr} is in use: stop the process that listens there, or choose another port (0 takes a free one)")]
     PortInUse {
-        /// Where.
+        /// The address.
         addr: Addr,
     },
     /// It would listen on every interface, and others could not know where to reach it.
@@ -325,7 +323,7 @@ pub enum StartError {
         /// Why not.
         source: io::Error,
     },
-    /// Its data cannot be restored from where it is kept, or not be kept there.
+    /// Its data directory cannot be read or written.
     #[error(transparent)]
     Data(#[from] DataDirError),
     /// Its files for TLS cannot be used.

@@ -26,12 +26,12 @@ const EXTENSION: &str = "phrec";
 
 /// Files in a directory that a node's record goes to: `NAME-BOOT-NUMBER.phrec`.
 ///
-/// They take `limit` bytes in all, and no more than a sixteenth beyond it. Half of that is for the beginning, from which
-/// alone a record can be replayed; it is never deleted while the node lives. The other half is for the newest steps: when
-/// it is full, its oldest file goes. Files of earlier lives of the node go first.
+/// They take `limit` bytes in total, plus at most a sixteenth. Half is for the beginning, which a replay needs and
+/// which is never deleted while the node runs. The other half is for the newest steps: when it is full, its oldest file
+/// is deleted. Files of earlier incarnations are deleted first.
 ///
-/// Writing happens on a thread of its own, which ends with the node. Nothing is forced onto the disk: a machine that loses
-/// power may lose the last seconds, a process that is killed only what waits to be written.
+/// Writing happens on a separate thread, which ends with the node. Files are not synced: a power loss may lose the last
+/// seconds, a killed process only its backlog.
 #[derive(Debug)]
 pub struct RecordFiles {
     to_writer: Option<Sender<Piece>>,

@@ -10,9 +10,9 @@ use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// Plain TCP. Addresses are `HOST:PORT`; a host name is looked up on every connection anew.
+/// Plain TCP. Addresses are `HOST:PORT`; a host name is resolved again for every connection.
 ///
-/// What nodes say is authenticated when a link opens, and then neither hidden nor protected.
+/// Peers are authenticated when a link opens. Its traffic is neither encrypted nor protected from changes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Tcp;
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// All that was seen of a run, or the last part of it.
 ///
-/// What was added since version 1 began may be missing: a file from before is read, and one without it is as it was.
+/// Fields added since the first release of version 1 are optional, so older files can still be read.
 ///
 /// Times are microseconds since the beginning. Lanes, steps and messages are named by their numbers; those of steps and
 /// messages count from the beginning of the run, also where the first ones were forgotten.
@@ -170,7 +170,7 @@ pub struct Step {
     /// What the node wanted done, messages left out.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub acts: Vec<Act>,
-    /// What is another in its state now: name and value, or nothing where the name is gone.
+    /// The entries of its state that changed: name and value, or nothing for a removed name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub state: BTreeMap<String, Option<String>>,
 }
@@ -224,7 +224,7 @@ pub enum Act {
         /// What.
         text: String,
     },
-    /// Tell the user.
+    /// Report a hook event.
     Hook {
         /// What.
         text: String,

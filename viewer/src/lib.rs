@@ -1,8 +1,8 @@
 //! The history of a run of ProcessHub nodes: what a person needs to see what happened, and why.
 //!
-//! A [`Recorder`] is told what nodes are handed and what they want done, by a simulator or by whoever replays a node's
-//! flight record. What it has seen is a [`History`]: versioned JSON for programs, and one offline HTML file for people
-//! ([`History::page`]). Nothing here runs unless somebody asks for a history.
+//! A [`Recorder`] receives the inputs and effects of nodes, from a simulator or from the replay of a flight record. The
+//! result is a [`History`]: versioned JSON for programs, and one offline HTML file for people ([`History::page`]).
+//! Nothing here runs unless a history is requested.
 
 #![forbid(unsafe_code)]
 

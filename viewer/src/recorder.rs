@@ -28,7 +28,7 @@ pub struct About {
 }
 
 impl About {
-    /// How many steps are kept where nobody says otherwise: a page of them opens in a moment.
+    /// How many steps are kept by default: a page of them opens quickly.
     pub const MOST_STEPS: usize = 100_000;
 }
 
@@ -105,7 +105,7 @@ impl Recorder {
         self.history.phases.push(Phase { t, name: name.to_owned() });
     }
 
-    /// Something happens to a lane that its node has no say in; to an instance `seq` of it, where one is named.
+    /// Records an external event on a lane, or on its instance `seq` if one is named.
     pub fn happens(&mut self, t: u64, lane: u32, what: What, text: &str, seq: Option<u64>) {
         let mut state = Changes::new();
         if what == What::Crash {
@@ -221,7 +221,7 @@ impl Recorder {
         Some(Sent { t, from, to, step: None, fate, until, handled: None, chatter, sort, text, why })
     }
 
-    /// Replaces the text of the step under way, for a caller that knows more than the input says.
+    /// Replaces the text of the current step, for a caller that knows more than the input shows.
     pub fn describe(&mut self, text: &str) {
         if let Some(open) = &mut self.open {
             open.step.text = words::cut(text.to_owned());
@@ -240,7 +240,7 @@ impl Recorder {
         }
     }
 
-    /// The step under way is over. A tick that came to nothing is not worth a step.
+    /// Ends the current step. A tick without effects is dropped.
     pub fn end(&mut self, node: Option<&Node>) {
         let Some(Open { mut step, touched, sent, after }) = self.open.take() else { return };
         if let Some(node) = node {

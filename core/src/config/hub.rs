@@ -180,7 +180,7 @@ pub enum Sabotage {
     AnswerAlone,
     /// When a node compares depends on what other nodes of the same process have done.
     OutsideState,
-    /// Whoever has other settings of the hub is let in.
+    /// A member with other settings counts in a complete view.
     LetIn,
     /// What was lost of a state on its way is not said again.
     SayOnce,

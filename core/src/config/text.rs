@@ -426,11 +426,11 @@ impl HubConfig {
     /// Further fields of [`HubConfig::set`], which nodes do not exchange.
     pub const LOCAL_SETTINGS: &[&str] = &["first_start", "past_lives", "recovery_grace"];
 
-    /// Sets one field from text: a strategy as `name:option=value:...`, a time as `500ms` or `10s`. Ranges are
-    /// [`HubConfig::check`]'s affair.
+    /// Sets one field from text: a strategy as `name:option=value:...`, a duration as `500ms` or `10s`.
+    /// [`HubConfig::check`] checks the ranges.
     ///
     /// # Errors
-    /// When there is no such field or the text makes no sense for it; nothing was changed then.
+    /// When there is no such field or the text is invalid for it; nothing was changed then.
     pub fn set(&mut self, field: &str, value: &str) -> Result<(), ConfigError> {
         let mut known = Self::SETTINGS.iter().chain(Self::LOCAL_SETTINGS).copied();
         let Some(field) = known.find(|known| *known == field) else {
@@ -466,7 +466,7 @@ impl MembershipConfig {
     /// The fields that [`MembershipConfig::set`] knows.
     pub const SETTINGS: &[&str] = &["probe_period", "probe_rtt", "suspicion", "keepalive", "redial_min", "redial_max"];
 
-    /// Sets one field from text, a time such as `500ms` or `10s`. Ranges are [`MembershipConfig::check`]'s affair.
+    /// Sets one field from text, a duration such as `500ms` or `10s`. [`MembershipConfig::check`] checks the ranges.
     ///
     /// # Errors
     /// When there is no such field or the text is not a duration; nothing was changed then.

@@ -41,9 +41,9 @@ pub struct Ring {
 }
 
 impl Ring {
-    /// The ring of these nodes, in whatever order they come. A weight is a node's share relative to the others': 1 is
-    /// normal, 0 owns nothing, above [`MAX_WEIGHT`] counts as that. Of a name given twice the first counts; names
-    /// beyond the first 65,536 are left out.
+    /// The ring of these nodes, in any order. A weight is a node's relative share: 1 is normal, 0 owns nothing, and
+    /// more than [`MAX_WEIGHT`] counts as that. For a duplicate name the first entry counts; names beyond the first
+    /// 65,536 are left out.
     #[must_use]
     pub fn new(nodes: impl IntoIterator<Item = (NodeId, u32)>) -> Ring {
         let mut sorted: Vec<(NodeId, u32)> = nodes.into_iter().collect();

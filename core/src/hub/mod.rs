@@ -42,7 +42,7 @@ pub enum HubInput {
     MemberUp(Member),
     /// A member is down, or has been superseded by a later incarnation.
     MemberDown(Member),
-    /// A member has said that it leaves the cluster, and is gone.
+    /// A member announced that it leaves the cluster, and is gone.
     MemberLeft(Member),
     /// A route to a member that is up has opened. Messages sent before may be lost.
     Reachable(Member),
@@ -55,7 +55,7 @@ pub enum HubInput {
         /// The message.
         body: HubMessage,
     },
-    /// A message of a member came through another one: it may be older than what is known, and it may be forged.
+    /// A member's message was relayed by another member: it may be outdated or forged.
     Relayed {
         /// The claimed sender.
         origin: Member,
@@ -84,7 +84,7 @@ pub enum HubInput {
     Close,
     /// The transport drops messages to this member for now, so the hub pauses its stream.
     Congested(Member),
-    /// The congestion is over, or the route has changed. Has no effect without an earlier `Congested`.
+    /// The congestion has ended, or the route has changed. Has no effect without an earlier `Congested`.
     Drained(Member),
     /// Sets whether the hub emits `Alter` before it starts an instance.
     Altering {
@@ -123,7 +123,7 @@ pub struct Hub {
 }
 
 impl Hub {
-    /// Opens a hub on the member `me`. With `alone` it looks for no other node and takes part at once.
+    /// Opens a hub on the member `me`. With `alone` it looks for no other node and is ready at once.
     ///
     /// # Errors
     /// When `config` has a field out of its range.
@@ -195,7 +195,7 @@ impl Hub {
         &self.config
     }
 
-    /// What is declared and what runs where. Read-only.
+    /// The declared children and their instances. Read-only.
     #[must_use]
     pub fn registry(&self) -> &Registry {
         &self.registry
@@ -232,8 +232,8 @@ impl Hub {
         self.migrations.len()
     }
 
-    /// How many nodes a quorum is counted from: the most that there ever were, as far as this node knows, unless an
-    /// operator has said otherwise.
+    /// The cluster size on which a quorum is based: the largest that this node knows of, unless an operator has reset
+    /// it.
     #[must_use]
     pub fn cluster_size(&self) -> u32 {
         self.quorum.size()
@@ -247,8 +247,8 @@ impl Hub {
     }
 
     /// Lineage and ballot of the tokens that this node gives its children; `None` under a rule without leases. Both
-    /// only grow: the ballot with each view that is confirmed, the lineage with an operator's reset, or when nobody
-    /// remembers the ballots.
+    /// only grow: the ballot with each confirmed view, the lineage with an operator's reset or when no member remembers
+    /// the ballots.
     #[must_use]
     pub fn epoch(&self) -> Option<(u32, u64)> {
         self.quorum.needed().map(|_| (self.quorum.lineage, self.quorum.ballot))
@@ -324,9 +324,8 @@ impl Hub {
         self.requests.len() + self.calls.len() + self.placement.moves.len()
     }
 
-    /// What waits: of all members, the most bytes sent to one and not acknowledged yet, and of all children, the most
-    /// messages that wait for one. Bounded by twice
-    /// [`limits::WINDOW`](crate::config::limits::WINDOW) and by
+    /// The largest backlogs: unacknowledged bytes sent to one member, and messages queued for one child. Bounded by
+    /// twice [`limits::WINDOW`](crate::config::limits::WINDOW) and by
     /// [`limits::WAITING_MESSAGES`](crate::config::limits::WAITING_MESSAGES).
     #[must_use]
     pub fn waiting(&self) -> (usize, usize) {

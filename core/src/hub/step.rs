@@ -62,7 +62,7 @@ impl Step<'_> {
 }
 
 impl Hub {
-    /// Takes one input and appends what is to be done. Total: any input is fine in any state.
+    /// Handles one input and appends its effects. Any input is valid in any state.
     pub fn handle(&mut self, now: Time, input: HubInput, effects: &mut Effects) {
         self.handle_all(now, [input], effects);
     }

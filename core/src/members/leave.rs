@@ -82,8 +82,8 @@ impl Hub {
         }
     }
 
-    /// Whether this node has left, once it was told to: none of its instances is left, and the others have all its
-    /// answers.
+    /// Whether this node has finished leaving: none of its instances remains, and the other members have all its
+    /// replies.
     #[must_use]
     pub fn has_left(&self) -> bool {
         let locked = self.phase == Phase::Leaving && self.quorum.locked && self.supervisor.is_empty();

@@ -16,7 +16,7 @@ impl Registry {
     /// Compares every derived number with what it stands for.
     ///
     /// # Errors
-    /// Says which is wrong.
+    /// Describes the first inconsistency.
     pub fn audit(&self) -> Result<(), String> {
         let records = || self.records.values();
         same("declared children", self.declared, records().filter(|record| record.is_declared()).count())?;

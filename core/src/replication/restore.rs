@@ -13,14 +13,14 @@ use crate::saved::{RestoreError, SavedPart, Saving};
 const TOKENS: u64 = 1 << 20;
 
 impl Hub {
-    /// Begins to save what is declared. Nothing changes.
+    /// Starts a save of the declared children. Nothing changes.
     #[must_use]
     pub fn begin_saving(&self) -> Saving {
         let by = Member { node: self.me.node.clone(), boot: self.part.mints() };
         Saving { by, contexts: self.whole_context(), next: Some(0) }
     }
 
-    /// The next part, of some 200 KiB; `None` after the last. Between two parts the hub may go on as it likes. Nothing
+    /// The next part, of about 200 KiB; `None` after the last. The hub may handle inputs between two parts. Nothing
     /// changes.
     pub fn save_part(&self, saving: &mut Saving) -> Option<SavedPart> {
         let from = saving.next?;

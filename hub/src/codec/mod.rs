@@ -53,7 +53,7 @@ impl OldArgs<'_> {
     }
 }
 
-/// A typed value and bytes could not be turned into each other. Nothing was sent.
+/// A value could not be encoded or decoded. Nothing was sent.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CodecError {

@@ -74,11 +74,11 @@ const TURN: Duration = Duration::from_millis(5);
 /// How often the core learns of members that were heard, though what they said waits.
 const HEARD: Duration = Duration::from_millis(100);
 
-/// Starts a node: listens, begins to look for the cluster, and returns. It runs as tasks of `runtime` until it leaves
-/// or is shut down, or the runtime ends.
+/// Starts a node: binds its address, starts looking for the cluster, and returns. The node runs as tasks of `runtime`
+/// until it leaves, is shut down, or the runtime ends.
 ///
 /// # Errors
-/// When the configuration is out of range or the address cannot be listened at; nothing is left running.
+/// When the configuration is invalid or the address cannot be bound; nothing is left running.
 pub async fn start<R: Runtime, T: Transport>(
     options: NodeOptions,
     runtime: R,

@@ -30,7 +30,7 @@ const EVENT_ROOM: usize = 4_096;
 
 const COUNT_NODES_EVERY: Duration = Duration::from_millis(100);
 
-/// A hub in the making: register kinds, then start it.
+/// Configures a hub: register kinds, then start it.
 #[derive(Debug)]
 #[must_use = "the hub does not exist until it is started"]
 pub struct HubBuilder {
@@ -65,7 +65,7 @@ impl HubBuilder {
         }
     }
 
-    /// Registers a kind of child: recipes that name [`Child::KIND`] can be started on this node from the hub's start.
+    /// Registers a kind of child, so that this node can run specs that name [`Child::KIND`].
     pub fn child<C: Child>(mut self) -> Self {
         self.kinds = self.kinds.and_then(|kinds| kinds.with::<C>());
         self.needs.push((C::KIND, C::needs()));
@@ -105,17 +105,17 @@ impl HubBuilder {
         self
     }
 
-    /// Registers handlers of one kind of hook event that miss nothing from the hub's start on.
+    /// Registers handlers for one kind of hook event before the hub starts, so that they miss no event.
     pub fn hook_handlers(mut self, kind: HookKind, handlers: impl IntoIterator<Item = HookHandler>) -> Self {
         self.hooks.push(Change::Register(kind, handlers.into_iter().collect()));
         self
     }
 
-    /// Children that every node that opens the hub wants to run: they are started once this node takes part in the
-    /// hub and it has a quorum, those that exist already are left alone. What fails is logged, and told as hook events.
+    /// Starts these children once this node has joined the hub and the hub has its quorum. Existing children are left
+    /// alone, so every node can list the same ones. Failures are logged and reported as hook events.
     ///
-    /// A node that is given nobody to join, and that others cannot know, takes itself to be the first and starts them at once: see
-    /// [`NodeOptions::awaits_others`](crate::NodeOptions::awaits_others).
+    /// A node without addresses to join assumes that it is the first and starts them at once, unless
+    /// [`NodeOptions::awaits_others`](crate::NodeOptions::awaits_others) is set.
     pub fn static_children(mut self, children: impl IntoIterator<Item = ChildSpec>) -> Self {
         self.children.extend(children);
         self
@@ -128,10 +128,10 @@ impl HubBuilder {
         self
     }
 
-    /// Has this node take part in the hub.
+    /// Opens the hub on this node.
     ///
     /// # Errors
-    /// See [`OpenHubError`]; the node is as it was.
+    /// See [`OpenHubError`]; the node is unchanged.
     pub async fn start(self) -> Result<Hub, OpenHubError> {
         let Self { node, config, kinds, hooks: changes, children, resources, needs, min_nodes, .. } = self;
         config.check()?;

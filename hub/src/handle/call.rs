@@ -23,16 +23,16 @@ use crate::instance::yield_now;
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Hub {
-    /// Hands a message to a child, wherever it runs, and waits up to 5 s for its reply. The child must be of the kind
-    /// `C`: bytes that make no sense to it are an error. At most once.
+    /// Sends a message to a child on any node, and waits up to 5 s for its reply. The message is handled at most once.
+    /// The child must be of the kind `C`: a message that it cannot decode is an error.
     ///
     /// # Errors
-    /// See [`CallError`]; each case says whether the child may have handled the message.
+    /// See [`CallError`]; each variant documents whether the message may have been handled.
     pub async fn call<C: Child>(&self, id: &ChildId, message: C::Message) -> Result<C::Reply, CallError> {
         self.call_child::<C>(id, message, CALL_TIMEOUT).await
     }
 
-    /// The same for one very instance: an error if it is gone, even if another has taken its place.
+    /// [`Hub::call`] for one instance. Fails if that instance is gone, even if another has replaced it.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -45,7 +45,7 @@ impl Hub {
         self.call_within::<C>(Target::Pid(id.clone(), pid.clone()), message, CALL_TIMEOUT).await
     }
 
-    /// The same with a timeout of the caller's choosing, moves and retries included.
+    /// [`Hub::call`] with a custom timeout, which includes moves and retries.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -63,7 +63,7 @@ impl Hub {
         Ok(codec::decode(&reply)?)
     }
 
-    /// The same with bytes in the kind's own encoding.
+    /// [`Hub::call`] with bytes in the kind's encoding.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -74,10 +74,10 @@ impl Hub {
         result
     }
 
-    /// Hands a message to a child, wherever it runs, and waits for nothing but its sending. At most once.
+    /// Sends a message to a child on any node, and waits only until it is sent. The message is handled at most once.
     ///
     /// # Errors
-    /// When it was certainly not sent. Success says that it was sent, not that it arrived.
+    /// When it was certainly not sent. Success means that it was sent, not that it arrived.
     pub async fn cast<C: Child>(&self, id: &ChildId, message: C::Message) -> Result<(), CallError> {
         // A full mailbox drops casts. From half of that on they go through the driver, which slows their sender down.
         let room = self.0.node.mailbox_capacity / 2;
@@ -98,7 +98,7 @@ impl Hub {
         Box::pin(self.cast_by_driver(Target::Child(id.clone()), payload, ticket)).await
     }
 
-    /// The same for one very instance.
+    /// [`Hub::cast`] for one instance.
     ///
     /// # Errors
     /// As [`Hub::cast`].
@@ -106,7 +106,7 @@ impl Hub {
         self.cast_raw(Target::Pid(id.clone(), pid.clone()), codec::encode(&message, C::ENCODING)?).await
     }
 
-    /// The same with bytes in the kind's own encoding.
+    /// [`Hub::cast`] with bytes in the kind's encoding.
     ///
     /// # Errors
     /// As [`Hub::cast`].

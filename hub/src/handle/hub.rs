@@ -57,7 +57,7 @@ pub(crate) struct HubShared {
     pub(crate) readiness: watch::Sender<Result<(), NotReady>>,
 }
 
-/// Which children a listing is about.
+/// Which children a listing includes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum ListScope {
     /// Those of every node of the view.
@@ -118,7 +118,7 @@ impl Hub {
         &self.0.config
     }
 
-    /// This node, in its present life.
+    /// This node's name and incarnation.
     #[must_use]
     pub fn member(&self) -> &Member {
         &self.0.node.member
@@ -131,16 +131,16 @@ impl Hub {
 
     // ---- starting and stopping
 
-    /// Starts children wherever they belong. Configure the returned value, then await or initiate it.
+    /// Starts children on their owners. Configure the returned value, then await or initiate it.
     pub fn start_children(&self, children: impl IntoIterator<Item = ChildSpec>) -> StartChildren {
         StartChildren::new(self.clone(), children.into_iter().collect())
     }
 
-    /// Starts one child and waits until it runs; where there are to be several copies, until each of them runs or has failed.
+    /// Starts one child and waits until it runs. Under replication, waits until each copy runs or has failed.
     ///
     /// # Errors
-    /// The outer error when the start was refused and nothing changed; the inner one when the child was declared and
-    /// could not be started, and says why.
+    /// The outer error when the start was rejected and nothing changed; the inner one when the child was declared but
+    /// could not be started.
     pub async fn start_child(&self, child: ChildSpec) -> Result<Result<Pid, Failure>, StartError> {
         let id = child.id.clone();
         let mut result = self.start_children([child]).await?;
@@ -169,12 +169,12 @@ impl Hub {
 
     // ---- hooks
 
-    /// Registers handlers of one kind of hook event. From the next event of that kind on they are run; see
-    /// [`HookHandler`] for how.
+    /// Registers handlers for one kind of hook event, from its next occurrence on. [`HookHandler`] describes how they
+    /// run.
     ///
     /// # Errors
-    /// When one of them has an id that a handler of this kind has already, or cannot handle this kind: none of the
-    /// group is registered then.
+    /// When an id is already registered for this kind, or a handler cannot handle this kind. None of the group is
+    /// registered then.
     pub async fn register_hook_handlers(
         &self,
         kind: HookKind,
@@ -183,7 +183,7 @@ impl Hub {
         self.change_hooks(Change::Register(kind, handlers.into_iter().collect())).await
     }
 
-    /// Cancels handlers of one kind of hook event by their ids. Ids that nobody has are fine.
+    /// Cancels handlers of one kind of hook event by their ids. Unknown ids are ignored.
     ///
     /// # Errors
     /// When the node was shut down.
@@ -210,21 +210,21 @@ impl Hub {
 
     // ---- reading: from a mirror of this node's registry, without waiting
 
-    /// The instance that serves for a child; `None` when none does as far as this node knows. A bare pid does not say
-    /// whether the hub is locked: where that counts, ask [`Hub::child_lookup`].
+    /// The child's serving instance; `None` if this node knows of none. To learn whether the answer is stale because
+    /// the hub is locked, use [`Hub::child_lookup`].
     #[must_use]
     pub fn get_pid(&self, id: &ChildId) -> Option<Pid> {
         self.0.view.pid(id)
     }
 
-    /// All running copies of a child, the active one first; as bare as [`Hub::get_pid`].
+    /// All running copies of a child, the active one first. Like [`Hub::get_pid`], it has no stale flag.
     #[must_use]
     pub fn get_pids(&self, id: &ChildId) -> Vec<Pid> {
         self.0.view.pids(id)
     }
 
-    /// All that is known of a child: recipe, metadata (in the recipe), copies with roles and tokens; marked as stale while
-    /// the hub is locked. `None` when it is neither declared nor running.
+    /// A child's spec, and its copies with their roles and tokens; marked as stale while the hub is locked. `None` when
+    /// it is neither declared nor running.
     #[must_use]
     pub fn child_lookup(&self, id: &ChildId) -> Option<ChildLookup> {
         self.0.view.lookup(id)
@@ -250,7 +250,7 @@ impl Hub {
         self.0.view.list(None, |spec| matches!(spec.metadata.get(key), Some(MetaValue::Text(value)) if value == text))
     }
 
-    /// Everything that is known, by name; each marked as stale while the hub is locked.
+    /// All declared or running children, by name; each marked as stale while the hub is locked.
     #[must_use]
     pub fn registry_dump(&self) -> BTreeMap<ChildId, ChildLookup> {
         self.0.view.dump()
@@ -288,8 +288,8 @@ impl Hub {
         !self.commands().is_closed() && self.0.phase.borrow().is_some()
     }
 
-    /// Whether the hub has lost its quorum, or not had it yet, and refuses changes; what lookups answer may be out of
-    /// date meanwhile, and says so where it can. Never so without a quorum strategy.
+    /// Whether the hub lacks its quorum, and therefore rejects changes. Lookups may be stale meanwhile. Always false
+    /// without a quorum strategy.
     #[must_use]
     pub fn is_locked(&self) -> bool {
         self.0.view.is_locked()
@@ -302,7 +302,7 @@ impl Hub {
         self.is_locked()
     }
 
-    /// Waits until this node takes part in the hub: it knows what is declared, and may be given children.
+    /// Waits until this node has joined the hub: it knows the declared children, and can own some.
     ///
     /// # Errors
     /// When the node leaves or was shut down before that.
@@ -312,7 +312,7 @@ impl Hub {
         if *known == Some(Phase::Ready) { Ok(()) } else { Err(Closed) }
     }
 
-    /// What happens in this hub on this node, from now on.
+    /// A stream of this hub's events on this node, from now on.
     #[must_use]
     pub fn events(&self) -> Events {
         Events::new(self.0.events.subscribe(), self.commands().clone(), self.0.phase.subscribe())
@@ -324,7 +324,7 @@ impl Hub {
     /// A kind's arguments, from JSON.
     ///
     /// # Errors
-    /// When the kind is unknown here or the JSON does not fit; the text says which and where.
+    /// When the kind is not registered here, or the JSON does not fit its type.
     pub fn json_args(&self, kind: &Kind, json: &serde_json::Value) -> Result<Bytes, crate::error::JsonError> {
         self.0.kinds.json(kind)?.args_from(json)
     }
@@ -332,7 +332,7 @@ impl Hub {
     /// A kind's arguments, as JSON.
     ///
     /// # Errors
-    /// When the kind is unknown here or the bytes are none of its.
+    /// When the kind is not registered here, or cannot decode the bytes.
     pub fn args_json(&self, kind: &Kind, args: &[u8]) -> Result<serde_json::Value, crate::error::JsonError> {
         self.0.kinds.json(kind)?.args_to(args)
     }
@@ -340,7 +340,7 @@ impl Hub {
     /// A message to a child of a kind, from JSON: for [`Hub::call_raw`] and [`Hub::cast_raw`].
     ///
     /// # Errors
-    /// When the kind is unknown here or the JSON does not fit; the text says which and where.
+    /// When the kind is not registered here, or the JSON does not fit its type.
     pub fn message_from_json(&self, kind: &Kind, json: &serde_json::Value) -> Result<Bytes, crate::error::JsonError> {
         self.0.kinds.json(kind)?.message_from(json)
     }
@@ -348,7 +348,7 @@ impl Hub {
     /// A reply from a child of a kind, as JSON.
     ///
     /// # Errors
-    /// When the kind is unknown here or the bytes are none of its.
+    /// When the kind is not registered here, or cannot decode the bytes.
     pub fn reply_to_json(&self, kind: &Kind, reply: &[u8]) -> Result<serde_json::Value, crate::error::JsonError> {
         self.0.kinds.json(kind)?.reply_to(reply)
     }

@@ -11,11 +11,11 @@ use process_hub_core::spec::ChildSpec;
 /// What a node knows of one child.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ChildLookup {
-    /// Its recipe, metadata included. `None` where it is no longer declared and a copy still ends.
+    /// Its spec, with metadata. `None` if the child was stopped and a copy is still ending.
     pub spec: Option<Arc<ChildSpec>>,
     /// Its running copies on members of the view, the active one first.
     pub placements: Vec<Placement>,
-    /// Whether the hub was locked while this was read, so that all of it may be out of date.
+    /// Whether the hub was locked at the lookup, so that the result may be out of date.
     pub stale: bool,
 }
 
@@ -24,7 +24,7 @@ pub struct ChildLookup {
 pub struct ChildList {
     /// Each child, and its copies, the active one first.
     pub children: Vec<(ChildId, Vec<Pid>)>,
-    /// Whether the hub was locked while this was read, so that all of it may be out of date.
+    /// Whether the hub was locked at the lookup, so that the result may be out of date.
     pub stale: bool,
 }
 

@@ -9,7 +9,7 @@ use crate::error::Closed;
 use crate::handle::Command;
 use crate::session::wait::unless;
 
-/// The members that a node knows of, to wait for changes of them. Nothing that its holder does holds up the node.
+/// Watches a node's list of members. A slow holder never delays the node.
 #[derive(Clone, Debug)]
 pub struct WatchMembers {
     members: watch::Receiver<Arc<[MemberInfo]>>,
@@ -21,12 +21,12 @@ impl WatchMembers {
         Self { members, node }
     }
 
-    /// Every member as of now, sorted by name. What is seen here is no change any more.
+    /// The current members, sorted by name. Marks them as seen for [`WatchMembers::changed`].
     pub fn now(&mut self) -> Arc<[MemberInfo]> {
         self.members.borrow_and_update().clone()
     }
 
-    /// Waits until something has changed since it was last looked at. Dropping the future loses nothing.
+    /// Waits until the members differ from those last seen. Dropping the future loses nothing.
     ///
     /// # Errors
     /// When the node has ended.
@@ -38,7 +38,7 @@ impl WatchMembers {
         }
     }
 
-    /// Waits until the members are such as `wanted` says: at once if they are so already.
+    /// Waits until `wanted` accepts the members; returns at once if it already does.
     ///
     /// # Errors
     /// When the node has ended.

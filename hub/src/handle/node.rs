@@ -18,7 +18,8 @@ use crate::handle::{Command, Hub, HubBuilder, HubSlot, WatchMembers, ask, last_c
 use crate::runtime::AnyRuntime;
 use crate::stats::{Stats, StatsSnapshot};
 
-/// One node of a cluster. Cheap to clone; the node lives until it leaves or is shut down, with or without handles.
+/// One node of a cluster. Cheap to clone; the node runs until it leaves or is shut down, even if all handles are
+/// dropped.
 #[derive(Clone)]
 pub struct NodeHandle(Arc<NodeShared>);
 
@@ -76,8 +77,8 @@ impl NodeHandle {
         Self(shared)
     }
 
-    /// The node, in the life that is in its pids. (If the cluster knew a later life of its name when it joined, others
-    /// know it by a higher boot: see [`NodeHandle::members`].)
+    /// The node's name and incarnation, as in its pids. If the cluster knew a later incarnation of that name when it
+    /// joined, other nodes know it by a higher boot: see [`NodeHandle::members`].
     #[must_use]
     pub fn member(&self) -> &Member {
         &self.0.member
@@ -89,13 +90,13 @@ impl NodeHandle {
         &self.0.cluster
     }
 
-    /// Where it really listens.
+    /// The address it is bound to.
     #[must_use]
     pub fn listens_at(&self) -> &Addr {
         &self.0.listens_at
     }
 
-    /// Where it tells others to reach it.
+    /// The address at which other nodes reach it.
     #[must_use]
     pub fn advertises(&self) -> &Addr {
         &self.0.advertises
@@ -107,7 +108,7 @@ impl NodeHandle {
         self.0.members.borrow().clone()
     }
 
-    /// The same, to wait for changes of it.
+    /// Watches [`NodeHandle::members`] for changes.
     #[must_use]
     pub fn watch_members(&self) -> WatchMembers {
         WatchMembers::new(self.0.members.subscribe(), self.0.commands.clone())
@@ -130,9 +131,9 @@ impl NodeHandle {
         HubBuilder::new(self.0.clone(), config)
     }
 
-    /// Hands this node's children to others, leaves the cluster and shuts down. Returns how many children have ended with the node:
-    /// those that still ran here when `deadline` had passed, and those that no other node took although others stay. (What is
-    /// saved comes back with the node and is not counted, nor is what the last node of a cluster ends.)
+    /// Moves this node's children to other nodes, leaves the cluster and shuts down. Returns how many children ended
+    /// with the node: those still running here at `deadline`, and those that no remaining node could take. Saved
+    /// children and those of a cluster's last node are not counted.
     ///
     /// # Errors
     /// When the node was shut down before or meanwhile.
@@ -145,8 +146,8 @@ impl NodeHandle {
         }
     }
 
-    /// What would end for good if this node left now, although other nodes stay: the children of each hub that run here alone, and why
-    /// the others take none. Empty where a leave loses nothing by that.
+    /// The children that would be lost if this node left now although other nodes stay, by hub, and why the others
+    /// cannot take them. Empty if a leave would lose none.
     ///
     /// # Errors
     /// When the node was shut down.
@@ -154,8 +155,8 @@ impl NodeHandle {
         last_copies(&self.0.commands, None).await
     }
 
-    /// The same as [`NodeHandle::leave`], but refuses where it can be known before that children would end for good although other nodes stay: those have
-    /// other settings of the hub, do not run it, or are given no children. The node goes on then.
+    /// Like [`NodeHandle::leave`], but fails if children would be lost although other nodes stay: because those have
+    /// incompatible settings, do not run the hub, or accept no children. The node then keeps running.
     ///
     /// # Errors
     /// [`LeaveError::LastCopies`]: nothing changed. [`LeaveError::Closed`] when the node was shut down before or meanwhile.
@@ -167,21 +168,21 @@ impl NodeHandle {
         Ok(self.leave(deadline).await?)
     }
 
-    /// Ends the node as it stands: children are dropped without their last callback, links are closed after what is
-    /// queued on them was sent. Returns when all of that is done. To the others it looks like a crash.
+    /// Ends the node at once, and returns when it has ended. Children are dropped without their `stop` callback; links
+    /// close after their queues are sent. To other nodes this looks like a crash.
     pub async fn shutdown(&self) {
         if self.0.commands.send(Command::Shutdown).await.is_ok() {
             self.closed().await;
         }
     }
 
-    /// Why the node has ended by itself, if it has: nobody had asked it to.
+    /// Why the node ended, if it did so without being asked to.
     #[must_use]
     pub fn failure(&self) -> Option<NodeFailure> {
         self.0.failure.get().cloned()
     }
 
-    /// Waits until the node has ended. [`NodeHandle::failure`] tells why, where nobody has asked for it.
+    /// Waits until the node has ended. If it ended by itself, [`NodeHandle::failure`] returns the reason.
     pub async fn closed(&self) {
         self.0.commands.closed().await;
     }
@@ -192,14 +193,14 @@ impl NodeHandle {
         !self.0.commands.is_closed()
     }
 
-    /// What it has counted since its start.
+    /// The node's counters.
     #[must_use]
     pub fn stats(&self) -> StatsSnapshot {
         self.0.stats.snapshot()
     }
 
-    /// Brings what the recorder of the `metrics` crate knows of this node up to date, as the node itself does once a second. Install the
-    /// recorder before the node is started.
+    /// Updates this node's values in the recorder of the `metrics` crate, as the node itself does once a second.
+    /// Install the recorder before the node is started.
     ///
     /// # Errors
     /// When the node was shut down.

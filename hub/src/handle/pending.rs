@@ -6,8 +6,7 @@ use std::task::{Context, Poll};
 
 use crate::error::Closed;
 
-/// The outcome of an operation that is under way, to be awaited whenever it suits. Dropping it cancels the wait, not
-/// the operation.
+/// The outcome of an operation in progress, to await later. Dropping it cancels the wait, not the operation.
 #[must_use = "the outcome is lost unless this is awaited"]
 pub struct Pending<T, E>(Pin<Box<dyn Future<Output = Result<T, E>> + Send + Sync>>);
 

@@ -7,8 +7,8 @@ use crate::handle::{Hub, NodeHandle};
 use crate::session::wait::unless;
 
 impl Hub {
-    /// Whether this node takes part in the hub, knows what is declared and what runs where, and the others know that it takes part: it can
-    /// be sent requests, and another node can be restarted. Once it is ready, only a lost quorum and its own leaving change that.
+    /// Whether this node has joined the hub, has its registry, and is known to the other members. It can then accept
+    /// requests, and another node can be restarted. A ready node stays ready until it loses its quorum or leaves.
     ///
     /// # Errors
     /// The reason why not.
@@ -25,7 +25,7 @@ impl Hub {
         known.map_err(|_| Closed)
     }
 
-    /// Waits until [`Hub::readiness`] is such as `wanted` says, at once if it is so already; a node that ends is not waited for.
+    /// Waits until `wanted` accepts [`Hub::readiness`], or the node ends. Returns at once if it already does.
     ///
     /// # Errors
     /// The reason why the node is not ready by then.

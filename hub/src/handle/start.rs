@@ -14,8 +14,8 @@ use crate::handle::save::Durability;
 use crate::handle::{Hub, Pending, answered, ask, submit};
 use crate::runtime::BoxFuture;
 
-/// A start in the making: await it for the outcome, [`StartChildren::submit`] it to await the outcome later, or
-/// [`StartChildren::initiate`] it without one. Nothing happens before.
+/// A start request: await it for the outcome, [`StartChildren::submit`] it to await the outcome later, or
+/// [`StartChildren::initiate`] it without one. Until then it does nothing.
 #[derive(Clone, Debug)]
 #[must_use = "nothing is started until this is awaited, submitted or initiated"]
 pub struct StartChildren {
@@ -63,9 +63,9 @@ impl StartChildren {
         self
     }
 
-    /// Under [`Guided`](process_hub_core::config::Distribution::Guided): the nodes of each child, first owner first, as
-    /// many as copies of it are to run. It must name every child of the batch; those that it names beside them are passed
-    /// over. A node need not be there yet: its children wait for it. Default: none, as any other distribution wants it.
+    /// Under [`Guided`](process_hub_core::config::Distribution::Guided): the nodes of each child, one for each copy,
+    /// first owner first. It must name every child of the batch; other entries are ignored. If a node is absent, its
+    /// children wait for it. Default: none, as all other distributions require.
     ///
     /// A mapping that does not fit refuses the whole batch with `MissingChildMapping`, `InvalidChildMapping`,
     /// `ChildMappingMismatch` or `ChildReplicationMismatch`, in [`StartError::Refused`].
@@ -92,15 +92,15 @@ impl StartChildren {
         self
     }
 
-    /// Has an awaited start wait for as long as the hub has no quorum, or too many requests under way, and would refuse it. The
-    /// deadline counts from when it is accepted. Default: no, it is refused at once.
+    /// Makes an awaited start wait while the hub has no quorum or too many open requests. The deadline counts from its
+    /// acceptance. Default: it is rejected at once.
     pub fn wait_for_quorum(mut self, wait: bool) -> Self {
         self.patient = wait;
         self
     }
 
-    /// Leaves children that do not start out of the log. Default: an awaited start logs them. (They are told as hook
-    /// events and in the result all the same.)
+    /// Does not log children that fail to start; hook events and the result still report them. Default: an awaited
+    /// start logs them.
     pub fn disable_logging(mut self, disable: bool) -> Self {
         self.silent = disable;
         self
@@ -109,7 +109,8 @@ impl StartChildren {
     /// Declares the children and returns without waiting until they run.
     ///
     /// # Errors
-    /// When the batch is refused as a whole, and nothing is started; or when the time was over before all was declared.
+    /// When the whole batch is rejected and nothing is started, or the deadline passed before all children were
+    /// declared.
     pub async fn initiate(mut self) -> Result<(), StartError> {
         self.options.wait = false;
         let durability = self.durability()?;
@@ -123,8 +124,7 @@ impl StartChildren {
         }
     }
 
-    /// Hands the start over and returns at once; what comes of it, a refusal included, is the outcome of what is
-    /// returned.
+    /// Submits the start and returns at once. The returned future yields the outcome, including a rejection.
     ///
     /// # Errors
     /// When the node was shut down.

@@ -18,15 +18,15 @@ use crate::handle::{Hub, ask, last_copies};
 /// ends. All else is about the whole hub and can be asked of any of its nodes. Dropping one of these futures once it was
 /// polled cancels the wait, never the operation; where nothing changed, the error says so.
 impl Hub {
-    /// Gives a child to a node, and waits up to `timeout` until a copy runs there: which one is returned. It stays
-    /// there as long as that node is up and neither drains nor leaves; then the hub's distribution decides again.
+    /// Moves a child to a node, waits up to `timeout` until a copy runs there, and returns that copy. The child stays
+    /// until that node drains, leaves or is lost; then the hub's distribution decides again.
     ///
     /// # Errors
     /// [`NotFound`](process_hub_core::steering::SteerError::NotFound),
     /// [`NotAMember`](process_hub_core::steering::SteerError::NotAMember),
-    /// [`SameNode`](process_hub_core::steering::SteerError::SameNode), `Joining`, `Leaving`, `Locked`,
-    /// `Overloaded`: nothing changed. `Unanswered`: the child stays where it is. `Timeout`: it goes on. `Superseded`: somebody else decided
-    /// otherwise meanwhile.
+    /// [`SameNode`](process_hub_core::steering::SteerError::SameNode), `Joining`, `Leaving`, `Locked`, `Overloaded`:
+    /// nothing changed. `Unanswered`: the child stays where it is. `Timeout`: the move continues. `Superseded`: another
+    /// decision about the child won meanwhile.
     pub async fn migrate(&self, id: &ChildId, to: &NodeId, timeout: Duration) -> Result<Pid, SteerError> {
         match self.steer(Steer::Migrate { id: id.clone(), to: to.clone(), timeout }).await? {
             Steered::Migrated(pid) => Ok(pid),
@@ -34,7 +34,7 @@ impl Hub {
         }
     }
 
-    /// From now on this node is given nothing new; what it has it keeps. Doing it twice is fine.
+    /// Places no new children on this node; it keeps those it has. Repeating it has no effect.
     ///
     /// # Errors
     /// When the node leaves or was shut down: nothing changed.
@@ -42,7 +42,7 @@ impl Hub {
         self.steer(Steer::Cordon).await.map(drop)
     }
 
-    /// Undoes a cordon. What was placed elsewhere meanwhile stays there; what is started from now on comes here, too.
+    /// Undoes a cordon. Children placed elsewhere meanwhile stay there; new ones may be placed here again.
     ///
     /// # Errors
     /// As [`Hub::cordon`].
@@ -50,9 +50,9 @@ impl Hub {
         self.steer(Steer::Uncordon).await.map(drop)
     }
 
-    /// Moves all children of this node to others, and waits up to `deadline` until none runs here: how many still do is
-    /// returned, 0 when all have gone. Those move all the same. The node stays a member, answers, takes requests, and is
-    /// given no children until [`Hub::undrain`].
+    /// Moves all children of this node to others, and waits up to `deadline` until none runs here. Returns how many
+    /// still do; those keep moving. The node stays a member and serves requests, but gets no children until
+    /// [`Hub::undrain`].
     ///
     /// # Errors
     /// `NoTargetNodes`, `Draining`, `Leaving`, `Locked`: nothing changed.
@@ -63,7 +63,7 @@ impl Hub {
         }
     }
 
-    /// Undoes a drain: this node is given children again, and whoever waits for the drain is answered.
+    /// Undoes a drain: this node gets children again, and a pending [`Hub::drain`] returns.
     ///
     /// # Errors
     /// As [`Hub::cordon`].
@@ -71,8 +71,8 @@ impl Hub {
         self.steer(Steer::Undrain).await.map(drop)
     }
 
-    /// Sets this node's share of the children relative to the others', where that is by consistent hashing: 1 is normal, 0
-    /// is given nothing, at most [`MAX_WEIGHT`](process_hub_core::hashing::MAX_WEIGHT). Children move for it.
+    /// Sets this node's share of the children under consistent hashing: 1 is normal, 0 is none,
+    /// [`MAX_WEIGHT`](process_hub_core::hashing::MAX_WEIGHT) the most. Children move accordingly.
     ///
     /// # Errors
     /// `TooHeavy`, `Leaving`: nothing changed.
@@ -80,8 +80,7 @@ impl Hub {
         self.steer(Steer::Weight(weight)).await.map(drop)
     }
 
-    /// Sets what this node has that children can ask for, in place of what it had. Children that ask for what it has no
-    /// more move, or wait for a node that has it.
+    /// Replaces this node's labels. Children that require a removed label move, or wait for a node that has it.
     ///
     /// # Errors
     /// `BadLabels`, `Leaving`: nothing changed.
@@ -89,9 +88,8 @@ impl Hub {
         self.steer(Steer::Labels(labels)).await.map(drop)
     }
 
-    /// In the whole hub, copies stay where they are, even if they belong elsewhere, until [`Hub::resume`]. Children that
-    /// have lost their node and new ones are started all the same, and nodes that drain or leave are emptied. Returns once
-    /// this node has paused; the others follow as they hear of it.
+    /// Suspends rebalancing in the whole hub until [`Hub::resume`]. New children and those of lost nodes still start,
+    /// and nodes that drain or leave are still emptied. Returns once this node has paused; the others follow shortly.
     ///
     /// # Errors
     /// As [`Hub::cordon`].
@@ -99,7 +97,7 @@ impl Hub {
         self.steer(Steer::Pause).await.map(drop)
     }
 
-    /// Undoes a pause: what belongs elsewhere moves.
+    /// Undoes a pause: children move to their owners.
     ///
     /// # Errors
     /// As [`Hub::cordon`].
@@ -107,9 +105,8 @@ impl Hub {
         self.steer(Steer::Resume).await.map(drop)
     }
 
-    /// A node that is down will not come back in the life it was in: nobody keeps anything for its sake any more. Should it
-    /// come back all the same, it is not listened to until it is started anew. The others follow as they hear of it, within
-    /// a few sync intervals.
+    /// Removes a node that is down and gone for good, so that the hub drops the history it kept for that node. If the
+    /// same incarnation returns, it is ignored until it restarts. The other members follow within a few sync intervals.
     ///
     /// # Errors
     /// `StillHere`, `UnknownName`, `Leaving`: nothing changed.
@@ -117,8 +114,8 @@ impl Hub {
         self.steer(Steer::Forget { node: node.clone() }).await.map(drop)
     }
 
-    /// What operators have said, as this node knows: whether rebalancing is paused, and what each member is to be given. From
-    /// a mirror, without waiting.
+    /// Whether rebalancing is paused, and each member's weight, labels, cordon and drain, as this node knows them.
+    /// Never waits.
     #[must_use]
     pub fn steering(&self) -> Arc<Steering> {
         self.shared().view.steering()
@@ -156,12 +153,12 @@ impl Hub {
         self.shared().view.protocols()
     }
 
-    /// Hands this node's children of this hub to others and takes part in it no more; the node stays a member of the
-    /// cluster, with its other hubs. Returns how many children have ended with the hub here: those that still ran when `deadline`
-    /// had passed, and those that no other node took although others stay. To take part again the node must be started anew.
+    /// Moves this node's children of this hub to other nodes, and leaves the hub. The node stays in the cluster and its
+    /// other hubs. Returns how many children ended here: those still running at `deadline`, and those that no remaining
+    /// node could take. To rejoin the hub, restart the node.
     ///
-    /// Whoever waits for an operation of this hub on this node is answered as if its time were over. From then on its
-    /// handles answer `UnknownHub`, and lookups find nothing.
+    /// Pending operations of this hub on this node end as if they had timed out. Later ones fail with `UnknownHub`, and
+    /// lookups find nothing.
     ///
     /// # Errors
     /// When this node has left the hub already, or was shut down: nothing changed.
@@ -172,7 +169,7 @@ impl Hub {
         }
     }
 
-    /// The same, but refuses where it can be known before that children would end for good although other nodes stay, as
+    /// Like [`Hub::leave`], but fails if children would be lost although other nodes stay, as
     /// [`NodeHandle::try_leave`](crate::NodeHandle::try_leave) does.
     ///
     /// # Errors
@@ -213,12 +210,11 @@ impl Hub {
         }
     }
 
-    /// Says how many nodes the cluster has, under a quorum: for a cluster that has become smaller for good, or whose
-    /// members have all forgotten what they knew. All members of the view take it over. On a part of a cluster whose
-    /// other part still serves it makes two that serve.
+    /// Sets the cluster's size under a quorum, on all members of the view. Use it when the cluster has shrunk for good,
+    /// or all members have lost their state. If another part of the cluster still serves, both parts will serve.
     ///
     /// # Errors
-    /// When the hub has no quorum of a known size, or no cluster has such a size: nothing changed.
+    /// When the hub has no quorum of a known size, or the size is invalid: nothing changed.
     pub async fn reset_cluster_size(&self, size: u32) -> Result<(), ResetError> {
         match ask(self.commands(), Request::ResetClusterSize { hub: self.id().clone(), size }).await? {
             Reply::Reset(done) => Ok(done?),

@@ -11,8 +11,8 @@ use crate::handle::save::Durability;
 use crate::handle::{Hub, Pending, answered, ask, submit};
 use crate::runtime::BoxFuture;
 
-/// A stop in the making: await it for the outcome, [`StopChildren::submit`] it to await the outcome later, or
-/// [`StopChildren::initiate`] it without one. Nothing happens before.
+/// A stop request: await it for the outcome, [`StopChildren::submit`] it to await the outcome later, or
+/// [`StopChildren::initiate`] it without one. Until then it does nothing.
 #[derive(Debug)]
 #[must_use = "nothing is stopped until this is awaited, submitted or initiated"]
 pub struct StopChildren {
@@ -44,7 +44,7 @@ impl StopChildren {
     /// Removes the children from the declared set and returns without waiting until they have ended.
     ///
     /// # Errors
-    /// When the stop is refused as a whole, and nothing is stopped; or when the time was over before all was removed.
+    /// When the whole stop is rejected and nothing is stopped, or the deadline passed before all children were removed.
     pub async fn initiate(mut self) -> Result<(), StopError> {
         self.options.wait = false;
         let durability = self.durability()?;
@@ -58,8 +58,7 @@ impl StopChildren {
         }
     }
 
-    /// Hands the stop over and returns at once; what comes of it, a refusal included, is the outcome of what is
-    /// returned.
+    /// Submits the stop and returns at once. The returned future yields the outcome, including a rejection.
     ///
     /// # Errors
     /// When the node was shut down.

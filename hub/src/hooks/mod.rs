@@ -34,10 +34,9 @@ pub(crate) enum Act {
 
 /// A handler of one kind of hook event, known by its id.
 ///
-/// Handlers of a hub are run one after the other, apart from everything else the node does: of one event, those of
-/// higher priority first, then in the order of their registration; events in the order in which they happened. One
-/// that panics, or takes longer than its time limit, is broken off and reported (in the log, as
-/// [`crate::HubEvent::HandlerFailed`], and in the node's statistics), and the next one is run; it stays registered.
+/// A hub's handlers run one at a time, in their own task. Events come in order; for each, handlers run by descending
+/// priority, then in order of registration. A handler that panics or times out is aborted but stays registered, and the
+/// next one runs. The failure appears in the log, in the node's counters, and as [`crate::HubEvent::HandlerFailed`].
 ///
 /// ```
 /// use process_hub::HookHandler;
@@ -60,7 +59,7 @@ pub struct HookHandler {
 }
 
 impl HookHandler {
-    /// A handler that is told of events, of any kind but [`HookKind::ChildDataAlter`]. Priority 0, time limit 5 s.
+    /// A handler for events of any kind but [`HookKind::ChildDataAlter`]. Priority 0, timeout 5 s.
     pub fn new<F, Fut>(id: impl AsRef<str>, handler: F) -> Self
     where
         F: Fn(Hub, HookEvent) -> Fut + Send + Sync + 'static,
@@ -70,12 +69,12 @@ impl HookHandler {
         Self { id: SmolStr::new(id), priority: 0, timeout: TIMEOUT, act }
     }
 
-    /// A handler for [`HookKind::ChildDataAlter`]: it is given the recipe of each child that is about to be started on
-    /// this node, and answers what to start this instance with. The child's name cannot be changed, and what is
-    /// declared stays as it is: the next instance, here or elsewhere, is started from the declared recipe again.
+    /// A handler for [`HookKind::ChildDataAlter`]: it receives the spec of each child that is about to start on this
+    /// node, and returns the spec for this instance. It cannot change the child's name or the declared spec, from which
+    /// every later instance starts.
     ///
-    /// Of several, each is given what the one before it has answered. All of them together have 5 s, waiting in line
-    /// included; then the instance is started as it was declared.
+    /// Several such handlers form a chain. If the chain takes over 5 s, queueing included, the instance starts from the
+    /// declared spec.
     pub fn alter<F, Fut>(id: impl AsRef<str>, handler: F) -> Self
     where
         F: Fn(Hub, ChildSpec) -> Fut + Send + Sync + 'static,
@@ -91,7 +90,7 @@ impl HookHandler {
         self
     }
 
-    /// How long it may take over one event before it is broken off. Default 5 s.
+    /// How long it may take for one event before it is aborted. Default 5 s.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
@@ -127,7 +126,7 @@ pub enum HookError {
     /// Some have an id that another handler of the same kind has: none of the group was registered.
     #[error("{kind} has a handler `{}` already: cancel it first, or choose another id; none of the group was registered", .ids.join("`, `"))]
     AlreadyRegistered {
-        /// Of which kind.
+        /// The kind of event.
         kind: HookKind,
         /// Their ids.
         ids: Vec<SmolStr>,
@@ -135,7 +134,7 @@ pub enum HookError {
     /// An alter handler is for [`HookKind::ChildDataAlter`], and no other handler is: none of the group was registered.
     #[error("handler `{id}` cannot handle {kind}: alter handlers are for child_data_alter, and only they are")]
     WrongKind {
-        /// Of which kind it was to be.
+        /// The kind of event.
         kind: HookKind,
         /// Its id.
         id: SmolStr,

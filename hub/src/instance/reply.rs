@@ -29,7 +29,7 @@ impl<R> Responder<R> {
         self.finish(Ok(reply));
     }
 
-    /// Fails the call with `Failed` and this text. The child goes on.
+    /// Fails the call with `Failed` and this text. The child keeps running.
     pub fn fail(mut self, error: impl Into<ChildError>) {
         self.finish(Err(error.into().into_text()));
     }

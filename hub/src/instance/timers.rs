@@ -10,7 +10,7 @@ use process_hub_core::Time;
 
 use crate::runtime::{AnyRuntime, BoxFuture};
 
-/// A timer of a child, to cancel it by.
+/// Identifies a child's timer, to cancel it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TimerKey {
     number: u64,

@@ -1,16 +1,16 @@
-//! The flight recorder: what a node is handed, written down so that what it did can be done again, bit for bit.
+//! The flight recorder: records a node's inputs, so that its run can be replayed exactly.
 //!
-//! A node's core is a function of its beginning and of each `(now, Input)`. The driver encodes these on a tape, in blocks,
-//! and gives them to a [`RecordSink`], which must take them at once or not at all: a driver never waits for a disk. Beside
-//! each step stands a rolling hash of the effects so far, which a replay compares.
+//! A node's core is a function of its initial state and of each `(now, Input)`. The driver encodes these in blocks and
+//! passes them to a [`RecordSink`], which must accept or reject them at once: the driver never waits for a disk. Each
+//! step carries a rolling hash of the effects so far, which a replay compares.
 //!
 //! # What can be replayed
-//! A record can be replayed from its beginning up to the first gap, and no further: there are no snapshots of a node's
-//! state to go on from. A gap is where the sink had no room, or where an older part was deleted to make room. What lies
-//! behind one can still be read: it says what the node was handed, and when.
+//! A record has no snapshots of the node's state, so it can be replayed only from its beginning up to the first gap. A
+//! gap arises when the sink is full, or an older part was deleted. Later steps can still be read, with their inputs and
+//! times.
 //!
-//! A hub with a strategy of somebody's own cannot be replayed, since what the strategy does is not in the record: where
-//! it is opened, there is a gap. And a record is read by the version that wrote it, on a machine of the same word size.
+//! Opening a hub with a custom strategy leaves a gap, because the strategy's results are not recorded. An exact replay
+//! needs the release that wrote the record, and a machine of the same word size.
 
 mod replay;
 mod segment;

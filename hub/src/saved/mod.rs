@@ -1,13 +1,12 @@
-//! What hubs have declared, kept where it outlives the process: a cluster that ends as a whole comes back with its children.
+//! Saves the declared children of hubs, so that they survive the loss of all nodes.
 //!
-//! The driver gives what a hub has declared to a [`SavedStore`], in parts, whenever it has changed, and no more often than once
-//! a second; when the hub is opened in a later life of the node, it hands back what was kept last. To the hub, that is one
-//! more member that is compared with, and one that stood still since: what was stopped meanwhile, as anybody remembers, stays
-//! stopped, and what nobody else knows of waits for `recovery_grace` before it is started.
+//! After a change, and at most once a second, the driver passes a hub's declared children to a [`SavedStore`], in
+//! parts. When a restarted node opens the hub, the store returns the last save. The hub merges it like the registry of
+//! an outdated member: children that any node knows to be stopped stay stopped, and children that no other node knows
+//! start after `recovery_grace`.
 //!
-//! What has changed since the last saving is lost if all nodes end at once: a child that was started does not come back, and one
-//! that was stopped does. A store has one file a hub ([`SavedWriter`], [`SavedFile`]); `process-hub-tcp` keeps these in a
-//! directory.
+//! If all nodes end at once, starts and stops since the last save are lost. A store has one file per hub
+//! ([`SavedWriter`], [`SavedFile`]); `process-hub-tcp` keeps these in a directory.
 
 mod file;
 
@@ -18,33 +17,32 @@ pub use file::{SavedFile, SavedFileError, SavedWriter};
 use process_hub_core::id::HubId;
 pub use process_hub_core::saved::SavedPart;
 
-/// Where what hubs have declared is kept.
+/// Storage for the declared children of hubs.
 pub trait SavedStore: Send + Sync + 'static {
-    /// What was kept of a hub by an earlier life, all parts in their order; none if nothing was. Called once, when the hub is
-    /// opened, by the driver: what is to be read from a disk must have been read before.
+    /// All parts of the hub's last save, in order; empty if there is none. The driver calls this once, when the hub is
+    /// opened. It must not block, so read the disk beforehand.
     fn load(&self, hub: &HubId) -> Vec<SavedPart>;
 
-    /// Takes a part of what a hub has declared, or hands it back when there is no room: it is given again a little later. The
-    /// parts of a saving come in their order; a first part begins a new one, whether or not the last of an earlier one has come.
-    /// A saving replaces what was kept once its last part is there, and not before. Called by the driver between two steps,
-    /// so it must return at once, whatever the disk does.
+    /// Accepts one part of a save, or returns it if there is no room; the driver then retries shortly. Parts come in
+    /// order, and a first part starts a new save even if the previous one is incomplete. A save replaces the stored one
+    /// only once its last part has arrived. The driver calls this between two steps, so it must not block.
     ///
     /// # Errors
-    /// Hands the part back.
+    /// Returns the part if there is no room.
     fn save(&self, part: Box<SavedPart>) -> Result<(), Box<SavedPart>>;
 
-    /// What has become of the parts of that hub that were taken. One that was lost, such as for a full disk, is done again.
+    /// The state of that hub's accepted parts. The driver repeats a lost save, for example after a full disk.
     fn outcome(&self, hub: &HubId) -> Outcome;
 }
 
-/// What has become of a saving.
+/// The state of a save.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Some of what was taken is not written yet.
+    /// Some accepted parts are not written yet.
     Pending,
-    /// All that was taken is where it outlives the process; also where nothing was.
+    /// All accepted parts, if any, are durable.
     Written,
-    /// The last saving that was begun is lost. What was kept before is still there.
+    /// The latest save is lost. The previous one is still stored.
     Lost,
 }
 

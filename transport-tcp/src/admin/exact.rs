@@ -1,6 +1,6 @@
 //! Numbers that would not come through as they are.
 
-/// The first whole number of a JSON text that no 64-bit integer holds: whoever reads it would round it.
+/// The first integer in a JSON text that does not fit 64 bits, and that a parser would round.
 pub fn beyond_64_bits(json: &str) -> Option<&str> {
     let mut rest = json;
     while let Some(at) = rest.find(['"', '-', '0', '1', '2', '3', '4', '5', '6', '7', '8', '9']) {

@@ -24,7 +24,7 @@ const READY: &str = "/v1/ready";
 /// After this long without a probe, no load balancer is assumed to depend on them.
 const LATELY: Duration = Duration::from_secs(60);
 
-/// Makes `/v1/ready` fail, so that load balancers turn away from a node before it leaves.
+/// Makes `/v1/ready` fail, so that load balancers stop using a node before it leaves.
 #[derive(Debug, Default)]
 pub struct Probes {
     leaves: AtomicBool,

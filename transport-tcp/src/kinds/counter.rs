@@ -3,25 +3,25 @@
 use process_hub::{Child, ChildError, Context, Encoding, State};
 use serde::{Deserialize, Serialize};
 
-/// A child that counts. Its argument is where it begins (0 if absent). The count lives as long as the instance, and goes
-/// with the child where the hub's migration hands states over.
+/// A child that counts, from its argument or 0. The count ends with the instance, but moves with the child if the hub's
+/// migration has handover.
 #[derive(Debug)]
 pub struct Counter(i64);
 
-/// What a [`Counter`] can be told.
+/// A message to a [`Counter`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CounterMessage {
     /// Add this much, less if it is negative. In JSON: `{"add":3}`
     Add(i64),
-    /// Nothing but the answer. In JSON: `{"get":null}`
+    /// Returns the count. In JSON: `{"get":null}`
     Get,
 }
 
 /// What a [`Counter`] answers to every message. In JSON: `{"value":3}`
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Count {
-    /// The count, after the message. It stays at the bounds of an `i64` rather than to wrap around.
+    /// The count after the message. It saturates at the bounds of an `i64`.
     pub value: i64,
 }
 

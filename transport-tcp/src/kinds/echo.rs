@@ -8,7 +8,8 @@ use serde_json::Value;
 #[derive(Debug)]
 pub struct Echo;
 
-/// Any JSON value. Formats for people hold it as it is, others as its text: they could not tell what comes next.
+/// Any JSON value. Human-readable formats store it as it is; others store its text, since they may not describe their
+/// own structure.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AnyJson(pub Value);
 

@@ -19,15 +19,15 @@ use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertS
 
 use super::{ALPN, TlsError};
 
-/// Three files in PEM. They can be replaced at any time: each link that opens later goes by the new ones.
+/// Three PEM files. They can be replaced at any time: links that open later use the new ones.
 #[derive(Clone, Debug)]
 pub struct TlsFiles {
-    /// The node's certificate, and after it those that lead from there to the authority's, if any. It must name the node (see
-    /// [`Identity`](super::Identity)), and be good for servers and for clients.
+    /// The node's certificate, followed by any intermediate ones. It must name the node (see
+    /// [`Identity`](super::Identity)), and allow both server and client usage.
     pub certificate: PathBuf,
     /// The private key that belongs to it.
     pub key: PathBuf,
-    /// The certificate of the authority that signs those of the cluster's nodes; several, while one takes over from another.
+    /// The certificate of the cluster's authority; several while the authority is being replaced.
     pub authority: PathBuf,
 }
 

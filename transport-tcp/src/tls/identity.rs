@@ -30,8 +30,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// All that a certificate gives, in DER; other names that it has are passed over. Whether it is to be trusted is another
-    /// question.
+    /// All identities in a DER certificate; its other names are ignored. Does not verify the certificate.
     ///
     /// # Errors
     /// When it is no certificate.
@@ -65,14 +64,14 @@ impl FromStr for Identity {
     }
 }
 
-/// Something names no node.
+/// A text or certificate does not identify a node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum IdentityError {
     /// It has another form.
     #[error("it names no node: write processhub://CLUSTER/NODE")]
     Form,
-    /// The node's name is none.
+    /// The node's name is invalid.
     #[error(transparent)]
     Name(#[from] IdError),
     /// The bytes are no certificate.

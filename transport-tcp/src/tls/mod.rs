@@ -32,8 +32,8 @@ const BUFFER: usize = 16 << 10;
 /// The name that a client has to look for. Nodes have none that an address could tell: see [`Identity`].
 const ANYBODY: &str = "node.processhub.invalid";
 
-/// TCP inside mutual TLS 1.3. Both ends of a link show a certificate that the cluster's authority has signed, and go by a name
-/// that it gives them; what is said is hidden from the network, and safe from it.
+/// TCP with mutual TLS 1.3, which encrypts and authenticates all traffic. Both ends of a link present a certificate
+/// signed by the cluster's authority, and must use a name from it.
 #[derive(Clone, Debug)]
 pub struct Tls(Arc<Inner>);
 
@@ -67,7 +67,7 @@ impl Tls {
     /// For the node `identity`, from these files. Blocks while they are read.
     ///
     /// # Errors
-    /// When one of them cannot be used, or others would not take the certificate from this node.
+    /// When a file cannot be used, or other nodes would reject the certificate for this node.
     pub fn new(files: TlsFiles, identity: Identity) -> Result<Self, TlsError> {
         let stamp = files.stamp();
         let configs = load(&files, &identity)?;
@@ -262,7 +262,7 @@ impl Transport for Tls {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsError {
-    /// One of them is not what it should be.
+    /// A file is unreadable or invalid.
     #[error("TLS needs {}, {problem}: give files such as `process-hub certificate` writes", path.display())]
     File {
         /// Which.
@@ -270,12 +270,12 @@ pub enum TlsError {
         /// Why not.
         problem: String,
     },
-    /// The certificate is for others.
+    /// The certificate names another node or cluster.
     #[error("the certificate in {} is not for {identity}: have one made with this name", path.display())]
     Identity {
-        /// Where it lies.
+        /// The certificate's file.
         path: PathBuf,
-        /// Whom it should name.
+        /// The identity that it should name.
         identity: Identity,
     },
 }

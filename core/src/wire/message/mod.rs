@@ -272,7 +272,7 @@ pub enum HubMessage {
     Memory(WireMemory),
     /// How busy the sender is.
     Load(LoadSample),
-    /// The sender takes no part in the hub any more, in this incarnation.
+    /// The sender has left the hub for the rest of this incarnation.
     Bye,
     /// A step in the move of a child's state from one instance to another.
     Handover {

@@ -33,7 +33,7 @@ pub struct WireContext {
     pub names: Vec<WireLife>,
 }
 
-/// What a member knows of a name that takes part in the hub.
+/// What a member knows of a node name in the hub.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WireLife {
     /// Its newest incarnation.

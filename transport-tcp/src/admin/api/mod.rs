@@ -62,14 +62,13 @@ pub struct DifferenceRow {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct HubRow {
     pub name: String,
-    /// Every node that takes part in it, as this node sees it.
+    /// The hub's nodes, as this node sees them.
     pub nodes: Vec<String>,
     /// How many children it has, as this node sees it.
     pub children: usize,
     /// How many copies run on each node, as this node sees it.
     pub running: BTreeMap<String, usize>,
-    /// Present where it has no quorum: nothing runs here, starts and stops are refused, and what is read may be out of
-    /// date.
+    /// Present if the hub has no quorum: nothing runs here, starts and stops are rejected, and lookups may be stale.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub locked: bool,
     /// Nodes that run it with other settings and do not share it with the asked node, and what differs. Present where there are some.
@@ -96,7 +95,7 @@ pub struct SpecRow {
     pub kind: String,
     pub args: Value,
     pub restart: Restart,
-    /// What a node must have to run it.
+    /// The labels that a node needs to run it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub requires: Vec<String>,
 }
@@ -128,7 +127,7 @@ pub struct NewChild {
     pub restart: Restart,
     #[serde(default)]
     pub metadata: Map<String, Value>,
-    /// What a node must have to run it.
+    /// The labels that a node needs to run it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub requires: Vec<String>,
 }
@@ -186,7 +185,7 @@ fn yes() -> bool {
     true
 }
 
-/// What came of a start.
+/// The outcome of a start.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct StartResultRow {
     pub status: Status,
@@ -217,7 +216,7 @@ pub struct FailureRow {
     pub reason: String,
 }
 
-/// What came of a stop.
+/// The outcome of a stop.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct StopResultRow {
     pub status: Status,
@@ -225,14 +224,14 @@ pub struct StopResultRow {
     pub errors: Vec<FailureRow>,
 }
 
-/// One child that runs no more, and who confirmed it.
+/// A stopped child, and the nodes that confirmed the stop.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct StoppedRow {
     pub id: String,
     pub nodes: Vec<String>,
 }
 
-/// A start or stop that nobody waits for.
+/// A start or stop that is not awaited.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Initiated {
     /// `initiated`

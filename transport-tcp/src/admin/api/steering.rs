@@ -43,18 +43,18 @@ pub struct SettingBody {
     pub value: String,
 }
 
-/// What a node is to be given.
+/// A node's weight, labels, cordon and drain.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct NodeRow {
     pub weight: u32,
     pub labels: Vec<String>,
-    /// Nothing new.
+    /// It gets no new children.
     pub cordoned: bool,
-    /// Nothing, and what it has goes.
+    /// It gets no children, and its own move away.
     pub draining: bool,
 }
 
-/// The answer to what is done once it is answered.
+/// The response to an operation that has finished.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Done {
     pub status: Status,
@@ -80,7 +80,7 @@ pub struct MigratedRow {
     pub pid: String,
 }
 
-/// What came of `POST /v1/hubs/{hub}/drain` or `/leave`
+/// The outcome of `POST /v1/hubs/{hub}/drain` or `/leave`
 #[derive(Debug, Serialize, Deserialize)]
 pub struct DrainedRow {
     /// An error where some are left.
@@ -169,7 +169,7 @@ pub enum RuleRow {
     Assigned { nodes: Vec<String>, through: String },
     /// The load balancer has yet to choose.
     Unassigned,
-    /// A strategy of one's own.
+    /// A custom strategy.
     Custom,
 }
 

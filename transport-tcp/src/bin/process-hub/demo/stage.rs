@@ -95,7 +95,7 @@ fn number(id: &str, answer: &Value) -> Outcome<i64> {
     answer["value"].as_i64().ok_or_else(|| Failure::failed(format!("{id} answers {answer}")))
 }
 
-/// Everybody leaves, and every process ends well.
+/// All nodes leave, and every process ends well.
 pub(super) fn everybody_leaves(story: &mut Story, crew: &mut Crew, nodes: &[Node]) -> Outcome {
     let ended = crew.dismiss()?;
     let clean = ended.len() == nodes.len() && ended.iter().all(|(_, status)| status.success());
