@@ -274,7 +274,7 @@ impl Node {
     fn open_hub(&mut self, config: HubConfig, effects: &mut Effects) -> Result<(), ConfigError> {
         let id = config.id.clone();
         if self.hubs.contains_key(&id) {
-            return Err(ConfigError::new("id", id, "this node takes part in that hub already: choose another name"));
+            return Err(ConfigError::new("id", id, "this node is in that hub already: choose another name"));
         }
         if self.closed.contains(&id) {
             let problem = "this node has left that hub: restart the node, or choose another name";
@@ -284,7 +284,7 @@ impl Node {
             return Err(ConfigError::new("id", id, "this node is leaving the cluster: restart it"));
         }
         if self.hubs.len() >= limits::HUBS {
-            return Err(ConfigError::new("id", id, "this node takes part in too many hubs already"));
+            return Err(ConfigError::new("id", id, "this node is in too many hubs already"));
         }
         let me = self.member().clone();
         let others: Vec<Member> = self

@@ -15,10 +15,10 @@ use crate::context::Context;
 use crate::resources::Needs;
 use crate::state::State;
 
-/// A sort of child: a value with a mailbox, started and stopped by the hub, wherever in the cluster it belongs.
+/// A kind of child: a value with a mailbox, which the hub starts and stops on the node that owns it.
 ///
-/// Messages are handled one at a time and in order. A panic in a callback ends the instance as an error and nothing
-/// else. Callbacks may be written as `async fn`; what they await must be `Send`.
+/// Messages are handled one at a time and in order. A panic in a callback fails that instance only. Callbacks may be
+/// written as `async fn`; their futures must be `Send`.
 ///
 /// ```
 /// use process_hub::{Child, ChildError, Context};
@@ -52,13 +52,13 @@ use crate::state::State;
 /// }
 /// ```
 pub trait Child: Sized + Send + 'static {
-    /// The name that recipes use for this sort; the same on every node, 1 to 128 bytes.
+    /// The name that specs use for this kind; the same on every node, 1 to 128 bytes.
     const KIND: &'static str;
-    /// What an instance is started with.
+    /// The arguments of [`Child::start`].
     type Args: Serialize + DeserializeOwned + Send + 'static;
-    /// What it can be told.
+    /// The messages that it handles.
     type Message: Serialize + DeserializeOwned + Send + 'static;
-    /// What it answers.
+    /// Its reply to a call.
     type Reply: Serialize + DeserializeOwned + Send + 'static;
     /// How its arguments, messages and replies are written. The default lets these types change between releases.
     const ENCODING: Encoding = Encoding::MessagePack;
@@ -71,10 +71,10 @@ pub trait Child: Sized + Send + 'static {
         None
     }
 
-    /// Brings an instance up. It serves, and can be found, as soon as this returns.
+    /// Starts an instance. It serves, and lookups find it, as soon as this returns.
     ///
     /// # Errors
-    /// Whatever keeps it from serving; the caller of an awaited start reads it.
+    /// Any error fails the start, and goes to the caller that awaits it.
     fn start(args: Self::Args, ctx: &mut Context<Self>) -> impl Future<Output = Result<Self, ChildError>> + Send;
 
     /// Handles one message. The reply to a cast, or to a message of its own timers, is dropped.
@@ -85,15 +85,16 @@ pub trait Child: Sized + Send + 'static {
         Needs::default()
     }
 
-    /// Its part has changed, or it is told its part as it comes up (where the hub's redundancy says so): `ctx.role()` says
-    /// the same from here on, and `ctx.token()` is a new one where it was promoted.
+    /// Called when the instance's role changes, and at its start if the redundancy's `signal` selects it. `ctx.role()`
+    /// already returns the new role. After a promotion, `ctx.token()` is new too.
     fn role_changed(&mut self, role: Role, ctx: &mut Context<Self>) -> impl Future<Output = ()> + Send {
         let _ = (role, ctx);
         async {}
     }
 
-    /// While this returns a limit, the instance puts a move to another node off and goes on serving: until it returns `None`, or the
-    /// limit has passed since the move was first due. The node asks after each callback, so keep it cheap. Default: `None`.
+    /// While this returns a limit, the instance defers a move to another node and keeps serving: until it returns
+    /// `None`, or the limit has passed since the move was first due. The node asks after each callback, so keep it
+    /// cheap. Default: `None`.
     ///
     /// It holds back rebalancing, [`Hub::migrate`](crate::Hub::migrate), a drain, and a leave up to the leave's deadline. It does
     /// not hold back a stop, a lost quorum, or a move that has begun. It has no effect where the successor does not wait for this
@@ -106,16 +107,15 @@ pub trait Child: Sized + Send + 'static {
     /// and the results of tasks are handled meanwhile; new messages wait for the successor.
     const REPLY_GRACE: Duration = Duration::from_secs(1);
 
-    /// Another copy of the child is about to take its place: says what that one is to go on from. After this call it
-    /// handles nothing more, neither messages nor its timers: messages that wait, and those that come, follow to the
-    /// successor. Called only where the hub's migration hands states over. Default: it has no state to hand over, and its
-    /// successor starts afresh from its arguments.
+    /// Returns the state for the instance that is about to replace this one. After this call the instance handles no
+    /// messages or timers; queued and new messages go to the successor. Called only if the hub's migration has
+    /// handover. Default: no state, so the successor starts from its arguments.
     ///
-    /// It must stay able to go on: where the move is called off, it serves again as if it had not been asked, and may be
-    /// asked anew. If the time runs out while this waits for something, the future is dropped there.
+    /// The instance must stay able to serve: if the move is aborted, it resumes, and this may be called again. On a
+    /// timeout the future is dropped at its current `await`.
     ///
     /// # Errors
-    /// Whatever keeps it from handing over just now: it goes on serving where it is, and is asked again later.
+    /// After an error the instance keeps serving where it is, and the move is retried later.
     fn prepare_handover(
         &mut self,
         ctx: &mut Context<Self>,
@@ -124,32 +124,31 @@ pub trait Child: Sized + Send + 'static {
         async { Ok(None) }
     }
 
-    /// It is the successor: goes on from what the other copy said, after its own start and before any message. Default: it
-    /// refuses, since its kind hands nothing over.
+    /// Takes over the predecessor's state, after [`Child::start`] and before any message. Default: returns an error.
     ///
     /// # Errors
-    /// Whatever keeps it from that: the other copy goes on serving.
+    /// After an error the predecessor keeps serving.
     fn accept_handover(
         &mut self,
         state: State,
         ctx: &mut Context<Self>,
     ) -> impl Future<Output = Result<(), ChildError>> + Send {
         let _ = (state, ctx);
-        async { Err(ChildError::new(format!("kind `{}` takes no state over", Self::KIND))) }
+        async { Err(ChildError::new(format!("kind `{}` does not implement `accept_handover`", Self::KIND))) }
     }
 
-    /// A cut has healed, and of two copies this one stays: takes in what the other had done meanwhile, as that one said by
-    /// [`Child::prepare_handover`]. At most once for each copy that lost; messages are handled before and after. Default:
-    /// nothing, what the other had done is lost.
+    /// Merges the state of a duplicate instance, from its [`Child::prepare_handover`], after a partition has healed.
+    /// Called on the surviving instance, between messages, at most once for each duplicate. Default: drops that state.
     ///
     /// # Errors
-    /// Whatever keeps it from that; it is told as a hook event, and what the other had done is lost.
+    /// An error is reported as a hook event, and the duplicate's state is lost.
     fn merge(&mut self, other: State, ctx: &mut Context<Self>) -> impl Future<Output = Result<(), ChildError>> + Send {
         let _ = (other, ctx);
         async { Ok(()) }
     }
 
-    /// The last callback, unless one panicked or the time to stop ran out. Messages that still wait are not handled.
+    /// The last callback. It is skipped after a panic or once the stop timeout has passed. Queued messages are not
+    /// handled.
     fn stop(&mut self, cause: StopCause, ctx: &mut Context<Self>) -> impl Future<Output = ()> + Send {
         let _ = (cause, ctx);
         async {}
@@ -176,7 +175,7 @@ pub enum StartCause {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StopCause {
-    /// The hub wants it to.
+    /// The hub stops it.
     Told(StopReason),
     /// It called [`Context::stop`].
     Done,
@@ -184,12 +183,12 @@ pub enum StopCause {
     Failed(ChildError),
 }
 
-/// A failure of a child, in its own words. Any error turns into one with `?`.
+/// A child's failure, as text. Any error converts into one with `?`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ChildError(SmolStr);
 
 impl ChildError {
-    /// The longest text that travels, in bytes; the rest is cut off.
+    /// The longest text sent to other nodes, in bytes; the rest is cut off.
     pub const MAX_LEN: usize = 1_024;
 
     /// A failure with this text.

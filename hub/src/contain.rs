@@ -56,7 +56,7 @@ impl<S: ?Sized> Contained<S> {
     /// What the strategy answers, or `otherwise` where it panics. It is told nothing that it could leave half done.
     fn ask<T>(&self, what: &str, otherwise: T, ask: impl FnOnce(&S) -> T) -> T {
         catch_unwind(AssertUnwindSafe(|| ask(&self.strategy))).unwrap_or_else(|_| {
-            tracing::error!(what, "a strategy panicked: it is taken to have no answer");
+            tracing::error!(what, "a strategy panicked: its fallback is used");
             otherwise
         })
     }

@@ -13,13 +13,12 @@ use crate::codec::CodecError;
 use crate::hooks::HookError;
 use crate::resources::MissingResource;
 
-/// The node was shut down, or has left: no operation is possible any more. What is asked from now on is not done; a
-/// call that was under way may have been handled.
+/// The node was shut down or has left. Later operations do nothing; a call in flight may have been handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this node was shut down: start a new one")]
 pub struct Closed;
 
-/// A node could not be started. Nothing of it is left.
+/// A node could not be started. Nothing is left running.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartNodeError {
@@ -29,15 +28,15 @@ pub enum StartNodeError {
     /// No cookie was given.
     #[error("no cookie was given: without one, no node can prove to another that it belongs to the cluster")]
     NoCookie,
-    /// A cookie is no secret.
+    /// A cookie is invalid.
     #[error(transparent)]
     Cookie(#[from] CookieError),
-    /// Its address cannot be listened at.
+    /// The listen address cannot be bound.
     #[error("cannot listen at {addr}: {source}; choose an address of this machine and a port that is free")]
     Listen {
         /// Which address.
         addr: Addr,
-        /// What the transport says.
+        /// The transport's error.
         source: io::Error,
     },
 }
@@ -46,7 +45,7 @@ pub enum StartNodeError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NodeFailure {
-    /// Another process of the cluster went by its name before it did, and goes on.
+    /// An older process in the cluster has this node's name, and is still running.
     #[error(
         "the name `{node}` belongs to another process, at {addr}: give this node another name, or stop that process first"
     )]
@@ -58,14 +57,14 @@ pub enum NodeFailure {
     },
 }
 
-/// A hub could not be opened. The node is as it was.
+/// A hub could not be opened. The node is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenHubError {
     /// A field of its configuration is out of its range, or the node runs a hub of that name already.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The name of a kind is no name.
+    /// A kind's name is invalid.
     #[error(transparent)]
     KindName(#[from] IdError),
     /// Two kinds have one name.
@@ -89,7 +88,7 @@ pub enum OpenHubError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// The hub says no.
+    /// The hub rejected the request.
     #[error(transparent)]
     Refused(#[from] request::StartError),
     /// The node was shut down. If that happened while the start was awaited, it may have been carried out in part.
@@ -104,7 +103,7 @@ pub enum StartError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StopError {
-    /// The hub says no.
+    /// The hub rejected the request.
     #[error(transparent)]
     Refused(#[from] request::StopError),
     /// The node was shut down. If that happened while the stop was awaited, it may have been carried out in part.
@@ -115,14 +114,14 @@ pub enum StopError {
     NotSaved(#[from] SaveError),
 }
 
-/// Steering was refused, did not come to its end, or cannot be answered.
+/// A steering request was rejected, did not finish, or cannot be answered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SteerError {
-    /// The hub says no; each variant says whether something changed.
+    /// The hub rejected the request; each variant documents whether something changed.
     #[error(transparent)]
     Refused(#[from] steering::SteerError),
-    /// The node was shut down. If that happened while an operation was awaited, it may go on without this node.
+    /// The node was shut down. An operation in progress may continue without this node.
     #[error(transparent)]
     Closed(#[from] Closed),
 }
@@ -131,7 +130,7 @@ pub enum SteerError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ResetError {
-    /// The hub says no.
+    /// The hub rejected the request.
     #[error(transparent)]
     Refused(#[from] request::ResetError),
     /// The node was shut down. If that happened while the reset was awaited, it may have been carried out.
@@ -139,12 +138,12 @@ pub enum ResetError {
     Closed(#[from] Closed),
 }
 
-/// A node has not left. It goes on as before.
+/// A node has not left, and keeps running.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LeaveError {
-    /// Children would end with it that run nowhere else, although other nodes stay: those of each hub.
-    #[error("{}: mend the others, or leave all the same", Sentences(.0))]
+    /// Other nodes stay, but none can take these children, listed by hub.
+    #[error("{}: fix the other nodes, or leave anyway", Sentences(.0))]
     LastCopies(Vec<LastCopies>),
     /// The node was shut down. If that happened while the leave was awaited, the children were ended with the node.
     #[error(transparent)]
@@ -163,22 +162,22 @@ impl fmt::Display for Sentences<'_> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LeaveHubError {
-    /// The node says no.
+    /// The node rejected the request.
     #[error(transparent)]
     Refused(#[from] request::LeaveHubError),
-    /// Children would end with it that run nowhere else, although other nodes stay.
-    #[error("{0}: mend the others, or leave all the same")]
+    /// Other nodes stay, but none can take these children.
+    #[error("{0}: fix the other nodes, or leave anyway")]
     LastCopies(LastCopies),
     /// The node was shut down. If that happened while the leave was awaited, the children were ended with the node.
     #[error(transparent)]
     Closed(#[from] Closed),
 }
 
-/// A message could not be handed to a child, or no reply came back.
+/// A message was not delivered, or no reply came back.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {
-    /// The hub or the child says no; each variant says whether the child may have handled the message.
+    /// The hub or the child failed the call; each variant documents whether the message may have been handled.
     #[error(transparent)]
     Refused(#[from] request::CallError),
     /// The message could not be encoded (it was not sent), or the reply is not of the expected type (it was handled).
@@ -240,11 +239,11 @@ pub enum GetOrStartError {
     Closed(#[from] Closed),
 }
 
-/// A recipe could not be written.
+/// A spec could not be built.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SpecError {
-    /// The child's name, or that of its kind, is no name.
+    /// The name of the child or of its kind is invalid.
     #[error(transparent)]
     Name(#[from] IdError),
     /// The arguments could not be encoded.
@@ -252,7 +251,7 @@ pub enum SpecError {
     Args(#[from] CodecError),
 }
 
-/// A value and a kind's bytes could not be turned into each other. Nothing was sent.
+/// JSON could not be converted to or from a kind's encoding. Nothing was sent.
 #[cfg(feature = "json")]
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -260,25 +259,25 @@ pub enum JsonError {
     /// This node does not know the kind.
     #[error("unknown kind `{kind}`: this node knows {known}")]
     UnknownKind {
-        /// Which.
+        /// The kind.
         kind: Kind,
-        /// The kinds it does know, as a list for people.
+        /// The registered kinds, as readable text.
         known: String,
     },
     /// The JSON does not fit the kind's type.
     #[error("kind `{kind}`: the {what} given do not fit: {problem}")]
     Mismatch {
-        /// Which kind.
+        /// The kind.
         kind: Kind,
         /// Arguments, message or reply.
         what: &'static str,
         /// Where and why.
         problem: String,
     },
-    /// The kind's type and its bytes do not fit.
+    /// The kind's type could not be encoded or decoded.
     #[error("kind `{kind}`: {source}")]
     Codec {
-        /// Which kind.
+        /// The kind.
         kind: Kind,
         /// Why.
         source: CodecError,

@@ -11,7 +11,7 @@ use smol_str::{SmolStr, ToSmolStr};
 use crate::record::Sink;
 use crate::saved::Store;
 
-/// What a node is told at its start. Made with [`NodeOptions::new`]; change fields as needed.
+/// A node's options. Create them with [`NodeOptions::new`], and change fields as needed.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct NodeOptions {
@@ -19,12 +19,12 @@ pub struct NodeOptions {
     pub name: NodeId,
     /// Where it accepts links, in the transport's notation.
     pub listen: Addr,
-    /// Where others reach it. Default: where it really listens.
+    /// Where other nodes reach it. Default: the address it is bound to.
     pub advertise: Option<Addr>,
-    /// Where it looks for others; tried for ever.
+    /// Addresses of other nodes; retried for ever.
     pub join: Vec<Addr>,
-    /// Whether others may know this node from before it was restarted, though it is given nobody to join. Then it waits up to 3 s for them to
-    /// find it, and starts nothing before; without, it takes itself for the first node at once. A hub with
+    /// Whether other nodes may know this one from before a restart, although `join` is empty. If so, it waits up to 3 s
+    /// to be found before it starts anything; otherwise it assumes at once that it is the first node. A hub with
     /// [`first_start`](process_hub_core::config::HubConfig::first_start) does not wait. Default false.
     pub awaits_others: bool,
     /// The cluster it belongs to; nodes of other clusters are refused. Default `default`.
@@ -32,31 +32,31 @@ pub struct NodeOptions {
     /// The secrets that members prove to each other. The first is the current one. The second, if there is one, is accepted as well,
     /// so that the secret can be changed node by node. Further ones are ignored.
     pub cookies: Vec<Cookie>,
-    /// How it watches the others.
+    /// The timing of failure detection.
     pub membership: MembershipConfig,
-    /// Its share of the children relative to the others', where that is by consistent hashing: 0 is given nothing.
-    /// Default 1, at most [`process_hub_core::hashing::MAX_WEIGHT`].
+    /// Its share of the children under consistent hashing; 0 is none. Default 1, at most
+    /// [`process_hub_core::hashing::MAX_WEIGHT`].
     pub weight: u32,
-    /// What it has that children can ask for. Default none.
+    /// Labels that children can require. Default none.
     pub labels: Labels,
     /// The highest protocol version that it speaks, one of [`wire::VERSIONS`]. Give an upgraded node that of the previous release
     /// for as long as you may go back. Default [`wire::PROTOCOL`].
     pub max_protocol: u16,
-    /// What strangers and slow peers may cost.
+    /// Limits on unauthenticated connections and slow peers.
     pub limits: LinkLimits,
     /// Messages that may wait for one child. Default 1,024.
     pub mailbox_capacity: usize,
-    /// This life of the node's name: higher than any earlier one. Default: from the wall clock and randomness.
+    /// The node's incarnation: higher than any earlier one of its name. Default: from the wall clock and randomness.
     pub boot: Option<Boot>,
-    /// Where to write down what the node is handed, so that it can be replayed: see [`crate::record`]. Default nowhere.
+    /// Where to record the node's inputs for a replay: see [`crate::record`]. Default none.
     pub record: Option<Sink>,
-    /// Where to keep what its hubs have declared, so that it comes back when all nodes have ended: see [`crate::saved`].
-    /// Default nowhere.
+    /// Where to save its hubs' declared children, so that they survive the loss of all nodes: see [`crate::saved`].
+    /// Default none.
     pub store: Option<Store>,
 }
 
 impl NodeOptions {
-    /// The defaults, with no secret: it must be given at least one cookie to talk to anybody.
+    /// The defaults, without a cookie: add at least one before starting the node.
     #[must_use]
     pub fn new(name: NodeId, listen: impl AsRef<str>) -> Self {
         Self {
@@ -100,7 +100,7 @@ impl NodeOptions {
             [("connect_timeout", connect_timeout), ("hello_timeout", hello_timeout), ("write_timeout", write_timeout)];
         for (field, value) in timeouts {
             if value.is_zero() {
-                let problem = SmolStr::new_static("nothing could be done in no time");
+                let problem = SmolStr::new_static("it must be more than zero");
                 return Err(ConfigError { field, value: "0".into(), problem });
             }
         }
@@ -108,22 +108,23 @@ impl NodeOptions {
     }
 }
 
-/// What strangers and slow peers may cost a node.
+/// Limits on unauthenticated connections and slow peers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LinkLimits {
-    /// Connections that have not proved themselves yet, in all. More are dropped, as are those beyond half of this from one network
-    /// (under IPv6 64 bits, else an address). Default 128.
+    /// Unauthenticated connections in total. Further ones are dropped, as are those beyond half of this from one
+    /// network (an IPv6 /64, or an IPv4 address). Default 128.
     pub strangers: usize,
-    /// The same from one IP address; loopback is exempt. Default 8.
+    /// Unauthenticated connections from one IP address; loopback is exempt. Default 8.
     pub strangers_per_ip: usize,
-    /// Connections accepted in a second, but for those that hang up at once. More are dropped, as are those beyond half of this from one network. Default 50.
+    /// Connections accepted per second, not counting those that close at once. Further ones are dropped, as are those
+    /// beyond half of this from one network. Default 50.
     pub accepts_per_second: u32,
     /// How long opening a stream may take, a security layer's handshake included. Default 5 s.
     pub connect_timeout: Duration,
     /// How long the handshake on an open stream may take. Default 2 s.
     pub hello_timeout: Duration,
-    /// How long a write may make no headway before the link is closed. Default 10 s.
+    /// How long a write may stall before the link is closed. Default 10 s.
     pub write_timeout: Duration,
     /// Bytes that may wait to be sent to one peer, at least 4 MiB. Beyond, messages are dropped and later repaired.
     /// Default 8 MiB.

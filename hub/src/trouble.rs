@@ -11,8 +11,8 @@ const LONGEST: Duration = Duration::from_secs(600);
 /// A trouble that comes back after a rest of this length is a new one.
 const CALM: Duration = Duration::from_secs(60);
 
-/// A trouble that lasts, such as a disk that is full: it is logged at once, then at growing intervals of up to ten minutes, and once when
-/// it is over. One that comes and goes is logged no more often.
+/// Limits the logging of a lasting problem, such as a full disk: at once, then at growing intervals of up to ten
+/// minutes, and once when it ends. An intermittent problem is logged no more often.
 ///
 /// ```
 /// use process_hub::Trouble;
@@ -43,7 +43,8 @@ pub struct Trouble {
 }
 
 impl Trouble {
-    /// It has happened (again). If it is to be logged now: how often it happened since it was logged last, this time included.
+    /// Records an occurrence. If it should be logged now, returns the occurrences since the last log line, this one
+    /// included.
     pub fn happened(&mut self, now: Time) -> Option<u64> {
         let rested = self.ended.is_some_and(|ended| now.since(ended) >= CALM);
         let is_new = self.wait.is_zero() || rested || self.is_past(now);
@@ -60,14 +61,14 @@ impl Trouble {
         Some(std::mem::take(&mut self.times))
     }
 
-    /// It does not happen any more. If that is to be logged: how long it lasted.
+    /// Records that the problem has ended. If that should be logged, returns how long it lasted.
     pub fn over(&mut self, now: Time) -> Option<Duration> {
         let since = self.since.take()?;
         self.ended = Some(now);
         std::mem::take(&mut self.said).then(|| now.since(since))
     }
 
-    /// Whether it has not happened for so long that nothing need be remembered of it.
+    /// Whether the last occurrence is so old that this value can be dropped.
     #[must_use]
     pub fn is_past(&self, now: Time) -> bool {
         now.since(self.last) >= LONGEST * 2
@@ -100,10 +101,6 @@ mod tests {
         }
         assert_eq!((begins, ends), (5, 5));
         assert_eq!(lines(&mut trouble, 370..400), [370, 380], "it had rested for a minute");
-        assert_eq!(
-            lines(&mut trouble, 5_000..5_001),
-            [5_000],
-            "nobody said that it was over, but it has not happened for long"
-        );
+        assert_eq!(lines(&mut trouble, 5_000..5_001), [5_000], "it was never ended, but has not happened for long");
     }
 }

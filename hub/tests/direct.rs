@@ -127,7 +127,7 @@ async fn calls_end_with_the_node() {
 async fn a_message_of_another_kind_is_rejected() {
     let (_, hub, _) = routed().await;
     let error = hub.call::<Counter>(&id("p"), Ask::Get).await.unwrap_err().to_string();
-    assert!(error.contains("none of kind `probe`"), "{error}");
+    assert!(error.contains("does not fit kind `probe`"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -93,7 +93,7 @@ async fn nodes_that_do_not_share_a_hub_say_what_differs() {
     }
     n2.shutdown().await;
     until("it is over", || first.mismatches().is_empty()).await;
-    assert_eq!(log::about("with other settings any more").len(), 1);
+    assert_eq!(log::about("no longer conflict").len(), 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -122,7 +122,7 @@ async fn records_that_come_late_are_found() {
     assert_eq!(log::about("no such name").len(), 3);
     network.name("all", &["a"]);
     tokio::time::sleep(Duration::from_secs(60)).await;
-    assert_eq!(log::about("stands for this node alone").len(), 3);
+    assert_eq!(log::about("resolves only to this node").len(), 3);
     network.name("all", &["a", "b"]);
     nodes.push(network.node("b", "all").await);
     network.name("others", &["c", "d"]);

@@ -97,7 +97,7 @@ async fn a_message_of_another_type_is_an_error() {
     let bytes = vec![99, 1, 2].into();
     let refused = hub.call_raw(Target::Child(id("c0")), bytes, Duration::from_secs(1)).await;
     let Err(CallError::Refused(request::CallError::Failed(_, why))) = refused else { panic!("{refused:?}") };
-    assert!(why.starts_with("the message is none of kind `counter`"));
+    assert!(why.starts_with("the message does not fit kind `counter`"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -82,7 +82,7 @@ async fn a_node_is_cordoned_drained_and_taken_back() {
     let (first, second) = (&nodes[0].1, &nodes[1].1);
     first.start_children(counters(60)).await.unwrap();
     second.cordon().await.unwrap();
-    until("all have heard of the cordon", || nodes.iter().all(|(_, hub)| hub.steering().nodes[&name("n2")].cordoned))
+    until("all nodes know of the cordon", || nodes.iter().all(|(_, hub)| hub.steering().nodes[&name("n2")].cordoned))
         .await;
     let kept = here(second);
     assert!(kept > 5, "{kept}");
@@ -116,7 +116,7 @@ async fn rebalancing_is_planned_paused_and_resumed() {
     let plan = first.plan(join.clone()).await.unwrap();
     assert!((5..50).contains(&plan.total), "{}", plan.total);
     nodes[1].1.pause().await.unwrap();
-    until("all have heard of the pause", || nodes.iter().all(|(_, hub)| hub.steering().paused)).await;
+    until("all nodes know of the pause", || nodes.iter().all(|(_, hub)| hub.steering().paused)).await;
     let joiner = node(&network, "n3", &["n1"]).await;
     let third = hub(&joiner).await;
     until("it is there", || first.nodes(true).len() == 3 && all(&third) == 60).await;

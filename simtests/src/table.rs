@@ -41,8 +41,8 @@ fn shapes() -> Vec<Shape> {
         shape("bridge: 1, 2 - 3 - 4, 5", 5, |a, b| a != 3 && b != 3 && apart(&[&[1, 2], &[4, 5]], a, b)),
         shape("ring", 5, |a, b| !matches!(a.abs_diff(b), 1 | 4)),
         shape("star around 1", 5, |a, b| a != 1 && b != 1),
-        shape("one way: 4 and 5 are not heard", 5, |a, b| a >= 4 && b < 4),
-        shape("one way: 4 and 5 do not hear", 5, |a, b| a < 4 && b >= 4),
+        shape("one way: 4 and 5 cannot send", 5, |a, b| a >= 4 && b < 4),
+        shape("one way: 4 and 5 cannot receive", 5, |a, b| a < 4 && b >= 4),
     ]
 }
 

@@ -29,8 +29,8 @@ const LOCK: &str = "lock";
 
 /// A directory with one file a hub: `NAME-HASH.phsaved`. It belongs to one node, which holds a lock on it while it runs.
 ///
-/// A file is written as a whole beside the one before it, forced onto the disk, and then put in its place: after a crash of
-/// the machine, too, there is one or the other. Writing happens on a thread of its own, which ends with the node.
+/// Each save writes a new file, syncs it, and renames it over the old one, so a crash of the machine leaves one or the
+/// other. Writing happens on a separate thread, which ends with the node.
 #[derive(Debug)]
 pub struct DataDir {
     saved: Mutex<BTreeMap<HubId, Vec<SavedPart>>>,
@@ -57,7 +57,7 @@ pub enum DataDirError {
     /// Something in it cannot be read or written.
     #[error("{} cannot hold the node's data ({source}): name a directory that can be written to", path.display())]
     Io {
-        /// What.
+        /// The file or directory.
         path: PathBuf,
         /// Why not.
         source: io::Error,
@@ -68,7 +68,7 @@ pub enum DataDirError {
         /// The directory.
         dir: PathBuf,
     },
-    /// A file is not what was written.
+    /// A file is damaged or unreadable.
     #[error("{} cannot be restored, {source}: {}", path.display(), remedy(source))]
     File {
         /// The file.
@@ -76,22 +76,22 @@ pub enum DataDirError {
         /// In which way.
         source: SavedFileError,
     },
-    /// A file has not the name that it was given as it was written: there may be another, newer one of that hub.
+    /// A file was renamed or copied: a newer one of that hub may exist.
     #[error("{} holds the data of hub `{hub}`: rename it to {name} if it is to be restored, or move it away", path.display())]
     Copy {
         /// The file.
         path: PathBuf,
-        /// The hub that it is of.
+        /// The hub that it belongs to.
         hub: HubId,
         /// The name that a node looks for.
         name: String,
     },
-    /// A file is of another cluster.
+    /// A file belongs to another cluster.
     #[error("{} belongs to cluster `{of}`, and the node to `{cluster}`: name another directory", path.display())]
     OtherCluster {
         /// The file.
         path: PathBuf,
-        /// The cluster that it is of.
+        /// The cluster that it belongs to.
         of: String,
         /// The node's.
         cluster: String,
@@ -110,7 +110,7 @@ fn remedy(problem: &SavedFileError) -> &'static str {
 }
 
 impl DataDir {
-    /// Locks the directory, which is made if it is not there, and reads all that is in it.
+    /// Creates the directory if needed, locks it, and reads all its files.
     ///
     /// # Errors
     /// See [`DataDirError`]; no thread is left running.
@@ -261,10 +261,10 @@ impl Writer {
         let dir = self.dir.display();
         if let Some(error) = error {
             if let Some(times) = self.troubles.entry(hub.clone()).or_default().happened(now) {
-                tracing::error!(%dir, %hub, %error, times, "what the hub has declared is not saved; retrying");
+                tracing::error!(%dir, %hub, %error, times, "the hub is not saved; retrying");
             }
         } else if is_saved && let Some(lasted) = self.troubles.get_mut(hub).and_then(|trouble| trouble.over(now)) {
-            tracing::info!(%dir, %hub, seconds = lasted.as_secs(), "what the hub has declared is saved again");
+            tracing::info!(%dir, %hub, seconds = lasted.as_secs(), "the hub is saved again");
         }
     }
 

@@ -230,7 +230,7 @@ pub enum Reply {
 pub enum StartOutcome {
     /// The children are declared; nothing was waited for.
     Initiated,
-    /// The wait is over.
+    /// The outcome that the request waited for.
     Done(StartResult),
 }
 
@@ -239,7 +239,7 @@ pub enum StartOutcome {
 pub enum StopOutcome {
     /// The children are no longer declared; nothing was waited for.
     Initiated,
-    /// The wait is over.
+    /// The outcome that the request waited for.
     Done(StopResult),
 }
 
@@ -285,7 +285,7 @@ pub enum StartError {
         copies: usize,
     },
     /// The hub is not open on this node.
-    #[error("this node does not take part in hub `{0}`: name one that it runs")]
+    #[error("this node is not in hub `{0}`: name one that it runs")]
     UnknownHub(HubId),
     /// The hub has lost its quorum.
     #[error("hub `{0}` is locked: it has lost its quorum; try again when enough nodes are back")]
@@ -313,7 +313,7 @@ pub enum StopError {
     #[error("no ids were given: name at least one child")]
     NoChildren,
     /// The hub is not open on this node.
-    #[error("this node does not take part in hub `{0}`: name one that it runs")]
+    #[error("this node is not in hub `{0}`: name one that it runs")]
     UnknownHub(HubId),
     /// The hub has lost its quorum.
     #[error("hub `{0}` is locked: it has lost its quorum; try again when enough nodes are back")]
@@ -338,7 +338,7 @@ pub enum StopError {
 #[non_exhaustive]
 pub enum ResetError {
     /// The hub is not open on this node.
-    #[error("this node does not take part in hub `{0}`: name one that it runs")]
+    #[error("this node is not in hub `{0}`: name one that it runs")]
     UnknownHub(HubId),
     /// The hub's partition tolerance remembers no size.
     #[error("hub `{0}` has no quorum of a known size: there is nothing to reset")]
@@ -353,7 +353,7 @@ pub enum ResetError {
 #[non_exhaustive]
 pub enum LeaveHubError {
     /// The hub is not open on this node.
-    #[error("this node does not take part in hub `{0}`: name one that it runs")]
+    #[error("this node is not in hub `{0}`: name one that it runs")]
     UnknownHub(HubId),
 }
 
@@ -365,7 +365,7 @@ pub enum CallError {
     #[error("no child `{0}` runs: start it first, or look it up again")]
     NotFound(ChildId),
     /// The hub is not open on this node. It was not handled.
-    #[error("this node does not take part in hub `{0}`: name one that it runs")]
+    #[error("this node is not in hub `{0}`: name one that it runs")]
     UnknownHub(HubId),
     /// Too many messages wait already (for this child's next instance, or on this node). It was not handled.
     #[error("too many messages wait for child `{0}`: try again later")]
@@ -384,7 +384,7 @@ pub enum CallError {
     /// The instance ended, or its node was lost, before it replied. It may or may not have handled the message.
     #[error("child `{0}` ended before it replied; it may or may not have handled the message")]
     Gone(ChildId),
-    /// The instance could not decode the message, or panicked. The text has the reason.
+    /// The instance could not decode the message, panicked, or sent no usable reply. The text has the reason.
     #[error("child `{0}` failed on the message: {1}")]
     Failed(ChildId, SmolStr),
     /// The hub has lost its quorum. It was not handled.

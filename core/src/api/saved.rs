@@ -127,7 +127,7 @@ pub struct Saving {
 #[non_exhaustive]
 pub enum RestoreError {
     /// The hub is not open on this node.
-    #[error("this node does not take part in hub `{0}`: open it first")]
+    #[error("this node is not in hub `{0}`: open it first")]
     UnknownHub(HubId),
     /// The part belongs to another hub.
     #[error("this snapshot belongs to hub `{of}`, not `{hub}`: restore it there")]

@@ -100,7 +100,7 @@ pub enum Steered {
 #[non_exhaustive]
 pub enum SteerError {
     /// The hub is not open on this node. Nothing changed.
-    #[error("this node does not take part in hub `{0}`: name one that it runs")]
+    #[error("this node is not in hub `{0}`: name one that it runs")]
     UnknownHub(HubId),
     /// No such child is declared. Nothing changed.
     #[error("no child `{0}` is declared: start it first")]
@@ -152,8 +152,8 @@ pub enum SteerError {
     /// The node is a member and up. Nothing changed.
     #[error("node `{0}` is up: stop it, and forget it when it is down")]
     StillHere(NodeId),
-    /// No such name ever took part in the hub, or it is forgotten already. Nothing changed.
-    #[error("node `{0}` is not known, or forgotten already: name one that once took part in the hub")]
+    /// No node of this name ever joined the hub, or it is forgotten already. Nothing changed.
+    #[error("node `{0}` is not known, or forgotten already: name a former member of the hub")]
     UnknownName(NodeId),
     /// Too many requests are open on this node. Nothing changed.
     #[error("{0} requests are open on this node already: wait for some to be answered")]

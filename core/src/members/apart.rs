@@ -13,7 +13,7 @@ use crate::node::{MemberState, Node};
 use crate::registry::Key;
 use crate::settings::Difference;
 
-/// A member that runs a hub with other settings than this node, of those that must be equal: the two do not share it.
+/// A member that cannot agree with this node on a hub's shared settings, so that the two do not share the hub.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Mismatch {
@@ -24,7 +24,7 @@ pub struct Mismatch {
 }
 
 impl Mismatch {
-    /// What differs, in words.
+    /// The differences, as text.
     #[must_use]
     pub fn words(&self) -> String {
         words(&self.fields)
@@ -56,9 +56,9 @@ pub enum NotTaking {
     NotInHub,
     /// It runs the hub with other settings.
     OtherSettings(Vec<Difference>),
-    /// It is given nothing new.
+    /// It is cordoned.
     Cordoned,
-    /// It gives its own children away.
+    /// It is draining.
     Draining,
     /// Its weight is 0.
     NoShare,
@@ -132,9 +132,9 @@ impl Node {
         others
     }
 
-    /// What would end if this node left a hub now, though other nodes stay: `None` where they would take it, where no
-    /// other stays, and where nothing runs here. Children that wait for one certain node, by their labels or a mapping,
-    /// count only where nobody takes any.
+    /// The children that would be lost if this node left a hub now, although other nodes stay. `None` if another node
+    /// would take them, no other node stays, or nothing runs here. Children tied to a node by labels or a mapping count
+    /// only if no other node takes any children.
     #[must_use]
     pub fn last_copies(&self, hub: &HubId) -> Option<LastCopies> {
         let others = self.non_takers(hub);
@@ -146,7 +146,7 @@ impl Node {
 impl fmt::Display for NotTaking {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            NotTaking::NotInHub => f.write_str("does not take part in the hub"),
+            NotTaking::NotInHub => f.write_str("is not in the hub"),
             NotTaking::OtherSettings(fields) => write!(f, "has other settings of it ({})", words(fields)),
             NotTaking::Cordoned => f.write_str("is cordoned"),
             NotTaking::Draining => f.write_str("drains"),

@@ -15,9 +15,9 @@ use crate::message::{Phase, Standing};
 pub enum NotReady {
     /// It looks for the other nodes of the hub.
     Joining,
-    /// It has found them, and reads what is declared and what runs where.
+    /// It has found them, and is fetching the registry.
     Comparing,
-    /// Other nodes run the hub with settings that it must share, and does not: their children are none of its own.
+    /// Other nodes run the hub with shared settings that this node cannot follow.
     ConfigMismatch,
     /// Too few nodes are up for the hub's quorum, or it was lost.
     Locked,
@@ -43,7 +43,7 @@ impl fmt::Display for NotReady {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Joining => "the node looks for the others",
-            Self::Comparing => "the node reads what is declared and what runs where",
+            Self::Comparing => "the node is fetching the registry",
             Self::ConfigMismatch => "other nodes run the hub with other settings",
             Self::Locked => "the hub has too few nodes for its quorum",
             Self::Leaving => "the node leaves",
@@ -71,9 +71,8 @@ impl core::hash::Hash for WasReady {
 }
 
 impl Hub {
-    /// Whether this node takes part in the hub, knows what is declared and what runs where, and all others know that it
-    /// takes part: it can be sent requests, and another node can be restarted. Once it is ready, only a lost quorum and
-    /// its own leaving change that.
+    /// Whether this node has joined the hub, has its registry, and is known to all other members. It can then accept
+    /// requests, and another node can be restarted. A ready node stays ready until it loses its quorum or leaves.
     ///
     /// # Errors
     /// The reason why not.

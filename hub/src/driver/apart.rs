@@ -49,7 +49,7 @@ impl Driver {
         }
         for ((hub, peer), mut trouble) in former {
             if trouble.over(now).is_some() {
-                tracing::info!(%hub, %peer, "the node does not run this hub with other settings any more");
+                tracing::info!(%hub, %peer, "the node's settings of this hub no longer conflict");
             }
         }
     }

@@ -153,7 +153,7 @@ impl Children {
         (cause, awaits): (StartCause, Option<(NodeId, Duration)>),
     ) -> Result<(), SmolStr> {
         let Some(local) = self.hubs.get_mut(id) else {
-            return Err(format_smolstr!("this node does not take part in hub `{id}`"));
+            return Err(format_smolstr!("this node is not in hub `{id}`"));
         };
         let shared = local.hub.shared().clone();
         shared.kinds.find(&spec.kind)?;

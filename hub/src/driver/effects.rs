@@ -253,13 +253,13 @@ impl Driver {
             }
             (Some(Caller::Restore(_)), Reply::Restored(Ok(()))) => {}
             (Some(Caller::Restore(hub)), Reply::Restored(Err(error))) => {
-                tracing::error!(%hub, %error, "what was saved is not restored in whole; it is left as it is, and nothing is saved from here on: stop the node, move the hub's data away or put a copy in its place, and start it again");
+                tracing::error!(%hub, %error, "the saved data could not be restored completely; it is left unchanged, and saving is off: stop the node, move the hub's data away or put a copy in its place, and start it again");
                 if let Some(saver) = &mut self.saver {
                     saver.spoil(hub);
                 }
             }
             (Some(Caller::Open(..) | Caller::Explain(..) | Caller::Restore(_)), _) | (None, _) => {
-                tracing::error!(request = id.0, "a reply that nobody asked for")
+                tracing::error!(request = id.0, "a reply matches no open request")
             }
         }
     }

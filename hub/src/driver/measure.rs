@@ -185,7 +185,7 @@ fn describe() {
     let gauges = [
         ("process_hub_members", Unit::Count, "Nodes of the cluster that this node knows of, by state"),
         ("process_hub_links", Unit::Count, "Open links to other nodes"),
-        ("process_hub_link_queue_bytes", Unit::Bytes, "What waits to be sent on all links, estimated"),
+        ("process_hub_link_queue_bytes", Unit::Bytes, "Bytes queued on all links, estimated"),
         ("process_hub_queued_requests", Unit::Count, "Requests of callers on this node that it has yet to look at"),
         (
             "process_hub_timeout_factor",
@@ -198,7 +198,7 @@ fn describe() {
             "The longest time in which the node did not get to its timers",
         ),
         ("process_hub_locked", Unit::Count, "1 while the hub has no quorum on this node, else 0"),
-        ("process_hub_nodes", Unit::Count, "Nodes that take part in the hub, as this node sees it"),
+        ("process_hub_nodes", Unit::Count, "Nodes of the hub, as this node sees it"),
         ("process_hub_declared_children", Unit::Count, "Children that should run somewhere in the hub"),
         ("process_hub_children", Unit::Count, "Children of this node, by state"),
         ("process_hub_instances", Unit::Count, "Instances on each node of the hub, as this node knows"),

@@ -42,7 +42,7 @@ impl Driver {
         let me = self.shared.goes_by();
         if self.links.any() && (*by == holder || me.boot > holder.boot) {
             // Both came at the same time, and others have let this one in. They agree on the higher boot, and refuse the other process.
-            tracing::debug!(%by, other = %addr, "a node takes another process for this one; others do not");
+            tracing::debug!(%by, other = %addr, "one node knows another process under this node's name; others do not");
             return;
         }
         let node = Some(me.node.clone());

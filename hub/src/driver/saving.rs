@@ -235,7 +235,7 @@ impl Kept {
         if outcome != Outcome::Pending {
             self.held_up = None;
             if outcome == Outcome::Written && std::mem::take(&mut self.told) {
-                tracing::info!(%hub, "what the hub has declared is saved again");
+                tracing::info!(%hub, "the hub is saved again");
             }
             return;
         }
@@ -247,7 +247,7 @@ impl Kept {
             under_way.began = now;
         }
         if !std::mem::replace(&mut self.told, true) {
-            tracing::error!(%hub, "what the hub has declared is not saved: its disk has hung, or been too slow, for ten seconds");
+            tracing::error!(%hub, "the hub is not saved: its disk has hung, or been too slow, for ten seconds");
         }
     }
 

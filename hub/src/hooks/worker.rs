@@ -137,9 +137,9 @@ async fn alter(hub: &Hub, declared: Arc<ChildSpec>, until: Time, is_late: &mut b
         *is_late = false;
         let (hub_again, given) = (hub.clone(), ChildSpec::clone(&spec));
         let why = match run(hub, handler.timeout.min(until.since(now)), || act(hub_again, given)).await {
-            Ok(altered) if altered.id != spec.id => SmolStr::new_static("it answered with the recipe of another child"),
+            Ok(altered) if altered.id != spec.id => SmolStr::new_static("it returned the spec of another child"),
             Ok(altered) if altered.metadata.size() > limits::METADATA || altered.size() > limits::SPEC => {
-                SmolStr::new_static("it answered with a recipe that is too large")
+                SmolStr::new_static("it returned a spec that is too large")
             }
             Ok(altered) => {
                 spec = Arc::new(altered);
@@ -183,6 +183,6 @@ async fn run<T>(hub: &Hub, limit: Duration, begin: impl FnOnce() -> BoxFuture<T>
 fn report(hub: &Hub, kind: HookKind, handler: &HookHandler, why: SmolStr) {
     let shared = hub.shared();
     shared.node.stats.hook_handlers_failed.one();
-    tracing::error!(hub = %hub.id(), %kind, handler = %handler.id, %why, "a handler failed; the hub goes on without it");
+    tracing::error!(hub = %hub.id(), %kind, handler = %handler.id, %why, "a hook handler failed; the hub continues");
     shared.tell(|| HubEvent::HandlerFailed { kind, id: handler.id.clone(), why });
 }

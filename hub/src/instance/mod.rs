@@ -396,7 +396,7 @@ async fn answer<C: Child>(
 /// Answers a call that makes no sense to the kind.
 fn refuse<C: Child>(ctx: &Context<C>, envelope: Envelope, error: &CodecError) {
     if let Some(call) = envelope.call {
-        let reply = Err(shortened(&format!("the message is none of kind `{}`: {error}", C::KIND)));
+        let reply = Err(shortened(&format!("the message does not fit kind `{}`: {error}", C::KIND)));
         report(ctx, ChildEvent::Replied { call, reply });
     }
 }

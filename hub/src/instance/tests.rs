@@ -185,7 +185,7 @@ async fn bytes_of_another_kind_are_refused_and_do_no_harm() {
     mailbox.push(super::Envelope { payload: Bytes::from_static(&[250, 1]), call }, 4).unwrap();
     let (number, refused) = reply(alone.event().await);
     assert_eq!(number, 5);
-    assert!(refused.unwrap_err().starts_with("the message is none of kind `puppet`"));
+    assert!(refused.unwrap_err().starts_with("the message does not fit kind `puppet`"));
     alone.call::<Puppet>(&mailbox, 6, &Tell::Read);
     assert_eq!(reply(alone.event().await), (6, Ok(vec![])));
 }

@@ -6,14 +6,14 @@ use process_hub_core::{Effects, Node, Time};
 
 use crate::record::{Head, Item};
 
-/// A replay cannot begin, or what it does is not what was recorded.
+/// A replay cannot start, or differs from the record.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReplayError {
-    /// The files do not begin where the node did.
+    /// The files lack the beginning of the node's run.
     #[error(
-        "the record's first file is missing: this one is number {segment}, from step {first} on, and without the \
-        beginning nothing can be done again; give the file that ends in 000000"
+        "the record's first file is missing: this one is number {segment}, from step {first} on, and a replay \
+        needs the beginning; give the file that ends in 000000"
     )]
     NoBeginning {
         /// The number of the file.
@@ -21,13 +21,13 @@ pub enum ReplayError {
         /// Its first step.
         first: u64,
     },
-    /// The files belong to different lives or nodes.
-    #[error("the files are of different nodes or lives: give those of one")]
+    /// The files belong to different nodes or incarnations.
+    #[error("the files belong to different nodes or incarnations: give those of one run")]
     Mixed,
-    /// The node could not be made.
-    #[error("the node cannot be made anew: {0}")]
+    /// The node could not be created.
+    #[error("the recorded node cannot be created: {0}")]
     Config(#[from] ConfigError),
-    /// A step has other effects than it had.
+    /// A step's effects differ from the recorded ones.
     #[error(
         "step {number}, at {now:?}: its effects are not those that were recorded ({replayed:016x}, not {recorded:016x}): \
         the record was written by another version, or the node does not depend on its inputs alone, which is a bug"
@@ -37,32 +37,32 @@ pub enum ReplayError {
         number: u64,
         /// When.
         now: Time,
-        /// What was recorded.
+        /// The recorded hash.
         recorded: u64,
-        /// What came out.
+        /// The hash in the replay.
         replayed: u64,
     },
 }
 
-/// How far a replay came.
+/// The progress of a replay.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Replayed {
-    /// Steps that were done again, and had the same effects.
+    /// Steps that were replayed with the same effects.
     pub steps: u64,
-    /// Steps behind a gap, which cannot be done again.
+    /// Steps after a gap, which cannot be replayed.
     pub beyond: u64,
     /// Steps that are missing.
     pub missing: u64,
-    /// When the first step was.
+    /// The time of the first step.
     pub from: Time,
-    /// When the last one that was done again was.
+    /// The time of the last replayed step.
     pub to: Time,
 }
 
-/// Who is told of each step: its number, the step, and, where it was done again, its effects and the node after it.
+/// A callback for each step: its number, the step, and, if it was replayed, its effects and the node after it.
 pub type Watch<'a> = dyn FnMut(u64, Entry, Option<(&Effects, &Node)>) + 'a;
 
-/// A node that does again what was recorded.
+/// A node that replays a record.
 #[derive(Debug)]
 pub struct Replay {
     node: Node,
@@ -75,10 +75,10 @@ pub struct Replay {
 }
 
 impl Replay {
-    /// At the beginning that the record's first file names.
+    /// Starts from the initial state in the record's first file.
     ///
     /// # Errors
-    /// When that is another file than the first, or the node cannot be made.
+    /// When the file is not the first, or the node cannot be created.
     pub fn begin(head: &Head) -> Result<Self, ReplayError> {
         if head.segment != 0 || head.first != 0 {
             return Err(ReplayError::NoBeginning { segment: head.segment, first: head.first });
@@ -95,10 +95,10 @@ impl Replay {
         })
     }
 
-    /// Goes on with the next file. What lies between it and the last one is a gap.
+    /// Continues with the next file. Steps between it and the previous one count as a gap.
     ///
     /// # Errors
-    /// When it is of another node or life.
+    /// When it belongs to another node or incarnation.
     pub fn go_on(&mut self, head: &Head) -> Result<(), ReplayError> {
         if head.beginning != self.beginning || head.segment < self.next_segment {
             return Err(ReplayError::Mixed);
@@ -114,13 +114,13 @@ impl Replay {
         self.next = self.next.max(first);
     }
 
-    /// Whether the node is still what it was: no step is missing yet.
+    /// Whether the replay is still exact: no step is missing so far.
     #[must_use]
     pub fn is_exact(&self) -> bool {
         self.progress.missing == 0
     }
 
-    /// Takes one item. A step is done again, unless it lies behind a gap, and `watch` is told of it.
+    /// Replays one item, unless it follows a gap, and passes each step to `watch`.
     ///
     /// # Errors
     /// When the effects are not those that were recorded.
@@ -160,13 +160,13 @@ impl Replay {
         Ok(())
     }
 
-    /// How far it has come.
+    /// The progress so far.
     #[must_use]
     pub fn progress(&self) -> Replayed {
         self.progress
     }
 
-    /// The node, as it is by now.
+    /// The node in its current state.
     #[must_use]
     pub fn node(&self) -> &Node {
         &self.node

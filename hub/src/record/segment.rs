@@ -20,16 +20,16 @@ const HEAD: u8 = 0;
 const STEPS: u8 = 1;
 const GAP: u8 = 2;
 
-/// What a file says of itself.
+/// The file's header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Head {
     /// The program that wrote it: the version of this crate.
     pub program: String,
-    /// How-manieth file of the record it is, from 0.
+    /// The file's index in the record, from 0.
     pub segment: u32,
     /// The number of its first step.
     pub first: u64,
-    /// What the node began with.
+    /// The node's initial state.
     pub beginning: Beginning,
 }
 
@@ -47,11 +47,11 @@ pub enum Item {
     },
 }
 
-/// A file is not, or not in whole, a record that this version can read. What was read before that is good.
+/// A file is not a record that this version can read, or is damaged. Items read before the error are valid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecordError {
-    /// It is another sort of file.
+    /// It is another type of file.
     #[error("this is no flight record: it does not begin with PHRECORD")]
     Mark,
     /// It was written by another version.
@@ -64,20 +64,20 @@ pub enum RecordError {
         entries: u16,
     },
     /// It ends within a block: its writer was killed, or the disk was full.
-    #[error("the record ends in the middle of a block at byte {at}; what stands before that is whole")]
+    #[error("the record ends in the middle of a block at byte {at}; the part before that is intact")]
     Torn {
         /// Where the block begins.
         at: usize,
     },
-    /// A block is not what was written.
-    #[error("the record is damaged at byte {at}: {what}; what stands before that is whole")]
+    /// A block is damaged.
+    #[error("the record is damaged at byte {at}: {what}; the part before that is intact")]
     Damaged {
         /// Where the block begins.
         at: usize,
         /// In which way.
         what: &'static str,
     },
-    /// A block is whole, and something in it cannot be read.
+    /// A block is intact, but cannot be decoded.
     #[error("the block at byte {at} cannot be read: {source}")]
     Unreadable {
         /// Where the block begins.
@@ -118,7 +118,7 @@ impl Head {
         Ok(Self { program, segment, first, beginning })
     }
 
-    /// The life that it is a record of.
+    /// The incarnation that it records.
     #[must_use]
     pub fn boot(&self) -> Boot {
         self.beginning.boot
@@ -189,7 +189,7 @@ impl<W: Write> SegmentWriter<W> {
         self.written
     }
 
-    /// What it was written to.
+    /// Returns the underlying writer.
     pub fn into_inner(self) -> W {
         self.to
     }
@@ -230,7 +230,7 @@ impl<'a> Segment<'a> {
         Ok(Self { bytes, at, head, block: None, over: false })
     }
 
-    /// What it says of itself.
+    /// The file's header.
     #[must_use]
     pub fn head(&self) -> &Head {
         &self.head
@@ -265,7 +265,7 @@ impl<'a> Segment<'a> {
                     let count = u64::from_le_bytes(take(&mut rest).map_err(unreadable)?);
                     return Ok(Some(Item::Gap { first, count }));
                 }
-                _ => return Err(RecordError::Damaged { at, what: "the block is of no known sort" }),
+                _ => return Err(RecordError::Damaged { at, what: "the block has an unknown type" }),
             }
         }
     }

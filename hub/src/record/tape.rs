@@ -9,10 +9,10 @@ use process_hub_core::{Effect, Effects, Input, Time};
 /// A block is given away at the latest when it has so many bytes.
 const BLOCK: usize = 256 << 10;
 
-/// What a driver gives away to be written, in this order: the beginning once, then steps and gaps.
+/// A piece of a record. The driver emits the beginning once, then steps and gaps.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Piece {
-    /// What the node began with.
+    /// The node's initial state.
     Beginning(Box<Beginning>),
     /// Steps: their encodings, one after the other.
     Steps {
@@ -34,11 +34,11 @@ pub enum Piece {
 
 /// Where a record goes.
 pub trait RecordSink: Send + Sync + 'static {
-    /// Takes a piece, or hands it back when there is no room: the steps in it are lost then, and a gap follows. Called by
-    /// the driver between two steps, so it must return at once, whatever the disk does.
+    /// Accepts a piece, or returns it if there is no room; its steps are then lost, and a gap follows. The driver calls
+    /// this between two steps, so it must not block.
     ///
     /// # Errors
-    /// Hands the piece back.
+    /// Returns the piece if there is no room.
     fn put(&self, piece: Piece) -> Result<(), Piece>;
 }
 
@@ -107,7 +107,7 @@ impl Tape {
             if !refused {
                 tracing::warn!(
                     step = self.next,
-                    "a request cannot be recorded, such as a hub with a strategy of one's own: what follows cannot be replayed"
+                    "a request cannot be recorded, such as a hub with a custom strategy: later steps cannot be replayed"
                 );
                 self.fingerprint.add(effects);
                 self.lose(1);

@@ -17,21 +17,21 @@ const PARTS: u8 = 4;
 /// The mark, the version of this format, and that of what is in it.
 const PREAMBLE: usize = 10;
 
-/// What a file of a hub says.
+/// The content of a hub's file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SavedFile {
-    /// The cluster that the hub is of.
+    /// The hub's cluster.
     pub cluster: String,
     /// All parts, in their order; at least one.
     pub parts: Vec<SavedPart>,
 }
 
-/// A file is not what one of these was when it was written.
+/// A hub's file cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SavedFileError {
-    /// It is another sort of file.
-    #[error("it holds nothing that was saved of a hub: it does not begin with PHSAVED")]
+    /// It is another type of file.
+    #[error("it is not a hub's data file: it does not begin with PHSAVED")]
     Mark,
     /// It was written by another version.
     #[error("it has format {file}.{encoding}, and this program reads {VERSION}.{PARTS}")]
@@ -44,10 +44,10 @@ pub enum SavedFileError {
     /// It ends within a block, or before the last part.
     #[error("it ends at byte {at}, before all of it is there")]
     Torn {
-        /// Where what is missing begins.
+        /// The offset at which data is missing.
         at: usize,
     },
-    /// A block is not what was written.
+    /// A block is damaged.
     #[error("it is damaged at byte {at}: {what}")]
     Damaged {
         /// Where the block begins.
@@ -55,7 +55,7 @@ pub enum SavedFileError {
         /// In which way.
         what: &'static str,
     },
-    /// A block is whole, and is none.
+    /// A block is intact, but cannot be decoded.
     #[error("the part at byte {at} cannot be read: {source}")]
     Unreadable {
         /// Where the block begins.
@@ -69,7 +69,7 @@ impl SavedFile {
     /// Reads a file with this content.
     ///
     /// # Errors
-    /// When it is not, from its first to its last byte, one that was written in a known format.
+    /// When the file is damaged, incomplete or in an unknown format.
     pub fn read(bytes: &[u8]) -> Result<Self, SavedFileError> {
         let Some((&[ref mark @ .., file, encoding], _)) = bytes.split_first_chunk::<PREAMBLE>() else {
             return Err(SavedFileError::Mark);
@@ -118,7 +118,7 @@ pub struct SavedWriter<W> {
 }
 
 impl<W: Write> SavedWriter<W> {
-    /// Begins a file, of a hub of this cluster.
+    /// Starts a file for a hub of this cluster.
     ///
     /// # Errors
     /// When it cannot be written; it may hold a part then.
@@ -139,7 +139,7 @@ impl<W: Write> SavedWriter<W> {
         blocks::write(&mut self.to, &body).map(drop)
     }
 
-    /// What it was written to.
+    /// Returns the underlying writer.
     pub fn into_inner(self) -> W {
         self.to
     }

@@ -94,7 +94,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
     /// Logs why somebody who dialled is no peer. Its port is another one each time.
     fn turned_away(&self, peer: Peer, why: &str) {
         let from = peer.ip.map_or(peer.addr, |ip| Addr::new(ip.to_string()));
-        self.complain(&from, "a node from there was turned away", why);
+        self.complain(&from, "a node from there was rejected", why);
     }
 
     /// How often that has happened, if it is to be said now. Strangers can come from many addresses: what does not fit is no news.
@@ -195,7 +195,7 @@ pub(crate) async fn accept<R: Runtime, T: Transport>(
 /// That is no failure of its address, which other nodes may share with a health check.
 fn hung_up(peer: &Peer, ticket: &Ticket) {
     ticket.hung_up();
-    tracing::debug!(%peer, "a stranger hung up before it said anything");
+    tracing::debug!(%peer, "an unauthenticated connection closed without sending anything");
 }
 
 /// Lets a stranger prove itself.
@@ -241,8 +241,8 @@ async fn welcome<R: Runtime, T: Transport>(links: Arc<Links<R, T>>, incoming: T:
                 }
                 // It is told no reason, and sends its operator here.
                 Some(Err(Refusal::Handshake(why))) if why.is_setting() => links.turned_away(peer, &why.to_string()),
-                Some(Err(why)) => tracing::debug!(%peer, %why, "a stranger was turned away"),
-                _ => tracing::debug!(%peer, "a stranger took too long to prove itself"),
+                Some(Err(why)) => tracing::debug!(%peer, %why, "an unauthenticated connection was rejected"),
+                _ => tracing::debug!(%peer, "a connection took too long to authenticate"),
             }
         }
     }

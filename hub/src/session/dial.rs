@@ -137,8 +137,7 @@ async fn reach<R: Runtime, T: Transport>(
     if opened { Ok(()) } else { Err(failure) }
 }
 
-const ALONE: &str =
-    "the name to join by stands for this node alone so far: it is looked up again, until others are found and after";
+const ALONE: &str = "the name to join resolves only to this node so far: it is looked up again periodically";
 
 /// Which of several failures says most of a name: that somebody behind it is linked, then whatever leaves it open that somebody is there.
 fn weight(reason: DialFailure) -> u8 {
@@ -187,7 +186,7 @@ async fn open<R: Runtime, T: Transport>(
             DialFailure::Rejected
         }
         None => {
-            links.complain(&named, NOT_JOINED, "whoever listens there does not answer");
+            links.complain(&named, NOT_JOINED, "the process at that address does not answer");
             DialFailure::Rejected
         }
     };

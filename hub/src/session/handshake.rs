@@ -85,7 +85,7 @@ pub(crate) enum Refusal {
     #[error(transparent)]
     Config(#[from] ConfigError),
     #[error(
-        "no words of this protocol came ({0}): another service listens there, or speaks TLS where this node does not"
+        "the peer did not speak this protocol ({0}): another service listens there, or speaks TLS where this node does not"
     )]
     Frame(#[from] FrameError),
     #[error("the stream broke: {0}")]
@@ -93,7 +93,7 @@ pub(crate) enum Refusal {
     #[error("the other end closed the stream while the link was being opened")]
     Closed,
     /// As health checks do.
-    #[error("the other end closed the stream before it said anything")]
+    #[error("the other end closed the stream before it sent anything")]
     Silent,
     /// It has proved itself.
     #[error("the other end keeps another link")]

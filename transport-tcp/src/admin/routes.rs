@@ -107,8 +107,8 @@ pub(super) fn hub(node: &NodeHandle, name: &str) -> Result<Hub, ApiError> {
     let id = HubId::new(name).map_err(|error| ApiError::worded(StatusCode::BAD_REQUEST, "bad_name", &error))?;
     node.get_hub(&id).ok_or_else(|| {
         let names: Vec<String> = node.hubs().iter().map(|hub| hub.id().to_string()).collect();
-        let hint = format!("it takes part in: {}", names.join(", "));
-        ApiError::not_found("unknown_hub", format!("this node does not take part in hub `{name}`"), hint)
+        let hint = format!("its hubs are: {}", names.join(", "));
+        ApiError::not_found("unknown_hub", format!("this node is not in hub `{name}`"), hint)
     })
 }
 

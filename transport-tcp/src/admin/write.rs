@@ -78,7 +78,7 @@ pub(super) async fn stop(
     let id = |(at, id): (usize, &String)| child_id(id).map_err(|error| error.about(format_args!("ids[{at}]")));
     let ids = body.ids.iter().enumerate().map(id).collect::<Result<Vec<_>, _>>()?;
     if let Some(id) = first_repeated(&ids) {
-        return Err(ApiError::bad("duplicate_id", format!("`{id}` stands twice in the batch"), "name each child once"));
+        return Err(ApiError::bad("duplicate_id", format!("`{id}` occurs twice in the batch"), "name each child once"));
     }
     known(&hub, &ids).await;
     match stop_ids(&hub, ids, body.wait, body.timeout_ms).await? {
@@ -150,7 +150,7 @@ pub fn specs(hub: &Hub, children: &[NewChild]) -> Result<Vec<ChildSpec>, ApiErro
         None => Ok(specs),
         Some(id) => Err(ApiError::bad(
             "duplicate_id",
-            format!("`{id}` stands twice in the batch"),
+            format!("`{id}` occurs twice in the batch"),
             "give each child an id of its own; nothing was started",
         )),
     }

@@ -42,7 +42,7 @@ fn a_batch_with_something_wrong_starts_nothing() {
         "unknown_kind",
         &["child `x`", "`zebra`", "counter"],
     );
-    refused(&node, with(json!({"id": "good", "kind": "echo"})), 400, "duplicate_id", &["`good` stands twice"]);
+    refused(&node, with(json!({"id": "good", "kind": "echo"})), 400, "duplicate_id", &["`good` occurs twice"]);
     refused(&node, with(json!({"id": "y".repeat(257), "kind": "echo"})), 400, "bad_id", &["at most 256 bytes"]);
     refused(&node, with(json!({"id": "", "kind": "echo"})), 400, "bad_id", &["children[1].id", "must not be empty"]);
     refused(&node, with(json!({"id": "a\nb", "kind": "echo"})), 400, "bad_id", &["control characters"]);

@@ -104,7 +104,7 @@ fn the_exit_status_says_what_went_wrong() {
     let admin = ["--admin", node.admin.as_str()];
     let at = |args: &[&'static str]| [args, &admin].concat();
     ends(&at(&["ls"]), 2, "one, two");
-    ends(&at(&["ls", "--hub", "three"]), 1, "it takes part in: one, two");
+    ends(&at(&["ls", "--hub", "three"]), 1, "its hubs are: one, two");
     ends(&at(&["get", "nobody", "--hub", "one"]), 1, "nobody");
     ends(&at(&["call", "nobody", "{", "--hub", "one"]), 2, "not JSON");
     ends(&at(&["start", "x", "--kind", "zebra", "--hub", "one"]), 1, "this node knows");

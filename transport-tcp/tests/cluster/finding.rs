@@ -96,8 +96,9 @@ fn records_that_come_late_are_found() {
     let alone = |node: &Node| {
         until(&format!("{} has looked in vain", node.name), || {
             let log = node.log();
-            let looked =
-                log.iter().any(|line| line.contains("no connection can be opened") || line.contains("this node alone"));
+            let looked = log
+                .iter()
+                .any(|line| line.contains("no connection can be opened") || line.contains("only to this node"));
             when(looked, log)
         });
         assert_eq!(with_state(node, "up"), [node.name.as_str()]);

@@ -61,7 +61,7 @@ fn a_drained_node_runs_nothing_and_takes_its_share_again() {
     says(&n1, &["hubs"], "nothing (draining)");
     refused(&n3.post(&format!("{HUB}/drain"), &json!({})), 409, "draining");
     assert_eq!(add(&n3, "c1", 1), 1, "it still takes requests");
-    says(&n3, &["undrain"], "n3 is given children again");
+    says(&n3, &["undrain"], "n3 gets children again");
     until("n3 has its share again", || {
         let own = count_on(&n1, "n3")?;
         when(own == on_n3, own).map_err(|own| format!("{own} of {on_n3}"))
@@ -77,7 +77,7 @@ fn a_node_leaves_one_hub_and_keeps_the_other() {
     meet(&[&n1, &n2]);
     start_counters(&n1, "c", 30);
     agreed(&[&n1, &n2], 30);
-    says(&n2, &["leave-hub", "--hub", "demo"], "n2 takes part in hub demo no more");
+    says(&n2, &["leave-hub", "--hub", "demo"], "n2 has left hub demo");
     let after = agreed(&[&n1], 30);
     assert!(after.values().all(|(at, _)| at == "n1"), "{after:?}");
     refused(&n2.get(&format!("{HUB}/registry")), 404, "unknown_hub");
@@ -100,7 +100,7 @@ fn a_cordoned_node_keeps_what_it_has_and_is_given_nothing_new() {
     let [n1, n2] = cluster(["n1", "n2"]);
     start_counters(&n1, "old", 20);
     let before = agreed(&[&n1, &n2], 20);
-    says(&n2, &["cordon"], "n2 is given nothing new");
+    says(&n2, &["cordon"], "n2 gets no new children");
     until("n1 has heard of it", || {
         let (_, steering) = n1.get(&format!("{HUB}/steering"));
         when(steering["nodes"]["n2"]["cordoned"] == json!(true), steering)
@@ -110,7 +110,7 @@ fn a_cordoned_node_keeps_what_it_has_and_is_given_nothing_new() {
     let after = agreed(&[&n1, &n2], 40);
     assert!(after.iter().all(|(id, (at, _))| id.starts_with("old") || at == "n1"), "{after:?}");
     assert!(before.iter().all(|(id, place)| after[id] == *place), "what it has it keeps");
-    says(&n2, &["uncordon"], "n2 is given its share again");
+    says(&n2, &["uncordon"], "n2 gets its share again");
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn the_move_budget_of_a_running_hub_can_be_read() {
     let node = Node::start("n1", &["--set", "concurrent_moves=7"]);
     let (status, steering) = node.get(&format!("{HUB}/steering"));
     assert_eq!((status, &steering["concurrent_moves"]), (200, &json!(7)), "{steering}");
-    says(&node, &["hubs"], "at most 7 at a time are on their way from a node");
+    says(&node, &["hubs"], "at most 7 at a time move away from a node");
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn a_node_that_is_gone_for_good_is_forgotten() {
     assert!(status == 1 && said.contains("stop it, and forget it when it is down"), "{said}");
     n3.kill();
     meet(&[&n1, &n2]);
-    says(&n1, &["forget", "n3"], "nothing is kept for the sake of n3 any more");
+    says(&n1, &["forget", "n3"], "n3 is forgotten");
     refused(&forget("n3"), 404, "unknown_name");
     agreed(&[&n1, &n2], 30);
     // Started anew, it takes part like any other.
@@ -183,8 +183,8 @@ fn weights_and_labels_can_be_said_at_the_start_and_later() {
     meet(&[&n1, &n2]);
     let ssd = json!({"children": [{"id": "s", "kind": "counter", "requires": ["ssd"]}], "await": false});
     assert_eq!(n1.post(CHILDREN, &ssd).0, 200);
-    says(&n2, &["explain", "s"], "belongs to nobody");
-    says(&n2, &["explain", "s"], "no node that could own it is there, or has what it requires");
+    says(&n2, &["explain", "s"], "belongs to no node");
+    says(&n2, &["explain", "s"], "no eligible node is up and has its required labels");
     says(&n2, &["set-labels", "ssd", "gpu"], "n2 has ssd gpu");
     until("s runs on n2", || {
         let (_, row) = n1.get(&format!("{CHILDREN}/s"));
@@ -254,7 +254,7 @@ fn the_size_of_a_cluster_is_reset_only_where_it_counts() {
         when(hubs[0]["locked"] == json!(true), hubs)
     });
     says(&alone, &["hubs"], "locked: it has no quorum");
-    says(&alone, &["reset-cluster-size", "1"], "the cluster is taken to have 1 nodes");
+    says(&alone, &["reset-cluster-size", "1"], "the cluster's size is now 1");
     until("it serves", || {
         let (_, hubs) = alone.get("/v1/hubs");
         when(hubs[0].get("locked").is_none(), hubs)

@@ -73,7 +73,7 @@ fn what_nodes_measure_decides_what_they_are_given() {
     let told = ["--distribution", "load-balancer:push_interval=200ms:max_history_size=1"];
     let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &told);
     for node in [&n2, &n3] {
-        says(node, &["cordon"], "is given nothing new");
+        says(node, &["cordon"], "gets no new children");
     }
     until("n1 has heard of it", || {
         let (_, steering) = n1.get("/v1/hubs/demo/steering");
@@ -82,7 +82,7 @@ fn what_nodes_measure_decides_what_they_are_given() {
     start_counters(&n1, "many", MANY);
     assert_eq!(running(&n1), BTreeMap::from([("n1".to_owned(), MANY)]));
     for node in [&n2, &n3] {
-        says(node, &["uncordon"], "is given its share again");
+        says(node, &["uncordon"], "gets its share again");
     }
     // Without a sample all are equal, within one; n1 has 8,000 of the 10,000 that count for a fifth of a score.
     let mut round = 0;

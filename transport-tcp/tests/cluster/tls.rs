@@ -53,7 +53,7 @@ fn who_has_no_certificate_of_the_cluster_stays_out() {
     let stranger = certificates.sign("stranger", "another");
     let stranger = Node::start("stranger", &[&join[..], &["--tls", &stranger]].concat());
     says(&stranger, "another authority has signed the certificate");
-    says(&n1, "a node from there was turned away");
+    says(&n1, "a node from there was rejected");
     says(&n2, &format!("opened to this address addr={}", open.listen));
     for (node, names) in [(&open, &["open"][..]), (&stranger, &["stranger"]), (&n1, &["n1", "n2"])] {
         sees(node, names);

@@ -68,11 +68,11 @@ fn a_node_is_steered_by_its_name() {
     }
     assert_eq!(agreed(&[&n1, &n2], 10), before);
     says(&n2, &["drain", "n2"], "none runs there any more");
-    says(&n2, &["undrain", "n2"], "n2 is given children again");
+    says(&n2, &["undrain", "n2"], "n2 gets children again");
     says(&n2, &["set-weight", "n2", "3"], "n2 has weight 3");
     says(&n2, &["set-labels", "ssd", "--node", "n2"], "n2 has ssd");
     // Scripts were written before nodes could be named.
-    says(&n2, &["cordon"], "n2 is given nothing new");
+    says(&n2, &["cordon"], "n2 gets no new children");
     says(&n2, &["uncordon"], "without the name of a node is deprecated; n2 is taken");
 }
 

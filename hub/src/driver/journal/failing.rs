@@ -49,7 +49,7 @@ impl Failing {
         if spec.is_none() {
             // It is given up, and who started it has its answer. Is there anybody?
             if self.initiated.remove(child) {
-                tracing::warn!(hub = %id, id = %child, reason, "a child could not be started, and is declared no more");
+                tracing::warn!(hub = %id, id = %child, reason, "a child could not be started, and was removed");
             }
             return;
         }

@@ -96,7 +96,7 @@ impl Journal {
             }
             HookEvent::HandoverDelivered { children, .. } => diary.moves(now).with_state += children.len(),
             HookEvent::PreNodeJoin { node } if node.node != me => {
-                tracing::info!(hub = %id, node = %node.node, nodes = hub.view().len(), "a node takes part in the hub from here on");
+                tracing::info!(hub = %id, node = %node.node, nodes = hub.view().len(), "a node has joined the hub");
             }
             HookEvent::PreNodeLeave { node } if node.node != me => gone(hub, node),
             HookEvent::QuorumLost { members, needed } => {

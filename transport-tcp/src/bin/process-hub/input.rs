@@ -62,7 +62,7 @@ fn disguise(c: char) -> Option<(&'static str, &'static str)> {
     Some(match c {
         '\u{a0}' | '\u{202f}' => ("a no-break space", "an ordinary space"),
         '\u{2000}'..='\u{200a}' | '\u{205f}' | '\u{3000}' => ("a special space", "an ordinary space"),
-        '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => ("an invisible character", "the line anew"),
+        '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => ("an invisible character", "the line again"),
         '\u{201c}'..='\u{201f}' | '«' | '»' => ("a typographic quote", "a plain \""),
         '\u{2018}'..='\u{201b}' => ("a typographic quote", "a plain '"),
         '\u{2010}'..='\u{2015}' | '\u{2212}' => ("a dash", "a plain -"),

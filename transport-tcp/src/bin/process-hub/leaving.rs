@@ -131,7 +131,7 @@ fn may_join(last: &LastCopies) -> bool {
 fn log(last: &LastCopies) {
     tracing::error!(
         hub = %last.hub, children = last.children,
-        "not leaving: {last}. The node goes on. Give the other nodes the same settings, or undo what keeps them from taking \
+        "not leaving: {last}. The node keeps running. Give the other nodes the same settings, or undo what keeps them from taking \
          children; a second signal within ten minutes forces it to leave"
     );
 }

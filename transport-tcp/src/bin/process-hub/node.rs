@@ -51,7 +51,7 @@ async fn live(args: &NodeArgs, children: Option<Manifest>) -> Outcome {
     tokio::select! {
         // Nothing has failed: it does what it was told.
         why = signals.next() => {
-            tracing::info!(why, "the node was told to stop before it ran");
+            tracing::info!(why, "the node was stopped before it ran");
             Ok(())
         }
         node = begin(args, children) => serve(args, node?, signals).await,

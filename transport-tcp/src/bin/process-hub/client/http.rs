@@ -242,7 +242,7 @@ pub(crate) fn usual_hub(health: &Health) -> Outcome<String> {
     match health.hubs.as_slice() {
         [only] => Ok(only.clone()),
         several if several.iter().any(|hub| hub == "demo") => Ok("demo".to_owned()),
-        several => Err(Failure::usage(format!("the node takes part in {} hubs", several.len()))
+        several => Err(Failure::usage(format!("the node is in {} hubs", several.len()))
             .hint(format!("name one with --hub: {}", several.join(", ")))),
     }
 }

@@ -46,7 +46,7 @@ pub(crate) fn hubs(args: &ClientArgs) -> Outcome {
         let locked = if hub.locked { "; locked: it has no quorum" } else { "" };
         let paused = if steering.paused { "; paused: nothing is moved" } else { "" };
         line(format_args!("hub {}: {} children{locked}{paused}", hub.name, hub.children));
-        line(format_args!("at most {} at a time are on their way from a node", steering.concurrent_moves));
+        line(format_args!("at most {} at a time move away from a node", steering.concurrent_moves));
         table::print(&nodes(hub, steering));
         for (node, differs) in &hub.other_settings {
             line(format_args!("{node} has other settings and does not share it: {}", table::differences(differs)));
@@ -79,7 +79,7 @@ pub(crate) fn explain(args: &ExplainArgs) -> Outcome {
     if args.at.client.json {
         return print_json(&why);
     }
-    let owners = if why.owners.is_empty() { "nobody".to_owned() } else { why.owners.join(", ") };
+    let owners = if why.owners.is_empty() { "no node".to_owned() } else { why.owners.join(", ") };
     line(format_args!("{} belongs to {owners}: {}", why.id, rule(&why.rule)));
     let mut rows = table::plain(["COPY ON", "PID", "ROLE", "SERVES"]);
     for copy in &why.copies {
@@ -111,7 +111,7 @@ fn rule(rule: &RuleRow) -> String {
 
 fn obstacle_words(obstacle: &ObstacleRow) -> String {
     match obstacle {
-        ObstacleRow::NoOwner => "no node that could own it is there, or has what it requires".to_owned(),
+        ObstacleRow::NoOwner => "no eligible node is up and has its required labels".to_owned(),
         ObstacleRow::ViewIncomplete { nodes } => format!("{} have yet to install this view", nodes.join(", ")),
         ObstacleRow::Paused => "rebalancing is paused: process-hub resume".to_owned(),
         ObstacleRow::Held => "it is about to be moved: its copies must be known everywhere first".to_owned(),
@@ -120,7 +120,7 @@ fn obstacle_words(obstacle: &ObstacleRow) -> String {
         ObstacleRow::Deferred => {
             "its copy on this node stays for now: a move was refused or failed, and is tried again".to_owned()
         }
-        ObstacleRow::Queued => "it waits until fewer children are on their way".to_owned(),
+        ObstacleRow::Queued => "it waits until fewer children are moving".to_owned(),
         ObstacleRow::Locked => "the hub is locked on this node: it has lost its quorum".to_owned(),
         ObstacleRow::Starting { node } => format!("{node} has yet to start it"),
         ObstacleRow::Failed { node, reason } => format!("it failed on {node}: {reason}"),
@@ -171,7 +171,7 @@ pub(crate) fn plan(args: &PlanArgs) -> Outcome {
 
 fn joined(nodes: &[process_hub_core::id::NodeId]) -> String {
     if nodes.is_empty() {
-        return "nobody".to_owned();
+        return "no node".to_owned();
     }
     nodes.iter().map(|node| node.as_str()).collect::<Vec<_>>().join(",")
 }
@@ -197,7 +197,7 @@ pub(crate) fn drain(args: &DrainArgs) -> Outcome {
     if args.at.client.json {
         print_json(&drained)?;
     }
-    say(args.at.client.json, &format!("{} is given no children until it is undrained", drained.node));
+    say(args.at.client.json, &format!("{} gets no children until it is undrained", drained.node));
     match drained.status {
         Status::Ok => {
             say(args.at.client.json, "none runs there any more");
@@ -220,7 +220,7 @@ pub(crate) fn leave_hub(args: &LeaveHubArgs) -> Outcome {
     if args.at.client.json {
         print_json(&gone)?;
     }
-    say(args.at.client.json, &format!("{} takes part in hub {} no more", gone.node, hub.name));
+    say(args.at.client.json, &format!("{} has left hub {}", gone.node, hub.name));
     match gone.status {
         Status::Ok => Ok(()),
         Status::Error => {
@@ -233,19 +233,19 @@ pub(crate) fn leave_hub(args: &LeaveHubArgs) -> Outcome {
 /// `process-hub cordon`
 pub(crate) fn cordon(args: &OneNodeArgs) -> Outcome {
     let hub = at_node(&args.at, args.node.as_deref(), "cordon")?;
-    simple(&args.at, &hub, "cordon", &json!({}), |node| format!("{node} is given nothing new until it is uncordoned"))
+    simple(&args.at, &hub, "cordon", &json!({}), |node| format!("{node} gets no new children until it is uncordoned"))
 }
 
 /// `process-hub uncordon`
 pub(crate) fn uncordon(args: &OneNodeArgs) -> Outcome {
     let hub = at_node(&args.at, args.node.as_deref(), "uncordon")?;
-    simple(&args.at, &hub, "uncordon", &json!({}), |node| format!("{node} is given its share again"))
+    simple(&args.at, &hub, "uncordon", &json!({}), |node| format!("{node} gets its share again"))
 }
 
 /// `process-hub undrain`
 pub(crate) fn undrain(args: &OneNodeArgs) -> Outcome {
     let hub = at_node(&args.at, args.node.as_deref(), "undrain")?;
-    simple(&args.at, &hub, "undrain", &json!({}), |node| format!("{node} is given children again"))
+    simple(&args.at, &hub, "undrain", &json!({}), |node| format!("{node} gets children again"))
 }
 
 /// `process-hub pause`
@@ -276,17 +276,13 @@ pub(crate) fn set_labels(args: &LabelsArgs) -> Outcome {
 /// `process-hub forget`
 pub(crate) fn forget(args: &ForgetArgs) -> Outcome {
     let body = to_json(&ForgetBody { node: args.node.clone() })?;
-    simple(&args.at, &at(&args.at)?, "forget", &body, |_| {
-        format!("nothing is kept for the sake of {} any more", args.node)
-    })
+    simple(&args.at, &at(&args.at)?, "forget", &body, |_| format!("{} is forgotten", args.node))
 }
 
 /// `process-hub reset-cluster-size`
 pub(crate) fn reset_cluster_size(args: &ResetArgs) -> Outcome {
     let body = to_json(&SizeBody { size: args.size })?;
-    simple(&args.at, &at(&args.at)?, "cluster-size", &body, |_| {
-        format!("the cluster is taken to have {} nodes", args.size)
-    })
+    simple(&args.at, &at(&args.at)?, "cluster-size", &body, |_| format!("the cluster's size is now {}", args.size))
 }
 
 fn simple(args: &HubArgs, hub: &At, act: &str, body: &Value, words: impl Fn(&str) -> String) -> Outcome {

@@ -183,7 +183,7 @@ fn check_counts(story: &mut Story, nodes: &[Node], watched: &mut Watched, before
         story.say(line);
     }
     let anew = watched.len() - stayed;
-    let text = format!("of {} counters, {stayed} stayed and kept their counts, {anew} began anew", watched.len());
+    let text = format!("of {} counters, {stayed} stayed and kept their counts, {anew} restarted", watched.len());
     story.check(wrong.is_empty(), &text)
 }
 

@@ -29,7 +29,7 @@ pub(super) fn tell(crew: &mut Crew) -> Outcome {
     new_children_stay_away(&mut story, &nodes)?;
     a_pause(&mut story, &nodes, &before, &drained)?;
     a_migration(&mut story, &nodes, &before)?;
-    story.step("Everybody leaves");
+    story.step("All nodes leave");
     everybody_leaves(&mut story, crew, &nodes)?;
     story.end();
     Ok(())
@@ -40,7 +40,7 @@ fn a_plan(story: &mut Story, nodes: &[Node], before: &Places) -> Outcome<Plan> {
     let plan: Plan = nodes[0].client.post(&format!("{HUB}/plan"), &json!({"leave": {"node": "n3"}}), PATIENCE)?;
     let mut ways: BTreeMap<&str, usize> = BTreeMap::new();
     for planned in &plan.moves {
-        *ways.entry(planned.to.first().map_or("nobody", |node| node.as_str())).or_default() += 1;
+        *ways.entry(planned.to.first().map_or("no node", |node| node.as_str())).or_default() += 1;
     }
     let rows = ways.iter().map(|(to, count)| ["n3".to_owned(), (*to).to_owned(), count.to_string()]);
     story.table(&shares(["FROM", "TO", "CHILDREN"], rows));
@@ -77,10 +77,10 @@ fn a_drain(story: &mut Story, nodes: &[Node], before: &Places, plan: &Plan) -> O
 fn new_children_stay_away(story: &mut Story, nodes: &[Node]) -> Outcome {
     story.step("n2 is cordoned, too; new children are started, by a request to n3");
     let done: Done = nodes[1].client.post(&format!("{HUB}/cordon"), &json!({}), PATIENCE)?;
-    until("all have heard of the cordon", PATIENCE, || {
+    until("all nodes know of the cordon", PATIENCE, || {
         let heard = |node: &Node| steering(node).map(|seen| seen.nodes.get("n2").is_some_and(|n2| n2.cordoned));
         let heard = nodes.iter().map(heard).collect::<Result<Vec<_>, _>>()?;
-        if heard.iter().all(|heard| *heard) { Ok(()) } else { Err(format!("heard by {heard:?}")) }
+        if heard.iter().all(|heard| *heard) { Ok(()) } else { Err(format!("known to {heard:?}")) }
     })?;
     let started = start_counters(&nodes[2], "late", 20)?;
     let (places, _) = until("the registries agree", PATIENCE, || agreed(nodes, COUNT + 20))?;
@@ -97,9 +97,9 @@ fn new_children_stay_away(story: &mut Story, nodes: &[Node]) -> Outcome {
 fn a_pause(story: &mut Story, nodes: &[Node], before: &Places, drained: &Places) -> Outcome {
     story.step("The hub is paused, then n3 is taken back");
     let _: Done = nodes[0].client.post(&format!("{HUB}/pause"), &json!({}), PATIENCE)?;
-    until("all have heard of the pause", PATIENCE, || {
+    until("all nodes know of the pause", PATIENCE, || {
         let paused = nodes.iter().map(|node| steering(node).map(|seen| seen.paused)).collect::<Result<Vec<_>, _>>()?;
-        if paused.iter().all(|paused| *paused) { Ok(()) } else { Err(format!("heard by {paused:?}")) }
+        if paused.iter().all(|paused| *paused) { Ok(()) } else { Err(format!("known to {paused:?}")) }
     })?;
     let _: Done = nodes[2].client.post(&format!("{HUB}/undrain"), &json!({}), PATIENCE)?;
     let waiting = before.iter().find(|(_, (at, _))| at == "n3").map(|(id, _)| id.clone()).unwrap_or_default();

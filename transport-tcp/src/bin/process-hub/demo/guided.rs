@@ -22,14 +22,14 @@ pub(super) fn tell(crew: &mut Crew) -> Outcome {
     let mut story = Story::begin("ProcessHub: children run on the nodes that their caller names");
     crew.tell_all(&TOLD);
     story.step("Three nodes start");
-    story.say(&format!("each is told {}", TOLD.join(" ")));
+    story.say(&format!("each runs with {}", TOLD.join(" ")));
     let mut nodes = gather(&mut story, crew, &["n1", "n2", "n3"], None)?;
     what_makes_no_sense(&mut story, &nodes)?;
     let before = children_start(&mut story, &nodes)?;
     a_node_joins(&mut story, crew, &mut nodes, &before)?;
     let (survivors, waiting) = their_node_dies(&mut story, crew, &nodes, &before)?;
     let nodes = they_come_back(&mut story, crew, &survivors, &waiting)?;
-    story.step("Everybody leaves");
+    story.step("All nodes leave");
     everybody_leaves(&mut story, crew, &nodes)?;
     story.end();
     Ok(())
@@ -79,11 +79,11 @@ fn what_makes_no_sense(story: &mut Story, nodes: &[Node]) -> Outcome {
     }
     story.table(&rows);
     let nothing = until("nothing was started", PATIENCE, || copies(&nodes[1]))?.0.is_empty();
-    story.check(right && nothing, "each is told what is wrong, and nothing is started")
+    story.check(right && nothing, "each error names the problem, and nothing is started")
 }
 
 fn children_start(story: &mut Story, nodes: &[Node]) -> Outcome<Copies> {
-    story.step(&format!("{COUNT} lamps are started by a request to n1, each where it hangs"));
+    story.step(&format!("{COUNT} lamps are started by a request to n1, each on a named node"));
     let body = StartBody { child_mapping: Some(mapping(1..=COUNT)), ..StartBody::of((1..=COUNT).map(lamp).collect()) };
     let result = start_with(&nodes[0], &body)?;
     let (places, _) = until("each runs where it hangs", PATIENCE, || hang(nodes, &["n1", "n2", "n3"]))?;
@@ -99,7 +99,7 @@ fn a_node_joins(story: &mut Story, crew: &mut Crew, nodes: &mut Vec<Node>, befor
     nodes.push(node);
     until("n4 is known", PATIENCE, || all_see_each_other(nodes))?;
     let (after, _) = until("each runs where it hangs", PATIENCE, || hang(nodes, &["n1", "n2", "n3"]))?;
-    story.check(after == *before, "nothing moves: nobody named n4")?;
+    story.check(after == *before, "nothing moves: no start named n4")?;
     let (why, _) = until("n4 knows the mapping", PATIENCE, || explain(&nodes[3], "lamp-2"))?;
     let named = matches!(&why.rule, RuleRow::Mapping { nodes } if *nodes == ["n2"]);
     story.check(named, "n4 knows of lamp-2, which was started before it came, that its start named n2")
@@ -130,12 +130,12 @@ fn their_node_dies(
     story.check(still, "the others were not touched: same node, same pid")?;
     let (why, _) = until("it can be explained", PATIENCE, || explain(&survivors[0], "lamp-2"))?;
     let no_owner = why.obstacles.iter().any(|obstacle| matches!(obstacle, ObstacleRow::NoOwner));
-    story.check(no_owner && why.owners.is_empty(), "`explain lamp-2` says: no node that could own it is there")?;
+    story.check(no_owner && why.owners.is_empty(), "`explain lamp-2` says: no eligible node is up")?;
     Ok((survivors, after))
 }
 
 fn they_come_back(story: &mut Story, crew: &mut Crew, survivors: &[Node], before: &Copies) -> Outcome<Vec<Node>> {
-    story.step("n2 starts again, and is told nothing but where another node is");
+    story.step("n2 starts again, with only the address of another node");
     let began = Instant::now();
     let returned = crew.start("n2", &[survivors[2].reached_at.clone()])?;
     let mut nodes: Vec<Node> = survivors.iter().cloned().chain([returned]).collect();
@@ -173,7 +173,7 @@ fn hang(nodes: &[Node], up: &[&str]) -> Result<Copies, String> {
             Some(_) => return Err(format!("{} and {} differ", nodes[0].name, node.name)),
         }
     }
-    first.ok_or_else(|| "nobody was asked".to_owned())
+    first.ok_or_else(|| "no node was asked".to_owned())
 }
 
 fn counts(nodes: &[Node], places: &Copies) -> comfy_table::Table {

@@ -23,7 +23,7 @@ pub(super) fn tell(crew: &mut Crew) -> Outcome {
     let mut story = Story::begin("ProcessHub: children move with their state, while they are called");
     crew.tell_all(&TOLD);
     story.step(&format!("Three nodes start, and {COUNT} counters"));
-    story.say(&format!("each is told {}", TOLD.join(" ")));
+    story.say(&format!("each runs with {}", TOLD.join(" ")));
     let nodes = gather(&mut story, crew, &["n1", "n2", "n3"], None)?;
     let (before, mut ledger) = children_start(&mut story, &nodes)?;
 
@@ -55,7 +55,7 @@ pub(super) fn tell(crew: &mut Crew) -> Outcome {
     })?;
 
     a_crash(&mut story, crew, &nodes, &before, &ledger)?;
-    story.step("Everybody leaves");
+    story.step("All nodes leave");
     let nodes: Vec<Node> = nodes.into_iter().filter(|node| node.name != "n4").collect();
     everybody_leaves(&mut story, crew, &nodes)?;
     story.end();
@@ -141,7 +141,7 @@ fn a_crash(story: &mut Story, crew: &mut Crew, nodes: &[Node], before: &Places, 
         right &= holds == if lost { 0 } else { *held };
         (kept, anew) = if lost { (kept, anew + 1) } else { (kept + 1, anew) };
     }
-    story.check(right, &format!("{kept} counters keep their values; the {anew} that ran on n4 begin anew"))
+    story.check(right, &format!("{kept} counters keep their values; the {anew} that ran on n4 restart"))
 }
 
 /// Where all run, once `name` runs more than `least`, or none where that is 0.

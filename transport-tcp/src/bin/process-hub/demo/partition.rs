@@ -40,7 +40,7 @@ pub(super) fn tell(crew: &mut Crew) -> Outcome {
     crew.tell_all(&TOLD);
     let network = Network::default();
     story.step("Five nodes start, behind a network that can be cut");
-    story.say(&format!("each is told {}", TOLD.join(" ")));
+    story.say(&format!("each runs with {}", TOLD.join(" ")));
     let nodes = gather(&mut story, crew, &["n1", "n2", "n3", "n4", "n5"], Some(&network))?;
     let before = children_start(&mut story, &nodes)?;
     let (majority, minority) = nodes.split_at(MAJORITY.len());
@@ -48,7 +48,7 @@ pub(super) fn tell(crew: &mut Crew) -> Outcome {
     let after = the_majority_goes_on(&mut story, majority, minority, &before, cut_at)?;
     life_goes_on(&mut story, majority)?;
     the_heal(&mut story, &network, &nodes, &after)?;
-    story.step("Everybody leaves");
+    story.step("All nodes leave");
     everybody_leaves(&mut story, crew, &nodes)?;
     story.end();
     Ok(())
@@ -84,7 +84,7 @@ fn the_cut(story: &mut Story, network: &Network, minority: &[Node]) -> Outcome<I
         "n4, asked to start a child: {}",
         refused.as_deref().unwrap_or("it starts").replace("\n  ", "; ")
     ));
-    story.check(refused.is_some_and(|words| words.contains("locked")), "a start is refused there, with words")?;
+    story.check(refused.is_some_and(|words| words.contains("locked")), "a start is refused there, with a reason")?;
     let row: ChildRow = minority[1].client.get(&format!("{CHILDREN}/order-1"))?;
     story.check(row.spec.is_some() && row.stale, "what n5 knew can still be read there, marked as stale")?;
     Ok(cut_at)
@@ -128,7 +128,7 @@ fn the_majority_goes_on(
 }
 
 fn life_goes_on(story: &mut Story, majority: &[Node]) -> Outcome {
-    story.step("Life goes on there: a child is stopped, another one is started, a counter is raised");
+    story.step("The majority keeps serving: a child is stopped, another one is started, a counter is raised");
     let stopped: StopResultRow =
         majority[1].client.delete(&format!("{CHILDREN}/{}", order(COUNT)), &Value::Null, PATIENCE)?;
     story.check(stopped.errors.is_empty() && stopped.stopped.len() == 1, &format!("{} is stopped", order(COUNT)))?;
@@ -163,7 +163,7 @@ fn the_heal(story: &mut Story, network: &Network, nodes: &[Node], before: &Copie
     )?;
     story
         .check(!after.contains_key(&order(COUNT)), &format!("{} was stopped, and does not come back", order(COUNT)))?;
-    story.check(after.contains_key("late-1"), "late-1, which n4 and n5 had never heard of, is known everywhere")?;
+    story.check(after.contains_key("late-1"), "late-1, which n4 and n5 had never seen, is known everywhere")?;
     let back = before.iter().filter(|(id, _)| after.contains_key(*id));
     let strays = back
         .filter(|(id, places)| places[0].pid != after[*id][0].pid && !MINORITY.contains(&after[*id][0].node.as_str()));
@@ -177,7 +177,7 @@ fn the_heal(story: &mut Story, network: &Network, nodes: &[Node], before: &Copie
     }
     story.check(
         right && kept > 0,
-        &format!("{kept} raised counters that never moved still hold their values, as n5 tells"),
+        &format!("{kept} raised counters that never moved still hold their values, as n5 reports"),
     )
 }
 

@@ -23,13 +23,13 @@ pub(super) fn tell(crew: &mut Crew) -> Outcome {
     let mut story = Story::begin("ProcessHub: two copies of each child, one of them active");
     crew.tell_all(&TOLD);
     story.step("Three nodes start");
-    story.say(&format!("each is told {}", TOLD.join(" ")));
+    story.say(&format!("each runs with {}", TOLD.join(" ")));
     let nodes = gather(&mut story, crew, &["n1", "n2", "n3"], None)?;
     let before = copies_start(&mut story, &nodes)?;
     calls(&mut story, &nodes, &before)?;
     let (survivors, after) = the_active_die(&mut story, crew, &nodes, &before)?;
     let nodes = the_node_returns(&mut story, crew, &survivors, &after)?;
-    story.step("Everybody leaves");
+    story.step("All nodes leave");
     everybody_leaves(&mut story, crew, &nodes)?;
     story.end();
     Ok(())
@@ -50,7 +50,7 @@ fn copies_start(story: &mut Story, nodes: &[Node]) -> Outcome<Copies> {
 }
 
 fn calls(story: &mut Story, nodes: &[Node], copies: &Copies) -> Outcome {
-    story.step("Counters are raised: a message goes to the active copy, whoever is asked");
+    story.step("Counters are raised: a message goes to the active copy, through any node");
     let mut rows = table::plain(["CHILD", "ACTIVE ON", "PASSIVE ON", "ASKED OF", "MESSAGE", "VALUE"]);
     let mut right = true;
     for turn in 1..=RAISED {
@@ -106,7 +106,7 @@ fn the_active_die(story: &mut Story, crew: &mut Crew, nodes: &[Node], before: &C
     let untouched = before.iter().filter(|(id, _)| !orphans.contains(id)).all(|(id, places)| {
         place(places, Role::Active).map(|place| &place.pid) == place(&after[id], Role::Active).map(|place| &place.pid)
     });
-    story.check(untouched, &format!("the other {} are served by whom they were", COUNT - orphans.len()))?;
+    story.check(untouched, &format!("the other {} keep their active copy", COUNT - orphans.len()))?;
     story.check(true, &format!("each has two copies again, {took} after the kill; the two registries are equal"))?;
     counts_after_the_kill(story, &survivors, &orphans)?;
     Ok((survivors, after))
@@ -127,7 +127,7 @@ fn counts_after_the_kill(story: &mut Story, survivors: &[Node], orphans: &[&Stri
         }
     }
     let text = format!(
-        "of {RAISED} raised counters, {kept} kept their values; {anew} are served by copies that were told nothing, and begin at 0"
+        "of {RAISED} raised counters, {kept} kept their values; {anew} are served by copies that received no message, and start at 0"
     );
     story.check(right, &text)
 }
@@ -153,7 +153,7 @@ fn the_node_returns(story: &mut Story, crew: &mut Crew, survivors: &[Node], befo
     let sticky = before.iter().all(|(id, places)| {
         place(places, Role::Active).map(|place| &place.pid) == place(&after[id], Role::Active).map(|place| &place.pid)
     });
-    story.check(sticky, "who was active still is: nothing is taken from a copy that serves")?;
+    story.check(sticky, "the active copies stay active")?;
     story.check(true, &format!("n2 has its part of the copies that stand by, after {took}"))?;
     Ok(nodes)
 }
@@ -173,7 +173,7 @@ fn served(nodes: &[Node], ids: &[&String]) -> Result<(), String> {
         let copies: BTreeMap<_, _> = super::sight::copies(node)?;
         let serves = |id: &&&String| nodes.iter().any(|node| is_on(&copies[**id], Role::Active, &node.name));
         if let Some(id) = ids.iter().find(|id| !serves(id)) {
-            return Err(format!("{} knows of nobody that serves {id}", node.name));
+            return Err(format!("{} knows of no copy that serves {id}", node.name));
         }
     }
     Ok(())

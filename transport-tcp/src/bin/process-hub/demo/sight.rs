@@ -79,7 +79,7 @@ pub(crate) fn agreed_copies(nodes: &[Node], count: usize, each: usize) -> Result
             Some(_) => return Err(format!("{} and {} differ", nodes[0].name, node.name)),
         }
     }
-    first.ok_or_else(|| "nobody was asked".to_owned())
+    first.ok_or_else(|| "no node was asked".to_owned())
 }
 
 /// The same where each child has one copy.
