@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
+mod direct;
 mod families;
 mod ledger;
 mod promises;

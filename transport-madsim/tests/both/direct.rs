@@ -1,0 +1,90 @@
+//! Children move under calls that take the direct path.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use process_hub::prelude::*;
+use serde::{Deserialize, Serialize};
+
+use crate::sim::{Cluster, Faults, Simulation};
+
+static DIRECT: AtomicU64 = AtomicU64::new(0);
+static MOVES: AtomicU64 = AtomicU64::new(0);
+
+/// Each note, and whether it came the direct way.
+struct Notes(Vec<(u64, bool)>);
+
+/// The flag survives only unencoded.
+#[derive(Serialize, Deserialize)]
+struct Note(u64, #[serde(skip)] bool);
+
+impl Child for Notes {
+    const KIND: &'static str = "notes";
+    type Args = ();
+    /// Without a note, it replies with all that it has.
+    type Message = Option<Note>;
+    type Reply = Vec<(u64, bool)>;
+
+    async fn start((): (), _: &mut Context<Self>) -> Result<Self, ChildError> {
+        Ok(Notes(Vec::new()))
+    }
+
+    async fn handle(&mut self, note: Option<Note>, ctx: &mut Context<Self>) -> Self::Reply {
+        let Some(Note(number, direct)) = note else { return self.0.clone() };
+        // Long enough that others queue behind it.
+        ctx.sleep(Duration::from_millis(2)).await;
+        self.0.push((number, direct));
+        Vec::new()
+    }
+
+    async fn prepare_handover(&mut self, _: &mut Context<Self>) -> Result<Option<State>, ChildError> {
+        State::of(&self.0).map(Some)
+    }
+
+    async fn accept_handover(&mut self, state: State, _: &mut Context<Self>) -> Result<(), ChildError> {
+        self.0 = state.read()?;
+        Ok(())
+    }
+}
+
+/// No call is repeated, so each must be answered in time and handled exactly once.
+async fn moves_under_calls(cluster: Arc<Cluster>) {
+    cluster.hub(0).get_or_start::<Notes>("c", ()).await.unwrap();
+    cluster.quiet().await;
+    let child = |node| cluster.hub(node).child_ref::<Notes>("c").unwrap();
+    let burst = async |number: u64| {
+        let [caller, to] = ["caller", "to"].map(|what| cluster.pick((what, number), &[0, 1, 2]));
+        let (hub, child, notes) = (cluster.hub(to), child(caller), number * 100..number * 100 + 30);
+        if number.is_multiple_of(3) {
+            // It fails where the child is there already, or a later move supersedes it.
+            let _ = hub.migrate(child.id(), &hub.member().node, Duration::from_secs(5)).await;
+        }
+        for note in notes.clone() {
+            child.call(Some(Note(note, true))).await.unwrap();
+        }
+        notes
+    };
+    let sent = cluster.workload(30, burst).await;
+    cluster.quiet().await;
+    let notes = child(0).call(None).await.unwrap();
+    DIRECT.fetch_add(notes.iter().filter(|(_, direct)| *direct).count() as u64, Ordering::Relaxed);
+    MOVES.fetch_add((0..3).map(|node| cluster.node(node).stats().children_ended).sum(), Ordering::Relaxed);
+    cluster.assert_applied_once(sent.into_iter().flatten(), notes.into_iter().map(|(number, _)| number));
+}
+
+#[test]
+fn direct_calls_are_handled_once_while_their_child_moves() {
+    let migrations: [fn(&mut HubConfig); 2] = [
+        |config| config.migration = Migration::hot_swap().with_handover(),
+        |config| config.migration = Migration::cold_swap().with_handover(),
+    ];
+    let dense = Faults::none().between(Duration::from_secs(1)..Duration::from_secs(2));
+    // These seeds run without flight records, which turn the direct path off.
+    for (migration, seed) in migrations.into_iter().cycle().zip((3..24).step_by(4)) {
+        let simulation = Simulation::of(|hub| hub.child::<Notes>()).hub(migration).faults(dense.clone());
+        simulation.seeds(seed..seed + 1).run(moves_under_calls);
+    }
+    let (direct, moves) = (DIRECT.load(Ordering::Relaxed), MOVES.load(Ordering::Relaxed));
+    assert!(direct > 500 && moves > 12, "{direct} direct calls, {moves} moves");
+}
