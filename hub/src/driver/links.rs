@@ -10,6 +10,10 @@ use crate::session::LinkId;
 use crate::session::outbox::{Outbox, Pushed};
 use crate::session::urgent::Urgent;
 
+/// So many messages are written without waiting for the end of the driver's turn. Otherwise all calls would travel as one batch,
+/// and the two nodes would work in turns rather than at once.
+const GATHERED: usize = 32;
+
 /// The links by the name at their other end.
 #[derive(Debug)]
 pub(crate) struct Links {
@@ -28,7 +32,8 @@ struct Link {
     ours: bool,
     outbox: Arc<Outbox>,
     urgent: Arc<Urgent>,
-    unflushed: bool,
+    /// The messages that were sent since the last flush.
+    unflushed: usize,
 }
 
 impl Links {
@@ -64,7 +69,7 @@ impl Links {
             self.close(&member.node.clone());
         }
         let (outbox, urgent) = (outbox.clone(), urgent.clone());
-        let link = Link { id, member: member.clone(), ours, outbox, urgent, unflushed: false };
+        let link = Link { id, member: member.clone(), ours, outbox, urgent, unflushed: 0 };
         self.open.insert(member.node.clone(), link);
         true
     }
@@ -102,11 +107,15 @@ impl Links {
     /// Puts a message on the link to `to`. What has come of it; `None` when there is no such link.
     pub(crate) fn send(&mut self, to: &Member, lane: Lane, message: Message) -> Option<Pushed> {
         let link = self.open.get_mut(&to.node).filter(|link| link.member.boot == to.boot)?;
-        if !link.unflushed {
-            link.unflushed = true;
+        if link.unflushed == 0 {
             self.unflushed.push(to.node.clone());
         }
-        Some(link.outbox.push(lane, message))
+        link.unflushed += 1;
+        let pushed = link.outbox.push(lane, message);
+        if link.unflushed.is_multiple_of(GATHERED) {
+            link.outbox.flush_here();
+        }
+        Some(pushed)
     }
 
     /// Wakes the writers of all links that were sent on. After a `lone` input that concerns one link, writes in its writer's place.
@@ -114,7 +123,7 @@ impl Links {
         let here = lone && self.unflushed.len() == 1;
         for node in self.unflushed.drain(..) {
             if let Some(link) = self.open.get_mut(&node) {
-                link.unflushed = false;
+                link.unflushed = 0;
                 if here { link.outbox.flush_here() } else { link.outbox.flush() }
             }
         }

@@ -13,7 +13,7 @@ use crate::session::writer::Writer;
 /// Bytes of probes that may wait: they are tiny, and stale ones are worthless.
 const PROBE_BYTES: usize = 256 << 10;
 /// The most bytes that the driver writes itself.
-const FEW_BYTES: usize = 8 << 10;
+const FEW_BYTES: usize = 48 << 10;
 /// Bytes of a frame beyond what its message carries, as an estimate.
 const OVERHEAD: usize = 64;
 /// Bytes of an entry in a batch or listing beyond its names and arguments, as an estimate. Not more than the core's own,
