@@ -182,7 +182,7 @@ impl<S: Simulator> Simulation<S> {
     /// Like [`Simulation::run`], but returns the failure.
     ///
     /// # Errors
-    /// At the first seed that breaks a [`Promise`].
+    /// At the first seed that breaks a [`Promise`]. If that one shrinks badly, the next that fails alike may be reported instead.
     ///
     /// # Panics
     /// When there are no seeds or the case is invalid: a test that ran nothing must not pass.
@@ -200,6 +200,11 @@ impl<S> fmt::Debug for Simulation<S> {
         f.debug_struct("Simulation").field("nodes", &runner.size).field("seeds", seeds).finish_non_exhaustive()
     }
 }
+
+/// A failure that shrinks to no more events than this is reported as it is.
+const READABLE: usize = 8;
+/// How many seeds are tried for a smaller one.
+const FURTHER_SEEDS: usize = 50;
 
 impl Search {
     fn run(mut self, scenario: Scenario) -> Result<Ran, (Box<Failure>, Payload)> {
@@ -227,10 +232,25 @@ impl Search {
             }
             if let Some(violation) = log.violation {
                 let panic = ended.err().unwrap_or_else(|| Box::new(violation.text.clone()));
-                return Err((self.explain(&scenario, case, log.operations, violation), panic));
+                let is_whole = self.case.is_none() && self.shrink_runs > 0;
+                let failure = self.explain(&scenario, case, log.operations, violation.clone());
+                let hard_to_read = is_whole && failure.events > READABLE && failure.promise != Promise::Deterministic;
+                let smaller = hard_to_read.then(|| self.smaller(&scenario, &failure, &violation)).flatten();
+                return Err(smaller.unwrap_or((failure, panic)));
             }
         }
         Ok(ran)
+    }
+
+    /// The next seed that fails in the same way, if it shrinks further. A narrow race may vanish with every event that is removed.
+    fn smaller(&self, scenario: &Scenario, first: &Failure, found: &Violation) -> Option<(Box<Failure>, Payload)> {
+        let next = (first.seed + 1..self.seeds.end).take(FURTHER_SEEDS).map(Case::whole).find_map(|case| {
+            let Outcome { log, ended } = self.runner.run(scenario, &case, Purpose::Search);
+            let violation = log.violation.filter(|violation| violation.is_like(found))?;
+            let panic = ended.err().unwrap_or_else(|| Box::new(violation.text.clone()));
+            Some((self.explain(scenario, case, log.operations, violation), panic))
+        });
+        next.filter(|(failure, _)| failure.events < first.events)
     }
 
     /// Shrinks a failed case, and runs the result once more with the log on.
