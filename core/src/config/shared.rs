@@ -55,7 +55,11 @@ impl HubConfig {
                     "each node has its own value of these options: set `{text}`, and restart the nodes with the rest"
                 )
             }
-            Some(_) => return Ok(if shared == self.shared_fields() { self.clone() } else { config }),
+            Some(_) if shared == self.shared_fields() => return Ok(self.clone()),
+            Some(_) => {
+                config.synchronization.keep_interval(&self.synchronization);
+                return Ok(config);
+            }
         };
         Err(ConfigError::new(field, value, &problem))
     }
@@ -97,6 +101,13 @@ impl Migration {
 }
 
 impl Synchronization {
+    /// A node's `sync_interval` outlasts a change of the strategy.
+    fn keep_interval(&mut self, before: &Self) {
+        if let Synchronization::PubSub { sync_interval } | Synchronization::Gossip { sync_interval, .. } = self {
+            *sync_interval = before.sync_interval();
+        }
+    }
+
     /// A node compares, and tells others, as often and as widely as it likes.
     fn shared(&self) -> Self {
         match self {
@@ -208,6 +219,7 @@ impl Shared {
                 name => config.set(name, &field.1).ok()?,
             }
         }
+        config.synchronization.keep_interval(&wish.synchronization);
         (config.check().is_ok() && config.shared_fields() == *self.fields).then_some(config)
     }
 }

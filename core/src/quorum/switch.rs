@@ -4,12 +4,14 @@
 //! them, and a member grants leases only under the rule that it has itself. From a rule without leases, that holds once
 //! all members have confirmed a view under the new one.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::{Count, Quorum, Verdict, grants, most_names, verdict};
 use crate::config::{HubConfig, Partition};
 use crate::hub::Hub;
 use crate::id::{Member, NodeId};
+use crate::members::peer::Peer;
 use crate::message::{Phase, WireMemory};
 use crate::steering::Hindrance;
 use crate::time::Time;
@@ -23,7 +25,11 @@ impl Hub {
         let staying = self.view.members().iter().filter(|(_, seat)| seat.phase == Phase::Ready);
         let staying: Vec<Member> = staying.map(|(node, seat)| Member { node: node.clone(), boot: seat.boot }).collect();
         let count = |len: usize| u32::try_from(len).unwrap_or(u32::MAX);
-        let (members, names) = (count(staying.len()), count(self.names_that_stay().len()));
+        let mut names = self.names_that_stay();
+        // A joiner that has a place under the present rule must find one under the next.
+        let joins = |peer: &&Peer| peer.phase == Some(Phase::Joining) && self.quorum.has_room_for(&peer.member.node, 0);
+        names.extend(self.peers.values().filter(joins).map(|peer| peer.member.node.clone()));
+        let (members, names) = (count(staying.len()), count(names.len()));
         let size = match partition {
             Partition::MajorityQuorum { initial_cluster_size, track_max_size: true } => {
                 names.max(*initial_cluster_size)
@@ -41,7 +47,7 @@ impl Hub {
     }
 
     /// The names that count under the next rule. With leases an absent one may be part of a quorum under this rule.
-    fn names_that_stay(&self) -> Vec<NodeId> {
+    fn names_that_stay(&self) -> BTreeSet<NodeId> {
         if self.quorum.needed().is_some() {
             return self.quorum.memory.places().cloned().collect();
         }
@@ -52,7 +58,7 @@ impl Hub {
     /// memory, which outdates the sizes of the old rule; the others take `theirs` over from it.
     pub(crate) fn switch_rule(&mut self, now: Time, theirs: Option<&WireMemory>) {
         let (epoch, names) = match theirs {
-            Some(theirs) => (theirs.known.epoch, theirs.names.clone()),
+            Some(theirs) => (theirs.known.epoch, theirs.names.iter().cloned().collect()),
             None => (self.quorum.memory.known().epoch.saturating_add(1), self.names_that_stay()),
         };
         let takes_part = self.phase != Phase::Joining && self.has_taken_part();

@@ -128,6 +128,15 @@ fn an_order_changes_all_nodes_and_restarts_no_child() {
 }
 
 #[test]
+fn a_node_keeps_its_own_interval_under_another_synchronization() {
+    let mut world = running(config(&[("synchronization", "pubsub:sync_interval=2s")]));
+    set(&mut world, "n1", "synchronization", "gossip").unwrap();
+    for hub in world.hubs.values() {
+        assert_eq!(hub.config().synchronization.to_string(), "gossip:sync_interval=2s");
+    }
+}
+
+#[test]
 fn the_hook_names_both_values() {
     let mut world = running(config(&[]));
     set(&mut world, "n1", "migration", "hot").unwrap();
@@ -203,9 +212,16 @@ fn a_quorum_that_the_members_do_not_fit_is_refused() {
     ] {
         assert_eq!(set(&mut world, "n1", "partition", value), Err(SteerError::Hindered(why)));
     }
+    world.loses = Some(|_, to, body| to.as_str() == "n4" && !matches!(body, HubMessage::Hello(_)));
+    world.join("n4", 1, false);
+    let why = Hindrance::TooManyNames { names: 4, most: 3 };
+    assert_eq!(set(&mut world, "n1", "partition", "static:2"), Err(SteerError::Hindered(why)), "n4 is joining");
+    world.crash("n4");
+    world.loses = None;
+
     // An absent member may be part of a quorum under the old rule.
     set(&mut world, "n1", "partition", "majority:3").unwrap();
-    world.join("n4", 1, false);
+    world.join("n4", 2, false);
     world.run_for(12_000);
     world.crash("n4");
     let why = Hindrance::TooManyNames { names: 4, most: 3 };

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use process_hub_core::Hub;
-use process_hub_core::config::{HubConfig, MembershipConfig};
+use process_hub_core::config::{HubConfig, MembershipConfig, Synchronization};
 use process_hub_core::hashing::stable_hash;
 use process_hub_core::message::Phase;
 use process_hub_core::steering::{Hindrance, Steer};
@@ -52,15 +52,20 @@ impl World {
         if self.settings.base.is_none() {
             return;
         }
-        let fields = self.hub_in_effect().shared_fields();
-        for (field, value) in fields.iter().filter(|(_, value)| !value.starts_with("custom ")) {
-            // Two more, for newcomers.
-            (0..self.hosts.len() + 2).for_each(|host| self.wish(host, field, value));
-            if self.settings_differ() {
+        let in_effect = |world: &World| -> BTreeMap<String, String> {
+            let fields = world.hub_in_effect().shared_fields().into_iter();
+            let fields = fields.filter(|(_, value)| !value.starts_with("custom "));
+            fields.map(|(field, value)| (field.to_string(), value.to_string())).collect()
+        };
+        // An order may make the remaining wishes equal, which then take effect: so each value is read anew.
+        for field in in_effect(self).keys() {
+            if let Some(value) = in_effect(self).get(field).filter(|_| self.settings_differ()) {
                 self.set(host, field, value);
                 self.run_until(self.now + 10 * self.config.bounds.delay + 1_000);
             }
         }
+        // Two more, for newcomers.
+        self.settings.flags = (0..self.hosts.len() + 2).map(|host| (host, in_effect(self))).collect();
     }
 
     /// Applies a host's flags to the configuration that its process starts with, unless they contradict each other.
@@ -68,6 +73,11 @@ impl World {
         let mut wish = config.clone();
         let mut flags = self.settings.flags.get(&host).into_iter().flatten();
         if flags.all(|(field, value)| wish.set(field, value).is_ok()) && wish.check().is_ok() {
+            if let Synchronization::PubSub { sync_interval } | Synchronization::Gossip { sync_interval, .. } =
+                &mut wish.synchronization
+            {
+                *sync_interval = config.synchronization.sync_interval();
+            }
             *config = wish;
         }
     }
