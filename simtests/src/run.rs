@@ -338,7 +338,7 @@ impl Run {
             self.world.tell(&Seen::Finished);
         }
         self.stage = Stage::Join;
-        self.world.align_wishes(core[0]);
+        self.align_wishes(&core);
         self.rest_steered(&core);
         let core = self.join(core);
         self.trial(&core);

@@ -42,9 +42,14 @@ impl Hub {
             return peer.mismatch.clone().map_or(Ok(()), Err);
         }
         let had_my_rule = self.has_my_rule(peer);
+        // An order is for the members of its time. A node that was started since keeps the wish that it was started with.
+        let obeys = self.phase != Phase::Joining && self.view.has(&peer.member);
+        self.note_terms(from, terms.clone());
+        self.count_votes(step);
+
         // A node with fixed settings has no rank. A joiner that knows no other member follows it.
-        let is_new = self.phase == Phase::Joining && self.settings.agreed.reach == 0;
         if terms.is_fixed {
+            let is_new = self.phase == Phase::Joining && self.settings.agreed.reach == 0;
             theirs.reach = u32::from(is_new && hello.phase != Phase::Joining);
         }
         let may_yield = !self.has_fixed_settings() && (theirs.reach > 0 || !terms.is_fixed);
@@ -54,17 +59,12 @@ impl Hub {
         let they_yield = !yields && !self.has_fixed_settings() && terms.can_adopt(agreed);
         let agree = theirs.shared == *agreed || adopted.is_some() || they_yield;
         let differences = (!agree).then(|| self.differences(&terms));
-        // An order is for the members of its time. A node that was started since keeps the wish that it was started with.
-        let obeys = self.phase != Phase::Joining && self.view.has(&peer.member);
-        self.note_terms(from, terms);
+
         if let Some(config) = adopted {
             if obeys && theirs.generation > self.settings.agreed.generation {
                 self.settings.wish_as_ordered(&theirs, &config);
             }
             self.switch(step, theirs, config, Some(&hello.memory));
-        }
-        if agree {
-            self.count_votes(step);
         }
         if let Some(peer) = self.peers.get(from).filter(|peer| self.has_my_rule(peer) && self.view.has(&peer.member))
             && !had_my_rule

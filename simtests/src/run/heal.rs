@@ -48,6 +48,9 @@ impl Run {
         {
             return true;
         }
+        if self.world.may_have_other_settings() && self.bounds().lease > 0 && core.len() < self.world.hosts.len() {
+            return false;
+        }
         let (nodes, partition) = (self.world.hosts.len(), &self.world.config.hub.partition);
         let size = match partition {
             Partition::MajorityQuorum { initial_cluster_size, .. } => nodes.max(*initial_cluster_size as usize),

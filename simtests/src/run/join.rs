@@ -25,6 +25,19 @@ impl Run {
         self.bounds().converge_with(declared.max().unwrap_or(0) + 10)
     }
 
+    /// Leaves the core with one wish, which is in effect.
+    pub(super) fn align_wishes(&mut self, core: &[HostId]) {
+        if !self.world.may_have_other_settings() {
+            return;
+        }
+        let before = self.world.hub_in_effect().shared_fields();
+        self.world.tell(&Seen::Healed { core });
+        self.world.align_wishes(core[0]);
+        if self.world.hub_in_effect().shared_fields() != before {
+            self.agree(core);
+        }
+    }
+
     /// Has a child started on a node of the core, and a node join that nobody has heard of, and looks what came of it. Where
     /// the core is locked there is nothing to ask for. Gives who is there then, and serves.
     pub(super) fn join(&mut self, core: Vec<HostId>) -> Vec<HostId> {

@@ -38,20 +38,27 @@ impl World {
     /// From its next start on, a host has this value of a setting.
     pub(crate) fn wish(&mut self, host: HostId, field: &str, value: &str) {
         self.settings.flags.entry(host).or_default().insert(field.to_owned(), value.to_owned());
+        self.expect(field, value);
     }
 
     /// An operator changes a setting for all, through this host.
     pub(crate) fn set(&mut self, host: HostId, field: &str, value: &str) {
         self.count("setting_ordered");
-        self.watch_settings();
+        self.expect(field, value);
         self.steer(host, Steer::Set { name: field.into(), value: value.into() });
+    }
+
+    /// A value may take effect later, after the faults too. With leases these then end with a quorum left.
+    fn expect(&mut self, field: &str, value: &str) {
+        self.watch_settings();
+        let mut config = self.config.hub.clone();
+        if field == "partition" && config.set(field, value).is_ok() {
+            self.set_bounds(self.config.bounds.with_times_of(&self.bounds_of(&config)));
+        }
     }
 
     /// The operator brings all wishes and flags in line with what is in effect, so that no restart changes it again.
     pub(crate) fn align_wishes(&mut self, host: HostId) {
-        if self.settings.base.is_none() {
-            return;
-        }
         let in_effect = |world: &World| -> BTreeMap<String, String> {
             let fields = world.hub_in_effect().shared_fields().into_iter();
             let fields = fields.filter(|(_, value)| !value.starts_with("custom "));
@@ -186,7 +193,7 @@ impl World {
     }
 
     pub(crate) fn may_have_other_settings(&self) -> bool {
-        self.settings.base.is_some() || !self.settings.flags.is_empty()
+        self.settings.base.is_some()
     }
 
     /// Whether the hosts that are up differ in what they follow or wish for.
