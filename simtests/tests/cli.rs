@@ -92,7 +92,7 @@ fn a_file_that_is_not_what_the_simulation_shows_is_told() {
 #[cfg(feature = "sabotage")]
 #[test]
 fn the_line_that_repeats_a_failure_repeats_it() {
-    let (status, said, _) = sim("sweep --seeds 0..30 --seconds 5 --sabotage IgnoreClaims");
+    let (status, said, _) = sim("sweep --seeds 0..30 --seconds 5 --with cold-swap --sabotage IgnoreClaims");
     assert!(status == 1 && last(&said) != "violations: 0", "{said}");
     let failed = said.lines().find(|line| line.contains(": VIOLATION ")).unwrap();
     let line = said.lines().find_map(|line| line.trim().strip_prefix("repeat: process-hub-sim ")).unwrap();
