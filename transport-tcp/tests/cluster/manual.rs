@@ -25,7 +25,7 @@ fn session(page: &str, intro: &str) -> String {
 
 #[test]
 fn the_quick_start_works() {
-    let printed = session(include_str!("../../../README.md"), "Start a child");
+    let printed = session(include_str!("../../../README.md"), "In a third terminal");
     assert!(printed.contains(r#"{"value":13}"#), "{printed}");
 }
 
