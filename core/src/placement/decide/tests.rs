@@ -63,10 +63,31 @@ fn check(how: How, table: &[(&str, &str, &str)]) {
             Act::Merge(node, _) => format!("{to} Merge({node})"),
             act => format!("{to} {act:?}"),
         };
-        let grants: Vec<String> =
-            decide(&nodes.claims(claims), &nodes.named(targets), how).into_iter().map(words).collect();
+        let mut parsed = nodes.claims(claims);
+        // Without roles every copy is active, unless it is left from another redundancy.
+        for (claim, _) in parsed
+            .iter_mut()
+            .zip(claims.split_whitespace())
+            .filter(|(_, word)| !how.one_active && !word.ends_with("passive"))
+        {
+            claim.stamp.role = Role::Active;
+        }
+        let grants: Vec<String> = decide(&parsed, &nodes.named(targets), how).into_iter().map(words).collect();
         assert_eq!(grants.join(", "), *expected, "{claims} -> {targets}");
     }
+}
+
+#[test]
+fn a_passive_copy_from_another_redundancy_becomes_active_in_a_free_place() {
+    check(
+        COLD,
+        &[
+            ("a:passive", "a", "a Promote"),
+            ("a:serves b:passive", "ab", "b Promote"),
+            ("a:passive b:serves", "a", "b End(Superseded)"),
+            ("a:passive b:ends", "a", ""),
+        ],
+    );
 }
 
 #[test]
