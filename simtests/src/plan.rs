@@ -562,11 +562,12 @@ mod tests {
     }
 
     #[test]
-    fn half_of_the_seeds_have_two_releases_and_half_have_two_types() {
+    fn releases_types_and_settings_each_differ_in_half_of_the_seeds() {
         let plans = || (0..2_000).map(|seed| Plan::draw(&Options { seed, ..Options::default() }));
         let releases = plans().filter(|plan| plan.rarer.two_releases).count();
-        let types = plans().filter(|plan| plan.families.contains_key(&Family::Types)).count();
-        assert!([releases, types].iter().all(|on| (900..1_100).contains(on)), "{releases} and {types} of 2000");
+        let with = |family| plans().filter(|plan| plan.families.contains_key(&family)).count();
+        let shares = [releases, with(Family::Types), with(Family::Settings)];
+        assert!(shares.iter().all(|on| (900..1_100).contains(on)), "{shares:?} of 2000");
     }
 
     #[test]

@@ -136,7 +136,7 @@ impl Plan {
         let mut random = Random::keyed(self.world.seed, Purpose::Faults, [u64::MAX - 20]);
         self.rarer.two_releases = random.coin();
         let keeps_to_few = self.calm || self.rarer.overlong || self.families.len() < 3;
-        if !keeps_to_few && random.chance(650_000) {
+        if !keeps_to_few && random.chance(670_000) {
             self.families.insert(Family::Types, random.log_between(3 * SECOND, 20 * SECOND));
         }
     }
