@@ -88,6 +88,15 @@ impl Hub {
         true
     }
 
+    /// Ignores a peer until its next hello, and hides its rows.
+    pub(crate) fn reset_peer(&mut self, now: Time, node: &NodeId) {
+        let Some(peer) = self.peers.get_mut(node) else { return };
+        let acked = peer.acked_op();
+        let (rows, member) = (peer.reset(now), peer.member.clone());
+        self.doubt_stops(node, acked);
+        self.forget_rows(&rows, &member);
+    }
+
     /// Hides a member's rows and queues their sweep. A long sweep begins with its arcs, which hold most of them.
     pub(crate) fn forget_rows(&mut self, inbound: &Inbound, member: &Member) {
         for host in inbound.all_rows() {

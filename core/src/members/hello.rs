@@ -113,12 +113,8 @@ impl Hub {
 
     /// Keeps a member with settings that cannot be reconciled out of the view, and reports the fields by a hook.
     fn refuse(&mut self, step: &mut Step<'_>, from: &NodeId, hello: &Hello, fields: Vec<Difference>) {
-        let Some(peer) = self.peers.get_mut(from) else { return };
-        if peer.is_accepted() {
-            let acked = peer.acked_op();
-            let (rows, member) = (peer.reset(step.now), peer.member.clone());
-            self.doubt_stops(&member.node, acked);
-            self.forget_rows(&rows, &member);
+        if self.peers.get(from).is_some_and(Peer::is_accepted) {
+            self.reset_peer(step.now, from);
             self.refresh_view(step);
         }
         let Some(peer) = self.peers.get_mut(from) else { return };

@@ -264,10 +264,7 @@ impl Hub {
             if peer.listing_advanced() {
                 continue;
             }
-            let acked = peer.acked_op();
-            let (rows, member) = (peer.reset(step.now), peer.member.clone());
-            self.doubt_stops(&member.node, acked);
-            self.forget_rows(&rows, &member);
+            self.reset_peer(step.now, &node);
             self.send_hello(step, &node, true);
         }
         self.refresh_view(step);

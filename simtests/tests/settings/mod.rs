@@ -39,3 +39,14 @@ fn one_side_serves_while_the_lease_time_changes_in_a_partition() {
         }
     }
 }
+
+/// n4 follows n2, then yields to n6, whose quorum has no place for n2.
+#[test]
+fn the_children_of_a_member_that_loses_its_place_are_no_longer_shown() {
+    let mut script = Script::new(5167, 6);
+    script.setup(|setup| (setup.delay, setup.jitter, setup.prompt, setup.clocks_jump) = (8_836, 0, true, true));
+    script.set("partition", "majority");
+    script.at(0).boot("n6").wish("n2", "partition", "divergence").boot("n2").pause("n2", 8_204_375);
+    script.at(3_000_000).act(start(1, [10])).heal_without(&["n2", "n4", "n6"], &[], &[]);
+    script.assert_holds();
+}
