@@ -562,12 +562,13 @@ mod tests {
     }
 
     #[test]
-    fn releases_types_and_settings_each_differ_in_half_of_the_seeds() {
+    fn releases_and_types_differ_in_half_of_the_seeds_and_settings_in_a_third() {
         let plans = || (0..2_000).map(|seed| Plan::draw(&Options { seed, ..Options::default() }));
         let releases = plans().filter(|plan| plan.rarer.two_releases).count();
         let with = |family| plans().filter(|plan| plan.families.contains_key(&family)).count();
-        let shares = [releases, with(Family::Types), with(Family::Settings)];
-        assert!(shares.iter().all(|on| (900..1_100).contains(on)), "{shares:?} of 2000");
+        let (types, settings) = (with(Family::Types), with(Family::Settings));
+        assert!([releases, types].iter().all(|on| (900..1_100).contains(on)), "{releases} and {types} of 2000");
+        assert!((570..770).contains(&settings), "{settings} of 2000");
     }
 
     #[test]

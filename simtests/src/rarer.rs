@@ -141,7 +141,7 @@ impl Plan {
         }
     }
 
-    /// In half of the seeds the shared settings change while the hub runs, unless the caller has fixed some.
+    /// In a third of the seeds the shared settings change while the hub runs, unless the caller has fixed some.
     pub(crate) fn draw_settings(&mut self, options: &Options) {
         let mut random = Random::keyed(self.world.seed, Purpose::Strategies, [u64::MAX - 9]);
         let is_free = options.fixed().next().is_none() && self.hub_before.is_none() && !self.neighbour && !self.calm;
