@@ -154,7 +154,7 @@ impl Bounds {
         }
     }
 
-    /// What holds where some nodes have one of two settings, and some the other.
+    /// The promises that hold where some nodes have one of two settings, and some the other.
     pub(crate) fn either(self, other: &Self) -> Self {
         Self {
             copies: self.copies.max(other.copies),

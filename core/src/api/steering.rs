@@ -165,7 +165,7 @@ pub enum SteerError {
         id: ChildId,
         /// The node.
         node: NodeId,
-        /// What the node has reported.
+        /// The node's report.
         reason: SmolStr,
     },
     /// The setting is unknown or not shared, or its value is wrong. Nothing changed.

@@ -31,7 +31,7 @@ pub(crate) struct Peer {
     pub(crate) attributes: Attributes,
     /// The boot in its pids.
     pub(crate) minted: Boot,
-    /// What its last hello said of its settings.
+    /// The peer's settings, according to its last hello.
     pub(crate) terms: Option<Terms>,
     /// It has yet to acknowledge this node's settings, so hellos are repeated.
     pub(crate) is_untold: bool,

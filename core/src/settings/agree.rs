@@ -22,7 +22,7 @@ impl Hub {
     /// Takes in what a hello says of its sender's settings, and adopts them if they outrank this node's.
     ///
     /// # Errors
-    /// What differs, if the node that would have to yield cannot.
+    /// The differences, if the node that would have to yield cannot.
     pub(crate) fn meet_settings(
         &mut self,
         step: &mut Step<'_>,
@@ -159,7 +159,7 @@ impl Hub {
         self.bars(&self.settings.wish)
     }
 
-    /// What keeps this node from making a configuration effective, whoever asks for it.
+    /// The reason why this node cannot switch to `config`, if there is one.
     fn bars(&self, config: &HubConfig) -> Option<Hindrance> {
         let mut fixed = self.peers_with(|terms| terms.is_fixed);
         fixed.extend(self.has_fixed_settings().then(|| self.me.node.clone()));

@@ -1,4 +1,4 @@
-//! What an operator is shown of the settings.
+//! The report on settings for operators.
 
 use alloc::collections::BTreeMap;
 

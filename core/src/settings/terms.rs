@@ -1,4 +1,4 @@
-//! What a hello says of its sender's settings.
+//! The sender's settings, as a hello carries them.
 //!
 //! All of it stands in [`Hello::fields`], by name, since a release ignores the names that it does not know.
 
@@ -23,7 +23,7 @@ const ORDERED: &str = "settings ordered";
 const VERSION: &str = "settings version";
 const SEEN: &str = "settings seen";
 
-/// What this node knows of a peer's settings.
+/// A peer's settings, as this node knows them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Terms {
     pub(super) effective: Shared,

@@ -14,7 +14,7 @@ use crate::world::{World, hub_id, node};
 
 const PREVIOUS: u16 = *VERSIONS.start();
 
-/// What the encoder of the previous release wrote for each message that it had.
+/// The bytes that the encoder of the previous release wrote for each message that it had.
 const RELEASED: &str = include_str!("../../../fuzz/fixtures/encoding-4.txt");
 
 #[test]

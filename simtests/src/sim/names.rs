@@ -24,7 +24,7 @@ pub(crate) fn address(host: HostId) -> String {
     format!("n{}:1", host + 1)
 }
 
-/// Another name for an address: whoever is reached there says that it listens elsewhere.
+/// An alias of `address`. The node that answers there advertises `address` itself.
 pub(crate) fn alias(address: &str) -> String {
     format!("alias-of-{address}")
 }

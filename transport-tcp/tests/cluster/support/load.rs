@@ -21,7 +21,7 @@ struct Target {
     life: AtomicUsize,
 }
 
-/// What became of the calls.
+/// The outcomes of the calls.
 #[derive(Default)]
 struct Book {
     over: AtomicBool,
