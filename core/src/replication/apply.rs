@@ -50,18 +50,19 @@ impl Hub {
                 self.row_gone(step, from, &Key::new(&gone.id), Some(gone.sequence));
             }
         }
-        for failure in &batch.failures {
+        for failure in batch.failed_starts() {
             if let Some(dot) = resolve(&origins, failure.dot) {
                 self.start_failed_there(step, from, &failure.id, dot, failure.reason.clone());
             }
         }
-        for WireFailure { id, dot, reason } in &batch.unreadable {
+        let extension = batch.extension();
+        for WireFailure { id, dot, reason } in &extension.unreadable {
             if let Some(dot) = resolve(&origins, *dot) {
                 self.unreadable_there(step, from, Key::new(id), dot, reason.clone());
             }
         }
         self.apply_marks(step, from, batch);
-        for grant in &batch.grants {
+        for grant in &extension.grants {
             if let Some(dot) = resolve(&origins, grant.dot).filter(|_| grant.to == self.me.node) {
                 self.record_token(grant.token);
                 self.receive_grant(step, from, dot, grant);

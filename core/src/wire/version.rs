@@ -13,7 +13,7 @@ use core::ops::RangeInclusive;
 use crate::config::ConfigError;
 use crate::id::Member;
 use crate::input::Input;
-use crate::message::{Batch, HubMessage, Message};
+use crate::message::{Batch, Extension, HubMessage, Message};
 
 /// The newest protocol version that this build speaks.
 pub const PROTOCOL: u16 = 3;
@@ -102,7 +102,9 @@ impl HubMessage {
     /// This message without the fields that the previous version lacks; `None` if it uses none of them.
     fn in_previous(&self) -> Option<HubMessage> {
         let older = |batch: &Batch| {
-            (!batch.unreadable.is_empty()).then(|| Arc::new(Batch { unreadable: Vec::new(), ..batch.clone() }))
+            let Extension { grants, unreadable } = batch.extension();
+            let known = Extension { grants, unreadable: Vec::new() };
+            (!unreadable.is_empty()).then(|| Arc::new(batch.clone().extended(&known)))
         };
         Some(match self {
             HubMessage::Batch { epoch, number, batch } => {

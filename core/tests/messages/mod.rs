@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, Token};
 use process_hub_core::message::{
-    Act, Assignment, Attributes, Batch, HandoverStep, Hello, HubMessage, Known, Mark, Pause, Phase, RowState, Snapshot,
-    Stamp, Standing, StateUse, WireAssign, WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant, WireLife,
-    WireLoss, WireMemory, WireRow, WireSeen, WireStop,
+    Act, Assignment, Attributes, Batch, Extension, HandoverStep, Hello, HubMessage, Known, Mark, Pause, Phase,
+    RowState, Snapshot, Stamp, Standing, StateUse, WireAssign, WireContext, WireDot, WireEntry, WireFailure, WireGone,
+    WireGrant, WireLife, WireLoss, WireMemory, WireRow, WireSeen, WireStop,
 };
 use process_hub_core::request::CallError;
 use process_hub_core::spec::{ChildSpec, MetaValue, Metadata, Restart, Role};
@@ -53,8 +53,6 @@ fn assign(version: u64) -> WireAssign {
 fn batch() -> Batch {
     Batch {
         origins: vec![member("n1"), member("n2")],
-        grants: Vec::new(),
-        unreadable: Vec::new(),
         starts: vec![WireEntry { dot: dot(1), spec: Arc::new(spec("c1", &[1, 2, 3])) }],
         stops: vec![WireStop { id: child("c2"), dots: vec![dot(2), dot(3)] }],
         rows: [RowState::Starting, RowState::Running, RowState::Stopping, RowState::Standby, RowState::Kept]
@@ -83,7 +81,7 @@ fn batch() -> Batch {
 }
 
 /// A grant of each sort.
-fn grants() -> Batch {
+fn grants(unreadable: Vec<WireFailure>) -> Batch {
     use StopReason::{Leaving, Locked, Moved, NotNeeded, RolledBack, Stopped, Superseded};
     let (to, claim) = (member("n2").node, Stamp { sequence: 5, state: RowState::Running, role: Role::Active });
     let acts = [
@@ -102,7 +100,9 @@ fn grants() -> Batch {
         let (id, to, claim) = (child("c1"), to.clone(), Some(claim));
         WireGrant { id, dot: dot(1), to, view: (300, 2), number: 3, token: 9, claim, act }
     });
-    Batch { origins: vec![member("n1"), member("n2")], grants: grants.collect(), ..Batch::default() }
+    let mut extension = Extension::default();
+    (extension.grants, extension.unreadable) = (grants.collect(), unreadable);
+    Batch { origins: vec![member("n1"), member("n2")], ..Batch::default() }.extended(&extension)
 }
 
 fn attributes() -> Attributes {
@@ -186,8 +186,8 @@ fn bodies() -> Vec<HubMessage> {
     vec![
         HubMessage::Hello(hello()),
         HubMessage::Batch { epoch: 2, number: 77, batch: Arc::new(batch()) },
-        HubMessage::Batch { epoch: 2, number: 78, batch: Arc::new(grants()) },
-        HubMessage::Batch { epoch: 2, number: 78, batch: Arc::new(Batch { unreadable: batch().failures, ..grants() }) },
+        HubMessage::Batch { epoch: 2, number: 78, batch: Arc::new(grants(Vec::new())) },
+        HubMessage::Batch { epoch: 2, number: 78, batch: Arc::new(grants(batch().failures)) },
         HubMessage::BatchAck { epoch: 2, number: 77, told: (3, 8) },
         HubMessage::Resync { epoch: 2 },
         HubMessage::Pull { round: 4, root: 5, lives: 6 },
@@ -268,8 +268,8 @@ fn step_name(step: &HandoverStep) -> &'static str {
 fn body_name(body: &HubMessage) -> String {
     match body {
         HubMessage::Hello(_) => "hello".into(),
-        HubMessage::Batch { batch, .. } if !batch.unreadable.is_empty() => "batch.unreadable".into(),
-        HubMessage::Batch { batch, .. } if !batch.grants.is_empty() => "batch.grants".into(),
+        HubMessage::Batch { batch, .. } if !batch.extension().unreadable.is_empty() => "batch.unreadable".into(),
+        HubMessage::Batch { batch, .. } if !batch.extension().grants.is_empty() => "batch.grants".into(),
         HubMessage::Batch { .. } => "batch".into(),
         HubMessage::BatchAck { .. } => "batch_ack".into(),
         HubMessage::Resync { .. } => "resync".into(),

@@ -297,14 +297,20 @@ fn a_claimed_frame_takes_no_room() {
 
 #[test]
 fn a_batch_with_grants_is_read_back_with_and_without_a_pause() {
-    use process_hub_core::message::{Act, Batch, HubMessage, Pause, WireDot, WireGrant};
+    use process_hub_core::message::{Act, Batch, Extension, HubMessage, Pause, WireDot, WireFailure, WireGrant};
 
     use crate::world::{hub_id, id, node};
 
     let (dot, act) = (WireDot { origin: 0, counter: 1 }, Some(Act::HandOver(node("n3"), 4)));
     let grant = WireGrant { id: id("c"), dot, to: node("n2"), view: (7, 8), number: 9, token: 3, claim: None, act };
+    let failed = vec![WireFailure { id: id("d"), dot, reason: "größer".into() }];
+    let mut extension = Extension::default();
+    (extension.grants, extension.unreadable) = (vec![grant], failed.clone());
     for pause in [None, Some(Pause { version: 1, by: node("n1"), paused: true })] {
-        let batch = Batch { pause, grants: vec![grant.clone()], ..Batch::default() }.into();
+        let batch = Batch { pause, failures: failed.clone(), ..Batch::default() }.extended(&extension);
+        assert_eq!((batch.failed_starts(), batch.extension(), batch.changes()), (&failed[..], extension.clone(), 3));
+        assert_eq!(batch.clone().extended(&Extension::default()).failures, failed);
+        let batch = batch.into();
         let message = Message::Hub { hub: hub_id(), body: HubMessage::Batch { epoch: 1, number: 2, batch } };
         let mut bytes = Vec::new();
         encode(&message, &mut bytes).unwrap();

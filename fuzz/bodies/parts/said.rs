@@ -6,9 +6,9 @@ use bytes::Bytes;
 use process_hub_core::config::HubConfig;
 use process_hub_core::id::{Member, Token};
 use process_hub_core::message::{
-    Act, Assignment, Attributes, Batch, HandoverStep, Hello, HubMessage, Known, Mark, Message, Pause, Phase, RowState,
-    Snapshot, Stamp, Standing, StateUse, WireAssign, WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant,
-    WireLife, WireLoss, WireMemory, WireRow, WireSeen, WireStop,
+    Act, Assignment, Attributes, Batch, Extension, HandoverStep, Hello, HubMessage, Known, Mark, Message, Pause, Phase,
+    RowState, Snapshot, Stamp, Standing, StateUse, WireAssign, WireContext, WireDot, WireEntry, WireFailure, WireGone,
+    WireGrant, WireLife, WireLoss, WireMemory, WireRow, WireSeen, WireStop,
 };
 use process_hub_core::request::CallError;
 use process_hub_core::wire::encode;
@@ -277,7 +277,7 @@ impl Draw<'_> {
 
     fn batch(&mut self) -> Batch {
         let mark = |draw: &mut Self| Mark { view: draw.number(), number: draw.number(), ballot: draw.number() };
-        Batch {
+        let batch = Batch {
             origins: vec![self.member(), self.member()],
             starts: self.some(Self::entry),
             stops: self.some(|draw| WireStop { id: draw.child(), dots: draw.some(Self::dot) }),
@@ -292,9 +292,11 @@ impl Draw<'_> {
             log: self.number(),
             token: self.number(),
             restarted: self.some(Self::number),
-            unreadable: self.some(|draw| WireFailure { id: draw.child(), dot: draw.dot(), reason: "no".into() }),
-            grants: self.some(Self::grant),
             pause: (self.byte() > 223).then(|| Pause { version: self.number(), by: self.node(), paused: self.coin() }),
-        }
+        };
+        let mut extension = Extension::default();
+        extension.unreadable = self.some(|draw| WireFailure { id: draw.child(), dot: draw.dot(), reason: "no".into() });
+        extension.grants = self.some(Self::grant);
+        batch.extended(&extension)
     }
 }

@@ -234,12 +234,11 @@ fn batch_weight(batch: &Batch) -> usize {
     let stops: usize = batch.stops.iter().map(|stop| ENTRY + stop.id.as_str().len()).sum();
     let rows: usize = batch.rows.iter().map(|row| ENTRY + row.id.as_str().len()).sum();
     let gone: usize = batch.gone.iter().map(|gone| GONE + gone.id.as_str().len()).sum();
-    let failures: usize =
-        batch.failures.iter().chain(&batch.unreadable).map(|failure| ENTRY + failure.reason.len()).sum();
+    // These include the packed extension.
+    let failures: usize = batch.failures.iter().map(|failure| ENTRY + failure.reason.len()).sum();
     let assigns: usize = batch.assigns.iter().map(|assign| assignment_weight(&assign.assignment)).sum();
     let attributes = batch.attributes.as_ref().map_or(0, |attributes| attributes.labels.size());
-    let grants: usize = batch.grants.iter().map(|grant| ENTRY + grant.id.as_str().len()).sum();
-    grants + starts + stops + rows + gone + failures + assigns + attributes
+    starts + stops + rows + gone + failures + assigns + attributes
 }
 
 #[cfg(test)]

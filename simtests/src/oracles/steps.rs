@@ -23,7 +23,8 @@ const EFFECTS_A_CHILD: usize = 8;
 const SMALLEST_BATCH: usize = 16;
 
 fn longest(batch: &Batch) -> usize {
-    let lists = [batch.starts.len(), batch.stops.len(), batch.rows.len(), batch.gone.len(), batch.failures.len()];
+    let lists =
+        [batch.starts.len(), batch.stops.len(), batch.rows.len(), batch.gone.len(), batch.failed_starts().len()];
     lists.into_iter().max().unwrap_or(0).max(batch.origins.len())
 }
 

@@ -1,10 +1,11 @@
 //! One message of a member's stream of changes.
 
-use alloc::borrow::Cow;
 use alloc::vec::Vec;
+use core::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::extension::{self, Extension};
 use super::{
     Attributes, Mark, Pause, Phase, WireAssign, WireEntry, WireFailure, WireGone, WireGrant, WireRow, WireStop,
 };
@@ -26,8 +27,8 @@ pub enum Snapshot {
 /// Changes, in the order in which they are to be applied: starts, stops, rows, rows that are gone, failures, marks,
 /// grants.
 ///
-/// It gains fields with the protocol: end a literal with `..Batch::default()`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+/// Newer kinds of changes, grants among them, are in its [`extension`](Batch::extension).
+#[derive(Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Batch {
     /// The members that dots refer to.
@@ -45,8 +46,8 @@ pub struct Batch {
     /// The sender's rows that are gone.
     #[serde(with = "bounded::list")]
     pub gone: Vec<WireGone>,
-    /// Starts the sender could not carry out.
-    #[serde(with = "bounded::list")]
+    /// Starts the sender could not carry out, then the packed extension, if any: read [`Batch::failed_starts`].
+    #[serde(serialize_with = "failed_starts", deserialize_with = "bounded::list::deserialize")]
     pub failures: Vec<WireFailure>,
     /// Whether the rows are part of the stream's listing.
     pub snapshot: Snapshot,
@@ -71,51 +72,72 @@ pub struct Batch {
     /// Whether rebalancing is paused, where that has changed.
     #[serde(skip)]
     pub pause: Option<Pause>,
-    /// What the sender grants as the home of children.
-    #[serde(skip)]
-    pub grants: Vec<WireGrant>,
-    /// Starts whose specs the sender cannot read, applied with the failures. Since protocol version 3.
-    #[serde(skip)]
-    pub unreadable: Vec<WireFailure>,
 }
 
 impl Batch {
     /// How many changes of children it carries.
     #[must_use]
     pub fn changes(&self) -> usize {
-        let declared = self.starts.len() + self.assigns.len() + self.stops.len() + self.failures.len();
-        declared + self.rows.len() + self.gone.len() + self.grants.len() + self.unreadable.len()
+        let Extension { grants, unreadable } = self.extension();
+        let declared = self.starts.len() + self.assigns.len() + self.stops.len() + self.failed_starts().len();
+        declared + self.rows.len() + self.gone.len() + grants.len() + unreadable.len()
+    }
+}
+
+impl fmt::Debug for Batch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Extension { grants, unreadable } = self.extension();
+        f.debug_struct("Batch")
+            .field("origins", &self.origins)
+            .field("starts", &self.starts)
+            .field("stops", &self.stops)
+            .field("rows", &self.rows)
+            .field("gone", &self.gone)
+            .field("failures", &self.failed_starts())
+            .field("snapshot", &self.snapshot)
+            .field("phase", &self.phase)
+            .field("installed", &self.installed)
+            .field("assigns", &self.assigns)
+            .field("attributes", &self.attributes)
+            .field("log", &self.log)
+            .field("token", &self.token)
+            .field("restarted", &self.restarted)
+            .field("pause", &self.pause)
+            .field("grants", &grants)
+            .field("unreadable", &unreadable)
+            .finish()
     }
 }
 
 /// The end of an encoded batch. Its first two variants have the bytes of an `Option<Pause>`, with which batches end in
 /// flight records from before grants. A new field gets a new variant, so batches without it keep their bytes.
 #[derive(Serialize, Deserialize)]
-enum Tail<'a> {
+enum Tail {
     Empty,
     Pause(Pause),
-    Grants(Option<Pause>, #[serde(deserialize_with = "list")] Cow<'a, [WireGrant]>),
+    Grants(Option<Pause>, #[serde(with = "bounded::list")] Vec<WireGrant>),
     Unreadable(
         Option<Pause>,
-        #[serde(deserialize_with = "list")] Cow<'a, [WireGrant]>,
-        #[serde(deserialize_with = "list")] Cow<'a, [WireFailure]>,
+        #[serde(with = "bounded::list")] Vec<WireGrant>,
+        #[serde(with = "bounded::list")] Vec<WireFailure>,
     ),
 }
 
-fn list<'de, 'a, D: Deserializer<'de>, T: Clone + Deserialize<'de>>(from: D) -> Result<Cow<'a, [T]>, D::Error> {
-    bounded::list::deserialize(from).map(Cow::Owned)
+fn failed_starts<S: Serializer>(failures: &[WireFailure], to: S) -> Result<S::Ok, S::Error> {
+    bounded::list::serialize(extension::split(failures).0, to)
 }
 
 impl Serialize for Batch {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         #[derive(Serialize)]
-        struct Parts<'a>(#[serde(with = "Batch")] &'a Batch, Tail<'a>);
+        struct Parts<'a>(#[serde(with = "Batch")] &'a Batch, Tail);
 
-        let tail = match (self.pause.clone(), &self.grants[..], &self.unreadable[..]) {
-            (None, [], []) => Tail::Empty,
-            (Some(pause), [], []) => Tail::Pause(pause),
-            (pause, grants, []) => Tail::Grants(pause, Cow::Borrowed(grants)),
-            (pause, grants, unreadable) => Tail::Unreadable(pause, Cow::Borrowed(grants), Cow::Borrowed(unreadable)),
+        let Extension { grants, unreadable } = self.extension();
+        let tail = match (self.pause.clone(), grants.is_empty(), unreadable.is_empty()) {
+            (None, true, true) => Tail::Empty,
+            (Some(pause), true, true) => Tail::Pause(pause),
+            (pause, false, true) => Tail::Grants(pause, grants),
+            (pause, _, false) => Tail::Unreadable(pause, grants, unreadable),
         };
         Parts(self, tail).serialize(to)
     }
@@ -124,15 +146,15 @@ impl Serialize for Batch {
 impl<'de> Deserialize<'de> for Batch {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
-        struct Parts(#[serde(with = "Batch")] Batch, Tail<'static>);
+        struct Parts(#[serde(with = "Batch")] Batch, Tail);
 
-        Ok(match Parts::deserialize(from)? {
-            Parts(batch, Tail::Empty) => batch,
-            Parts(batch, Tail::Pause(pause)) => Batch { pause: Some(pause), ..batch },
-            Parts(batch, Tail::Grants(pause, grants)) => Batch { pause, grants: grants.into_owned(), ..batch },
-            Parts(batch, Tail::Unreadable(pause, grants, unreadable)) => {
-                Batch { pause, grants: grants.into_owned(), unreadable: unreadable.into_owned(), ..batch }
-            }
-        })
+        let Parts(batch, tail) = Parts::deserialize(from)?;
+        let (pause, grants, unreadable) = match tail {
+            Tail::Empty => (None, Vec::new(), Vec::new()),
+            Tail::Pause(pause) => (Some(pause), Vec::new(), Vec::new()),
+            Tail::Grants(pause, grants) => (pause, grants, Vec::new()),
+            Tail::Unreadable(pause, grants, unreadable) => (pause, grants, unreadable),
+        };
+        Ok(Batch { pause, ..batch }.extended(&Extension { grants, unreadable }))
     }
 }

@@ -1,6 +1,7 @@
 //! All messages between nodes. No type here is recursive, and every list is bounded while it is decoded.
 
 mod batch;
+mod extension;
 mod grant;
 mod quorum;
 mod seen;
@@ -19,6 +20,7 @@ use crate::spec::{ChildSpec, Labels, Role};
 use crate::wire::bounded;
 
 pub use batch::{Batch, Snapshot};
+pub use extension::Extension;
 pub use grant::{Act, Stamp, WireGrant};
 pub use quorum::{Known, Mark, Standing, WireLoss, WireMemory};
 pub use seen::{WireContext, WireLife, WireSeen};
