@@ -225,8 +225,13 @@ impl Plan {
             // Who inflates the size of a cluster locks it, which an operator has to undo.
             strategies::want(&mut options.wanted, "divergence").unwrap_or_default();
         }
+        let is_fixed = options.fixed().next().is_some();
         let focus = Focus::draw(&mut options);
-        Plan::draw_with(&options, focus)
+        let mut plan = Plan::draw_with(&options, focus);
+        if options.profile.draws_strategies() && !is_fixed {
+            plan.draw_settings();
+        }
+        plan
     }
 
     fn draw_with(options: &Options, mut focus: Option<(Focus, Random)>) -> Plan {
@@ -303,7 +308,6 @@ impl Plan {
         if options.profile.draws_strategies() {
             plan.draw_overlong(options.seconds);
             plan.draw_last();
-            plan.draw_settings(options);
         }
         plan.draw_releases();
         plan
@@ -562,13 +566,12 @@ mod tests {
     }
 
     #[test]
-    fn releases_and_types_differ_in_half_of_the_seeds_and_settings_in_a_third() {
+    fn releases_types_and_settings_each_differ_in_half_of_the_seeds() {
         let plans = || (0..2_000).map(|seed| Plan::draw(&Options { seed, ..Options::default() }));
         let releases = plans().filter(|plan| plan.rarer.two_releases).count();
         let with = |family| plans().filter(|plan| plan.families.contains_key(&family)).count();
-        let (types, settings) = (with(Family::Types), with(Family::Settings));
-        assert!([releases, types].iter().all(|on| (900..1_100).contains(on)), "{releases} and {types} of 2000");
-        assert!((570..770).contains(&settings), "{settings} of 2000");
+        let counts = [releases, with(Family::Types), with(Family::Settings)];
+        assert!(counts.iter().all(|on| (900..1_100).contains(on)), "{counts:?} of 2000");
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use process_hub_core::config::Distribution;
 
 use crate::focus::Focus;
-use crate::plan::{Family, Options, Plan, SECOND};
+use crate::plan::{Family, Plan, SECOND};
 use crate::profile::Profile;
 use crate::sim::random::{Purpose, Random};
 use crate::strategies::{self, Frame, Wanted};
@@ -141,11 +141,11 @@ impl Plan {
         }
     }
 
-    /// In a third of the seeds the shared settings change while the hub runs, unless the caller has fixed some.
-    pub(crate) fn draw_settings(&mut self, options: &Options) {
+    /// In half of the seeds the shared settings change while the hub runs.
+    pub(crate) fn draw_settings(&mut self) {
         let mut random = Random::keyed(self.world.seed, Purpose::Strategies, [u64::MAX - 9]);
-        let is_free = options.fixed().next().is_none() && self.hub_before.is_none() && !self.neighbour && !self.calm;
-        if is_free && random.chance(620_000) {
+        let is_free = self.hub_before.is_none() && !self.neighbour && !self.calm;
+        if is_free && random.chance(640_000) {
             self.families.insert(Family::Settings, random.log_between(SECOND, 15 * SECOND));
         }
     }
