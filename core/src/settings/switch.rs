@@ -9,7 +9,6 @@ use crate::hook::HookEvent;
 use crate::hub::work::Job;
 use crate::hub::{Hub, Step};
 use crate::id::NodeId;
-use crate::members::peer::Peer;
 use crate::message::{Phase, WireMemory};
 
 impl Hub {
@@ -52,13 +51,7 @@ impl Hub {
         // A new view for all members: each marks it behind what it has done under the old settings.
         self.attributes.version += 1;
         self.outbox.attributes(self.attributes.clone());
-        let mut unseated: Vec<NodeId> = self.view.members().keys().cloned().collect();
         self.refresh_view(step);
-        // The quorum of a cluster that this node yields to may have no place for its former members.
-        unseated.retain(|node| {
-            !self.view.members().contains_key(node) && self.peers.get(node).is_some_and(Peer::takes_part)
-        });
-        unseated.iter().for_each(|node| self.reset_peer(step.now, node));
     }
 
     /// Has a hello sent to every peer at the next tick.

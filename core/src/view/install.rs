@@ -54,6 +54,9 @@ impl Hub {
         let went: Vec<Member> = before.iter().filter(|member| !after.contains(member)).cloned().collect();
         self.announce_change(step, &came, &went);
         let lost = self.lost_without(&members);
+        let is_unseated =
+            |node: &&NodeId| !members.contains_key(*node) && self.peers.get(*node).is_some_and(Peer::takes_part);
+        let unseated: Vec<NodeId> = self.view.members().keys().filter(is_unseated).cloned().collect();
         let ring = self.view.ring().clone();
         let is_new = |node: &NodeId| !self.view.members().contains_key(node);
         let acted = |node: &NodeId| self.peers.get(node).is_some_and(|peer| peer.has_acted);
@@ -75,6 +78,8 @@ impl Hub {
         }
         step.installed = true;
         self.note_members(step, &lost);
+        // The quorum has given their places to others. Their batches are dropped, so their rows would stay for ever.
+        unseated.iter().for_each(|node| self.reset_peer(step.now, node));
         self.view.came.extend(came);
         self.view.went.extend(went);
         step.fx.push(Effect::ViewChanged { hub: Some(self.config.id.clone()) });

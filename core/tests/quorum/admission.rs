@@ -1,6 +1,6 @@
 //! Nodes that do not count for a quorum, or not yet.
 
-use crate::world::build::steer;
+use crate::world::build::{steer, way};
 use crate::world::{World, hub_id};
 use process_hub_core::HubInput;
 use process_hub_core::config::{HubConfig, Partition, Synchronization};
@@ -53,4 +53,25 @@ fn a_node_that_has_yet_to_count_again_asks_for_leases_once_a_round() {
     let before = world.messages;
     world.run_for(60_000);
     assert!(world.messages - before < 2_000, "{} messages", world.messages - before);
+}
+
+/// Both sides admit a node to the last place. The one that loses it must not keep its children from running.
+#[test]
+fn children_of_a_member_that_loses_its_place_run_on_the_others() {
+    let partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: false };
+    let mut world = World::with(&["a", "b"], HubConfig { partition, ..HubConfig::new(hub_id()) });
+    world.run_for(30_000);
+    world.start_ok("a", 40);
+    world.partition(&["a"], &["b"]);
+    for (name, others) in [("c", ["b", "d"]), ("d", ["a", "c"])] {
+        world.cut.extend(others.into_iter().flat_map(|other| [way(name, other), way(other, name)]));
+        world.join(name, 1, false);
+    }
+    world.partition(&["a", "c"], &["b", "d"]);
+    world.run_for(60_000);
+    assert!(world.count("c") > 0 && world.count("d") > 0, "both sides serve");
+
+    world.heal();
+    world.run_for(120_000);
+    assert_eq!((world.count("d"), world.live.len()), (0, 40));
 }
