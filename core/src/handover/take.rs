@@ -367,6 +367,14 @@ impl Hub {
     /// Handles `Commit`. The standby does not serve beside a third copy, which a partition may have made; the source
     /// repeats `Commit` until that is resolved.
     fn committed(&mut self, step: &mut Step<'_>, key: &Key, mark: Mark<'_>) {
+        // The source's boot was raised since its offer, so no `Commit` will ever match. It resumes once this copy ends.
+        let from = self.migrations.taker(mark.to).and_then(|taker| Some(&taker.transfer.as_ref()?.from));
+        let is_raised = |(member, source): &Target| {
+            member.node == mark.from.node && member.boot < mark.from.boot && *source == mark.source
+        };
+        if from.is_some_and(is_raised) && self.migrations.stands_by(mark.to) {
+            return self.abort_standby(step, key, mark.to);
+        }
         let taken = self.transfer(mark).is_some_and(|transfer| transfer.stage == TransferStage::Taken(Ok(())));
         let waits = |row: &Row| matches!(row.state, RowState::Standby | RowState::Kept);
         let another = |row: &Row| !waits(row) && self.target(row) != mark.target();

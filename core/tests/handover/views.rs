@@ -119,3 +119,27 @@ fn a_move_that_is_reversed_while_the_home_loses_the_old_node_keeps_the_successor
         assert_eq!(world.states.unwrap()[&(child, node("n2"))], "work of n3");
     }
 }
+
+#[test]
+fn a_move_ends_although_the_boot_of_its_source_is_raised_as_it_commits() {
+    let mut world = World::with(&["n1", "n2", "n3"], handing_over());
+    world.states = Some(BTreeMap::new());
+    let child = (0..).map(|at| id(format!("c{at}"))).find(|child| world.hubs["n1"].owner(child) == Some(&node("n1")));
+    let child = child.unwrap();
+    world.start("n1", vec![spec(child.as_str())], StartOptions::default()).unwrap();
+    let migrate = |world: &mut World, to: &str| {
+        let (id, to, timeout) = (child.clone(), node(to), Duration::from_secs(60));
+        world.request("n1", steer(Steer::Migrate { id, to, timeout }));
+    };
+    migrate(&mut world, "n2");
+    world.states.as_mut().unwrap().insert((child.clone(), node("n2")), "work".into());
+    world.loses = Some(|_, _, body| matches!(body, HubMessage::Handover { step: HandoverStep::Commit, .. }));
+    migrate(&mut world, "n1");
+    assert_eq!((world.count("n1"), world.count("n2")), (1, 1));
+
+    world.raise("n2", 2);
+    world.loses = None;
+    world.run_for(60_000);
+    world.assert_converged(1);
+    assert_eq!(world.states.unwrap()[&(child, node("n1"))], "work");
+}
