@@ -71,7 +71,7 @@ impl Hub {
     }
 
     /// Nothing is said of a child that labels keep from this node anyway.
-    fn announce_unreadable(&mut self, key: &Key) {
+    pub(crate) fn announce_unreadable(&mut self, key: &Key) {
         let Some(start) = self.registry.record(key).and_then(Record::winner) else { return };
         let is_due =
             |(dot, _): &&(Dot, SmolStr)| *dot == start.dot && self.attributes.labels.cover(&start.spec.requires);
@@ -116,7 +116,8 @@ impl Hub {
         let is_other = |node: &NodeId| !owners.contains(&node) && reads(node);
         let stays = |claim: &Claim<'_>| {
             let is_ready = self.view.members().get(claim.node).is_some_and(|seat| seat.phase == Phase::Ready);
-            (claim.is(RowState::Running) || claim.is(RowState::Kept)) && is_ready && is_other(claim.node)
+            let is_coming = claim.is(RowState::Starting) && !claim.backs_off;
+            (claim.is(RowState::Running) || claim.is(RowState::Kept) || is_coming) && is_ready && is_other(claim.node)
         };
         let has_taker = || {
             self.config.distribution == Distribution::ConsistentHashing

@@ -98,6 +98,8 @@ impl Hub {
         let failure = ChildFailure::StartFailed(reason.clone());
         self.hook(step, HookEvent::ChildStartFailed { id: key.id.clone(), reason: failure.clone() });
         self.plan_restart(step, &key, Some(dot));
+        // A home that grants an unreadable child has missed the announcement, perhaps because it came before the start.
+        self.announce_unreadable(&key);
         if stood_by {
             // The child still runs, or its state is kept, so the start has not failed.
             return;

@@ -7,3 +7,4 @@ mod pins;
 mod races;
 mod ring;
 mod roles;
+mod unreadable;

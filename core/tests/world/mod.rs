@@ -49,6 +49,8 @@ pub(crate) struct World {
     pub(crate) replies: BTreeMap<RequestId, Reply>,
     pub(crate) next: u64,
     pub(crate) broken: BTreeSet<ChildId>,
+    /// Nodes on which every start fails.
+    pub(crate) failing: BTreeSet<NodeId>,
     /// Children that never give their state.
     pub(crate) refuses: BTreeSet<ChildId>,
     /// Whether no copy takes the state of another.
@@ -129,6 +131,7 @@ impl World {
             replies: BTreeMap::new(),
             next: 0,
             broken: BTreeSet::new(),
+            failing: BTreeSet::new(),
             refuses: BTreeSet::new(),
             takes_no_state: false,
             hangs: BTreeSet::new(),
@@ -182,7 +185,7 @@ impl World {
                 }
                 Effect::Start { spec, pid, .. } => {
                     self.starts += 1;
-                    let event = if self.broken.contains(&spec.id) {
+                    let event = if self.broken.contains(&spec.id) || self.failing.contains(&me.node) {
                         ChildEvent::StartFailed { reason: "broken".into() }
                     } else {
                         let before = self.live.insert((spec.id.clone(), me.node.clone()), pid.sequence);

@@ -1,0 +1,70 @@
+//! Children whose owner cannot read their spec.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use process_hub_core::config::{Distribution, HubConfig, Migration};
+use process_hub_core::hook::HookKind;
+use process_hub_core::id::ChildId;
+use process_hub_core::request::StartOptions;
+use process_hub_core::steering::Steer;
+
+use crate::world::build::{steer, way};
+use crate::world::{World, hub_id, id, node, spec};
+
+fn cannot_read(world: &mut World, name: &str, child: &ChildId) {
+    world.request(name, steer(Steer::Unreadable { id: child.clone(), reason: "no such kind".into() }));
+}
+
+#[test]
+fn a_child_runs_elsewhere_although_its_home_was_told_before_it_knew_the_child() {
+    let mut world = World::new(&["n1", "n2", "n3"]);
+    let labels = || ["l"].into_iter().collect();
+    let homed = (0..).map(|at| id(format!("c{at}"))).filter(|child| world.hubs["n1"].owner(child) == Some(&node("n1")));
+    let homed: Vec<ChildId> = homed.take(8).collect();
+    world.partition(&["n1"], &["n2", "n3"]);
+    world.request("n3", steer(Steer::Labels(labels())));
+    let labelled = homed.iter().map(|child| spec(child.as_str())).map(|mut spec| {
+        spec.requires = labels();
+        spec
+    });
+    world.start("n3", labelled.collect(), StartOptions::default()).unwrap();
+    world.failing.insert(node("n2"));
+    homed.iter().for_each(|child| cannot_read(&mut world, "n2", child));
+    world.request("n2", steer(Steer::Labels(labels())));
+    world.run_for(1_000);
+    assert_eq!(world.count("n3"), homed.len());
+
+    // The announcements reach n1 ahead of the starts, which only a comparison brings.
+    world.behind.extend(["n2", "n3"].map(|from| (way(from, "n1"), Duration::from_millis(100))));
+    world.heal();
+    world.run_for(20_000);
+    assert_ne!(world.hooks_of(HookKind::ChildStartFailed), [], "the home has tried the owner");
+    assert_eq!(world.count("n3"), homed.len());
+}
+
+#[test]
+fn a_kept_state_runs_again_where_it_was_when_its_new_owner_cannot_read_it() {
+    let migration = Migration::cold_swap().with_handover();
+    let config = HubConfig { distribution: Distribution::Guided, migration, ..HubConfig::new(hub_id()) };
+    let mut world = World::with(&["n1", "n2"], config);
+    world.states = Some(BTreeMap::new());
+    let children: Vec<ChildId> = (0..8).map(|at| id(format!("c{at}"))).collect();
+    let child_mapping = Some(children.iter().map(|child| (child.clone(), vec![node("n1")])).collect());
+    let specs = children.iter().map(|child| spec(child.as_str())).collect();
+    world.start("n1", specs, StartOptions { child_mapping, ..StartOptions::default() }).unwrap();
+    world.failing.insert(node("n2"));
+    for child in &children {
+        world.states.as_mut().unwrap().insert((child.clone(), node("n1")), "work".into());
+        let (id, to, timeout) = (child.clone(), node("n2"), Duration::from_secs(60));
+        world.request("n1", steer(Steer::Migrate { id, to, timeout }));
+    }
+    assert_eq!(world.count("n1"), 0, "only their states are left");
+
+    world.steps = Some(100_000);
+    children.iter().for_each(|child| cannot_read(&mut world, "n2", child));
+    world.run_for(5_000);
+    assert!(world.starts < 1_000, "{} starts", world.starts);
+    assert_eq!(world.count("n1"), children.len());
+    assert!(children.iter().all(|child| world.states.as_ref().unwrap()[&(child.clone(), node("n1"))] == "work"));
+}
