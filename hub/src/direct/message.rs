@@ -87,9 +87,10 @@ impl<C: Child> Call<C> {
     /// The answer, or `None` when the call has been marked as slow since the last poll.
     pub(crate) fn poll(&self, cx: &Context<'_>) -> Poll<Option<Answer<C>>> {
         let mut state = self.state();
-        match mem::replace(&mut state.stage, Stage::Over) {
-            Stage::Answered(answer) => return Poll::Ready(Some(answer)),
-            other => state.stage = other,
+        if matches!(state.stage, Stage::Answered(_))
+            && let Stage::Answered(answer) = mem::replace(&mut state.stage, Stage::Over)
+        {
+            return Poll::Ready(Some(answer));
         }
         state.caller = Some(cx.waker().clone());
         if mem::take(&mut state.slow) { Poll::Ready(None) } else { Poll::Pending }

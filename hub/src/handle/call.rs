@@ -2,7 +2,7 @@
 
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,6 +18,7 @@ use crate::direct::{Ticket, watchdog};
 use crate::error::{CallError, Closed};
 use crate::handle::{Command, Hub, answered};
 use crate::instance::yield_now;
+use crate::runtime::BoxFuture;
 
 /// How long a call waits for its reply unless it says otherwise.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -114,6 +115,7 @@ impl Hub {
         self.cast_by_driver(to, payload, None).await
     }
 
+    /// One future for the whole direct call: each nested one would move the message and the reply once more.
     pub(super) async fn call_child<C: Child>(
         &self,
         id: &ChildId,
@@ -121,64 +123,72 @@ impl Hub {
         timeout: Duration,
     ) -> Result<C::Reply, CallError> {
         let now = self.runtime().now();
-        let result = self.route_call::<C>(id, message, now, timeout).await;
+        let deadline = now + timeout;
+        let sent = self.0.routes.send::<C, _>(id, now, message, |mailbox, message| {
+            let call = Arc::new(Call::<C>::new(message, timeout <= watchdog::PERIOD));
+            let unwatched = mailbox.push_call(call.clone(), self.0.node.mailbox_capacity)?;
+            Some((call, unwatched.then(|| mailbox.clone())))
+        });
+        let outcome = match sent {
+            Ok(Some((call, unwatched))) => {
+                if let Some(mailbox) = unwatched {
+                    self.0.watchdog.watch(mailbox, self.runtime(), now);
+                }
+                let mut timer = None;
+                match poll_fn(|cx| self.poll_answer(&call, deadline, &mut timer, cx)).await {
+                    Some(Answer::Reply(reply)) => {
+                        self.0.timing.called(self.runtime(), now, true);
+                        return Ok(reply);
+                    }
+                    Some(Answer::Returned(message)) => Ok((message, None)),
+                    Some(Answer::Failed(text)) => Err(Refusal::Failed(id.clone(), text).into()),
+                    Some(Answer::Gone) if self.is_alive() => Err(Refusal::Gone(id.clone()).into()),
+                    Some(Answer::Gone) => Err(Closed.into()),
+                    None => Err(Refusal::Timeout(id.clone()).into()),
+                }
+            }
+            Ok(None) => {
+                self.0.node.stats.mailbox_full.one();
+                // A caller that retries at once must not starve the child.
+                yield_now().await;
+                Err(Refusal::Overloaded(id.clone()).into())
+            }
+            Err((message, ticket)) => Ok((message, Some(ticket))),
+        };
+        let result = match outcome {
+            // Boxed, so that a direct call does not carry the room for it.
+            Ok((message, ticket)) => Box::pin(self.call_encoded::<C>(id, message, deadline, ticket)).await,
+            Err(error) => Err(error),
+        };
         self.0.timing.called(self.runtime(), now, result.is_ok());
         result
     }
 
-    async fn route_call<C: Child>(
+    /// The answer to a direct call; `None` after the deadline.
+    fn poll_answer<C: Child>(
+        &self,
+        call: &Call<C>,
+        deadline: Time,
+        timer: &mut Option<BoxFuture<()>>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Answer<C>>> {
+        match call.poll(cx) {
+            Poll::Ready(None) if timer.is_none() => *timer = Some(self.runtime().sleep_until(deadline)),
+            answer @ Poll::Ready(Some(_)) => return answer,
+            _ => {}
+        }
+        timer.as_mut().map_or(Poll::Pending, |timer| timer.as_mut().poll(cx).map(|()| None))
+    }
+
+    async fn call_encoded<C: Child>(
         &self,
         id: &ChildId,
         message: C::Message,
-        now: Time,
-        timeout: Duration,
+        deadline: Time,
+        ticket: Option<Ticket>,
     ) -> Result<C::Reply, CallError> {
-        let sent = self.0.routes.send::<C, _>(id, now, message, |mailbox, message| {
-            let call = Arc::new(Call::<C>::new(message, timeout <= watchdog::PERIOD));
-            let pushed = mailbox.push_call(call.clone(), self.0.node.mailbox_capacity);
-            (call, pushed.map(|unwatched| unwatched.then(|| mailbox.clone())))
-        });
-        let (message, ticket, timeout) = match sent {
-            Err((message, ticket)) => (message, Some(ticket), timeout),
-            Ok((_, None)) => {
-                self.0.node.stats.mailbox_full.one();
-                // A caller that retries at once must not starve the child.
-                yield_now().await;
-                return Err(Refusal::Overloaded(id.clone()).into());
-            }
-            Ok((call, Some(unwatched))) => {
-                if let Some(mailbox) = unwatched {
-                    self.0.watchdog.watch(mailbox, self.runtime(), now);
-                }
-                let deadline = now + timeout;
-                match self.answer(&call, deadline).await {
-                    Some(Answer::Reply(reply)) => return Ok(reply),
-                    Some(Answer::Returned(message)) => (message, None, deadline.since(self.runtime().now())),
-                    Some(Answer::Failed(text)) => return Err(Refusal::Failed(id.clone(), text).into()),
-                    Some(Answer::Gone) if self.is_alive() => return Err(Refusal::Gone(id.clone()).into()),
-                    Some(Answer::Gone) => return Err(Closed.into()),
-                    None => return Err(Refusal::Timeout(id.clone()).into()),
-                }
-            }
-        };
-        let payload = codec::encode(&message, C::ENCODING)?;
-        // Boxed, so that a direct call does not carry the room for it.
-        let reply = Box::pin(self.call_by_driver(Target::Child(id.clone()), payload, timeout, ticket)).await?;
-        Ok(codec::decode(&reply)?)
-    }
-
-    /// Waits for the answer to a direct call; `None` after the deadline.
-    async fn answer<C: Child>(&self, call: &Call<C>, deadline: Time) -> Option<Answer<C>> {
-        let mut timer = None;
-        poll_fn(|cx| {
-            match call.poll(cx) {
-                Poll::Ready(Some(answer)) => return Poll::Ready(Some(answer)),
-                Poll::Ready(None) if timer.is_none() => timer = Some(self.runtime().sleep_until(deadline)),
-                _ => {}
-            }
-            timer.as_mut().map_or(Poll::Pending, |timer| timer.as_mut().poll(cx).map(|()| None))
-        })
-        .await
+        let (payload, timeout) = (codec::encode(&message, C::ENCODING)?, deadline.since(self.runtime().now()));
+        Ok(codec::decode(&self.call_by_driver(Target::Child(id.clone()), payload, timeout, ticket).await?)?)
     }
 
     async fn call_by_driver(

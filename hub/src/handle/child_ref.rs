@@ -59,8 +59,8 @@ impl<C: Child> ChildRef<C> {
     ///
     /// # Errors
     /// As [`Hub::call`].
-    pub async fn call(&self, message: C::Message) -> Result<C::Reply, CallError> {
-        self.hub.call_child::<C>(&self.id, message, self.timeout).await
+    pub fn call(&self, message: C::Message) -> impl Future<Output = Result<C::Reply, CallError>> + Send {
+        self.hub.call_child::<C>(&self.id, message, self.timeout)
     }
 
     /// Sends a message and waits for no reply.

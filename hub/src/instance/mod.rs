@@ -365,25 +365,33 @@ async fn answer<C: Child>(
         deferred.discard_unbound();
     }
     let through_driver = matches!(caller, Some(Caller::Encoded(..)));
+    // Not the future's output: moving it out through the layers of `guarded` is a measurable part of a local call.
+    let mut reply = None;
     let handle = async {
-        let reply = child.handle(message, ctx).await;
+        reply = Some(child.handle(message, ctx).await);
         // Before the reply: a caller that hears "the job has begun" can rely on its deferral.
         ctx.note_deferral(child);
-        reply
     };
-    let (reply, cut) = match guarded(mailbox, handle).await {
-        Ok(reply) => (Ok(reply), None),
-        Err(Cut::Panicked(text)) => (Err(text.clone()), Some(Cut::Panicked(text))),
+    let outcome = match guarded(mailbox, handle).await {
+        Ok(()) => {
+            if let Some(deferred) = ctx.deferred() {
+                caller = caller.and_then(|caller| deferred.bind(caller));
+            }
+            if let Some(caller) = caller
+                && let Some(reply) = reply
+            {
+                caller.reply(ctx.hub(), ctx.sequence(), Ok(reply));
+            }
+            Outcome::Done
+        }
+        Err(Cut::Panicked(text)) => {
+            // A panic counts by the time the caller hears of it.
+            let outcome = outcome(ctx, Some(Cut::Panicked(text.clone())));
+            caller.into_iter().for_each(|caller| caller.reply(ctx.hub(), ctx.sequence(), Err(text.clone())));
+            outcome
+        }
         Err(killed) => return outcome(ctx, Some(killed)),
     };
-    // A panic counts by the time the caller hears of it.
-    let outcome = outcome(ctx, cut);
-    if let Some(deferred) = ctx.deferred().filter(|_| reply.is_ok()) {
-        caller = caller.and_then(|caller| deferred.bind(caller));
-    }
-    if let Some(caller) = caller {
-        caller.reply(ctx.hub(), ctx.sequence(), reply);
-    }
     if through_driver {
         if matches!(outcome, Outcome::Done) && ctx.waits_only_for_messages() {
             return Outcome::Reported;
