@@ -4,6 +4,7 @@
 
 #[cfg(feature = "admin")]
 pub mod admin;
+mod busy;
 mod data;
 pub mod kinds;
 mod load;

@@ -3,6 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use process_hub::record::Sink;
 use process_hub::saved::Store;
@@ -11,6 +12,7 @@ use process_hub_core::config::MembershipConfig;
 use process_hub_core::id::{Addr, Boot, IdError, NodeId};
 use process_hub_core::spec::Labels;
 
+use crate::busy::Busy;
 use crate::{DataDir, DataDirError, RecordFiles, Tcp, Tokio};
 #[cfg(feature = "tls")]
 use crate::{Identity, Tls, TlsError, TlsFiles};
@@ -55,6 +57,7 @@ impl Node {
             boot: None,
             record: None,
             data: None,
+            busy_poll: Duration::ZERO,
         }
     }
 }
@@ -79,6 +82,7 @@ pub struct NodeBuilder {
     boot: Option<Boot>,
     record: Option<(PathBuf, u64)>,
     data: Option<PathBuf>,
+    busy_poll: Duration,
 }
 
 impl NodeBuilder {
@@ -183,6 +187,14 @@ impl NodeBuilder {
         self
     }
 
+    /// Keeps polling a link for this long after it has received bytes, such as 100 µs, so that the next message finds
+    /// the thread awake. That shortens calls that follow each other closely, and costs up to a whole core while they
+    /// do. It helps only if each of tokio's threads has a core to itself. Default: zero, off.
+    pub fn busy_poll(mut self, window: Duration) -> Self {
+        self.busy_poll = window;
+        self
+    }
+
     /// Starts the node on the tokio runtime that this is awaited on. It listens, and looks for the others, when this
     /// returns.
     ///
@@ -191,18 +203,18 @@ impl NodeBuilder {
     pub async fn start(self) -> Result<NodeHandle, StartError> {
         #[cfg(feature = "tls")]
         let files = self.tls.clone();
-        let (listen, runtime) = (Addr::new(&self.listen), Tokio::current());
+        let (listen, runtime, window) = (Addr::new(&self.listen), Tokio::current(), self.busy_poll);
         let options = self.options().await?;
         #[cfg(feature = "tls")]
         let started = match files {
             Some(files) => {
                 let tls = secured(files, &options).await?;
-                process_hub::start(options, runtime, tls).await
+                process_hub::start(options, runtime, Busy::new(tls, window)).await
             }
-            None => process_hub::start(options, runtime, Tcp).await,
+            None => process_hub::start(options, runtime, Busy::new(Tcp, window)).await,
         };
         #[cfg(not(feature = "tls"))]
-        let started = process_hub::start(options, runtime, Tcp).await;
+        let started = process_hub::start(options, runtime, Busy::new(Tcp, window)).await;
         started.map_err(|error| match error {
             StartNodeError::Listen { source, .. } if source.kind() == io::ErrorKind::AddrInUse => {
                 StartError::PortInUse { addr: listen }

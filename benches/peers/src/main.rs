@@ -8,9 +8,9 @@
 //! of the rounds' ratios, so that a busy machine slows all alike. Compare figures only within one run.
 
 mod echo;
+mod remote;
 
 use std::error::Error;
-use std::process::{self, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -29,10 +29,6 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 const ACTORS: usize = 64;
 const PAYLOADS: [usize; 2] = [8, 1_024];
 const CALLERS: [usize; 3] = [1, 64, 512];
-/// Small calls are timed beside so many callers with a payload near the limit, for so long.
-const LARGE_CALLERS: usize = 8;
-const LARGE: usize = 500 << 10;
-const BESIDE: Duration = Duration::from_secs(2);
 const ROUNDS: usize = 15;
 const ROUND: Duration = Duration::from_millis(100);
 
@@ -40,11 +36,12 @@ const ROUND: Duration = Duration::from_millis(100);
 async fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        [] => local().await.and(remote().await),
+        [] => local().await.and(remote::compare()),
         ["local"] => local().await,
-        ["remote"] => remote().await,
-        ["profile", len, callers, calls] => profile(len.parse()?, callers.parse()?, calls.parse()?).await,
-        ["host", join] => host(join).await,
+        ["remote"] => remote::compare(),
+        ["profile", len, callers, calls] => remote::profile(len.parse()?, callers.parse()?, calls.parse()?).await,
+        ["caller", busy] => remote::caller(busy.parse()?).await,
+        ["host", busy, join] => remote::host(busy.parse()?, join).await,
         _ => Err("usage: peers [local | remote | profile BYTES CALLERS CALLS]".into()),
     }
 }
@@ -73,71 +70,6 @@ async fn local() -> Result<()> {
         println!("| {len} | {callers} | {ours:.0} | {kameo:.0} | {ractor:.0} | {to_kameo:.2} | {to_ractor:.2} |");
     }
     node.shutdown().await;
-    Ok(())
-}
-
-/// Starts the second process, and the children on it.
-async fn pair() -> Result<(process::Child, Vec<ChildRef<Echo>>)> {
-    let node = Node::builder("caller").listen("127.0.0.1:0").weight(0).start().await?;
-    let hub = open(&node).await?;
-    let host =
-        Command::new(std::env::current_exe()?).args(["host", node.listens_at()]).stdin(Stdio::piped()).spawn()?;
-    Ok((host, children(&hub).await?))
-}
-
-/// A fixed number of remote calls, so that a profiler's counts can be compared between builds.
-async fn profile(len: usize, callers: usize, calls: usize) -> Result<()> {
-    let (mut host, ours) = pair().await?;
-    let mut tasks = JoinSet::new();
-    for child in ours.into_iter().cycle().take(callers) {
-        tasks.spawn(async move {
-            for _ in 0..calls / callers {
-                child.echo(vec![7; len].into()).await;
-            }
-        });
-    }
-    tasks.join_all().await;
-    host.wait()?;
-    Ok(())
-}
-
-async fn remote() -> Result<()> {
-    let (mut host, ours) = pair().await?;
-    println!("\n| remote: bytes | callers | k/s | p50 µs |\n|---|---|---|---|");
-    for (len, callers) in cases() {
-        let mut rounds = Vec::new();
-        for _ in 0..ROUNDS {
-            rounds.push(rate(&ours, len, callers).await);
-        }
-        let p50 = if callers == 1 {
-            format!("{:.0}", tokio::spawn(latency(ours[0].clone(), len, ROUND * 5)).await?)
-        } else {
-            String::new()
-        };
-        println!("| {len} | {callers} | {:.0} | {p50} |", median(rounds));
-    }
-    let (mut large, began) = (JoinSet::new(), Instant::now());
-    for child in ours.iter().skip(1).take(LARGE_CALLERS).cloned() {
-        large.spawn(async move {
-            let (payload, mut calls) = (Bytes::from(vec![7; LARGE]), 0_u32);
-            while began.elapsed() < BESIDE {
-                child.echo(payload.clone()).await;
-                calls += 1;
-            }
-            calls
-        });
-    }
-    let p50 = tokio::spawn(latency(ours[0].clone(), PAYLOADS[0], BESIDE)).await?;
-    let large = f64::from(large.join_all().await.iter().sum::<u32>()) / began.elapsed().as_secs_f64();
-    println!("\nBeside {LARGE_CALLERS} callers of {LARGE} bytes, who make {large:.0} calls a second: p50 {p50:.0} µs");
-    host.wait()?;
-    Ok(())
-}
-
-/// The second process. It ends when the first closes its standard input.
-async fn host(join: &str) -> Result<()> {
-    open(&Node::builder("host").listen("127.0.0.1:0").join([join]).start().await?).await?;
-    std::io::read_to_string(std::io::stdin())?;
     Ok(())
 }
 
@@ -171,17 +103,6 @@ async fn rate(actors: &[impl Address], len: usize, callers: usize) -> f64 {
         });
     }
     f64::from(tasks.join_all().await.iter().sum::<u32>()) / began.elapsed().as_secs_f64() / 1e3
-}
-
-/// The median time of a call, in microseconds.
-async fn latency(actor: impl Address, len: usize, span: Duration) -> f64 {
-    let (mut times, end) = (Vec::new(), Instant::now() + span);
-    while Instant::now() < end {
-        let began = Instant::now();
-        actor.echo(vec![7; len].into()).await;
-        times.push(began.elapsed().as_secs_f64() * 1e6);
-    }
-    median(times)
 }
 
 fn median(values: impl IntoIterator<Item = f64>) -> f64 {

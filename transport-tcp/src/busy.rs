@@ -1,0 +1,120 @@
+//! Keeps a thread awake for a moment after a link has received bytes. Waking an idle processor can take longer than all
+//! the rest of a remote call, above all in a virtual machine.
+
+use std::io;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use process_hub::{ConnectError, Connection, Transport};
+use process_hub_core::id::Addr;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// A transport or its stream, polled for `window` after each read. With a window of zero it behaves like `inner`.
+#[derive(Debug)]
+pub(crate) struct Busy<T> {
+    inner: T,
+    window: Duration,
+    last_read: Option<Instant>,
+}
+
+impl<T> Busy<T> {
+    pub(crate) fn new(inner: T, window: Duration) -> Self {
+        Self { inner, window, last_read: None }
+    }
+
+    fn wrap<S>(&self, Connection { stream, peer, channel }: Connection<S>) -> Connection<Busy<S>> {
+        Connection { stream: Busy::new(stream, self.window), peer, channel }
+    }
+}
+
+impl<T: Transport> Transport for Busy<T> {
+    type Stream = Busy<T::Stream>;
+    type Incoming = T::Incoming;
+    type Listener = T::Listener;
+
+    async fn listen(&self, addr: &Addr) -> io::Result<T::Listener> {
+        self.inner.listen(addr).await
+    }
+
+    async fn resolve(&self, addr: &Addr) -> io::Result<Vec<Addr>> {
+        self.inner.resolve(addr).await
+    }
+
+    async fn connect(&self, addr: &Addr) -> Result<Connection<Self::Stream>, ConnectError> {
+        Ok(self.wrap(self.inner.connect(addr).await?))
+    }
+
+    async fn establish(&self, incoming: T::Incoming) -> io::Result<Connection<Self::Stream>> {
+        Ok(self.wrap(self.inner.establish(incoming).await?))
+    }
+
+    fn explain(&self, broken: &io::Error) -> Option<String> {
+        self.inner.explain(broken)
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Busy<S> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let read = Pin::new(&mut self.inner).poll_read(cx, buf);
+        if read.is_ready() {
+            self.last_read = (!self.window.is_zero()).then(Instant::now);
+        } else if self.last_read.is_some_and(|last| last.elapsed() < self.window) {
+            // Unlike a plain wake-up, this lets tokio run all other tasks and check its sockets first.
+            let _ = pin!(tokio::task::yield_now()).poll(cx);
+        }
+        read
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Busy<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.inner).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    /// How often a reader is polled in vain after one byte, while another task takes a hundred turns.
+    async fn polls(window: Duration) -> usize {
+        let (mut there, here) = tokio::io::duplex(8);
+        there.write_all(b"1").await.unwrap();
+        let reader = tokio::spawn(async move {
+            let (mut here, mut polls) = (Busy::new(here, window), 0);
+            here.read_u8().await.unwrap();
+            let mut next = pin!(here.read_u8());
+            let counted = poll_fn(|cx| {
+                polls += 1;
+                next.as_mut().poll(cx)
+            });
+            assert_eq!(counted.await.unwrap(), b'2');
+            polls - 1
+        });
+        for _ in 0..100 {
+            tokio::task::yield_now().await;
+        }
+        there.write_all(b"2").await.unwrap();
+        reader.await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_stream_is_polled_only_within_its_window_and_other_tasks_run_meanwhile() {
+        assert_eq!(polls(Duration::ZERO).await, 1);
+        assert_eq!(polls(Duration::from_nanos(1)).await, 1);
+        assert!(polls(Duration::from_secs(3_600)).await >= 50);
+    }
+}
