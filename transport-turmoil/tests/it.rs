@@ -4,6 +4,7 @@
 
 #[path = "../../transport-madsim/tests/both/mod.rs"]
 mod both;
+mod guide;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::sim::{Cluster, Database, Failure, Fault, Faults, Promise, Simulation};
 
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
-enum Bug {
+pub(crate) enum Bug {
     /// It replies first and saves 5 ms later.
     RepliesEarly,
     /// It does not hand over which payments it has seen.
@@ -22,18 +22,18 @@ enum Bug {
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Book {
-    payments: Vec<u64>,
+pub(crate) struct Book {
+    pub(crate) payments: Vec<u64>,
     seen: BTreeSet<u64>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-enum Ask {
+pub(crate) enum Ask {
     Pay { id: u64 },
     Save { id: u64 },
 }
 
-struct Ledger {
+pub(crate) struct Ledger {
     bug: Option<Bug>,
     database: Arc<Database>,
     book: Book,

@@ -4,5 +4,5 @@
 
 mod direct;
 mod families;
-mod ledger;
+pub(crate) mod ledger;
 mod promises;

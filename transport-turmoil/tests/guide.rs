@@ -1,0 +1,57 @@
+//! The code that `docs/simulate-your-cluster.md` shows. The last test holds the page to this file.
+
+use std::sync::Arc;
+
+use crate::both::ledger::{Ask, Book, Ledger};
+
+use process_hub::SpecExt;
+use process_hub::core::{config::Migration, spec::ChildSpec};
+use process_hub_turmoil::{Faults, Simulation};
+
+#[test]
+fn each_payment_is_booked_once() {
+    Simulation::of(|hub| hub.child::<Ledger>())
+        .hub(|config| config.migration = Migration::hot_swap().with_handover())
+        .faults(Faults::any())
+        .seeds(0..50)
+        .record("target/sim-runs")
+        .run(|cluster| async move {
+            let names = ["rent", "food", "fuel", "tax"];
+            let specs = names.map(|name| ChildSpec::of::<Ledger>(name, None).unwrap());
+            cluster.hub(0).start_children(specs).await.unwrap();
+            let pay = async |id| {
+                cluster.call::<Ledger>(cluster.pick(id, &names), Ask::Pay { id }).await;
+                id
+            };
+            let acknowledged = cluster.workload(60, pay).await;
+            cluster.quiet().await;
+            let mut booked = Vec::new();
+            for name in names {
+                booked.extend(cluster.database().get::<Book>(name).await.unwrap_or_default().payments);
+            }
+            cluster.assert_applied_once(acknowledged, booked);
+        });
+}
+
+trait Store: Send + Sync {}
+
+#[derive(Default)]
+struct FakeStore;
+
+impl Store for FakeStore {}
+
+#[test]
+fn a_cluster_starts_with_a_shared_fake() {
+    let simulation = Simulation::of(|hub| hub).seeds(0..1);
+    let simulation = simulation.resources(|hub, machine| hub.resource::<Arc<dyn Store>>(machine.shared::<FakeStore>()));
+    assert_eq!(simulation.run(|cluster| async move { cluster.quiet().await }).seeds, 1);
+}
+
+#[test]
+fn the_page_shows_only_code_of_this_file() {
+    let bare = |text: &str| text.split_whitespace().collect::<String>();
+    let (page, code) = (include_str!("../../docs/simulate-your-cluster.md"), bare(include_str!("guide.rs")));
+    let blocks: Vec<_> = page.split("```rust,ignore").skip(1).filter_map(|rest| rest.split("```").next()).collect();
+    assert_eq!(blocks.len(), 2);
+    blocks.iter().for_each(|block| assert!(code.contains(&bare(block)), "{block}"));
+}
