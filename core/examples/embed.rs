@@ -1,172 +1,165 @@
-//! The core on a loop of one's own: std, one UDP socket and one thread a node, no runtime.
+//! The core in a custom event loop: mio, TCP with the real handshake, and one thread for each node.
 //!
-//! Each node is [`Driver::turn`], over and over, some 60 lines with what it calls: wait for a datagram until the core wants to be woken, hand in what came,
-//! carry out what comes of it. A "child" is a row in a table here. The rest is a story that shows that it works: three
-//! nodes share six children, one falls silent, the others take over what it ran.
+//! [`Driver`] is all that an embedder writes; a "child" is a row in a table here. The rest is a story: three nodes share
+//! twelve children, one is killed, and the others take over what it ran.
 //!
 //! ```sh
 //! cargo run -p process-hub-core --example embed
 //! ```
-//!
-//! UDP over loopback keeps the order and datagrams up to 64 KiB, which is enough for a small hub. It has no secrets: a
-//! cluster that strangers can reach needs `wire::handshake` in front of `LinkEvent::Up`, and a stream instead of datagrams.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
-use std::net::{SocketAddr, UdpSocket};
+use std::io::{ErrorKind, Read, Write};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
+use mio::net::{TcpListener, TcpStream};
+use mio::{Events, Interest, Poll, Token};
 use process_hub_core::config::{HubConfig, NodeConfig};
-use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, RequestId};
+use process_hub_core::id::{Boot, ChildId, HubId, Kind, NodeId, RequestId};
+use process_hub_core::links::{LinkId, Links, Socket};
 use process_hub_core::request::{Request, StartOptions};
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::{ChildEvent, Effect, Effects, ExitReason, Input, LinkEvent, Node, Time, wire};
+use process_hub_core::wire::{Cookie, HandshakeConfig};
+use process_hub_core::{ChildEvent, Effect, Effects, ExitReason, Input, Node, Time};
 
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
-/// The first byte of a datagram: what it is. The two that open a link are followed by the sender's name.
-const HELLO: u8 = 0;
-const WELCOME: u8 = 1;
-const FRAME: u8 = 2;
-
-/// How long one turn waits at most.
-const MOST: Duration = Duration::from_millis(50);
-
-/// One node and everything that it is driven by.
+/// One node, its sockets and its children.
 struct Driver {
     node: Node,
-    hub: HubId,
-    socket: UdpSocket,
+    links: Links,
+    poll: Poll,
+    listener: TcpListener,
+    sockets: BTreeMap<LinkId, TcpStream>,
     began: Instant,
-    /// Who answers at which address.
-    links: BTreeMap<SocketAddr, Member>,
-    /// The "instances" that run here, by their sequence.
+    /// The instances that run here, by their sequence.
     running: BTreeMap<u64, ChildId>,
-    /// What is to be handed in next, because of effects.
-    inputs: Vec<Input>,
+    /// Requests, and events of children.
+    inputs: VecDeque<Input>,
 }
 
 impl Driver {
-    /// A node that listens, knows whom to look for, and takes part in one hub.
-    fn new(name: &str, socket: UdpSocket, join: &[SocketAddr]) -> Outcome<Driver> {
-        let mut config = NodeConfig::new(NodeId::new(name)?, socket.local_addr()?.to_string());
-        config.join = join.iter().map(|addr| addr.to_string().as_str().into()).collect();
-        let hub = HubId::new("jobs")?;
-        let opened = Request::OpenHub(HubConfig::new(hub.clone()));
-        Ok(Driver {
-            // A restart must come with a higher boot; this program begins each name once.
-            node: Node::new(config, Boot(1), u64::from(socket.local_addr()?.port()))?,
-            hub,
-            socket,
-            began: Instant::now(),
-            links: BTreeMap::new(),
-            running: BTreeMap::new(),
-            inputs: vec![Input::Request { id: RequestId(0), request: opened }],
-        })
+    fn new(name: &str, mut listener: TcpListener, join: &[SocketAddr], cookie: &Cookie) -> Outcome<Driver> {
+        let (addr, poll, mut seed) = (listener.local_addr()?.to_string(), Poll::new()?, [0; 32]);
+        poll.registry().register(&mut listener, Token(0), Interest::READABLE)?;
+        getrandom::fill(&mut seed)?;
+        let mut config = NodeConfig::new(NodeId::new(name)?, &addr);
+        config.join = join.iter().map(|addr| addr.to_string().into()).collect();
+        let boot = Boot(u64::try_from(SystemTime::UNIX_EPOCH.elapsed()?.as_micros())?);
+        let node = Node::new(config, boot, getrandom::u64()?)?;
+        let links = Links::new(HandshakeConfig::new(node.member().clone(), addr, "example", cookie)?, seed);
+        let (sockets, running, inputs) = Default::default();
+        Ok(Driver { node, links, poll, listener, sockets, began: Instant::now(), running, inputs })
     }
 
     fn now(&self) -> Time {
-        Time(u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX))
+        Time::ZERO + self.began.elapsed()
     }
 
-    /// One turn of the loop.
-    fn turn(&mut self) -> Outcome<()> {
-        // Not for ever: somebody may tell it to fall silent.
-        let wait = self.node.next_timeout().map_or(MOST, |due| due.since(self.now())).min(MOST);
-        let input = match self.inputs.pop() {
-            Some(input) => input,
-            None if wait.is_zero() => Input::Tick,
-            None => self.wait(wait)?,
-        };
-        let mut effects = Effects::new();
-        self.node.handle(self.now(), input, &mut effects);
-        effects.into_iter().try_for_each(|effect| self.carry_out(effect))
-    }
+    /// One turn of the loop. It waits at most for `most`.
+    fn turn(&mut self, most: Duration) -> Outcome<()> {
+        let due = self.node.next_timeout().into_iter().chain(self.links.next_timeout()).min();
+        let mut events = Events::with_capacity(64);
+        self.poll.poll(&mut events, Some(due.map_or(most, |due| due.since(self.now()).min(most))))?;
+        while let Ok((socket, _)) = self.listener.accept() {
+            self.links.accepted(self.now(), &self.node).map_or(Ok(()), |link| self.register(link, socket))?;
+        }
+        events.iter().for_each(|event| self.read(LinkId(event.token().0 as u64)));
 
-    /// What comes first: a datagram, or the end of the wait.
-    fn wait(&mut self, wait: Duration) -> Outcome<Input> {
-        let mut buffer = [0; 65_536];
-        self.socket.set_read_timeout(Some(wait.max(Duration::from_millis(1))))?;
-        let Ok((len, from)) = self.socket.recv_from(&mut buffer) else { return Ok(Input::Tick) };
-        let Some((kind, body)) = buffer[..len].split_first() else { return Ok(Input::Tick) };
-        if *kind == FRAME {
-            let from = self.links.get(&from).cloned();
-            return Ok(from.map_or(Input::Tick, |from| Input::Frame { from, bytes: body.to_vec().into() }));
+        let (mut tick, mut effects) = (Some(Input::Tick), Effects::new());
+        while let Some(input) = self.inputs.pop_front().or_else(|| self.links.input()).or_else(|| tick.take()) {
+            self.node.handle(self.now(), input, &mut effects);
+            effects.drain().for_each(|effect| self.carry_out(effect));
         }
-        let member = Member { node: NodeId::new(std::str::from_utf8(body)?)?, boot: Boot(1) };
-        if *kind == HELLO {
-            self.say(WELCOME, from)?;
-        }
-        if self.links.insert(from, member.clone()).is_some() {
-            return Ok(Input::Tick);
-        }
-        let addr = from.to_string().as_str().into();
-        let dialled = (*kind == WELCOME).then(|| from.to_string().as_str().into());
-        Ok(Input::Link(LinkEvent::Up { known: self.node.known_boot(&member.node), member, addr, dialled }))
-    }
 
-    fn say(&self, kind: u8, to: SocketAddr) -> Outcome<()> {
-        let name = self.node.member().node.as_str();
-        self.socket.send_to(&[&[kind], name.as_bytes()].concat(), to)?;
+        let (now, Driver { links, sockets, .. }) = (self.now(), &mut *self);
+        // A write would swallow the error of a refused connection, which `read` has to see.
+        let connected = |link| sockets.get(&link).filter(|socket| socket.peer_addr().is_ok());
+        links.write(now, |link, bytes| connected(link).and_then(|mut socket| socket.write(bytes).ok()).unwrap_or(0));
+        while let Some(job) = self.links.socket() {
+            match job {
+                Socket::Close(link) => drop(self.sockets.remove(&link)),
+                Socket::Connect(link, addr) => match addr.parse().ok().map(TcpStream::connect) {
+                    Some(Ok(socket)) => self.register(link, socket)?,
+                    Some(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => self.links.refused(link),
+                    _ => self.links.closed(link),
+                },
+            }
+        }
         Ok(())
     }
 
-    fn carry_out(&mut self, effect: Effect) -> Outcome<()> {
-        match effect {
-            Effect::Dial { addr } => self.say(HELLO, addr.as_str().parse()?)?,
-            Effect::Send { to, message, .. } => {
-                if let Some((addr, _)) = self.links.iter().find(|(_, member)| **member == to) {
-                    let mut datagram = vec![FRAME];
-                    wire::encode(&message, &mut datagram)?;
-                    self.socket.send_to(&datagram, addr)?;
-                }
+    fn register(&mut self, link: LinkId, mut socket: TcpStream) -> Outcome<()> {
+        // Some systems refuse this on a socket that has failed already; `read` reports that.
+        let _ = socket.set_nodelay(true);
+        self.poll.registry().register(
+            &mut socket,
+            Token(link.0.try_into()?),
+            Interest::READABLE | Interest::WRITABLE,
+        )?;
+        self.sockets.insert(link, socket);
+        Ok(())
+    }
+
+    fn read(&mut self, link: LinkId) {
+        let mut buffer = [0; 16 << 10];
+        while let Some(socket) = self.sockets.get_mut(&link) {
+            match socket.read(&mut buffer).map_err(|error| error.kind()) {
+                Ok(len @ 1..) => self.links.received(&self.node, link, &buffer[..len]),
+                Err(ErrorKind::WouldBlock | ErrorKind::NotConnected) => return,
+                Err(ErrorKind::ConnectionRefused) => return self.links.refused(link),
+                _ => return self.links.closed(link),
             }
-            Effect::Hangup { member, .. } => {
-                self.links.retain(|_, linked| *linked != member);
-                self.inputs.push(Input::Link(LinkEvent::Down { member }));
-            }
-            Effect::Start { hub, spec, pid, .. } => {
+        }
+    }
+
+    fn carry_out(&mut self, effect: Effect) {
+        match self.links.carry_out(self.now(), &self.node, effect) {
+            Some(Effect::Start { hub, spec, pid, .. }) => {
                 self.running.insert(pid.sequence, spec.id.clone());
-                self.inputs.push(Input::Child { hub, sequence: pid.sequence, event: ChildEvent::Started });
+                self.inputs.push_back(Input::Child { hub, sequence: pid.sequence, event: ChildEvent::Started });
             }
-            Effect::Stop { hub, sequence, .. } => {
+            Some(Effect::Stop { hub, sequence, .. }) => {
                 self.running.remove(&sequence);
                 let event = ChildEvent::Exited { reason: ExitReason::Shutdown };
-                self.inputs.push(Input::Child { hub, sequence, event });
+                self.inputs.push_back(Input::Child { hub, sequence, event });
             }
-            Effect::Reply { reply, .. } => println!("{}: {reply:?}", self.node.member().node),
-            // Nobody calls a child here, asks about hooks or keeps a mirror of the registry.
+            // This story has no calls, hooks or handovers.
             _ => {}
         }
-        Ok(())
     }
+}
 
-    /// Takes turns until it is told to fall silent, and says whenever something has changed that the story is about.
-    fn serve(mut self, silence: &AtomicBool, told: &Sender<(NodeId, Status)>) -> Outcome<()> {
-        let mut last = Status::default();
-        while !silence.load(Ordering::Relaxed) {
-            self.turn()?;
-            let members = self.node.hub(&self.hub).map_or(0, |hub| hub.view().len());
-            let status = Status { members, running: self.running.values().cloned().collect() };
-            if status != last {
-                told.send((self.node.member().node.clone(), status.clone()))?;
-                last = status;
-            }
-        }
-        Ok(())
-    }
+const CHILDREN: usize = 12;
 
-    /// Has it ask, in its first turn, that children be started.
-    fn start(&mut self, count: u32) -> Outcome<()> {
+/// Runs a node until it is killed, and reports each change of its status. The `first` one declares the children.
+fn serve(mut driver: Driver, first: bool, killed: &AtomicBool, report: &Sender<(NodeId, Status)>) -> Outcome<()> {
+    let hub = HubId::new("jobs")?;
+    let request = Request::OpenHub(HubConfig::new(hub.clone()));
+    driver.inputs.push_back(Input::Request { id: RequestId(0), request });
+    if first {
         let spec = |n| Ok(ChildSpec::new(ChildId::new(format!("c{n}"))?, Kind::new("row")?, []));
-        let children = (1..=count).map(spec).collect::<Outcome<Vec<_>>>()?;
-        let request = Request::Start { hub: self.hub.clone(), children, options: StartOptions::default() };
-        self.inputs.insert(0, Input::Request { id: RequestId(1), request });
-        Ok(())
+        let children = (1..=CHILDREN).map(spec).collect::<Outcome<Vec<_>>>()?;
+        let request = Request::Start { hub: hub.clone(), children, options: StartOptions::default() };
+        driver.inputs.push_back(Input::Request { id: RequestId(1), request });
     }
+    let mut last = Status::default();
+    while !killed.load(Ordering::Relaxed) {
+        driver.turn(Duration::from_millis(20))?;
+        let Some(hub) = driver.node.hub(&hub) else { continue };
+        let running: Vec<ChildId> = driver.running.values().cloned().collect();
+        let settled = hub.is_settled() && running.iter().all(|id| hub.owner(id) == Some(&driver.node.member().node));
+        let status = Status { members: hub.view().len(), running, settled };
+        if status != last {
+            report.send((driver.node.member().node.clone(), status.clone()))?;
+            last = status;
+        }
+    }
+    Ok(())
 }
 
 /// How a node sees itself.
@@ -174,47 +167,43 @@ impl Driver {
 struct Status {
     members: usize,
     running: Vec<ChildId>,
+    /// It runs only children that it owns.
+    settled: bool,
 }
 
 type Statuses = BTreeMap<NodeId, Status>;
 
-/// Waits until what the nodes say comes to `done`.
-fn until(
-    what: &str,
-    told: &Receiver<(NodeId, Status)>,
-    all: &mut Statuses,
-    done: impl Fn(&Statuses) -> bool,
-) -> Outcome<()> {
+/// Waits until the nodes' statuses are `done`.
+fn until(told: &Receiver<(NodeId, Status)>, all: &mut Statuses, done: impl Fn(&Statuses) -> bool) -> Outcome<()> {
     while !done(all) {
-        let (node, status) = told.recv_timeout(Duration::from_secs(30)).map_err(|_| format!("not in time: {what}"))?;
+        let (node, status) = told.recv_timeout(Duration::from_secs(30)).map_err(|_| format!("stuck at {all:?}"))?;
         all.insert(node, status);
     }
-    println!("{what}:");
-    all.iter()
-        .for_each(|(node, status)| println!("  {node} sees {} members and runs {:?}", status.members, status.running));
     Ok(())
 }
 
-/// Three nodes, each a loop in a thread of its own that shares nothing with the others but the network.
+fn show(heading: &str, all: &Statuses) {
+    println!("{heading}:");
+    for (node, status) in all {
+        println!("  {node} sees {} members and runs {:?}", status.members, status.running);
+    }
+}
+
+/// Three nodes, each a thread that shares only the network with the others.
 pub(crate) fn story() -> Outcome<()> {
     let (tell, told) = mpsc::channel();
-    let silence = [(); 3].map(|()| AtomicBool::new(false));
+    let (killed, cookie) = ([(); 3].map(|()| AtomicBool::new(false)), Cookie::new("the secret of this example")?);
     thread::scope(|scope| {
-        let mut join = Vec::new();
-        let mut nodes = Vec::new();
-        for (name, silence) in ["n1", "n2", "n3"].into_iter().zip(&silence) {
-            let socket = UdpSocket::bind("127.0.0.1:0")?;
-            let addr = socket.local_addr()?;
-            let mut driver = Driver::new(name, socket, &join)?;
-            if join.is_empty() {
-                driver.start(6)?;
-                join.push(addr);
-            }
-            let tell = tell.clone();
-            nodes.push(scope.spawn(move || driver.serve(silence, &tell)));
+        let (mut join, mut nodes) = (Vec::new(), Vec::new());
+        for (name, killed) in ["n1", "n2", "n3"].into_iter().zip(&killed) {
+            let listener = TcpListener::bind("127.0.0.1:0".parse()?)?;
+            let (addr, first, tell) = (listener.local_addr()?, join.is_empty(), tell.clone());
+            let driver = Driver::new(name, listener, &join, &cookie)?;
+            join.push(addr);
+            nodes.push(scope.spawn(move || serve(driver, first, killed, &tell)));
         }
-        let story = watch(&told, || silence[2].store(true, Ordering::Relaxed));
-        silence.iter().for_each(|silence| silence.store(true, Ordering::Relaxed));
+        let story = watch(&told, || killed[2].store(true, Ordering::Relaxed));
+        killed.iter().for_each(|killed| killed.store(true, Ordering::Relaxed));
         for node in nodes {
             node.join().map_err(|_| "a node has panicked")??;
         }
@@ -222,21 +211,23 @@ pub(crate) fn story() -> Outcome<()> {
     })
 }
 
-fn watch(told: &Receiver<(NodeId, Status)>, silence_n3: impl FnOnce()) -> Outcome<()> {
-    let all_run = |all: &Statuses, nodes| {
-        let running: usize = all.values().map(|status| status.running.len()).sum();
-        running == 6 && all.len() == nodes && all.values().all(|status| status.members == nodes)
+fn watch(told: &Receiver<(NodeId, Status)>, kill_n3: impl FnOnce()) -> Outcome<()> {
+    let share = |all: &Statuses, nodes| {
+        let statuses = || all.values().take(nodes);
+        let is_ready = |status: &Status| status.members == nodes && status.settled && !status.running.is_empty();
+        all.len() == 3
+            && statuses().all(is_ready)
+            && statuses().map(|status| status.running.len()).sum::<usize>() == CHILDREN
     };
     let mut all = Statuses::new();
-    until("all have met and share the children", told, &mut all, |all| all_run(all, 3))?;
-    silence_n3();
-    all.remove(&NodeId::new("n3")?);
-    let survivors = |all: &Statuses| {
-        let mut all = all.clone();
-        all.retain(|node, _| node.as_str() != "n3");
-        all_run(&all, 2)
-    };
-    until("n3 fell silent, the others took over", told, &mut all, survivors)
+    until(told, &mut all, |all| share(all, 3))?;
+    show("all have met and share the children", &all);
+    kill_n3();
+    let killed = Instant::now();
+    until(told, &mut all, |all| share(all, 2))?;
+    all.pop_last();
+    show(&format!("n3 was killed; {} ms later the others have taken over", killed.elapsed().as_millis()), &all);
+    Ok(())
 }
 
 #[allow(dead_code, reason = "the test calls the story")]

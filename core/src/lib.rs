@@ -50,8 +50,8 @@
 //! ```
 //!
 //! Any input is valid in any state, and each call does bounded work. Equal inputs give equal effects, so a log of inputs
-//! replays a node exactly. Each [`Effect`] documents the answer that it expects. `examples/embed.rs` drives three nodes
-//! over sockets.
+//! replays a node exactly. Each [`Effect`] documents the answer that it expects. [`links::Links`] carries out those
+//! that concern the network, and `examples/embed.rs` drives three nodes over TCP with it.
 
 #![no_std]
 #![forbid(unsafe_code)]
@@ -63,9 +63,11 @@ pub mod config;
 mod handover;
 pub mod hashing;
 mod hub;
+pub mod links;
 mod members;
 mod membership;
 mod node;
+mod overdue;
 mod placement;
 pub mod quorum;
 pub mod registry;
@@ -73,6 +75,8 @@ mod replication;
 mod requests;
 mod settings;
 mod supervision;
+#[cfg(feature = "testing")]
+pub mod testing;
 mod view;
 pub mod wire;
 
@@ -87,6 +91,7 @@ pub use members::apart::{LastCopies, Mismatch, NotTaking};
 pub use members::readiness::NotReady;
 pub use message::{Message, StateUse};
 pub use node::{MemberInfo, MemberState, Node};
+pub use overdue::OverdueStop;
 
 #[cfg(any(test, feature = "buggify"))]
 pub use placement::Grant;

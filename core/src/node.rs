@@ -11,6 +11,7 @@ use crate::id::{Addr, Boot, HubId, Member, NodeId, RequestId};
 use crate::input::{DialFailure, Input, LinkEvent};
 use crate::membership::{Fact, Membership, Route};
 use crate::message::{Attributes, HubMessage, Message};
+use crate::overdue::{OverdueStop, Stops};
 use crate::request::{CallError, LeaveHubError, Reply, Request, ResetError, StartError, StopError};
 use crate::saved::RestoreError;
 use crate::steering::SteerError;
@@ -59,6 +60,7 @@ pub struct Node {
     closed: BTreeSet<HubId>,
     /// The highest protocol version of the hubs that it opens.
     max_protocol: u16,
+    stops: Stops,
     now: Time,
 }
 
@@ -92,6 +94,7 @@ impl Node {
             closing: BTreeMap::new(),
             closed: BTreeSet::new(),
             max_protocol: version::PROTOCOL,
+            stops: Stops::default(),
             now: Time::ZERO,
         })
     }
@@ -120,6 +123,7 @@ impl Node {
         self.check_hubs_left(effects);
         self.check_left(effects);
         self.route(effects, begin);
+        self.stops.watch(self.now, effects.since(begin), &self.hubs);
     }
 
     fn tick(&mut self, effects: &mut Effects) {
@@ -457,6 +461,13 @@ impl Node {
     #[must_use]
     pub fn known_boot(&self, node: &NodeId) -> Option<Boot> {
         self.membership.known_boot(node)
+    }
+
+    /// The instances whose end the driver has not reported within twice the deadline of their [`Effect::Stop`]. Their
+    /// children cannot start again until it does. It lists up to 256, and logs each once, at WARN.
+    #[must_use]
+    pub fn overdue_stops(&self) -> &[OverdueStop] {
+        self.stops.overdue()
     }
 
     /// How many times longer than usual this node waits before it takes another for dead: 1 on a calm machine, more where its own

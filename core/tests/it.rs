@@ -1,10 +1,6 @@
 //! The tests of the core from outside, as one program: each file by itself would be compiled and linked with all of the core again.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
-#![allow(
-    clippy::duplicate_mod,
-    reason = "the bodies of fuzz targets share parts, and each is a program of its own elsewhere"
-)]
 
 mod config_text;
 mod handover;

@@ -11,14 +11,10 @@ use process_hub_core::config::{
     Distribution, Factor, HubConfig, LoadBalancer, Migration, Model, Partition, Redundancy, Signal, Synchronization,
 };
 use process_hub_core::id::HubId;
+use process_hub_core::testing::Draw;
 use process_hub_simtests::decisions::{Act, ClockSetup, Decision, Decisions, Declared, Operation, Restarts, Setup};
 use process_hub_simtests::{Report, replay};
 use serde_json::json;
-
-use parts::draw::Draw;
-
-#[path = "parts/mod.rs"]
-mod parts;
 
 const SECOND: u64 = 1_000_000;
 /// The most decisions in one run.
@@ -44,8 +40,8 @@ pub(crate) fn replay_of(decisions: &Decisions) -> Report {
 /// The decisions that bytes come to.
 pub(crate) fn decisions(bytes: &[u8]) -> Decisions {
     let mut draw = Draw::new(bytes);
-    let mut setup = draw.setup();
-    let quirks: Vec<_> = (0..draw.below(6)).map(|_| draw.quirk(setup.nodes)).collect();
+    let mut setup = setup(&mut draw);
+    let quirks: Vec<_> = (0..draw.below(6)).map(|_| quirk(&mut draw, setup.nodes)).collect();
     let mut acts = Acts::new(&mut draw, &setup);
     while !acts.draw.is_empty() && acts.done.len() < MOST {
         acts.one();
@@ -76,115 +72,113 @@ const QUIRKS: [&str; 8] = [
     "take_refused",
 ];
 
-impl Draw<'_> {
-    /// Something out of the ordinary: with a child, or a frame that breaks its link.
-    fn quirk(&mut self, nodes: usize) -> serde_json::Value {
-        let (host, nth) = (self.below(nodes), self.below(4));
-        match self.below(4) {
-            0 => {
-                json!({ "what": "corrupted", "host": host, "of": format!("n{}", self.below(nodes) + 1), "nth": 8 * nth })
-            }
-            _ => {
-                json!({ "what": self.one(&QUIRKS), "host": host, "of": format!("c{}", self.below(CHILDREN)), "nth": nth })
-            }
+/// Something out of the ordinary: with a child, or a frame that breaks its link.
+fn quirk(draw: &mut Draw<'_>, nodes: usize) -> serde_json::Value {
+    let (host, nth) = (draw.below(nodes), draw.below(4));
+    match draw.below(4) {
+        0 => {
+            json!({ "what": "corrupted", "host": host, "of": format!("n{}", draw.below(nodes) + 1), "nth": 8 * nth })
+        }
+        _ => {
+            json!({ "what": draw.one(&QUIRKS), "host": host, "of": format!("c{}", draw.below(CHILDREN)), "nth": nth })
         }
     }
+}
 
-    fn setup(&mut self) -> Setup {
-        let hub = self.strategies();
-        let leased = hub.partition.is_leased();
-        // Of an even number without a memory nobody knows whether they are all.
-        let nodes = if leased { self.one(&[3, 3, 5]) } else { self.one(&[3, 2, 4, 5]) };
-        let spans = [("stop_timeout", 500), ("barrier_timeout", 1_000), ("restart_window", 1_000), ("lease", 600)];
-        let mut settings: BTreeMap<String, String> =
-            hub.fields().iter().map(|(field, value)| (field.to_string(), value.to_string())).collect();
-        settings.extend(
-            [("restart_backoff", 10), ("pause_bound", 1_000), ("recovery_grace", 1_000)]
-                .iter()
-                .chain(&spans)
-                .map(|(field, millis)| ((*field).to_owned(), format!("{}us", millis * 1_000))),
-        );
-        if let Partition::StaticQuorum { startup_confirm, .. } = hub.partition {
-            let rule = Partition::StaticQuorum { quorum_size: nodes as u32 / 2 + 1, startup_confirm };
-            settings.insert("partition".to_owned(), rule.to_string());
-        }
-        if let Partition::MajorityQuorum { .. } = hub.partition {
-            let rule = Partition::MajorityQuorum { initial_cluster_size: nodes as u32, track_max_size: true };
-            settings.insert("partition".to_owned(), rule.to_string());
-        }
-        let mut clock = || ClockSetup { offset: 1 << self.below(40), ppm: self.below(256) as i64 - 128 };
-        let clocks = (0..nodes).map(|_| clock()).collect();
-        let seed: u64 = self.byte().into();
-        Setup {
-            clocks,
-            seed,
-            nodes,
-            hub: settings,
-            hub_before: None,
-            delay: self.one(&[500, 100, 10_000]),
-            jitter: self.one(&[0, 500_000]),
-            dial_timeout: SECOND,
-            codec: self.below(8) == 0,
-            aliases: vec![],
-            altering: false,
-            disks: seed % 4 == 3,
-            disks_lag: seed % 8 == 7,
-            disks_fail: false,
-            clocks_jump: seed % 9 == 8,
-            overlong: false,
-            steered: seed % 10 == 9,
-            relays: false,
-            two_releases: seed % 4 == 1,
-            neighbour: seed % 7 == 6,
-            seeds: usize::from(seed % 17 == 16),
-            window: (seed % 11 == 10).then_some(4 << 10),
-            slice: (seed % 6 == 5).then_some(1 + usize::from(seed.is_multiple_of(5))),
-            part: (seed % 16 == 7).then_some(1),
-            apart: if seed % 13 == 12 { 500 } else { 0 },
-            insider: None,
-            mailbox: (seed % 5 == 4).then_some(2),
-            prompt: false,
-            calm: false,
-            faults_until: 0,
-            // It takes many times as long.
-            long_quiet: seed % 19 == 18,
-            brief: seed % 19 != 18,
-            sabotage: None,
-        }
+fn setup(draw: &mut Draw<'_>) -> Setup {
+    let hub = strategies(draw);
+    let leased = hub.partition.is_leased();
+    // Of an even number without a memory nobody knows whether they are all.
+    let nodes = if leased { draw.one(&[3, 3, 5]) } else { draw.one(&[3, 2, 4, 5]) };
+    let spans = [("stop_timeout", 500), ("barrier_timeout", 1_000), ("restart_window", 1_000), ("lease", 600)];
+    let mut settings: BTreeMap<String, String> =
+        hub.fields().iter().map(|(field, value)| (field.to_string(), value.to_string())).collect();
+    settings.extend(
+        [("restart_backoff", 10), ("pause_bound", 1_000), ("recovery_grace", 1_000)]
+            .iter()
+            .chain(&spans)
+            .map(|(field, millis)| ((*field).to_owned(), format!("{}us", millis * 1_000))),
+    );
+    if let Partition::StaticQuorum { startup_confirm, .. } = hub.partition {
+        let rule = Partition::StaticQuorum { quorum_size: nodes as u32 / 2 + 1, startup_confirm };
+        settings.insert("partition".to_owned(), rule.to_string());
     }
+    if let Partition::MajorityQuorum { .. } = hub.partition {
+        let rule = Partition::MajorityQuorum { initial_cluster_size: nodes as u32, track_max_size: true };
+        settings.insert("partition".to_owned(), rule.to_string());
+    }
+    let mut clock = || ClockSetup { offset: 1 << draw.below(40), ppm: draw.below(256) as i64 - 128 };
+    let clocks = (0..nodes).map(|_| clock()).collect();
+    let seed: u64 = draw.byte().into();
+    Setup {
+        clocks,
+        seed,
+        nodes,
+        hub: settings,
+        hub_before: None,
+        delay: draw.one(&[500, 100, 10_000]),
+        jitter: draw.one(&[0, 500_000]),
+        dial_timeout: SECOND,
+        codec: draw.below(8) == 0,
+        aliases: vec![],
+        altering: false,
+        disks: seed % 4 == 3,
+        disks_lag: seed % 8 == 7,
+        disks_fail: false,
+        clocks_jump: seed % 9 == 8,
+        overlong: false,
+        steered: seed % 10 == 9,
+        relays: false,
+        two_releases: seed % 4 == 1,
+        neighbour: seed % 7 == 6,
+        seeds: usize::from(seed % 17 == 16),
+        window: (seed % 11 == 10).then_some(4 << 10),
+        slice: (seed % 6 == 5).then_some(1 + usize::from(seed.is_multiple_of(5))),
+        part: (seed % 16 == 7).then_some(1),
+        apart: if seed % 13 == 12 { 500 } else { 0 },
+        insider: None,
+        mailbox: (seed % 5 == 4).then_some(2),
+        prompt: false,
+        calm: false,
+        faults_until: 0,
+        // It takes many times as long.
+        long_quiet: seed % 19 == 18,
+        brief: seed % 19 != 18,
+        sabotage: None,
+    }
+}
 
-    /// Those of drawn runs, with short spans.
-    fn strategies(&mut self) -> HubConfig {
-        let span = Duration::from_millis;
-        let mut hub = HubConfig::new(HubId::new("hub").expect("a name"));
-        let balancer = LoadBalancer { push_interval: span(500), ..LoadBalancer::default() };
-        let balanced = Distribution::CentralizedLoadBalancer(balancer);
-        let hashed = Distribution::ConsistentHashing;
-        hub.distribution = self.one(&[hashed.clone(), hashed, Distribution::Guided, balanced]);
-        let cold = Migration::ColdSwap { handover: true, state_ttl: span(1_000), state_query_timeout: span(200) };
-        let hot = |handover| Migration::HotSwap {
-            handover,
-            state_query_timeout: span(200),
-            child_migration_timeout: span(800),
-            retention: span(400),
-        };
-        hub.migration = self.one(&[hot(true), cold, hot(false), Migration::cold_swap(), Migration::Autonomous]);
-        let passive = Model::ActivePassive;
-        let standby = Redundancy::Replication { factor: Factor::Copies(2), model: passive, signal: Signal::All };
-        if !hub.migration.hands_over() {
-            hub.redundancy = self.one(&[Redundancy::Singularity, Redundancy::replication(2), standby]);
-        }
-        let sync_interval = span(self.one(&[500, 2_000]));
-        let gossip = Synchronization::Gossip { sync_interval, recipients: 2 };
-        hub.synchronization = self.one(&[Synchronization::PubSub { sync_interval }, gossip]);
-        hub.partition = self.one(&[
-            Partition::Divergence,
-            Partition::StaticQuorum { quorum_size: 2, startup_confirm: true },
-            Partition::DynamicQuorum { quorum_size: 60, threshold_time: span(2_000) },
-            Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true },
-        ]);
-        hub
+/// Those of drawn runs, with short spans.
+fn strategies(draw: &mut Draw<'_>) -> HubConfig {
+    let span = Duration::from_millis;
+    let mut hub = HubConfig::new(HubId::new("hub").expect("a name"));
+    let balancer = LoadBalancer { push_interval: span(500), ..LoadBalancer::default() };
+    let balanced = Distribution::CentralizedLoadBalancer(balancer);
+    let hashed = Distribution::ConsistentHashing;
+    hub.distribution = draw.one(&[hashed.clone(), hashed, Distribution::Guided, balanced]);
+    let cold = Migration::ColdSwap { handover: true, state_ttl: span(1_000), state_query_timeout: span(200) };
+    let hot = |handover| Migration::HotSwap {
+        handover,
+        state_query_timeout: span(200),
+        child_migration_timeout: span(800),
+        retention: span(400),
+    };
+    hub.migration = draw.one(&[hot(true), cold, hot(false), Migration::cold_swap(), Migration::Autonomous]);
+    let passive = Model::ActivePassive;
+    let standby = Redundancy::Replication { factor: Factor::Copies(2), model: passive, signal: Signal::All };
+    if !hub.migration.hands_over() {
+        hub.redundancy = draw.one(&[Redundancy::Singularity, Redundancy::replication(2), standby]);
     }
+    let sync_interval = span(draw.one(&[500, 2_000]));
+    let gossip = Synchronization::Gossip { sync_interval, recipients: 2 };
+    hub.synchronization = draw.one(&[Synchronization::PubSub { sync_interval }, gossip]);
+    hub.partition = draw.one(&[
+        Partition::Divergence,
+        Partition::StaticQuorum { quorum_size: 2, startup_confirm: true },
+        Partition::DynamicQuorum { quorum_size: 60, threshold_time: span(2_000) },
+        Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true },
+    ]);
+    hub
 }
 
 /// Decisions as they are drawn.

@@ -1,6 +1,6 @@
 //! One member of a cluster says anything: forged and contradictory messages under its own name, what others have told it
 //! once more and to somebody else, datagrams and relayed messages in others' names, lies in its hello. The honest nodes
-//! keep all that [`parts::host`] asks of a node. Once it is gone for good they come to agree: on each other, on what is
+//! keep all that [`Host`] asks of a node. Once it is gone for good they come to agree: on each other, on what is
 //! declared, and what is declared runs as often as it should and nothing else does.
 //!
 //! Under a quorum the last is not promised: who inflates the size of the cluster locks it, which an operator has to undo.
@@ -14,14 +14,9 @@ use bytes::Bytes;
 use process_hub_core::config::{HubConfig, NodeConfig, Partition};
 use process_hub_core::id::{ChildId, Member, NodeId};
 use process_hub_core::request::Request;
+use process_hub_core::testing::{Draw, Host, hub, name};
 use process_hub_core::wire::decode;
 use process_hub_core::{DialFailure, Hub, Input, LinkEvent, Message, Time};
-
-use parts::draw::{Draw, hub, name};
-use parts::host::Host;
-
-#[path = "parts/mod.rs"]
-mod parts;
 
 const HONEST: [&str; 3] = ["n1", "n2", "n3"];
 /// The place of the one that is not.

@@ -11,13 +11,8 @@ use process_hub_core::id::{ChildId, Kind, NodeId};
 use process_hub_core::request::{Request, StartOptions};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::steering::Steer;
+use process_hub_core::testing::{Host, hub, name};
 use process_hub_core::{Input, LinkEvent, Message, Time};
-
-use parts::draw::{hub, name};
-use parts::host::Host;
-
-#[path = "parts/mod.rs"]
-mod parts;
 
 const NAMES: [&str; 2] = ["n1", "n2"];
 /// How long the two may take to get to rest.

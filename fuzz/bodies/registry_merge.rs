@@ -16,12 +16,8 @@ use process_hub_core::message::{
 };
 use process_hub_core::request::Request;
 use process_hub_core::steering::Steer;
+use process_hub_core::testing::{Draw, hub, name};
 use process_hub_core::{Effect, Effects, Hub, HubInput, Time};
-
-use parts::draw::{Draw, hub, name};
-
-#[path = "parts/mod.rs"]
-mod parts;
 
 /// A start as all can name it: its number, and the life that took it.
 type Name = (u64, Member);

@@ -1,5 +1,5 @@
 //! Any bytes are what a hub has saved or are refused with words: nothing panics, what is read is written the same, and a node
-//! that restores it keeps all that [`parts::host`] asks, and comes to rest.
+//! that restores it keeps all that [`Host`] asks, and comes to rest.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,13 +7,8 @@ use std::time::Duration;
 use process_hub::core::config::{HubConfig, NodeConfig};
 use process_hub::core::id::ChildId;
 use process_hub::core::request::Request;
+use process_hub::core::testing::{Host, hub, name};
 use process_hub::saved::{SavedFile, SavedPart, SavedWriter};
-
-use parts::draw::{hub, name};
-use parts::host::Host;
-
-#[path = "parts/mod.rs"]
-mod parts;
 
 /// One run. After an odd first byte, the rest is a part, which stands in a file with a checksum that matches; else all is a
 /// whole file.

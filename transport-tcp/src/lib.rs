@@ -54,6 +54,7 @@ mod guide {
         running = "docs/running.md",
         starting = "docs/starting.md",
         steering = "docs/steering.md",
+        testing = "docs/testing.md",
         tutorial = "docs/tutorial.md",
         upgrading = "docs/upgrading.md",
     );

@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use bincode::config::{self, Config};
 use bincode::enc::write::Writer;
 
+use super::frame::{PREFIX, prefix};
 use super::version::{self, ENCODING, PROTOCOL, VERSIONS};
 use crate::config::limits;
 use crate::message::Message;
@@ -70,6 +71,20 @@ pub fn encode_in(version: u16, message: &Message, out: &mut Vec<u8>) -> Result<(
         out.truncate(start);
     }
     result
+}
+
+/// [`encode_in`] as a frame: with its length in front.
+///
+/// # Errors
+/// As [`encode_in`].
+pub fn encode_frame(version: u16, message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+    let start = out.len();
+    out.extend_from_slice(&[0; PREFIX]);
+    let prefix = encode_in(version, message, out)
+        .and_then(|()| prefix(out.len() - start - PREFIX).map_err(|_| EncodeError::TooLarge))
+        .inspect_err(|_| out.truncate(start))?;
+    out[start..start + PREFIX].copy_from_slice(&prefix);
+    Ok(())
 }
 
 /// The message that is the whole of `bytes`, in any of [`VERSIONS`].

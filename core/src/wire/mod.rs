@@ -11,7 +11,7 @@ pub mod message;
 pub mod record;
 pub(crate) mod version;
 
-pub use codec::{DecodeError, EncodeError, decode, encode, encode_in};
+pub use codec::{DecodeError, EncodeError, decode, encode, encode_frame, encode_in};
 pub use frame::{FrameError, FrameReader, PREFIX, prefix, write_frame};
 pub use handshake::{
     Cookie, CookieError, HANDSHAKE_LIMIT, Handshake, HandshakeConfig, HandshakeError, Nonce, Peer, Step,

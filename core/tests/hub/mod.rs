@@ -4,4 +4,6 @@ mod any_input;
 mod cluster;
 mod embed;
 mod hostile;
+mod links;
+mod overdue;
 mod walks;

@@ -4,6 +4,7 @@ use std::sync::{Arc, PoisonError, RwLockWriteGuard};
 
 use process_hub_core::hook::{HookEvent, HookKind};
 use process_hub_core::id::{ChildId, HubId, Member, RequestId};
+use process_hub_core::links::Pushed;
 use process_hub_core::message::Phase;
 use process_hub_core::request::Reply;
 use process_hub_core::spec::ChildSpec;
@@ -17,7 +18,6 @@ use crate::events::HubEvent;
 use crate::handle::HubSlot;
 use crate::hooks::{Change, HookError, discard};
 use crate::instance::mailbox::Take;
-use crate::session::outbox::Pushed;
 use crate::view::ReadView;
 
 impl Driver {

@@ -64,9 +64,9 @@ impl Driver {
         // Both ends go by what the one that dialled decides: see `offer`.
         let superfluous = dialled.as_ref().is_some_and(Dialled::is_chance) && self.links.has(&member)
             // Two of one name have come at the same time: this one is told when it comes again.
-            || self.shared.holder(&member, &addr).is_some();
+            || self.shared.is_taken(&member, &addr);
         let dialled = dialled.map(|dialled| dialled.asked);
-        let kept = !superfluous && self.links.offer(link, &member, dialled.is_some(), (&outbox, &urgent));
+        let kept = !superfluous && self.links.offer(link, &member, dialled.is_some(), outbox, urgent);
         if !kept || keep.send(true).is_err() {
             self.links.lost(link, &member);
             if let Some(addr) = dialled {

@@ -6,9 +6,10 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
 use process_hub_core::config::HubConfig;
-use process_hub_core::id::{Addr, Boot, HubId, Member, NodeId};
+use process_hub_core::id::{Addr, Boot, HubId, Member};
+use process_hub_core::links;
 use process_hub_core::request::{Reply, Request};
-use process_hub_core::{LastCopies, MemberInfo, MemberState, Time};
+use process_hub_core::{LastCopies, MemberInfo, Time};
 use smol_str::SmolStr;
 use tokio::sync::{mpsc, watch};
 
@@ -55,20 +56,9 @@ impl NodeShared {
         Member { node: self.member.node.clone(), boot: Boot(self.boot.load(Ordering::Acquire)) }
     }
 
-    /// Who has the name of `member`, which is reached at `addr`, and keeps it: another process, which is up and not suspect. At the same
-    /// address that is not so: a port has one owner, so this is the next life of the same node.
-    pub(crate) fn holder(&self, member: &Member, addr: &Addr) -> Option<MemberInfo> {
-        let members = self.members.borrow();
-        let other = members.iter().find(|info| info.member.node == member.node && info.member.boot != member.boot)?;
-        (other.state == MemberState::Up && other.addr != *addr).then(|| other.clone())
-    }
-
-    /// The boot that a new life of this name must be above, less one: a life that has said goodbye cannot be taken up again, though somebody
-    /// else may have said it in its name.
-    pub(crate) fn known_boot(&self, name: &NodeId) -> Option<Boot> {
-        let members = self.members.borrow();
-        let known = members.iter().filter(|info| info.member.node == *name);
-        known.map(|info| Boot(info.member.boot.0.saturating_add(u64::from(info.state == MemberState::Left)))).max()
+    /// Whether another live process has the name of `member`, which listens at `addr`.
+    pub(crate) fn is_taken(&self, member: &Member, addr: &Addr) -> bool {
+        links::holder(&self.members.borrow(), member, addr).is_some()
     }
 }
 

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use process_hub_core::Time;
 use process_hub_core::id::Addr;
-use process_hub_core::wire::HandshakeError;
+use process_hub_core::links::{OpenError, Proved};
+use process_hub_core::wire::{self, HandshakeError};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::oneshot;
 
@@ -110,7 +111,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
     }
 
     /// A link to a member that has proved itself; the driver says whether it stays.
-    pub(crate) async fn keep<S>(&self, stream: S, proved: handshake::Proved, dialled: Option<Dialled>)
+    pub(crate) async fn keep<S>(&self, stream: S, proved: Proved, dialled: Option<Dialled>)
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
@@ -118,7 +119,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
         let outbox = Arc::new(Outbox::new(self.limits.outbound_bytes));
         let urgent = Arc::new(Urgent::default());
         let (keep, kept) = oneshot::channel();
-        let handshake::Proved { member, addr, known, version, frames } = proved;
+        let Proved { peer: wire::Peer { member, addr, known, version }, frames } = proved;
         if let Some(dialled) = &dialled {
             self.places.met(&dialled.at, &member);
         }
@@ -225,10 +226,13 @@ async fn welcome<R: Runtime, T: Transport>(links: Arc<Links<R, T>>, incoming: T:
         Some(Err(Refusal::NotKept)) => tracing::debug!(%peer, "a member keeps another link"),
         Some(Err(Refusal::Silent)) => hung_up(&peer, &ticket),
         // These have proved themselves. Other processes of their machine need not wait for what they did.
-        Some(Err(Refusal::Handshake(HandshakeError::NameTaken { holder, addr, by }))) => {
+        Some(Err(Refusal::Open(OpenError::Handshake(HandshakeError::NameTaken { holder, addr, by })))) => {
             let _ = links.news.send(News::NameTaken { holder, addr, by }).await;
         }
-        Some(Err(why @ (Refusal::SecondProcess { .. } | Refusal::Handshake(HandshakeError::SameName { .. })))) => {
+        Some(Err(
+            why @ (Refusal::Open(OpenError::SecondProcess { .. })
+            | Refusal::Open(OpenError::Handshake(HandshakeError::SameName { .. }))),
+        )) => {
             links.node.stats.handshakes_failed.one();
             links.turned_away(peer, &why.to_string());
         }
@@ -236,11 +240,13 @@ async fn welcome<R: Runtime, T: Transport>(links: Arc<Links<R, T>>, incoming: T:
             links.node.stats.handshakes_failed.one();
             ticket.failed(links.now());
             match failed {
-                Some(Err(Refusal::Handshake(why @ HandshakeError::Version { .. }))) => {
+                Some(Err(Refusal::Open(OpenError::Handshake(why @ HandshakeError::Version { .. })))) => {
                     links.cannot_speak(&peer.ip.map_or(peer.addr, |ip| Addr::new(ip.to_string())), &why);
                 }
                 // It is told no reason, and sends its operator here.
-                Some(Err(Refusal::Handshake(why))) if why.is_setting() => links.turned_away(peer, &why.to_string()),
+                Some(Err(Refusal::Open(OpenError::Handshake(why)))) if why.is_setting() => {
+                    links.turned_away(peer, &why.to_string())
+                }
                 Some(Err(why)) => tracing::debug!(%peer, %why, "an unauthenticated connection was rejected"),
                 _ => tracing::debug!(%peer, "a connection took too long to authenticate"),
             }

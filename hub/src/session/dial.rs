@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use process_hub_core::DialFailure;
 use process_hub_core::id::Addr;
+use process_hub_core::links::{OpenError, Proved};
 use process_hub_core::wire::HandshakeError;
 use tokio::sync::mpsc;
 use tracing::Instrument;
 
 use crate::runtime::Runtime;
 use crate::session::accept::Links;
-use crate::session::handshake::{self, Proved, Refusal};
+use crate::session::handshake::{self, Refusal};
 use crate::session::places::Listener;
 use crate::session::wait::{unless, within};
 use crate::session::{Dialled, News};
@@ -168,15 +169,15 @@ async fn open<R: Runtime, T: Transport>(
     let proof = handshake::initiate(runtime, &links.credentials, &links.node, &mut stream, connection.channel);
     let failure = match within(runtime, limits.hello_timeout, proof).await {
         Some(Ok(proved)) => return Ok((stream, proved)),
-        Some(Err(Refusal::Handshake(HandshakeError::Myself))) => {
+        Some(Err(Refusal::Open(OpenError::Handshake(HandshakeError::Myself)))) => {
             links.places.met(at, &links.node.member);
             DialFailure::Myself
         }
-        Some(Err(Refusal::Handshake(why @ HandshakeError::Version { .. }))) => {
+        Some(Err(Refusal::Open(OpenError::Handshake(why @ HandshakeError::Version { .. })))) => {
             links.cannot_speak(&named, &why);
             DialFailure::Rejected
         }
-        Some(Err(Refusal::Handshake(HandshakeError::NameTaken { holder, addr, by }))) => {
+        Some(Err(Refusal::Open(OpenError::Handshake(HandshakeError::NameTaken { holder, addr, by })))) => {
             let _ = links.news.send(News::NameTaken { holder, addr, by }).await;
             DialFailure::Rejected
         }

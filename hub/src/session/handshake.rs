@@ -3,12 +3,10 @@
 use std::io;
 use std::ops::RangeInclusive;
 
-use bytes::Bytes;
 use process_hub_core::config::ConfigError;
-use process_hub_core::id::{Addr, Boot, Member, NodeId};
-use process_hub_core::wire::{
-    self, FrameError, FrameReader, HANDSHAKE_LIMIT, Handshake, HandshakeConfig, HandshakeError, Peer, Step,
-};
+use process_hub_core::id::{Addr, Member};
+use process_hub_core::links::{OpenError, Opening, Proved};
+use process_hub_core::wire::{self, HandshakeConfig};
 use smol_str::SmolStr;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
@@ -65,29 +63,13 @@ fn complaints(cookies: &[wire::Cookie]) -> impl Iterator<Item = &'static str> {
     weak.into_iter().chain(unused)
 }
 
-/// A peer that has proved itself.
-#[derive(Debug)]
-pub(crate) struct Proved {
-    pub(crate) member: Member,
-    pub(crate) addr: Addr,
-    pub(crate) known: Option<Boot>,
-    /// The protocol version of the link.
-    pub(crate) version: u16,
-    /// What has arrived beyond the handshake.
-    pub(crate) frames: FrameReader,
-}
-
 /// Why there is no link.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Refusal {
     #[error(transparent)]
-    Handshake(#[from] HandshakeError),
+    Open(#[from] OpenError),
     #[error(transparent)]
     Config(#[from] ConfigError),
-    #[error(
-        "the peer did not speak this protocol ({0}): another service listens there, or speaks TLS where this node does not"
-    )]
-    Frame(#[from] FrameError),
     #[error("the stream broke: {0}")]
     Stream(#[from] io::Error),
     #[error("the other end closed the stream while the link was being opened")]
@@ -98,14 +80,9 @@ pub(crate) enum Refusal {
     /// It has proved itself.
     #[error("the other end keeps another link")]
     NotKept,
-    /// It has proved itself, and is told.
-    #[error(
-        "the node at {addr} calls itself `{node}`, as another process does, which is up at {first}: give each node of a cluster a name of its own"
-    )]
-    SecondProcess { node: NodeId, addr: Addr, first: Addr },
 }
 
-/// Proves this node to whom it has dialled, and has that node prove itself.
+/// Opens a link on a stream that this node has dialled.
 pub(crate) async fn initiate<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
     runtime: &R,
     credentials: &Credentials,
@@ -114,20 +91,20 @@ pub(crate) async fn initiate<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
     channel: Channel,
 ) -> Result<Proved, Refusal> {
     let config = credentials.config(&node.goes_by(), channel)?.age(runtime.now().since(node.started));
-    let (mut handshake, hello) = Handshake::initiator(config, nonce(runtime))?;
-    let mut frames = FrameReader::with_limit(HANDSHAKE_LIMIT);
+    let mut hello = Vec::new();
+    let mut opening = Opening::dialled(config, nonce(runtime), &mut hello)?;
     if let Err(unsent) = send(stream, &hello).await {
         // The other end may have said why before it hung up.
-        return match receive(stream, &mut frames).await {
+        return match receive(stream).await {
             Err(Refusal::Stream(why)) => Err(why.into()),
-            _ => Err(unsent),
+            _ => Err(unsent.into()),
         };
     }
-    converse(&mut handshake, node, stream, frames).await
+    let first = receive(stream).await?;
+    converse(&mut opening, node, stream, first).await
 }
 
-/// Has a stranger prove itself, and proves this node to it. Returns once the other end has said its first word beyond
-/// the handshake: only then is it certain that it keeps the link.
+/// Opens a link on a stream that this node has accepted.
 pub(crate) async fn respond<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
     runtime: &R,
     credentials: &Credentials,
@@ -136,79 +113,41 @@ pub(crate) async fn respond<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
     channel: Channel,
 ) -> Result<Proved, Refusal> {
     let config = credentials.config(&node.goes_by(), channel)?.age(runtime.now().since(node.started));
-    let mut handshake = Handshake::responder(config, nonce(runtime));
-    let mut frames = FrameReader::with_limit(HANDSHAKE_LIMIT);
-    receive(stream, &mut frames).await.map_err(|_| Refusal::Silent)?;
-    let mut proved = converse(&mut handshake, node, stream, frames).await?;
-    while proved.frames.peek().is_none() && proved.frames.buffered() < HANDSHAKE_LIMIT {
-        receive(stream, &mut proved.frames).await.map_err(|_| Refusal::NotKept)?;
-    }
-    let word = proved.frames.peek().unwrap_or_default();
-    if let Err(error @ HandshakeError::NameTaken { .. }) = handshake.handle(word, |_| None) {
-        return Err(error.into());
-    }
-    Ok(proved)
+    let mut opening = Opening::accepted(config, nonce(runtime));
+    let first = receive(stream).await.map_err(|_| Refusal::Silent)?;
+    converse(&mut opening, node, stream, first).await
 }
 
 async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
-    handshake: &mut Handshake,
+    opening: &mut Opening,
     node: &NodeShared,
     stream: &mut S,
-    mut frames: FrameReader,
+    mut piece: Vec<u8>,
 ) -> Result<Proved, Refusal> {
     loop {
-        let said = listen(stream, &mut frames).await?;
-        match handshake.handle(&said, |name| node.known_boot(name)) {
-            Ok(Step::Send(answer)) => send(stream, &answer).await?,
-            Ok(Step::Done { send: last, peer }) => {
-                if let Some(first) = node.holder(&peer.member, &peer.addr) {
-                    send(stream, &handshake.name_taken(&first.member, &first.addr)?).await?;
-                    let Peer { member, addr, .. } = peer;
-                    return Err(Refusal::SecondProcess { node: member.node, addr, first: first.addr });
-                }
-                if let Some(last) = last {
-                    send(stream, &last).await?;
-                }
-                frames.set_limit(process_hub_core::config::limits::FRAME);
-                let Peer { member, addr, known, version } = peer;
-                return Ok(Proved { member, addr, known, version, frames });
-            }
-            Err(error) => {
-                if let Some(refusal) = handshake.refusal() {
-                    send(stream, refusal).await?;
-                }
-                return Err(error.into());
-            }
+        let (mut answer, members) = (Vec::new(), node.members.borrow().clone());
+        let proved = opening.receive(&piece, &members, &mut answer);
+        if !answer.is_empty() {
+            send(stream, &answer).await?;
         }
+        if let Some(proved) = proved? {
+            return Ok(proved);
+        }
+        piece = receive(stream).await.map_err(|why| if opening.is_authenticated() { Refusal::NotKept } else { why })?;
     }
 }
 
-/// The next frame's payload.
-async fn listen<S: AsyncRead + Unpin>(stream: &mut S, frames: &mut FrameReader) -> Result<Bytes, Refusal> {
-    loop {
-        if let Some(payload) = frames.next()? {
-            return Ok(payload);
-        }
-        receive(stream, frames).await?;
-    }
-}
-
-async fn receive<S: AsyncRead + Unpin>(stream: &mut S, frames: &mut FrameReader) -> Result<(), Refusal> {
-    let mut piece = [0; 1_024];
-    match stream.read(&mut piece).await? {
+async fn receive<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Vec<u8>, Refusal> {
+    let mut piece = Vec::with_capacity(1_024);
+    match stream.read_buf(&mut piece).await? {
         0 => Err(Refusal::Closed),
-        count => {
-            frames.push(&piece[..count]);
-            Ok(())
-        }
+        _ => Ok(piece),
     }
 }
 
-async fn send<S: AsyncWrite + Unpin>(stream: &mut S, payload: &[u8]) -> Result<(), Refusal> {
-    let mut frame = Vec::with_capacity(wire::PREFIX + payload.len());
-    wire::write_frame(payload, &mut frame)?;
-    stream.write_all(&frame).await?;
-    Ok(stream.flush().await?)
+async fn send<S: AsyncWrite + Unpin>(stream: &mut S, bytes: &[u8]) -> io::Result<()> {
+    stream.write_all(bytes).await?;
+    stream.flush().await
 }
 
 fn nonce(runtime: &impl Runtime) -> wire::Nonce {

@@ -190,20 +190,11 @@ impl<R: Runtime> Link<R> {
     fn encode(&self, messages: &mut Vec<Message>, buffer: &mut Vec<u8>, unsent: &mut Trouble) {
         self.node.stats.frames_sent.add(messages.len() as u64);
         for message in messages.drain(..) {
-            let start = buffer.len();
-            buffer.extend_from_slice(&[0; wire::PREFIX]);
-            let framed = wire::encode_in(self.version, &message, buffer)
-                .map_err(|error| error.to_string())
-                .and_then(|()| wire::prefix(buffer.len() - start - wire::PREFIX).map_err(|error| error.to_string()));
-            match framed {
-                Ok(prefix) => buffer[start..start + wire::PREFIX].copy_from_slice(&prefix),
-                Err(error) => {
-                    buffer.truncate(start);
-                    // It is sent again and again.
-                    if let Some(times) = unsent.happened(self.runtime.now()) {
-                        tracing::error!(peer = %self.member, error, times, "a message could not be sent");
-                    }
-                }
+            // The core sends it again and again.
+            if let Err(error) = wire::encode_frame(self.version, &message, buffer)
+                && let Some(times) = unsent.happened(self.runtime.now())
+            {
+                tracing::error!(peer = %self.member, %error, times, "a message could not be sent");
             }
         }
     }

@@ -4,7 +4,6 @@
 //! them reaches it as [`News`], in order for each link.
 
 mod accept;
-mod bulk;
 mod dial;
 mod gate;
 mod handshake;
@@ -26,13 +25,11 @@ use tokio::sync::{mpsc, oneshot};
 use crate::session::outbox::Outbox;
 use crate::session::urgent::Urgent;
 
+pub(crate) use process_hub_core::links::LinkId;
+
 pub(crate) use crate::session::accept::{Links, Stop, accept};
 pub(crate) use crate::session::dial::{dial, look_again};
 pub(crate) use crate::session::handshake::Credentials;
-
-/// One link of this node, of all it ever had.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct LinkId(pub(crate) u64);
 
 /// What the links tell the driver.
 #[derive(Debug)]

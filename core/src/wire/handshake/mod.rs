@@ -40,7 +40,8 @@ use secret::{Claim, HASH, Key, Prover};
 /// Random bytes that no handshake uses twice.
 pub type Nonce = [u8; HASH];
 
-/// A node's identity and secrets for a handshake.
+/// A node's identity and secrets for one handshake. Make it anew from [`Node::member`](crate::Node::member) each time:
+/// the core may raise its boot.
 #[derive(Clone, Debug)]
 pub struct HandshakeConfig {
     member: Member,
@@ -117,6 +118,15 @@ impl HandshakeConfig {
     pub fn versions(mut self, versions: RangeInclusive<u16>) -> Self {
         self.versions = versions;
         self
+    }
+
+    /// The same for the incarnation that the node has now.
+    pub(crate) fn for_member(&self, member: &Member) -> Self {
+        Self { member: member.clone(), ..self.clone() }
+    }
+
+    pub(crate) fn node(&self) -> &NodeId {
+        &self.member.node
     }
 
     fn hello(&self, nonce: Nonce, known: Option<Boot>) -> Result<Vec<u8>, HandshakeError> {

@@ -1,16 +1,17 @@
 //! S9: within one view, what a node shows of a member's row never goes back to an older instance; and how large it takes the
 //! cluster to be shrinks only where somebody says so.
 
-use std::collections::{BTreeMap, BTreeSet};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
 
-use process_hub_core::id::{Boot, ChildId, HubId, NodeId};
-use process_hub_core::message::HubMessage;
-use process_hub_core::request::Request;
-use process_hub_core::{Input, Message, Node};
+use crate::id::{Boot, ChildId, HubId, NodeId};
+use crate::message::HubMessage;
+use crate::request::Request;
+use crate::{Input, Message, Node};
 
-/// What a node has shown so far.
-#[derive(Default)]
-pub(crate) struct Newest {
+/// Checks that a node's registry never goes back to an older instance of an honest member.
+#[derive(Debug, Default)]
+pub struct Newest {
     /// The nodes that nobody else has spoken for. Whoever lies may take back what he has said of himself.
     honest: BTreeSet<NodeId>,
     views: BTreeMap<HubId, u64>,
@@ -34,19 +35,19 @@ fn speaks_for(message: &Message) -> Vec<&NodeId> {
 
 impl Newest {
     /// That node says nothing but what is so.
-    pub(crate) fn trust(&mut self, node: &NodeId) {
+    pub fn trust(&mut self, node: &NodeId) {
         self.honest.insert(node.clone());
     }
 
     /// Somebody who may lie says this.
-    pub(crate) fn doubt(&mut self, message: &Message) {
+    pub fn doubt(&mut self, message: &Message) {
         for node in speaks_for(message) {
             self.honest.remove(node);
         }
     }
 
     /// A node has handled an input.
-    pub(crate) fn look(&mut self, node: &Node, may_shrink: bool) {
+    pub fn look(&mut self, node: &Node, may_shrink: bool) {
         for hub in node.hubs() {
             let (id, view) = (&hub.config().id, hub.view_hash());
             let before = self.sizes.insert(id.clone(), hub.cluster_size()).unwrap_or_default();
@@ -70,7 +71,7 @@ impl Newest {
     }
 
     /// Whether an input may say that the cluster is smaller than it was.
-    pub(crate) fn may_shrink(input: &Input) -> bool {
+    pub fn may_shrink(input: &Input) -> bool {
         match input {
             Input::Message { .. } | Input::Frame { .. } => true,
             Input::Request { request, .. } => !matches!(request, Request::Start { .. } | Request::Stop { .. }),

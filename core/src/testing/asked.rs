@@ -1,16 +1,17 @@
-//! What callers and operators may ask of a node, drawn from bytes.
+//! Requests of callers and operators, drawn from bytes.
 
-use std::time::Duration;
+use alloc::vec;
+use core::time::Duration;
 
-use process_hub_core::request::{OnFailure, Request, StartOptions, StopOptions, Target};
-use process_hub_core::steering::{Change, Steer};
+use crate::request::{OnFailure, Request, StartOptions, StopOptions, Target};
+use crate::steering::{Change, Steer};
 
 use super::draw::{Draw, hub};
 use super::host::Host;
 
 impl Draw<'_> {
     /// Children to be started; each start has arguments of its own.
-    pub(crate) fn start(&mut self, host: &mut Host) -> Request {
+    pub fn start(&mut self, host: &mut Host) -> Request {
         let mut children = vec![];
         for _ in 0..=self.below(3) {
             let version = host.next_version();
@@ -28,14 +29,15 @@ impl Draw<'_> {
         Request::Start { hub: hub(), children, options }
     }
 
-    pub(crate) fn stop(&mut self) -> Request {
+    /// A stop of up to two children.
+    pub fn stop(&mut self) -> Request {
         let ids = self.some(Self::child);
         let options = StopOptions { wait: self.coin(), timeout: self.span() };
         Request::Stop { hub: hub(), ids, options }
     }
 
     /// Anything but a start or a stop. That the node leaves is rare: it ends most of what can happen.
-    pub(crate) fn other_request(&mut self, host: &Host) -> Request {
+    pub fn other_request(&mut self, host: &Host) -> Request {
         let (hub, id, payload, timeout) = (hub(), self.child(), self.raw(4).into(), self.span());
         match self.below(12) {
             0 | 1 => Request::Call { hub, to: Target::Child(id), payload, timeout },
@@ -87,4 +89,4 @@ impl Draw<'_> {
 }
 
 /// The longest that any of these requests may stay open: the longest span there is, and time to look at it.
-pub(crate) const LONGEST: Duration = Duration::from_secs(12);
+pub(super) const LONGEST: Duration = Duration::from_secs(12);

@@ -2,11 +2,11 @@
 //!
 //! A call never overtakes one to the same child, and nothing overtakes a small call or reply.
 
-use std::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
 
-use process_hub_core::Message;
-use process_hub_core::id::ChildId;
-use process_hub_core::message::HubMessage;
+use crate::id::ChildId;
+use crate::message::{HubMessage, Message};
 
 /// The most bytes that a message may weigh and still overtake.
 const SMALL: usize = 8 << 10;
@@ -86,9 +86,9 @@ fn take(queue: &mut VecDeque<Entry>, last: u64, room: usize, into: &mut Vec<Mess
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use process_hub_core::id::HubId;
 
     use super::*;
+    use crate::id::HubId;
 
     const LARGE: usize = 500 << 10;
     const ROOM: usize = 64 << 10;

@@ -1,42 +1,47 @@
-//! One node with an honest driver, and what must hold at any node whatever it is told.
-//!
-//! After each step: effects, and what waits, in bounds (S26); S1 (one instance of a child at a time); S6 (none is started under a lock); S7
-//! (what was stopped is not started again); S9 (nothing goes back, see [`Newest`]); S10 and S11 (a lookup shows what runs here and nobody outside the view); S21
-//! (one answer, to an open request); no life of a name comes up after a later one; what is sent can be written and read;
-//! no time that is named has passed once it was answered.
+//! One node with an honest driver, and the invariants that hold whatever its peers send.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
-use std::time::Duration;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
 
-use bytes::Bytes;
-use process_hub_core::config::{NodeConfig, limits};
-use process_hub_core::id::{Addr, Boot, ChildId, HubId, Member, NodeId, Pid, RequestId};
-use process_hub_core::request::{Reply, Request};
-use process_hub_core::spec::ChildSpec;
-use process_hub_core::wire::record::Fingerprint;
-use process_hub_core::wire::{decode, encode};
-use process_hub_core::{
+use crate::config::{HubConfig, NodeConfig, limits};
+use crate::id::{Addr, Boot, ChildId, HubId, Member, NodeId, Pid, RequestId};
+use crate::request::{Reply, Request};
+use crate::spec::ChildSpec;
+use crate::wire::record::Fingerprint;
+use crate::wire::{decode, encode};
+use crate::{
     CallKey, ChildEvent, Effect, Effects, ExitReason, Input, LoadSample, MemberInfo, MemberState, Message, Node,
     StateUse, Time,
 };
+use bytes::Bytes;
 
-use super::newest::Newest;
+use super::asked::LONGEST;
+use super::{Draw, Newest, hub, name};
 
 /// More than any step in so small a world may lead to.
 const MOST_EFFECTS: usize = 1_000;
 /// More ticks than there may be work for at one time.
 const MOST_TICKS: usize = 500;
 
-/// Something the node waits for.
+/// An effect that the node awaits an answer to, by hub and sequence: see [`Host::answer`].
 #[derive(Clone, Debug)]
-pub(crate) enum Due {
+#[non_exhaustive]
+pub enum Due {
+    /// [`Effect::Start`].
     Start(HubId, u64),
+    /// [`Effect::Stop`].
     Stop(HubId, u64),
+    /// [`Effect::TakeState`], with its attempt.
     State(HubId, u64, u32),
+    /// [`Effect::GiveState`].
     Give(HubId, u64),
+    /// [`Effect::Deliver`] of a call.
     Call(HubId, u64, CallKey),
+    /// [`Effect::Alter`].
     Alter(HubId, u64, Arc<ChildSpec>),
+    /// [`Effect::SampleLoad`].
     Load(HubId),
 }
 
@@ -54,16 +59,27 @@ struct Instance {
     given: bool,
 }
 
-pub(crate) struct Host {
-    pub(crate) node: Node,
-    pub(crate) now: Time,
-    /// What it has sent, dialled and hung up since somebody looked.
-    pub(crate) sent: Vec<(Member, Message)>,
-    pub(crate) dialled: Vec<Addr>,
-    pub(crate) hung_up: Vec<Member>,
-    pub(crate) due: VecDeque<Due>,
+/// One node and a model of its driver. After each step it panics unless:
+/// - the effects and queues are bounded (S26), and the node does not ask for ticks without end;
+/// - a child has one instance here (S1), and none starts under a lock (S6) or after its stop (S7);
+/// - the registry never goes back (S9), and shows only what runs here or on members of the view (S10, S11);
+/// - each reply answers an open request (S21), and each message that is sent decodes to itself.
+#[derive(Debug)]
+pub struct Host {
+    /// The node.
+    pub node: Node,
+    /// Its clock.
+    pub now: Time,
+    /// The messages that it has sent; the test takes them out.
+    pub sent: Vec<(Member, Message)>,
+    dialled: Vec<Addr>,
+    hung_up: Vec<Member>,
+    /// The effects that have no answer yet.
+    pub due: VecDeque<Due>,
     /// The states that its instances were given.
-    pub(crate) states: Vec<Bytes>,
+    pub states: Vec<Bytes>,
+    /// The hub's settings, for drawn hellos to agree with.
+    pub(super) config: HubConfig,
     fingerprint: Fingerprint,
     instances: BTreeMap<(HubId, u64), Instance>,
     open: BTreeMap<RequestId, Vec<(ChildId, u64)>>,
@@ -71,17 +87,41 @@ pub(crate) struct Host {
     versions: u64,
     stopped: BTreeSet<u64>,
     boots: BTreeMap<NodeId, Boot>,
-    pub(crate) most_effects: usize,
-    pub(crate) newest: Newest,
+    /// The check of S9. Tell it which members are honest.
+    pub newest: Newest,
 }
 
-/// The version of a recipe that a start of [`Host`] brought; others have none.
+/// The version of a spec that a start of [`Host`] brought; others have none.
 fn version(spec: &ChildSpec) -> Option<u64> {
     Some(u64::from_le_bytes(spec.args.as_ref().try_into().ok()?))
 }
 
 impl Host {
-    pub(crate) fn new(config: NodeConfig, seed: u64) -> Self {
+    /// The node `n1`, with drawn labels and peers to look for, in a hub with these settings under the name [`hub`].
+    pub fn in_hub(config: HubConfig, draw: &mut Draw<'_>) -> Self {
+        let mut node = NodeConfig::new(name("n1"), "n1");
+        node.labels = draw.labels();
+        node.join = draw.some(|draw| draw.node().as_str().into());
+        let mut host = Self::new(node, u64::from(draw.byte()));
+        host.config = HubConfig { id: hub(), ..config };
+        host.ask(Request::OpenHub(host.config.clone()));
+        host
+    }
+
+    /// Ends a run: answers all effects, and lets time pass.
+    ///
+    /// # Panics
+    /// When a drawn request is still open after its deadline.
+    pub fn finish(&mut self) {
+        self.quiet(LONGEST);
+        assert_eq!(self.open_requests(), 0, "each request is answered by its deadline (S21)");
+    }
+
+    /// A node that is in no hub yet.
+    ///
+    /// # Panics
+    /// When `config` is invalid.
+    pub fn new(config: NodeConfig, seed: u64) -> Self {
         let node = Node::new(config, Boot(1), seed).expect("in bounds");
         let mut newest = Newest::default();
         newest.trust(&node.member().node);
@@ -101,51 +141,52 @@ impl Host {
             versions: (seed + 1) << 32,
             stopped: BTreeSet::new(),
             boots: BTreeMap::new(),
-            most_effects: 0,
+            config: HubConfig::new(hub()),
             newest,
         }
     }
 
-    /// One number over all that it ever wanted done.
-    pub(crate) fn fingerprint(&self) -> u64 {
+    /// A hash of all its effects so far.
+    pub fn fingerprint(&self) -> u64 {
         self.fingerprint.value()
     }
 
-    pub(crate) fn next_version(&mut self) -> u64 {
+    pub(super) fn next_version(&mut self) -> u64 {
         self.versions += 1;
         self.versions
     }
 
-    pub(crate) fn open_requests(&self) -> usize {
+    /// How many requests have no reply yet.
+    pub fn open_requests(&self) -> usize {
         self.open.len()
     }
 
-    /// What it has sent, whom it has hung up and dialled since it was asked last.
-    pub(crate) fn take_wishes(&mut self) -> (Vec<(Member, Message)>, Vec<Member>, Vec<Addr>) {
-        use std::mem::take;
+    /// Takes its messages, hang-ups and dials since the last call.
+    pub fn take_wishes(&mut self) -> (Vec<(Member, Message)>, Vec<Member>, Vec<Addr>) {
+        use core::mem::take;
         (take(&mut self.sent), take(&mut self.hung_up), take(&mut self.dialled))
     }
 
     /// The children that are up here.
-    pub(crate) fn running(&self) -> impl Iterator<Item = &ChildId> {
+    pub fn running(&self) -> impl Iterator<Item = &ChildId> {
         self.instances.values().filter(|instance| instance.up).map(|instance| &instance.id)
     }
 
     /// How many copies of a child serve here, and how many are frozen.
-    pub(crate) fn copies(&self, id: &ChildId) -> (usize, usize) {
+    pub fn copies(&self, id: &ChildId) -> (usize, usize) {
         let up = || self.instances.values().filter(|instance| instance.id == *id && instance.up && instance.serves);
         (up().filter(|instance| !instance.frozen).count(), up().filter(|instance| instance.frozen).count())
     }
 
     /// One of the instances there are.
-    pub(crate) fn any_pid(&self, which: u8) -> Option<(ChildId, Pid)> {
+    pub fn any_pid(&self, which: u8) -> Option<(ChildId, Pid)> {
         let all = self.instances.len();
         let instance = self.instances.values().nth(usize::from(which) % all.max(1))?;
         Some((instance.id.clone(), instance.pid.clone()))
     }
 
     /// A caller asks for something.
-    pub(crate) fn ask(&mut self, request: Request) {
+    pub fn ask(&mut self, request: Request) {
         self.requests += 1;
         let id = RequestId(self.requests);
         let mut stops = Vec::new();
@@ -158,7 +199,7 @@ impl Host {
     }
 
     /// Lets time pass up to then; ticks are as late as asked for.
-    pub(crate) fn run_to(&mut self, until: Time) {
+    pub fn run_to(&mut self, until: Time) {
         self.now = self.now.max(until);
         let mut ticks = 0;
         while self.node.next_timeout().is_some_and(|at| at <= self.now) {
@@ -173,12 +214,12 @@ impl Host {
         }
     }
 
-    pub(crate) fn step(&mut self, input: Input) {
+    /// Hands the node an input, carries out the effects, and checks the invariants.
+    pub fn step(&mut self, input: Input) {
         let mut effects = Effects::new();
         let may_shrink = Newest::may_shrink(&input);
         self.node.handle(self.now, input, &mut effects);
         self.fingerprint.add(&effects);
-        self.most_effects = self.most_effects.max(effects.len());
         assert!(effects.len() <= MOST_EFFECTS, "{} effects of one step", effects.len());
         for effect in effects {
             self.carry_out(effect);
@@ -273,7 +314,7 @@ impl Host {
     }
 
     /// The driver's answer to something that is due. `how` 0 is the plain one.
-    pub(crate) fn answer(&mut self, due: Due, how: u8) {
+    pub fn answer(&mut self, due: Due, how: u8) {
         let (hub, sequence, event) = match due {
             Due::Load(hub) => {
                 let sample = LoadSample { cpu_permille: u32::from(how), ..LoadSample::default() };
@@ -311,7 +352,7 @@ impl Host {
     }
 
     /// An instance that is up ends by itself.
-    pub(crate) fn end(&mut self, which: u8, reason: ExitReason) {
+    pub fn end(&mut self, which: u8, reason: ExitReason) {
         let up: Vec<_> =
             self.instances.iter().filter(|(_, instance)| instance.up).map(|(key, _)| key.clone()).collect();
         if let Some((hub, sequence)) = up.get(usize::from(which) % up.len().max(1)).cloned() {
@@ -361,7 +402,7 @@ impl Host {
     }
 
     /// Time passes until no request is open, at most so much; everything is answered as it should be.
-    pub(crate) fn quiet(&mut self, span: Duration) {
+    pub fn quiet(&mut self, span: Duration) {
         let end = self.now + span;
         while self.now < end && !self.open.is_empty() {
             while let Some(due) = self.due.pop_front() {

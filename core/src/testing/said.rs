@@ -1,24 +1,26 @@
-//! What a member may say, true or not: every sort of message, drawn from bytes.
+//! Every kind of message, true or forged, drawn from bytes.
 
-use std::sync::Arc;
+use alloc::sync::Arc;
+use alloc::vec;
+use alloc::vec::Vec;
 
-use bytes::Bytes;
-use process_hub_core::config::HubConfig;
-use process_hub_core::id::{Member, Token};
-use process_hub_core::message::{
+use crate::config::HubConfig;
+use crate::id::{Member, Token};
+use crate::message::{
     Act, Assignment, Attributes, Batch, Extension, HandoverStep, Hello, HubMessage, Known, Mark, Message, Pause, Phase,
     RowState, Snapshot, Stamp, Standing, StateUse, WireAssign, WireContext, WireDot, WireEntry, WireFailure, WireGone,
     WireGrant, WireLife, WireLoss, WireMemory, WireRow, WireSeen, WireStop,
 };
-use process_hub_core::request::CallError;
-use process_hub_core::wire::encode;
-use process_hub_core::{LoadSample, StopReason};
+use crate::request::CallError;
+use crate::wire::encode;
+use crate::{LoadSample, StopReason};
+use bytes::Bytes;
 
 use super::draw::{Draw, hub};
 
 impl Draw<'_> {
     /// Any message; hub messages most of all.
-    pub(crate) fn message(&mut self, config: &HubConfig, me: &Member) -> Message {
+    pub fn message(&mut self, config: &HubConfig, me: &Member) -> Message {
         match self.below(12) {
             0 => Message::Keepalive,
             1 => Message::Swim(self.datagram(me)),
@@ -31,7 +33,7 @@ impl Draw<'_> {
     }
 
     /// Bytes that were a message once, or never.
-    pub(crate) fn frame(&mut self, config: &HubConfig, me: &Member) -> Vec<u8> {
+    pub fn frame(&mut self, config: &HubConfig, me: &Member) -> Vec<u8> {
         if self.coin() {
             return self.raw(64);
         }
@@ -85,7 +87,7 @@ impl Draw<'_> {
     }
 
     /// Any message of a hub.
-    pub(crate) fn said(&mut self, config: &HubConfig) -> HubMessage {
+    pub fn said(&mut self, config: &HubConfig) -> HubMessage {
         match self.below(22) {
             0..3 => HubMessage::Hello(self.hello(config)),
             3..7 => HubMessage::Batch { epoch: self.short(), number: self.number(), batch: self.batch().into() },
@@ -294,9 +296,7 @@ impl Draw<'_> {
             restarted: self.some(Self::number),
             pause: (self.byte() > 223).then(|| Pause { version: self.number(), by: self.node(), paused: self.coin() }),
         };
-        let mut extension = Extension::default();
-        extension.unreadable = self.some(|draw| WireFailure { id: draw.child(), dot: draw.dot(), reason: "no".into() });
-        extension.grants = self.some(Self::grant);
-        batch.extended(&extension)
+        let unreadable = self.some(|draw| WireFailure { id: draw.child(), dot: draw.dot(), reason: "no".into() });
+        batch.extended(&Extension { unreadable, grants: self.some(Self::grant) })
     }
 }

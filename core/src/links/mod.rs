@@ -1,0 +1,284 @@
+//! A node's links without sockets: handshakes, frames, duplicate links, lanes and congestion.
+//!
+//! [`Links`] turns streams of bytes into [`Input`]s, and the network's [`Effect`]s into bytes. The driver only connects,
+//! reads, writes and closes. `examples/embed.rs` is such a driver.
+//!
+//! A driver that runs each link in its own task, as `process-hub` does, uses the three parts of `Links` directly:
+//! [`Opening`], [`Table`] and [`SendQueue`].
+
+mod bulk;
+mod opening;
+mod queue;
+mod stream;
+mod table;
+mod weight;
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+use core::fmt;
+
+use rand::{Rng, SeedableRng};
+use rand_chacha::ChaCha20Rng;
+
+pub use opening::{OpenError, Opening, Proved, holder};
+pub use queue::{Pushed, SendQueue};
+pub use table::{LinkId, OpenLink, Table};
+
+use crate::id::{Addr, Member};
+use crate::wire::{HandshakeConfig, HandshakeError, Nonce, Peer};
+use crate::{DialFailure, Effect, Input, Lane, LinkEvent, Message, Node, Time};
+use stream::{Stage, Stream};
+
+/// Bytes that may wait for one peer.
+const OUTBOUND_BYTES: usize = 8 << 20;
+/// Accepted connections that may be in their handshake at one time.
+const STRANGERS: usize = 128;
+
+/// The driver's next job on its sockets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Socket {
+    /// Connect to this address. Call [`Links::refused`] or [`Links::closed`] if that fails.
+    Connect(LinkId, Addr),
+    /// Close the connection, if it is open.
+    Close(LinkId),
+}
+
+/// All links of one node.
+///
+/// In each turn of its loop, the driver:
+/// 1. reports its sockets' events: [`accepted`](Self::accepted), [`received`](Self::received), [`closed`](Self::closed);
+/// 2. passes each [`input`](Self::input) to the node, and each effect to [`carry_out`](Self::carry_out);
+/// 3. calls [`write`](Self::write), and does each [`socket`](Self::socket) job;
+/// 4. waits for an event, or the earlier of its own and the node's [`next_timeout`](Self::next_timeout).
+pub struct Links {
+    config: HandshakeConfig,
+    nonces: ChaCha20Rng,
+    next: u64,
+    streams: BTreeMap<LinkId, Stream>,
+    table: Table<()>,
+    events: VecDeque<Event>,
+    jobs: VecDeque<Socket>,
+}
+
+/// The table changes only as the node learns of these, so that both always agree on which link is open.
+#[derive(Debug)]
+enum Event {
+    Proved(LinkId, Peer, Option<Addr>),
+    /// Dropped if that link to that member is not the open one.
+    OnLink(LinkId, Member, Input),
+    Lost(LinkId, Member),
+    Input(Input),
+}
+
+impl Links {
+    /// `config` names the node, its address and its cluster's cookie. `seed` makes the handshakes' nonces: take it from
+    /// the operating system's randomness, anew for each process.
+    #[must_use]
+    pub fn new(config: HandshakeConfig, seed: [u8; 32]) -> Self {
+        Self {
+            table: Table::new(config.node().clone()),
+            config,
+            nonces: ChaCha20Rng::from_seed(seed),
+            next: 0,
+            streams: BTreeMap::new(),
+            events: VecDeque::new(),
+            jobs: VecDeque::new(),
+        }
+    }
+
+    /// The listener has accepted a connection. `None` if too many others are in their handshake: close it.
+    pub fn accepted(&mut self, now: Time, node: &Node) -> Option<LinkId> {
+        let is_stranger = |stream: &&Stream| stream.dialled.is_none() && matches!(stream.stage, Stage::Opening(_));
+        if self.streams.values().filter(is_stranger).count() >= STRANGERS {
+            return None;
+        }
+        let (config, nonce) = self.credentials(now, node);
+        Some(self.add(Stream::new(now, Opening::accepted(config, nonce), None, Vec::new())))
+    }
+
+    /// Bytes have arrived on a connection.
+    pub fn received(&mut self, node: &Node, link: LinkId, bytes: &[u8]) {
+        let Some(stream) = self.streams.get_mut(&link).filter(|stream| !stream.closing) else { return };
+        match &mut stream.stage {
+            Stage::Open { frames, .. } => frames.push(bytes),
+            Stage::Opening(opening) => match opening.receive(bytes, &node.members(), &mut stream.out) {
+                Ok(None) => return,
+                Ok(Some(Proved { peer, frames })) => {
+                    self.events.push_back(Event::Proved(link, peer.clone(), stream.dialled.take()));
+                    stream.stage = Stage::Open { peer, frames, queue: SendQueue::new(OUTBOUND_BYTES) };
+                }
+                Err(error) => {
+                    stream.closing = true;
+                    let dialled = stream.dialled.take();
+                    return self.rejected(dialled, &error);
+                }
+            },
+        }
+        let Stage::Open { peer, frames, .. } = &mut stream.stage else { return };
+        while let Some(frame) = frames.next().transpose() {
+            let Ok(bytes) = frame else { return self.closed(link) };
+            let from = peer.member.clone();
+            self.events.push_back(Event::OnLink(link, from.clone(), Input::Frame { from, bytes }));
+        }
+    }
+
+    /// A connection has ended or failed.
+    pub fn closed(&mut self, link: LinkId) {
+        self.end(link, DialFailure::Unreachable);
+    }
+
+    /// The host has refused a connection. The node then replaces a dead member in milliseconds instead of seconds.
+    pub fn refused(&mut self, link: LinkId) {
+        self.end(link, DialFailure::Refused);
+    }
+
+    /// The next input for the node.
+    pub fn input(&mut self) -> Option<Input> {
+        loop {
+            match self.events.pop_front()? {
+                Event::Input(input) => return Some(input),
+                Event::OnLink(link, member, input) if self.table.is_open(link, &member) => return Some(input),
+                Event::Lost(link, member) if self.table.is_open(link, &member) => {
+                    self.table.remove(&member);
+                    return Some(Input::Link(LinkEvent::Down { member }));
+                }
+                Event::Proved(link, peer, dialled) => {
+                    if let Some(event) = self.offer(link, peer, dialled) {
+                        return Some(Input::Link(event));
+                    }
+                }
+                Event::OnLink(..) | Event::Lost(..) => {}
+            }
+        }
+    }
+
+    /// Carries out [`Effect::Send`], [`Effect::Dial`] and [`Effect::Hangup`], and hands all other effects back.
+    pub fn carry_out(&mut self, now: Time, node: &Node, effect: Effect) -> Option<Effect> {
+        match effect {
+            Effect::Send { to, lane, message } => self.send(to, lane, message),
+            Effect::Dial { addr } => {
+                let ((config, nonce), mut hello) = (self.credentials(now, node), Vec::new());
+                match Opening::dialled(config, nonce, &mut hello) {
+                    Ok(opening) => {
+                        let link = self.add(Stream::new(now, opening, Some(addr.clone()), hello));
+                        self.jobs.push_back(Socket::Connect(link, addr));
+                    }
+                    Err(error) => self.rejected(Some(addr), &error),
+                }
+            }
+            Effect::Hangup { member, .. } => {
+                if let Some(link) = self.table.remove(&member) {
+                    self.close_when_written(link.id);
+                    self.events.push_front(Event::Input(Input::Link(LinkEvent::Down { member })));
+                }
+            }
+            other => return Some(other),
+        }
+        None
+    }
+
+    /// Offers the waiting bytes of each connection to `socket`, which returns how many it has taken: 0 while the
+    /// connection is full or not established yet. Also ends the connections whose time is up.
+    pub fn write(&mut self, now: Time, mut socket: impl FnMut(LinkId, &[u8]) -> usize) {
+        let mut ended = Vec::new();
+        for (link, stream) in &mut self.streams {
+            if let (true, Stage::Open { peer, .. }) = (stream.write(now, |bytes| socket(*link, bytes)), &stream.stage) {
+                let drained = Input::Link(LinkEvent::Drained { member: peer.member.clone() });
+                self.events.push_back(Event::OnLink(*link, peer.member.clone(), drained));
+            }
+            if stream.closing && stream.out.is_empty() || stream.deadline().is_some_and(|at| at <= now) {
+                ended.push(*link);
+            }
+        }
+        ended.into_iter().for_each(|link| self.closed(link));
+    }
+
+    /// The next job on the sockets.
+    pub fn socket(&mut self) -> Option<Socket> {
+        self.jobs.pop_front()
+    }
+
+    /// When the next turn is due without an event; a time that has passed means at once.
+    #[must_use]
+    pub fn next_timeout(&self) -> Option<Time> {
+        let at_once = (!self.events.is_empty() || !self.jobs.is_empty()).then_some(Time::ZERO);
+        at_once.or_else(|| self.streams.values().filter_map(Stream::deadline).min())
+    }
+
+    /// The driver's clock starts with its process, so `now` is the age of the node's name.
+    fn credentials(&mut self, now: Time, node: &Node) -> (HandshakeConfig, Nonce) {
+        let mut nonce = Nonce::default();
+        self.nonces.fill_bytes(&mut nonce);
+        (self.config.for_member(node.member()).age(now.since(Time::ZERO)), nonce)
+    }
+
+    fn add(&mut self, stream: Stream) -> LinkId {
+        self.next += 1;
+        self.streams.insert(LinkId(self.next), stream);
+        LinkId(self.next)
+    }
+
+    fn offer(&mut self, link: LinkId, peer: Peer, dialled: Option<Addr>) -> Option<LinkEvent> {
+        let Peer { member, addr, known, .. } = peer;
+        let Ok(replaced) = self.table.offer(link, &member, dialled.is_some(), ()) else {
+            self.close_when_written(link);
+            return dialled.map(|addr| LinkEvent::Failed {
+                addr,
+                reason: DialFailure::Duplicate,
+                node: Some(member.node),
+            });
+        };
+        replaced.into_iter().for_each(|old| self.close_when_written(old.id));
+        // The first frame tells the other end that the link was kept.
+        self.send(member.clone(), Lane::Probe, Message::Keepalive);
+        Some(LinkEvent::Up { member, addr, dialled, known })
+    }
+
+    fn send(&mut self, to: Member, lane: Lane, message: Message) {
+        let Some(link) = self.table.to(&to).map(|link| link.id) else { return };
+        let Some(Stream { stage: Stage::Open { queue, .. }, .. }) = self.streams.get_mut(&link) else { return };
+        if queue.push(lane, message) == Pushed::Overflowed {
+            self.events.push_front(Event::OnLink(link, to.clone(), Input::Link(LinkEvent::Congested { member: to })));
+        }
+    }
+
+    fn rejected(&mut self, dialled: Option<Addr>, error: &OpenError) {
+        let (addr, reason, node) = match error {
+            OpenError::Handshake(HandshakeError::Myself) => (dialled, DialFailure::Myself, None),
+            OpenError::Handshake(HandshakeError::NameTaken { addr, .. }) => {
+                (dialled.or(Some(addr.clone())), DialFailure::Rejected, Some(self.config.node().clone()))
+            }
+            _ => (dialled, DialFailure::Rejected, None),
+        };
+        let Some(addr) = addr else { return tracing::debug!(%error, "an incoming connection was rejected") };
+        if reason == DialFailure::Rejected {
+            tracing::warn!(%addr, %error, "the node there cannot be joined");
+        }
+        self.events.push_back(Event::Input(Input::Link(LinkEvent::Failed { addr, reason, node })));
+    }
+
+    fn close_when_written(&mut self, link: LinkId) {
+        if let Some(stream) = self.streams.get_mut(&link) {
+            stream.closing = true;
+        }
+    }
+
+    fn end(&mut self, link: LinkId, reason: DialFailure) {
+        let Some(stream) = self.streams.remove(&link) else { return };
+        self.jobs.push_back(Socket::Close(link));
+        self.events.extend(match (stream.stage, stream.dialled) {
+            (Stage::Open { peer, .. }, _) => Some(Event::Lost(link, peer.member)),
+            (_, addr) => addr.map(|addr| Event::Input(Input::Link(LinkEvent::Failed { addr, reason, node: None }))),
+        });
+    }
+}
+
+/// Without the generator of nonces, which is a secret.
+impl fmt::Debug for Links {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Links")
+            .field("table", &self.table)
+            .field("streams", &self.streams.len())
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,169 @@
+//! The messages that wait to be sent to one peer: two lanes, bounded by bytes.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+
+use super::bulk::Bulk;
+use super::weight::weight;
+use crate::effect::Lane;
+use crate::message::Message;
+
+/// Bytes of probes that may wait: they are tiny, and stale ones are worthless.
+const PROBE_BYTES: usize = 256 << 10;
+
+/// The result of [`SendQueue::push`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pushed {
+    /// The message waits to be written.
+    Queued,
+    /// It was dropped, and the queue has just become congested: report [`Congested`](crate::LinkEvent::Congested).
+    Overflowed,
+    /// It was dropped: its lane was full already.
+    Dropped,
+}
+
+/// The send queue of one link. Probes overtake all other messages, and small calls overtake large ones.
+#[derive(Debug)]
+pub struct SendQueue {
+    high: usize,
+    probes: VecDeque<Message>,
+    probe_bytes: usize,
+    bulk: Bulk,
+    congested: bool,
+}
+
+impl SendQueue {
+    /// A queue that is congested from when more than `high` bytes would wait until a quarter of that is left.
+    #[must_use]
+    pub fn new(high: usize) -> Self {
+        Self { high, probes: VecDeque::new(), probe_bytes: 0, bulk: Bulk::default(), congested: false }
+    }
+
+    /// Appends a message to its lane.
+    pub fn push(&mut self, lane: Lane, message: Message) -> Pushed {
+        let weight = weight(&message);
+        match lane {
+            Lane::Probe if self.probe_bytes + weight > PROBE_BYTES => Pushed::Dropped,
+            Lane::Probe => {
+                self.probe_bytes += weight;
+                self.probes.push_back(message);
+                Pushed::Queued
+            }
+            Lane::Bulk if self.congested => Pushed::Dropped,
+            Lane::Bulk if self.bulk.bytes() + weight > self.high => {
+                self.congested = true;
+                Pushed::Overflowed
+            }
+            Lane::Bulk => {
+                self.bulk.push(message, weight);
+                Pushed::Queued
+            }
+        }
+    }
+
+    /// Moves all probes and about `room` bytes of other messages to `into`. Returns true if that ends a congestion:
+    /// report [`Drained`](crate::LinkEvent::Drained).
+    pub fn take(&mut self, room: usize, into: &mut Vec<Message>) -> bool {
+        into.extend(self.probes.drain(..));
+        self.probe_bytes = 0;
+        self.bulk.take(room, into);
+        let drained = self.congested && self.bulk.bytes() <= self.high / 4;
+        self.congested &= !drained;
+        drained
+    }
+
+    /// About how many bytes wait.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.probe_bytes + self.bulk.bytes()
+    }
+
+    /// Drops all messages.
+    pub fn clear(&mut self) {
+        *self = Self::new(self.high);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::sync::Arc;
+    use alloc::{format, vec};
+
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::id::{Boot, ChildId, HubId, Member, NodeId};
+    use crate::links::weight::OVERHEAD;
+    use crate::message::{Assignment, Batch, HandoverStep, HubMessage, WireAssign, WireDot, WireMemory};
+
+    const KIB: usize = 1_024;
+
+    fn swim(len: usize) -> Message {
+        Message::Swim(Bytes::from(vec![7; len - OVERHEAD]))
+    }
+
+    fn take(queue: &mut SendQueue, room: usize) -> (Vec<Message>, bool) {
+        let mut taken = Vec::new();
+        let drained = queue.take(room, &mut taken);
+        (taken, drained)
+    }
+
+    #[test]
+    fn a_probe_goes_before_all_that_waits_in_bulk() {
+        let mut queue = SendQueue::new(8 * KIB);
+        for _ in 0..4 {
+            queue.push(Lane::Bulk, swim(KIB));
+        }
+        queue.push(Lane::Probe, Message::Keepalive);
+        assert_eq!(take(&mut queue, 2 * KIB), ([Message::Keepalive, swim(KIB), swim(KIB)].into(), false));
+        assert_eq!(take(&mut queue, 64 * KIB).0.len(), 2);
+        assert_eq!(take(&mut queue, 64 * KIB).0, []);
+    }
+
+    #[test]
+    fn over_the_mark_bulk_is_dropped_until_it_has_drained_and_probes_still_go() {
+        let mut queue = SendQueue::new(4 * KIB);
+        let push = |queue: &mut SendQueue| queue.push(Lane::Bulk, swim(KIB));
+        assert_eq!([(); 4].map(|()| push(&mut queue)), [Pushed::Queued; 4]);
+        assert_eq!([(); 2].map(|()| push(&mut queue)), [Pushed::Overflowed, Pushed::Dropped]);
+        assert_eq!(queue.push(Lane::Probe, Message::Keepalive), Pushed::Queued);
+        assert!(!take(&mut queue, 2 * KIB).1);
+        assert_eq!(push(&mut queue), Pushed::Dropped, "half is not drained");
+        assert!(take(&mut queue, KIB).1);
+        assert_eq!(push(&mut queue), Pushed::Queued);
+    }
+
+    #[test]
+    fn large_messages_count_with_their_contents() {
+        let hub = HubId::new("demo").unwrap();
+        let id = ChildId::new("c").unwrap();
+        let step = HandoverStep::Chunk { offset: 0, bytes: Bytes::from(vec![7; 2 * KIB]) };
+        let names: Vec<_> = (0..200).map(|n| NodeId::new(format!("node-{n:05}")).unwrap()).collect();
+        let memory = WireMemory { names: names.clone(), ..WireMemory::default() };
+        let nodes = names.clone();
+        let assignment = Assignment { version: 1, by: names[0].clone(), nodes, held: false };
+        let assigns = vec![WireAssign { id: id.clone(), dot: WireDot { origin: 0, counter: 1 }, assignment }];
+        let origin = Member { node: names[0].clone(), boot: Boot(1) };
+        let told = Bytes::from(vec![1; 2 * KIB]);
+        for body in [
+            HubMessage::Handover { id, source: 1, to: 1, attempt: 1, step },
+            HubMessage::Memory(memory),
+            HubMessage::Batch { epoch: 1, number: 1, batch: Arc::new(Batch { assigns, ..Batch::default() }) },
+            HubMessage::Rumor { origin, view: 1, told, batch: Arc::default() },
+        ] {
+            let mut queue = SendQueue::new(4 * KIB);
+            let what = format!("{body:?}");
+            let pushed =
+                (0..100).map(|_| queue.push(Lane::Bulk, Message::Hub { hub: hub.clone(), body: body.clone() }));
+            let queued = pushed.filter(|pushed| *pushed == Pushed::Queued).count();
+            assert!((1..=2).contains(&queued), "{queued} of {}", &what[..what.len().min(40)]);
+        }
+    }
+
+    #[test]
+    fn probes_are_bounded_too() {
+        let mut queue = SendQueue::new(4 * KIB);
+        let pushed = (0..1_000).filter(|_| queue.push(Lane::Probe, swim(KIB)) == Pushed::Queued).count();
+        assert_eq!(pushed, PROBE_BYTES / KIB);
+    }
+}

@@ -1,0 +1,75 @@
+//! One connection of [`Links`](super::Links): its stage, and the bytes that wait to be written.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::{Opening, SendQueue};
+use crate::id::Addr;
+use crate::time::Time;
+use crate::wire::{self, FrameReader, Peer};
+
+/// How long connecting and the handshake may take together.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the peer may read nothing while bytes wait for it.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Bytes encoded at a time, unless one message is larger: a probe never waits behind more.
+const CHUNK: usize = 64 << 10;
+
+#[derive(Debug)]
+pub(super) struct Stream {
+    pub(super) stage: Stage,
+    /// The address of a dial that the node still awaits an answer to.
+    pub(super) dialled: Option<Addr>,
+    pub(super) out: Vec<u8>,
+    /// Whether to close it once all is written.
+    pub(super) closing: bool,
+    began: Time,
+    /// Since when the socket has taken no bytes of `out`.
+    stalled: Option<Time>,
+}
+
+#[derive(Debug)]
+pub(super) enum Stage {
+    Opening(Box<Opening>),
+    Open { peer: Peer, frames: FrameReader, queue: SendQueue },
+}
+
+impl Stream {
+    pub(super) fn new(now: Time, opening: Opening, dialled: Option<Addr>, out: Vec<u8>) -> Self {
+        Self { stage: Stage::Opening(Box::new(opening)), dialled, out, closing: false, began: now, stalled: None }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        match self.stage {
+            Stage::Opening(_) => Some(self.began + OPEN_TIMEOUT),
+            Stage::Open { .. } => self.stalled.map(|since| since + WRITE_TIMEOUT),
+        }
+    }
+
+    /// Writes until the socket is full or nothing is left. Returns whether that has ended a congestion.
+    pub(super) fn write(&mut self, now: Time, mut socket: impl FnMut(&[u8]) -> usize) -> bool {
+        let mut drained = false;
+        loop {
+            if let (true, Stage::Open { peer, queue, .. }) = (self.out.is_empty(), &mut self.stage) {
+                let mut messages = Vec::new();
+                drained |= queue.take(CHUNK, &mut messages);
+                for message in messages {
+                    if let Err(error) = wire::encode_frame(peer.version, &message, &mut self.out) {
+                        tracing::error!(peer = %peer.member, %error, "a message could not be sent");
+                    }
+                }
+            }
+            if self.out.is_empty() {
+                return drained;
+            }
+            let written = socket(&self.out).min(self.out.len());
+            if written == 0 {
+                self.stalled.get_or_insert(now);
+                return drained;
+            }
+            self.out.drain(..written);
+            self.stalled = None;
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! The open links of a node, at most one for each name, and which of two stays.
+
+use alloc::collections::BTreeMap;
+use core::cmp::Ordering;
+
+use crate::id::{Member, NodeId};
+
+/// Names one connection of a node. No two have the same.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct LinkId(pub u64);
+
+/// The open links by the name at their other end, each with a `T` of the driver's.
+#[derive(Debug)]
+pub struct Table<T> {
+    local: NodeId,
+    open: BTreeMap<NodeId, OpenLink<T>>,
+}
+
+/// An entry of a [`Table`].
+#[derive(Debug)]
+pub struct OpenLink<T> {
+    /// The connection.
+    pub id: LinkId,
+    /// The peer.
+    pub member: Member,
+    /// The driver's data.
+    pub data: T,
+    dialled: bool,
+}
+
+impl<T> Table<T> {
+    /// An empty table of the node `local`.
+    #[must_use]
+    pub fn new(local: NodeId) -> Self {
+        Self { local, open: BTreeMap::new() }
+    }
+
+    /// Offers an authenticated link, which this node has `dialled` or accepted. Returns the link that it replaces.
+    ///
+    /// Both ends must keep the same link. The dialling end decides first, and sends a frame if it keeps the link; the
+    /// other end decides only after that frame. So of two links that one end dialled, that end's choice counts. Of two
+    /// that both dialled, the one of the smaller name stays.
+    ///
+    /// # Errors
+    /// Hands `data` back if the older link stays: close the new one.
+    pub fn offer(&mut self, id: LinkId, member: &Member, dialled: bool, data: T) -> Result<Option<OpenLink<T>>, T> {
+        let stays = |old: &OpenLink<T>| match old.member.boot.cmp(&member.boot) {
+            Ordering::Equal if old.dialled == dialled => dialled,
+            Ordering::Equal => old.dialled == (self.local < member.node),
+            order => order == Ordering::Greater,
+        };
+        if self.open.get(&member.node).is_some_and(stays) {
+            return Err(data);
+        }
+        Ok(self.open.insert(member.node.clone(), OpenLink { id, member: member.clone(), data, dialled }))
+    }
+
+    /// The link to any incarnation of a name.
+    #[must_use]
+    pub fn named(&self, node: &NodeId) -> Option<&OpenLink<T>> {
+        self.open.get(node)
+    }
+
+    /// The link to exactly this incarnation.
+    pub fn to(&mut self, member: &Member) -> Option<&mut OpenLink<T>> {
+        self.open.get_mut(&member.node).filter(|link| link.member.boot == member.boot)
+    }
+
+    /// Whether `id` is the link to `member`. Drop the frames of a link that is not.
+    #[must_use]
+    pub fn is_open(&self, id: LinkId, member: &Member) -> bool {
+        self.named(&member.node).is_some_and(|link| link.id == id)
+    }
+
+    /// Takes out the link to exactly this incarnation.
+    pub fn remove(&mut self, member: &Member) -> Option<OpenLink<T>> {
+        self.to(member)?;
+        self.open.remove(&member.node)
+    }
+
+    /// All links, by name.
+    pub fn links(&self) -> impl ExactSizeIterator<Item = &OpenLink<T>> {
+        self.open.values()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec::Vec;
+
+    use super::*;
+    use crate::id::Boot;
+
+    fn member(name: &str, boot: u64) -> Member {
+        Member { node: NodeId::new(name).unwrap(), boot: Boot(boot) }
+    }
+
+    /// Offers links (peer's name, its boot, opened by us) to node `m` and says which were kept.
+    fn offered(links: &[(&str, u64, bool)]) -> Vec<bool> {
+        let mut table = Table::new(NodeId::new("m").unwrap());
+        let offer = |(at, (name, boot, ours)): (usize, &(&str, u64, bool))| {
+            table.offer(LinkId(at as u64), &member(name, *boot), *ours, ()).is_ok()
+        };
+        links.iter().enumerate().map(offer).collect()
+    }
+
+    #[test]
+    fn of_two_links_the_one_that_the_smaller_name_opened_stays() {
+        assert_eq!(offered(&[("z", 1, true), ("z", 1, false)]), [true, false], "ours came first, we are smaller");
+        assert_eq!(offered(&[("z", 1, false), ("z", 1, true)]), [true, true], "ours came second, we are smaller");
+        assert_eq!(offered(&[("a", 1, true), ("a", 1, false)]), [true, true], "theirs came second, they are smaller");
+        assert_eq!(offered(&[("a", 1, false), ("a", 1, true)]), [true, false], "theirs came first, they are smaller");
+    }
+
+    #[test]
+    fn of_two_links_that_one_side_opened_that_side_chooses() {
+        assert_eq!(offered(&[("z", 1, true), ("z", 1, true)]), [true, false]);
+        assert_eq!(offered(&[("z", 1, false), ("z", 1, false)]), [true, true]);
+    }
+
+    #[test]
+    fn a_newer_incarnation_replaces_an_older_one_and_never_the_other_way_round() {
+        assert_eq!(offered(&[("z", 1, true), ("z", 2, false), ("z", 1, true)]), [true, true, false]);
+    }
+}

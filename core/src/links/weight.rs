@@ -1,0 +1,83 @@
+//! Estimates the size of a message without encoding it.
+
+use crate::message::{Assignment, Batch, HandoverStep, Hello, HubMessage, Message, WireContext, WireMemory};
+
+/// Bytes of a frame beyond what its message carries, as an estimate.
+pub(super) const OVERHEAD: usize = 64;
+/// Bytes of an entry in a batch or listing beyond its names and arguments, as an estimate. Not more than the core's own,
+/// by which it holds itself back.
+const ENTRY: usize = 16;
+/// The same of a row that is gone.
+const GONE: usize = 12;
+
+/// About how many bytes a message holds here and takes on the wire.
+pub(super) fn weight(message: &Message) -> usize {
+    let carried = match message {
+        Message::Swim(bytes) => bytes.len(),
+        Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. } => body_weight(body),
+        _ => 0,
+    };
+    OVERHEAD + carried
+}
+
+fn body_weight(body: &HubMessage) -> usize {
+    match body {
+        HubMessage::Batch { batch, .. } => batch_weight(batch),
+        HubMessage::Rumor { told, batch, .. } => told.len() + batch_weight(batch),
+        HubMessage::Listing { context, dots, entries, assigns, .. } => {
+            let entries: usize = entries.iter().map(|entry| ENTRY + entry.spec.size()).sum();
+            let assigns: usize = assigns.iter().map(|assign| assignment_weight(&assign.assignment)).sum();
+            context_weight(context) + dots.len() * 8 + entries + assigns
+        }
+        HubMessage::Digests { context, buckets, .. } => context_weight(context) + buckets.len() * 8,
+        HubMessage::Same { context, .. } | HubMessage::PullRange { context, .. } => context_weight(context),
+        HubMessage::Call { payload, .. } => payload.len(),
+        HubMessage::CallReply { reply: Ok(reply), .. } => reply.len(),
+        HubMessage::Handover { step: HandoverStep::Chunk { bytes, .. }, .. } => bytes.len(),
+        HubMessage::Handover { step: HandoverStep::Taken(Err(reason)), .. } => reason.len(),
+        HubMessage::Hello(hello) => hello_weight(hello),
+        HubMessage::Memory(memory) | HubMessage::Reset(memory) => memory_weight(memory),
+        // Small, whatever is in them.
+        HubMessage::BatchAck { .. }
+        | HubMessage::Resync { .. }
+        | HubMessage::Pull { .. }
+        | HubMessage::CallReply { .. }
+        | HubMessage::LeaseAsk { .. }
+        | HubMessage::LeaseGrant { .. }
+        | HubMessage::LeaseRelease { .. }
+        | HubMessage::Load(_)
+        | HubMessage::Bye
+        | HubMessage::Handover { .. } => 0,
+    }
+}
+
+fn hello_weight(hello: &Hello) -> usize {
+    let fields: usize = hello.fields.iter().map(|(name, value)| name.len() + value.len()).sum();
+    fields + hello.attributes.labels.size() + memory_weight(&hello.memory)
+}
+
+fn memory_weight(memory: &WireMemory) -> usize {
+    let names = memory.names.iter().chain(memory.losses.iter().map(|loss| &loss.node));
+    names.map(|name| name.as_str().len()).sum()
+}
+
+fn context_weight(context: &WireContext) -> usize {
+    let seen: usize = context.seen.iter().map(|seen| ENTRY + seen.beyond.len() * 8).sum();
+    seen + context.names.len() * ENTRY
+}
+
+fn assignment_weight(assignment: &Assignment) -> usize {
+    ENTRY + assignment.nodes.iter().map(|node| node.as_str().len()).sum::<usize>()
+}
+
+fn batch_weight(batch: &Batch) -> usize {
+    let starts: usize = batch.starts.iter().map(|entry| ENTRY + entry.spec.size()).sum();
+    let stops: usize = batch.stops.iter().map(|stop| ENTRY + stop.id.as_str().len()).sum();
+    let rows: usize = batch.rows.iter().map(|row| ENTRY + row.id.as_str().len()).sum();
+    let gone: usize = batch.gone.iter().map(|gone| GONE + gone.id.as_str().len()).sum();
+    // These include the packed extension.
+    let failures: usize = batch.failures.iter().map(|failure| ENTRY + failure.reason.len()).sum();
+    let assigns: usize = batch.assigns.iter().map(|assign| assignment_weight(&assign.assignment)).sum();
+    let attributes = batch.attributes.as_ref().map_or(0, |attributes| attributes.labels.size());
+    starts + stops + rows + gone + failures + assigns + attributes
+}

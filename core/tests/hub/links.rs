@@ -1,0 +1,206 @@
+//! Nodes that talk through [`Links`], over streams in memory.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use process_hub_core::config::NodeConfig;
+use process_hub_core::id::Boot;
+use process_hub_core::links::{LinkId, Links, Socket};
+use process_hub_core::message::HubMessage;
+use process_hub_core::wire::{Cookie, HandshakeConfig};
+use process_hub_core::{DialFailure, Effect, Effects, Input, Lane, LinkEvent, MemberState, Message, Node, Time};
+
+use crate::world::{hub_id, node};
+
+/// One end of a stream: the address of its process, and its id there.
+type End = (String, LinkId);
+
+struct Process {
+    node: Node,
+    links: Links,
+    events: Vec<LinkEvent>,
+}
+
+#[derive(Default)]
+struct Net {
+    now: Time,
+    processes: BTreeMap<String, Process>,
+    streams: BTreeMap<End, End>,
+    /// Processes whose sockets take no bytes.
+    full: BTreeSet<String>,
+    /// The most bytes that a socket takes at a time, if that is few.
+    piece: Option<usize>,
+    started: u8,
+}
+
+impl Net {
+    fn start(&mut self, name: &str, addr: &str, boot: u64, cookie: &str, join: &[&str]) {
+        let mut config = NodeConfig::new(node(name), addr);
+        config.join = join.iter().map(|addr| (*addr).into()).collect();
+        let node = Node::new(config, Boot(boot), boot).unwrap();
+        let handshake = HandshakeConfig::new(node.member().clone(), addr, "c", &Cookie::new(cookie).unwrap()).unwrap();
+        self.started += 1;
+        let links = Links::new(handshake, [self.started; 32]);
+        self.processes.insert(addr.into(), Process { node, links, events: Vec::new() });
+    }
+
+    /// Two nodes that dial each other at once.
+    fn pair(piece: Option<usize>) -> Net {
+        let mut net = Net { piece, ..Net::default() };
+        net.start("a", "a", 5, SECRET, &["b"]);
+        net.start("b", "b", 5, SECRET, &["a"]);
+        net.run_for(3_000);
+        net
+    }
+
+    fn kill(&mut self, addr: &str) {
+        self.processes.remove(addr);
+        for end in self.streams.keys().filter(|end| end.0 == addr).cloned().collect::<Vec<_>>() {
+            self.close(&end);
+        }
+    }
+
+    fn close(&mut self, end: &End) {
+        let Some(other) = self.streams.remove(end) else { return };
+        self.streams.remove(&other);
+        self.processes.get_mut(&other.0).into_iter().for_each(|process| process.links.closed(other.1));
+    }
+
+    fn run_for(&mut self, millis: u64) {
+        for _ in 0..millis {
+            self.now += Duration::from_millis(1);
+            self.processes.keys().cloned().collect::<Vec<_>>().iter().for_each(|addr| self.turn(addr));
+        }
+    }
+
+    fn turn(&mut self, addr: &str) {
+        let (now, Process { node, links, events }) = (self.now, self.processes.get_mut(addr).unwrap());
+        let mut tick = Some(Input::Tick);
+        while let Some(input) = links.input().or_else(|| tick.take()) {
+            if let Input::Link(event) = &input {
+                events.push(event.clone());
+            }
+            let mut effects = Effects::new();
+            node.handle(now, input, &mut effects);
+            effects.into_iter().for_each(|effect| drop(links.carry_out(now, node, effect)));
+        }
+        let mut written = Vec::new();
+        links.write(now, |link, bytes| {
+            let Some(to) = self.streams.get(&(addr.into(), link)).filter(|_| !self.full.contains(addr)) else {
+                return 0;
+            };
+            let len = bytes.len().min(self.piece.unwrap_or(usize::MAX));
+            written.push((to.clone(), bytes[..len].to_vec()));
+            len
+        });
+        let jobs: Vec<Socket> = std::iter::from_fn(|| links.socket()).collect();
+        for ((to, link), bytes) in written {
+            let Process { node, links, .. } = self.processes.get_mut(&to).unwrap();
+            links.received(node, link, &bytes);
+        }
+        for job in jobs {
+            match job {
+                Socket::Close(link) => self.close(&(addr.into(), link)),
+                Socket::Connect(link, to) => self.connect((addr.into(), link), &to),
+            }
+        }
+    }
+
+    fn connect(&mut self, from: End, to: &str) {
+        match self.processes.get_mut(to).and_then(|there| there.links.accepted(self.now, &there.node)) {
+            Some(link) => self.streams.extend([(from.clone(), (to.into(), link)), ((to.into(), link), from)]),
+            None => self.processes.get_mut(&from.0).unwrap().links.refused(from.1),
+        }
+    }
+
+    fn up(&self, addr: &str) -> usize {
+        self.processes[addr].node.members().iter().filter(|info| info.state == MemberState::Up).count()
+    }
+
+    fn saw(&self, addr: &str, wanted: impl Fn(&LinkEvent) -> bool) -> usize {
+        self.processes[addr].events.iter().filter(|event| wanted(event)).count()
+    }
+
+    fn flood(&mut self, from: &str, to: &str) {
+        let to = self.processes[to].node.member().clone();
+        let Process { node, links, .. } = self.processes.get_mut(from).unwrap();
+        let body = HubMessage::CallReply { number: 1, reply: Ok(Bytes::from(vec![0; 256 << 10])) };
+        let send = Effect::Send { to, lane: Lane::Bulk, message: Message::Hub { hub: hub_id(), body } };
+        (0..40).for_each(|_| drop(links.carry_out(self.now, node, send.clone())));
+    }
+}
+
+const SECRET: &str = "a secret of the cluster";
+
+fn failed(why: DialFailure) -> impl Fn(&LinkEvent) -> bool {
+    move |event| matches!(event, LinkEvent::Failed { reason, .. } if *reason == why)
+}
+
+#[test]
+fn nodes_that_dial_each_other_keep_one_link_however_the_stream_is_split() {
+    for piece in [None, Some(1)] {
+        let mut net = Net::pair(piece);
+        assert_eq!((net.up("a"), net.up("b"), net.streams.len()), (2, 2, 2));
+        let streams = net.streams.clone();
+        net.run_for(10_000);
+        assert_eq!(net.streams, streams);
+    }
+}
+
+#[test]
+fn a_killed_node_is_down_within_milliseconds_and_returns_with_a_clock_that_was_set_back() {
+    let mut net = Net::pair(None);
+    net.kill("b");
+    net.run_for(100);
+    assert!(net.up("a") == 1 && net.saw("a", failed(DialFailure::Refused)) > 0);
+
+    net.start("b", "b", 1, SECRET, &["a"]);
+    net.run_for(10_000);
+    assert_eq!((net.up("a"), net.up("b")), (2, 2));
+    assert!(net.processes["b"].node.member().boot > Boot(5));
+    assert!(net.saw("b", |event| matches!(event, LinkEvent::Up { .. })) < 10);
+}
+
+#[test]
+fn another_cookie_and_a_second_process_of_one_name_are_rejected() {
+    let mut net = Net::pair(None);
+    net.start("c", "c", 1, "another secret", &["a"]);
+    net.start("b", "second", 9, SECRET, &["a"]);
+    net.run_for(2_000);
+    assert_eq!((net.up("a"), net.up("c"), net.up("second")), (2, 1, 1));
+    assert!(net.saw("c", failed(DialFailure::Rejected)) > 0);
+    assert!(
+        net.saw("second", |event| matches!(event, LinkEvent::Failed { node: Some(name), .. } if *name == node("b")))
+            > 0
+    );
+}
+
+#[test]
+fn a_full_queue_is_reported_once_and_again_when_it_has_drained() {
+    let mut net = Net::pair(None);
+    net.full.insert("a".into());
+    net.flood("a", "b");
+    net.run_for(10);
+    let seen = |net: &Net| {
+        let congested = net.saw("a", |event| matches!(event, LinkEvent::Congested { .. }));
+        (congested, net.saw("a", |event| matches!(event, LinkEvent::Drained { .. })))
+    };
+    assert_eq!(seen(&net), (1, 0));
+    net.full.clear();
+    net.run_for(10);
+    assert_eq!(seen(&net), (1, 1));
+}
+
+#[test]
+fn silent_strangers_are_limited_and_closed_and_garbage_closes_its_stream() {
+    let mut net = Net::pair(None);
+    let Process { node, links, .. } = net.processes.get_mut("a").unwrap();
+    let strangers: Vec<LinkId> = std::iter::from_fn(|| links.accepted(net.now, node)).take(1_000).collect();
+    assert_eq!(strangers.len(), 128);
+    links.received(node, strangers[0], b"GET / HTTP/1.1\r\n");
+    links.write(net.now, |_, bytes| bytes.len());
+    assert_eq!((links.socket(), links.socket()), (Some(Socket::Close(strangers[0])), None));
+    links.write(links.next_timeout().unwrap(), |_, bytes| bytes.len());
+    assert_eq!(std::iter::from_fn(|| links.socket()).count(), 127);
+}
