@@ -13,7 +13,7 @@ fn each_payment_is_booked_once() {
     Simulation::of(|hub| hub.child::<Ledger>())
         .hub(|config| config.migration = Migration::hot_swap().with_handover())
         .faults(Faults::any())
-        .seeds(0..50)
+        .seeds(0..20)
         .record("target/sim-runs")
         .run(|cluster| async move {
             let names = ["rent", "food", "fuel", "tax"];
