@@ -19,6 +19,7 @@ mod rolling;
 mod settings;
 
 pub(crate) use expected::{EXPECTED, EXPECTED_AT_LENGTH, EXPECTED_OF_INSIDERS, EXPECTED_OF_STRATEGIES};
+pub(crate) use settings::other_settings;
 
 /// Something to do at a planned time.
 #[derive(Clone, Debug)]
@@ -175,7 +176,9 @@ impl Chaos {
                 if aimed.is_none() && family == Family::Leader {
                     self.armed.push((family, Moment::Declaration));
                 } else if aimed.is_none() && family == Family::Midway {
-                    self.await_parts();
+                    self.await_moment(family, Moment::Part);
+                } else if aimed.is_none() && family == Family::Receipts {
+                    self.await_moment(family, Moment::Receipt);
                 } else if aimed.is_none() && self.random.chance(self.aim) {
                     let moment = self.moments.pick(&Moment::ALL).unwrap_or(Moment::View);
                     self.armed.push((family, moment));
@@ -266,6 +269,7 @@ impl Chaos {
                 }
             }
             Family::Midway => self.midway(world, now, host, until),
+            Family::Receipts => self.lose_receipt(world, now, host),
             Family::Rotate => self.rotate(world, now),
             Family::Leader => self.lose_leader(world, now, until),
             Family::Lease | Family::Detour if now < self.busy => {}

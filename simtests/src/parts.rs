@@ -1,10 +1,20 @@
 //! Work that is done in several parts: how small these are, and how often somebody is lost after the first.
 
+use crate::focus::Focus;
 use crate::plan::{Family, Plan, SECOND};
 use crate::sim::random::{Purpose, Random};
 
 impl Plan {
-    /// Draws it.
+    /// In a third of the seeds in which states move, unless they keep to other faults on purpose.
+    pub(crate) fn draw_receipts(&mut self) {
+        let mut random = Random::keyed(self.world.seed, Purpose::Faults, [u64::MAX - 21]);
+        let fits = matches!(self.focus, None | Some(Focus::Moves | Focus::Sides)) && !self.calm && !self.rarer.overlong;
+        if fits && self.world.bounds.hands_over && random.chance(333_333) {
+            self.families.insert(Family::Receipts, random.log_between(SECOND / 5, 3 * SECOND));
+        }
+    }
+
+    /// Draws the sizes of parts, and how often a node is lost between two.
     pub(crate) fn draw_parts(&mut self, hell: bool) {
         let mut random = Random::keyed(self.world.seed, Purpose::Faults, [u64::MAX - 7]);
         self.rarer.part = random.chance(800_000).then(|| random.log_between(1, 4) as usize);

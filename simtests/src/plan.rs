@@ -100,6 +100,8 @@ pub(crate) enum Family {
     Types,
     /// Shared settings change while the hub runs.
     Settings,
+    /// The answer to a step of a handover is lost with its link.
+    Receipts,
 }
 
 impl Family {
@@ -310,6 +312,7 @@ impl Plan {
             plan.draw_last();
         }
         plan.draw_releases();
+        plan.draw_receipts();
         plan
     }
 

@@ -25,6 +25,7 @@ mod beside;
 pub(crate) mod heal;
 mod join;
 mod relayed;
+mod setting;
 mod steered;
 mod trial;
 

@@ -30,7 +30,7 @@ const PROMISES = new Map(Object.entries({
   S27: 'no input makes a node panic, loop, or look at children that it does not concern',
   S28: 'one seed gives one trace',
   AMO: 'a message is handled at most once, by the right child, and its caller gets a true answer',
-  CFG: 'members act on the same settings, and speak a version that all of them read',
+  CFG: 'members act on the same settings, change them without restarting a child in its place, and speak a version that all of them read',
   DROP: 'a state is not given up while the copy that it was offered to waits for it, unless messages about it were lost',
   HEARD: 'a message that arrives for the first time is handled or answered',
   LAST: 'a node that stays ends no copy for want of another node to take it',

@@ -98,15 +98,17 @@ pub(crate) const EXPECTED_OF_STRATEGIES: [&str; 16] = [
 ];
 
 /// The same for those that come up in one seed in some hundred.
-pub(crate) const EXPECTED_AT_LENGTH: [&str; 23] = [
+pub(crate) const EXPECTED_AT_LENGTH: [&str; 26] = [
     "alter_handler_hangs",
     "call_fails",
     "child_altered_badly",
     "child_hangs_on_start",
     "clock_ahead",
     "disk_failed",
+    "lease_shortened",
     "mailbox_full",
     "pause_too_long",
+    "receipt_lost",
     "reconfigured",
     "restored_by_and_by",
     "rolling_upgrade",
@@ -122,6 +124,7 @@ pub(crate) const EXPECTED_AT_LENGTH: [&str; 23] = [
     "take_slow",
     "take_refused",
     "trial_refused_newcomer",
+    "trial_setting",
 ];
 
 /// The same for a member that says anything, where there is one.

@@ -4,7 +4,7 @@ use process_hub_core::Hub;
 
 use super::{Chaos, Planned};
 use crate::decisions::Act;
-use crate::plan::{SECOND, micros};
+use crate::plan::{Family, SECOND, micros};
 use crate::sim::HostId;
 use crate::sim::world::World;
 
@@ -29,6 +29,20 @@ impl Chaos {
         self.cut_pairs(world, now, until, |one, other| (one == host) != (other == host));
         let sooner = self.random.log_between(1, 20_000);
         self.plan(now + 1, Planned::StandStill { host, sooner });
+        if self.families.contains_key(&Family::Settings) && self.random.coin() {
+            self.shorten_lease(world, now, host, until);
+        }
+    }
+
+    /// The others are given a shorter lease while a host that is cut off still holds its long one.
+    fn shorten_lease(&mut self, world: &mut World, now: u64, away: HostId, until: u64) {
+        let others: Vec<_> = world.up().into_iter().filter(|host| *host != away).collect();
+        let Some(host) = self.random.pick(&others) else { return };
+        world.count("lease_shortened");
+        let (lease, soon) = (micros(world.config.hub.lease), now + self.random.log_between(1_000, SECOND));
+        for (at, lease) in [(soon, lease / 3), (until + SECOND, lease)] {
+            self.at(at, Act::Set { host, field: "lease".to_owned(), value: format!("{lease}us") });
+        }
     }
 
     /// Has a host stand still from shortly before its lease runs out.

@@ -1,4 +1,4 @@
-//! Somebody is lost in the middle of what takes several parts: others have the first ones, and nobody will say the rest.
+//! Faults in the middle of an exchange: a node is lost after the first of several parts, or an answer is lost with its link.
 
 use super::Chaos;
 use crate::decisions::Act;
@@ -8,11 +8,22 @@ use crate::sim::moment::Moment;
 use crate::sim::world::World;
 
 impl Chaos {
-    /// It waits for somebody to be at such work.
-    pub(super) fn await_parts(&mut self) {
-        let awaited = (Family::Midway, Moment::Part);
-        if !self.armed.contains(&awaited) {
-            self.armed.push(awaited);
+    /// Has a fault wait for the next such moment.
+    pub(super) fn await_moment(&mut self, family: Family, moment: Moment) {
+        if !self.armed.contains(&(family, moment)) {
+            self.armed.push((family, moment));
+        }
+    }
+
+    /// A host's links break, and open again, just after it has sent a step of a handover that must count only once.
+    pub(super) fn lose_receipt(&mut self, world: &mut World, now: u64, host: HostId) {
+        world.count("receipt_lost");
+        self.disconnect(world, now, host);
+    }
+
+    fn disconnect(&mut self, world: &World, now: u64, host: HostId) {
+        for peer in (0..world.hosts.len()).filter(|peer| *peer != host) {
+            self.at(now, Act::Disconnect { from: host, to: peer });
         }
     }
 
@@ -24,9 +35,7 @@ impl Chaos {
             self.at(now, Act::Crash { host, silent });
             return self.restart(until, host);
         }
-        for peer in (0..world.hosts.len()).filter(|peer| *peer != host) {
-            self.at(now, Act::Disconnect { from: host, to: peer });
-        }
+        self.disconnect(world, now, host);
         self.cut_pairs(world, now, until, |one, other| (one == host) != (other == host));
     }
 }

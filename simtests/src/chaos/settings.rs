@@ -7,12 +7,13 @@ use process_hub_core::config::{Distribution, HubConfig};
 use super::Chaos;
 use crate::decisions::Act;
 use crate::sim::HostId;
+use crate::sim::random::Random;
 use crate::sim::world::World;
 use crate::strategies::{self, Frame, Wanted};
 
 impl Chaos {
     pub(super) fn change_settings(&mut self, world: &World, now: u64, host: HostId, until: u64) {
-        let changes = self.other_settings(world);
+        let changes = other_settings(world, &mut self.random);
         let mut order = self.in_any_order(world);
         let way = self.random.below(4);
         if way == 3 {
@@ -45,31 +46,31 @@ impl Chaos {
             }
         }
     }
+}
 
-    /// Values for some shared settings: newly drawn ones, or those of the setup again.
-    fn other_settings(&mut self, world: &World) -> Vec<(String, String)> {
-        let base = &world.config.hub;
-        let mut other = base.clone();
-        if !self.random.chance(250_000) {
-            let frame = Frame { nodes: world.config.nodes.len(), sync_interval: base.synchronization.sync_interval() };
-            if strategies::draw(&mut other, self.random.any(), &Wanted::default(), frame).is_err() {
-                return Vec::new();
-            }
-            other.lease = Duration::from_millis(self.random.between(2_000, 4_000));
+/// Values for some shared settings: newly drawn ones, or those of the setup again.
+pub(crate) fn other_settings(world: &World, random: &mut Random) -> Vec<(String, String)> {
+    let base = &world.config.hub;
+    let mut other = base.clone();
+    if !random.chance(250_000) {
+        let frame = Frame { nodes: world.config.nodes.len(), sync_interval: base.synchronization.sync_interval() };
+        if strategies::draw(&mut other, random.any(), &Wanted::default(), frame).is_err() {
+            return Vec::new();
         }
-        // Callers are drawn for a guided hub and its number of copies, or for none. No text names a custom strategy.
-        let is_guided = |hub: &HubConfig| hub.distribution == Distribution::Guided;
-        let is_custom = |name: &str| {
-            let fields = [base.shared_fields(), other.shared_fields()].concat();
-            fields.iter().any(|(field, value)| field == name && value.starts_with("custom "))
-        };
-        let may = |name: &str| match name {
-            "distribution" => !is_guided(base) && !is_guided(&other),
-            "redundancy" => !is_guided(base),
-            name => ["migration", "synchronization", "partition", "lease"].contains(&name),
-        };
-        let fields = other.shared_fields().into_iter().filter(|(name, _)| may(name) && !is_custom(name));
-        let fields: Vec<_> = fields.map(|(name, value)| (name.to_string(), value.to_string())).collect();
-        fields.into_iter().filter(|_| self.random.coin()).collect()
+        other.lease = Duration::from_millis(random.between(2_000, 4_000));
     }
+    // Callers are drawn for a guided hub and its number of copies, or for none. No text names a custom strategy.
+    let is_guided = |hub: &HubConfig| hub.distribution == Distribution::Guided;
+    let is_custom = |name: &str| {
+        let fields = [base.shared_fields(), other.shared_fields()].concat();
+        fields.iter().any(|(field, value)| field == name && value.starts_with("custom "))
+    };
+    let may = |name: &str| match name {
+        "distribution" => !is_guided(base) && !is_guided(&other),
+        "redundancy" => !is_guided(base),
+        name => ["migration", "synchronization", "partition", "lease"].contains(&name),
+    };
+    let fields = other.shared_fields().into_iter().filter(|(name, _)| may(name) && !is_custom(name));
+    let fields: Vec<_> = fields.map(|(name, value)| (name.to_string(), value.to_string())).collect();
+    fields.into_iter().filter(|_| random.coin()).collect()
 }

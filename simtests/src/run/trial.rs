@@ -34,6 +34,9 @@ impl Run {
         if self.world.counts.contains_key(PARTED_FOR_GOOD) {
             return self.pass_on(core);
         }
+        if self.setup.seed % SAMPLE == 1 && self.world.may_have_other_settings() {
+            return self.change_setting(core);
+        }
         let is_balanced = matches!(self.world.hub_in_effect().distribution, Distribution::CentralizedLoadBalancer(_));
         let drawn = self.setup.seed.is_multiple_of(if is_balanced { SAMPLE / 2 } else { SAMPLE });
         // A quorum that has lost some for good may not outlive one more.

@@ -1,7 +1,7 @@
 //! The simulated driver: carries out a node's effects, and hands it what comes in.
 
 use process_hub_core::id::{ChildId, HubId, Member};
-use process_hub_core::message::HubMessage;
+use process_hub_core::message::{HandoverStep, HubMessage};
 use process_hub_core::request::Reply;
 use process_hub_core::{Effect, Input, Lane, LinkEvent, LoadSample, Message};
 
@@ -212,7 +212,12 @@ impl World {
                     Moment::Batch
                 }
                 HubMessage::Listing { .. } => Moment::Listing,
-                HubMessage::Handover { .. } => Moment::Move,
+                HubMessage::Handover { step, .. } => {
+                    if matches!(step, HandoverStep::Taken(_) | HandoverStep::Commit) {
+                        self.moments.push((host, Moment::Receipt));
+                    }
+                    Moment::Move
+                }
                 _ => return,
             },
             _ => return,

@@ -17,6 +17,8 @@ pub(crate) enum Moment {
     Declaration,
     /// The first of several parts is done, sent or written, and the others are not.
     Part,
+    /// A node has sent that it has taken a state, or has committed a move.
+    Receipt,
 }
 
 impl Moment {
@@ -39,6 +41,7 @@ impl Moment {
         match self {
             Moment::Boot | Moment::Leave => 2_000_000,
             Moment::Part => 200,
+            Moment::Receipt => 50,
             _ => 5_000,
         }
     }
