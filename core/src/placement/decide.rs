@@ -71,6 +71,10 @@ pub(super) fn decide(claims: &[Claim<'_>], targets: &[&NodeId], how: How) -> Sev
     } else {
         child.activate();
     }
+    // A promotion and a start each issue a token. Granted together, they would issue the same one.
+    if how.leased && targets.len() == 1 && child.grants.iter().any(|grant| grant.act == Act::Promote) {
+        child.grants.retain(|grant| !matches!(grant.act, Act::Run | Act::Replace | Act::StandBy { .. }));
+    }
     child.grants
 }
 

@@ -202,6 +202,11 @@ fn one_copy_is_active() {
 }
 
 #[test]
+fn under_leases_a_lone_copy_is_promoted_before_it_is_replaced() {
+    check(How { hot: true, leased: true, ..ROLES }, &[("a:passive", "b", "a Promote"), ("a:leads", "b", "b Replace")]);
+}
+
+#[test]
 fn no_decision_doubles_a_child_or_drops_its_last_state() {
     let nodes = Nodes::new();
     let states = ["", "starts", "fails", "serves", "leads", "standby", "kept", "ends", "outdated"];
