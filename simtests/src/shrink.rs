@@ -164,6 +164,8 @@ impl Shrinker {
         self.at_one_host();
         self.without_hosts();
         self.fewer_nodes();
+        self.smaller_quorum();
+        self.earlier_quirks();
         self.plainer_setup();
         self.without_two();
         self.sooner();

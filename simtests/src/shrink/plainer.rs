@@ -2,8 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use process_hub_core::config::{HubConfig, Partition};
+
 use super::{Shrinker, parts};
 use crate::decisions::{Act, ClockSetup, Decisions};
+use crate::plan::hub_id;
 use crate::run::Stage;
 use crate::sim::HostId;
 
@@ -70,6 +73,55 @@ impl Shrinker {
             run.setup.insider = run.setup.insider.filter(|host| *host < nodes);
             run.setup.seeds = run.setup.seeds.min(nodes);
         });
+    }
+
+    /// A quorum of many nodes needs many of them, so none can be left out alone. Tries each three under a quorum of two.
+    pub(super) fn smaller_quorum(&mut self) {
+        let (nodes, mut hub) = (self.best.setup.nodes, HubConfig::new(hub_id()));
+        let rule = self.best.setup.hub.get("partition").filter(|_| nodes > 3 && self.best.len() <= FEW);
+        if rule.is_none_or(|rule| hub.set("partition", rule).is_err()) {
+            return;
+        }
+        match &mut hub.partition {
+            Partition::StaticQuorum { quorum_size, .. } => *quorum_size = 2,
+            Partition::MajorityQuorum { initial_cluster_size, .. } => {
+                *initial_cluster_size = 3.min(*initial_cluster_size)
+            }
+            _ => return,
+        }
+        for three in (0_u32..1 << nodes.min(7)).filter(|set| set.count_ones() == 3) {
+            let smaller = |run: &mut Decisions| {
+                let (stay, go): (Vec<HostId>, Vec<HostId>) =
+                    (0..nodes).partition(|host| *host < 7 && three >> host & 1 == 1);
+                for host in go {
+                    parts::ask_there(run, host, stay[0]);
+                    parts::without_host(run, host);
+                }
+                parts::close_ranks(run);
+                run.setup.hub.insert("partition".to_owned(), hub.partition.to_string());
+            };
+            if self.change(smaller) {
+                return;
+            }
+        }
+    }
+
+    /// A quirk of a child's third stop needs two stops before it. Tries it at the first, without the earlier requests.
+    pub(super) fn earlier_quirks(&mut self) {
+        for quirk in 0..self.best.quirks.len().min(FEW) {
+            for from in (1..self.best.decisions.len().min(FEW)).rev() {
+                if self.best.quirks.get(quirk).is_none_or(|quirk| quirk.nth == 0) {
+                    break;
+                }
+                self.change(|run| {
+                    let mut at = 0..;
+                    run.decisions
+                        .retain(|decision| at.next() >= Some(from) || parts::children(&decision.act).is_empty());
+                    run.quirks[quirk].nth = 0;
+                    run.quirks.sort();
+                });
+            }
+        }
     }
 
     /// Whatever callers ask for they ask one and the same host.
