@@ -27,7 +27,7 @@ impl Tap {
             Seen::Booted { host, member, .. } => {
                 tap.happens(now, lane(host), What::Boot, &format!("boots as {member}"), None)
             }
-            Seen::Died { host } => tap.happens(now, lane(host), What::Crash, "its process is no more", None),
+            Seen::Died { host } => tap.happens(now, lane(host), What::Crash, "its process ends", None),
             Seen::Stalled { host, on: true } => tap.happens(now, lane(host), What::Pause, "handles nothing", None),
             Seen::Stalled { host, on: false } => tap.happens(now, lane(host), What::Resume, "goes on", None),
             Seen::Cut { from, to, on } => tap.cut(now, lane(from), lane(to), on),
@@ -35,7 +35,7 @@ impl Tap {
                 tap.happens(now, lane(host), What::Up, &format!("instance {sequence} is up"), Some(sequence));
             }
             Seen::Ended { host, sequence } => {
-                tap.happens(now, lane(host), What::Down, &format!("instance {sequence} is no more"), Some(sequence));
+                tap.happens(now, lane(host), What::Down, &format!("instance {sequence} has ended"), Some(sequence));
             }
             Seen::Took { host, sequence, state, merge } => {
                 let way = if merge { "merged" } else { "taken over" };

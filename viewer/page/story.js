@@ -5,12 +5,19 @@ const FAULTS = new Set(['crash', 'pause', 'cut']), RECOVERIES = new Set(['boot',
 const DERIVED_LINES = 40;
 const sentence = (text) => `${text.charAt(0).toUpperCase()}${text.slice(1)}.`;
 
+// Boots, tokens and the numbers of requests are in the steps. The summary keeps tokens only where the promise is about them.
+function plain(text, rule) {
+  const named = text.replace(/\b(\w+)\/\d+\/(\d+)\b/g, 'instance $2 on $1').replace(/boots as \S+/, 'starts');
+  const short = named.replace(/: request \d+:/, ': a caller asks:');
+  return rule === 'S5' ? short : short.replace(/, token \S+/, '');
+}
+
 // For a history without a story: the last faults before the violation, and what happened to its child.
 function deriveLines(pin) {
   const { steps, lanes, firstStep } = runs[0], lines = [], children = new Map();
   const concerns = (child) => !pin.child || child === pin.child;
   steps.slice(0, pin.at + 1).forEach((step, at) => {
-    const say = (text) => lines.push({ t: step.t, step: firstStep + at, text: `${lanes[step.lane].name}: ${text}`, fault: FAULTS.has(step.what) });
+    const say = (text) => lines.push({ t: step.t, step: firstStep + at, text: plain(`${lanes[step.lane].name}: ${text}`, pin.rule), fault: FAULTS.has(step.what) });
     const child = children.get(`${step.lane} ${instanceOf(step)}`);
     if (FAULTS.has(step.what) || RECOVERIES.has(step.what)) say(step.text);
     else if (step.what === 'request' && step.text.split(' ').some((word) => concerns(word) || word === 'drain' || word === 'leave')) say(step.text);
@@ -30,7 +37,7 @@ function showStory() {
   for (const rule of new Set(runs[0].pins.map((it) => it.rule))) {
     const promise = story.promise || PROMISES.get(rule), seen = runs[0].pins.find((it) => it.rule === rule);
     if (promise) $('broken').append(make('h3', `Broken promise (${rule})`), make('p', sentence(promise)));
-    $('broken').append(make('h3', `What went wrong${seen.child ? ` with ${seen.child}` : ''}`), make('p', seen.text));
+    $('broken').append(make('h3', `What went wrong${seen.child ? ` with ${seen.child}` : ''}`), make('p', story.promise ? seen.text : sentence(plain(seen.text, rule)).replace(/^N(?=\d)/, 'n')));
   }
   if (repeat) $('broken').append(make('h3', 'To repeat it'), make('code', repeat));
   for (const line of story.lines.length ? story.lines : deriveLines(pin)) {

@@ -112,7 +112,7 @@ pub struct Instance {
 pub enum What {
     /// A node's process started.
     Boot,
-    /// A node's process is no more.
+    /// A node's process has ended.
     Crash,
     /// A node handles nothing from here on.
     Pause,
@@ -136,7 +136,7 @@ pub enum What {
     Request,
     /// A node handled the news that an instance is up.
     Started,
-    /// A node handled the news that an instance is no more, or never came up.
+    /// A node handled the news that an instance has ended, or never came up.
     Ended,
     /// A node handled other news of an instance.
     Child,
