@@ -269,7 +269,7 @@ impl Chaos {
                 }
             }
             Family::Midway => self.midway(world, now, host, until),
-            Family::Receipts => self.lose_receipt(world, now, host),
+            Family::Receipts => self.lose_receipt(world, now, host, until),
             Family::Rotate => self.rotate(world, now),
             Family::Leader => self.lose_leader(world, now, until),
             Family::Lease | Family::Detour if now < self.busy => {}

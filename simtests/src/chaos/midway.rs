@@ -15,10 +15,19 @@ impl Chaos {
         }
     }
 
-    /// A host's links break, and open again, just after it has sent a step of a handover that must count only once.
-    pub(super) fn lose_receipt(&mut self, world: &mut World, now: u64, host: HostId) {
+    /// A host's links break just after a step of a handover that must count only once. They open again at once or
+    /// later, or the host crashes.
+    pub(super) fn lose_receipt(&mut self, world: &mut World, now: u64, host: HostId, until: u64) {
         world.count("receipt_lost");
         self.disconnect(world, now, host);
+        match self.random.below(4) {
+            0 => self.cut_pairs(world, now, until, |one, other| (one == host) != (other == host)),
+            1 => {
+                self.at(now, Act::Crash { host, silent: false });
+                self.restart(until, host);
+            }
+            _ => {}
+        }
     }
 
     fn disconnect(&mut self, world: &World, now: u64, host: HostId) {

@@ -198,6 +198,16 @@ impl World {
     }
 
     fn note_moment(&mut self, host: HostId, effect: &Effect) {
+        let is_receipt = match effect {
+            Effect::Send { message: Message::Hub { body: HubMessage::Handover { step, .. }, .. }, .. } => {
+                matches!(step, HandoverStep::Taken(_) | HandoverStep::Commit)
+            }
+            other => matches!(other, Effect::Serve { .. }),
+        };
+        // Each of the three steps of a move is to be hit as often.
+        if is_receipt && self.inputs.is_multiple_of(3) {
+            self.moments.push((host, Moment::Receipt));
+        }
         let moment = match effect {
             Effect::Start { .. } => Moment::Start,
             Effect::TakeState { .. } | Effect::GiveState { .. } | Effect::Serve { .. } => Moment::Move,
@@ -212,12 +222,7 @@ impl World {
                     Moment::Batch
                 }
                 HubMessage::Listing { .. } => Moment::Listing,
-                HubMessage::Handover { step, .. } => {
-                    if matches!(step, HandoverStep::Taken(_) | HandoverStep::Commit) {
-                        self.moments.push((host, Moment::Receipt));
-                    }
-                    Moment::Move
-                }
+                HubMessage::Handover { .. } => Moment::Move,
                 _ => return,
             },
             _ => return,

@@ -17,7 +17,7 @@ pub(crate) enum Moment {
     Declaration,
     /// The first of several parts is done, sent or written, and the others are not.
     Part,
-    /// A node has sent that it has taken a state, or has committed a move.
+    /// A node has sent that it has taken a state, has committed a move, or has let the successor serve.
     Receipt,
 }
 
