@@ -93,12 +93,12 @@ pub enum Sabotage {
     ForgetRemoval,
     /// Who owns a child depends on the order in which this node met the members.
     RingInJoinOrder,
-    /// Batches of an earlier life of a member are applied as if the present one had sent them.
+    /// Batches of an earlier incarnation of a member are applied as if the present one had sent them.
     AcceptOldBoot,
     /// A member that is taken to be down has its rows removed for good: its stream goes on where it was when it is back,
     /// as if they had only been hidden.
     RetractInsteadOfFilter,
-    /// What was seen of a life that is over is compacted although others may have seen more of it.
+    /// The context of an incarnation that has ended is compacted although others may have seen more of it.
     CompactEarly,
     /// A copy whose state was taken goes on handling messages.
     SnapshotBeforeFreeze,
@@ -126,7 +126,7 @@ pub enum Sabotage {
     RepeatTokens,
     /// A first owner promotes its copy while another one is active.
     PromoteEarly,
-    /// Nobody's copy is ever promoted.
+    /// No copy is ever promoted.
     NeverPromote,
     /// A child whose nodes were named goes where the ring says.
     IgnoreMapping,
@@ -176,7 +176,7 @@ pub enum Sabotage {
     Unrest,
     /// A node keeps all that it was ever told.
     Hoard,
-    /// A start is answered before anybody else knows of it.
+    /// A start is answered before another member knows of it.
     AnswerAlone,
     /// When a node compares depends on what other nodes of the same process have done.
     OutsideState,
@@ -190,9 +190,9 @@ pub enum Sabotage {
     Deaf,
     /// Rows that are swept out go on counting for the starts that they carried out.
     Miscount,
-    /// A copy that nobody takes is ended.
+    /// A copy is ended although no node can take it.
     EndUntaken,
-    /// That a copy has ended is not told to whoever has asked for it.
+    /// A stop is not answered when its copy has ended.
     KeepStopsOpen,
     /// One change in eight is not acknowledged the first time.
     AnswerLate,

@@ -72,7 +72,7 @@ enum Event {
 
 impl Links {
     /// `config` names the node, its address and its cluster's cookie. `seed` makes the handshakes' nonces: take it from
-    /// the operating system's randomness, anew for each process.
+    /// the operating system's randomness, again for each process.
     #[must_use]
     pub fn new(config: HandshakeConfig, seed: [u8; 32]) -> Self {
         Self {

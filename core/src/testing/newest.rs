@@ -39,7 +39,7 @@ impl Newest {
         self.honest.insert(node.clone());
     }
 
-    /// Somebody who may lie says this.
+    /// A member that may lie has sent this message.
     pub fn doubt(&mut self, message: &Message) {
         for node in speaks_for(message) {
             self.honest.remove(node);

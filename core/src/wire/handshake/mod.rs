@@ -40,7 +40,7 @@ use secret::{Claim, HASH, Key, Prover};
 /// Random bytes that no handshake uses twice.
 pub type Nonce = [u8; HASH];
 
-/// A node's identity and secrets for one handshake. Make it anew from [`Node::member`](crate::Node::member) each time:
+/// A node's identity and secrets for one handshake. Build it from [`Node::member`](crate::Node::member) each time:
 /// the core may raise its boot.
 #[derive(Clone, Debug)]
 pub struct HandshakeConfig {

@@ -496,7 +496,7 @@ pub struct WireRow {
     pub state: RowState,
 }
 
-/// A row of the sender's placements that is no more.
+/// A row of the sender's placements that was removed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WireGone {
     /// The child.
