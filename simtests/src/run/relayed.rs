@@ -21,7 +21,7 @@ impl Run {
             return;
         }
         self.world.count("trial_relayed");
-        self.hear_of_losses(core);
+        self.come_to_rest(core);
         self.world.tell(&Seen::Healed { core });
         let mut random = Random::keyed(self.setup.seed, Purpose::Trial, [2]);
         (0..ASKED).for_each(|_| self.ask(core, &mut random));

@@ -17,7 +17,7 @@ use crate::oracles::seen::Seen;
 use crate::plan::SECOND;
 use crate::sim::HostId;
 use crate::sim::random::{Purpose, Random};
-use crate::sim::world::node_name;
+use crate::sim::world::{World, node_name};
 
 /// The first of the operations that are asked for here; no caller gets so far.
 const OPERATION: u64 = u64::MAX / 2;
@@ -44,7 +44,7 @@ impl Run {
         if !drawn || !spare || core.len() < 2 || self.is_over() {
             return;
         }
-        self.hear_of_losses(core);
+        self.come_to_rest(core);
         let mut random = Random::new(self.setup.seed, Purpose::Trial);
         self.world.tell(&Seen::Healed { core });
         self.ask(core, &mut random);
@@ -64,10 +64,12 @@ impl Run {
         }
     }
 
-    /// Who was switched off while it joined is in no view: that it is gone may be news still.
-    pub(super) fn hear_of_losses(&mut self, core: &[HostId]) {
+    /// Waits for the rest that a trial presumes. The newcomer's view may still be incomplete, and a node that was switched off
+    /// while it joined is in no view, so its loss may still be news.
+    pub(super) fn come_to_rest(&mut self, core: &[HostId]) {
         let until = self.world.now + self.converges_within(core);
-        while self.world.misses_somebody(core) && self.world.now < until && !self.is_over() {
+        let is_busy = |world: &World| core.iter().any(|host| world.hub(*host).is_some_and(|hub| !hub.is_settled()));
+        while (self.world.misses_somebody(core) || is_busy(&self.world)) && self.world.now < until && !self.is_over() {
             self.run_until(self.world.now + PROBE);
         }
     }
