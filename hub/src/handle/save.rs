@@ -4,10 +4,11 @@ use std::future::poll_fn;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use process_hub_core::request::{Reply, Request};
 use tokio::sync::oneshot;
 
 use crate::error::{Closed, SaveError};
-use crate::handle::{Command, Hub, answered};
+use crate::handle::{Command, Hub, Pending, answered, submit};
 use crate::session::wait::unless;
 
 impl Hub {
@@ -47,4 +48,28 @@ impl Durability {
             None => Ok(()),
         }
     }
+}
+
+/// Submits a start or a stop. Its outcome then waits for the disk, if it is to be durable.
+pub(super) async fn submit_durably<T, E>(
+    hub: Hub,
+    request: Request,
+    durability: Result<Durability, SaveError>,
+    outcome: fn(Reply) -> Result<T, E>,
+) -> Result<Pending<T, E>, Closed>
+where
+    T: Send + Sync + 'static,
+    E: From<SaveError> + From<Closed> + 'static,
+{
+    let durability = match durability {
+        Ok(durability) => durability,
+        Err(error) => return Ok(Pending::new(async { Err(error.into()) })),
+    };
+    let reply = submit(hub.commands(), request).await?;
+    Ok(Pending::new(async move {
+        let reply = answered(hub.commands(), reply).await?;
+        let result = outcome(reply)?;
+        durability.wait(&hub).await?;
+        Ok(result)
+    }))
 }

@@ -10,8 +10,8 @@ use process_hub_core::request::{
 use process_hub_core::spec::{ChildSpec, Metadata};
 
 use crate::error::{Closed, SaveError, StartError};
-use crate::handle::save::Durability;
-use crate::handle::{Hub, Pending, answered, ask, submit};
+use crate::handle::save::{Durability, submit_durably};
+use crate::handle::{Hub, Pending, ask};
 use crate::runtime::BoxFuture;
 
 /// A start request: await it for the outcome, [`StartChildren::submit`] it to await the outcome later, or
@@ -129,17 +129,9 @@ impl StartChildren {
     /// # Errors
     /// When the node was shut down.
     pub async fn submit(self) -> Result<Pending<StartResult, StartError>, Closed> {
-        let durability = match self.durability() {
-            Ok(durability) => durability,
-            Err(error) => return Ok(Pending::new(async { Err(error.into()) })),
-        };
+        let durability = self.durability();
         let (hub, request) = self.request();
-        let reply = submit(hub.commands(), request).await?;
-        Ok(Pending::new(async move {
-            let result = outcome(answered(hub.commands(), reply).await?)?;
-            durability.wait(&hub).await?;
-            Ok(result)
-        }))
+        submit_durably(hub, request, durability, outcome).await
     }
 
     fn durability(&self) -> Result<Durability, SaveError> {

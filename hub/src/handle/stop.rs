@@ -7,8 +7,8 @@ use process_hub_core::id::ChildId;
 use process_hub_core::request::{Reply, Request, StopError as Refusal, StopOptions, StopOutcome, StopResult};
 
 use crate::error::{Closed, SaveError, StopError};
-use crate::handle::save::Durability;
-use crate::handle::{Hub, Pending, answered, ask, submit};
+use crate::handle::save::{Durability, submit_durably};
+use crate::handle::{Hub, Pending, ask};
 use crate::runtime::BoxFuture;
 
 /// A stop request: await it for the outcome, [`StopChildren::submit`] it to await the outcome later, or
@@ -63,17 +63,9 @@ impl StopChildren {
     /// # Errors
     /// When the node was shut down.
     pub async fn submit(self) -> Result<Pending<StopResult, StopError>, Closed> {
-        let durability = match self.durability() {
-            Ok(durability) => durability,
-            Err(error) => return Ok(Pending::new(async { Err(error.into()) })),
-        };
+        let durability = self.durability();
         let (hub, request) = self.request();
-        let reply = submit(hub.commands(), request).await?;
-        Ok(Pending::new(async move {
-            let result = outcome(answered(hub.commands(), reply).await?)?;
-            durability.wait(&hub).await?;
-            Ok(result)
-        }))
+        submit_durably(hub, request, durability, outcome).await
     }
 
     fn durability(&self) -> Result<Durability, SaveError> {
