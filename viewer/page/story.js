@@ -8,25 +8,30 @@ const sentence = (text) => `${text.charAt(0).toUpperCase()}${text.slice(1)}.`;
 // Boots, tokens and the numbers of requests are in the steps. The summary keeps tokens only where the promise is about them.
 function plain(text, rule) {
   const named = text.replace(/\b(\w+)\/\d+\/(\d+)\b/g, 'instance $2 on $1').replace(/boots as \S+/, 'starts');
-  const short = named.replace(/: request \d+:/, ': a caller asks:');
+  const cuts = named.replace(/frames to (\S+) are held/, 'can no longer reach $1').replace(/frames to (\S+) flow/, 'reaches $1 again');
+  const short = cuts.replace(/: request \d+:/, ': a caller asks:');
   return rule === 'S5' ? short : short.replace(/, token \S+/, '');
 }
 
 // For a history without a story: the last faults before the violation, and what happened to its child.
 function deriveLines(pin) {
-  const { steps, lanes, firstStep } = runs[0], lines = [], children = new Map();
+  const { steps, lanes, firstStep } = runs[0], lines = [], children = new Map(), unanswered = new Map();
   const concerns = (child) => !pin.child || child === pin.child;
   steps.slice(0, pin.at + 1).forEach((step, at) => {
     const say = (text) => lines.push({ t: step.t, step: firstStep + at, text: plain(`${lanes[step.lane].name}: ${text}`, pin.rule), fault: FAULTS.has(step.what) });
     const child = children.get(`${step.lane} ${instanceOf(step)}`);
+    if (step.what === 'started' || step.what === 'ended') unanswered.delete(`${step.lane} ${instanceOf(step)}`);
     if (FAULTS.has(step.what) || RECOVERIES.has(step.what)) say(step.text);
     else if (step.what === 'request' && step.text.split(' ').some((word) => concerns(word) || word === 'drain' || word === 'leave')) say(step.text);
     else if (child && ['started', 'ended', 'child'].includes(step.what)) say(`${child}, ${step.text}`);
     for (const act of step.acts ?? []) {
       if (act.act === 'start') children.set(`${step.lane} ${instanceOf(act)}`, concerns(act.child) && act.child);
-      if (act.child && concerns(act.child)) say(wordsOfAct(act));
+      if (!act.child || !concerns(act.child)) continue;
+      say(wordsOfAct(act));
+      if (at < pin.at && (act.act === 'start' || act.act === 'stop')) unanswered.set(`${step.lane} ${instanceOf(act)}`, lines.at(-1));
     }
   });
+  for (const line of unanswered.values()) Object.assign(line, { text: `${line.text} (this never finishes)`, fault: true });
   return lines.slice(-DERIVED_LINES);
 }
 
