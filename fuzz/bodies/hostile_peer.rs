@@ -7,263 +7,234 @@
 //! Nor is it where a life is claimed that has the highest boot there is: its name cannot be raised above that, so such
 //! claims are left to `core_sequence`, which asks for less.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::config::{HubConfig, NodeConfig, Partition};
-use process_hub_core::id::{ChildId, Member, NodeId};
+use process_hub_core::id::{Boot, ChildId, Member, NodeId};
 use process_hub_core::request::Request;
-use process_hub_core::testing::{Draw, Host, hub, name};
+use process_hub_core::testing::{Draw, Host, Machine, Network, Traffic, hub, name};
 use process_hub_core::wire::decode;
-use process_hub_core::{DialFailure, Hub, Input, LinkEvent, Message, Time};
+use process_hub_core::{Hub, Input, Message, Time};
 
 const HONEST: [&str; 3] = ["n1", "n2", "n3"];
-/// The place of the one that is not.
-const HOSTILE: usize = 3;
 /// The most acts of one run.
 const MOST: usize = 60;
-/// More messages than a moment may lead to.
-const STORM: usize = 20_000;
 /// How long the honest may take to agree: a redial, a barrier, comparisons, and moves that were given up.
 const AGREE: Duration = Duration::from_secs(90);
 
 /// One run.
 pub(crate) fn run(bytes: &[u8]) {
     let mut draw = Draw::with_room_for_boots(bytes);
-    let mut net = Net::new(&mut draw);
+    let mut cluster = Cluster::new(&mut draw);
     for _ in 0..MOST {
         if draw.is_empty() {
             break;
         }
-        net.act(&mut draw);
+        cluster.act(&mut draw);
     }
-    net.expel();
-    let end = net.now + AGREE;
-    while net.disagreement().is_some() && net.now < end {
-        net.flow(net.now + Duration::from_secs(1));
+    cluster.network.kill(cluster.hostile);
+    cluster.network.run(Duration::ZERO);
+    let end = cluster.network.now + AGREE;
+    while cluster.disagreement().is_some() && cluster.network.now < end {
+        cluster.network.run(Duration::from_secs(1));
     }
-    if net.config.partition == Partition::Divergence {
-        assert_eq!(net.disagreement(), None, "{AGREE:?} after the hostile one was gone");
+    if cluster.config.partition == Partition::Divergence {
+        assert_eq!(cluster.disagreement(), None, "{AGREE:?} after the hostile one was gone");
     }
 }
 
-/// What each end of a link takes the other for.
-#[derive(Clone)]
-struct Link {
-    number: u64,
-    ends: BTreeMap<usize, Member>,
+/// The hostile member. It sends only what the fuzzer draws.
+struct Liar {
+    /// Its claims in the next handshake.
+    member: Member,
+    known: Option<Boot>,
+    received: Vec<Message>,
+    traffic: Vec<Traffic>,
 }
 
-struct Net {
-    now: Time,
+impl Machine for Liar {
+    fn member(&self) -> &Member {
+        &self.member
+    }
+
+    fn known_boot(&self, _: &NodeId) -> Option<Boot> {
+        self.known
+    }
+
+    fn next_timeout(&self) -> Option<Time> {
+        None
+    }
+
+    fn handle(&mut self, _: Time, input: Input) {
+        if let Input::Message { message, .. } = input {
+            self.received.push(message);
+        }
+    }
+
+    fn take_traffic(&mut self) -> Vec<Traffic> {
+        std::mem::take(&mut self.traffic)
+    }
+}
+
+enum Party {
+    Honest(Host),
+    Hostile(Liar),
+}
+
+impl Party {
+    fn machine(&self) -> &dyn Machine {
+        match self {
+            Party::Honest(host) => host,
+            Party::Hostile(liar) => liar,
+        }
+    }
+
+    fn machine_mut(&mut self) -> &mut dyn Machine {
+        match self {
+            Party::Honest(host) => host,
+            Party::Hostile(liar) => liar,
+        }
+    }
+}
+
+impl Machine for Party {
+    fn member(&self) -> &Member {
+        self.machine().member()
+    }
+
+    fn known_boot(&self, node: &NodeId) -> Option<Boot> {
+        self.machine().known_boot(node)
+    }
+
+    fn next_timeout(&self) -> Option<Time> {
+        self.machine().next_timeout()
+    }
+
+    fn handle(&mut self, now: Time, input: Input) {
+        self.machine_mut().handle(now, input);
+    }
+
+    fn take_traffic(&mut self) -> Vec<Traffic> {
+        self.machine_mut().take_traffic()
+    }
+}
+
+struct Cluster {
+    network: Network<Party>,
     config: HubConfig,
-    hosts: Vec<Host>,
-    /// Links between two nodes, the lower place first.
-    links: BTreeMap<(usize, usize), Link>,
-    opened: u64,
-    queue: VecDeque<(usize, usize, u64, Message)>,
-    /// What the hostile one was told.
-    heard: Vec<Message>,
-    expelled: bool,
+    /// The liar's index, after those of the honest.
+    hostile: usize,
 }
 
-fn key(one: usize, other: usize) -> (usize, usize) {
-    (one.min(other), one.max(other))
-}
-
-fn place(node: &str) -> usize {
-    HONEST.iter().position(|name| *name == node).unwrap_or(HOSTILE)
-}
-
-impl Net {
+impl Cluster {
     fn new(draw: &mut Draw<'_>) -> Self {
         let mut config = draw.config();
         if draw.byte() < 192 {
             config.partition = Partition::Divergence;
         }
-        let honest = 2 + draw.below(2);
-        let host = |at: usize| {
-            let mut node = NodeConfig::new(name(HONEST[at]), HONEST[at]);
-            node.join = (0..honest).filter(|other| *other != at).map(|other| HONEST[other].into()).collect();
-            let mut host = Host::new(node, at as u64);
+        let (mut network, honest) = (Network::new(0), &HONEST[..2 + draw.below(2)]);
+        for (seed, me) in (0..).zip(honest) {
+            let mut node = NodeConfig::new(name(me), *me);
+            node.join = honest.iter().filter(|other| *other != me).map(|other| (*other).into()).collect();
+            let mut host = Host::new(node, seed);
             HONEST.iter().for_each(|node| host.newest.trust(&name(node)));
             host.ask(Request::OpenHub(HubConfig { first_start: true, ..config.clone() }));
-            host
-        };
-        let hosts: Vec<Host> = (0..honest).map(host).collect();
-        let (links, queue, heard) = (BTreeMap::new(), VecDeque::new(), Vec::new());
-        let now = hosts[0].now;
-        let mut net = Self { now, config, hosts, links, opened: 0, queue, heard, expelled: false };
-        net.flow(net.now + Duration::from_secs(5));
-        net
+            network.add((*me).into(), Party::Honest(host));
+        }
+        let member = Member { node: name("n4"), boot: Boot(1) };
+        let liar = Liar { member, known: None, received: Vec::new(), traffic: Vec::new() };
+        let hostile = network.add("n4".into(), Party::Hostile(liar));
+        (0..hostile).for_each(|at| network.refuse(at, hostile));
+        network.run(Duration::from_secs(5));
+        Self { network, config, hostile }
+    }
+
+    fn hosts(&self) -> impl Iterator<Item = &Host> {
+        self.network.machines.iter().filter_map(|party| if let Party::Honest(host) = party { Some(host) } else { None })
+    }
+
+    fn host<T>(&mut self, at: usize, act: impl FnOnce(&mut Host) -> T) -> T {
+        self.network.with(at, |party, now| {
+            let Party::Honest(host) = party else { unreachable!("the honest come first") };
+            host.run_to(now);
+            act(host)
+        })
+    }
+
+    fn liar<T>(&mut self, act: impl FnOnce(&mut Liar) -> T) -> T {
+        self.network.with(self.hostile, |party, _| {
+            let Party::Hostile(liar) = party else { unreachable!("the liar comes last") };
+            act(liar)
+        })
     }
 
     fn act(&mut self, draw: &mut Draw<'_>) {
-        let to = draw.below(self.hosts.len());
-        let me = self.hosts[to].node.member().clone();
-        if let Some(hub) = self.hosts[to].node.hub(&hub()) {
+        let to = draw.below(self.hostile);
+        let me = self.network.machines[to].member().clone();
+        if let Some(hub) = self.hosts().nth(to).and_then(|host| host.node.hub(&hub())) {
             draw.show(hub.view_hash());
             draw.show(hub.registry().declared_digest());
         }
         match draw.below(12) {
             0..5 => {
                 let message = draw.message(&self.config, &me);
-                self.say(draw, to, message);
+                self.send(draw, to, message);
             }
-            5 | 6 if !self.heard.is_empty() => {
-                let message = draw.one(&self.heard);
-                self.say(draw, to, message);
+            5 | 6 => {
+                if let Some(message) = self.liar(|liar| (!liar.received.is_empty()).then(|| draw.one(&liar.received))) {
+                    self.send(draw, to, message);
+                }
             }
             7 => {
-                self.link_hostile(draw, to);
+                self.link(draw, to);
                 let bytes: Bytes = draw.frame(&self.config, &me).into();
                 if let Ok(message) = decode(&bytes) {
-                    self.hosts.iter_mut().for_each(|host| host.newest.doubt(&message));
+                    self.doubt(&message);
                 }
-                let from = self.links[&key(to, HOSTILE)].ends[&to].clone();
-                self.hosts[to].step(Input::Frame { from, bytes });
+                if let Some(from) = self.network.peer(to, self.hostile).cloned() {
+                    self.host(to, |host| host.step(Input::Frame { from, bytes }));
+                }
             }
-            8 => self.unlink(to, HOSTILE),
-            9 => {
-                let request = draw.start(&mut self.hosts[to]);
-                self.hosts[to].ask(request);
-            }
-            10 => {
-                let request = draw.stop();
-                self.hosts[to].ask(request);
-            }
+            8 => self.network.flap(to, self.hostile),
+            9 => self.host(to, |host| {
+                let request = draw.start(host);
+                host.ask(request);
+            }),
+            10 => drop(self.host(to, |host| host.ask(draw.stop()))),
             _ => {}
         }
-        let spans = [0, 0, 1, 20, 100, 300, 2_000].map(Duration::from_millis);
-        self.flow(self.now + draw.one(&spans));
+        self.network.run(draw.one(&[0, 0, 1, 20, 100, 300, 2_000].map(Duration::from_millis)));
     }
 
-    /// The hostile one says something, over a link that it opens if need be.
-    fn say(&mut self, draw: &mut Draw<'_>, to: usize, message: Message) {
-        self.link_hostile(draw, to);
-        self.hosts.iter_mut().for_each(|host| host.newest.doubt(&message));
-        let number = self.links[&key(to, HOSTILE)].number;
-        self.queue.push_back((HOSTILE, to, number, message));
-    }
-
-    fn link_hostile(&mut self, draw: &mut Draw<'_>, to: usize) {
-        if !self.links.contains_key(&key(to, HOSTILE)) {
-            let member = Member { node: name("n4"), boot: draw.boot() };
-            let known = draw.coin().then(|| draw.boot());
-            self.link(to, HOSTILE, Some((member, known)));
+    /// The liar sends a message, over a link that it opens if need be.
+    fn send(&mut self, draw: &mut Draw<'_>, to: usize, message: Message) {
+        self.link(draw, to);
+        self.doubt(&message);
+        if let Some(member) = self.network.peer(self.hostile, to).cloned() {
+            self.liar(|liar| liar.traffic.push(Traffic::Send(member, message)));
         }
     }
 
-    /// Both ends learn of a link, and of what the other knows of them; the hostile one may lie.
-    fn link(&mut self, one: usize, other: usize, lie: Option<(Member, Option<process_hub_core::id::Boot>)>) {
-        self.opened += 1;
-        let member = |at: usize| match &lie {
-            Some((member, _)) if at == HOSTILE => member.clone(),
-            _ => self.hosts[at].node.member().clone(),
-        };
-        let ends = BTreeMap::from([(one, member(other)), (other, member(one))]);
-        self.links.insert(key(one, other), Link { number: self.opened, ends: ends.clone() });
-        let known = |at: usize, of: &Member| match &lie {
-            Some((_, known)) if at == HOSTILE => *known,
-            _ => self.hosts[at].node.known_boot(&of.node),
-        };
-        let known = [known(other, &ends[&other]), known(one, &ends[&one])];
-        for (at, known) in [one, other].into_iter().zip(known).filter(|(at, _)| *at != HOSTILE) {
-            let member = ends[&at].clone();
-            let addr = member.node.as_str().into();
-            self.hosts[at].step(Input::Link(LinkEvent::Up { member, addr, dialled: None, known }));
-        }
+    fn doubt(&mut self, message: &Message) {
+        (0..self.hostile).for_each(|at| self.host(at, |host| host.newest.doubt(message)));
     }
 
-    fn unlink(&mut self, one: usize, other: usize) {
-        let Some(link) = self.links.remove(&key(one, other)) else { return };
-        for (at, member) in link.ends.into_iter().filter(|(at, _)| *at != HOSTILE) {
-            self.hosts[at].step(Input::Link(LinkEvent::Down { member }));
+    /// In the handshake the liar claims any boot, for itself and for the other end.
+    fn link(&mut self, draw: &mut Draw<'_>, to: usize) {
+        if self.network.peer(to, self.hostile).is_none() {
+            self.liar(|liar| (liar.member.boot, liar.known) = (draw.boot(), draw.coin().then(|| draw.boot())));
+            self.network.connect(self.hostile, to);
+            self.network.run(Duration::ZERO);
         }
-    }
-
-    fn expel(&mut self) {
-        (0..self.hosts.len()).for_each(|at| self.unlink(at, HOSTILE));
-        self.expelled = true;
-    }
-
-    /// Time passes up to then, and whatever is sent arrives at once.
-    fn flow(&mut self, until: Time) {
-        loop {
-            let mut delivered = 0;
-            while self.settle() {
-                delivered += 1;
-                assert!(delivered < STORM, "at {} there is no end of it", self.now);
-            }
-            let next = self.hosts.iter().filter_map(|host| host.node.next_timeout()).min().unwrap_or(until);
-            if next > until || self.now >= until {
-                break;
-            }
-            self.now = next.max(self.now);
-            self.hosts.iter_mut().for_each(|host| host.run_to(self.now));
-        }
-        self.now = self.now.max(until);
-        self.hosts.iter_mut().for_each(|host| host.run_to(self.now));
-    }
-
-    /// Does what nodes want done. Says whether there was anything.
-    fn settle(&mut self) -> bool {
-        let mut busy = false;
-        for at in 0..self.hosts.len() {
-            self.hosts[at].run_to(self.now);
-            while let Some(due) = self.hosts[at].due.pop_front() {
-                self.hosts[at].answer(due, 0);
-            }
-            let (sent, hung_up, dialled) = self.hosts[at].take_wishes();
-            busy |= !(sent.is_empty() && hung_up.is_empty() && dialled.is_empty());
-            for (to, message) in sent {
-                let other = place(to.node.as_str());
-                let link = self.links.get(&key(at, other)).filter(|link| link.ends[&at] == to);
-                match link {
-                    Some(_) if other == HOSTILE => self.heard.push(message),
-                    Some(link) => self.queue.push_back((at, other, link.number, message)),
-                    None => {}
-                }
-            }
-            for member in hung_up {
-                let other = place(member.node.as_str());
-                if self.links.get(&key(at, other)).is_some_and(|link| link.ends[&at] == member) {
-                    self.unlink(at, other);
-                }
-            }
-            dialled.iter().for_each(|addr| self.dial(at, addr));
-        }
-        if let Some((from, to, number, message)) = self.queue.pop_front() {
-            busy = true;
-            if let Some(link) = self.links.get(&key(from, to)).filter(|link| link.number == number) {
-                let from = link.ends[&to].clone();
-                self.hosts[to].step(Input::Message { from, message });
-            }
-        }
-        busy
-    }
-
-    fn dial(&mut self, at: usize, addr: &str) {
-        let other = place(addr);
-        let reason = if other == at {
-            DialFailure::Myself
-        } else if other >= self.hosts.len() {
-            DialFailure::Refused
-        } else if self.links.contains_key(&key(at, other)) {
-            DialFailure::Duplicate
-        } else {
-            return self.link(at, other, None);
-        };
-        let node = (reason == DialFailure::Duplicate).then(|| name(HONEST[other]));
-        self.hosts[at].step(Input::Link(LinkEvent::Failed { addr: addr.into(), reason, node }));
     }
 
     /// What the honest do not agree on yet.
     fn disagreement(&self) -> Option<String> {
-        let members: Vec<Member> = self.hosts.iter().map(|host| host.node.member().clone()).collect();
+        let members: Vec<Member> = self.hosts().map(|host| host.node.member().clone()).collect();
         let id = hub();
-        let hubs: Vec<&Hub> = self.hosts.iter().filter_map(|host| host.node.hub(&id)).collect();
+        let hubs: Vec<&Hub> = self.hosts().filter_map(|host| host.node.hub(&id)).collect();
         let first = hubs.first()?;
         for hub in &hubs {
             if hub.view() != members {
@@ -277,7 +248,7 @@ impl Net {
             }
         }
         let mut running: BTreeMap<ChildId, BTreeSet<NodeId>> = BTreeMap::new();
-        for host in &self.hosts {
+        for host in self.hosts() {
             for child in host.running() {
                 running.entry(child.clone()).or_default().insert(host.node.member().node.clone());
             }

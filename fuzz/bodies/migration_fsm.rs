@@ -11,7 +11,7 @@ use process_hub_core::id::{ChildId, Kind, NodeId};
 use process_hub_core::request::{Request, StartOptions};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::steering::Steer;
-use process_hub_core::testing::{Host, hub, name};
+use process_hub_core::testing::{Host, Traffic, hub, name};
 use process_hub_core::{Input, LinkEvent, Message, Time};
 
 const NAMES: [&str; 2] = ["n1", "n2"];
@@ -170,11 +170,15 @@ impl Pair {
         for at in 0..2 {
             let now = self.hosts[at].now;
             self.hosts[at].run_to(now);
-            let (sent, hung_up, _) = self.hosts[at].take_wishes();
-            if self.linked {
-                self.ways[1 - at].extend(sent.into_iter().map(|(_, message)| message));
+            let mut hung_up = false;
+            for traffic in std::mem::take(&mut self.hosts[at].traffic) {
+                match traffic {
+                    Traffic::Send(_, message) if self.linked => self.ways[1 - at].push_back(message),
+                    Traffic::Hangup(_) => hung_up = true,
+                    _ => {}
+                }
             }
-            if !hung_up.is_empty() && self.linked {
+            if hung_up && self.linked {
                 return self.next(Next::Cut);
             }
         }

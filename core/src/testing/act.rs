@@ -23,7 +23,7 @@ impl Draw<'_> {
             return false;
         }
         self.acts += 1;
-        host.sent.clear();
+        host.traffic.clear();
         act(self, host);
         if let Some(hub) = host.node.hub(&hub()) {
             self.show(hub.view_hash());

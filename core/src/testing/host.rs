@@ -6,19 +6,19 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::config::{HubConfig, NodeConfig, limits};
-use crate::id::{Addr, Boot, ChildId, HubId, Member, NodeId, Pid, RequestId};
+use crate::id::{Boot, ChildId, HubId, Member, NodeId, Pid, RequestId};
 use crate::request::{Reply, Request};
 use crate::spec::ChildSpec;
 use crate::wire::record::Fingerprint;
 use crate::wire::{decode, encode};
 use crate::{
-    CallKey, ChildEvent, Effect, Effects, ExitReason, Input, LoadSample, MemberInfo, MemberState, Message, Node,
+    CallKey, ChildEvent, Effect, Effects, ExitReason, Input, Lane, LoadSample, MemberInfo, MemberState, Message, Node,
     StateUse, Time,
 };
 use bytes::Bytes;
 
 use super::asked::LONGEST;
-use super::{Draw, Newest, hub, name};
+use super::{Draw, Machine, Newest, Traffic, hub, name};
 
 /// More than any step in so small a world may lead to.
 const MOST_EFFECTS: usize = 1_000;
@@ -70,10 +70,12 @@ pub struct Host {
     pub node: Node,
     /// Its clock.
     pub now: Time,
-    /// The messages that it has sent; the test takes them out.
-    pub sent: Vec<(Member, Message)>,
-    dialled: Vec<Addr>,
-    hung_up: Vec<Member>,
+    /// Its messages, dials and hang-ups; the test takes them out.
+    pub traffic: Vec<Traffic>,
+    /// The replies to its requests.
+    pub replies: BTreeMap<RequestId, Reply>,
+    /// Children that never come up on a [`Network`](super::Network).
+    pub hangs: BTreeSet<ChildId>,
     /// The effects that have no answer yet.
     pub due: VecDeque<Due>,
     /// The states that its instances were given.
@@ -128,9 +130,9 @@ impl Host {
         Self {
             node,
             now: Time::from_millis(1),
-            sent: Vec::new(),
-            dialled: Vec::new(),
-            hung_up: Vec::new(),
+            traffic: Vec::new(),
+            replies: BTreeMap::new(),
+            hangs: BTreeSet::new(),
             due: VecDeque::new(),
             states: Vec::new(),
             fingerprint: Fingerprint::default(),
@@ -161,10 +163,9 @@ impl Host {
         self.open.len()
     }
 
-    /// Takes its messages, hang-ups and dials since the last call.
-    pub fn take_wishes(&mut self) -> (Vec<(Member, Message)>, Vec<Member>, Vec<Addr>) {
-        use core::mem::take;
-        (take(&mut self.sent), take(&mut self.hung_up), take(&mut self.dialled))
+    /// The children that have an instance here, up or not.
+    pub fn live(&self) -> impl Iterator<Item = &ChildId> {
+        self.instances.values().map(|instance| &instance.id)
     }
 
     /// The children that are up here.
@@ -185,8 +186,8 @@ impl Host {
         Some((instance.id.clone(), instance.pid.clone()))
     }
 
-    /// A caller asks for something.
-    pub fn ask(&mut self, request: Request) {
+    /// A caller asks for something. Returns the key of the reply in `replies`.
+    pub fn ask(&mut self, request: Request) -> RequestId {
         self.requests += 1;
         let id = RequestId(self.requests);
         let mut stops = Vec::new();
@@ -196,6 +197,7 @@ impl Host {
         }
         self.open.insert(id, stops);
         self.step(Input::Request { id, request });
+        id
     }
 
     /// Lets time pass up to then; ticks are as late as asked for.
@@ -221,9 +223,10 @@ impl Host {
         self.node.handle(self.now, input, &mut effects);
         self.fingerprint.add(&effects);
         assert!(effects.len() <= MOST_EFFECTS, "{} effects of one step", effects.len());
-        for effect in effects {
-            self.carry_out(effect);
-        }
+        // As in a driver, probes overtake the other messages of their step.
+        let (probes, rest): (Vec<_>, Vec<_>) =
+            effects.into_iter().partition(|effect| matches!(effect, Effect::Send { lane: Lane::Probe, .. }));
+        probes.into_iter().chain(rest).for_each(|effect| self.carry_out(effect));
         self.check();
         self.newest.look(&self.node, may_shrink);
     }
@@ -231,8 +234,8 @@ impl Host {
     fn carry_out(&mut self, effect: Effect) {
         match effect {
             Effect::Send { to, message, .. } => self.send(to, message),
-            Effect::Dial { addr } => self.dialled.push(addr),
-            Effect::Hangup { member, .. } => self.hung_up.push(member),
+            Effect::Dial { addr } => self.traffic.push(Traffic::Dial(addr)),
+            Effect::Hangup { member, .. } => self.traffic.push(Traffic::Hangup(member)),
             Effect::Start { hub, spec, pid, standby, .. } => self.start(hub, &spec, pid, standby),
             Effect::Stop { hub, id, sequence, .. } => {
                 let instance = self.instance(&hub, &id, sequence);
@@ -267,7 +270,7 @@ impl Host {
                 assert!(instance.up && !instance.frozen, "{id} is handed a message: {instance:?}");
                 self.due.extend(call.map(|call| Due::Call(hub, sequence, call)));
             }
-            Effect::Reply { id, reply } => self.answered(id, &reply),
+            Effect::Reply { id, reply } => self.answered(id, reply),
             Effect::HubClosed { hub } => self.instances.retain(|(of, _), _| *of != hub),
             Effect::SampleLoad { hub } => self.due.push_back(Due::Load(hub)),
             Effect::Hook { .. } | Effect::RegistryChanged { .. } | Effect::ViewChanged { .. } => {}
@@ -279,8 +282,8 @@ impl Host {
         encode(&message, &mut bytes).unwrap_or_else(|error| panic!("{error}: {message:?}"));
         let read = decode(&bytes).unwrap_or_else(|error| panic!("{error}: {message:?}"));
         assert_eq!(read, message, "what is sent is what is read");
-        assert_ne!(to, *self.node.member(), "nobody talks to himself");
-        self.sent.push((to, message));
+        assert_ne!(to, *self.node.member(), "a node sends to itself");
+        self.traffic.push(Traffic::Send(to, message));
     }
 
     fn start(&mut self, hub: HubId, spec: &ChildSpec, pid: Pid, standby: bool) {
@@ -305,12 +308,13 @@ impl Host {
         instance
     }
 
-    fn answered(&mut self, id: RequestId, reply: &Reply) {
+    fn answered(&mut self, id: RequestId, reply: Reply) {
         let stops = self.open.remove(&id);
         let stops = stops.unwrap_or_else(|| panic!("an answer to nothing that is open (S21): {reply:?}"));
         if let Reply::Stop(Ok(_)) = reply {
             self.stopped.extend(stops.into_iter().map(|(_, version)| version));
         }
+        self.replies.insert(id, reply);
     }
 
     /// The driver's answer to something that is due. `how` 0 is the plain one.
@@ -410,7 +414,40 @@ impl Host {
             }
             let next = self.node.next_timeout().unwrap_or(end);
             self.run_to(next.max(self.now).min(end));
-            self.sent.clear();
+            self.traffic.clear();
         }
+    }
+}
+
+/// On a network, the instances do at once what the node asks of them.
+impl Machine for Host {
+    fn member(&self) -> &Member {
+        self.node.member()
+    }
+
+    fn known_boot(&self, node: &NodeId) -> Option<Boot> {
+        self.node.known_boot(node)
+    }
+
+    fn next_timeout(&self) -> Option<Time> {
+        self.node.next_timeout()
+    }
+
+    fn handle(&mut self, now: Time, input: Input) {
+        self.run_to(now);
+        if !matches!(input, Input::Tick) {
+            self.step(input);
+        }
+    }
+
+    fn take_traffic(&mut self) -> Vec<Traffic> {
+        while let Some(due) = self.due.pop_front() {
+            let instance =
+                if let Due::Start(hub, sequence) = &due { self.instances.get(&(hub.clone(), *sequence)) } else { None };
+            if !instance.is_some_and(|instance| self.hangs.contains(&instance.id)) {
+                self.answer(due, 0);
+            }
+        }
+        core::mem::take(&mut self.traffic)
     }
 }

@@ -1,4 +1,4 @@
-//! A model of a driver, and inputs drawn from a fuzzer's bytes. Needs the feature `testing`.
+//! A model of a driver, a simulated network, and inputs drawn from a fuzzer's bytes. Needs the feature `testing`.
 //!
 //! A [`Host`] runs one node, and panics when the node breaks an invariant. A [`Draw`] turns bytes into messages, forged or
 //! true, and into requests, link events and timers. This is the whole body of a fuzz target:
@@ -17,6 +17,23 @@
 //! }
 //! target(&(0..=255).cycle().step_by(7).take(2_000).collect::<Vec<u8>>());
 //! ```
+//!
+//! A [`Network`] links several hosts, and can cut, pause and kill them:
+//!
+//! ```
+//! use core::time::Duration;
+//! use process_hub_core::config::NodeConfig;
+//! use process_hub_core::testing::{Host, Network, name};
+//!
+//! let mut network = Network::new(1);
+//! for (seed, node) in (0..).zip(["n1", "n2"]) {
+//!     let mut config = NodeConfig::new(name(node), node);
+//!     config.join = vec!["n1".into()];
+//!     network.add(node.into(), Host::new(config, seed));
+//! }
+//! network.run(Duration::from_secs(5));
+//! assert_eq!(network.machines[0].node.members().len(), 2);
+//! ```
 
 #![expect(clippy::expect_used, reason = "constant names pass their checks, and a test fails by panicking")]
 
@@ -24,9 +41,11 @@ mod act;
 mod asked;
 mod draw;
 mod host;
+mod network;
 mod newest;
 mod said;
 
 pub use draw::{Draw, hub, name};
 pub use host::{Due, Host};
+pub use network::{Machine, Network, Power, Traffic};
 pub use newest::Newest;

@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use foca::Message;
 
-use super::cluster::{Cluster, Power, name};
+use super::cluster::{Cluster, name};
 use super::hostile::id;
 use super::steps::{at, knows};
 use crate::config::NodeConfig;
@@ -14,6 +14,7 @@ use crate::input::{DialFailure, LinkEvent};
 use crate::membership::datagram::{self, Datagram};
 use crate::membership::{Fact, Membership};
 use crate::message;
+use crate::testing::Power;
 
 const SEEDS: u64 = 20;
 
@@ -58,7 +59,7 @@ fn once_the_machine_is_calm_the_dead_are_found_as_fast_as_ever() {
         cluster.silence(3);
         let took = cluster.run_until(secs(10), "the silence to be known", Cluster::agree);
         assert!(took <= Duration::from_millis(2_800), "seed {seed}: {took:?}");
-        assert_eq!(cluster.machines[3].power, Power::Silent);
+        assert_eq!(cluster.power(3), Power::Silent);
     }
 }
 

@@ -3,15 +3,16 @@ use core::time::Duration;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::cluster::{Cluster, Power};
+use super::cluster::Cluster;
 use super::std;
 use crate::membership::Route;
+use crate::testing::Power;
 
 /// One random fault after another, then none: all that run agree soon, stay agreed, and are linked to each other.
 fn chaos(seed: u64) -> Duration {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let count = rng.random_range(2..8);
-    let mut cluster = Cluster::new(count, seed);
+    let mut cluster = Cluster::joining(count, seed);
     if rng.random_bool(0.5) {
         cluster.loss = rng.random_range(0..300);
         cluster.lose_all = rng.random_bool(0.3);
@@ -42,7 +43,7 @@ fn chaos(seed: u64) -> Duration {
     if cluster.running().count() == 0 {
         cluster.restart(0, boot + 1);
     }
-    let seed_is_there = cluster.machines[0].power == Power::Running;
+    let seed_is_there = cluster.power(0) == Power::Running;
     if !seed_is_there {
         cluster.restart(0, boot + 2);
     }

@@ -1,7 +1,7 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::cluster::{Cluster, Power, name};
+use super::cluster::{Cluster, name};
 use super::std;
 use crate::id::{Boot, Member};
 use crate::membership::{Fact, Route};
@@ -273,7 +273,7 @@ fn a_goodbye_is_known_at_once_and_is_no_death() {
 
 #[test]
 fn fifty_that_join_at_once_all_know_each_other() {
-    let mut cluster = Cluster::new(50, 1);
+    let mut cluster = Cluster::joining(50, 1);
     let took = cluster.run_until(secs(20), "fifty to know each other", |cluster| cluster.agree());
     assert!(took <= secs(5), "{took:?}");
     cluster.run(secs(20));
@@ -300,8 +300,8 @@ fn a_node_that_stood_still_blames_nobody() {
 
 #[test]
 fn a_seed_that_comes_late_is_found() {
-    let mut cluster = Cluster::new(3, 5);
-    cluster.machines[0].power = Power::Killed;
+    let mut cluster = Cluster::joining(3, 5);
+    cluster.kill(0);
     cluster.run(secs(100));
     cluster.restart(0, 4_000);
     let took = cluster.run_until(secs(20), "the seed", |cluster| cluster.agree());
@@ -324,8 +324,8 @@ fn a_seed_that_has_left_is_found_when_it_is_back() {
 #[test]
 fn the_same_seed_gives_the_same_trace() {
     let run = |seed| {
-        let mut cluster = Cluster::new(7, seed);
-        cluster.trace = Some(0);
+        let mut cluster = Cluster::joining(7, seed);
+        cluster.machines.iter_mut().for_each(|machine| machine.trace = Some(0));
         cluster.loss = 100;
         cluster.run(secs(10));
         cluster.split(3);
@@ -335,10 +335,10 @@ fn the_same_seed_gives_the_same_trace() {
         cluster.run(secs(5));
         cluster.restart(2, 9_000);
         cluster.run(secs(10));
-        (cluster.trace, cluster.frames, cluster.inputs)
+        cluster.machines.iter().map(|machine| machine.trace).collect::<Vec<_>>()
     };
     assert_eq!(run(1), run(1));
-    assert_ne!(run(1).0, run(2).0);
+    assert_ne!(run(1), run(2));
 }
 
 #[test]
@@ -351,7 +351,7 @@ fn lost_datagrams_kill_nobody() {
     }
 }
 
-/// With `MEMBERSHIP_HOURS=24`: a day of ten nodes at 5 % loss, once of datagrams, once of everything.
+/// Five minutes (a day with `MEMBERSHIP_HOURS=24`) of ten nodes at 5 % loss, once of datagrams, once of everything.
 #[test]
 fn hours_of_loss_kill_hardly_anybody() {
     let hours = std::env::var("MEMBERSHIP_HOURS").ok().and_then(|hours| hours.parse().ok()).unwrap_or(0);
@@ -360,12 +360,12 @@ fn hours_of_loss_kill_hardly_anybody() {
         cluster.loss = 50;
         cluster.lose_all = lose_all;
         let mut deaths = 0;
-        for _ in 0..hours * 60 {
+        for _ in 0..(hours * 60).max(5) {
             cluster.run(secs(60));
             deaths += cluster.deaths();
             cluster.forget_history();
         }
-        std::println!("{hours} h, all lost: {lose_all}: {deaths} false deaths, {} inputs", cluster.inputs);
+        std::println!("{hours} h, all lost: {lose_all}: {deaths} false deaths");
         assert!(deaths <= 9, "one false death is nine facts: {deaths}");
     }
 }
@@ -375,7 +375,7 @@ fn hours_of_loss_kill_hardly_anybody() {
 fn addresses_of_departed_members_are_forgotten() {
     let mut cluster = Cluster::formed(3, 1);
     let last = (0..4).map(|_| {
-        let new = cluster.add();
+        let new = cluster.join();
         cluster.run_until(secs(20), "another to join", Cluster::agree);
         cluster.run(secs(2));
         cluster.leave(new);

@@ -1,0 +1,432 @@
+//! Machines on a simulated network: virtual time, and links that open, close, refuse and stall.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use core::ops::Range;
+use core::time::Duration;
+
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+
+use crate::id::{Addr, Boot, Member, NodeId};
+use crate::{DialFailure, Input, LinkEvent, Message, Time};
+
+const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a starved machine runs before it stands still again.
+const MOMENT: Duration = Duration::from_millis(5);
+const RETRANSMISSION: Duration = Duration::from_millis(200);
+/// More events than one instant may lead to.
+const STORM: usize = 20_000;
+
+/// A node, or a part of one, that a [`Network`] can run. [`Host`](super::Host) is one.
+pub trait Machine {
+    /// The member that it claims to be.
+    fn member(&self) -> &Member;
+    /// The highest boot that it knows of a node, for the handshake.
+    fn known_boot(&self, node: &NodeId) -> Option<Boot>;
+    /// When it needs a tick.
+    fn next_timeout(&self) -> Option<Time>;
+    /// Handles a tick, a link event or a message.
+    fn handle(&mut self, now: Time, input: Input);
+    /// Its traffic since the last call, in order.
+    fn take_traffic(&mut self) -> Vec<Traffic>;
+}
+
+/// An effect that the network carries out.
+#[derive(Clone, Debug)]
+pub enum Traffic {
+    /// Sends a message, if there is a link to that member.
+    Send(Member, Message),
+    /// Opens a link.
+    Dial(Addr),
+    /// Closes a link.
+    Hangup(Member),
+}
+
+/// Whether a machine runs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Power {
+    /// It runs.
+    #[default]
+    Running,
+    /// Its process is gone, and its host refuses dials.
+    Killed,
+    /// Its host does not answer.
+    Silent,
+}
+
+/// The network's side of a machine.
+#[derive(Debug, Default)]
+struct Site {
+    addr: Addr,
+    power: Power,
+    /// Counts restarts, so that a link event does not reach a later process.
+    process: u32,
+    paused: Option<Time>,
+    starved: Option<Duration>,
+    tick: Option<Time>,
+    /// Indices into `Network::links`, by the machine at the other end.
+    links: BTreeMap<usize, usize>,
+    dialling: BTreeSet<Addr>,
+}
+
+/// The two ends of a link; the first has opened it.
+#[derive(Debug)]
+struct Link([End; 2]);
+
+#[derive(Debug)]
+struct End {
+    at: usize,
+    member: Member,
+    process: u32,
+    /// When the last frame to this end arrives.
+    last: Time,
+}
+
+impl Link {
+    fn end(&self, at: usize) -> &End {
+        &self.0[usize::from(self.0[1].at == at)]
+    }
+
+    fn other(&self, at: usize) -> &End {
+        &self.0[usize::from(self.0[0].at == at)]
+    }
+}
+
+#[derive(Debug)]
+enum Event {
+    Tick,
+    Dialled(Addr),
+    Link { process: u32, link: Option<usize>, event: LinkEvent },
+    Frame { link: usize, message: Message },
+}
+
+/// Runs machines on virtual time, the same way for the same seed. Methods name a machine by its index in `machines`.
+///
+/// It panics when a machine dials an address twice at a time, or when one instant has no end.
+#[derive(Debug)]
+pub struct Network<M> {
+    /// The clock of all machines.
+    pub now: Time,
+    /// The machines. Give them inputs through [`Network::with`].
+    pub machines: Vec<M>,
+    /// How long a frame takes, in microseconds. At first it takes no time.
+    pub latency: Range<u64>,
+    /// How many of 1,000 membership datagrams are lost.
+    pub loss: u32,
+    /// Whether all other messages are lost at that rate, too.
+    pub lose_all: bool,
+    sites: Vec<Site>,
+    links: Vec<Link>,
+    queue: BTreeMap<(Time, u64), (usize, Event)>,
+    sequence: u64,
+    pub(crate) rng: ChaCha8Rng,
+    /// Directions in which nothing passes.
+    cut: BTreeSet<(usize, usize)>,
+    /// Directions in which dials are refused.
+    refusing: BTreeSet<(usize, usize)>,
+}
+
+impl<M: Machine> Network<M> {
+    /// A network without machines.
+    pub fn new(seed: u64) -> Self {
+        Self {
+            now: Time::from_millis(1),
+            machines: Vec::new(),
+            latency: 0..1,
+            loss: 0,
+            lose_all: false,
+            sites: Vec::new(),
+            links: Vec::new(),
+            queue: BTreeMap::new(),
+            sequence: 0,
+            rng: ChaCha8Rng::seed_from_u64(seed),
+            cut: BTreeSet::new(),
+            refusing: BTreeSet::new(),
+        }
+    }
+
+    /// Starts a machine that listens at `addr`. Returns its index.
+    pub fn add(&mut self, addr: Addr, machine: M) -> usize {
+        let at = self.machines.len();
+        self.machines.push(machine);
+        self.sites.push(Site { addr, ..Site::default() });
+        self.with(at, |_, _| ());
+        at
+    }
+
+    /// Lets the test act on a machine, then carries out its traffic.
+    pub fn with<T>(&mut self, at: usize, act: impl FnOnce(&mut M, Time) -> T) -> T {
+        let result = act(&mut self.machines[at], self.now);
+        for traffic in self.machines[at].take_traffic() {
+            match traffic {
+                Traffic::Send(to, message) => self.send(at, &to, message),
+                Traffic::Dial(addr) => {
+                    assert!(self.sites[at].dialling.insert(addr.clone()), "{at} dials {addr} twice at a time");
+                    let arrival = self.arrival();
+                    self.push(arrival, at, Event::Dialled(addr));
+                }
+                Traffic::Hangup(member) => self.hang_up(at, member),
+            }
+        }
+        if let Some(next) = self.machines[at].next_timeout().map(|next| next.max(self.now))
+            && self.sites[at].tick.is_none_or(|tick| tick > next)
+        {
+            self.sites[at].tick = Some(next);
+            self.push(next, at, Event::Tick);
+        }
+        result
+    }
+
+    /// Lets time pass.
+    pub fn run(&mut self, span: Duration) {
+        let (end, mut at_once) = (self.now + span, 0);
+        while let Some(next) = self.queue.first_entry().filter(|next| next.key().0 <= end) {
+            let ((time, _), (at, event)) = next.remove_entry();
+            at_once = if time > self.now { 0 } else { at_once + 1 };
+            assert!(at_once < STORM, "the events at {time} have no end");
+            self.now = self.now.max(time);
+            self.step(at, event);
+        }
+        self.now = end;
+    }
+
+    /// Whether a machine runs.
+    pub fn power(&self, at: usize) -> Power {
+        self.sites[at].power
+    }
+
+    /// The machines that run.
+    pub fn running(&self) -> impl Iterator<Item = usize> {
+        (0..self.sites.len()).filter(|at| self.power(*at) == Power::Running)
+    }
+
+    /// The member that `at` has a link to at `other`, as the handshake named it.
+    pub fn peer(&self, at: usize, other: usize) -> Option<&Member> {
+        Some(&self.links[*self.sites[at].links.get(&other)?].other(at).member)
+    }
+
+    /// Ends a machine's process. Its host closes the links.
+    pub fn kill(&mut self, at: usize) {
+        self.sites[at].power = Power::Killed;
+        core::mem::take(&mut self.sites[at].links).into_values().for_each(|link| self.close(at, link));
+    }
+
+    /// Switches a machine's host off. Its links stay open at the other ends.
+    pub fn silence(&mut self, at: usize) {
+        self.sites[at].power = Power::Silent;
+        self.sites[at].links.clear();
+    }
+
+    /// Starts a new process in place of a machine, which is killed if it runs.
+    pub fn replace(&mut self, at: usize, machine: M) {
+        if self.power(at) == Power::Running {
+            self.kill(at);
+        }
+        let site = &mut self.sites[at];
+        (site.power, site.process, site.tick) = (Power::Running, site.process + 1, None);
+        site.dialling.clear();
+        self.with(at, |old, _| *old = machine);
+    }
+
+    /// Holds a machine's inputs back for a time.
+    pub fn pause(&mut self, at: usize, span: Duration) {
+        self.sites[at].paused = Some(self.now + span);
+    }
+
+    /// Pauses a machine again and again, for up to `span` each time, as an overloaded processor does. `None` ends that.
+    pub fn starve(&mut self, at: usize, span: Option<Duration>) {
+        self.sites[at].starved = span;
+    }
+
+    /// Closes the link between two machines, and refuses their dials to each other from now on.
+    pub fn refuse(&mut self, one: usize, other: usize) {
+        self.refusing.extend([(one, other), (other, one)]);
+        self.flap(one, other);
+    }
+
+    /// Closes the link between two machines, at both ends.
+    pub fn flap(&mut self, one: usize, other: usize) {
+        let Some(&link) = self.sites[one].links.get(&other) else { return };
+        self.close(one, link);
+        self.close(other, link);
+    }
+
+    /// Holds back all frames in one direction until [`Network::heal`].
+    pub fn cut_one_way(&mut self, from: usize, to: usize) {
+        self.cut.insert((from, to));
+    }
+
+    /// Cuts both directions.
+    pub fn cut(&mut self, one: usize, other: usize) {
+        self.cut.extend([(one, other), (other, one)]);
+    }
+
+    /// Cuts the first `count` machines from the others.
+    pub fn split(&mut self, count: usize) {
+        for one in 0..count {
+            (count..self.machines.len()).for_each(|other| self.cut(one, other));
+        }
+    }
+
+    /// Ends all cuts.
+    pub fn heal(&mut self) {
+        self.cut.clear();
+    }
+
+    /// Opens a link that neither machine has dialled.
+    pub fn connect(&mut self, from: usize, to: usize) {
+        let (link, later) = (self.links.len(), self.arrival());
+        let end = |at: usize| End {
+            at,
+            member: self.machines[at].member().clone(),
+            process: self.sites[at].process,
+            last: later,
+        };
+        self.links.push(Link([end(from), end(to)]));
+        for (at, other, when) in [(to, from, self.now), (from, to, later)] {
+            let (member, addr) = (self.machines[other].member().clone(), self.sites[other].addr.clone());
+            let known = self.machines[other].known_boot(&self.machines[at].member().node);
+            let dialled = (at == from).then(|| addr.clone());
+            let (process, event) = (self.sites[at].process, LinkEvent::Up { member, addr, dialled, known });
+            self.push(when, at, Event::Link { process, link: Some(link), event });
+        }
+    }
+
+    fn passes(&self, from: usize, to: usize) -> bool {
+        self.power(to) != Power::Silent && !self.cut.contains(&(from, to))
+    }
+
+    fn arrival(&mut self) -> Time {
+        self.now + Duration::from_micros(self.rng.random_range(self.latency.clone()))
+    }
+
+    fn push(&mut self, time: Time, at: usize, event: Event) {
+        self.sequence += 1;
+        self.queue.insert((time, self.sequence), (at, event));
+    }
+
+    fn step(&mut self, at: usize, event: Event) {
+        let is_stale = matches!(event, Event::Tick) && self.sites[at].tick.is_none_or(|due| due > self.now);
+        if is_stale || self.power(at) != Power::Running {
+            return;
+        }
+        if !matches!(event, Event::Dialled(_))
+            && let Some(until) = self.paused_until(at)
+        {
+            if matches!(event, Event::Tick) {
+                self.sites[at].tick = Some(until);
+            }
+            return self.push(until, at, event);
+        }
+        let input = match event {
+            Event::Tick => self.sites[at].tick.take().map(|_| Input::Tick),
+            Event::Dialled(addr) => return self.dial(at, addr),
+            Event::Link { process, .. } if process != self.sites[at].process => None,
+            Event::Link { link, event, .. } => self.link_event(at, link, event),
+            Event::Frame { link, message } => self.frame(at, link, message),
+        };
+        if let Some(input) = input {
+            self.with(at, |machine, now| machine.handle(now, input));
+        }
+    }
+
+    fn paused_until(&mut self, at: usize) -> Option<Time> {
+        let site = &mut self.sites[at];
+        if let Some(most) = site.starved
+            && site.paused.is_none_or(|until| until + MOMENT <= self.now)
+        {
+            site.paused = Some(self.now + self.rng.random_range(Duration::ZERO..most));
+        }
+        site.paused.filter(|until| *until > self.now)
+    }
+
+    fn link_event(&mut self, at: usize, link: Option<usize>, event: LinkEvent) -> Option<Input> {
+        let site = &mut self.sites[at];
+        if let LinkEvent::Up { addr, .. } | LinkEvent::Failed { addr, .. } = &event {
+            site.dialling.remove(addr);
+        }
+        if let Some(link) = link {
+            let other = self.links[link].other(at).at;
+            match event {
+                LinkEvent::Up { .. } => site.links.insert(other, link),
+                _ if site.links.get(&other) == Some(&link) => site.links.remove(&other),
+                // A newer link has replaced the one that closed.
+                _ => return None,
+            };
+        }
+        Some(Input::Link(event))
+    }
+
+    fn frame(&mut self, at: usize, link: usize, message: Message) -> Option<Input> {
+        let sender = self.links[link].other(at);
+        if self.sites[at].links.get(&sender.at) != Some(&link) {
+            return None;
+        }
+        if self.cut.contains(&(sender.at, at)) {
+            self.push(self.now + RETRANSMISSION, at, Event::Frame { link, message });
+            return None;
+        }
+        Some(Input::Message { from: sender.member.clone(), message })
+    }
+
+    fn link_to(&self, at: usize, member: &Member) -> Option<usize> {
+        self.sites[at].links.values().copied().find(|link| self.links[*link].other(at).member == *member)
+    }
+
+    fn send(&mut self, from: usize, to: &Member, message: Message) {
+        let Some(link) = self.link_to(from, to) else { return };
+        let is_lossy = self.lose_all || matches!(message, Message::Swim(_));
+        if is_lossy && self.loss > 0 && self.rng.random_range(0..1_000) < self.loss {
+            return;
+        }
+        let arrival = self.arrival();
+        let Link([opener, other]) = &mut self.links[link];
+        let end = if opener.at == from { other } else { opener };
+        end.last = end.last.max(arrival);
+        let (arrival, at) = (end.last, end.at);
+        self.push(arrival, at, Event::Frame { link, message });
+    }
+
+    fn hang_up(&mut self, at: usize, member: Member) {
+        let Some(link) = self.link_to(at, &member) else { return };
+        self.sites[at].links.remove(&self.links[link].other(at).at);
+        let (process, event) = (self.sites[at].process, LinkEvent::Down { member });
+        self.push(self.now, at, Event::Link { process, link: None, event });
+        self.close(at, link);
+    }
+
+    /// `at` has closed its end. The other end notices that, unless the way is cut.
+    fn close(&mut self, at: usize, link: usize) {
+        let End { at: other, process, .. } = *self.links[link].other(at);
+        if self.passes(at, other) {
+            let (event, arrival) =
+                (LinkEvent::Down { member: self.links[link].end(at).member.clone() }, self.arrival());
+            self.push(arrival, other, Event::Link { process, link: Some(link), event });
+        }
+    }
+
+    fn dial(&mut self, from: usize, addr: Addr) {
+        let (reason, node) = match self.sites.iter().position(|site| site.addr == addr) {
+            None => (DialFailure::Refused, None),
+            Some(to) if to == from => (DialFailure::Myself, None),
+            Some(to) if !(self.passes(from, to) && self.passes(to, from)) => (DialFailure::Unreachable, None),
+            Some(to) if self.power(to) == Power::Killed || self.refusing.contains(&(from, to)) => {
+                (DialFailure::Refused, None)
+            }
+            Some(to) if self.is_duplicate(from, to) => {
+                (DialFailure::Duplicate, Some(self.machines[to].member().node.clone()))
+            }
+            Some(to) => return self.connect(from, to),
+        };
+        let time = if reason == DialFailure::Unreachable { self.now + DIAL_TIMEOUT } else { self.arrival() };
+        let (process, event) = (self.sites[from].process, LinkEvent::Failed { addr, reason, node });
+        self.push(time, from, Event::Link { process, link: None, event });
+    }
+
+    /// Of two links between a pair, the one that the lower index opened stays.
+    fn is_duplicate(&self, from: usize, to: usize) -> bool {
+        let Some(link) = self.sites[to].links.get(&from) else { return false };
+        self.sites[from].links.get(&to) == Some(link) && (from > to || self.links[*link].0[0].at == from)
+    }
+}
