@@ -6,13 +6,13 @@
 
 use alloc::vec::Vec;
 
-use crate::config::Distribution;
+use super::targets::targets;
+use crate::config::{Distribution, HubConfig};
 use crate::hashing::Subject;
 use crate::hub::{Hub, Step};
 use crate::id::NodeId;
 use crate::message::{Assignment, RowState};
-use crate::registry::{Assigned, Dot, Key, Record};
-use crate::view::Owners;
+use crate::registry::{Assigned, Dot, Key, RangeStart, Record};
 
 impl Hub {
     /// Applies a pin that was received, or written here.
@@ -48,23 +48,43 @@ impl Hub {
         nodes.and_then(|nodes| self.assign(step, key, nodes)).is_some()
     }
 
-    /// The mapping of a child from before its hub became guided: the nodes that run it. One that has no pin at all gets
-    /// further nodes by its hash. `None` if that adds no owner.
+    /// Before the hub follows `next`: if that makes it guided, pins the children for which this node fills in for a
+    /// pinned node, since a guided hub has no fallback. The pins precede this node's next mark, so every home has them
+    /// before it decides. That is why the scan is not cut into slices.
+    pub(crate) fn pin_fallbacks(&mut self, step: &mut Step<'_>, next: &HubConfig) {
+        let is_guided = |config: &HubConfig| config.distribution == Distribution::Guided;
+        if is_guided(&self.config) || !is_guided(next) || self.quorum.locked || !self.registry.has_exceptions() {
+            return;
+        }
+        let fallback = |(key, record): (&Key, &Record)| {
+            let subject = record.subject(key)?;
+            let (pinned, claims) = (&subject.assigned?.nodes, self.claims(record));
+            let targets = targets(&self.wanted(&subject, &claims), &claims);
+            let fills_in = targets.contains(&&self.me.node) && !pinned.contains(&self.me.node);
+            fills_in.then(|| (key.clone(), targets.into_iter().cloned().collect()))
+        };
+        let pins: Vec<_> = self.registry.range(&RangeStart::Hash(0), u64::MAX).filter_map(fallback).collect();
+        for (key, nodes) in pins {
+            self.assign(step, &key, nodes);
+        }
+    }
+
+    /// The mapping of a child without a pin, from before its hub became guided: the nodes that run it, then further
+    /// ones by its hash.
     pub(super) fn in_place(&self, key: &Key) -> Option<Vec<NodeId>> {
         let record = self.registry.record(key).filter(|_| self.config.distribution == Distribution::Guided)?;
-        let subject = record.subject(key).filter(|subject| subject.assigned.is_none() || self.settings.is_pinning())?;
-        let (owners, claims) = (self.view.owners(&subject), self.claims(record));
+        let subject = record.subject(key).filter(|subject| subject.assigned.is_none())?;
+        let (claims, mut takers) = (self.claims(record), self.view.takers(&subject));
         let running = claims.iter().filter(|claim| !claim.outdated).map(|claim| claim.node);
-        let mut takers = if subject.assigned.is_none() { self.view.takers(&subject) } else { Owners::new() };
         let first = key.hash.checked_rem(takers.len() as u64).unwrap_or(0);
         takers.rotate_left(usize::try_from(first).unwrap_or(0));
         let mut nodes: Vec<NodeId> = Vec::new();
-        for node in owners.iter().copied().chain(running).chain(takers) {
+        for node in running.chain(takers) {
             if nodes.len() < self.view.copies() && !nodes.contains(node) && self.view.can_own(node, &subject) {
                 nodes.push(node.clone());
             }
         }
-        (nodes.len() > owners.len()).then_some(nodes)
+        (!nodes.is_empty()).then_some(nodes)
     }
 
     /// The owners of a child with others in place of cordoned ones: nodes that run it already, then the next on the

@@ -63,6 +63,8 @@ impl Hub {
         if let Some(config) = adopted {
             if obeys && theirs.generation > self.settings.agreed.generation {
                 self.settings.wish_as_ordered(&theirs, &config);
+                // A node that was apart fills in for nodes that are well, and must not pin their children.
+                self.pin_fallbacks(step, &config);
             }
             self.switch(step, theirs, config, Some(&hello.memory));
         }
@@ -139,7 +141,6 @@ impl Hub {
         let members = if self.readiness().is_ok() { self.quorum.connected } else { 0 };
         let settings = &mut self.settings;
         settings.agreed.reach = settings.agreed.reach.max(members);
-        settings.is_pinning &= !self.work.is_empty();
         if settings.wished != settings.agreed.shared && self.phase == Phase::Ready && self.hindrance().is_none() {
             self.write_generation(step, self.settings.wish.clone(), None);
         }
@@ -204,6 +205,7 @@ impl Hub {
         if generation <= LAST_GENERATION {
             let agreed = Agreement { generation, reach, votes: 0, ordered, shared: Shared::of(&config) };
             self.settings.wish_as_ordered(&agreed, &config);
+            self.pin_fallbacks(step, &config);
             self.switch(step, agreed, config, None);
         }
     }

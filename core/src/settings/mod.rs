@@ -67,8 +67,6 @@ pub(crate) struct Settings {
     all: (Vec<(SmolStr, SmolStr)>, u64),
     /// The peers, present or lost, whose settings are fixed: they could follow no change.
     fixed: BTreeSet<NodeId>,
-    /// The hub has become guided, and homes have yet to pin the children where they run.
-    is_pinning: bool,
 }
 
 impl Settings {
@@ -81,12 +79,7 @@ impl Settings {
             version: 0,
             all: (config.fields(), config.digest()),
             fixed: BTreeSet::new(),
-            is_pinning: false,
         }
-    }
-
-    pub(crate) fn is_pinning(&self) -> bool {
-        self.is_pinning
     }
 
     /// Takes the setting that an operator has ordered with an agreement, if any, into this node's wish.

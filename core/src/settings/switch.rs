@@ -4,12 +4,12 @@
 use alloc::vec::Vec;
 
 use super::Agreement;
-use crate::config::{Distribution, HubConfig};
+use crate::config::HubConfig;
 use crate::hook::HookEvent;
 use crate::hub::work::Job;
 use crate::hub::{Hub, Step};
 use crate::id::NodeId;
-use crate::message::{Phase, WireMemory};
+use crate::message::WireMemory;
 
 impl Hub {
     /// Follows an agreement from now on, with `config` as its configuration here. `theirs` is the quorum's memory at the
@@ -38,8 +38,6 @@ impl Hub {
         }
         self.view.switch(&self.config);
         self.placement.switch(&self.config, step.now);
-        let is_guided = |config: &HubConfig| config.distribution == Distribution::Guided;
-        self.settings.is_pinning |= is_guided(&self.config) && !is_guided(&before) && self.phase != Phase::Joining;
         if self.config.synchronization.passes_on() && !before.synchronization.passes_on() {
             self.begin_gossip(step);
         }

@@ -13,13 +13,13 @@ use process_hub_core::steering::{Hindrance, Steer, SteerError};
 use process_hub_core::{HubInput, NotReady};
 
 use crate::world::build::{config, own_migration, steer};
-use crate::world::{World, id, node};
+use crate::world::{World, node};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
-const COUNT: usize = 30;
+pub(super) const COUNT: usize = 30;
 
 /// Three nodes whose children each have their name as their state.
-fn running(config: HubConfig) -> World {
+pub(super) fn running(config: HubConfig) -> World {
     let mut world = World::with(&NODES, HubConfig { first_start: true, ..config });
     world.config.first_start = false;
     world.states = Some(BTreeMap::new());
@@ -37,7 +37,7 @@ fn assert_states_are_kept(world: &World) {
     }
 }
 
-fn set(world: &mut World, at: &str, name: &str, value: &str) -> Result<(), SteerError> {
+pub(super) fn set(world: &mut World, at: &str, name: &str, value: &str) -> Result<(), SteerError> {
     let request = world.request(at, steer(Steer::Set { name: name.into(), value: value.into() }));
     let Some(Reply::Steered(done)) = world.replies.remove(&request) else { panic!("no answer") };
     done.map(drop)
@@ -142,28 +142,6 @@ fn the_hook_names_both_values() {
     set(&mut world, "n1", "migration", "hot").unwrap();
     let changed = HookEvent::SettingsChanged { fields: vec![("migration".into(), "cold".into(), "hot".into())] };
     assert_eq!(world.told("n2", |event| event.kind() == HookKind::SettingsChanged), [changed]);
-}
-
-#[test]
-fn children_are_mapped_to_where_they_run_when_a_hub_becomes_guided() {
-    for migration in ["cold", "autonomous"] {
-        let mut world = running(config(&[("migration", migration)]));
-        // Its pin names a node that is gone.
-        world.join("n4", 1, false);
-        let moved =
-            (0..COUNT).map(|at| id(format!("c{at}"))).find(|id| world.hubs["n1"].owner(id) != Some(&node("n4")));
-        let timeout = std::time::Duration::from_secs(5);
-        world.request("n1", steer(Steer::Migrate { id: moved.unwrap(), to: node("n4"), timeout }));
-        world.crash("n4");
-        world.run_for(1_000);
-
-        let before = world.live.clone();
-        set(&mut world, "n2", "distribution", "guided").unwrap();
-        world.join("n5", 1, false);
-        world.run_for(20_000);
-        assert_eq!(world.live, before);
-        world.assert_converged(COUNT);
-    }
 }
 
 #[test]

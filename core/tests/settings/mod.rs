@@ -1,4 +1,5 @@
 //! Which settings the members of a hub share, and how these change.
 
 mod changes;
+mod guided;
 mod shared;

@@ -1,0 +1,85 @@
+//! A hub becomes guided: its children stay where they are.
+
+use std::time::Duration;
+
+use process_hub_core::steering::Steer;
+
+use super::changes::{COUNT, running, set};
+use crate::world::build::{config, steer, way};
+use crate::world::{World, id, node};
+
+/// Pins all children to a node that then crashes. The ring fills in.
+fn with_stale_pins(migration: &str) -> World {
+    let mut world = running(config(&[("migration", migration)]));
+    world.join("n4", 1, false);
+    for id in (0..COUNT).map(|at| id(format!("c{at}"))) {
+        let away = if world.hubs["n1"].owner(&id) == Some(&node("n4")) { &["n1", "n4"][..] } else { &["n4"] };
+        for to in away {
+            world
+                .request("n1", steer(Steer::Migrate { id: id.clone(), to: node(to), timeout: Duration::from_secs(5) }));
+        }
+    }
+    assert_eq!(world.count("n4"), COUNT);
+    world.crash("n4");
+    world.run_for(1_000);
+    world
+}
+
+#[test]
+fn children_are_mapped_to_where_they_run() {
+    for migration in ["cold", "autonomous"] {
+        for mut world in [running(config(&[("migration", migration)])), with_stale_pins(migration)] {
+            let before = world.live.clone();
+            set(&mut world, "n2", "distribution", "guided").unwrap();
+            world.join("n5", 1, false);
+            world.run_for(20_000);
+            assert_eq!(world.live, before);
+            world.assert_converged(COUNT);
+        }
+    }
+}
+
+#[test]
+fn a_stale_pin_is_replaced_although_a_newcomer_is_the_home() {
+    let mut world = with_stale_pins("cold");
+    let before = world.live.clone();
+    // No guided view completes without n5.
+    world.waits.extend([way("n3", "n1"), way("n3", "n2"), way("n1", "n3")]);
+    set(&mut world, "n2", "distribution", "guided").unwrap();
+    world.join("n5", 1, false);
+    world.run_for(100);
+    world.release();
+    world.run_for(20_000);
+    assert_eq!(world.live, before);
+    world.assert_converged(COUNT);
+}
+
+#[test]
+fn a_child_with_a_stale_pin_fails_over_when_the_loss_of_its_node_makes_the_hub_guided() {
+    let mut world = with_stale_pins("cold");
+    world.config.set("distribution", "guided").unwrap();
+    for name in ["n1", "n2"] {
+        world.crash(name);
+        world.join(name, 2, false);
+        world.run_for(1_000);
+    }
+    assert!(world.count("n3") > 0);
+    world.crash("n3");
+    world.run_for(20_000);
+    assert_eq!(world.hubs["n1"].settings().effective, world.config.shared_fields());
+    world.assert_converged(COUNT);
+}
+
+#[test]
+fn a_node_that_was_apart_pins_nothing_to_itself() {
+    let mut world = running(config(&[]));
+    let child = id("c0");
+    let to = if world.hubs["n1"].owner(&child) == Some(&node("n1")) { "n2" } else { "n1" };
+    world.request("n1", steer(Steer::Migrate { id: child.clone(), to: node(to), timeout: Duration::from_secs(5) }));
+    world.partition(&["n1", "n2"], &["n3"]);
+    set(&mut world, "n1", "distribution", "guided").unwrap();
+    world.heal();
+    world.run_for(20_000);
+    assert_eq!(world.hubs["n3"].owner(&child), Some(&node(to)));
+    world.assert_converged(COUNT);
+}
