@@ -48,9 +48,11 @@ impl Hub {
         if let Some(known) = &hello.known {
             return self.handle_rejection(step, from, known);
         }
-        if let Some(peer) = self.peers.get_mut(from) {
-            peer.protocol = super::protocol::announced(&hello);
-        }
+        let Some(peer) = self.peers.get_mut(from) else { return };
+        peer.protocol = super::protocol::announced(&hello);
+        // Rumors and relayed batches can overtake a direct hello. It may then be as stale as a relayed one.
+        let is_overtaken = peer.inb.position().is_some_and(|position| position > hello.told);
+        let delivery = if is_overtaken { Delivery::Relayed } else { delivery };
         if let Err(differing) = self.meet_settings(step, from, &hello, delivery) {
             return self.refuse(step, from, &hello, differing);
         }

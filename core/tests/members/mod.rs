@@ -1,5 +1,6 @@
 //! Nodes that join, leave and come back.
 
+mod hellos;
 mod incarnations;
 mod joining;
 mod leaving;
