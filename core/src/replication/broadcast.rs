@@ -101,8 +101,13 @@ impl Hub {
         }
         self.open_with(node, opening, (0, 0));
         self.open(step, node);
+        self.end_grants_with(step, node);
+    }
+
+    /// H3: a new stream ends the grants of its two ends. The old one may have lost a grant, or the claim that came of
+    /// one; the new one may repeat an older claim.
+    fn end_grants_with(&mut self, step: &mut Step<'_>, node: &NodeId) {
         if self.placement.grants.involve(node) {
-            // The old stream may have lost a grant, or the claim that came of one.
             self.renew_view(step, self.view.epoch() + 1);
         }
     }
@@ -267,7 +272,7 @@ impl Hub {
 
     /// A member begins a new stream. Its listing is staged beside its known rows. Changes may have been missed, so the
     /// declared sets are compared.
-    fn begin_listing(&mut self, step: &Step<'_>, from: &NodeId, epoch: u32) {
+    fn begin_listing(&mut self, step: &mut Step<'_>, from: &NodeId, epoch: u32) {
         let Some(peer) = self.peers.get_mut(from) else { return };
         let had_installed = peer.inb.installed.is_some();
         let (member, minted) = (peer.member.clone(), peer.minted);
@@ -284,6 +289,7 @@ impl Hub {
         if let Some(mark) = self.quorum.marked.filter(|_| had_installed || self.view.has(&member)) {
             self.outbox.installed(mark);
         }
+        self.end_grants_with(step, from);
     }
 
     pub(crate) fn batch_ack(

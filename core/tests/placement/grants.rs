@@ -68,6 +68,30 @@ fn a_grant_that_was_lost_with_its_stream_is_given_again() {
     assert_eq!((hosts(&world), world.starts), (vec!["n2"], 1));
 }
 
+/// The new stream may repeat a claim that the home would take for the outcome of its grant.
+#[test]
+fn a_home_raises_the_epoch_when_a_member_with_a_pending_grant_begins_a_stream() {
+    let (mut world, child) = guided();
+    world.waits.insert(way("n1", "n2"));
+    start_on(&mut world, "n1", &child, "n2");
+    let highest_mark = |world: &World| {
+        let marks = world.on_the_way.iter().filter_map(|(.., body)| match body {
+            HubMessage::Batch { batch, .. } => batch.installed,
+            _ => None,
+        });
+        marks.map(|mark| mark.number).max()
+    };
+    let restart_stream = |world: &mut World, at: &str| {
+        world.input(at, HubInput::Message { from: world.member("n1").unwrap(), body: HubMessage::Resync { epoch: 9 } });
+        world.run();
+        highest_mark(world)
+    };
+    let repeated = restart_stream(&mut world, "n3");
+    assert!(repeated.is_some() && restart_stream(&mut world, "n2") > repeated);
+    world.release();
+    assert_eq!((hosts(&world), world.starts), (vec!["n2"], 1));
+}
+
 #[test]
 fn a_child_restarts_while_its_home_is_silent() {
     let (mut world, child) = guided();
