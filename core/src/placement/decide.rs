@@ -211,9 +211,9 @@ impl<'a> Child<'a> {
         }
         let mut candidates = self.targets.iter().map(|node| self.claim(node));
         let first = candidates.find(|claim| claim.is_none_or(|claim| !claim.backs_off)).flatten();
-        // A replacement is not waited for: as many copies serve as are wanted.
+        // A replacement is not waited for: it may never come up.
         let serving = self.all(Running);
-        let first = if serving.len() >= self.targets.len() { serving.first().copied() } else { first };
+        let first = if serving.iter().any(|claim| !self.is_placed(claim)) { serving.first().copied() } else { first };
         if let Some(first) = first.filter(|claim| claim.is(Running) && !self.claims.iter().any(is_active)) {
             self.grant(first.node, Act::Promote);
         }

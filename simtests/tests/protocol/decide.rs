@@ -101,9 +101,9 @@ impl Decision<'_> {
         }
         let is_sound = |node: &&usize| self.claim(**node).is_none_or(|claim| claim.phase != Phase::Waiting);
         let serving: Vec<usize> = self.all(Phase::Serving).into_iter().map(|(node, _)| node).collect();
-        // While as many copies serve as are wanted, the home does not wait for a replacement.
-        let first =
-            if serving.len() >= self.targets.len() { serving.first() } else { self.targets.iter().find(is_sound) };
+        // The home does not wait for a replacement, which may never come up.
+        let is_replaced = serving.iter().any(|node| !self.targets.contains(node));
+        let first = if is_replaced { serving.first() } else { self.targets.iter().find(is_sound) };
         if let Some(first) = first
             && serving.contains(first)
             && self.claims.iter().all(|(_, claim)| !claim.active)

@@ -187,7 +187,10 @@ fn the_states_of_two_sides_are_merged_or_one_is_dropped() {
 
 #[test]
 fn one_copy_is_active() {
-    check(How { hot: true, ..ROLES }, &[("a:serves b:serves", "ca", "c Replace, a Promote")]);
+    check(
+        How { hot: true, ..ROLES },
+        &[("a:serves b:serves", "ca", "c Replace, a Promote"), ("a:serves b:fails c:fails", "bc", "a Promote")],
+    );
     check(
         ROLES,
         &[
