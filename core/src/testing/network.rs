@@ -67,7 +67,6 @@ struct Site {
     tick: Option<Time>,
     /// Indices into `Network::links`, by the machine at the other end.
     links: BTreeMap<usize, usize>,
-    dialling: BTreeSet<Addr>,
 }
 
 /// The two ends of a link; the first has opened it.
@@ -103,7 +102,7 @@ enum Event {
 
 /// Runs machines on virtual time, the same way for the same seed. Methods name a machine by its index in `machines`.
 ///
-/// It panics when a machine dials an address twice at a time, or when one instant has no end.
+/// It panics when one instant has no end.
 #[derive(Debug)]
 pub struct Network<M> {
     /// The clock of all machines.
@@ -162,7 +161,6 @@ impl<M: Machine> Network<M> {
             match traffic {
                 Traffic::Send(to, message) => self.send(at, &to, message),
                 Traffic::Dial(addr) => {
-                    assert!(self.sites[at].dialling.insert(addr.clone()), "{at} dials {addr} twice at a time");
                     let arrival = self.arrival();
                     self.push(arrival, at, Event::Dialled(addr));
                 }
@@ -225,7 +223,6 @@ impl<M: Machine> Network<M> {
         }
         let site = &mut self.sites[at];
         (site.power, site.process, site.tick) = (Power::Running, site.process + 1, None);
-        site.dialling.clear();
         self.with(at, |old, _| *old = machine);
     }
 
@@ -343,9 +340,6 @@ impl<M: Machine> Network<M> {
 
     fn link_event(&mut self, at: usize, link: Option<usize>, event: LinkEvent) -> Option<Input> {
         let site = &mut self.sites[at];
-        if let LinkEvent::Up { addr, .. } | LinkEvent::Failed { addr, .. } = &event {
-            site.dialling.remove(addr);
-        }
         if let Some(link) = link {
             let other = self.links[link].other(at).at;
             match event {

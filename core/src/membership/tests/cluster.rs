@@ -11,7 +11,7 @@ use rand::RngExt;
 use crate::config::NodeConfig;
 use crate::hashing::stable_hash;
 use crate::id::{Addr, Boot, Member, NodeId};
-use crate::input::Input;
+use crate::input::{Input, LinkEvent};
 use crate::membership::{Fact, Membership};
 use crate::message::Message;
 use crate::testing::{Machine, Network, Traffic};
@@ -24,6 +24,7 @@ pub(super) struct Detector {
     pub(super) membership: Membership,
     up: BTreeMap<NodeId, Boot>,
     linked: BTreeSet<Member>,
+    dialling: BTreeSet<Addr>,
     traffic: Vec<Traffic>,
     /// `Up`, `Down` and `Left`, in order.
     pub(super) history: Vec<(Time, Fact)>,
@@ -49,6 +50,7 @@ impl Detector {
             membership: Membership::new(&config, Boot(boot), seed),
             up: BTreeMap::new(),
             linked: BTreeSet::new(),
+            dialling: BTreeSet::new(),
             traffic: Vec::new(),
             history: Vec::new(),
             raised: 0,
@@ -84,7 +86,10 @@ impl Detector {
                 self.raised += 1;
             }
             Fact::Send { to, message } => self.traffic.push(Traffic::Send(to, message)),
-            Fact::Dial { addr } => self.traffic.push(Traffic::Dial(addr)),
+            Fact::Dial { addr } => {
+                assert!(self.dialling.insert(addr.clone()), "{me}: one dial at a time");
+                self.traffic.push(Traffic::Dial(addr));
+            }
             Fact::Hangup { member, .. } => self.traffic.push(Traffic::Hangup(member)),
             _ => {}
         }
@@ -105,6 +110,9 @@ impl Machine for Detector {
     }
 
     fn handle(&mut self, now: Time, input: Input) {
+        if let Input::Link(LinkEvent::Up { addr, .. } | LinkEvent::Failed { addr, .. }) = &input {
+            self.dialling.remove(addr);
+        }
         self.input(now, |membership, now, facts| match input {
             Input::Tick => {
                 membership.tick(now, facts);
