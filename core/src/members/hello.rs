@@ -13,6 +13,8 @@ use crate::settings::Difference;
 
 impl Hub {
     pub(crate) fn send_hello(&mut self, step: &mut Step<'_>, to: &NodeId, answer: bool) {
+        // Later changes go into a later batch, so that the peer can tell whether they have overtaken this hello.
+        self.outbox.close();
         let (unsent, phase, is_fixed) = (self.outbox.batches(), self.greeting_phase(), self.has_fixed_settings());
         let Some(peer) = self.peers.get_mut(to) else { return };
         peer.hello_sent(step.now);

@@ -1,7 +1,8 @@
 //! Hellos that arrive late.
 
 use process_hub_core::HubInput;
-use process_hub_core::message::HubMessage;
+use process_hub_core::id::RequestId;
+use process_hub_core::message::{Hello, HubMessage};
 use process_hub_core::steering::Steer;
 
 use crate::world::World;
@@ -25,4 +26,31 @@ fn a_hello_that_rumors_have_overtaken_does_not_undo_them() {
     world.run_for(20_000);
     assert_eq!(world.starts, 30);
     world.assert_converged(30);
+}
+
+#[test]
+fn a_change_after_a_hello_does_not_join_a_batch_that_the_hello_counts() {
+    let mut world = World::with(&["n1", "n2", "n3"], config(&[("synchronization", "gossip")]));
+    world.waits.insert(way("n1", "n2"));
+    world.request("n1", steer(Steer::Set { name: "migration".into(), value: "hot".into() }));
+    let hello = |(from, _, body): &(_, _, HubMessage)| match body {
+        HubMessage::Hello(hello) => Some((Clone::clone(from), hello.clone())),
+        _ => None,
+    };
+    let (n1, question) = world.on_the_way.iter().find_map(hello).unwrap();
+    world.release();
+    world.run_for(1_000);
+
+    // All within one flush.
+    let request = |id, act| HubInput::Request { id: RequestId(id), request: steer(act) };
+    world.input("n2", request(101, Steer::Cordon));
+    world.input("n2", HubInput::Message { from: n1, body: HubMessage::Hello(Hello { answer: true, ..question }) });
+    world.input("n2", request(102, Steer::Uncordon));
+    let late = world.wires.iter().rposition(|message| hello(message).is_some()).unwrap();
+    let (from, _, body) = world.wires.remove(late).unwrap();
+    world.run_for(200);
+
+    let view = world.hubs["n2"].view_hash();
+    world.input("n1", HubInput::Message { from, body });
+    assert_eq!(world.hubs["n1"].view_hash(), view);
 }
