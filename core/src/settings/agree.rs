@@ -61,9 +61,12 @@ impl Hub {
         let differences = (!agree).then(|| self.differences(&terms));
 
         if let Some(config) = adopted {
-            if obeys && theirs.generation > self.settings.agreed.generation {
+            let is_next = theirs.generation > self.settings.agreed.generation;
+            if obeys && is_next {
                 self.settings.wish_as_ordered(&theirs, &config);
-                // A node that was apart fills in for nodes that are well, and must not pin their children.
+            }
+            // A ready member outside the view was apart: this node fills in for nodes that are well, and must not pin their children.
+            if is_next && (obeys || hello.phase == Phase::Joining) {
                 self.pin_fallbacks(step, &config);
             }
             self.switch(step, theirs, config, Some(&hello.memory));

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use process_hub_core::config::Distribution;
+use process_hub_core::message::HubMessage;
 use process_hub_core::steering::Steer;
 
 use super::changes::{COUNT, running, set};
@@ -52,6 +54,21 @@ fn a_stale_pin_is_replaced_although_a_newcomer_is_the_home() {
     world.run_for(20_000);
     assert_eq!(world.live, before);
     world.assert_converged(COUNT);
+}
+
+#[test]
+fn a_stale_pin_is_replaced_although_a_joiner_brings_the_news() {
+    let mut world = with_stale_pins("cold");
+    let before = world.live.clone();
+    world.loses = Some(|_, to, body| to.as_str() == "n5" && !matches!(body, HubMessage::Hello(_)));
+    world.join("n5", 1, false);
+    world.waits.extend([way("n2", "n1"), way("n2", "n3")]);
+    set(&mut world, "n2", "distribution", "guided").unwrap();
+    assert_eq!(world.hubs["n1"].config().distribution, Distribution::Guided);
+    world.loses = None;
+    world.release();
+    world.run_for(20_000);
+    assert_eq!(world.live, before);
 }
 
 #[test]
