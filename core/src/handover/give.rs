@@ -303,7 +303,7 @@ impl Hub {
 
     /// The committed successor is lost: this node's copy resumes, under a new token.
     fn resume(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, lost: Target) {
-        if !self.renew_token(key) {
+        if !self.renew_token(step, key) {
             return;
         }
         self.migrations.abandon(sequence, lost);
@@ -424,7 +424,7 @@ impl Hub {
         }
         if self.next_token().is_none() {
             // Confirm the view first: without a token the copy would not start, and the state would be lost.
-            self.view.reopen();
+            self.reopen_view(step);
             return self.work.wait(key);
         }
         let left = self.migrations.end_source(sequence);

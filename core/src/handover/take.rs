@@ -399,7 +399,7 @@ impl Hub {
     fn serve(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let view = self.migrations.taker(sequence).map(|taker| taker.view);
         // If the view has changed, another member may have issued a higher token.
-        if view != Some(self.view.epoch()) && !self.renew_token(key) {
+        if view != Some(self.view.epoch()) && !self.renew_token(step, key) {
             return;
         }
         self.migrations.end_taker(sequence);

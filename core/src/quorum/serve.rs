@@ -162,7 +162,7 @@ impl Hub {
                 self.quorum.lease.renew(needed, |node| members.get(node).is_some_and(Seat::counts));
                 if self.quorum.lease.is_held(step.now) && !core::mem::replace(&mut self.quorum.seen, true) {
                     // Until now nothing had to be confirmed.
-                    self.view.reopen();
+                    self.reopen_view(step);
                 }
             }
         }

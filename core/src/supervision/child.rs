@@ -50,7 +50,7 @@ impl Hub {
         }
         self.registry.edit_mine(&key, |row| row.state = RowState::Running);
         // A first owner that is the home, too, is never seen to be passive.
-        let changed = self.promotes_itself(&key) && self.take_role(&key, Role::Active);
+        let changed = self.promotes_itself(&key) && self.take_role(step, &key, Role::Active);
         let Some(row) = self.publish(&key) else { return };
         step.look_at(&key);
         let pid = self.registry.pid(&row);

@@ -18,7 +18,7 @@ impl Hub {
         let record = self.registry.record(key)?;
         let (dot, spec) = record.winner().map(|start| (start.dot, start.spec.clone()))?;
         let reserved = record.mine().map(|row| row.sequence);
-        let token = self.take_token(key)?;
+        let token = self.take_token(step, key)?;
         // A restart that the view held up counts from now, not from when it was planned.
         self.supervisor.began(key, step.now);
         let sequence = match reserved {
@@ -54,7 +54,7 @@ impl Hub {
 
     /// Issues the next token. `None` if this node's ballot or lineage is outdated: the child then waits until the view
     /// is confirmed again.
-    pub(crate) fn take_token(&mut self, key: &Key) -> Option<u64> {
+    pub(crate) fn take_token(&mut self, step: &Step<'_>, key: &Key) -> Option<u64> {
         #[cfg(feature = "sabotage")]
         if self.is_sabotaged(crate::config::Sabotage::RepeatTokens) && self.quorum.token() > 0 {
             return Some(self.quorum.token());
@@ -67,7 +67,7 @@ impl Hub {
         match token {
             Some(token) => self.quorum.saw_token(token),
             None => {
-                self.view.reopen();
+                self.reopen_view(step);
                 self.work.wait(key);
             }
         }
@@ -75,8 +75,8 @@ impl Hub {
     }
 
     /// Gives this node's copy of a child the next token. False if it has to wait for one.
-    pub(crate) fn renew_token(&mut self, key: &Key) -> bool {
-        let Some(token) = self.take_token(key) else { return false };
+    pub(crate) fn renew_token(&mut self, step: &Step<'_>, key: &Key) -> bool {
+        let Some(token) = self.take_token(step, key) else { return false };
         let lineage = self.quorum.lineage;
         self.registry.edit_mine(key, |row| (row.token, row.lineage) = (token, lineage));
         true

@@ -9,7 +9,7 @@ use crate::spec::Role;
 impl Hub {
     /// Promotes or demotes this node's running copy of a child, and broadcasts that.
     pub(crate) fn change_role(&mut self, step: &mut Step<'_>, key: &Key, role: Role) {
-        if !self.take_role(key, role) {
+        if !self.take_role(step, key, role) {
             return;
         }
         let Some(row) = self.publish(key) else { return };
@@ -25,8 +25,8 @@ impl Hub {
     }
 
     /// Writes a role into this node's row. False if a promotion has to wait for its new token.
-    pub(super) fn take_role(&mut self, key: &Key, role: Role) -> bool {
-        let may = role == Role::Passive || !self.quorum.locked && self.renew_token(key);
+    pub(super) fn take_role(&mut self, step: &Step<'_>, key: &Key, role: Role) -> bool {
+        let may = role == Role::Passive || !self.quorum.locked && self.renew_token(step, key);
         may && self.registry.edit_mine(key, |row| row.role = role).is_some()
     }
 

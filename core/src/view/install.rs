@@ -103,6 +103,11 @@ impl Hub {
         self.begin_to_mark(step);
     }
 
+    /// Has the view completed once more. Members get the whole barrier timeout for that.
+    pub(crate) fn reopen_view(&mut self, step: &Step<'_>) {
+        self.view.reopen(step.now + self.barrier());
+    }
+
     /// The epochs that the other members have marked.
     fn marked(&self) -> Marked {
         let (mut marked, view) = (Marked { this: 0, any: 0 }, self.view.hash());

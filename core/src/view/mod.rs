@@ -201,9 +201,11 @@ impl View {
         (mark.view, mark.number) == (self.hash, self.epoch)
     }
 
-    /// The view has to be completed once more.
-    pub(crate) fn reopen(&mut self) {
-        self.complete = false;
+    /// The view has to be completed once more, by `deadline`. An open view keeps the deadline that it has.
+    pub(crate) fn reopen(&mut self, deadline: Time) {
+        if core::mem::take(&mut self.complete) {
+            self.deadline = deadline;
+        }
     }
 
     /// Reopens the view, and ends continuity until it is complete again.

@@ -158,7 +158,9 @@ fn children_left_behind_are_remembered_until_the_next_complete_view() {
     assert!(view.is_left_behind(&key("x")) && !view.is_left_behind(&key("y")));
     view.completed(&Children::Many);
     view.leave_behind(&key("y"));
-    view.reopen();
+    view.reopen(Time::from_millis(90_000));
+    view.reopen(Time::from_millis(99_000));
+    assert_eq!(view.deadline(), Some(Time::from_millis(90_000)));
     assert!(!view.is_left_behind(&key("x")) && !view.is_left_behind(&key("y")) && !view.is_complete());
 }
 
