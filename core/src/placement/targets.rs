@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | a cordoned node | only if a pin names the node | stay |
 //! | a node that cannot read the spec | only if no other node can have them | |
-//! | a node that drains or has weight 0 | none | move; they stay while no node takes them |
+//! | a node that drains or has weight 0 | none | move; they stay while the child has no owner |
 //! | a leaving node | none | move or end |
 //! | a paused hub | on the first owners without one, if too few run | stay, except on nodes that drain or leave |
 
