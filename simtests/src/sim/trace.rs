@@ -3,6 +3,7 @@
 use std::fmt::Write;
 use std::hash::{Hash, Hasher};
 
+use process_hub_core::request::Request;
 use process_hub_core::{Effect, Input};
 
 use super::event::HostId;
@@ -101,6 +102,8 @@ impl Trace {
             Input::Message { from, message } => (1u8, from, message).hash(hasher),
             Input::Frame { from, bytes } => (2u8, from, bytes).hash(hasher),
             Input::Link(event) => (3u8, event).hash(hasher),
+            // Printed, a configuration differs with the features of the build.
+            Input::Request { id, request: Request::OpenHub(config) } => (8u8, id, config.fields()).hash(hasher),
             Input::Request { id, request } => {
                 (4u8, id).hash(hasher);
                 self.text(format_args!("{request:?}"));
