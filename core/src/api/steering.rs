@@ -200,6 +200,11 @@ pub enum Hindrance {
     /// These members were lost and may still run: at least half of all, or one of an older protocol version.
     #[error("members were lost that may still run ({}): bring them back, or change the setting for all", names(.0))]
     MembersLost(Vec<NodeId>),
+    /// The hub would become guided, which maps children for good, while so many of its nodes are away or drain.
+    #[error(
+        "{0} of the hub's nodes are away or drain, and would get no children: bring them back, or change the setting for all"
+    )]
+    NodesAway(u32),
     /// These members speak a protocol version whose settings are fixed.
     #[error("an older protocol version is spoken by {}: finish the upgrade first", names(.0))]
     OlderRelease(Vec<NodeId>),

@@ -48,12 +48,15 @@ impl Hub {
         nodes.and_then(|nodes| self.assign(step, key, nodes)).is_some()
     }
 
+    pub(crate) fn becomes_guided(&self, next: &HubConfig) -> bool {
+        next.distribution == Distribution::Guided && self.config.distribution != Distribution::Guided
+    }
+
     /// Before the hub follows `next`: if that makes it guided, pins the children for which this node fills in for a
     /// pinned node, since a guided hub has no fallback. The pins precede this node's next mark, so every home has them
     /// before it decides. That is why the scan is not cut into slices.
     pub(crate) fn pin_fallbacks(&mut self, step: &mut Step<'_>, next: &HubConfig) {
-        let is_guided = |config: &HubConfig| config.distribution == Distribution::Guided;
-        if is_guided(&self.config) || !is_guided(next) || self.quorum.locked || !self.registry.has_exceptions() {
+        if !self.becomes_guided(next) || self.quorum.locked || !self.registry.has_exceptions() {
             return;
         }
         let fallback = |(key, record): (&Key, &Record)| {

@@ -160,6 +160,12 @@ impl Hub {
         if lost.len() >= self.view.members().len() || lost.iter().any(|node| self.settings.fixed.contains(node)) {
             return Some(Hindrance::MembersLost(lost));
         }
+        // In a roll-out the wishes first agree while the last node is down.
+        let owning = self.view.members().values().filter(|seat| seat.owns()).count();
+        let away = self.settings.agreed.reach.saturating_sub(u32::try_from(owning).unwrap_or(u32::MAX));
+        if away > 0 && self.becomes_guided(&self.settings.wish) {
+            return Some(Hindrance::NodesAway(away));
+        }
         self.bars(&self.settings.wish)
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use process_hub_core::config::Distribution;
 use process_hub_core::message::HubMessage;
-use process_hub_core::steering::Steer;
+use process_hub_core::steering::{Hindrance, Steer};
 
 use super::changes::{COUNT, running, set};
 use crate::world::build::{config, steer, way};
@@ -72,19 +72,30 @@ fn a_stale_pin_is_replaced_although_a_joiner_brings_the_news() {
 }
 
 #[test]
-fn a_child_with_a_stale_pin_fails_over_when_the_loss_of_its_node_makes_the_hub_guided() {
-    let mut world = with_stale_pins("cold");
-    world.config.set("distribution", "guided").unwrap();
-    for name in ["n1", "n2"] {
-        world.crash(name);
-        world.join(name, 2, false);
-        world.run_for(1_000);
+fn a_roll_out_makes_the_hub_guided_only_when_its_last_node_is_back() {
+    let worlds = [
+        (with_stale_pins("cold"), 1),
+        (running(config(&[("distribution", "load-balancer")])), 1),
+        (running(config(&[("redundancy", "replication:3")])), 3),
+    ];
+    for (mut world, copies) in worlds {
+        world.config.set("distribution", "guided").unwrap();
+        for name in ["n1", "n2"] {
+            world.crash(name);
+            world.join(name, 2, false);
+            world.run_for(1_000);
+        }
+        assert!(world.count("n3") > 0);
+        world.crash("n3");
+        world.run_for(20_000);
+        assert!(matches!(world.hubs["n1"].settings().hindrance, Some(Hindrance::NodesAway(_))));
+        assert_eq!(world.live.len(), COUNT * copies.min(2));
+
+        ["n3", "n4"].into_iter().for_each(|name| world.join(name, 2, false));
+        world.run_for(20_000);
+        assert_eq!(world.hubs["n1"].settings().effective, world.config.shared_fields());
+        assert_eq!(world.live.len(), COUNT * copies);
     }
-    assert!(world.count("n3") > 0);
-    world.crash("n3");
-    world.run_for(20_000);
-    assert_eq!(world.hubs["n1"].settings().effective, world.config.shared_fields());
-    world.assert_converged(COUNT);
 }
 
 #[test]
