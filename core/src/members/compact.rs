@@ -5,6 +5,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use crate::hook::HookEvent;
+use crate::hub::work::Job;
 use crate::hub::{Hub, Step};
 use crate::id::{Boot, Member, NodeId};
 use crate::members::SEARCH;
@@ -129,15 +130,19 @@ impl Hub {
             self.replication.count_op();
             let Some(record) = self.registry.record(&key) else { continue };
             let Some(start) = record.starts().iter().find(|start| start.dot == dot) else { continue };
-            self.outbox.start(&self.registry, dot, start.spec.clone());
+            // The pin goes first, as with a new start.
             if let Some(assignment) = start.assigned.as_deref() {
                 self.outbox.assign(&self.registry, &key.id, dot, assignment.clone());
             }
-            self.outbox.stop(&self.registry, &key.id, &[Dot::new(known_as, dot.counter())]);
+            self.outbox.start(&self.registry, dot, start.spec.clone());
+            let former = Dot::new(known_as, dot.counter());
+            self.outbox.stop(&self.registry, &key.id, &[former]);
+            self.placement.grants.rename(&key, dot, former);
             if let Some(row) = record.mine().filter(|row| row.published && row.dot() == dot) {
                 self.outbox.row(&self.registry, &key.id, row);
             }
         }
+        self.work.add_ranges([(0, u64::MAX)], Job::Reconcile);
         let op = self.replication.op();
         self.requests.restate(|open| {
             if let Open::Start(start) = open {

@@ -126,6 +126,14 @@ impl Grants {
         self.drop_pending(key, |pending| its(&pending.grant));
     }
 
+    /// A start has kept its dot here under a new name. Its grants went out under the `former` name, so they are withdrawn
+    /// like those of any removed start.
+    pub(crate) fn rename(&mut self, key: &Key, start: Dot, former: Dot) {
+        for pending in self.pending.get_mut(key).into_iter().flatten().filter(|pending| pending.start == start) {
+            pending.start = former;
+        }
+    }
+
     fn drop_pending(&mut self, key: &Key, is_over: impl Fn(&Pending) -> bool) -> bool {
         let Some(pending) = self.pending.get_mut(key) else { return false };
         let Some(at) = pending.iter().position(is_over) else { return false };

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use process_hub_core::config::{Distribution, HubConfig};
-use process_hub_core::id::ChildId;
+use process_hub_core::id::{Boot, ChildId, Member};
 use process_hub_core::message::HubMessage;
 use process_hub_core::request::{Request, StartOptions, StopOptions};
-use process_hub_core::{ChildEvent, ExitReason, HubInput};
+use process_hub_core::{ChildEvent, ExitReason, Hub, HubInput};
 
 use crate::handover::steps::{Moving, hot};
-use crate::world::build::way;
+use crate::world::build::{children, config, start, way};
 use crate::world::{World, hub_id, id, node, spec};
 
 /// A guided hub, and a child whose home is n1.
@@ -90,6 +90,27 @@ fn a_home_raises_the_epoch_when_a_member_with_a_pending_grant_begins_a_stream() 
     assert!(repeated.is_some() && restart_stream(&mut world, "n2") > repeated);
     world.release();
     assert_eq!((hosts(&world), world.starts), (vec!["n2"], 1));
+}
+
+/// n1 comes back with its clock set back, and grants starts before it learns that their names count as removed.
+#[test]
+fn the_grants_of_renamed_starts_are_given_again() {
+    let mut world = World::with(&["n2"], config(&[("redundancy", "replication:2"), ("past_lives", "1")]));
+    for boot in 8..11 {
+        world.join("n1", boot, false);
+        world.start_ok("n1", 1);
+        world.stop("n1", &["c0"]);
+        world.run_for(120_000);
+        world.crash("n1");
+    }
+    let me = Member { node: node("n1"), boot: Boot(5) };
+    world.hubs.insert(node("n1"), Hub::new(world.config.clone(), me, true, world.now).unwrap());
+    world.request("n1", start(children(20)));
+    world.behind.insert(way("n2", "n1"), Duration::from_millis(200));
+    world.input("n1", HubInput::Raised(Member { node: node("n1"), boot: Boot(11) }));
+    world.heal();
+    world.run_for(20_000);
+    assert_eq!((world.count("n1"), world.count("n2")), (20, 20));
 }
 
 #[test]
