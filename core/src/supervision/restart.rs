@@ -35,7 +35,7 @@ impl Hub {
         }
     }
 
-    /// To give a claim up is always safe: the home grants the child again.
+    /// To give a claim up doubles nothing. The home grants the child again, if a node may take a new copy.
     fn may_keep_claim(&self, key: &Key) -> bool {
         !self.quorum.locked
             && self.owns(key)
