@@ -60,6 +60,8 @@ impl Hub {
             Some(Act::Run) if !self.is_paused() || self.view.is_complete() => Some(Act::Run),
             Some(Act::End(why)) if !self.awaits_balancer(key) && self.in_place(key).is_none() => Some(Act::End(why)),
             _ => {
+                // No grant would show that the home has missed this.
+                self.announce_unreadable(key);
                 self.work.stay(key);
                 None
             }

@@ -8,6 +8,7 @@ use process_hub_core::hook::HookKind;
 use process_hub_core::id::ChildId;
 use process_hub_core::request::StartOptions;
 use process_hub_core::steering::Steer;
+use process_hub_core::{ChildEvent, ExitReason, HubInput};
 
 use crate::world::build::{steer, way};
 use crate::world::{World, hub_id, id, node, spec};
@@ -16,9 +17,9 @@ fn cannot_read(world: &mut World, name: &str, child: &ChildId) {
     world.request(name, steer(Steer::Unreadable { id: child.clone(), reason: "no such kind".into() }));
 }
 
-#[test]
-fn a_child_runs_elsewhere_although_its_home_was_told_before_it_knew_the_child() {
-    let mut world = World::new(&["n1", "n2", "n3"]);
+/// Eight children run on n3. Their owner n2 has told their home that it cannot read them, before the home knew them.
+fn announced_early(migration: Migration) -> World {
+    let mut world = World::with(&["n1", "n2", "n3"], HubConfig { migration, ..HubConfig::new(hub_id()) });
     let labels = || ["l"].into_iter().collect();
     let homed = (0..).map(|at| id(format!("c{at}"))).filter(|child| world.hubs["n1"].owner(child) == Some(&node("n1")));
     let homed: Vec<ChildId> = homed.take(8).collect();
@@ -39,8 +40,24 @@ fn a_child_runs_elsewhere_although_its_home_was_told_before_it_knew_the_child() 
     world.behind.extend(["n2", "n3"].map(|from| (way(from, "n1"), Duration::from_millis(100))));
     world.heal();
     world.run_for(20_000);
+    world
+}
+
+#[test]
+fn a_child_runs_elsewhere_although_its_home_was_told_before_it_knew_the_child() {
+    let world = announced_early(Migration::cold_swap());
     assert_ne!(world.hooks_of(HookKind::ChildStartFailed), [], "the home has tried the owner");
-    assert_eq!(world.count("n3"), homed.len());
+    assert_eq!(world.count("n3"), 8);
+}
+
+#[test]
+fn an_owner_that_acts_alone_tells_the_home_again_when_the_child_crashes() {
+    let mut world = announced_early(Migration::Autonomous);
+    for sequence in std::mem::take(&mut world.live).into_values() {
+        world.input("n3", HubInput::Child { sequence, event: ChildEvent::Exited { reason: ExitReason::Killed } });
+    }
+    world.run_for(20_000);
+    assert_eq!(world.count("n3"), 8);
 }
 
 #[test]
