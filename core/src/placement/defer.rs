@@ -5,12 +5,13 @@ use core::time::Duration;
 
 use smol_str::SmolStr;
 
-use crate::config::Migration;
+use crate::config::{Migration, Model};
 use crate::effect::StopReason;
 use crate::hook::HookEvent;
 use crate::hub::{Hub, Step};
-use crate::message::Act;
+use crate::message::{Act, RowState};
 use crate::registry::Key;
+use crate::spec::Role;
 use crate::time::Time;
 
 /// The instances that have asked to put their moves off, by sequence.
@@ -76,8 +77,10 @@ impl Hub {
         let Some(&Deferral { limit, since }) = self.placement.deferrals.asked.get(&sequence) else { return false };
         let moves = match act {
             Some(Act::Keep { yields: false } | Act::HandOver(..)) => true,
-            // Otherwise the successor serves already, and to stay would mean two copies.
-            Some(Act::End(StopReason::Moved)) => !self.way(key).hot && self.config.migration != Migration::Autonomous,
+            // Otherwise the successor or a rival serves already, and to stay would mean two copies.
+            Some(Act::End(StopReason::Moved)) => {
+                !self.way(key).hot && self.config.migration != Migration::Autonomous && !self.is_doubled(key)
+            }
             _ => false,
         };
         if !moves {
@@ -98,6 +101,14 @@ impl Hub {
             self.hook(step, HookEvent::MigrationDeferred { id: key.id.clone(), node, reason });
         }
         true
+    }
+
+    /// Whether more copies serve than are wanted, or more than one is active where only one may be.
+    fn is_doubled(&self, key: &Key) -> bool {
+        let claims = self.registry.record(key).map(|record| self.claims(record)).unwrap_or_default();
+        let serving = || claims.iter().filter(|claim| claim.is(RowState::Running));
+        let active = serving().filter(|claim| claim.stamp.role == Role::Active).count();
+        serving().count() > self.view.copies() || active > 1 && self.config.redundancy.model() == Model::ActivePassive
     }
 
     pub(crate) fn expire_deferrals(&mut self, step: &mut Step<'_>) {

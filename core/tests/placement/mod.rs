@@ -1,6 +1,7 @@
 //! Where children run.
 
 mod cordons;
+mod deferrals;
 mod grants;
 mod operators;
 mod pins;

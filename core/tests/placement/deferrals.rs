@@ -1,0 +1,31 @@
+//! Busy children that put their moves off.
+
+use std::time::Duration;
+
+use process_hub_core::steering::Steer;
+
+use crate::world::build::{config, steer};
+use crate::world::{World, node};
+
+fn make_all_busy(world: &mut World) {
+    for ((_, host), sequence) in world.live.clone() {
+        world.request(host.as_str(), steer(Steer::DeferMove { sequence, limit: Duration::from_secs(3_600) }));
+    }
+}
+
+#[test]
+fn a_copy_that_a_partition_has_doubled_does_not_put_its_end_off() {
+    let mut world = World::with(&["n1", "n2"], config(&[]));
+    world.start_ok("n1", 30);
+    world.partition(&["n1"], &["n2"]);
+    make_all_busy(&mut world);
+    world.cut.extend([(node("n2"), node("n3")), (node("n3"), node("n2"))]);
+    world.join("n3", 1, false);
+    world.partition(&["n1", "n3"], &["n2"]);
+    world.run_for(20_000);
+    assert_eq!((world.count("n1"), world.count("n2"), world.count("n3")), (30, 30, 0));
+
+    world.heal();
+    world.run_for(20_000);
+    assert_eq!(world.live.len(), 30);
+}
