@@ -19,7 +19,7 @@ use smol_str::SmolStr;
 
 use crate::id::Member;
 use crate::registry::Key;
-use crate::time::Time;
+use crate::time::{Time, earlier};
 
 use line::Line;
 pub(crate) use source::{Sending, Source, Stage};
@@ -128,13 +128,18 @@ impl Migrations {
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
-        let left = self.left.values().copied().filter(|_| self.has_waiting_for(Room::Leave));
-        let standing = self.takers.values().filter_map(|taker| taker.counts_until);
-        let waits = self.has_waiting_for(Room::StandBy) || self.has_waiting_for(Room::Inherit);
-        let standing = standing.filter(|_| waits);
-        let coming = self.coming.values().copied().filter(|_| self.has_waiting_for(Room::Start));
-        let takers = self.takers.values().filter_map(Taker::deadline);
-        self.sources.deadline().into_iter().chain(takers).chain(left).chain(standing).chain(coming).min()
+        let mut next = self.takers.values().map(Taker::deadline).fold(self.sources.deadline(), earlier);
+        // Places expire only while a child waits for one.
+        if self.has_waiting_for(Room::Leave) {
+            next = earlier(next, self.left.values().copied().min());
+        }
+        if self.has_waiting_for(Room::StandBy) || self.has_waiting_for(Room::Inherit) {
+            next = self.takers.values().map(|taker| taker.counts_until).fold(next, earlier);
+        }
+        if self.has_waiting_for(Room::Start) {
+            next = earlier(next, self.coming.values().copied().min());
+        }
+        next
     }
 
     /// The sources (at most `most`) and the takers whose deadlines have passed.

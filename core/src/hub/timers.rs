@@ -3,7 +3,7 @@
 use crate::hub::{Hub, Step};
 use crate::members::peer::Peer;
 use crate::message::Phase;
-use crate::time::Time;
+use crate::time::{Time, earlier};
 
 /// A reason to want a tick.
 #[derive(Clone, Copy, Debug)]
@@ -68,7 +68,7 @@ impl Hub {
         if self.has_work() {
             return Some(Time::ZERO);
         }
-        Timer::ALL.into_iter().filter_map(|timer| self.due_at(timer)).min()
+        Timer::ALL.iter().fold(None, |next, timer| earlier(next, self.due_at(*timer)))
     }
 
     /// Each timer does a bounded amount of work. One that has more left is due again at once.
@@ -82,6 +82,7 @@ impl Hub {
         }
     }
 
+    #[inline(always)]
     fn due_at(&self, timer: Timer) -> Option<Time> {
         let takes_part = self.phase != Phase::Joining;
         match timer {
@@ -90,7 +91,7 @@ impl Hub {
             Timer::Sync => Some(self.replication.sync_at()),
             Timer::Load => self.placement.load_at(),
             Timer::Comparison => self.replication.pulls.deadline(),
-            Timer::Retransmit => self.peers.values().filter_map(Peer::deadline).min(),
+            Timer::Retransmit => self.peers.values().map(Peer::deadline).fold(None, earlier),
             Timer::Alter => self.supervisor.alters.deadline(),
             Timer::Handover => self.migrations.deadline(),
             Timer::Request => self.requests.deadline(),

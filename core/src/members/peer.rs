@@ -8,7 +8,7 @@ use crate::message::{Attributes, Mark, Phase};
 use crate::replication::stream::{Inbound, Outbound};
 use crate::settings::Difference;
 use crate::settings::terms::Terms;
-use crate::time::Time;
+use crate::time::{Time, earlier};
 use crate::view::View;
 
 /// The first wait before a hello without an answer is repeated; doubles up to [`HELLO_MAX`].
@@ -197,7 +197,7 @@ impl Peer {
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
-        [self.resend_deadline(), self.backlog_deadline(), self.hello_deadline()].into_iter().flatten().min()
+        earlier(earlier(self.resend_deadline(), self.backlog_deadline()), self.hello_deadline())
     }
 
     /// When to send again what it has not acknowledged.

@@ -17,7 +17,7 @@ pub use verdict::{Count, Verdict, grants, majority, most_names, verdict};
 use crate::config::{HubConfig, Partition};
 use crate::id::{Member, NodeId};
 use crate::message::{Mark, Standing};
-use crate::time::Time;
+use crate::time::{Time, earlier};
 
 /// The state of a hub's quorum at one node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -274,7 +274,7 @@ impl Quorum {
         let waits = (self.standing == Standing::Waiting).then_some(self.waits_until);
         let ages = self.memory.ages_at().filter(|_| !self.losses_count_for().is_zero());
         let lease = self.needed().and_then(|_| self.lease.deadline(self.asks(takes_part)));
-        [waits, ages, lease, self.mark_at].into_iter().flatten().min()
+        earlier(earlier(waits, ages), earlier(lease, self.mark_at))
     }
 }
 

@@ -200,8 +200,8 @@ impl Hub {
 
     /// Every member has installed this view: what it moves can be moved.
     pub(crate) fn complete_view(&mut self, step: &mut Step<'_>) {
-        let all_have = self.view.claiming.is_none() && self.silent().next().is_none();
-        if !self.view.is_complete() && all_have && !self.may_have_cofounder() && self.confirms_view(step) {
+        let all_have = || self.view.claiming.is_none() && self.silent().next().is_none();
+        if !self.view.is_complete() && all_have() && !self.may_have_cofounder() && self.confirms_view(step) {
             self.end_founding();
             let ranges = self.view.completed(&self.registry.children(self.config.few()));
             let waiting = self.work.take_waiting().into_iter().chain(self.work.take_staying());

@@ -459,7 +459,8 @@ impl World {
     }
 
     pub(crate) fn hub(&self, host: HostId) -> Option<&Hub> {
-        self.node(host)?.hub(&self.config.hub.id)
+        // Several calls an input: among one or two hubs, equality is quicker than a search.
+        self.node(host)?.hubs().find(|hub| hub.config().id == self.config.hub.id)
     }
 
     /// The member that a host is at present.
