@@ -200,9 +200,9 @@ pub enum Hindrance {
     /// These members were lost and may still run: at least half of all, or one of an older protocol version.
     #[error("members were lost that may still run ({}): bring them back, or change the setting for all", names(.0))]
     MembersLost(Vec<NodeId>),
-    /// The hub would become guided, which maps children for good, while so many of its nodes are away or drain.
+    /// The hub would become guided, which maps children for good, while so many nodes of its largest view are away or drain.
     #[error(
-        "{0} of the hub's nodes are away or drain, and would get no children: bring them back, or change the setting for all"
+        "the hub has had {0} more nodes than take children now: bring them back or undrain them. If they are gone for good, change the setting for all"
     )]
     NodesAway(u32),
     /// These members speak a protocol version whose settings are fixed.
