@@ -193,9 +193,10 @@ impl Cluster {
                 if let Ok(message) = decode(&bytes) {
                     self.doubt(&message);
                 }
-                if let Some(from) = self.network.peer(to, self.hostile).cloned() {
-                    self.host(to, |host| host.step(Input::Frame { from, bytes }));
-                }
+                // The frame may follow a handshake that the node has just hung up on.
+                let claimed = self.network.machines[self.hostile].member();
+                let from = self.network.peer(to, self.hostile).unwrap_or(claimed).clone();
+                self.host(to, |host| host.step(Input::Frame { from, bytes }));
             }
             8 => self.network.flap(to, self.hostile),
             9 => self.host(to, |host| {

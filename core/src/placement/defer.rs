@@ -77,7 +77,7 @@ impl Hub {
         let Some(&Deferral { limit, since }) = self.placement.deferrals.asked.get(&sequence) else { return false };
         let moves = match act {
             Some(Act::Keep { yields: false } | Act::HandOver(..)) => true,
-            // Otherwise the successor or a rival serves already, and to stay would mean two copies.
+            // Otherwise the successor or another copy serves already, and to stay would mean two copies.
             Some(Act::End(StopReason::Moved)) => {
                 !self.way(key).hot && self.config.migration != Migration::Autonomous && !self.is_doubled(key)
             }

@@ -76,6 +76,8 @@ pub struct Host {
     pub replies: BTreeMap<RequestId, Reply>,
     /// Children that never come up on a [`Network`](super::Network).
     pub hangs: BTreeSet<ChildId>,
+    /// How many instances have ended with their hub, without an [`Effect::Stop`].
+    pub killed: usize,
     /// The effects that have no answer yet.
     pub due: VecDeque<Due>,
     /// The states that its instances were given.
@@ -133,6 +135,7 @@ impl Host {
             traffic: Vec::new(),
             replies: BTreeMap::new(),
             hangs: BTreeSet::new(),
+            killed: 0,
             due: VecDeque::new(),
             states: Vec::new(),
             fingerprint: Fingerprint::default(),
@@ -271,7 +274,10 @@ impl Host {
                 self.due.extend(call.map(|call| Due::Call(hub, sequence, call)));
             }
             Effect::Reply { id, reply } => self.answered(id, reply),
-            Effect::HubClosed { hub } => self.instances.retain(|(of, _), _| *of != hub),
+            Effect::HubClosed { hub } => {
+                let closed = self.instances.extract_if(.., |(of, _), _| *of == hub);
+                self.killed += closed.filter(|(_, instance)| !instance.ending).count();
+            }
             Effect::SampleLoad { hub } => self.due.push_back(Due::Load(hub)),
             Effect::Hook { .. } | Effect::RegistryChanged { .. } | Effect::ViewChanged { .. } => {}
         }

@@ -109,7 +109,7 @@ pub struct Network<M> {
     pub now: Time,
     /// The machines. Give them inputs through [`Network::with`].
     pub machines: Vec<M>,
-    /// How long a frame takes, in microseconds. At first it takes no time.
+    /// How long a frame takes, in microseconds; not an empty range. At first it takes no time.
     pub latency: Range<u64>,
     /// How many of 1,000 membership datagrams are lost.
     pub loss: u32,
@@ -233,7 +233,7 @@ impl<M: Machine> Network<M> {
 
     /// Pauses a machine again and again, for up to `span` each time, as an overloaded processor does. `None` ends that.
     pub fn starve(&mut self, at: usize, span: Option<Duration>) {
-        self.sites[at].starved = span;
+        self.sites[at].starved = span.filter(|span| !span.is_zero());
     }
 
     /// Closes the link between two machines, and refuses their dials to each other from now on.

@@ -116,6 +116,7 @@ fn d22_a_node_without_the_hub_does_not_count_for_a_copy_on_each_member() {
     assert!(children.iter().all(|child| net.hosts(child.id.as_str()) == ["n1", "n2"]));
     assert_eq!(owners(&net), 2);
     assert_eq!(net.node("n1").members().len(), 3, "n3 is there still");
+    assert_eq!(net.0.machines[2].killed, 0);
 }
 
 /// The rollback must reach the children that are up, or hang, on other nodes.
@@ -133,7 +134,7 @@ fn a_node_that_leaves_at_its_deadline_undoes_what_it_was_asked_to_start_in_whole
     assert!(matches!(net.ask("n1", Request::Leave { deadline: Duration::from_secs(5) }), Reply::Left(_)));
     assert!(matches!(net.reply("n1", start), Some(Reply::Start(_))));
     net.0.run(Duration::from_secs(10));
-    assert_eq!(net.0.machines[1].live().count(), 0);
+    assert_eq!((net.0.machines[1].live().count(), net.0.machines[1].killed), (0, 0));
 }
 
 /// What a leave would end, and why nobody else takes it.

@@ -17,7 +17,7 @@ fn cannot_read(world: &mut World, name: &str, child: &ChildId) {
     world.request(name, steer(Steer::Unreadable { id: child.clone(), reason: "no such kind".into() }));
 }
 
-/// Eight children run on n3. Their owner n2 has told their home that it cannot read them, before the home knew them.
+/// Eight children run on n3. Their owner n2 has announced that it cannot read them, before their home knew them.
 fn announced_early(migration: Migration) -> World {
     let mut world = World::with(&["n1", "n2", "n3"], HubConfig { migration, ..HubConfig::new(hub_id()) });
     let labels = || ["l"].into_iter().collect();
@@ -51,7 +51,7 @@ fn a_child_runs_elsewhere_although_its_home_was_told_before_it_knew_the_child() 
 }
 
 #[test]
-fn an_owner_that_acts_alone_tells_the_home_again_when_the_child_crashes() {
+fn an_owner_that_acts_alone_announces_again_when_the_child_crashes() {
     let mut world = announced_early(Migration::Autonomous);
     for sequence in std::mem::take(&mut world.live).into_values() {
         world.input("n3", HubInput::Child { sequence, event: ChildEvent::Exited { reason: ExitReason::Killed } });

@@ -162,7 +162,7 @@ impl Cluster {
     }
 
     pub(super) fn restart(&mut self, at: usize, boot: u64) {
-        let machine = Detector::new(at, boot, self.rng.random());
+        let machine = Detector { trace: self.machines[at].trace, ..Detector::new(at, boot, self.rng.random()) };
         self.replace(at, machine);
     }
 
