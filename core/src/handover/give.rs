@@ -343,7 +343,7 @@ impl Hub {
     }
 
     /// Ends the transfer, and sends `Abort` to the receiver unless it was sent `Commit`.
-    fn abort_sending(&mut self, step: &mut Step<'_>, sequence: u64) {
+    pub(super) fn abort_sending(&mut self, step: &mut Step<'_>, sequence: u64) {
         let Some(source) = self.migrations.source_mut(sequence) else { return };
         let sending = source.sending.take();
         if let Some(sending) = sending.filter(|sending| !sending.committed) {
@@ -367,72 +367,6 @@ impl Hub {
             let (hub, id, token) = (self.config.id.clone(), key.id.clone(), self.registry.token(row));
             step.fx.push(Effect::Serve { hub, id, sequence, token });
         }
-    }
-
-    // ---- states of copies that have ended
-
-    /// Whether this node keeps the state of a copy that has just ended.
-    pub(crate) fn keeps(&self, key: &Key, sequence: u64) -> bool {
-        let ending = self.migrations.source(sequence).is_some_and(|source| source.stage == Stage::Ending);
-        #[cfg(feature = "sabotage")]
-        let ending = ending && !self.is_sabotaged(crate::config::Sabotage::ForgetState);
-        let Some(record) = self.registry.record(key).filter(|_| ending && !self.quorum.locked) else { return false };
-        record.winner().zip(record.mine()).is_some_and(|(winner, mine)| winner.dot == mine.dot())
-    }
-
-    /// Handles the exit of a frozen copy, whose successor still continues from the snapshot. False if not frozen.
-    pub(crate) fn frozen_copy_exited(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) -> bool {
-        let Some(source) = self.migrations.source_mut(sequence) else { return false };
-        if source.stage != Stage::Frozen {
-            return false;
-        }
-        if !source.is_committed() {
-            (source.stage, source.until) = (Stage::Ending, None);
-            self.leave_source(step, key, sequence);
-            self.registry.edit_mine(key, |row| row.state = RowState::Stopping);
-            self.child_is_hidden(step, key, sequence);
-        }
-        true
-    }
-
-    /// A copy has ended and its state is kept for its next owner.
-    pub(crate) fn keep(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        let span = self.way(key).kept_for;
-        if let Some(source) = self.migrations.source_mut(sequence) {
-            source.stage = Stage::Kept;
-            // An inherited state keeps its first deadline.
-            source.until.get_or_insert(step.now + span);
-        }
-        self.supervisor.keep(sequence);
-        self.registry.edit_mine(key, |row| row.state = RowState::Kept);
-        self.publish(key);
-        step.look_at(key);
-    }
-
-    /// Drops a kept state that no copy has taken.
-    pub(super) fn lose_state(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, reason: &'static str) {
-        let node = self.successor(key).unwrap_or_else(|| self.me.node.clone());
-        self.hook(step, HookEvent::MigrationFailed { id: key.id.clone(), node, reason: SmolStr::new_static(reason) });
-        self.abort_sending(step, sequence);
-        self.drop_claim(step, sequence);
-    }
-
-    /// Starts a copy with the state that this node has kept.
-    fn reclaim(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        if self.quorum.locked || self.supervisor.is_held(key) {
-            return;
-        }
-        if self.next_token().is_none() {
-            // Confirm the view first: without a token the copy would not start, and the state would be lost.
-            self.reopen_view(step);
-            return self.work.wait(key);
-        }
-        let left = self.migrations.end_source(sequence);
-        self.remove_instance(step, sequence);
-        if let Some((begun, left)) = self.start_instance(step, key, &Act::StandBy { inherits: true }).zip(left) {
-            self.inherit(step.now, begun, (self.me.clone(), sequence), left);
-        }
-        self.publish(key);
     }
 
     // ---- the transfer

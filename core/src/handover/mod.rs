@@ -2,6 +2,7 @@
 //! is in `docs/ALGORITHM.md`, "Handover".
 
 mod give;
+mod kept;
 mod line;
 mod source;
 mod sources;

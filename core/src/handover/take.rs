@@ -4,12 +4,11 @@ use smol_str::SmolStr;
 
 use crate::config::limits;
 use crate::effect::{Effect, StopReason};
-use crate::handover::{Given, Offer, RETRY, Source, Stage, Taker, Target, Transfer, TransferStage};
+use crate::handover::{Given, Offer, RETRY, Taker, Target, Transfer, TransferStage};
 use crate::hub::{Hub, Step};
 use crate::id::Member;
 use crate::message::{HandoverStep, HubMessage, RowState, StateUse};
 use crate::registry::{Key, Record, Row};
-use crate::time::Time;
 
 /// Identifies a transfer in its messages.
 #[derive(Clone, Copy, Debug)]
@@ -254,7 +253,7 @@ impl Hub {
     }
 
     /// A copy that stands by cannot serve any more: another one is started after a while.
-    fn abort_standby(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+    pub(super) fn abort_standby(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         #[cfg(feature = "sabotage")]
         if self.is_sabotaged(crate::config::Sabotage::KeepStandby) {
             return;
@@ -285,30 +284,6 @@ impl Hub {
         self.state_taken(step, sequence, Err(SmolStr::new_static("it did not take the state in time")));
     }
 
-    /// A copy that is about to be started here has the state of one that has ended here.
-    pub(crate) fn inherit(&mut self, now: Time, sequence: u64, from: Target, left: Source) {
-        let Some((taker, state)) = self.migrations.taker_mut(sequence).zip(left.state()) else { return };
-        let checksum = crate::hashing::stable_hash(state);
-        let mut transfer = Transfer::new(from, 0, StateUse::Handover, state.len(), checksum, now);
-        transfer.part(0, state, now);
-        (taker.transfer, taker.inherited) = (Some(transfer), Some(left));
-    }
-
-    /// A copy has ended before it served: its inherited state becomes a kept state again. Returns whether it is kept.
-    pub(crate) fn leaves_inherited(&mut self, key: &Key, sequence: u64) -> bool {
-        let inherited = self.migrations.taker_mut(sequence).and_then(|taker| taker.inherited.take());
-        let Some(mut left) = inherited else { return false };
-        left.stage = Stage::Ending;
-        self.migrations.add_source(sequence, left);
-        let kept = self.keeps(key, sequence);
-        if kept {
-            self.migrations.end_taker(sequence);
-        } else {
-            self.migrations.end_source(sequence);
-        }
-        kept
-    }
-
     // ---- copies that stand by
 
     /// A copy that stands by is up.
@@ -332,25 +307,6 @@ impl Hub {
             // Its home starts another one when this one has ended.
             _ if self.is_behind(sequence) => self.stop_instance(step, key, sequence, StopReason::NotNeeded),
             _ => self.serve(step, key, sequence),
-        }
-    }
-
-    /// A copy serves once it has taken the state that this node had kept. Beside one that a partition has made, the
-    /// state is kept again.
-    pub(crate) fn serve_inherited(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        let transfer = self
-            .migrations
-            .taker(sequence)
-            .filter(|taker| taker.inherited.is_some())
-            .and_then(|taker| taker.transfer.as_ref());
-        if !transfer.is_some_and(|transfer| transfer.stage.is_taken()) || !self.view.is_complete() || self.quorum.locked
-        {
-            return;
-        }
-        if self.serves_elsewhere(key) {
-            self.abort_standby(step, key, sequence);
-        } else {
-            self.serve(step, key, sequence);
         }
     }
 
@@ -396,7 +352,7 @@ impl Hub {
         self.registry.record(key).is_some_and(|record| record.theirs(&self.registry).any(goes_on))
     }
 
-    fn serve(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+    pub(super) fn serve(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let view = self.migrations.taker(sequence).map(|taker| taker.view);
         // If the view has changed, another member may have issued a higher token.
         if view != Some(self.view.epoch()) && !self.renew_token(step, key) {

@@ -1,0 +1,119 @@
+//! The state of a copy that has ended: this node keeps it for the next owner, or starts a copy with it again.
+
+use smol_str::SmolStr;
+
+use crate::handover::{Source, Stage, Target, Transfer};
+use crate::hook::HookEvent;
+use crate::hub::{Hub, Step};
+use crate::message::{Act, RowState, StateUse};
+use crate::registry::Key;
+use crate::time::Time;
+
+impl Hub {
+    /// Whether this node keeps the state of a copy that has just ended.
+    pub(crate) fn keeps(&self, key: &Key, sequence: u64) -> bool {
+        let ending = self.migrations.source(sequence).is_some_and(|source| source.stage == Stage::Ending);
+        #[cfg(feature = "sabotage")]
+        let ending = ending && !self.is_sabotaged(crate::config::Sabotage::ForgetState);
+        let Some(record) = self.registry.record(key).filter(|_| ending && !self.quorum.locked) else { return false };
+        record.winner().zip(record.mine()).is_some_and(|(winner, mine)| winner.dot == mine.dot())
+    }
+
+    /// Handles the exit of a frozen copy, whose successor still continues from the snapshot. False if not frozen.
+    pub(crate) fn frozen_copy_exited(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) -> bool {
+        let Some(source) = self.migrations.source_mut(sequence) else { return false };
+        if source.stage != Stage::Frozen {
+            return false;
+        }
+        if !source.is_committed() {
+            (source.stage, source.until) = (Stage::Ending, None);
+            self.leave_source(step, key, sequence);
+            self.registry.edit_mine(key, |row| row.state = RowState::Stopping);
+            self.child_is_hidden(step, key, sequence);
+        }
+        true
+    }
+
+    /// A copy has ended and its state is kept for its next owner.
+    pub(crate) fn keep(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+        let span = self.way(key).kept_for;
+        if let Some(source) = self.migrations.source_mut(sequence) {
+            source.stage = Stage::Kept;
+            // An inherited state keeps its first deadline.
+            source.until.get_or_insert(step.now + span);
+        }
+        self.supervisor.keep(sequence);
+        self.registry.edit_mine(key, |row| row.state = RowState::Kept);
+        self.publish(key);
+        step.look_at(key);
+    }
+
+    /// Drops a kept state that no copy has taken.
+    pub(super) fn lose_state(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, reason: &'static str) {
+        let node = self.successor(key).unwrap_or_else(|| self.me.node.clone());
+        self.hook(step, HookEvent::MigrationFailed { id: key.id.clone(), node, reason: SmolStr::new_static(reason) });
+        self.abort_sending(step, sequence);
+        self.drop_claim(step, sequence);
+    }
+
+    /// Starts a copy with the state that this node has kept.
+    pub(super) fn reclaim(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+        if self.quorum.locked || self.supervisor.is_held(key) {
+            return;
+        }
+        if self.next_token().is_none() {
+            // Confirm the view first: without a token the copy would not start, and the state would be lost.
+            self.reopen_view(step);
+            return self.work.wait(key);
+        }
+        let left = self.migrations.end_source(sequence);
+        self.remove_instance(step, sequence);
+        if let Some((begun, left)) = self.start_instance(step, key, &Act::StandBy { inherits: true }).zip(left) {
+            self.inherit(step.now, begun, (self.me.clone(), sequence), left);
+        }
+        self.publish(key);
+    }
+
+    /// A copy that is about to be started here has the state of one that has ended here.
+    fn inherit(&mut self, now: Time, sequence: u64, from: Target, left: Source) {
+        let Some((taker, state)) = self.migrations.taker_mut(sequence).zip(left.state()) else { return };
+        let checksum = crate::hashing::stable_hash(state);
+        let mut transfer = Transfer::new(from, 0, StateUse::Handover, state.len(), checksum, now);
+        transfer.part(0, state, now);
+        (taker.transfer, taker.inherited) = (Some(transfer), Some(left));
+    }
+
+    /// A copy has ended before it served: its inherited state becomes a kept state again. Returns whether it is kept.
+    pub(crate) fn leaves_inherited(&mut self, key: &Key, sequence: u64) -> bool {
+        let inherited = self.migrations.taker_mut(sequence).and_then(|taker| taker.inherited.take());
+        let Some(mut left) = inherited else { return false };
+        left.stage = Stage::Ending;
+        self.migrations.add_source(sequence, left);
+        let kept = self.keeps(key, sequence);
+        if kept {
+            self.migrations.end_taker(sequence);
+        } else {
+            self.migrations.end_source(sequence);
+        }
+        kept
+    }
+
+    /// A copy serves once it has taken the state that this node had kept. Beside one that a partition has made, the
+    /// state is kept again.
+    pub(crate) fn serve_inherited(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+        let transfer = self
+            .migrations
+            .taker(sequence)
+            .filter(|taker| taker.inherited.is_some())
+            .and_then(|taker| taker.transfer.as_ref());
+        if !transfer.is_some_and(|transfer| transfer.stage.is_taken()) || !self.view.is_complete() || self.quorum.locked
+        {
+            return;
+        }
+        if self.serves_elsewhere(key) {
+            self.abort_standby(step, key, sequence);
+        } else {
+            self.serve(step, key, sequence);
+        }
+    }
+}
