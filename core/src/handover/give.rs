@@ -170,7 +170,7 @@ impl Hub {
             (Stage::Frozen, _) => self.thaw(step, key, sequence, false),
             (Stage::Kept, Some(Act::Merge(node, to))) => {
                 source.yields = true;
-                let token = self.registry.record(key).and_then(Record::mine).map(|row| self.registry.token(row));
+                let token = source.token.clone();
                 if let Some((to, token)) = self.named(key, (&node, to), RowState::Running).zip(token) {
                     self.send_state(step, sequence, to, StateUse::Merge { token });
                 }

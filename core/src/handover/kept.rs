@@ -2,11 +2,11 @@
 
 use smol_str::SmolStr;
 
-use crate::handover::{Source, Stage, Target, Transfer};
+use crate::handover::{Source, Stage, Target, Transfer, TransferStage};
 use crate::hook::HookEvent;
 use crate::hub::{Hub, Step};
 use crate::message::{Act, RowState, StateUse};
-use crate::registry::Key;
+use crate::registry::{Key, Record};
 use crate::time::Time;
 
 impl Hub {
@@ -37,10 +37,12 @@ impl Hub {
     /// A copy has ended and its state is kept for its next owner.
     pub(crate) fn keep(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let span = self.way(key).kept_for;
+        let token = self.registry.record(key).and_then(Record::mine).map(|row| self.registry.token(row));
         if let Some(source) = self.migrations.source_mut(sequence) {
             source.stage = Stage::Kept;
-            // An inherited state keeps its first deadline.
+            // An inherited state keeps its first deadline and token.
             source.until.get_or_insert(step.now + span);
+            source.token = source.token.take().or(token);
         }
         self.supervisor.keep(sequence);
         self.registry.edit_mine(key, |row| row.state = RowState::Kept);
@@ -98,22 +100,19 @@ impl Hub {
         kept
     }
 
-    /// A copy serves once it has taken the state that this node had kept. Beside one that a partition has made, the
-    /// state is kept again.
+    /// A copy that is up is given the state that this node had kept, and then serves. Beside one that a partition has
+    /// made, and that may have merged the state, it is kept again.
     pub(crate) fn serve_inherited(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        let transfer = self
-            .migrations
-            .taker(sequence)
-            .filter(|taker| taker.inherited.is_some())
-            .and_then(|taker| taker.transfer.as_ref());
-        if !transfer.is_some_and(|transfer| transfer.stage.is_taken()) || !self.view.is_complete() || self.quorum.locked
-        {
+        let taker = self.migrations.taker(sequence).filter(|taker| taker.inherited.is_some());
+        let Some(transfer) = taker.and_then(|taker| taker.transfer.as_ref()) else { return };
+        if self.supervisor.is_starting(sequence) || !self.view.is_complete() || self.quorum.locked {
             return;
         }
-        if self.serves_elsewhere(key) {
-            self.abort_standby(step, key, sequence);
-        } else {
-            self.serve(step, key, sequence);
+        match transfer.stage {
+            TransferStage::Giving(_) | TransferStage::Taken(Err(_)) => {}
+            _ if self.serves_elsewhere(key) => self.abort_standby(step, key, sequence),
+            TransferStage::Receiving => self.give_if_complete(step, key, sequence),
+            TransferStage::Taken(Ok(())) => self.serve(step, key, sequence),
         }
     }
 }

@@ -18,7 +18,7 @@ use core::time::Duration;
 
 use smol_str::SmolStr;
 
-use crate::id::Member;
+use crate::id::{Member, Token};
 use crate::registry::Key;
 use crate::time::{Time, earlier};
 
@@ -61,6 +61,8 @@ type StateId = (Target, u64);
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Given {
     whose: StateId,
+    /// The token of the copy that gave it. It names a kept state whose row has passed to another instance.
+    token: Option<Token>,
     result: Result<(), SmolStr>,
     /// True for a merge. False for a handover, whose source may have resumed since.
     merged: bool,
@@ -255,9 +257,9 @@ impl Migrations {
     }
 
     /// The result, if the copy was given that state before.
-    pub(crate) fn has_taken(&self, sequence: u64, of: &StateId) -> Option<&Result<(), SmolStr>> {
-        let taken = self.taken.get(&sequence)?;
-        taken.iter().find(|given| given.whose == *of).map(|given| &given.result)
+    pub(crate) fn has_taken(&self, sequence: u64, of: &StateId, token: &Token) -> Option<&Result<(), SmolStr>> {
+        let same = |given: &&Given| given.whose == *of || given.whose.1 == of.1 && given.token.as_ref() == Some(token);
+        self.taken.get(&sequence)?.iter().find(same).map(|given| &given.result)
     }
 
     /// The source of the state that a standby has taken has sent `Commit`. `token` is the standby's.

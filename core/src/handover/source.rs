@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::{REPEAT, Target};
 use crate::config::limits;
 use crate::hashing::stable_hash;
+use crate::id::Token;
 use crate::input::Queued;
 use crate::message::{HandoverStep, StateUse};
 use crate::registry::Key;
@@ -43,6 +44,8 @@ pub(crate) struct Source {
     /// The epoch of the view in which its home granted that.
     pub(super) granted_in: u64,
     pub(super) sending: Option<Sending>,
+    /// Once it is kept, the token of the copy that gave it. The row bears that of the last copy that was to take it back.
+    pub(super) token: Option<Token>,
     state: Option<Bytes>,
     checksum: u64,
     /// Messages that its copy has not handled, oldest first.
@@ -64,6 +67,7 @@ impl Source {
             yields: false,
             granted_in: 0,
             sending: None,
+            token: None,
             state: None,
             checksum: 0,
             buffer: VecDeque::new(),

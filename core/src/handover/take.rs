@@ -6,7 +6,7 @@ use crate::config::limits;
 use crate::effect::{Effect, StopReason};
 use crate::handover::{Given, Offer, RETRY, Taker, Target, Transfer, TransferStage};
 use crate::hub::{Hub, Step};
-use crate::id::Member;
+use crate::id::{Member, Token};
 use crate::message::{HandoverStep, HubMessage, RowState, StateUse};
 use crate::registry::{Key, Record, Row};
 
@@ -83,8 +83,9 @@ impl Hub {
         let standby = self.migrations.stands_by(mark.to);
         let merge = why != StateUse::Handover;
         // An ending copy answers too: its snapshot includes the merged state, which its successor must not merge again.
-        let taken = self.migrations.has_taken(mark.to, &(self.as_minted(&mark.target()), checksum));
-        if let Some(result) = taken.filter(|_| merge) {
+        if let StateUse::Merge { token } = &why
+            && let Some(result) = self.migrations.has_taken(mark.to, &(self.as_minted(&mark.target()), checksum), token)
+        {
             return self.answer_transfer(step, key, mark, HandoverStep::Taken(result.clone()));
         }
         if self.is_ending(mark.to) {
@@ -161,7 +162,7 @@ impl Hub {
         self.give_if_complete(step, key, mark.to);
     }
 
-    fn give_if_complete(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+    pub(super) fn give_if_complete(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let deadline = self.way(key).query_timeout;
         let Some(taker) = self.migrations.taker_mut(sequence) else { return };
         let Some(transfer) = &mut taker.transfer else { return };
@@ -196,9 +197,12 @@ impl Hub {
         let Some(transfer) = &mut taker.transfer else { return };
         transfer.stage = TransferStage::Taken(result.clone());
         let (from, attempt, checksum) = (transfer.from.clone(), transfer.attempt, transfer.checksum);
-        let merged = transfer.why != StateUse::Handover;
+        let (merged, token) = match transfer.why.clone() {
+            StateUse::Merge { token } => (true, Some(token)),
+            StateUse::Handover => (false, self.token_of(&key, &from)),
+        };
         let whose = (self.as_minted(&from), checksum);
-        self.migrations.took(sequence, Given { whose, result: result.clone(), merged, frozen_below: 0 });
+        self.migrations.took(sequence, Given { whose, token, result: result.clone(), merged, frozen_below: 0 });
         if from.0 != self.me {
             let mark = Mark { from: &from.0, source: from.1, to: sequence, attempt };
             self.answer_transfer(step, &key, mark, HandoverStep::Taken(result.clone()));
@@ -265,13 +269,14 @@ impl Hub {
     /// Whether the source of the state that was taken is gone, or has a lower token than the one that offers now.
     fn is_outdone(&self, key: &Key, by: Mark<'_>) -> bool {
         let taken = self.migrations.taker(by.to).and_then(|taker| taker.transfer.as_ref());
-        let Some(record) = self.registry.record(key) else { return false };
-        let token = |target: &Target| {
-            let its = |row: &&Row| self.target(row) == *target;
-            record.theirs(&self.registry).find(its).map(|row| self.registry.token(row))
-        };
-        let outdone = |taken: &Transfer| token(&by.target()) > token(&taken.from);
+        let outdone = |taken: &Transfer| self.token_of(key, &by.target()) > self.token_of(key, &taken.from);
         taken.filter(|taken| taken.stage == TransferStage::Taken(Ok(()))).is_some_and(outdone)
+    }
+
+    /// The token in the row of another member's instance.
+    fn token_of(&self, key: &Key, target: &Target) -> Option<Token> {
+        let mut theirs = self.registry.record(key)?.theirs(&self.registry);
+        theirs.find(|row| self.target(row) == *target).map(|row| self.registry.token(row))
     }
 
     pub(crate) fn expire_taker(&mut self, step: &mut Step<'_>, sequence: u64) {
@@ -289,12 +294,15 @@ impl Hub {
     /// A copy that stands by is up.
     pub(crate) fn standby_started(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         // To its home a copy with a state of this node's is starting until it serves: it needs nothing of others.
-        if self.migrations.taker(sequence).is_some_and(|taker| taker.inherited.is_none()) {
+        let is_sent = self.migrations.taker(sequence).is_some_and(|taker| taker.inherited.is_none());
+        if is_sent {
             self.registry.edit_mine(key, |row| row.state = RowState::Standby);
         }
         let Some(row) = self.publish(key) else { return };
         self.announce_started(step, key, row.dot(), Ok(self.registry.pid(&row)));
-        self.give_if_complete(step, key, sequence);
+        if is_sent {
+            self.give_if_complete(step, key, sequence);
+        }
         step.look_at(key);
     }
 

@@ -355,11 +355,13 @@ fn deadlines_expire_on_time() {
 #[test]
 fn taken_states_and_abandoned_standbys_are_remembered_until_the_copy_ends() {
     let mut moves = Migrations::default();
-    (0..=TAKEN as u64)
-        .for_each(|of| moves.took(1, Given { whose: (target(of), 7), result: Ok(()), merged: true, frozen_below: 0 }));
-    assert!(moves.has_taken(1, &(target(0), 7)).is_none() && moves.has_taken(1, &(target(1), 7)).is_some());
-    assert!(moves.has_taken(1, &(target(TAKEN as u64), 7)).is_some() && moves.has_taken(2, &(target(1), 7)).is_none());
-    let given = |of, result, merged| Given { whose: (target(of), 7), result, merged, frozen_below: 0 };
+    let token = |counter| crate::id::Token { lineage: 0, counter, node: target(0).0.node, boot: target(0).0.boot };
+    let given =
+        |of, result, merged| Given { whose: (target(of), 7), token: Some(token(of)), result, merged, frozen_below: 0 };
+    (0..=TAKEN as u64).for_each(|of| moves.took(1, given(of, Ok(()), true)));
+    let has = |copy, of, checksum, counter| moves.has_taken(copy, &(target(of), checksum), &token(counter)).is_some();
+    assert!(!has(1, 0, 7, 0) && has(1, 1, 7, 1) && has(1, TAKEN as u64, 7, 0) && !has(2, 1, 7, 1));
+    assert!(has(1, 200, 7, 1) && !has(1, 200, 7, 200) && !has(1, 1, 8, 1), "by instance or token, and checksum");
     moves.took(1, given(100, Err("no".into()), true));
     moves.took(1, given(101, Ok(()), false));
     let merged = |of| moves.has_merged(1, &target(of));
@@ -375,7 +377,7 @@ fn taken_states_and_abandoned_standbys_are_remembered_until_the_copy_ends() {
         "one that is gone need not be told"
     );
     moves.forget(1);
-    assert!(moves.has_taken(1, &(target(1), 7)).is_none() && !moves.is_abandoned(1, &target(5)));
+    assert!(moves.has_taken(1, &(target(1), 7), &token(1)).is_none() && !moves.is_abandoned(1, &target(5)));
 }
 
 #[test]

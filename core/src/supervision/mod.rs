@@ -130,6 +130,10 @@ impl Supervisor {
         self.starting.remove(&sequence);
     }
 
+    pub(crate) fn is_starting(&self, sequence: u64) -> bool {
+        self.starting.contains(&sequence)
+    }
+
     /// How many are not up yet.
     pub(crate) fn starting_len(&self) -> usize {
         self.starting.len()

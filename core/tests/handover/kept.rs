@@ -1,5 +1,8 @@
 //! States that are kept for the next owner of their child, when that owner, or the way to it, is lost.
 
+use std::time::Duration;
+
+use process_hub_core::id::Member;
 use process_hub_core::message::{HandoverStep, HubMessage};
 use process_hub_core::{ChildEvent, ExitReason, HubInput};
 
@@ -137,4 +140,65 @@ fn an_owner_with_a_kept_state_takes_that_of_a_copy_that_goes_before_it() {
     moving.child(&from, 2, ChildEvent::Started);
     moving.child(&from, 2, ChildEvent::StateTaken { result: Ok(()) });
     assert_eq!(moving.wanted(), ["new: take", "new: stop Moved", "old: start standby", "old: give 11", "old: serve"]);
+}
+
+/// `from` has merged the state of the copy on `to`, and its answer was lost in a second partition. There `to` has begun a copy to
+/// take the state back.
+fn merged_unheard() -> (Moving, [Member; 2]) {
+    let mut moving = Moving::at_rest(&["n1", "n2"], cold());
+    let (from, to) = (moving.from.clone(), moving.to.clone());
+    let both = [&from, &to].map(|name| moving.world.member(name).unwrap());
+    moving.part(&[&both[0]], &[&both[1]]);
+    moving.run();
+    moving.child(&to, 1, ChildEvent::Started);
+    meet(&mut moving, &both);
+    moving.run();
+    moving.child(&to, 1, state(b"state".to_vec()));
+    moving.child(&to, 1, ENDED);
+    assert_eq!(moving.wanted().last().unwrap(), "old: give 5 merge");
+    moving.part(&[&both[0]], &[&both[1]]);
+    moving.old(ChildEvent::StateTaken { result: Ok(()) });
+    assert_eq!(moving.wanted(), ["new: start standby"]);
+    (moving, both)
+}
+
+fn meet(moving: &mut Moving, [one, other]: &[Member; 2]) {
+    moving.world.cut.clear();
+    moving.input(one.node.as_str(), HubInput::MemberUp(other.clone()));
+    moving.input(other.node.as_str(), HubInput::MemberUp(one.clone()));
+}
+
+#[test]
+fn a_state_is_merged_once_although_a_copy_has_failed_to_take_it_back() {
+    let (mut moving, both) = merged_unheard();
+    moving.new_copy(ChildEvent::Started);
+    moving.new_copy(ChildEvent::StateTaken { result: Err("no".into()) });
+    moving.new_copy(ENDED);
+    assert_eq!(moving.wanted(), ["new: give 5", "new: stop NotNeeded"]);
+    meet(&mut moving, &both);
+    moving.run();
+    assert_eq!((moving.wanted(), moving.world.hubs[&both[1].node].migrations()), (vec![], 0));
+}
+
+#[test]
+fn a_state_is_not_taken_back_beside_a_copy_that_serves() {
+    let (mut moving, both) = merged_unheard();
+    meet(&mut moving, &both);
+    // The copy comes up once the other node's row is here, and before the home has granted anything.
+    let is_known = |moving: &Moving| {
+        moving.world.hubs[&both[1].node].registry().lookup(&id("c")).is_some_and(|found| !found.placements.is_empty())
+    };
+    while !is_known(&moving) {
+        match moving.world.wires.pop_front() {
+            Some((from, to, body)) => moving.input(to.node.as_str(), HubInput::Message { from, body }),
+            None => {
+                moving.world.now += Duration::from_millis(1);
+                both.iter().for_each(|member| moving.input(member.node.as_str(), HubInput::Tick));
+            }
+        }
+    }
+    moving.new_copy(ChildEvent::Started);
+    moving.new_copy(ENDED);
+    assert!(matches!(&moving.wanted()[..], [only] if only.starts_with("new: stop")));
+    assert_eq!(moving.world.hubs[&both[1].node].migrations(), 0);
 }

@@ -568,18 +568,18 @@ fn a_state_that_is_offered_while_another_is_merged_is_merged_next() {
     moving.wanted();
     let (from, to) = (moving.from.clone(), moving.to.clone());
     let other = moving.world.member(&to).unwrap();
-    let token = Token { lineage: 0, counter: 1, node: other.node.clone(), boot: other.boot };
+    let token = |counter| Token { lineage: 0, counter, node: other.node.clone(), boot: other.boot };
     let say = |moving: &mut Moving, source: u64, step: HandoverStep| {
         let body = HubMessage::Handover { id: id("c"), source, to: 1, attempt: 7, step };
         moving.input(&from, HubInput::Message { from: other.clone(), body });
         moving.run();
     };
     let checksum = process_hub_core::hashing::stable_hash(b"lost");
-    let offer = HandoverStep::Offer { len: 4, checksum, why: StateUse::Merge { token: token.clone() } };
+    let offer = |source| HandoverStep::Offer { len: 4, checksum, why: StateUse::Merge { token: token(source) } };
     let chunk = HandoverStep::Chunk { offset: 0, bytes: "lost".into() };
-    say(&mut moving, 90, offer.clone());
+    say(&mut moving, 90, offer(90));
     for source in [91, 92, 91] {
-        say(&mut moving, source, offer.clone());
+        say(&mut moving, source, offer(source));
         say(&mut moving, source, chunk.clone());
     }
     assert_eq!(moving.wanted(), [""; 0], "each waits until the first has come");
