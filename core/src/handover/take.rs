@@ -306,26 +306,17 @@ impl Hub {
         step.look_at(key);
     }
 
-    /// The predecessor of a standby is gone: it serves, with the state if that has come.
+    /// The predecessor of a standby is gone: it serves if the state has come.
     pub(crate) fn succeed(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let Some(taker) = self.migrations.taker(sequence).filter(|_| !self.quorum.locked) else { return };
         match taker.transfer.as_ref().map(|transfer| &transfer.stage) {
             Some(TransferStage::Giving(_)) => {}
             Some(stage) if stage.is_taken() => self.serve(step, key, sequence),
-            // Its home starts another one when this one has ended.
-            _ if self.is_behind(sequence) => self.stop_instance(step, key, sequence, StopReason::NotNeeded),
-            _ => self.serve(step, key, sequence),
+            #[cfg(feature = "sabotage")]
+            _ if self.is_sabotaged(crate::config::Sabotage::ServeUnread) => self.serve(step, key, sequence),
+            // It may have read a database that another copy wrote to since. Its home starts the next when it has ended.
+            _ => self.stop_instance(step, key, sequence, StopReason::NotNeeded),
         }
-    }
-
-    /// Whether a standby was started while its predecessor still served. It may then have read stale data from a
-    /// database.
-    fn is_behind(&self, sequence: u64) -> bool {
-        #[cfg(feature = "sabotage")]
-        if self.is_sabotaged(crate::config::Sabotage::ServeUnread) {
-            return false;
-        }
-        self.migrations.taker(sequence).is_some_and(|taker| !taker.inherits)
     }
 
     /// Handles `Commit`. The standby does not serve beside a third copy, which a partition may have made; the source

@@ -202,3 +202,21 @@ fn a_state_is_not_taken_back_beside_a_copy_that_serves() {
     assert!(matches!(&moving.wanted()[..], [only] if only.starts_with("new: stop")));
     assert_eq!(moving.world.hubs[&both[1].node].migrations(), 0);
 }
+
+/// A copy beyond a partition may have written to the database while it stood by.
+#[test]
+fn a_standby_for_a_kept_state_that_never_comes_starts_anew() {
+    let mut moving = Moving::new(cold());
+    moving.state(1, b"state", Vec::new());
+    moving.old(ENDED);
+    moving.deaf = true;
+    moving.new_copy(ChildEvent::Started);
+    moving.wanted();
+    let [old, taker] = [&moving.from, &moving.to].map(|name| moving.world.member(name).unwrap());
+    moving.part(&[&old], &[&taker]);
+    moving.run();
+    moving.seen.retain(|(name, _)| name == taker.node.as_str());
+    assert_eq!(moving.wanted(), ["new: stop NotNeeded"]);
+    moving.new_copy(ENDED);
+    assert_eq!(moving.wanted(), ["new: start"]);
+}
