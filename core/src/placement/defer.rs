@@ -104,7 +104,7 @@ impl Hub {
     }
 
     /// Whether more copies serve than are wanted, or more than one is active where only one may be.
-    fn is_doubled(&self, key: &Key) -> bool {
+    pub(super) fn is_doubled(&self, key: &Key) -> bool {
         let claims = self.registry.record(key).map(|record| self.claims(record)).unwrap_or_default();
         let serving = || claims.iter().filter(|claim| claim.is(RowState::Running));
         let active = serving().filter(|claim| claim.stamp.role == Role::Active).count();

@@ -132,7 +132,7 @@ impl Hub {
 
     fn end(&mut self, step: &mut Step<'_>, key: &Key, mine: &Row, why: StopReason) {
         let is_paced = self.config.migration != Migration::Autonomous && !self.way(key).hot;
-        if (mine.state, why) == (RowState::Running, StopReason::Moved) && is_paced {
+        if (mine.state, why) == (RowState::Running, StopReason::Moved) && is_paced && !self.is_doubled(key) {
             if !self.has_room_to(Room::Leave) {
                 return self.migrations.wait(Room::Leave, key);
             }

@@ -3,6 +3,7 @@
 use crate::world::{World, hub_id, node};
 use bytes::Bytes;
 use process_hub_core::config::{HubConfig, Migration};
+use process_hub_core::id::ChildId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -53,4 +54,24 @@ fn children_that_refuse_their_state_do_not_hold_up_all_others() {
     world.run_for(30_000);
     assert_eq!(world.count("n2"), moving.len(), "one of them stands by");
     assert!(world.live.contains_key(&(moving[0].clone(), node("n1"))));
+}
+
+/// Both sides of a partition have run the children, and their owner, which is slow to start them, has none.
+#[test]
+fn copies_that_a_partition_has_doubled_do_not_wait_for_room_to_end() {
+    let mut world = World::with(&["n1", "n2"], HubConfig { concurrent_moves: 1, ..HubConfig::new(hub_id()) });
+    world.start_ok("n1", 30);
+    world.partition(&["n1"], &["n2"]);
+    world.run_for(1_000);
+    world.cut.extend(["n1", "n2"].into_iter().flat_map(|name| [(node(name), node("n3")), (node("n3"), node(name))]));
+    world.join("n3", 1, false);
+    world.partition(&["n1", "n2"], &["n3"]);
+    world.run_for(20_000);
+    assert_eq!((world.count("n1"), world.count("n2"), world.count("n3")), (30, 30, 0));
+
+    world.takes = Duration::from_secs(5);
+    world.heal();
+    world.run_for(1_000);
+    let is_on = |id: &ChildId, name: &str| world.live.contains_key(&(id.clone(), node(name)));
+    assert_eq!(world.live.keys().filter(|(id, _)| is_on(id, "n1") && is_on(id, "n2")).count(), 0);
 }
