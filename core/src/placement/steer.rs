@@ -140,7 +140,9 @@ impl Hub {
         if let Some(reason) = self.unreadable_on(&to, &key) {
             return Err(SteerError::Unreadable { id: child.clone(), node: to, reason: reason.clone() });
         }
-        if self.view.owner(&subject) == Some(&to) {
+        // A cordoned owner starts a copy only for a pin.
+        let needs_pin = self.is_barred(&to, &subject) && self.claims(record).iter().all(|claim| *claim.node != to);
+        if self.view.owner(&subject) == Some(&to) && !needs_pin {
             return Err(SteerError::SameNode { id: child.clone(), node: to });
         }
         if self.open_requests() >= limits::OPEN_REQUESTS {

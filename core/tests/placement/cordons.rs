@@ -179,3 +179,16 @@ fn a_copy_that_has_moved_is_up_again_before_the_other_one_moves() {
     assert!(world.now.since(begun) < Duration::from_secs(10), "{:?}", world.now.since(begun));
     assert_eq!(world.live.len(), 400);
 }
+
+#[test]
+fn a_child_that_waits_for_its_cordoned_owner_can_be_migrated_there() {
+    let mut world = World::new(&["n1"]);
+    steer(&mut world, "n1", Steer::Cordon);
+    let options = StartOptions { wait: false, ..StartOptions::default() };
+    world.request("n1", Request::Start { hub: hub_id(), children: vec![spec("c")], options });
+    world.run_for(1_000);
+    assert_eq!(world.count("n1"), 0);
+    let act = Steer::Migrate { id: id("c"), to: node("n1"), timeout: Duration::from_secs(5) };
+    assert!(matches!(steer(&mut world, "n1", act.clone()), Some(Ok(Steered::Migrated(_)))));
+    assert_eq!(steer(&mut world, "n1", act), Some(Err(SteerError::SameNode { id: id("c"), node: node("n1") })));
+}
