@@ -364,7 +364,9 @@ impl World {
             let mut roll = self.dice.roll(Occasion::Close, from, node_name(to).as_str());
             let loses = self.dice.is_odd(&roll, Oddity::TailLost, TAILS_LOST);
             for lane in this.dirs[dir].lanes.iter_mut().filter(|lane| loses && !lane.is_empty()) {
-                lost.extend(lane.split_off(roll.some(lane.len())));
+                // A reset loses data only if the other end has sent some, and a dialler sends none before it is accepted.
+                let arrives = usize::from(self.healed && matches!(lane.front(), Some(Frame::Accept(_))));
+                lost.extend(lane.split_off(roll.some(lane.len()).max(arrives)));
             }
         }
         this.dirs[dir].fin = true;
