@@ -32,8 +32,16 @@ impl Run {
         self.world.set(by, &field, &value);
         self.agree(core);
         let Some(hub) = self.world.hub(by).filter(|_| !self.is_over()) else { return };
+        let truth = &self.world.watch.truth;
+        // Once states are handed over, the home cannot tell replicas from the two ends of a move. The active or later one has the
+        // state, so the owner's copy makes room for a standby.
+        let makes_room = |key: &Key| {
+            let instance = &truth.instances[key];
+            let succeeds = |next: &Key| next != key && next.0 == key.0 && truth.instances[next].standby;
+            field == "redundancy" && truth.live(&instance.id).iter().any(succeeds)
+        };
         let restarted = serving.iter().find_map(|key| {
-            let instance = self.world.watch.truth.instances.get(key)?;
+            let instance = truth.instances.get(key).filter(|_| !makes_room(key))?;
             let why = instance.stopping.filter(|_| hub.owners(&instance.id).contains(&&node_name(key.0)))?;
             Some(format!(
                 "{field} = {value} has stopped {} of {} ({why:?}), which belongs there still",
