@@ -7,7 +7,7 @@ use crate::config::limits;
 use crate::handover::Room;
 use crate::hub::work::{Job, Pass};
 use crate::hub::{Hub, Step};
-use crate::registry::{HostIx, Key, Record};
+use crate::registry::{HostIx, Key, Record, Row};
 
 impl Hub {
     /// Looks at all children that this step has named so far.
@@ -117,17 +117,20 @@ impl Hub {
         if let Some(key) = resume {
             self.work.resume(pass, key);
         }
-        for (key, row) in rows {
-            // A member that is still here has left the row out of a newer listing.
-            let member = &self.registry.host(row.host).member;
-            let confirmed = self.view.has(member);
-            let has_ended = confirmed && self.peers.get(&member.node).is_some_and(|peer| peer.inb.has_listed());
-            self.claim_gone(step, &key, &row, confirmed);
-            if !has_ended && self.quorum.is_leased() {
-                self.view.leave_behind(&key);
-            }
-            step.look_at(&key);
-        }
+        rows.iter().for_each(|(key, row)| self.row_swept(step, key, row));
         looked
+    }
+
+    /// A hidden row was taken out of the registry.
+    pub(crate) fn row_swept(&mut self, step: &mut Step<'_>, key: &Key, row: &Row) {
+        // A member that is still here has left the row out of a newer listing.
+        let member = &self.registry.host(row.host).member;
+        let confirmed = self.view.has(member);
+        let has_ended = confirmed && self.peers.get(&member.node).is_some_and(|peer| peer.inb.has_listed());
+        self.claim_gone(step, key, row, confirmed);
+        if !has_ended && self.quorum.is_leased() {
+            self.view.leave_behind(key);
+        }
+        step.look_at(key);
     }
 }

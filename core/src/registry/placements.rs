@@ -175,6 +175,19 @@ impl Registry {
         taken
     }
 
+    /// Removes a hidden row that has the pids of `host`, from before that member's boot was raised.
+    pub(crate) fn take_row_from_before_raise(&mut self, key: &Key, host: HostIx) -> Option<Row> {
+        let now = self.host(host);
+        if now.member.boot == now.minted {
+            return None;
+        }
+        let is_former = |it: &Host| {
+            !it.visible && it.minted == now.minted && it.member.node == now.member.node && it.member != now.member
+        };
+        let former = self.record(key)?.rows.iter().find(|row| is_former(self.host(row.host)))?.host;
+        self.take_row(key, former, None)
+    }
+
     /// Changes this node's own row for a child, and returns it.
     pub(crate) fn edit_mine(&mut self, key: &Key, change: impl FnOnce(&mut Row)) -> Option<&Row> {
         let row = self.records.get_mut(key)?.rows.iter_mut().find(|row| row.host == ME)?;

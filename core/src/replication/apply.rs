@@ -255,6 +255,10 @@ impl Hub {
         if self.quorum.needed().is_none() {
             self.quorum.memory.continue_lineage(row.lineage);
         }
+        // Its pid must be unregistered before it is registered again.
+        while let Some(former) = self.registry.take_row_from_before_raise(&key, host) {
+            self.row_swept(step, &key, &former);
+        }
         let older = self.older_row(from, &key, host);
         let hidden = older.is_some_and(|older| !self.registry.is_visible(older));
         let replaced = older.and_then(|older| self.registry.take_row(&key, older, None));

@@ -245,3 +245,103 @@ fn a_newcomer_takes_no_notice_of_a_forgotten_node() {
     c.run_for_secs(60);
     assert_goes_on_without(&mut c, "n3", &["n1", "n2", "n4"]);
 }
+
+/// A paused node congests n2, which holds up its sweep of the rows that n3 had before its boot was raised.
+#[test]
+fn a_raised_members_pids_are_unregistered_before_they_are_registered_again() {
+    use process_hub_simtests::decisions::*;
+
+    let mut script = Script::new(39184, 3);
+    script.setup(|setup| {
+        (setup.delay, setup.jitter) = (500, 0);
+        setup.dial_timeout = 1000000;
+        setup.codec = false;
+        setup.altering = false;
+        setup.prompt = true;
+        setup.window = Some(10916);
+        setup.brief = true;
+        setup.long_quiet = false;
+        setup.clocks[0] = ClockSetup { offset: 1, ppm: 0 };
+        setup.clocks[1] = ClockSetup { offset: 1, ppm: 0 };
+        setup.clocks[2] = ClockSetup { offset: 1, ppm: 0 };
+    });
+    script.set("barrier_timeout", "841000us");
+    script.set("redundancy", "replication:4:active-passive:signal=all");
+    script.at(0).boot("n1");
+    script.at(0).boot("n2");
+    script.at(1973346).pause("n1", 3088298);
+    script.at(2089800).retype("n3");
+    script.at(2186422).pause("n2", 256806);
+    script.at(2576210).act(Act::Start {
+        host: 1,
+        children: vec![
+            Declared { child: 2, version: 20, restart: Restarts::Permanent, tagged: true },
+            Declared { child: 16, version: 21, restart: Restarts::Permanent, tagged: false },
+            Declared { child: 9, version: 22, restart: Restarts::Permanent, tagged: false },
+            Declared { child: 26, version: 23, restart: Restarts::Transient, tagged: true },
+            Declared { child: 21, version: 24, restart: Restarts::Permanent, tagged: true },
+            Declared { child: 18, version: 25, restart: Restarts::Permanent, tagged: false },
+            Declared { child: 6, version: 26, restart: Restarts::Permanent, tagged: true },
+            Declared { child: 17, version: 27, restart: Restarts::Permanent, tagged: false },
+            Declared { child: 12, version: 28, restart: Restarts::Permanent, tagged: true },
+            Declared { child: 15, version: 29, restart: Restarts::Transient, tagged: false },
+            Declared { child: 23, version: 30, restart: Restarts::Transient, tagged: false },
+            Declared { child: 29, version: 31, restart: Restarts::Permanent, tagged: true },
+            Declared { child: 5, version: 32, restart: Restarts::Permanent, tagged: true },
+            Declared { child: 10, version: 33, restart: Restarts::Permanent, tagged: false },
+            Declared { child: 20, version: 34, restart: Restarts::Permanent, tagged: true },
+            Declared { child: 4, version: 35, restart: Restarts::Permanent, tagged: false },
+            Declared { child: 27, version: 36, restart: Restarts::Permanent, tagged: true },
+            Declared { child: 22, version: 37, restart: Restarts::Permanent, tagged: false },
+        ],
+        wait: false,
+        timeout: 438840,
+        check_existing: false,
+        rollback: true,
+        mapped: 0,
+    });
+    script.at(2622210).act(Act::Start {
+        host: 1,
+        children: vec![Declared { child: 0, version: 45, restart: Restarts::Permanent, tagged: true }],
+        wait: true,
+        timeout: 17678320,
+        check_existing: true,
+        rollback: false,
+        mapped: 0,
+    });
+    script.at(3028377).act(Act::Start {
+        host: 1,
+        children: vec![
+            Declared { child: 2, version: 53, restart: Restarts::Permanent, tagged: false },
+            Declared { child: 9, version: 54, restart: Restarts::Temporary, tagged: false },
+            Declared { child: 3, version: 56, restart: Restarts::Temporary, tagged: true },
+            Declared { child: 29, version: 57, restart: Restarts::Transient, tagged: false },
+            Declared { child: 21, version: 58, restart: Restarts::Permanent, tagged: false },
+            Declared { child: 7, version: 59, restart: Restarts::Permanent, tagged: false },
+            Declared { child: 27, version: 60, restart: Restarts::Permanent, tagged: true },
+            Declared { child: 17, version: 61, restart: Restarts::Permanent, tagged: false },
+            Declared { child: 4, version: 62, restart: Restarts::Permanent, tagged: true },
+            Declared { child: 22, version: 63, restart: Restarts::Temporary, tagged: true },
+            Declared { child: 5, version: 64, restart: Restarts::Permanent, tagged: true },
+            Declared { child: 11, version: 65, restart: Restarts::Permanent, tagged: true },
+            Declared { child: 1, version: 66, restart: Restarts::Permanent, tagged: false },
+            Declared { child: 10, version: 67, restart: Restarts::Permanent, tagged: true },
+            Declared { child: 24, version: 68, restart: Restarts::Temporary, tagged: true },
+            Declared { child: 16, version: 69, restart: Restarts::Transient, tagged: true },
+            Declared { child: 15, version: 131, restart: Restarts::Permanent, tagged: true },
+            Declared { child: 18, version: 133, restart: Restarts::Permanent, tagged: false },
+            Declared { child: 8, version: 140, restart: Restarts::Permanent, tagged: false },
+            Declared { child: 25, version: 141, restart: Restarts::Transient, tagged: false },
+            Declared { child: 13, version: 142, restart: Restarts::Temporary, tagged: true },
+        ],
+        wait: false,
+        timeout: 11951436,
+        check_existing: false,
+        rollback: false,
+        mapped: 0,
+    });
+    script.at(4535250).crash("n3");
+    script.at(4535250).boot("n3");
+    script.until(4635850);
+    script.assert_holds();
+}
