@@ -304,7 +304,11 @@ impl Truth {
     /// The longest overlap of two copies after two sides share a settled view. Where one step looks at few children, those that have to
     /// move go a few at a time, each after a word to another node and back.
     pub(crate) fn overlap(&self) -> u64 {
-        self.bounds.overlap + (self.live.len() / self.slices.max(1)) as u64 * self.bounds.delay
+        let words = (self.live.len() / self.slices.max(1)) as u64 * self.bounds.delay;
+        // A node may learn the winning start only from the last member that it compares with. A listing holds half of `slices`, and
+        // takes a round trip.
+        let comparisons = 4 * words * (self.hosts.len() as u64).saturating_sub(1);
+        (self.bounds.overlap + words).max(comparisons)
     }
 
     /// Whether two hosts have the same settled view, and since when.
