@@ -355,6 +355,11 @@ impl Migrations {
         self.left.insert(key.clone(), until);
     }
 
+    /// Whether a child counts against [`Room::Leave`].
+    pub(crate) fn has_left(&self, key: &Key) -> bool {
+        self.left.contains_key(key)
+    }
+
     /// A child that was on its way serves somewhere, or is not to run any more.
     pub(crate) fn arrived(&mut self, key: &Key) {
         if !self.left.is_empty() {

@@ -1,6 +1,7 @@
 //! This node as a member: it receives the grants of homes, and carries each out when it can (M1 to M4).
 
 use super::grants::Received;
+use super::targets::targets;
 use crate::config::Migration;
 use crate::effect::StopReason;
 use crate::handover::Room;
@@ -139,5 +140,23 @@ impl Hub {
             self.migrations.leaves(key, step.now + 2 * self.config.stop_timeout);
         }
         self.stop_instance(step, key, mine.sequence, why);
+    }
+
+    /// A child that has left this node counts as on its way until its next copy serves. If it has enough without one,
+    /// that is now.
+    pub(super) fn free_room(&mut self, key: &Key) {
+        if !self.migrations.has_left(key) {
+            return;
+        }
+        let Some((record, subject)) = self.registry.record(key).and_then(|it| Some((it, it.subject(key)?))) else {
+            return;
+        };
+        let claims = self.claims(record);
+        let serving = claims.iter().filter(|claim| claim.is(RowState::Running)).count();
+        let has_enough = serving >= targets(&self.wanted(&subject, &claims), &claims).len();
+        drop(claims);
+        if has_enough {
+            self.migrations.arrived(key);
+        }
     }
 }

@@ -40,7 +40,7 @@ impl Hub {
         match (mine, act) {
             (Some(mine), act) => self.obey(step, key, winner, &mine, act),
             (None, Some(act)) => self.run(step, key, &act),
-            (None, None) => {}
+            (None, None) => self.free_room(key),
         }
     }
 

@@ -1,9 +1,11 @@
 //! Moves that wait for each other, or for a slow node.
 
+use crate::world::build::{config, steer};
 use crate::world::{World, hub_id, node};
 use bytes::Bytes;
 use process_hub_core::config::{HubConfig, Migration};
 use process_hub_core::id::ChildId;
+use process_hub_core::steering::Steer;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -74,4 +76,18 @@ fn copies_that_a_partition_has_doubled_do_not_wait_for_room_to_end() {
     world.run_for(1_000);
     let is_on = |id: &ChildId, name: &str| world.live.contains_key(&(id.clone(), node(name)));
     assert_eq!(world.live.keys().filter(|(id, _)| is_on(id, "n1") && is_on(id, "n2")).count(), 0);
+}
+
+/// Two owners are left for three copies, so no start follows the end of the first.
+#[test]
+fn a_copy_that_is_not_replaced_holds_up_no_other_move() {
+    let settings = config(&[("redundancy", "replication:3"), ("concurrent_moves", "1")]);
+    let mut world = World::with(&["n1", "n2", "n3", "n4"], settings);
+    world.start_ok("n1", 60);
+    world.takes = Duration::from_millis(10);
+    for name in ["n1", "n2"] {
+        world.request(name, steer(Steer::Drain { deadline: Duration::from_secs(60) }));
+    }
+    world.run_for(8_000);
+    assert_eq!(["n1", "n2", "n3", "n4"].map(|name| world.count(name)), [0, 0, 60, 60]);
 }
