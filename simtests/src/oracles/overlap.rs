@@ -17,7 +17,9 @@ fn serving<'a>(truth: &'a Truth, id: &ChildId) -> Vec<(Key, &'a Instance)> {
 /// Since when two instances were within one settled component, both of them there.
 fn together(truth: &Truth, one: &(Key, &Instance), other: &(Key, &Instance)) -> Option<u64> {
     let settled = truth.settled_together(one.0.0, other.0.0)?;
-    Some(settled.max(one.1.asked).max(other.1.asked))
+    // Where the old copy goes on until the new one is up, a slow start is no overlap.
+    let there = |copy: &Instance| copy.up.filter(|_| truth.bounds.overlaps).unwrap_or(copy.asked);
+    Some(settled.max(there(one.1)).max(there(other.1)))
 }
 
 /// S2: in a component that has been settled for longer than the overlap bound, no copy comes up beside as many as there

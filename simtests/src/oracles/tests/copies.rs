@@ -58,6 +58,20 @@ fn s3_an_overlap_that_lasts() {
 }
 
 #[test]
+fn s3_a_hot_overlap_counts_from_when_the_new_copy_is_up() {
+    let mut bench = Bench::settled(2);
+    (bench.watch.truth.bounds.cold, bench.watch.truth.bounds.overlaps) = (false, true);
+    bench.run(0, 1, 10);
+    bench.start(1, 1, 10);
+    bench.wait(10 * SECOND);
+    bench.see(&Seen::Serving { host: 1, sequence: 1 });
+    bench.wait(SECOND / 2);
+    assert!(!bench.fired().contains(&"S3"));
+    bench.wait(SECOND);
+    assert!(bench.fired().contains(&"S3"));
+}
+
+#[test]
 fn s12_a_copy_that_hangs_as_it_starts_while_the_one_before_it_goes_on() {
     let mut bench = Bench::settled(2);
     bench.watch.truth.bounds.cold = false;
