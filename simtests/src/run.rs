@@ -360,7 +360,9 @@ impl Run {
             let agreed_for = self.world.now - last_bad.unwrap_or(healed);
             // Whoever is cut off for good takes a while to find that out.
             let enough = if self.world.counts.contains_key(PARTED_FOR_GOOD) { bound / 3 } else { bound / 8 };
-            if self.setup.brief && agreed_for >= enough && !self.has_more_to_do() {
+            let is_done = self.setup.brief && agreed_for >= enough && !self.has_more_to_do();
+            // A dead member that no view has is listed with its settings until it is found dead.
+            if is_done && self.world.settings_lack(core).is_none() {
                 break;
             }
         }
