@@ -25,8 +25,11 @@ impl Run {
     /// The core has come to rest with what operators had said when the faults ended. They say more, and all comes to rest once more; new
     /// children go where they may; and once all of it is undone, everything is where the strategies want it.
     pub(super) fn rest_steered(&mut self, core: &[HostId]) {
-        if !self.setup.steered || self.is_over() || core.len() < 2 {
+        if !self.setup.steered || self.is_over() {
             return;
+        }
+        if core.len() < 2 {
+            return self.open_to_mappings(core);
         }
         self.world.count("rests_steered");
         // Things happen again.
@@ -50,13 +53,27 @@ impl Run {
         for _ in 0..STARTED {
             self.start_beside_spared(core, &mut random);
         }
-        if self.is_over() {
-            return;
+        if !self.is_over() {
+            self.end_steering(core);
         }
+    }
+
+    fn end_steering(&mut self, core: &[HostId]) {
         self.world.undo_steering(core);
         self.world.steered = false;
         self.run_until(self.world.now + PROBE);
         self.agree(core);
+    }
+
+    /// A lone node stays as operators left it, so a newcomer must take the next child. A guided child can only run where it is
+    /// mapped, and would wait for as long as that node is drained.
+    fn open_to_mappings(&mut self, core: &[HostId]) {
+        let Some(hub) = core.first().and_then(|host| self.world.hub(*host)) else { return };
+        let is_drained = hub.steering().nodes.values().any(|node| node.draining);
+        if is_drained && hub.config().distribution == Distribution::Guided {
+            self.world.tell(&Seen::Healed { core });
+            self.end_steering(core);
+        }
     }
 
     /// A new child is started on nodes that are neither cordoned nor drained, where there are as many as it has copies, whoever

@@ -279,3 +279,29 @@ fn a_copy_on_a_draining_node_leaves_the_active_role_to_the_next_owner() {
     script.until(4546420);
     script.assert_holds();
 }
+
+/// L9: the only node that is left of a guided hub was drained or given weight 0. It still comes to take a mapped child.
+#[test]
+fn an_emptied_node_that_is_left_alone_takes_mapped_children_again() {
+    for empty in [Act::Drain { host: 0, deadline: 500_000 }, Act::Weight { host: 0, weight: 0 }] {
+        let mut script = Script::new(169, 2);
+        script.setup(|setup| (setup.steered, setup.brief) = (true, true));
+        script.set("distribution", "guided");
+        script.at(0).boot("n1");
+        script.at(1000).boot("n2");
+        script.at(1_000_000).act(empty);
+        // Those that are mapped to n1 may wait until then, too.
+        let children = (0..4).map(|child| Declared { child, version: 1, restart: Restarts::Permanent, tagged: false });
+        script.at(1_600_000).act(Act::Start {
+            host: 0,
+            children: children.collect(),
+            wait: false,
+            timeout: 100_000,
+            check_existing: false,
+            rollback: false,
+            mapped: 1,
+        });
+        script.at(2_000_000).heal_without(&["n1"], &[], &["n2"]);
+        script.assert_holds();
+    }
+}
