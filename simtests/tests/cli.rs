@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-#[path = "../../transport-tcp/tests/guide/shell.rs"]
+#[path = "../../cli/tests/guide/shell.rs"]
 mod shell;
 
 use std::process::Command;

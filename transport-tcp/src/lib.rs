@@ -13,7 +13,7 @@ mod private;
 mod processors;
 mod record;
 mod runtime;
-#[cfg(any(feature = "admin", feature = "tls"))]
+#[cfg(feature = "tls")]
 mod text;
 #[cfg(feature = "tls")]
 mod tls;

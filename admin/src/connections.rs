@@ -1,0 +1,303 @@
+//! At most so many connections at one time, and none whose client keeps silent: descriptors are for the links of the node, too.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, SystemTime};
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::Request;
+use axum::middleware::Next;
+use axum::response::Response;
+use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::server::graceful::GracefulShutdown;
+use hyper_util::service::TowerToHyperService;
+use process_hub::Peer;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+use tokio_io_timeout::TimeoutStream;
+use tower_http::timeout::{DeadlineBody, TimeoutBody};
+
+use crate::guard::is_loopback;
+use crate::shared::api::{ErrorBody, ErrorRow};
+
+/// The number of connections that [`Admin::serve`](crate::Admin::serve) handles at a time. Further clients wait.
+pub const MAX_CONNECTIONS: usize = 256;
+/// How long a client may take to say what it wants, from when it has connected, and to read any of an answer.
+const PATIENCE: Duration = Duration::from_secs(20);
+/// How long a client that was answered may keep its connection until its next request is read. Longer than clients and proxies keep those
+/// that they do not use (Go 90 s, nginx 60 s): a request that is sent as its connection is closed is lost.
+const IDLE: Duration = Duration::from_secs(120);
+/// How long a client may take for a request, however slowly it goes on.
+const MOST: Duration = Duration::from_secs(120);
+/// Clients from one network, such as an address, at one time: it takes no token to be one. Loopback is exempt.
+const FROM_ONE: usize = 32;
+/// How long to wait after a connection could not be accepted: the cause (descriptors, memory) needs time to pass.
+const RETRY: Duration = Duration::from_millis(100);
+
+/// Answers clients while there is room for them, until `stopped`, and ends when those are answered that had asked by then. The
+/// others wait in the socket's queue, unless there are too many from where they come.
+pub(crate) async fn serve(listener: TcpListener, router: Router, places: usize, stopped: impl Future<Output = ()>) {
+    let mut guests = Guests { from: HashMap::new(), most: places.div_ceil(2) };
+    let places = Arc::new(Semaphore::new(places));
+    let visits = GracefulShutdown::new();
+    let mut http = http1::Builder::new();
+    // A client may close its side once it has sent its request, and still waits for the answer.
+    http.timer(TokioTimer::new()).header_read_timeout(IDLE).half_close(true);
+    let mut stopped = pin!(stopped);
+    loop {
+        let (stream, place) = tokio::select! {
+            visitor = accept(&listener, &places, &mut guests) => visitor,
+            () = &mut stopped => break,
+        };
+        if SystemTime::now() < SystemTime::UNIX_EPOCH {
+            tokio::spawn(async move {
+                let _ = timeout(PATIENCE, without_a_clock(stream)).await;
+                drop(place);
+            });
+            continue;
+        }
+        let (router, asked) = (TowerToHyperService::new(router.clone()), Arc::new(AtomicBool::new(false)));
+        let has_asked = asked.clone();
+        let service = service_fn(move |request| {
+            asked.store(true, Ordering::Relaxed);
+            router.call(request)
+        });
+        let mut stream = TimeoutStream::new(stream);
+        stream.set_write_timeout(Some(PATIENCE));
+        let visit = visits.watch(http.serve_connection(TokioIo::new(Box::pin(stream)), service));
+        tokio::spawn(async move {
+            let mut visit = pin!(visit);
+            let ended = match timeout(PATIENCE, &mut visit).await {
+                Err(_) if has_asked.load(Ordering::Relaxed) => visit.await,
+                Err(_) => Ok(()),
+                Ok(ended) => ended,
+            };
+            if let Err(error) = ended {
+                tracing::debug!(%error, "an admin API connection timed out or was closed");
+            }
+            drop(place);
+        });
+    }
+    drop(listener);
+    visits.shutdown().await;
+}
+
+/// Answers one request where the clock is before 1970, as on a machine without a battery that has not heard of the time yet: what answers
+/// all others cannot write such a date.
+async fn without_a_clock(mut client: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
+    let error = ErrorRow {
+        code: "no_clock".to_owned(),
+        message: "the clock of this node's machine is before 1970".to_owned(),
+        hint: "set the clock; the node keeps running and then answers again".to_owned(),
+        child: None,
+    };
+    let body = serde_json::to_string(&ErrorBody { error })?;
+    let head = "HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\ncontent-type: application/json";
+    let _ = client.read(&mut [0; 16 << 10]).await?;
+    client.write_all(format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len()).as_bytes()).await?;
+    client.shutdown().await
+}
+
+/// Whoever begins to send a request goes on with it, too, and comes to its end.
+pub(crate) async fn hurry(request: Request, next: Next) -> Response {
+    next.run(request.map(|body| Body::new(DeadlineBody::new(MOST, TimeoutBody::new(PATIENCE, body))))).await
+}
+
+/// What a client holds while it is here.
+type Place = (Option<OwnedSemaphorePermit>, Arc<()>);
+
+async fn accept(listener: &TcpListener, places: &Arc<Semaphore>, guests: &mut Guests) -> (TcpStream, Place) {
+    // It is never closed.
+    let place = places.clone().acquire_owned().await.ok();
+    loop {
+        match listener.accept().await {
+            Ok((stream, from)) => {
+                let Some(guest) = guests.admit(&from) else { continue };
+                // Without it, answers wait for the other end's acknowledgement; a failure costs only that.
+                let _ = stream.set_nodelay(true);
+                return (stream, (place, guest));
+            }
+            Err(error) => {
+                tracing::debug!(%error, "a client of the admin API could not be accepted");
+                tokio::time::sleep(RETRY).await;
+            }
+        }
+    }
+}
+
+/// Who is here from other machines.
+struct Guests {
+    /// By network: each client holds what is counted.
+    from: HashMap<IpAddr, Arc<()>>,
+    /// In all: there is always room for an operator on this machine.
+    most: usize,
+}
+
+impl Guests {
+    fn admit(&mut self, from: &SocketAddr) -> Option<Arc<()>> {
+        if is_loopback(from) {
+            return Some(Arc::default());
+        }
+        self.from.retain(|_, here| Arc::strong_count(here) > 1);
+        let all: usize = self.from.values().map(|here| Arc::strong_count(here) - 1).sum();
+        let here = self.from.entry(Peer::network(from.ip())).or_default();
+        (all < self.most && Arc::strong_count(here) <= FROM_ONE).then(|| here.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a test")]
+
+    use axum::middleware::from_fn;
+    use axum::routing::{get, post};
+    use tokio::time::Instant;
+
+    use super::*;
+
+    const ASKS: &str = "GET / HTTP/1.1\r\nhost: here\r\n\r\n";
+
+    async fn serving(places: usize) -> SocketAddr {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let addr = listener.local_addr().unwrap();
+        tokio::spawn(serve(listener, Router::new().route("/", get(|| async { "hi" })), places, std::future::pending()));
+        addr
+    }
+
+    /// What a client that says this is told until it is sent away.
+    async fn told(addr: SocketAddr, says: &str) -> String {
+        let mut client = TcpStream::connect(addr).await.unwrap();
+        client.write_all(says.as_bytes()).await.unwrap();
+        let mut told = String::new();
+        client.read_to_string(&mut told).await.unwrap();
+        told
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn who_comes_when_it_is_full_waits_until_somebody_goes() {
+        let addr = serving(1).await;
+        let first = TcpStream::connect(addr).await.unwrap();
+        let mut next = tokio::spawn(async move { told(addr, ASKS).await });
+        assert!(timeout(PATIENCE / 2, &mut next).await.is_err());
+        drop(first);
+        assert!(next.await.unwrap().ends_with("hi"));
+    }
+
+    /// Found by reading: a few addresses without a token could hold all places between them.
+    #[test]
+    fn there_is_room_for_this_machine_whoever_comes_from_elsewhere() {
+        let mut guests = Guests { from: HashMap::new(), most: 3 };
+        let mut admit = |from: &str| guests.admit(&SocketAddr::new(from.parse().unwrap(), 1));
+        let here: Vec<_> = (0..5).filter_map(|host| admit(&format!("10.0.0.{host}"))).collect();
+        assert_eq!(here.len(), 3);
+        assert!(admit("127.0.0.1").is_some());
+        drop(here);
+        assert!(admit("10.0.0.9").is_some());
+    }
+
+    /// Found by reading: one address without a token could hold all places.
+    #[test]
+    fn one_network_has_so_many_places_and_no_more() {
+        let mut guests = Guests { from: HashMap::new(), most: 100 };
+        let mut admit = |from: &str| guests.admit(&SocketAddr::new(from.parse().unwrap(), 1));
+        let here: Vec<_> = (0..40).filter_map(|host| admit(&format!("2001:db8::{host}"))).collect();
+        let local: Vec<_> = (0..40).filter_map(|_| admit("::1")).collect();
+        assert_eq!((here.len(), local.len()), (FROM_ONE, 40));
+        assert!(admit("2001:db8:0:1::").is_some() && admit("10.0.0.1").is_some());
+        drop(here);
+        assert!(admit("2001:db8::").is_some());
+    }
+
+    /// Before it was asked for its token, one that had said a single letter kept its place for good.
+    #[tokio::test(start_paused = true)]
+    async fn who_does_not_say_what_it_wants_is_sent_away_and_so_is_who_has_nothing_more_to_say() {
+        let addr = serving(2).await;
+        for (says, is_told, after) in [("", "", PATIENCE), ("G", "", PATIENCE), (ASKS, "hi", IDLE)] {
+            let began = Instant::now();
+            assert!(told(addr, says).await.ends_with(is_told));
+            assert!((after..after + PATIENCE).contains(&began.elapsed()), "{says:?}: {:?}", began.elapsed());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_that_was_not_used_for_a_while_still_serves() {
+        let addr = serving(1).await;
+        let mut client = TcpStream::connect(addr).await.unwrap();
+        for _ in 0..3 {
+            client.write_all(ASKS.as_bytes()).await.unwrap();
+            let mut told = [0; 1_024];
+            let mut length = 0;
+            while !told[..length].ends_with(b"hi") {
+                let read = client.read(&mut told[length..]).await.unwrap();
+                assert_ne!(read, 0, "the connection was closed");
+                length += read;
+            }
+            // As long as Go's clients keep one.
+            tokio::time::sleep(Duration::from_secs(90)).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn who_has_closed_its_side_is_answered() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let addr = listener.local_addr().unwrap();
+        let slow = || async {
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            "done"
+        };
+        tokio::spawn(serve(listener, Router::new().route("/", get(slow)), 1, std::future::pending()));
+        let mut client = TcpStream::connect(addr).await.unwrap();
+        client.write_all(ASKS.as_bytes()).await.unwrap();
+        client.shutdown().await.unwrap();
+        let mut told = String::new();
+        client.read_to_string(&mut told).await.unwrap();
+        assert!(told.ends_with("done"), "{told:?}");
+    }
+
+    #[tokio::test]
+    async fn where_the_clock_was_never_set_clients_are_told_so() {
+        let (mut client, server) = tokio::io::duplex(1 << 10);
+        client.write_all(ASKS.as_bytes()).await.unwrap();
+        without_a_clock(server).await.unwrap();
+        let mut told = String::new();
+        client.read_to_string(&mut told).await.unwrap();
+        let (head, body) = told.split_once("\r\n\r\n").unwrap();
+        assert!(head.starts_with("HTTP/1.1 503 ") && head.ends_with(&format!("content-length: {}", body.len())));
+        assert_eq!(serde_json::from_str::<serde_json::Value>(body).unwrap()["error"]["code"], "no_clock");
+    }
+
+    /// Found by reading: one that asked for much and read none of it kept its place for good.
+    #[tokio::test(start_paused = true)]
+    async fn who_does_not_read_what_it_is_told_is_sent_away() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let addr = listener.local_addr().unwrap();
+        let router =
+            Router::new().route("/", get(|| async { "hi" })).route("/all", get(|| async { vec![7; 64 << 20] }));
+        tokio::spawn(serve(listener, router, 1, std::future::pending()));
+        let mut idle = TcpStream::connect(addr).await.unwrap();
+        idle.write_all(ASKS.replace("GET /", "GET /all").as_bytes()).await.unwrap();
+        let once = ASKS.replace("here", "here\r\nconnection: close");
+        assert!(timeout(3 * PATIENCE, told(addr, &once)).await.unwrap().ends_with("hi"));
+        drop(idle);
+    }
+
+    /// Found by reading: one that had sent the head of a request and nothing more kept its place for good.
+    #[tokio::test(start_paused = true)]
+    async fn who_does_not_go_on_with_what_it_says_is_sent_away() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let addr = listener.local_addr().unwrap();
+        let router = Router::new().route("/", post(|body: String| async { body })).layer(from_fn(hurry));
+        tokio::spawn(serve(listener, router, 1, std::future::pending()));
+        let head = "POST / HTTP/1.1\r\nhost: here\r\ncontent-length: 9\r\n\r\nab";
+        assert!(told(addr, head).await.starts_with("HTTP/1.1 4"));
+    }
+}

@@ -1,0 +1,138 @@
+//! A hub's events on this node, as server-sent events.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Extension, Path, State};
+use axum::http::StatusCode;
+use axum::response::IntoResponse;
+use axum::response::sse::{Event, KeepAlive, Sse};
+use futures_util::{StreamExt, stream};
+use process_hub::{HubEvent, NodeHandle};
+use process_hub_core::hook::{HookEvent, StartedChild, TopologyChange};
+use serde_json::{Value, json};
+use tokio::sync::{Semaphore, watch};
+
+use crate::error::ApiError;
+use crate::routes::hub;
+use crate::shared::api::KEEP_ALIVE;
+use crate::{MAX_CONNECTIONS, encode, stopped};
+
+/// Open streams at a time. Each holds a connection, and probes and commands need the others.
+const STREAMS: usize = MAX_CONNECTIONS / 4;
+
+/// What the streams of one API share.
+#[derive(Clone)]
+pub(crate) struct Streams {
+    permits: Arc<Semaphore>,
+    stop: watch::Sender<bool>,
+}
+
+impl Streams {
+    pub(crate) fn new(stop: watch::Sender<bool>) -> Self {
+        Self { permits: Arc::new(Semaphore::new(STREAMS)), stop }
+    }
+}
+
+pub(crate) async fn events(
+    State(node): State<NodeHandle>,
+    Extension(Streams { permits, stop }): Extension<Streams>,
+    path: Result<Path<String>, PathRejection>,
+) -> Result<impl IntoResponse, ApiError> {
+    let hub = hub(&node, &path?.0)?;
+    let permit = permits.try_acquire_owned().map_err(|_| {
+        let message = format!("this node already serves {STREAMS} event streams");
+        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "overloaded", message, "close one, or ask another node")
+    })?;
+    let later = stream::unfold((hub.events(), stop, permit), |(mut events, stop, permit)| async move {
+        let event = tokio::select! {
+            // The last events of a node that shuts down go out before the stream ends.
+            biased;
+            event = events.next() => event?,
+            () = stopped(stop.clone()) => return None,
+        };
+        Some((event, (events, stop, permit)))
+    });
+    let all = stream::iter([HubEvent::View(hub.members().to_vec())]).chain(later);
+    let all = all.map(|event| Ok::<_, Infallible>(Event::default().data(to_json(&event).to_string())));
+    // Without the header, nginx holds events back until its buffer is full.
+    Ok(([("x-accel-buffering", "no")], Sse::new(all).keep_alive(KeepAlive::new().interval(KEEP_ALIVE))))
+}
+
+fn to_json(event: &HubEvent) -> Value {
+    let (name, mut object) = match event {
+        HubEvent::Hook(event) => (event.key(), fields(event)),
+        HubEvent::View(members) => {
+            ("view", json!({"nodes": Vec::from_iter(members.iter().map(|member| &member.node))}))
+        }
+        HubEvent::HandlerFailed { kind, id, why } => {
+            ("handler_failed", json!({"hook": kind.key(), "handler": id, "reason": why}))
+        }
+        HubEvent::Lagged(missed) => ("lagged", json!({"missed": missed})),
+        other => ("other", json!({"details": format!("{other:?}")})),
+    };
+    object["event"] = name.into();
+    object
+}
+
+fn fields(event: &HookEvent) -> Value {
+    use HookEvent as E;
+    match event {
+        E::PreNodeJoin { node } | E::PostNodeJoin { node } | E::PreNodeLeave { node } | E::PostNodeLeave { node } => {
+            json!({"node": node.node, "boot": node.boot.to_string()})
+        }
+        E::PreRedistribution { event, nodes } | E::PostRedistribution { event, nodes } => {
+            json!({"cause": cause(*event), "nodes": nodes})
+        }
+        E::PreChildrenStart { children } => json!({"children": children}),
+        E::PostChildrenStart { children } => json!({"results": Vec::from_iter(children.iter().map(result))}),
+        E::ChildRegistered { id, pid } | E::ChildUnregistered { id, pid } | E::ChildPidUpdated { id, pid } => {
+            json!({"id": id, "node": pid.node, "pid": pid.to_string()})
+        }
+        E::PreChildrenRedistribution { event, node, children } => {
+            json!({"cause": event.map(cause), "node": node, "children": children})
+        }
+        E::ChildrenForwarded { node, children }
+        | E::MigrationCompleted { node, children }
+        | E::HandoverDelivered { node, children } => json!({"node": node, "children": children}),
+        E::ChildSuperseded { id, pid, winner } => {
+            json!({"id": id, "pid": pid.to_string(), "winner": winner.as_ref().map(ToString::to_string)})
+        }
+        E::ChildStartFailed { id, reason } => json!({"id": id, "reason": reason.to_string()}),
+        E::RestartIntensityReached { id } => json!({"id": id}),
+        E::MigrationDeferred { id, node, reason } | E::MigrationFailed { id, node, reason } => {
+            json!({"id": id, "node": node, "reason": reason})
+        }
+        E::ChildRoleChanged { id, pid, role } => json!({"id": id, "pid": pid.to_string(), "role": role}),
+        E::ScoreboardUpdated { node, scoreboard } => {
+            let scores: Value = scoreboard.iter().map(|(node, score)| (node.as_str(), *score)).collect();
+            json!({"node": node, "scores": scores})
+        }
+        E::CoordinatorShutdown { reason } => json!({"reason": reason}),
+        E::ConfigMismatch { node, fields } => json!({"node": node.node, "differs": encode::differences(fields)}),
+        E::SettingsChanged { fields } => {
+            let changed = fields.iter().map(|(name, from, to)| json!({"setting": name, "from": from, "to": to}));
+            json!({"changed": changed.collect::<Value>()})
+        }
+        E::QuorumLost { members, needed } => json!({"members": members, "needed": needed}),
+        E::QuorumRegained { members } => json!({"members": members}),
+        E::JoinerRefused { node, names } => json!({"node": node.node, "names": names}),
+        E::NameForgotten { by } => json!({"by": by}),
+        other => json!({"details": format!("{other:?}")}),
+    }
+}
+
+fn cause(change: TopologyChange) -> &'static str {
+    match change {
+        TopologyChange::NodeUp => "node_up",
+        TopologyChange::NodeDown => "node_down",
+    }
+}
+
+fn result(child: &StartedChild) -> Value {
+    match &child.outcome {
+        Ok(pid) => json!({"id": child.id, "pid": pid.to_string()}),
+        Err(reason) => json!({"id": child.id, "reason": reason}),
+    }
+}

@@ -1,0 +1,49 @@
+//! A large request takes seconds to parse and to answer. The links of the node must not wait for that, or its peers close them.
+
+use std::future::poll_fn;
+use std::pin::pin;
+
+use axum::body::HttpBody;
+use axum::extract::Request;
+use axum::middleware::Next;
+use axum::response::Response;
+use tokio::runtime::{Handle, RuntimeFlavor};
+
+/// Bytes of a body that take a few milliseconds.
+const SMALL: u64 = 256 << 10;
+
+/// Handles a request that is large, or of unknown size, [`aside`].
+pub(crate) async fn off_the_workers(request: Request, next: Next) -> Response {
+    let is_small = request.body().size_hint().upper().is_some_and(|bytes| bytes <= SMALL);
+    if is_small { next.run(request).await } else { aside(next.run(request)).await }
+}
+
+/// Runs work that computes for long between its waits, while another thread takes over this worker's tasks and sockets. A runtime of
+/// one thread has no other.
+async fn aside<T>(work: impl Future<Output = T>) -> T {
+    if Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread {
+        return work.await;
+    }
+    let mut work = pin!(work);
+    poll_fn(|context| tokio::task::block_in_place(|| work.as_mut().poll(context))).await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn other_tasks_run_while_a_large_request_computes() {
+        let request = tokio::spawn(super::aside(async {
+            let (link, answer) = std::sync::mpsc::channel();
+            tokio::spawn(async move { link.send(()) });
+            answer.recv_timeout(Duration::from_secs(30))
+        }));
+        assert!(matches!(request.await, Ok(Ok(()))));
+    }
+
+    #[tokio::test]
+    async fn a_runtime_of_one_thread_does_the_work_itself() {
+        assert_eq!(super::aside(async { 1 }).await, 1);
+    }
+}

@@ -1,0 +1,179 @@
+//! The admin API in your own program: every command of `process-hub` then works against it, with your kinds of children.
+//!
+//! ```no_run
+//! # async fn example(node: process_hub::NodeHandle) -> Result<(), Box<dyn std::error::Error>> {
+//! use process_hub_admin::Admin;
+//!
+//! let listener = tokio::net::TcpListener::bind("127.0.0.1:7501").await?;
+//! let server = Admin::new(node.clone()).serve(listener)?;
+//! node.closed().await;
+//! server.stop().await;
+//! # Ok(())
+//! # }
+//! ```
+
+#![forbid(unsafe_code)]
+
+mod body;
+mod connections;
+mod encode;
+mod error;
+mod events;
+mod guard;
+mod large;
+mod probe;
+mod read;
+mod routes;
+#[doc(hidden)]
+pub mod shared;
+mod steer;
+mod write;
+
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
+
+use axum::Router;
+use process_hub::NodeHandle;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+pub use connections::MAX_CONNECTIONS;
+pub use guard::MIN_SECRET_BYTES;
+use guard::{Guard, is_loopback};
+pub use probe::Probes;
+
+/// How long requests in flight may take once a server stops.
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Renders the answer to `GET /metrics`.
+type Metrics = Arc<dyn Fn() -> String + Send + Sync>;
+
+/// The admin API of a node. Serve it after the node's hubs have started: a node without hubs counts as ready.
+#[must_use = "nothing is served before `serve` or `router`"]
+pub struct Admin {
+    node: NodeHandle,
+    hosts: Vec<String>,
+    token: Option<String>,
+    needs_token: bool,
+    metrics: Option<Metrics>,
+    probes: Arc<Probes>,
+    stop: watch::Sender<bool>,
+}
+
+/// The admin API cannot be served. The node is not affected.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum AdminError {
+    /// Other machines may reach the API, and it has no token that is hard to guess.
+    #[error(
+        "other machines may reach the admin API: give `Admin::token` at least {MIN_SECRET_BYTES} bytes, serve on loopback, or call \
+         `Admin::without_token` if your program authenticates requests itself"
+    )]
+    TokenNeeded,
+    /// No client could send the token in a header.
+    #[error("the admin token is empty or not visible ASCII: make one with `openssl rand -hex 32`")]
+    BadToken,
+    /// The listener has no address.
+    #[error("cannot read the address of the admin API's listener: {0}")]
+    Listener(#[source] io::Error),
+}
+
+impl Admin {
+    /// The API for all hubs of this node.
+    pub fn new(node: NodeHandle) -> Self {
+        let (probes, stop) = (Arc::default(), watch::Sender::new(false));
+        Self { node, hosts: Vec::new(), token: None, needs_token: true, metrics: None, probes, stop }
+    }
+
+    /// Requires `authorization: Bearer TOKEN` on all routes but `/v1/health` and `/v1/ready`. Surrounding white space is ignored.
+    pub fn token(mut self, token: impl AsRef<str>) -> Self {
+        (self.token, self.needs_token) = (Some(token.as_ref().trim().to_owned()), true);
+        self
+    }
+
+    /// Serves without a token on any address. Every client that reaches the API can start, stop and call children.
+    pub fn without_token(mut self) -> Self {
+        (self.token, self.needs_token) = (None, false);
+        self
+    }
+
+    /// Accepts these names in the `Host` header, beside `localhost` and IP addresses.
+    pub fn hosts(mut self, hosts: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.hosts.extend(hosts.into_iter().map(Into::into));
+        self
+    }
+
+    /// Adds `GET /metrics`, which refreshes the node's gauges and answers with the Prometheus text that `render` returns.
+    pub fn metrics(mut self, render: impl Fn() -> String + Send + Sync + 'static) -> Self {
+        self.metrics = Some(Arc::new(render));
+        self
+    }
+
+    /// The switch that makes `/v1/ready` fail before the node leaves.
+    #[must_use]
+    pub fn probes(&self) -> Arc<Probes> {
+        self.probes.clone()
+    }
+
+    /// The routes, to merge into your own axum router. The token and the checks of `Host` and `Origin` apply to these routes only.
+    /// Event streams end when the node does, so leave before you wait for a graceful shutdown of your server.
+    ///
+    /// # Errors
+    /// Without a token of at least 32 bytes, unless [`Admin::without_token`] was called: a router does not know where it is served.
+    pub fn router<S: Clone + Send + Sync + 'static>(self) -> Result<Router<S>, AdminError> {
+        Ok(routes::embedded(&self, self.guard(true)?))
+    }
+
+    /// Serves the API on `listener` in a task of the current tokio runtime, with limits on connections and on slow clients.
+    ///
+    /// # Errors
+    /// Beyond loopback without a token of at least 32 bytes, unless [`Admin::without_token`] was called.
+    pub fn serve(self, listener: TcpListener) -> Result<AdminServer, AdminError> {
+        let is_exposed = !is_loopback(&listener.local_addr().map_err(AdminError::Listener)?);
+        let router = routes::standalone(&self, self.guard(is_exposed)?);
+        let task = tokio::spawn(connections::serve(listener, router, MAX_CONNECTIONS, stopped(self.stop.clone())));
+        Ok(AdminServer { stop: self.stop, task })
+    }
+
+    fn guard(&self, is_exposed: bool) -> Result<Guard, AdminError> {
+        let token = self.token.as_deref();
+        if token.is_some_and(|token| token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic())) {
+            return Err(AdminError::BadToken);
+        }
+        if is_exposed && self.needs_token && token.is_none_or(|token| token.len() < MIN_SECRET_BYTES) {
+            return Err(AdminError::TokenNeeded);
+        }
+        Ok(Guard::new(&self.hosts, self.token.clone()))
+    }
+}
+
+impl fmt::Debug for Admin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Admin").field("node", self.node.member()).field("hosts", &self.hosts).finish_non_exhaustive()
+    }
+}
+
+/// A running admin API. Dropping this leaves it running.
+#[derive(Debug)]
+pub struct AdminServer {
+    stop: watch::Sender<bool>,
+    task: JoinHandle<()>,
+}
+
+impl AdminServer {
+    /// Closes the listener, ends event streams, and waits up to a second for requests in flight.
+    pub async fn stop(mut self) {
+        self.stop.send_replace(true);
+        if tokio::time::timeout(STOP_TIMEOUT, &mut self.task).await.is_err() {
+            self.task.abort();
+        }
+    }
+}
+
+/// Waits for [`AdminServer::stop`].
+async fn stopped(stop: watch::Sender<bool>) {
+    // The channel cannot close while this holds a sender.
+    let _ = stop.subscribe().wait_for(|stopped| *stopped).await;
+}

@@ -1,0 +1,114 @@
+//! What load balancers, orchestrators and scripts ask before they go on: does the node live, and can it be sent requests?
+//!
+//! Both are answered without a token, and under any host name: a probe cannot show the one and does not choose the other. It learns no more
+//! than yes, or the reason why not.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use axum::extract::{Extension, Request, State};
+use axum::http::header::AUTHORIZATION;
+use axum::http::{Extensions, Method, StatusCode};
+use axum::response::{IntoResponse, Response};
+use axum::{Json, Router, routing};
+use process_hub::{NodeHandle, NotReady};
+use serde_json::json;
+
+use crate::error::ApiError;
+use crate::shared::api::Health;
+
+const HEALTH: &str = "/v1/health";
+const READY: &str = "/v1/ready";
+
+/// After this long without a probe, no load balancer is assumed to depend on them.
+const LATELY: Duration = Duration::from_secs(60);
+
+/// Makes `/v1/ready` fail, so that load balancers stop using a node before it leaves.
+#[derive(Debug, Default)]
+pub struct Probes {
+    leaves: AtomicBool,
+    asked: Mutex<Option<Instant>>,
+}
+
+impl Probes {
+    /// Reports the node as leaving from now on. Returns whether `/v1/ready` was requested in the last minute: if so, wait for one
+    /// probe interval before the node leaves.
+    pub fn leave(&self) -> bool {
+        self.leaves.store(true, Ordering::Release);
+        let asked = *self.asked.lock().unwrap_or_else(PoisonError::into_inner);
+        asked.is_some_and(|asked| asked.elapsed() < LATELY)
+    }
+
+    /// Undoes [`Probes::leave`].
+    pub fn stay(&self) {
+        self.leaves.store(false, Ordering::Release);
+    }
+
+    /// Why the node is not ready, and in which hub.
+    fn obstacle(&self, node: &NodeHandle) -> Option<(String, NotReady)> {
+        *self.asked.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        if self.leaves.load(Ordering::Acquire) || !node.is_alive() {
+            return Some((String::new(), NotReady::Leaving));
+        }
+        node.hubs().iter().find_map(|hub| Some((format!("in hub `{}`, ", hub.id()), hub.readiness().err()?)))
+    }
+}
+
+/// A mark on a request of somebody who may not use the API, and is told yes or no.
+#[derive(Clone, Copy, Debug)]
+struct Stranger;
+
+/// Lets a request through that the guard has refused, if it is a probe. Pages of other sites are none, nor is whoever shows a wrong token.
+pub(crate) fn admit(request: &mut Request, refused: ApiError) -> Result<(), ApiError> {
+    let asks =
+        matches!(*request.method(), Method::GET | Method::HEAD) && [HEALTH, READY].contains(&request.uri().path());
+    let is_probe = match refused.code() {
+        "unauthorized" => !request.headers().contains_key(AUTHORIZATION),
+        code => ["foreign_host", "missing_host"].contains(&code),
+    };
+    if !asks || !is_probe {
+        return Err(refused);
+    }
+    request.extensions_mut().insert(Stranger);
+    Ok(())
+}
+
+pub(crate) fn routes(probes: Arc<Probes>) -> Router<NodeHandle> {
+    Router::new().route(HEALTH, routing::get(health)).route(READY, routing::get(ready).layer(Extension(probes)))
+}
+
+async fn health(State(node): State<NodeHandle>, marks: Extensions) -> Response {
+    yes(&node, &marks)
+}
+
+async fn ready(
+    State(node): State<NodeHandle>,
+    Extension(probes): Extension<Arc<Probes>>,
+    marks: Extensions,
+) -> Result<Response, ApiError> {
+    let Some((place, why)) = probes.obstacle(&node) else { return Ok(yes(&node, &marks)) };
+    let place = if marks.get::<Stranger>().is_some() { String::new() } else { place };
+    let hint = match why {
+        NotReady::Locked => "start more of its nodes",
+        NotReady::ConfigMismatch => "give it the settings of the others: the log names those that differ",
+        NotReady::Leaving => "ask another node",
+        _ => "ask again soon",
+    };
+    Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, why.code(), format!("{place}{why}"), hint))
+}
+
+fn yes(node: &NodeHandle, marks: &Extensions) -> Response {
+    if marks.get::<Stranger>().is_some() {
+        return Json(json!({"status": "ok"})).into_response();
+    }
+    let member = node.member();
+    let health = Health {
+        status: "ok".to_owned(),
+        node: member.node.to_string(),
+        boot: member.boot.to_string(),
+        cluster: node.cluster().to_owned(),
+        hubs: node.hubs().iter().map(|hub| hub.id().to_string()).collect(),
+    };
+    Json(health).into_response()
+}

@@ -1,0 +1,144 @@
+//! What can be read. Nothing here waits for the cluster: each answer is what this node knows.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::body::Body;
+use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
+use process_hub::{ChildLookup, Hub, NodeHandle, NotReady};
+use process_hub_core::Mismatch;
+use process_hub_core::id::ChildId;
+use serde::Deserialize;
+
+use crate::encode;
+use crate::error::ApiError;
+use crate::routes::{child_id, hub, unknown_child};
+use crate::shared::api::{ChildRow, HubRow, MemberRow};
+
+/// How many children are encoded before other tasks get a turn.
+const PIECE: usize = 512;
+
+pub(crate) async fn members(State(node): State<NodeHandle>) -> Json<Vec<MemberRow>> {
+    let hubs: Vec<(String, _)> = node.hubs().iter().map(|hub| (hub.id().to_string(), hub.mismatches())).collect();
+    let protocols: Vec<_> = node.hubs().iter().map(Hub::protocols).collect();
+    let members = node.members();
+    let row = |info: &process_hub_core::MemberInfo| {
+        let differing = hubs.iter().filter_map(|(hub, mismatches)| {
+            let mismatch = mismatches.iter().find(|mismatch| mismatch.member == info.member)?;
+            Some((hub.clone(), encode::differences(&mismatch.fields)))
+        });
+        MemberRow {
+            name: info.member.node.to_string(),
+            boot: info.member.boot.to_string(),
+            state: info.state,
+            protocol: protocols.iter().find_map(|protocols| protocols.get(&info.member.node)).copied(),
+            other_settings: differing.collect(),
+        }
+    };
+    Json(members.iter().map(row).collect())
+}
+
+pub(crate) async fn hubs(State(node): State<NodeHandle>) -> Json<Vec<HubRow>> {
+    let row = |hub: &Hub| HubRow {
+        name: hub.id().to_string(),
+        nodes: hub.nodes(true).iter().map(ToString::to_string).collect(),
+        children: hub.child_count(),
+        locked: hub.is_locked(),
+        running: hub.copies_by_node().iter().map(|(node, count)| (node.to_string(), *count)).collect(),
+        other_settings: {
+            let mismatches = hub.mismatches();
+            let row = |mismatch: &Mismatch| (mismatch.member.node.to_string(), encode::differences(&mismatch.fields));
+            mismatches.iter().map(row).collect()
+        },
+    };
+    Json(node.hubs().iter().map(row).collect())
+}
+
+pub(crate) async fn child(
+    State(node): State<NodeHandle>,
+    path: Result<Path<(String, String)>, PathRejection>,
+) -> Result<Json<ChildRow>, ApiError> {
+    let Path((name, id)) = path?;
+    let (hub, id) = (hub(&node, &name)?, child_id(&id)?);
+    let lookup = hub.child_lookup(&id).ok_or_else(|| unknown_child(&hub, &id))?;
+    Ok(Json(encode::child(&hub, &lookup, false)))
+}
+
+/// Which part of a registry is wanted.
+#[derive(Deserialize)]
+pub(crate) struct Page {
+    /// At most so many children. All, if absent.
+    limit: Option<usize>,
+    /// Only those after this one: the last id of the page before.
+    after: Option<String>,
+    /// For an export: arguments lose nothing, and a node that may not know all children yet refuses.
+    #[serde(default)]
+    exact: bool,
+}
+
+pub(crate) async fn registry(
+    State(node): State<NodeHandle>,
+    path: Result<Path<String>, PathRejection>,
+    page: Result<Query<Page>, QueryRejection>,
+) -> Result<Response, ApiError> {
+    let (Path(name), Query(page)) = (path?, page?);
+    let hub = hub(&node, &name)?;
+    if page.exact
+        && let Err(why @ (NotReady::Joining | NotReady::Comparing)) = hub.readiness()
+    {
+        let hint = "wait for it with `process-hub ready --wait`, or ask another node";
+        return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, why.code(), why, hint));
+    }
+    let after = page.after.as_deref().map(child_id).transpose()?;
+    let dump = {
+        let hub = hub.clone();
+        // A large registry takes a while to copy and to sort.
+        tokio::task::spawn_blocking(move || hub.registry_dump()).await
+    };
+    let mut rows =
+        dump.map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "no_dump", error, "try again"))?;
+    if let Some(after) = after {
+        rows = rows.split_off(&after);
+        rows.remove(&after);
+    }
+    Ok(json_body(hub, rows, page.limit.unwrap_or(usize::MAX), page.exact))
+}
+
+/// The rows as one JSON object, written piece by piece as the client reads.
+fn json_body(hub: Hub, rows: BTreeMap<ChildId, ChildLookup>, limit: usize, exact: bool) -> Response {
+    let rows = rows.into_iter().take(limit);
+    let pieces = futures_util::stream::unfold(Some((rows, b'{')), move |state| {
+        let hub = hub.clone();
+        async move {
+            let (mut rows, mut opening) = state?;
+            let mut text = Vec::with_capacity(PIECE * 256);
+            for (id, lookup) in rows.by_ref().take(PIECE) {
+                text.push(opening);
+                opening = b',';
+                if let Err(error) = row(&mut text, &id, &encode::child(&hub, &lookup, exact)) {
+                    return Some((Err(error), None));
+                }
+            }
+            if rows.len() > 0 {
+                tokio::task::yield_now().await;
+                return Some((Ok(text), Some((rows, opening))));
+            }
+            if opening == b'{' {
+                text.push(opening);
+            }
+            text.push(b'}');
+            Some((Ok(text), None))
+        }
+    });
+    ([(CONTENT_TYPE, "application/json")], Body::from_stream(pieces)).into_response()
+}
+
+fn row(text: &mut Vec<u8>, id: &ChildId, child: &ChildRow) -> Result<(), serde_json::Error> {
+    serde_json::to_writer(&mut *text, id)?;
+    text.push(b':');
+    serde_json::to_writer(text, child)
+}

@@ -1,0 +1,129 @@
+//! The routes of the admin API, and the hubs and children that their paths name.
+//!
+//! Malformed requests are 4xx; what was carried out is 200 with its own status inside; an unknown hub or child is 404,
+//! a locked hub 503, a deadline 504. Every error is `{"error":{"code","message","hint"}}`, but for what is no request of HTTP or too large
+//! a one to be read: those are answered below the router.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::{DefaultBodyLimit, State};
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{Method, StatusCode, Uri};
+use axum::response::IntoResponse;
+use axum::routing::{get, post};
+use axum::{Extension, Router, middleware};
+use process_hub::{Hub, NodeHandle};
+use process_hub_core::id::{ChildId, HubId};
+
+use crate::error::ApiError;
+use crate::events::{Streams, events};
+use crate::guard::{Guard, guard};
+use crate::shared::api::LARGEST_BODY;
+use crate::{Admin, Metrics, connections, large, probe, read, steer, write};
+
+/// How long a busy node may take to refresh its gauges. After that, a scrape gets their last values.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// For a listener of its own: unknown paths are guarded and answered, too.
+pub(crate) fn standalone(admin: &Admin, checks: Guard) -> Router {
+    let checks = middleware::from_fn_with_state(Arc::new(checks), guard);
+    routes(admin).fallback(no_such_route).layer(checks).with_state(admin.node.clone())
+}
+
+/// For a user's router, which keeps all other paths.
+pub(crate) fn embedded<S>(admin: &Admin, checks: Guard) -> Router<S> {
+    routes(admin).route_layer(middleware::from_fn_with_state(Arc::new(checks), guard)).with_state(admin.node.clone())
+}
+
+fn routes(admin: &Admin) -> Router<NodeHandle> {
+    let children = post(write::start).delete(write::stop);
+    let child = get(read::child).delete(write::stop_one);
+    let mut router = Router::new();
+    if let Some(render) = &admin.metrics {
+        router = router.route("/metrics", get(metrics).layer(Extension(render.clone())));
+    }
+    router
+        .route("/v1/members", get(read::members))
+        .route("/v1/hubs", get(read::hubs))
+        .route("/v1/hubs/{hub}/registry", get(read::registry))
+        .route("/v1/hubs/{hub}/events", get(events).layer(Extension(Streams::new(admin.stop.clone()))))
+        .route("/v1/hubs/{hub}/children", children)
+        .route("/v1/hubs/{hub}/children/{id}", child)
+        .route("/v1/hubs/{hub}/children/{id}/call", post(write::call))
+        .route("/v1/hubs/{hub}/children/{id}/explain", get(steer::explain))
+        .route("/v1/hubs/{hub}/children/{id}/migrate", post(steer::migrate))
+        .merge(steering())
+        .merge(probe::routes(admin.probes()))
+        .method_not_allowed_fallback(wrong_method)
+        .route_layer(DefaultBodyLimit::max(LARGEST_BODY))
+        .route_layer(middleware::from_fn(connections::hurry))
+        .route_layer(middleware::from_fn(large::off_the_workers))
+}
+
+async fn metrics(State(node): State<NodeHandle>, Extension(render): Extension<Metrics>) -> impl IntoResponse {
+    let _ = tokio::time::timeout(REFRESH_TIMEOUT, node.publish_metrics()).await;
+    ([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], render())
+}
+
+/// What an operator does about the nodes of a hub.
+fn steering() -> Router<NodeHandle> {
+    Router::new()
+        .route("/v1/hubs/{hub}/steering", get(steer::steering))
+        .route("/v1/hubs/{hub}/settings", get(steer::settings).post(steer::change_setting))
+        .route("/v1/hubs/{hub}/plan", post(steer::plan))
+        .route("/v1/hubs/{hub}/cordon", post(steer::cordon))
+        .route("/v1/hubs/{hub}/uncordon", post(steer::uncordon))
+        .route("/v1/hubs/{hub}/drain", post(steer::drain))
+        .route("/v1/hubs/{hub}/undrain", post(steer::undrain))
+        .route("/v1/hubs/{hub}/leave", post(steer::leave))
+        .route("/v1/hubs/{hub}/pause", post(steer::pause))
+        .route("/v1/hubs/{hub}/resume", post(steer::resume))
+        .route("/v1/hubs/{hub}/weight", post(steer::weight))
+        .route("/v1/hubs/{hub}/labels", post(steer::labels))
+        .route("/v1/hubs/{hub}/forget", post(steer::forget))
+        .route("/v1/hubs/{hub}/cluster-size", post(steer::cluster_size))
+}
+
+async fn no_such_route(uri: Uri) -> ApiError {
+    let hint = "the routes are /metrics, /v1/health, /v1/ready, /v1/members, /v1/hubs; /registry, /events, /children, /steering, /settings, /plan, /cordon, \
+                /uncordon, /drain, /undrain, /leave, /pause, /resume, /weight, /labels, /forget, /cluster-size under \
+                /v1/hubs/{hub}; /call, /explain, /migrate under /v1/hubs/{hub}/children/{id}";
+    ApiError::not_found("unknown_route", format!("there is nothing at {}", uri.path()), hint)
+}
+
+async fn wrong_method(method: Method, uri: Uri) -> ApiError {
+    let message = format!("{} does not support the method {method}", uri.path());
+    ApiError::new(
+        StatusCode::METHOD_NOT_ALLOWED,
+        "wrong_method",
+        message,
+        "the Allow header lists the supported methods",
+    )
+}
+
+/// The hub of that name.
+pub(crate) fn hub(node: &NodeHandle, name: &str) -> Result<Hub, ApiError> {
+    let id = HubId::new(name).map_err(|error| ApiError::worded(StatusCode::BAD_REQUEST, "bad_name", &error))?;
+    node.get_hub(&id).ok_or_else(|| {
+        let names: Vec<String> = node.hubs().iter().map(|hub| hub.id().to_string()).collect();
+        let hint = format!("its hubs are: {}", names.join(", "));
+        ApiError::not_found("unknown_hub", format!("this node is not in hub `{name}`"), hint)
+    })
+}
+
+/// A child's name.
+pub(crate) fn child_id(text: &str) -> Result<ChildId, ApiError> {
+    ChildId::new(text).map_err(|error| ApiError::worded(StatusCode::BAD_REQUEST, "bad_id", &error))
+}
+
+pub(crate) fn unknown_child(hub: &Hub, id: &ChildId) -> ApiError {
+    let hint = if hub.is_locked() {
+        "the hub is locked on this node, which may be out of date: ask one that has its quorum"
+    } else if !hub.mismatches().is_empty() {
+        "start it first; nodes with other settings of the hub may run it: see process-hub hubs"
+    } else {
+        "start it first"
+    };
+    ApiError::not_found("unknown_child", format!("hub `{}` has no child `{id}`", hub.id()), hint)
+}

@@ -1,0 +1,11 @@
+//! The JSON types and input checks that the server shares with its client, the program `process-hub`.
+//!
+//! This module is not a stable interface: `process-hub-cli` depends on this crate's exact version.
+
+pub mod api;
+pub mod exact;
+pub mod text;
+
+pub use crate::error::ApiError;
+pub use crate::guard::is_loopback;
+pub use crate::write::{mapping, specs};

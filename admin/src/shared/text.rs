@@ -1,0 +1,46 @@
+//! Text as people's programs save it.
+
+/// Why the bytes of a file are not the text that they should be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NotText {
+    #[error("it is saved as UTF-16 or UTF-32, as some Windows programs do: save it as UTF-8")]
+    Wide,
+    #[error("line {line} holds bytes that are not UTF-8: save it as UTF-8")]
+    Other { line: usize },
+}
+
+/// The text without the byte order mark that some programs put before it.
+pub fn decode(bytes: &[u8]) -> Result<&str, NotText> {
+    let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
+    // Without a mark, every other byte of plain text is 0.
+    let is_wide =
+        matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, (1..), ..] | [(1..), 0, ..] | [0, 0, 0, (1..), ..]);
+    if is_wide {
+        return Err(NotText::Wide);
+    }
+    std::str::from_utf8(bytes).map_err(|error| {
+        let before = bytes.get(..error.valid_up_to()).unwrap_or_default();
+        NotText::Other { line: before.iter().filter(|byte| **byte == b'\n').count() + 1 }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_byte_order_mark_is_no_part_of_the_text() {
+        assert_eq!(decode(b"\xef\xbb\xbfid = 1\r\n"), Ok("id = 1\r\n"));
+        assert_eq!(decode("é\n".as_bytes()), Ok("é\n"));
+        assert_eq!(decode(b""), Ok(""));
+    }
+
+    #[test]
+    fn other_encodings_are_named() {
+        let utf_16: Vec<u8> = "id".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [&[&[0xff, 0xfe][..], &utf_16].concat()[..], &utf_16, b"\0i\0d", b"\0\0\0i"] {
+            assert_eq!(decode(bytes), Err(NotText::Wide), "{bytes:?}");
+        }
+        assert_eq!(decode(b"a\nb\ncaf\xe9\n"), Err(NotText::Other { line: 3 }));
+    }
+}

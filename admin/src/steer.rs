@@ -1,0 +1,313 @@
+//! What an operator can do about where children run, and ask about it.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
+use process_hub::{Hub, LeaveHubError, NodeHandle, ResetError, SteerError};
+use process_hub_core::Difference;
+use process_hub_core::id::NodeId;
+use process_hub_core::request::{ResetError as NoReset, Status};
+use process_hub_core::steering::{Change, Explanation, Obstacle, Plan, Rule, SteerError as Why};
+
+use crate::body::Sent;
+use crate::encode;
+use crate::error::ApiError;
+use crate::routes::{child_id, hub};
+use crate::shared::api::steering::{
+    CopyRow, Done, DrainedRow, ExplanationRow, ForgetBody, LabelsBody, MigrateBody, MigratedRow, NodeRow, ObstacleRow,
+    PlanBody, RuleRow, SettingBody, SettingsRow, SizeBody, SteeringRow, WeightBody,
+};
+use crate::write::{Wait, closed, known, wait_of};
+
+/// How long a move is waited for, if the request does not say.
+const USUAL_MOVE: Duration = Duration::from_secs(10);
+/// How long a drain is waited for, if the request does not say.
+const USUAL_DRAIN: Duration = Duration::from_secs(60);
+
+type Named = Result<Path<String>, PathRejection>;
+type Body<T> = Result<Sent<T>, ApiError>;
+
+pub(crate) async fn steering(State(node): State<NodeHandle>, path: Named) -> Result<Json<SteeringRow>, ApiError> {
+    let Path(name) = path?;
+    let hub = hub(&node, &name)?;
+    let steering = hub.steering();
+    let nodes = steering.nodes.iter().map(|(name, steering)| {
+        let labels = steering.labels.iter().map(ToString::to_string).collect();
+        let row = NodeRow { weight: steering.weight, labels, cordoned: steering.cordoned, draining: steering.draining };
+        (name.to_string(), row)
+    });
+    let concurrent_moves = hub.config().concurrent_moves;
+    let guided = hub.settings().effective.iter().any(|(name, value)| name == "distribution" && value == "guided");
+    Ok(Json(SteeringRow { guided, paused: steering.paused, concurrent_moves, nodes: nodes.collect() }))
+}
+
+pub(crate) async fn settings(State(node): State<NodeHandle>, path: Named) -> Result<Json<SettingsRow>, ApiError> {
+    let Path(name) = path?;
+    let settings = hub(&node, &name)?.settings();
+    let wished =
+        |fields: &[Difference]| fields.iter().map(|(name, _, to)| (name.to_string(), to.to_string())).collect();
+    Ok(Json(SettingsRow {
+        effective: settings.effective.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
+        waiting: settings.waiting.iter().map(|(node, fields)| (node.to_string(), wished(fields))).collect(),
+        hindrance: settings.hindrance.as_ref().map(ToString::to_string),
+        behind: names(&settings.behind),
+    }))
+}
+
+pub(crate) async fn change_setting(
+    State(node): State<NodeHandle>,
+    path: Named,
+    body: Body<SettingBody>,
+) -> Result<Json<SettingsRow>, ApiError> {
+    let (Path(name), Sent(body)) = (path?, body?);
+    hub(&node, &name)?.change_setting(&body.name, &body.value).await?;
+    settings(State(node), Ok(Path(name))).await
+}
+
+pub(crate) async fn cordon(State(node): State<NodeHandle>, path: Named) -> Result<Json<Done>, ApiError> {
+    done(&node, path, async |hub| hub.cordon().await).await
+}
+
+pub(crate) async fn uncordon(State(node): State<NodeHandle>, path: Named) -> Result<Json<Done>, ApiError> {
+    done(&node, path, async |hub| hub.uncordon().await).await
+}
+
+pub(crate) async fn undrain(State(node): State<NodeHandle>, path: Named) -> Result<Json<Done>, ApiError> {
+    done(&node, path, async |hub| hub.undrain().await).await
+}
+
+pub(crate) async fn pause(State(node): State<NodeHandle>, path: Named) -> Result<Json<Done>, ApiError> {
+    done(&node, path, async |hub| hub.pause().await).await
+}
+
+pub(crate) async fn resume(State(node): State<NodeHandle>, path: Named) -> Result<Json<Done>, ApiError> {
+    done(&node, path, async |hub| hub.resume().await).await
+}
+pub(crate) async fn weight(
+    State(node): State<NodeHandle>,
+    path: Named,
+    body: Body<WeightBody>,
+) -> Result<Json<Done>, ApiError> {
+    let Sent(body) = body?;
+    done(&node, path, async |hub| hub.set_weight(body.weight).await).await
+}
+
+pub(crate) async fn labels(
+    State(node): State<NodeHandle>,
+    path: Named,
+    body: Body<LabelsBody>,
+) -> Result<Json<Done>, ApiError> {
+    let Sent(body) = body?;
+    done(&node, path, async |hub| hub.set_labels(body.labels.iter().collect()).await).await
+}
+
+pub(crate) async fn forget(
+    State(node): State<NodeHandle>,
+    path: Named,
+    body: Body<ForgetBody>,
+) -> Result<Json<Done>, ApiError> {
+    let Sent(body) = body?;
+    let name = node_id(&body.node)?;
+    done(&node, path, async |hub| hub.forget_node(&name).await).await
+}
+
+pub(crate) async fn cluster_size(
+    State(node): State<NodeHandle>,
+    path: Named,
+    body: Body<SizeBody>,
+) -> Result<Json<Done>, ApiError> {
+    let Sent(body) = body?;
+    done(&node, path, async |hub| hub.reset_cluster_size(body.size).await).await
+}
+
+pub(crate) async fn drain(
+    State(node): State<NodeHandle>,
+    path: Named,
+    wait: Result<Query<Wait>, QueryRejection>,
+) -> Result<Json<DrainedRow>, ApiError> {
+    let (Path(name), Query(wait)) = (path?, wait?);
+    let hub = hub(&node, &name)?;
+    let left = hub.drain(wait_of(wait.timeout_ms, USUAL_DRAIN)).await?;
+    Ok(drained(&hub, left))
+}
+
+pub(crate) async fn leave(
+    State(node): State<NodeHandle>,
+    path: Named,
+    wait: Result<Query<Wait>, QueryRejection>,
+) -> Result<Json<DrainedRow>, ApiError> {
+    let (Path(name), Query(wait)) = (path?, wait?);
+    let hub = hub(&node, &name)?;
+    let limit = wait_of(wait.timeout_ms, USUAL_DRAIN);
+    let left = if wait.force { hub.leave(limit).await } else { hub.try_leave(limit).await };
+    let left = left.map_err(|error| match &error {
+        LeaveHubError::Refused(why) => ApiError::worded(StatusCode::NOT_FOUND, "unknown_hub", why),
+        LeaveHubError::LastCopies(last) => {
+            let hint = "fix the other nodes, or leave anyway: leave-hub --force, or ?force=true";
+            ApiError::new(StatusCode::CONFLICT, "last_copies", last, hint)
+        }
+        _ => closed(),
+    })?;
+    Ok(drained(&hub, left))
+}
+
+fn drained(hub: &Hub, left: u64) -> Json<DrainedRow> {
+    let status = if left == 0 { Status::Ok } else { Status::Error };
+    Json(DrainedRow { status, node: hub.member().node.to_string(), left })
+}
+
+pub(crate) async fn migrate(
+    State(node): State<NodeHandle>,
+    path: Result<Path<(String, String)>, PathRejection>,
+    body: Body<MigrateBody>,
+) -> Result<Json<MigratedRow>, ApiError> {
+    let (Path((name, id)), Sent(body)) = (path?, body?);
+    let (hub, id, to) = (hub(&node, &name)?, child_id(&id)?, node_id(&body.to)?);
+    known(&hub, std::slice::from_ref(&id)).await;
+    let pid = hub.migrate(&id, &to, wait_of(body.timeout_ms, USUAL_MOVE)).await?;
+    let (id, node) = (id.to_string(), pid.node.to_string());
+    Ok(Json(MigratedRow { status: Status::Ok, id, node, pid: pid.to_string() }))
+}
+
+pub(crate) async fn explain(
+    State(node): State<NodeHandle>,
+    path: Result<Path<(String, String)>, PathRejection>,
+) -> Result<Json<ExplanationRow>, ApiError> {
+    let Path((name, id)) = path?;
+    let (hub, id) = (hub(&node, &name)?, child_id(&id)?);
+    Ok(Json(explanation(&hub.explain(&id).await?)))
+}
+
+pub(crate) async fn plan(
+    State(node): State<NodeHandle>,
+    path: Named,
+    body: Body<PlanBody>,
+) -> Result<Json<Plan>, ApiError> {
+    let (Path(name), Sent(body)) = (path?, body?);
+    let hub = hub(&node, &name)?;
+    let change = match body {
+        PlanBody::Join { node, weight, labels } => {
+            Change::Join { node: node_id(&node)?, weight, labels: labels.into_iter().map(Into::into).collect() }
+        }
+        PlanBody::Leave { node } => Change::Leave(node_id(&node)?),
+        PlanBody::Weight { node, weight } => Change::Weight { node: node_id(&node)?, weight },
+    };
+    Ok(Json(hub.plan(change).await?))
+}
+
+/// Does what is done once it is answered.
+async fn done<E>(
+    node: &NodeHandle,
+    path: Named,
+    act: impl AsyncFnOnce(Hub) -> Result<(), E>,
+) -> Result<Json<Done>, ApiError>
+where
+    ApiError: From<E>,
+{
+    let Path(name) = path?;
+    act(hub(node, &name)?).await?;
+    Ok(Json(Done { status: Status::Ok, node: node.member().node.to_string() }))
+}
+
+/// A node's name.
+pub(crate) fn node_id(text: &str) -> Result<NodeId, ApiError> {
+    NodeId::new(text).map_err(|error| ApiError::worded(StatusCode::BAD_REQUEST, "bad_name", &error))
+}
+
+fn explanation(why: &Explanation) -> ExplanationRow {
+    let copies = why.copies.iter().map(|copy| CopyRow {
+        node: copy.pid.node.to_string(),
+        pid: copy.pid.to_string(),
+        role: copy.role,
+        serves: copy.serves,
+    });
+    ExplanationRow {
+        id: why.id.to_string(),
+        rule: rule(&why.rule),
+        owners: names(&why.owners),
+        copies: copies.collect(),
+        obstacles: why.obstacles.iter().map(obstacle).collect(),
+    }
+}
+
+fn rule(rule: &Rule) -> RuleRow {
+    match rule {
+        Rule::Ring { hash } => RuleRow::ConsistentHashing { hash: format!("{hash:016x}") },
+        Rule::Mapping(nodes) => RuleRow::Mapping { nodes: names(nodes) },
+        Rule::Balancer(nodes) => RuleRow::LoadBalancer { nodes: names(nodes) },
+        Rule::Assigned { nodes, by } => RuleRow::Assigned { nodes: names(nodes), through: by.to_string() },
+        Rule::Unassigned => RuleRow::Unassigned,
+        _ => RuleRow::Custom,
+    }
+}
+
+fn obstacle(obstacle: &Obstacle) -> ObstacleRow {
+    match obstacle {
+        Obstacle::NoOwner => ObstacleRow::NoOwner,
+        Obstacle::ViewIncomplete(nodes) => ObstacleRow::ViewIncomplete { nodes: names(nodes) },
+        Obstacle::Paused => ObstacleRow::Paused,
+        Obstacle::Held => ObstacleRow::Held,
+        Obstacle::Occupied(node) => ObstacleRow::Occupied { node: node.to_string() },
+        Obstacle::BackOff => ObstacleRow::BackOff,
+        Obstacle::Deferred => ObstacleRow::Deferred,
+        Obstacle::Queued => ObstacleRow::Queued,
+        Obstacle::Locked => ObstacleRow::Locked,
+        Obstacle::Starting(node) => ObstacleRow::Starting { node: node.to_string() },
+        Obstacle::Failed { node, reason } => ObstacleRow::Failed { node: node.to_string(), reason: reason.to_string() },
+        Obstacle::OtherSettings { node, fields } => {
+            ObstacleRow::OtherSettings { node: node.to_string(), differs: encode::differences(fields) }
+        }
+        Obstacle::AwaitsNode(node) => ObstacleRow::AwaitsNode { node: node.to_string() },
+        _ => ObstacleRow::Other,
+    }
+}
+
+fn names(nodes: &[NodeId]) -> Vec<String> {
+    nodes.iter().map(ToString::to_string).collect()
+}
+
+impl From<SteerError> for ApiError {
+    fn from(error: SteerError) -> Self {
+        let SteerError::Refused(why) = error else { return closed() };
+        let (status, code) = match &why {
+            Why::UnknownHub(_) => (StatusCode::NOT_FOUND, "unknown_hub"),
+            Why::NotFound(_) => (StatusCode::NOT_FOUND, "unknown_child"),
+            Why::UnknownName(_) => (StatusCode::NOT_FOUND, "unknown_name"),
+            Why::TooHeavy(_) => (StatusCode::BAD_REQUEST, "bad_weight"),
+            Why::BadLabels => (StatusCode::BAD_REQUEST, "bad_labels"),
+            Why::BadSetting(_) => (StatusCode::BAD_REQUEST, "bad_setting"),
+            Why::Hindered(_) => (StatusCode::CONFLICT, "hindered"),
+            Why::NotAMember(_) => (StatusCode::CONFLICT, "not_a_member"),
+            Why::SameNode { .. } => (StatusCode::CONFLICT, "same_node"),
+            Why::Unreadable { .. } => (StatusCode::CONFLICT, "unreadable"),
+            Why::StillHere(_) => (StatusCode::CONFLICT, "still_here"),
+            Why::Draining => (StatusCode::CONFLICT, "draining"),
+            Why::NoTargetNodes => (StatusCode::CONFLICT, "no_target_nodes"),
+            Why::Superseded(_) => (StatusCode::CONFLICT, "superseded"),
+            Why::Joining(_) => (StatusCode::SERVICE_UNAVAILABLE, "joining"),
+            Why::Leaving => (StatusCode::SERVICE_UNAVAILABLE, "leaving"),
+            Why::Locked(_) => (StatusCode::SERVICE_UNAVAILABLE, "locked"),
+            Why::Overloaded(_) => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
+            Why::Unanswered(_) => (StatusCode::GATEWAY_TIMEOUT, "unanswered"),
+            Why::Timeout(_) => (StatusCode::GATEWAY_TIMEOUT, "timeout"),
+            _ => (StatusCode::CONFLICT, "refused"),
+        };
+        Self::worded(status, code, &why)
+    }
+}
+
+impl From<ResetError> for ApiError {
+    fn from(error: ResetError) -> Self {
+        let ResetError::Refused(why) = error else { return closed() };
+        let (status, code) = match &why {
+            NoReset::UnknownHub(_) => (StatusCode::NOT_FOUND, "unknown_hub"),
+            NoReset::OutOfRange(_) => (StatusCode::BAD_REQUEST, "bad_size"),
+            NoReset::NoQuorum(_) => (StatusCode::CONFLICT, "no_quorum"),
+            _ => (StatusCode::CONFLICT, "refused"),
+        };
+        Self::worded(status, code, &why)
+    }
+}

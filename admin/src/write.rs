@@ -1,0 +1,310 @@
+//! What can be done: start, stop, call.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use data_encoding::HEXLOWER_PERMISSIVE;
+use process_hub::{CallError, JsonError, StartError, StopError};
+use process_hub::{Hub, NodeHandle};
+use process_hub_core::id::{ChildId, Kind, NodeId};
+use process_hub_core::request::{self, ChildFailure, StopResult, Target};
+use process_hub_core::spec::ChildSpec;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::body::Sent;
+use crate::encode;
+use crate::error::ApiError;
+use crate::routes::{child_id, hub, unknown_child};
+use crate::shared::api::{Initiated, Mapping, NewChild, StartBody, StopBody};
+use crate::steer::node_id;
+
+const USUAL_WAIT: Duration = Duration::from_secs(10);
+const USUAL_CALL: Duration = Duration::from_secs(5);
+const LONGEST_WAIT: Duration = Duration::from_secs(3_600);
+/// How long a child may be unknown here that was started through another node just now. The news takes a millisecond.
+const NEWS: Duration = Duration::from_millis(250);
+/// How often is looked whether they have come.
+const GLANCE: Duration = Duration::from_millis(5);
+
+/// What can be said in the query of a request about one child.
+#[derive(Deserialize)]
+pub(crate) struct Wait {
+    pub(crate) timeout_ms: Option<u64>,
+    #[serde(rename = "await")]
+    wait: Option<bool>,
+    /// Leave a hub although children end by that.
+    #[serde(default)]
+    pub(crate) force: bool,
+}
+
+pub(crate) async fn start(
+    State(node): State<NodeHandle>,
+    path: Result<Path<String>, PathRejection>,
+    body: Result<Sent<StartBody>, ApiError>,
+) -> Result<Response, ApiError> {
+    let (Path(name), Sent(body)) = (path?, body?);
+    let hub = hub(&node, &name)?;
+    let specs = specs(&hub, &body.children)?;
+    let mut start = hub.start_children(specs);
+    if let Some(nodes) = &body.child_mapping {
+        start = start.child_mapping(mapping(nodes)?);
+    }
+    let start = start
+        .on_failure(body.on_failure)
+        .check_existing(body.check_existing)
+        .disable_logging(body.disable_logging)
+        .timeout(wait_of(body.timeout_ms, USUAL_WAIT));
+    if !body.wait {
+        start.initiate().await.map_err(|error| start_refused(&error))?;
+        return Ok(initiated());
+    }
+    let result = start.await.map_err(|error| start_refused(&error))?;
+    Ok(Json(encode::start_result(&result)).into_response())
+}
+
+pub(crate) async fn stop(
+    State(node): State<NodeHandle>,
+    path: Result<Path<String>, PathRejection>,
+    body: Result<Sent<StopBody>, ApiError>,
+) -> Result<Response, ApiError> {
+    let (Path(name), Sent(body)) = (path?, body?);
+    let hub = hub(&node, &name)?;
+    let id = |(at, id): (usize, &String)| child_id(id).map_err(|error| error.about(format_args!("ids[{at}]")));
+    let ids = body.ids.iter().enumerate().map(id).collect::<Result<Vec<_>, _>>()?;
+    if let Some(id) = first_repeated(&ids) {
+        return Err(ApiError::bad("duplicate_id", format!("`{id}` occurs twice in the batch"), "name each child once"));
+    }
+    known(&hub, &ids).await;
+    match stop_ids(&hub, ids, body.wait, body.timeout_ms).await? {
+        None => Ok(initiated()),
+        Some(result) => Ok(Json(encode::stop_result(&result)).into_response()),
+    }
+}
+
+pub(crate) async fn stop_one(
+    State(node): State<NodeHandle>,
+    path: Result<Path<(String, String)>, PathRejection>,
+    wait: Result<Query<Wait>, QueryRejection>,
+) -> Result<Response, ApiError> {
+    let (Path((name, id)), Query(wait)) = (path?, wait?);
+    let (hub, id) = (hub(&node, &name)?, child_id(&id)?);
+    known(&hub, std::slice::from_ref(&id)).await;
+    match stop_ids(&hub, vec![id.clone()], wait.wait.unwrap_or(true), wait.timeout_ms).await? {
+        None => Ok(initiated()),
+        Some(result) if result.errors.iter().any(|error| error.reason == ChildFailure::NotFound) => {
+            Err(unknown_child(&hub, &id))
+        }
+        Some(result) => Ok(Json(encode::stop_result(&result)).into_response()),
+    }
+}
+
+pub(crate) async fn call(
+    State(node): State<NodeHandle>,
+    path: Result<Path<(String, String)>, PathRejection>,
+    wait: Result<Query<Wait>, QueryRejection>,
+    body: Result<Sent<Value>, ApiError>,
+) -> Result<Json<Value>, ApiError> {
+    let (Path((name, id)), Query(wait), Sent(message)) = (path?, wait?, body?);
+    let (hub, id) = (hub(&node, &name)?, child_id(&id)?);
+    let timeout = wait_of(wait.timeout_ms, USUAL_CALL);
+    // Until then it knows of no child; a call would be refused for one that runs elsewhere.
+    let _ = tokio::time::timeout(timeout, hub.joined()).await;
+    known(&hub, std::slice::from_ref(&id)).await;
+    let spec = hub.child_lookup(&id).and_then(|lookup| lookup.spec).ok_or_else(|| unknown_child(&hub, &id))?;
+    let payload = hub.message_from_json(&spec.kind, &message).map_err(|error| json_refused("bad_message", &error))?;
+    let reply = hub.call_raw(Target::Child(id), payload, timeout).await.map_err(|error| call_failed(&error))?;
+    let reply = hub.reply_to_json(&spec.kind, &reply);
+    reply.map(Json).map_err(|error| {
+        let hint = "the child's node and this one know different versions of its kind; it has handled the message";
+        ApiError::new(StatusCode::BAD_GATEWAY, "bad_reply", error, hint)
+    })
+}
+
+/// Waits until this node has heard of all these children, for as long as news may be on their way: clients may have started them
+/// through another node, and go on with this one.
+pub(crate) async fn known(hub: &Hub, ids: &[ChildId]) {
+    let come = async {
+        for id in ids {
+            while hub.child_lookup(id).is_none() {
+                tokio::time::sleep(GLANCE).await;
+            }
+        }
+    };
+    // A node by itself has nobody to hear of them from.
+    if !hub.nodes(false).is_empty() {
+        let _ = tokio::time::timeout(NEWS, come).await;
+    }
+}
+
+/// Specs, from JSON. The whole batch is refused if one makes no sense.
+pub fn specs(hub: &Hub, children: &[NewChild]) -> Result<Vec<ChildSpec>, ApiError> {
+    let read = |(at, child)| spec(hub, at, child).map_err(|error| error.of_child(&child.id));
+    let specs = children.iter().enumerate().map(read).collect::<Result<Vec<_>, _>>()?;
+    match first_repeated(specs.iter().map(|spec| &spec.id)) {
+        None => Ok(specs),
+        Some(id) => Err(ApiError::bad(
+            "duplicate_id",
+            format!("`{id}` occurs twice in the batch"),
+            "give each child an id of its own; nothing was started",
+        )),
+    }
+}
+
+/// The nodes of each child of a guided hub.
+pub fn mapping(mapping: &Mapping) -> Result<Vec<(ChildId, Vec<NodeId>)>, ApiError> {
+    let nodes = |(id, nodes): (&String, &Vec<String>)| {
+        let named = nodes.iter().map(|node| node_id(node)).collect::<Result<Vec<_>, ApiError>>();
+        Ok((child_id(id)?, named.map_err(|error| error.of_child(id))?))
+    };
+    mapping.iter().map(nodes).collect()
+}
+
+/// The spec of the child that stands at that place of its batch.
+fn spec(hub: &Hub, at: usize, child: &NewChild) -> Result<ChildSpec, ApiError> {
+    let id = child_id(&child.id).map_err(|error| error.about(format_args!("children[{at}].id")))?;
+    let kind = Kind::new(&child.kind)
+        .map_err(|error| ApiError::worded(StatusCode::BAD_REQUEST, "bad_kind", &error).about("kind"))?;
+    let args = args(hub, &kind, child)?;
+    let spec = ChildSpec::new(id, kind, args).restart(child.restart).metadata(encode::metadata_in(&child.metadata));
+    Ok(spec.requires(&child.requires))
+}
+
+fn args(hub: &Hub, kind: &Kind, child: &NewChild) -> Result<Vec<u8>, ApiError> {
+    let Some(hex) = &child.args_hex else {
+        return hub.json_args(kind, &child.args).map(Vec::from).map_err(|error| {
+            let field = if matches!(error, JsonError::UnknownKind { .. }) { "kind" } else { "args" };
+            json_refused("bad_args", &error).about(field)
+        });
+    };
+    if !child.args.is_null() {
+        return Err(ApiError::bad("bad_args", "it has both args and args_hex", "give one of them"));
+    }
+    let bad = |error| ApiError::bad("bad_args", error, "give two hexadecimal digits for each byte").about("args_hex");
+    HEXLOWER_PERMISSIVE.decode(hex.as_bytes()).map_err(bad)
+}
+
+async fn stop_ids(
+    hub: &Hub,
+    ids: Vec<ChildId>,
+    wait: bool,
+    timeout_ms: Option<u64>,
+) -> Result<Option<StopResult>, ApiError> {
+    let stop = hub.stop_children(ids).timeout(wait_of(timeout_ms, USUAL_WAIT));
+    if !wait {
+        stop.initiate().await.map_err(|error| stop_refused(&error))?;
+        return Ok(None);
+    }
+    stop.await.map(Some).map_err(|error| stop_refused(&error))
+}
+
+fn first_repeated<'a>(ids: impl IntoIterator<Item = &'a ChildId>) -> Option<&'a ChildId> {
+    let mut seen = HashSet::new();
+    ids.into_iter().find(|id| !seen.insert(*id))
+}
+
+pub(crate) fn wait_of(asked_ms: Option<u64>, usual: Duration) -> Duration {
+    asked_ms.map_or(usual, Duration::from_millis).min(LONGEST_WAIT)
+}
+
+fn initiated() -> Response {
+    Json(Initiated { status: "initiated".to_owned() }).into_response()
+}
+
+pub(crate) fn closed() -> ApiError {
+    ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "closed", "this node was shut down", "ask another one")
+}
+
+fn start_refused(error: &StartError) -> ApiError {
+    use request::StartError as Why;
+    let StartError::Refused(why) = error else { return closed() };
+    let code = match why {
+        Why::NoChildren => "no_children",
+        Why::AlreadyStarted(_) => "already_started",
+        Why::TooLarge { .. } => "too_large",
+        Why::MissingChildMapping(_) => "missing_child_mapping",
+        Why::InvalidChildMapping(_) => "invalid_child_mapping",
+        Why::ChildMappingMismatch(_) => "child_mapping_mismatch",
+        Why::ChildReplicationMismatch { .. } => "child_replication_mismatch",
+        Why::UnknownHub(_) => "unknown_hub",
+        Why::Locked(_) => "locked",
+        Why::Joining(_) => "joining",
+        Why::Leaving => "leaving",
+        Why::Overloaded(_) => "overloaded",
+        Why::TimedOut => "timeout",
+        _ => "refused",
+    };
+    ApiError::worded(status_of(code), code, why)
+}
+
+fn stop_refused(error: &StopError) -> ApiError {
+    use request::StopError as Why;
+    let StopError::Refused(why) = error else { return closed() };
+    let code = match why {
+        Why::NoChildren => "no_children",
+        Why::UnknownHub(_) => "unknown_hub",
+        Why::Locked(_) => "locked",
+        Why::Joining(_) => "joining",
+        Why::Leaving => "leaving",
+        Why::Overloaded(_) => "overloaded",
+        Why::TimedOut => "timeout",
+        _ => "refused",
+    };
+    ApiError::worded(status_of(code), code, why)
+}
+
+/// The status of a batch that was refused.
+fn status_of(code: &str) -> StatusCode {
+    match code {
+        "no_children" | "too_large" => StatusCode::BAD_REQUEST,
+        "missing_child_mapping" | "invalid_child_mapping" => StatusCode::BAD_REQUEST,
+        "child_mapping_mismatch" | "child_replication_mismatch" => StatusCode::BAD_REQUEST,
+        "unknown_hub" => StatusCode::NOT_FOUND,
+        "locked" | "joining" | "leaving" | "overloaded" => StatusCode::SERVICE_UNAVAILABLE,
+        "timeout" => StatusCode::GATEWAY_TIMEOUT,
+        _ => StatusCode::CONFLICT,
+    }
+}
+
+fn call_failed(error: &CallError) -> ApiError {
+    use request::CallError as Why;
+    let why = match error {
+        CallError::Refused(why) => why,
+        CallError::Codec(codec) => return ApiError::worded(StatusCode::BAD_REQUEST, "bad_message", codec),
+        _ => return closed(),
+    };
+    let (status, code) = match why {
+        Why::NotFound(_) => (StatusCode::NOT_FOUND, "unknown_child"),
+        Why::UnknownHub(_) => (StatusCode::NOT_FOUND, "unknown_hub"),
+        Why::Locked(_) => (StatusCode::SERVICE_UNAVAILABLE, "locked"),
+        Why::Overloaded(_) => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
+        Why::TooLarge { .. } => (StatusCode::PAYLOAD_TOO_LARGE, "too_large"),
+        Why::Timeout(_) => (StatusCode::GATEWAY_TIMEOUT, "timeout"),
+        Why::Gone(_) => (StatusCode::BAD_GATEWAY, "gone"),
+        Why::Failed(..) => (StatusCode::INTERNAL_SERVER_ERROR, "child_failed"),
+        _ => (StatusCode::INTERNAL_SERVER_ERROR, "failed"),
+    };
+    match why {
+        // Their words hold no advice.
+        Why::Timeout(_) | Why::Gone(_) => {
+            ApiError::new(status, code, why, "read the child's state before you repeat it")
+        }
+        Why::Failed(..) => ApiError::new(status, code, why, "see the log of the child's node"),
+        _ => ApiError::worded(status, code, why),
+    }
+}
+
+fn json_refused(code: &'static str, error: &JsonError) -> ApiError {
+    match error {
+        JsonError::UnknownKind { kind, known } => {
+            let hint = format!("this node knows {known}; nothing was done");
+            ApiError::bad("unknown_kind", format!("unknown kind `{kind}`"), hint)
+        }
+        other => ApiError::bad(code, other, "see the kind's manual for what it takes; nothing was done"),
+    }
+}

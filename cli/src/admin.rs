@@ -1,0 +1,78 @@
+//! The admin API of `process-hub node`, set up from its flags.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use process_hub::NodeHandle;
+use process_hub_admin::shared::is_loopback;
+pub(crate) use process_hub_admin::shared::{mapping, specs};
+use process_hub_admin::{Admin, AdminServer};
+pub(crate) use process_hub_admin::{MAX_CONNECTIONS, Probes};
+use tokio::net::TcpListener;
+
+use crate::address;
+use crate::args::NodeArgs;
+use crate::failure::{Failure, Outcome};
+use crate::metrics::Recorder;
+use crate::secret::{self, Secret};
+
+/// A bound socket, and what a request must show.
+pub(crate) struct Bound {
+    listener: TcpListener,
+    hosts: Vec<String>,
+    token: Option<Secret>,
+    recorder: Recorder,
+    pub(crate) addr: SocketAddr,
+}
+
+/// A running API.
+pub(crate) struct Serving {
+    pub(crate) server: AdminServer,
+    pub(crate) probes: Arc<Probes>,
+}
+
+/// Takes the address, so that a taken port is found before the node starts. `None` if the API is off.
+pub(crate) async fn bind(args: &NodeArgs) -> Outcome<Option<Bound>> {
+    let Some(wanted) = address::to_serve(&args.admin)? else { return Ok(None) };
+    let token = args.admin_token_file.as_deref().map(secret::token).transpose()?;
+    let cannot = |error: std::io::Error| {
+        Failure::failed(format!("cannot serve the admin API at {wanted}: {error}"))
+            .hint("choose an address of this machine and a free port with --admin, or --admin off")
+    };
+    let no_address = |error: std::io::Error| match error.kind() {
+        std::io::ErrorKind::InvalidInput => {
+            Failure::usage(format!("--admin {wanted} is not a valid address ({error})"))
+                .hint("give a port, HOST:PORT, or off")
+        }
+        _ => Failure::failed(format!("the host of --admin {wanted} cannot be looked up ({error})"))
+            .hint("check the name, and that the name server answers"),
+    };
+    let addrs: Vec<SocketAddr> = tokio::net::lookup_host(&wanted).await.map_err(no_address)?.collect();
+    let open = addrs.iter().any(|addr| !is_loopback(addr));
+    if open && token.is_none() {
+        return Err(Failure::usage(format!("--admin {wanted} is not a loopback address, and there is no token"))
+            .hint("give --admin-token-file FILE, or serve at 127.0.0.1"));
+    }
+    let weakness = args.admin_token_file.as_deref().zip(token.as_ref());
+    match weakness.and_then(|(path, token)| secret::token_weakness(path, token)) {
+        Some(weakness) if open => {
+            return Err(Failure::usage(weakness).hint("beyond loopback, the token must be hard to guess"));
+        }
+        Some(weakness) => tracing::warn!("{weakness}"),
+        None => {}
+    }
+    let listener = TcpListener::bind(addrs.as_slice()).await.map_err(cannot)?;
+    let addr = listener.local_addr().map_err(cannot)?;
+    let recorder = Recorder::install()?;
+    Ok(Some(Bound { listener, hosts: args.admin_host.clone(), token, recorder, addr }))
+}
+
+/// Begins to answer.
+pub(crate) fn serve(bound: Bound, node: NodeHandle) -> Outcome<Serving> {
+    let Bound { listener, hosts, token, recorder, .. } = bound;
+    let mut admin = Admin::new(node).hosts(hosts).metrics(move || recorder.render());
+    if let Some(token) = token {
+        admin = admin.token(token.expose());
+    }
+    Ok(Serving { probes: admin.probes(), server: admin.serve(listener).map_err(Failure::failed)? })
+}

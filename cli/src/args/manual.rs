@@ -1,0 +1,43 @@
+//! Holds the manual's commands, and the help, to the parser.
+
+#[path = "../../tests/guide/shell.rs"]
+mod shell;
+
+use clap::CommandFactory;
+
+use super::{Cli, with_negative_numbers};
+
+#[test]
+fn every_command_in_the_manual_parses() {
+    let uses = shell::uses("process-hub");
+    assert!(uses.len() > 30, "{uses:?}");
+    for (page, mut args) in uses {
+        // It stands for the reader's own flags.
+        args.retain(|arg| arg != "$FLAGS");
+        if let Err(error) = with_negative_numbers(Cli::command()).no_binary_name(true).try_get_matches_from(&args) {
+            assert!(!error.use_stderr(), "{}: {args:?}: {error}", page.display());
+        }
+    }
+}
+
+#[test]
+fn the_manual_shows_every_subcommand() {
+    let uses = shell::uses("process-hub");
+    for name in Cli::command().get_subcommands().map(clap::Command::get_name) {
+        let shown = uses.iter().any(|(_, args)| args.first().is_some_and(|first| first == name));
+        assert!(shown, "no page shows `process-hub {name}`");
+    }
+}
+
+#[test]
+fn the_help_of_each_time_and_size_names_its_unit() {
+    for command in Cli::command().get_subcommands() {
+        for arg in command.get_arguments() {
+            let (name, help) = (arg.get_id().as_str(), arg.get_help().map(ToString::to_string).unwrap_or_default());
+            if ["timeout", "delay", "days", "_mb"].iter().any(|end| name.ends_with(end)) {
+                let has_unit = ["seconds", "days", "mebibytes"].iter().any(|unit| help.contains(unit));
+                assert!(has_unit, "{} {name}: {help}", command.get_name());
+            }
+        }
+    }
+}

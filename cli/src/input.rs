@@ -1,0 +1,95 @@
+//! Whatever text the program reads: from files, standard input and requests.
+
+use std::io::{self, Read};
+use std::path::Path;
+
+pub(crate) use process_hub_admin::shared::text::decode;
+
+/// The text of a file; of standard input where the path is `-`.
+///
+/// # Errors
+/// What is wrong with it, to be said after its name.
+pub(crate) fn read(path: &Path) -> Result<String, String> {
+    let bytes = if path == Path::new("-") {
+        let mut bytes = Vec::new();
+        io::stdin().lock().read_to_end(&mut bytes).map(|_| bytes)
+    } else {
+        std::fs::read(path)
+    };
+    let bytes = bytes.map_err(|error| error.to_string())?;
+    decode(&bytes).map(str::to_owned).map_err(|problem| problem.to_string())
+}
+
+/// What `-` and any other path is called.
+pub(crate) fn name(path: &Path) -> String {
+    if path == Path::new("-") { "standard input".to_owned() } else { path.display().to_string() }
+}
+
+/// What is wrong with a TOML text: where a character on that line is not what it looks like, that is said, too.
+pub(crate) fn toml_problem(text: &str, error: &toml::de::Error) -> String {
+    let line = error.span().map_or(0, |span| Lines::of(text).at(span.start));
+    format!("{}{}", error.to_string().trim_end(), look_alike(text, line))
+}
+
+/// The same of JSON.
+pub(crate) fn json_problem(text: &str, error: &serde_json::Error) -> String {
+    format!("{error}{}", look_alike(text, error.line()))
+}
+
+/// Where each line of a text ends.
+pub(crate) struct Lines(Vec<usize>);
+
+impl Lines {
+    pub(crate) fn of(text: &str) -> Self {
+        Self(text.match_indices('\n').map(|(at, _)| at).collect())
+    }
+
+    /// The number of the line that holds the byte at `offset`, from 1 on.
+    pub(crate) fn at(&self, offset: usize) -> usize {
+        self.0.partition_point(|end| *end < offset) + 1
+    }
+}
+
+/// A character of that line that web pages, chats and word processors put in place of a plain one, if there is any.
+fn look_alike(text: &str, line: usize) -> String {
+    let line_text = line.checked_sub(1).and_then(|before| text.split('\n').nth(before)).unwrap_or_default();
+    let found = line_text.chars().enumerate().find_map(|(at, c)| Some((at + 1, c, disguise(c)?)));
+    let Some((column, c, (what, instead))) = found else { return String::new() };
+    format!("\nline {line}, column {column} has {what} (U+{:04X}): type {instead}", u32::from(c))
+}
+
+fn disguise(c: char) -> Option<(&'static str, &'static str)> {
+    Some(match c {
+        '\u{a0}' | '\u{202f}' => ("a no-break space", "an ordinary space"),
+        '\u{2000}'..='\u{200a}' | '\u{205f}' | '\u{3000}' => ("a special space", "an ordinary space"),
+        '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => ("an invisible character", "the line again"),
+        '\u{201c}'..='\u{201f}' | '«' | '»' => ("a typographic quote", "a plain \""),
+        '\u{2018}'..='\u{201b}' => ("a typographic quote", "a plain '"),
+        '\u{2010}'..='\u{2015}' | '\u{2212}' => ("a dash", "a plain -"),
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn characters_that_look_like_others_are_named() {
+        for (text, words) in [
+            ("a = 1\nid =\u{a0}\"c1\"\n", "line 2, column 5 has a no-break space (U+00A0)"),
+            ("id = \u{201c}c1\u{201d}\n", "line 1, column 6 has a typographic quote (U+201C)"),
+            ("n = \u{2212}3\n", "has a dash (U+2212): type a plain -"),
+            ("a = 1\n\u{feff}b = 2\n", "line 2, column 1 has an invisible character (U+FEFF)"),
+        ] {
+            let error = toml::from_str::<toml::Table>(text).unwrap_err();
+            let said = toml_problem(text, &error);
+            assert!(said.contains(words), "{text:?} said {said:?}, which lacks {words:?}");
+        }
+        let error = toml::from_str::<toml::Table>("a = \n").unwrap_err();
+        assert!(!toml_problem("a = \n", &error).contains("U+"));
+        let text = "{\u{201c}add\u{201d}: 3}";
+        let error = serde_json::from_str::<serde_json::Value>(text).unwrap_err();
+        assert!(json_problem(text, &error).contains("column 2 has a typographic quote"));
+    }
+}

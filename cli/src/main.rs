@@ -1,0 +1,87 @@
+//! `process-hub`: a node, its clients, and a demonstration.
+
+#![forbid(unsafe_code)]
+
+mod address;
+mod admin;
+mod args;
+mod authority;
+mod certificate;
+mod client;
+mod demo;
+#[cfg(unix)]
+mod descriptors;
+mod failure;
+mod generate;
+mod input;
+mod leaving;
+mod manifest;
+mod metrics;
+mod node;
+mod output;
+mod ready;
+mod replay;
+mod secret;
+mod settings;
+mod signals;
+
+use std::process::ExitCode;
+
+use args::Command;
+use process_hub_admin::shared::{api, exact};
+
+/// With a million children a node takes a quarter less memory by it than by the allocator of glibc, and is joined a quarter faster.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+fn main() -> ExitCode {
+    let command = args::parse();
+    // A node says little, and has done its work whoever reads that.
+    let is_node = matches!(command, Command::Node(_));
+    let outcome = match command {
+        Command::Node(args) => node::run(&args),
+        Command::Demo(args) => demo::run(&args),
+        Command::Ready(args) => client::ready(&args),
+        Command::Members(args) => client::members(&args),
+        Command::Hubs(args) => client::hubs(&args),
+        Command::Ls(args) => client::ls(&args),
+        Command::Get(args) => client::get(&args),
+        Command::Start(args) => client::start(&args),
+        Command::Stop(args) => client::stop(&args),
+        Command::Call(args) => client::call(&args),
+        Command::Events(args) => client::events(&args),
+        Command::Watch(args) => client::watch(&args),
+        Command::Export(args) => client::export(&args),
+        Command::Import(args) => client::import(&args),
+        Command::Explain(args) => client::explain(&args),
+        Command::Plan(args) => client::plan(&args),
+        Command::Migrate(args) => client::migrate(&args),
+        Command::Cordon(args) => client::cordon(&args),
+        Command::Uncordon(args) => client::uncordon(&args),
+        Command::Drain(args) => client::drain(&args),
+        Command::Undrain(args) => client::undrain(&args),
+        Command::LeaveHub(args) => client::leave_hub(&args),
+        Command::Pause(args) => client::pause(&args),
+        Command::Resume(args) => client::resume(&args),
+        Command::SetWeight(args) => client::set_weight(&args),
+        Command::SetLabels(args) => client::set_labels(&args),
+        Command::Settings(args) => client::settings(&args),
+        Command::Forget(args) => client::forget(&args),
+        Command::ResetClusterSize(args) => client::reset_cluster_size(&args),
+        Command::Certificate(args) => certificate::run(&args),
+        Command::Replay(args) => replay::run(&args),
+        Command::Completions(args) => generate::completions(&args),
+        Command::Man(args) => generate::man(&args),
+    };
+    match outcome.and_then(|()| if is_node { Ok(()) } else { output::written() }) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => {
+            if output::is_json() {
+                output::complain(failure.to_json());
+            } else {
+                output::complain(format_args!("error: {failure}"));
+            }
+            ExitCode::from(failure.exit as u8)
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! Secrets from files: the cluster's cookie and the admin API's token.
+
+use std::fmt;
+use std::path::Path;
+
+use process_hub_admin::MIN_SECRET_BYTES;
+
+use crate::failure::{Failure, Outcome};
+use crate::input;
+
+/// A secret, which no log shows.
+#[derive(Clone)]
+pub(crate) struct Secret(String);
+
+impl Secret {
+    pub(crate) fn expose(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("[redacted]")
+    }
+}
+
+/// A cookie file: one line, or two while the cookie is being changed.
+pub(crate) struct Cookies {
+    pub(crate) current: Secret,
+    pub(crate) previous: Option<Secret>,
+    /// That other users can read the file. Tolerable on loopback only.
+    pub(crate) exposed: Option<String>,
+    /// That a cookie can be guessed. Tolerable on loopback only.
+    pub(crate) short: Option<String>,
+}
+
+/// Reads a cookie file.
+pub(crate) fn cookies(path: &Path) -> Outcome<Cookies> {
+    let text = read(path, "cookie")?;
+    let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty()).map(|line| Secret(line.to_owned()));
+    let Some(current) = lines.next() else {
+        return Err(Failure::usage(format!("the cookie file {} is empty", path.display()))
+            .hint("write a secret into it: openssl rand -hex 32 > FILE && chmod 600 FILE"));
+    };
+    let previous = lines.next();
+    if lines.next().is_some() {
+        return Err(Failure::usage(format!("the cookie file {} has more than two lines", path.display()))
+            .hint("the first line is the cookie; the second, if any, the previous one while it is being changed"));
+    }
+    let short =
+        [Some(&current), previous.as_ref()].into_iter().flatten().any(|secret| secret.0.len() < MIN_SECRET_BYTES);
+    let short = short.then(|| format!("the cookie in {} is shorter than {MIN_SECRET_BYTES} bytes", path.display()));
+    Ok(Cookies { current, previous, exposed: exposed(path), short })
+}
+
+/// Reads a token file: one line.
+pub(crate) fn token(path: &Path) -> Outcome<Secret> {
+    let text = read(path, "token")?;
+    let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
+    match (lines.next(), lines.next()) {
+        (Some(token), None) if token.bytes().all(|byte| byte.is_ascii_graphic()) => Ok(Secret(token.to_owned())),
+        _ => Err(Failure::usage(format!("the token file {} must hold one line of visible ASCII", path.display()))
+            .hint("make one: openssl rand -hex 32 > FILE && chmod 600 FILE")),
+    }
+}
+
+/// What is weak about a token file, if anything.
+pub(crate) fn token_weakness(path: &Path, token: &Secret) -> Option<String> {
+    let short = token.0.len() < MIN_SECRET_BYTES;
+    exposed(path)
+        .or_else(|| short.then(|| format!("the token in {} is shorter than {MIN_SECRET_BYTES} bytes", path.display())))
+}
+
+fn read(path: &Path, what: &str) -> Outcome<String> {
+    input::read(path).map_err(|problem| {
+        Failure::usage(format!("cannot read the {what} file {}: {problem}", path.display()))
+            .hint("make one: openssl rand -hex 32 > FILE && chmod 600 FILE")
+    })
+}
+
+/// That every user of this machine can read or change a file, if that is so.
+#[cfg(unix)]
+pub(crate) fn exposed(path: &Path) -> Option<String> {
+    let marks = ["/.dockerenv", "/run/.containerenv"];
+    let is_container =
+        marks.iter().any(|mark| Path::new(mark).exists()) || std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
+    let open = open_to_others(path, is_container)?;
+    Some(format!("every user of this machine can {open} {}: chmod o-rwx it", path.display()))
+}
+
+/// What users may do with a file that are neither its owner nor in its group. Those are the operator's own choice: an orchestrator
+/// gives a secret to the process's group, and with an access control list the group's bits say nothing of the group.
+#[cfg(unix)]
+fn open_to_others(path: &Path, is_container: bool) -> Option<&'static str> {
+    use std::os::unix::fs::MetadataExt;
+    // A mounted secret can be a link to a link.
+    let path = path.canonicalize().ok()?;
+    let file = path.metadata().ok()?;
+    let open = match file.mode() {
+        mode if mode & 0o004 != 0 => "read",
+        mode if mode & 0o002 != 0 => "change",
+        _ => return None,
+    };
+    let is_closed = |dir: &Path| dir.metadata().is_ok_and(|dir| dir.mode() & 0o001 == 0);
+    if path.ancestors().skip(1).any(is_closed) {
+        return None;
+    }
+    // Orchestrators mount secrets that all users of the container can read: the machine's users are not among them.
+    let is_mounted = Path::new("/").metadata().is_ok_and(|root| root.dev() != file.dev());
+    (!is_container || !is_mounted).then_some(open)
+}
+
+#[cfg(not(unix))]
+pub(crate) fn exposed(_: &Path) -> Option<String> {
+    None
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a test")]
+
+    use std::fs::{self, Permissions};
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
+
+    use super::*;
+
+    fn file(dir: &Path, mode: u32) -> std::path::PathBuf {
+        let path = dir.join(format!("{mode:o}"));
+        fs::write(&path, "secret").unwrap();
+        fs::set_permissions(&path, Permissions::from_mode(mode)).unwrap();
+        path
+    }
+
+    #[test]
+    fn a_secret_is_exposed_if_any_user_can_get_at_it() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::set_permissions(dir.path(), Permissions::from_mode(0o700)).unwrap();
+        let open = |mode| open_to_others(&file(dir.path(), mode), false);
+        assert_eq!(open(0o644), None, "its directory is closed");
+        fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).unwrap();
+        // Of its owner; as Kubernetes gives it to a group, and systemd by an access control list; for everybody.
+        assert_eq!(
+            [0o400, 0o600, 0o440, 0o640, 0o444, 0o602].map(open),
+            [None, None, None, None, Some("read"), Some("change")]
+        );
+    }
+
+    #[test]
+    fn a_secret_that_is_mounted_into_a_container_may_be_open_to_all_there() {
+        let memory = Path::new("/dev/shm");
+        if !memory.metadata().is_ok_and(|memory| Path::new("/").metadata().unwrap().dev() != memory.dev()) {
+            println!("skipped: nothing is mounted at /dev/shm");
+            return;
+        }
+        let dir = tempfile::tempdir_in(memory).unwrap();
+        fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).unwrap();
+        let secret = file(dir.path(), 0o444);
+        let link = dir.path().join("link");
+        std::os::unix::fs::symlink(&secret, &link).unwrap();
+        assert_eq!([false, true].map(|is_container| open_to_others(&link, is_container)), [Some("read"), None]);
+    }
+
+    #[test]
+    fn a_byte_order_mark_is_no_part_of_a_secret() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("cookie");
+        fs::write(&path, "\u{feff}a cookie of thirty-two characters\r\n").unwrap();
+        assert_eq!(cookies(&path).unwrap().current.expose(), "a cookie of thirty-two characters");
+    }
+}
