@@ -3,6 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::pin::Pin;
 use std::time::Duration;
 
 use process_hub::record::Sink;
@@ -201,6 +202,17 @@ impl NodeBuilder {
     /// # Errors
     /// See [`StartError`]; nothing is left running then.
     pub async fn start(self) -> Result<NodeHandle, StartError> {
+        self.start_boxed().await
+    }
+
+    /// The body of an `async fn` is compiled in the crate that awaits it, and this one contains the whole generic driver.
+    /// Boxing compiles the driver once, in this crate and at this crate's optimisation level.
+    #[inline(never)]
+    fn start_boxed(self) -> Pin<Box<dyn Future<Output = Result<NodeHandle, StartError>> + Send>> {
+        Box::pin(self.start_driver())
+    }
+
+    async fn start_driver(self) -> Result<NodeHandle, StartError> {
         #[cfg(feature = "tls")]
         let files = self.tls.clone();
         let (listen, runtime, window) = (Addr::new(&self.listen), Tokio::current(), self.busy_poll);
