@@ -14,7 +14,7 @@ const SEEDS: u64 = 4;
 const SECONDS: u64 = 8;
 
 /// The trace hashes of some seeds of each profile, a line each: the command that repeats it, the inputs that nodes
-/// handled, and the hash over every step, input, effect and state.
+/// handled, and the hash of every input and effect.
 #[must_use]
 pub fn golden_traces() -> String {
     let mut lines = String::new();

@@ -125,7 +125,7 @@ pub fn run(options: &Options, print: bool) -> Report {
 /// Runs a seed of which nobody wants to know the trace hash: that is empty.
 pub(crate) fn run_unhashed(options: &Options) -> Report {
     let mut run = Run::draw(options);
-    run.world.trace.off = true;
+    run.world.trace.hashes = false;
     run.through();
     Report { trace_hash: String::new(), ..run.report(options.seed, repeat(options)).0 }
 }
@@ -181,6 +181,7 @@ pub fn replay_with_history(
 pub(crate) fn try_out(decisions: &Decisions, until: Stage) -> Result<(Stage, Option<Violation>, u64), String> {
     let mut run = Run::repeat(decisions)?;
     run.until = run.until.min(until);
+    run.world.trace.hashes = false;
     run.through();
     Ok((run.stage, run.world.watch.violations.into_iter().next(), run.world.inputs))
 }

@@ -104,6 +104,7 @@ impl Cluster {
             later: None,
         };
         let mut world = World::new(config, Watch::new(nodes, bounds));
+        world.trace.hashes = false;
         world.keep_replies = true;
         Self { world, version: 0 }
     }

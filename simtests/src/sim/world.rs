@@ -436,7 +436,6 @@ impl World {
         if self.hosts[host].life.as_ref().is_none_or(|life| life.number != number) {
             return;
         }
-        let registry_changed = viewed || !changed.is_empty();
         self.look_at_rows(host, viewed, changed);
         let spins = self.spin(host);
         let hub = self.hub(host);
@@ -446,11 +445,6 @@ impl World {
         self.tell(&Seen::Step { host, size });
         if self.inputs.is_multiple_of(AUDIT) {
             self.audit(host);
-        }
-        // The digest folds all buckets: it is worth its price only where it can be another than before.
-        if registry_changed {
-            let digest = self.hub(host).map_or(0, |hub| hub.registry().declared_digest() ^ hub.view_hash());
-            self.trace.state(digest);
         }
         self.plan_tick(host);
         while let Some(host) = self.left.pop() {
