@@ -9,7 +9,7 @@ use crate::plan::{Family, Plan};
 use crate::run::heal::serving_part;
 use crate::sim::HostId;
 use crate::sim::moment::Moment;
-use crate::sim::random::{Purpose, Random};
+use crate::sim::random::{Purpose, Random, Stream};
 use crate::sim::world::World;
 
 mod expected;
@@ -77,8 +77,8 @@ impl Chaos {
             plan: BTreeMap::new(),
             sequence: 0,
             fault: 0,
-            random: Random::new(seed, Purpose::Faults),
-            moments: Random::new(seed, Purpose::Moments),
+            random: Random::new(seed, Stream::Faults),
+            moments: Random::new(seed, Stream::Moments),
             drawn: BTreeMap::new(),
             families: plan.families.clone(),
             armed: Vec::new(),
@@ -114,7 +114,7 @@ impl Chaos {
 
     /// Once in the run all nodes go down, and start with other settings.
     fn reconfigure(&mut self, plan: &Plan) {
-        self.random = Random::keyed(self.seed, Purpose::Faults, [0]);
+        self.random = Random::new(self.seed, Stream::Reconfigure);
         self.fault += 1;
         let at = self.random.between(plan.faults_until / 4, plan.faults_until);
         self.at(at, Act::Reconfigure);
@@ -455,7 +455,7 @@ impl Chaos {
 
     /// The end of all faults. A random core is whole and connected from then on; the others stay dead or cut off for good.
     pub(crate) fn heal(&mut self, world: &World) -> Act {
-        let mut random = Random::new(self.seed, Purpose::Heal);
+        let mut random = Random::new(self.seed, Stream::Heal);
         self.plan.clear();
         self.armed.clear();
         let hosts = world.hosts.len();

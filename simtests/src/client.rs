@@ -7,7 +7,7 @@ use crate::decisions::{Act, Declared, Operation, Restarts};
 use crate::plan::{ClientPlan, Plan};
 use crate::sim::HostId;
 use crate::sim::moment::Moment;
-use crate::sim::random::{Purpose, Random};
+use crate::sim::random::{Purpose, Random, Stream};
 use crate::sim::world::World;
 
 /// How many of the requests are followed by one that waits for an interesting moment, in millionths.
@@ -60,7 +60,7 @@ pub(crate) fn counter() -> Kind {
 impl Client {
     pub(crate) fn new(plan: &Plan) -> Self {
         let seed = plan.world.seed;
-        let mut random = Random::new(seed, Purpose::Clients);
+        let mut random = Random::new(seed, Stream::Clients);
         let next = random.log_between(1, 3_000_000);
         let nodes = plan.world.nodes.len();
         let guided = plan.world.hub.distribution == Distribution::Guided;

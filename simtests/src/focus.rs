@@ -10,7 +10,7 @@ use process_hub_core::config::{HubConfig, Partition};
 use crate::plan::{Family, Options, Plan, SECOND};
 use crate::profile::Profile;
 use crate::sim::child::ChildFaults;
-use crate::sim::random::{Purpose, Random};
+use crate::sim::random::{Random, Stream};
 use crate::strategies;
 
 /// What a seed dwells on.
@@ -52,7 +52,7 @@ impl Focus {
         if !matches!(options.profile, Profile::Swarm | Profile::Permanent | Profile::Hell) {
             return None;
         }
-        let mut random = Random::keyed(options.seed, Purpose::Config, [1]);
+        let mut random = Random::new(options.seed, Stream::Focus);
         let focus = match random.below(16) {
             _ if options.focus.is_some() => options.focus?,
             0 => Focus::Moves,

@@ -13,7 +13,7 @@ use crate::profile::Profile;
 use crate::rarer::{Rarer, sync_interval};
 use crate::sim::child::ChildFaults;
 use crate::sim::host::Clock;
-use crate::sim::random::{Purpose, Random};
+use crate::sim::random::{Random, Stream};
 use crate::sim::world::{NetFaults, WorldConfig, address, node_name};
 use crate::strategies::{self, Frame, Names, Wanted};
 
@@ -237,7 +237,7 @@ impl Plan {
     }
 
     fn draw_with(options: &Options, mut focus: Option<(Focus, Random)>) -> Plan {
-        let mut random = Random::new(options.seed, Purpose::Config);
+        let mut random = Random::new(options.seed, Stream::Cluster);
         let nodes = random.between(3, 7) as usize;
         let children = random.log_between(1, 60) as usize;
         let seconds = random.log_between(5, 40);
@@ -292,12 +292,12 @@ impl Plan {
             hub_before: None,
             client: draw_client(&mut random, &bounds),
         };
-        let mut steering = Random::new(options.seed, Purpose::Steering);
+        let mut steering = Random::new(options.seed, Stream::Steering);
         if steering.chance(333_333) {
             plan.client.steering = u32::try_from(steering.log_between(20_000, 300_000)).unwrap_or(0);
         }
         if options.profile == Profile::Insider {
-            plan.insider = Some(Random::keyed(options.seed, Purpose::Config, [0]).below(plan.world.nodes.len()));
+            plan.insider = Some(Random::new(options.seed, Stream::Insider).below(plan.world.nodes.len()));
         }
         if !calm {
             plan.draw_faults(&mut random, options.profile);
@@ -400,8 +400,7 @@ impl Plan {
             self.child_faults.altered = altered;
             self.child_faults.alter_lost = lost;
         }
-        // A stream of their own: they came later.
-        let mut random = Random::keyed(self.world.seed, Purpose::Faults, [u64::MAX]);
+        let mut random = Random::new(self.world.seed, Stream::Corruption);
         let mut rate = |most: u32| {
             let (on, rate) = (random.coin(), random.log_between(100, u64::from(most)));
             if on || hell { u32::try_from(rate).unwrap_or(most) } else { 0 }
@@ -409,8 +408,7 @@ impl Plan {
         self.net.corrupted = rate(5_000);
         self.net.timer_twice = rate(100_000);
         self.disks = random.coin();
-        // And these later still.
-        let mut random = Random::keyed(self.world.seed, Purpose::Faults, [u64::MAX - 1]);
+        let mut random = Random::new(self.world.seed, Stream::Hosts);
         self.disks_lag = random.coin() && self.disks;
         self.mailbox = random.chance(300_000).then(|| random.log_between(1, 64) as usize);
         if self.world.bounds.hands_over && random.coin() {
@@ -528,8 +526,7 @@ fn draw_hub(random: &mut Random, options: &Options, nodes: usize) -> (HubConfig,
     hub.barrier_timeout = span(500, 5_000);
     hub.restart_window = span(500, 4_000);
     hub.max_restarts = u32::try_from(random.log_between(2, 100)).unwrap_or(100);
-    // A stream of its own: it came later.
-    let mut random = Random::keyed(options.seed, Purpose::Strategies, [u64::MAX]);
+    let mut random = Random::new(options.seed, Stream::Recovery);
     hub.past_lives = u32::try_from(random.log_between(1, 9)).unwrap_or(8);
     hub.recovery_grace = Duration::from_millis(random.log_between(100, 5_000));
     hub.restart_backoff = Duration::from_millis(random.log_between(1, 200));
@@ -575,6 +572,12 @@ mod tests {
         let with = |family| plans().filter(|plan| plan.families.contains_key(&family)).count();
         let counts = [releases, with(Family::Types), with(Family::Settings)];
         assert!(counts.iter().all(|on| (900..1_100).contains(on)), "{counts:?} of 2000");
+    }
+
+    #[test]
+    fn lasting_steering_occurs_with_fast_disks() {
+        let mut plans = (0..2_000).map(|seed| Plan::draw(&Options { seed, ..Options::default() }));
+        assert!(plans.any(|plan| !plan.calm && plan.rarer.steered && plan.rarer.part.is_none()));
     }
 
     #[test]

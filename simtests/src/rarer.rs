@@ -7,7 +7,7 @@ use process_hub_core::config::Distribution;
 use crate::focus::Focus;
 use crate::plan::{Family, Plan, SECOND};
 use crate::profile::Profile;
-use crate::sim::random::{Purpose, Random};
+use crate::sim::random::{Random, Stream};
 use crate::strategies::{self, Frame, Wanted};
 
 /// The longest time from one comparison to the next, where that is long.
@@ -46,7 +46,7 @@ const RECONFIGURED_DISKS: u32 = 300_000;
 
 /// In few seeds members compare what they have a hundred times less often: nothing hides what was lost.
 pub(crate) fn sync_interval(seed: u64, profile: Profile, usual: Duration) -> Duration {
-    let mut random = Random::keyed(seed, Purpose::Strategies, [u64::MAX - 1]);
+    let mut random = Random::new(seed, Stream::SyncInterval);
     if profile.draws_strategies() && profile != Profile::Calm && random.chance(40_000) {
         (usual * 100).min(SELDOM)
     } else {
@@ -57,7 +57,7 @@ pub(crate) fn sync_interval(seed: u64, profile: Profile, usual: Duration) -> Dur
 impl Plan {
     /// Draws it.
     pub(crate) fn draw_rarer(&mut self, hell: bool) {
-        let mut random = Random::keyed(self.world.seed, Purpose::Faults, [u64::MAX - 2]);
+        let mut random = Random::new(self.world.seed, Stream::Delivery);
         let mut rate = |share: u32, low: u64, high: u64| {
             let (on, rate) = (random.chance(share), random.log_between(low, high));
             if on || hell { rate } else { 0 }
@@ -75,8 +75,7 @@ impl Plan {
         if random.chance(250_000) && self.insider.is_none() {
             self.rarer.seeds = random.between(1, 2) as usize;
         }
-        // And these later still.
-        let mut random = Random::keyed(self.world.seed, Purpose::Faults, [u64::MAX - 3]);
+        let mut random = Random::new(self.world.seed, Stream::Failures);
         let mut rate = |share: u32, low: u64, high: u64| {
             let (on, rate) = (random.chance(share), random.log_between(low, high));
             u32::try_from(if on || hell { rate } else { 0 }).unwrap_or(0)
@@ -90,13 +89,13 @@ impl Plan {
             self.net.corrupted *= 10;
         }
         // And nodes of different versions.
-        let mut random = Random::keyed(self.world.seed, Purpose::Faults, [u64::MAX - 5]);
+        let mut random = Random::new(self.world.seed, Stream::Versions);
         let (on, every) = (random.chance(200_000), random.log_between(SECOND, 30 * SECOND));
         if on || hell {
             self.families.insert(Family::Version, every);
         }
         // And nodes that come back to what they have begun after a few children.
-        let mut random = Random::keyed(self.world.seed, Purpose::Faults, [u64::MAX - 6]);
+        let mut random = Random::new(self.world.seed, Stream::Slices);
         self.rarer.slice = random.chance(200_000).then(|| random.log_between(1, 16) as usize);
         if self.rarer.slice.is_some() && random.chance(100_000) {
             // Among so many the few that a step may look at are few indeed.
@@ -107,7 +106,7 @@ impl Plan {
 
     /// In some seeds processes stand still for so long that others take over what they run.
     pub(crate) fn draw_overlong(&mut self, seconds: Option<u64>) {
-        let mut random = Random::keyed(self.world.seed, Purpose::Faults, [u64::MAX - 4]);
+        let mut random = Random::new(self.world.seed, Stream::Overlong);
         if self.world.bounds.mutex && !self.calm && random.chance(100_000) {
             self.rarer.overlong = true;
             // Beside much else there would hardly be a quorum.
@@ -121,7 +120,7 @@ impl Plan {
     /// In some seeds operators have yet to undo what they did when the faults end: rather where they are at work anyway. And a load
     /// balancer's leader is lost now and then.
     pub(crate) fn draw_last(&mut self) {
-        let mut random = Random::keyed(self.world.seed, Purpose::Faults, [u64::MAX - 7]);
+        let mut random = Random::new(self.world.seed, Stream::LastingSteering);
         let share = if self.client.steering > 0 { 300_000 } else { 60_000 };
         self.rarer.steered = self.converges && self.insider.is_none() && random.chance(share);
         let is_balanced = matches!(self.world.hub.distribution, Distribution::CentralizedLoadBalancer(_));
@@ -133,7 +132,7 @@ impl Plan {
     /// Half of the seeds have two releases, and half have nodes with other types of children for a while. Seeds that keep to few
     /// faults on purpose have no such nodes, so the others have them more often.
     pub(crate) fn draw_releases(&mut self) {
-        let mut random = Random::keyed(self.world.seed, Purpose::Faults, [u64::MAX - 20]);
+        let mut random = Random::new(self.world.seed, Stream::Releases);
         self.rarer.two_releases = random.coin();
         let keeps_to_few = self.calm || self.rarer.overlong || self.families.len() < 3;
         if !keeps_to_few && random.chance(670_000) {
@@ -143,7 +142,7 @@ impl Plan {
 
     /// In half of the seeds the shared settings change while the hub runs.
     pub(crate) fn draw_settings(&mut self) {
-        let mut random = Random::keyed(self.world.seed, Purpose::Strategies, [u64::MAX - 9]);
+        let mut random = Random::new(self.world.seed, Stream::SettingChanges);
         let is_free = self.hub_before.is_none() && !self.neighbour && !self.calm;
         if is_free && random.chance(640_000) {
             self.families.insert(Family::Settings, random.log_between(SECOND, 15 * SECOND));
@@ -153,7 +152,7 @@ impl Plan {
     /// In few seeds all nodes go down, and start with other strategies: what is on the disks was written by a hub unlike theirs.
     /// Children stay placed by the same rule, since callers map them or do not.
     pub(crate) fn draw_hub_before(&mut self, profile: Profile) {
-        let mut random = Random::keyed(self.world.seed, Purpose::Strategies, [u64::MAX - 2]);
+        let mut random = Random::new(self.world.seed, Stream::HubBefore);
         let share = if self.focus == Some(Focus::Disks) { RECONFIGURED_DISKS } else { RECONFIGURED };
         if !self.disks || !profile.draws_strategies() || !random.chance(share) {
             return;

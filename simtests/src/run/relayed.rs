@@ -7,7 +7,7 @@ use super::Run;
 use super::trial::PATIENCE;
 use crate::oracles::seen::Seen;
 use crate::sim::HostId;
-use crate::sim::random::{Purpose, Random};
+use crate::sim::random::{Random, Stream};
 use crate::sim::world::node_name;
 
 /// How many children are started, called and stopped, and how many are moved at the most.
@@ -23,7 +23,7 @@ impl Run {
         self.world.count("trial_relayed");
         self.come_to_rest(core);
         self.world.tell(&Seen::Healed { core });
-        let mut random = Random::keyed(self.setup.seed, Purpose::Trial, [2]);
+        let mut random = Random::new(self.setup.seed, Stream::RelayedTrial);
         (0..ASKED).for_each(|_| self.ask(core, &mut random));
         // Each is moved once: who has yet to hear of a move would be told that it was overruled.
         for id in self.some_children(core[0], MOVED, &mut random) {

@@ -5,13 +5,13 @@ use crate::chaos::other_settings;
 use crate::oracles::seen::Seen;
 use crate::oracles::truth::Key;
 use crate::sim::HostId;
-use crate::sim::random::{Purpose, Random};
+use crate::sim::random::{Random, Stream};
 use crate::sim::world::node_name;
 
 impl Run {
     /// All children end up where the new value places them, and none is restarted where it was.
     pub(super) fn change_setting(&mut self, core: &[HostId]) {
-        let mut random = Random::new(self.setup.seed, Purpose::Trial);
+        let mut random = Random::new(self.setup.seed, Stream::Trial);
         self.come_to_rest(core);
         let Some(by) = random.pick(core).filter(|_| !self.is_over()) else { return };
         let before = self.world.hub_in_effect().shared_fields();

@@ -14,7 +14,7 @@ use super::{PROBE, Run};
 use crate::oracles::seen::Seen;
 use crate::plan::SECOND;
 use crate::sim::HostId;
-use crate::sim::random::{Purpose, Random};
+use crate::sim::random::{Random, Stream};
 
 /// How many children are started beside nodes that are spared.
 const STARTED: usize = 4;
@@ -34,7 +34,7 @@ impl Run {
         self.world.count("rests_steered");
         // Things happen again.
         self.world.tell(&Seen::Healed { core });
-        let mut random = Random::keyed(self.setup.seed, Purpose::Trial, [1]);
+        let mut random = Random::new(self.setup.seed, Stream::SteeredTrial);
         for host in core {
             let act = match random.below(4) {
                 0 => Steer::Cordon,

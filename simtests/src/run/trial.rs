@@ -16,7 +16,7 @@ use crate::decisions::PARTED_FOR_GOOD;
 use crate::oracles::seen::Seen;
 use crate::plan::SECOND;
 use crate::sim::HostId;
-use crate::sim::random::{Purpose, Random};
+use crate::sim::random::{Random, Stream};
 use crate::sim::world::{World, node_name};
 
 /// The first of the operations that are asked for here; no caller gets so far.
@@ -45,7 +45,7 @@ impl Run {
             return;
         }
         self.come_to_rest(core);
-        let mut random = Random::new(self.setup.seed, Purpose::Trial);
+        let mut random = Random::new(self.setup.seed, Stream::Trial);
         self.world.tell(&Seen::Healed { core });
         self.ask(core, &mut random);
         if random.chance(250_000) {

@@ -20,6 +20,78 @@ pub(crate) enum Purpose {
     Trial = 14,
 }
 
+/// The streams of which a seed has exactly one. The discriminant holds the stream's purpose and key, so two streams with the same
+/// numbers do not compile. Changing a number changes the run of every seed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u128)]
+pub(crate) enum Stream {
+    /// The cluster, the hub's timeouts, the clients and the common faults.
+    Cluster = unkeyed(Purpose::Config),
+    /// Which node is the insider.
+    Insider = keyed(Purpose::Config, 0),
+    /// The focus of a seed.
+    Focus = keyed(Purpose::Config, 1),
+    /// How often operators steer.
+    Steering = unkeyed(Purpose::Steering),
+    /// Corrupted frames, repeated timers, and whether hosts have disks.
+    Corruption = keyed(Purpose::Faults, u64::MAX),
+    /// Disk lag, mailboxes, late nodes, the second hub and the compound faults.
+    Hosts = keyed(Purpose::Faults, u64::MAX - 1),
+    /// Slow and misdirected deliveries, and seed nodes.
+    Delivery = keyed(Purpose::Faults, u64::MAX - 2),
+    /// Failing disks, hanging starts and jumping clocks.
+    Failures = keyed(Purpose::Faults, u64::MAX - 3),
+    /// Pauses that exceed the pause bound.
+    Overlong = keyed(Purpose::Faults, u64::MAX - 4),
+    /// Incompatible encodings.
+    Versions = keyed(Purpose::Faults, u64::MAX - 5),
+    /// How many children one step examines.
+    Slices = keyed(Purpose::Faults, u64::MAX - 6),
+    /// The sizes of parts, and crashes between two parts.
+    Parts = keyed(Purpose::Faults, u64::MAX - 7),
+    /// Steering that outlasts the faults, and the loss of a load balancer's leader.
+    LastingSteering = keyed(Purpose::Faults, u64::MAX - 8),
+    /// Mixed releases and changed child types.
+    Releases = keyed(Purpose::Faults, u64::MAX - 20),
+    /// Lost answers to the steps of a handover.
+    Receipts = keyed(Purpose::Faults, u64::MAX - 21),
+    /// The hub's restart and recovery settings.
+    Recovery = keyed(Purpose::Strategies, u64::MAX),
+    /// Whether anti-entropy is rare.
+    SyncInterval = keyed(Purpose::Strategies, u64::MAX - 1),
+    /// The hub's settings before the cluster is reconfigured.
+    HubBefore = keyed(Purpose::Strategies, u64::MAX - 2),
+    /// How often shared settings change.
+    SettingChanges = keyed(Purpose::Strategies, u64::MAX - 9),
+    /// The clients' draws before their first request.
+    Clients = unkeyed(Purpose::Clients),
+    /// The first boots, and the fault injector's other draws before the first fault.
+    Faults = unkeyed(Purpose::Faults),
+    /// When the cluster is reconfigured.
+    Reconfigure = keyed(Purpose::Faults, 0),
+    /// Which moments faults aim at.
+    Moments = unkeyed(Purpose::Moments),
+    /// How the faults end.
+    Heal = unkeyed(Purpose::Heal),
+    /// The trial at rest, or the change of a setting that replaces it.
+    Trial = unkeyed(Purpose::Trial),
+    /// The trial of steering that has outlasted the faults.
+    SteeredTrial = keyed(Purpose::Trial, 1),
+    /// The trial of relayed links.
+    RelayedTrial = keyed(Purpose::Trial, 2),
+}
+
+/// Set in the discriminant of a [`Stream`] that has a key.
+const HAS_KEY: u128 = 1 << 64;
+
+const fn unkeyed(purpose: Purpose) -> u128 {
+    (purpose as u128) << 65
+}
+
+const fn keyed(purpose: Purpose, key: u64) -> u128 {
+    unkeyed(purpose) | HAS_KEY | key as u128
+}
+
 /// One stream of random numbers: a counter, mixed (SplitMix64). It costs nothing to begin one, so that each decision can
 /// have its own.
 #[derive(Clone, Debug)]
@@ -36,14 +108,19 @@ fn mixed(word: u64) -> u64 {
 }
 
 impl Random {
-    /// The stream of `seed` for `purpose`.
-    pub(crate) fn new(seed: u64, purpose: Purpose) -> Self {
-        Self::keyed(seed, purpose, [])
+    /// A named stream of `seed`.
+    pub(crate) fn new(seed: u64, stream: Stream) -> Self {
+        let number = stream as u128;
+        Self::begin(seed, (number >> 65) as u64, (number & HAS_KEY != 0).then_some(number as u64))
     }
 
-    /// One of several streams of `seed` for `purpose`: that of whom, what and which the `key` says.
+    /// One of many streams of `seed` for `purpose`, such as one per host or per frame. A constant key belongs in [`Stream`].
     pub(crate) fn keyed<const N: usize>(seed: u64, purpose: Purpose, key: [u64; N]) -> Self {
-        let begin = mixed(seed.wrapping_add(STEP)) ^ (purpose as u64).wrapping_mul(STEP);
+        Self::begin(seed, purpose as u64, key)
+    }
+
+    fn begin(seed: u64, purpose: u64, key: impl IntoIterator<Item = u64>) -> Self {
+        let begin = mixed(seed.wrapping_add(STEP)) ^ purpose.wrapping_mul(STEP);
         let fold = |state: u64, word: u64| mixed(state.wrapping_add(STEP)) ^ word.wrapping_mul(STEP);
         Self(mixed(key.into_iter().fold(begin, fold)))
     }
@@ -124,9 +201,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn named_streams_follow_purpose_and_key() {
+        assert_eq!(Random::new(7, Stream::Faults).any(), Random::keyed(7, Purpose::Faults, []).any());
+        assert_eq!(Random::new(7, Stream::Reconfigure).any(), Random::keyed(7, Purpose::Faults, [0]).any());
+        assert_eq!(Random::new(7, Stream::Parts).any(), Random::keyed(7, Purpose::Faults, [u64::MAX - 7]).any());
+    }
+
+    #[test]
     fn streams_are_independent_and_repeat() {
         let draw = |purpose| {
-            let mut random = Random::new(7, purpose);
+            let mut random = Random::keyed(7, purpose, []);
             [random.any(), random.any()]
         };
         assert_eq!(draw(Purpose::Network), draw(Purpose::Network));
@@ -143,13 +227,13 @@ mod tests {
             counts[Random::keyed(3, Purpose::Quirks, [key]).below(10)] += 1;
         }
         assert!(counts.iter().all(|count| (900..1_100).contains(count)), "{counts:?}");
-        assert_eq!(Random::new(1, Purpose::Heal).between(5, 5), 5);
-        assert!(Random::new(1, Purpose::Heal).between(0, u64::MAX) > 0);
+        assert_eq!(Random::new(1, Stream::Heal).between(5, 5), 5);
+        assert!(Random::new(1, Stream::Heal).between(0, u64::MAX) > 0);
     }
 
     #[test]
     fn log_between_stays_in_range_and_reaches_both_ends() {
-        let mut random = Random::new(1, Purpose::Config);
+        let mut random = Random::new(1, Stream::Cluster);
         let drawn: Vec<u64> = (0..2_000).map(|_| random.log_between(10, 100_000)).collect();
         assert!(drawn.iter().all(|n| (10..=100_000).contains(n)));
         assert!(drawn.iter().any(|n| *n < 20) && drawn.iter().any(|n| *n > 50_000));
