@@ -8,7 +8,7 @@ use crate::profile::Profile;
 use crate::run::run;
 
 /// Seeds of each profile.
-const SEEDS: u64 = 4;
+const SEEDS: u64 = 8;
 
 /// How long the faults of each last, in simulated seconds.
 const SECONDS: u64 = 8;

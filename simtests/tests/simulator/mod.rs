@@ -2,6 +2,7 @@
 
 mod beside;
 mod decisions;
+mod golden;
 mod history;
 mod stream;
 mod sweep;
