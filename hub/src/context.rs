@@ -11,11 +11,11 @@ use process_hub_core::id::{ChildId, Pid, Token};
 use process_hub_core::spec::{ChildSpec, Metadata, Role};
 
 use crate::child::{Child, ChildError, StartCause, StopCause};
-use crate::handle::Hub;
 use crate::instance::background::{Background, Event, SelfSender, Tasks};
 use crate::instance::reply::{Deferred, Responder};
 use crate::instance::timers::TimerKey;
 use crate::resources::MissingResource;
+use crate::shared::Hub;
 
 /// A child's view of itself and its hub, handed to every callback.
 pub struct Context<C: Child> {

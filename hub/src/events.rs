@@ -6,8 +6,8 @@ use process_hub_core::message::Phase;
 use smol_str::SmolStr;
 use tokio::sync::{broadcast, mpsc, watch};
 
-use crate::handle::Command;
-use crate::session::wait::unless;
+use crate::shared::Command;
+use crate::wait::unless;
 
 /// An event in a hub on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]

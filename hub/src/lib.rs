@@ -33,7 +33,9 @@ mod resources;
 mod runtime;
 pub mod saved;
 mod session;
+mod shared;
 mod spec;
+mod start;
 mod state;
 mod stats;
 #[cfg(test)]
@@ -42,11 +44,11 @@ mod timing;
 mod transport;
 mod trouble;
 mod view;
+mod wait;
 
 pub use child::{Child, ChildError, StartCause, StopCause};
 pub use codec::{CodecError, Encoding, OldArgs};
 pub use context::Context;
-pub use driver::{OnBlocked, start};
 #[cfg(feature = "json")]
 pub use error::JsonError;
 pub use error::{
@@ -54,10 +56,7 @@ pub use error::{
     SpecError, StartError, StartNodeError, SteerError, StopError,
 };
 pub use events::{Events, HubEvent};
-pub use handle::{
-    ChildList, ChildLookup, ChildRef, Hub, HubBuilder, ListScope, NodeHandle, Pending, StartChildren, StopChildren,
-    WatchMembers,
-};
+pub use handle::{ChildRef, HubBuilder, ListScope, NodeHandle, Pending, StartChildren, StopChildren, WatchMembers};
 pub use hooks::{HandlerInfo, HookError, HookHandler};
 pub use instance::background::{InstanceEnded, SelfSender};
 pub use instance::reply::Responder;
@@ -66,11 +65,14 @@ pub use messages::MessageFor;
 pub use options::{LinkLimits, NodeOptions};
 pub use resources::{MissingResource, Needs};
 pub use runtime::Runtime;
+pub use shared::{Hub, OnBlocked};
 pub use spec::SpecExt;
+pub use start::start;
 pub use state::State;
 pub use stats::StatsSnapshot;
 pub use transport::{Channel, ConnectError, Connection, Listener, Peer, Transport};
 pub use trouble::Trouble;
+pub use view::{ChildList, ChildLookup};
 
 /// The pure core, which defines the ids, specs, results, hook events and configuration used by this crate.
 pub use process_hub_core as core;

@@ -16,13 +16,12 @@ use tokio::sync::{broadcast, mpsc, watch};
 
 pub(crate) use self::support::TestRuntime;
 use crate::child::{Child, StartCause};
-use crate::driver::{ChildReport, Report};
-use crate::handle::{Command, Hub, HubShared, NodeShared};
 use crate::hooks::Hooks;
 use crate::instance::Job;
 use crate::instance::mailbox::{Envelope, Mailbox};
 use crate::kinds::Kinds;
 use crate::runtime::{AnyRuntime, Runtime};
+use crate::shared::{ChildReport, Command, Hub, HubShared, NodeShared, Report};
 use crate::spec::SpecExt;
 use crate::stats::Stats;
 use crate::timing::Timing;

@@ -6,22 +6,10 @@ use process_hub_core::id::ChildId;
 use process_hub_core::steering::{Explanation, Obstacle, Rule, SteerError};
 use smol_str::format_smolstr;
 
-use crate::handle::Hub;
+use crate::shared::{Hub, OnBlocked};
 
 /// Beyond so many at once the runtime is overloaded, and the log gets a line only when their number has doubled.
 const LOGGED: usize = 64;
-
-/// What a node does when an instance still runs after its `stop_timeout`, because it blocks its thread. In both cases the node
-/// logs an error, counts it in `children_blocked`, and shows it in [`Hub::explain`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum OnBlocked {
-    /// Treats it as ended. Its successor starts on time, and may run beside the blocked callback.
-    #[default]
-    Abandon,
-    /// Waits for its real end. Its stop, and a successor that needs this end, wait as long: perhaps for ever.
-    Wait,
-}
 
 /// The blocked instances of one hub, by sequence.
 #[derive(Debug, Default)]

@@ -12,13 +12,13 @@ use process_hub_core::{CallKey, ChildEvent, ExitReason, StopReason, Time};
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::child::StartCause;
-use crate::driver::blocked::{Blocked, OnBlocked};
+use crate::driver::blocked::Blocked;
 use crate::driver::counted::ByNumber;
 use crate::driver::takeovers::Takeovers;
-use crate::handle::Hub;
 use crate::hooks::Queue;
 use crate::instance::mailbox::{Envelope, Freeze, Mailbox, Take};
 use crate::instance::{Job, KILLED_EARLY};
+use crate::shared::{Hub, OnBlocked};
 
 /// Every instance that has not ended, by hub and sequence, and when those that were told to end must have.
 #[derive(Debug, Default)]

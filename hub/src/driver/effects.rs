@@ -15,9 +15,9 @@ use smol_str::SmolStr;
 use crate::driver::{Caller, Driver};
 use crate::error::{Closed, OpenHubError};
 use crate::events::HubEvent;
-use crate::handle::HubSlot;
 use crate::hooks::{Change, HookError, discard};
 use crate::instance::mailbox::Take;
+use crate::shared::HubSlot;
 use crate::view::ReadView;
 
 impl Driver {

@@ -9,7 +9,7 @@ use process_hub_core::registry::Lookup;
 
 use crate::child::StartCause;
 use crate::driver::Driver;
-use crate::handle::Hub;
+use crate::shared::Hub;
 
 /// The children that were declared before this node joined and that it has not seen running. The read view remembers the others.
 #[derive(Debug, Default)]

@@ -4,47 +4,15 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::Poll;
 
-use process_hub_core::id::HubId;
-use process_hub_core::{ChildEvent, Time};
+use process_hub_core::Time;
 use tokio::sync::mpsc;
 
-use crate::handle::Command;
-use crate::instance::deferral::Unread;
 use crate::runtime::{AnyRuntime, BoxFuture};
 use crate::session::News;
+use crate::shared::{ChildReport, Command};
 
 /// Inputs taken at a time; what a batch sends is flushed after it.
 const BATCH: usize = 512;
-
-/// What an instance's task tells the driver.
-#[derive(Debug)]
-pub(crate) struct ChildReport {
-    pub(crate) hub: HubId,
-    pub(crate) sequence: u64,
-    pub(crate) report: Report,
-}
-
-#[derive(Debug)]
-pub(crate) enum Report {
-    Event(ChildEvent),
-    Deferral(Unread),
-}
-
-impl From<ChildEvent> for Report {
-    fn from(event: ChildEvent) -> Self {
-        Self::Event(event)
-    }
-}
-
-impl From<Unread> for Report {
-    fn from(unread: Unread) -> Self {
-        Self::Deferral(unread)
-    }
-}
-
-/// To the driver from the children. Not bounded by itself: an instance reports its start, its end, one deferral at a
-/// time, and one reply a message it was given, and all of these are bounded.
-pub(crate) type ChildReports = mpsc::UnboundedSender<ChildReport>;
 
 /// The receiving ends, and what was taken from them.
 pub(crate) struct Inbox {

@@ -48,18 +48,14 @@ use crate::driver::parting::Parting;
 use crate::driver::saving::Saver;
 use crate::driver::start_once::Requester;
 use crate::error::{OpenHubError, SaveError, StartNodeError};
-use crate::handle::{Command, Hub, NodeHandle, NodeShared};
 use crate::instance::yield_now;
 use crate::options::NodeOptions;
 use crate::record::Tape;
 use crate::runtime::{AnyRuntime, Runtime};
 use crate::session::{self, Credentials, News, Stop};
+use crate::shared::{ChildReport, Command, Hub, NodeShared, Report};
 use crate::stats::Stats;
 use crate::transport::{Listener, Transport};
-
-pub use crate::driver::blocked::OnBlocked;
-pub(crate) use crate::driver::inbox::{ChildReport, ChildReports, Report};
-pub(crate) use crate::driver::start_once::Decision;
 
 /// Requests that may wait for the driver; callers beyond wait in line.
 const COMMANDS: usize = 1_024;
@@ -74,16 +70,12 @@ const TURN: Duration = Duration::from_millis(5);
 /// How often the core learns of members that were heard, though what they said waits.
 const HEARD: Duration = Duration::from_millis(100);
 
-/// Starts a node: binds its address, starts looking for the cluster, and returns. The node runs as tasks of `runtime`
-/// until it leaves, is shut down, or the runtime ends.
-///
-/// # Errors
-/// When the configuration is invalid or the address cannot be bound; nothing is left running.
-pub async fn start<R: Runtime, T: Transport>(
+/// Binds the node's address and spawns the driver and the tasks of its links.
+pub(crate) async fn spawn<R: Runtime, T: Transport>(
     options: NodeOptions,
     runtime: R,
     transport: T,
-) -> Result<NodeHandle, StartNodeError> {
+) -> Result<Arc<NodeShared>, StartNodeError> {
     options.check()?;
     let listener = transport
         .listen(&options.listen)
@@ -145,7 +137,7 @@ pub async fn start<R: Runtime, T: Transport>(
     let inbox = Inbox::new(from_handles, from_children, from_links);
     runtime.spawn(session::accept(links, listener, stopped).instrument(span.clone()));
     runtime.spawn(driver.run(inbox).instrument(span));
-    Ok(NodeHandle::from_shared(shared))
+    Ok(shared)
 }
 
 /// Opens links, without their types.

@@ -13,20 +13,11 @@ use process_hub_core::request::{
 };
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{Lane, Message, Time};
-use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use crate::codec::{self, Encoding};
 use crate::driver::{Caller, Driver};
-
-/// The starter's answer.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Decision {
-    Started,
-    /// The child is declared already, or the cluster is changing.
-    LookAgain,
-    Failed(String),
-}
+use crate::shared::Decision;
 
 /// Where a decision goes.
 pub(super) enum Requester {

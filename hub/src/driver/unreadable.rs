@@ -12,7 +12,7 @@ use smol_str::SmolStr;
 use tokio::sync::oneshot;
 
 use crate::driver::{Caller, Driver};
-use crate::handle::Hub;
+use crate::shared::Hub;
 
 /// Why this node cannot read a spec that the read view does not have yet.
 pub(super) fn check(hub: &Hub, spec: &Arc<ChildSpec>) -> Option<SmolStr> {

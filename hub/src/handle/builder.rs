@@ -16,12 +16,11 @@ use tokio::sync::{broadcast, oneshot, watch};
 use crate::child::Child;
 use crate::contain::contained;
 use crate::direct::Routes;
-use crate::driver::OnBlocked;
 use crate::error::{Closed, OpenHubError};
-use crate::handle::{Command, Hub, HubShared, NodeShared, answered};
 use crate::hooks::{Change, HookHandler, Hooks};
 use crate::kinds::Kinds;
 use crate::resources::{Needs, Resources};
+use crate::shared::{Command, Hub, HubShared, NodeShared, OnBlocked, answered};
 use crate::timing::Timing;
 use crate::view::ReadView;
 

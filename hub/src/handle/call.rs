@@ -16,9 +16,9 @@ use crate::codec;
 use crate::direct::message::{Answer, Call, Cast};
 use crate::direct::{Ticket, watchdog};
 use crate::error::{CallError, Closed};
-use crate::handle::{Command, Hub, answered};
 use crate::instance::yield_now;
 use crate::runtime::BoxFuture;
+use crate::shared::{Command, Hub, answered};
 
 /// How long a call waits for its reply unless it says otherwise.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);

@@ -10,9 +10,9 @@ use process_hub_core::id::{ChildId, IdError, Pid};
 use crate::child::Child;
 use crate::codec::CodecError;
 use crate::error::CallError;
-use crate::handle::Hub;
 use crate::handle::call::CALL_TIMEOUT;
 use crate::messages::MessageFor;
+use crate::shared::Hub;
 
 /// A child's name and kind. It stays valid when the child restarts or moves. Cheap to clone.
 pub struct ChildRef<C> {

@@ -8,9 +8,9 @@ use process_hub_core::spec::ChildSpec;
 use tokio::sync::oneshot;
 
 use crate::child::Child;
-use crate::driver::Decision;
 use crate::error::{Closed, GetOrStartError, SpecError};
-use crate::handle::{ChildRef, Command, Hub, answered};
+use crate::handle::ChildRef;
+use crate::shared::{Command, Decision, Hub, answered};
 use crate::spec::SpecExt;
 
 /// The back-off between two lookups.

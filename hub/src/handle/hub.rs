@@ -1,61 +1,23 @@
 //! The handle of one hub on this node.
 
-use std::collections::{BTreeMap, btree_map};
-use std::fmt;
-use std::sync::Arc;
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 #[cfg(feature = "json")]
 use bytes::Bytes;
-use process_hub_core::NotReady;
-use process_hub_core::config::HubConfig;
 use process_hub_core::hook::HookKind;
-use process_hub_core::id::{ChildId, HubId, Kind, Member, NodeId, Pid};
+use process_hub_core::id::{ChildId, Kind, NodeId, Pid};
 use process_hub_core::message::Phase;
 use process_hub_core::request::{ChildFailure, Failure};
 use process_hub_core::spec::{ChildSpec, MetaValue};
 use smol_str::SmolStr;
-use tokio::sync::{broadcast, mpsc, oneshot, watch};
+use tokio::sync::oneshot;
 
-use crate::direct::Routes;
-use crate::direct::watchdog::Watchdog;
-use crate::driver::{ChildReport, OnBlocked, Report};
 use crate::error::{Closed, StartError, StopError};
-use crate::events::{Events, HubEvent};
-use crate::handle::{ChildList, ChildLookup, Command, NodeShared, StartChildren, StopChildren, answered};
-use crate::hooks::{Change, HandlerInfo, HookError, HookHandler, Hooks};
-use crate::kinds::Kinds;
-use crate::resources::Resources;
-use crate::runtime::AnyRuntime;
-use crate::timing::Timing;
-use crate::view::ReadView;
-
-/// One hub as seen from this node. Cheap to clone; lookups never wait for anything.
-#[derive(Clone)]
-pub struct Hub(pub(crate) Arc<HubShared>);
-
-/// What the handle, the children and the driver share of a hub.
-pub(crate) struct HubShared {
-    pub(crate) config: HubConfig,
-    pub(crate) node: Arc<NodeShared>,
-    pub(crate) kinds: Kinds,
-    pub(crate) resources: Resources,
-    pub(crate) view: ReadView,
-    pub(crate) routes: Routes,
-    pub(crate) watchdog: Watchdog,
-    /// Whether the driver opens routes.
-    pub(crate) direct: bool,
-    pub(crate) on_blocked: OnBlocked,
-    /// By kind.
-    pub(crate) takeover_delays: BTreeMap<&'static str, Duration>,
-    pub(crate) events: broadcast::Sender<HubEvent>,
-    pub(crate) hooks: Hooks,
-    pub(crate) timing: Timing,
-    /// How far this node is with the hub; `None` once the node has ended.
-    pub(crate) phase: watch::Sender<Option<Phase>>,
-    /// Whether this node is ready in the hub.
-    pub(crate) readiness: watch::Sender<Result<(), NotReady>>,
-}
+use crate::events::Events;
+use crate::handle::{StartChildren, StopChildren};
+use crate::hooks::{Change, HandlerInfo, HookError, HookHandler};
+use crate::shared::{Command, Hub, answered};
+use crate::view::{ChildList, ChildLookup};
 
 /// Which children a listing includes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -67,63 +29,7 @@ pub enum ListScope {
     Local,
 }
 
-impl HubShared {
-    /// Tells the driver what happened to an instance; nobody listens any more once the node has ended.
-    pub(crate) fn report(&self, sequence: u64, report: impl Into<Report>) {
-        let _ = self.node.reports.send(ChildReport { hub: self.config.id.clone(), sequence, report: report.into() });
-    }
-
-    /// The node has left the hub, or has ended.
-    pub(crate) fn end(&self) {
-        self.tell_readiness(Err(NotReady::Leaving));
-        self.phase.send_replace(None);
-    }
-
-    /// Tells whoever waits for it whether this node is ready.
-    pub(crate) fn tell_readiness(&self, now: Result<(), NotReady>) {
-        if *self.readiness.borrow() != now {
-            self.readiness.send_modify(|told| *told = now);
-        }
-    }
-
-    /// Tells whoever listens.
-    pub(crate) fn tell(&self, event: impl FnOnce() -> HubEvent) {
-        if self.events.receiver_count() > 0 {
-            // Fails only if the last receiver has just gone.
-            let _ = self.events.send(event());
-        }
-    }
-}
-
 impl Hub {
-    pub(crate) fn shared(&self) -> &Arc<HubShared> {
-        &self.0
-    }
-    pub(crate) fn commands(&self) -> &mpsc::Sender<Command> {
-        &self.0.node.commands
-    }
-    pub(crate) fn runtime(&self) -> &AnyRuntime {
-        &self.0.node.runtime
-    }
-
-    /// Its name.
-    #[must_use]
-    pub fn id(&self) -> &HubId {
-        &self.0.config.id
-    }
-
-    /// The configuration that it was started with. The hub may have other [shared settings](Hub::settings).
-    #[must_use]
-    pub fn config(&self) -> &HubConfig {
-        &self.0.config
-    }
-
-    /// This node's name and incarnation.
-    #[must_use]
-    pub fn member(&self) -> &Member {
-        &self.0.node.member
-    }
-
     /// The kinds of children this node knows in this hub, sorted.
     pub fn kinds(&self) -> impl Iterator<Item = &Kind> {
         self.0.kinds.names()
@@ -276,12 +182,6 @@ impl Hub {
         members.iter().map(|member| &member.node).filter(|node| include_local || *node != local).cloned().collect()
     }
 
-    /// The members of the view, this node included, sorted by name.
-    #[must_use]
-    pub fn members(&self) -> Arc<[Member]> {
-        self.0.view.members()
-    }
-
     /// Whether operations are possible: false once this node has left the hub or was shut down.
     #[must_use]
     pub fn is_alive(&self) -> bool {
@@ -351,33 +251,5 @@ impl Hub {
     /// When the kind is not registered here, or cannot decode the bytes.
     pub fn reply_to_json(&self, kind: &Kind, reply: &[u8]) -> Result<serde_json::Value, crate::error::JsonError> {
         self.0.kinds.json(kind)?.reply_to(reply)
-    }
-}
-
-impl fmt::Debug for Hub {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Hub").field("id", self.id()).field("member", self.member()).finish_non_exhaustive()
-    }
-}
-
-/// The hubs of a node by name.
-#[derive(Debug, Default)]
-pub(crate) struct HubSlot(BTreeMap<HubId, Hub>);
-
-impl HubSlot {
-    pub(crate) fn get(&self, id: &HubId) -> Option<&Hub> {
-        self.0.get(id)
-    }
-    pub(crate) fn values(&self) -> btree_map::Values<'_, HubId, Hub> {
-        self.0.values()
-    }
-    pub(crate) fn insert(&mut self, hub: Hub) {
-        self.0.insert(hub.id().clone(), hub);
-    }
-    pub(crate) fn remove(&mut self, id: &HubId) -> Option<Hub> {
-        self.0.remove(id)
-    }
-    pub(crate) fn clear(&mut self) {
-        self.0.clear();
     }
 }

@@ -6,8 +6,8 @@ use process_hub_core::MemberInfo;
 use tokio::sync::{mpsc, watch};
 
 use crate::error::Closed;
-use crate::handle::Command;
-use crate::session::wait::unless;
+use crate::shared::Command;
+use crate::wait::unless;
 
 /// Watches a node's list of members. A slow holder never delays the node.
 #[derive(Clone, Debug)]

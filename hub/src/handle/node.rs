@@ -1,66 +1,23 @@
 //! The handle of a node.
 
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use process_hub_core::config::HubConfig;
-use process_hub_core::id::{Addr, Boot, HubId, Member};
-use process_hub_core::links;
+use process_hub_core::id::{Addr, HubId, Member};
 use process_hub_core::request::{Reply, Request};
-use process_hub_core::{LastCopies, MemberInfo, Time};
-use smol_str::SmolStr;
-use tokio::sync::{mpsc, watch};
+use process_hub_core::{LastCopies, MemberInfo};
 
-use crate::driver::ChildReports;
 use crate::error::{Closed, LeaveError, NodeFailure};
-use crate::handle::{Command, Hub, HubBuilder, HubSlot, WatchMembers, ask, last_copies};
-use crate::runtime::AnyRuntime;
-use crate::stats::{Stats, StatsSnapshot};
+use crate::handle::{HubBuilder, WatchMembers};
+use crate::shared::{Command, Hub, NodeShared, ask, last_copies};
+use crate::stats::StatsSnapshot;
 
 /// One node of a cluster. Cheap to clone; the node runs until it leaves or is shut down, even if all handles are
 /// dropped.
 #[derive(Clone)]
 pub struct NodeHandle(Arc<NodeShared>);
-
-/// What the handles, the hubs, the links and the driver share of a node.
-pub(crate) struct NodeShared {
-    /// The node in the life that is in its pids.
-    pub(crate) member: Member,
-    /// The boot it goes by: above the one in its pids once it was raised.
-    pub(crate) boot: AtomicU64,
-    pub(crate) cluster: SmolStr,
-    pub(crate) listens_at: Addr,
-    pub(crate) advertises: Addr,
-    /// Since when this process has gone by its name.
-    pub(crate) started: Time,
-    /// Why it has ended by itself.
-    pub(crate) failure: OnceLock<NodeFailure>,
-    pub(crate) map_seed: u64,
-    pub(crate) mailbox_capacity: usize,
-    pub(crate) has_store: bool,
-    /// Each link carries something in each such period.
-    pub(crate) keepalive: Duration,
-    pub(crate) runtime: AnyRuntime,
-    pub(crate) commands: mpsc::Sender<Command>,
-    pub(crate) reports: ChildReports,
-    pub(crate) members: watch::Sender<Arc<[MemberInfo]>>,
-    pub(crate) hubs: RwLock<HubSlot>,
-    pub(crate) stats: Stats,
-}
-
-impl NodeShared {
-    /// The member that it is to others at present.
-    pub(crate) fn goes_by(&self) -> Member {
-        Member { node: self.member.node.clone(), boot: Boot(self.boot.load(Ordering::Acquire)) }
-    }
-
-    /// Whether another live process has the name of `member`, which listens at `addr`.
-    pub(crate) fn is_taken(&self, member: &Member, addr: &Addr) -> bool {
-        links::holder(&self.members.borrow(), member, addr).is_some()
-    }
-}
 
 impl NodeHandle {
     pub(crate) fn from_shared(shared: Arc<NodeShared>) -> Self {
@@ -198,18 +155,12 @@ impl NodeHandle {
     pub async fn publish_metrics(&self) -> Result<(), Closed> {
         let (answer, done) = tokio::sync::oneshot::channel();
         self.0.commands.send(Command::Measure { answer }).await.map_err(|_| Closed)?;
-        crate::handle::answered(&self.0.commands, done).await
+        crate::shared::answered(&self.0.commands, done).await
     }
 }
 
 impl fmt::Debug for NodeHandle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("NodeHandle").field("member", self.member()).finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for NodeShared {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("NodeShared").field("member", &self.member).finish_non_exhaustive()
     }
 }

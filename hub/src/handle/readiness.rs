@@ -3,8 +3,9 @@
 use process_hub_core::NotReady;
 
 use crate::error::Closed;
-use crate::handle::{Hub, NodeHandle};
-use crate::session::wait::unless;
+use crate::handle::NodeHandle;
+use crate::shared::Hub;
+use crate::wait::unless;
 
 impl Hub {
     /// Whether this node has joined the hub, has its registry, and is known to the other members. It can then accept

@@ -8,8 +8,9 @@ use process_hub_core::request::{Reply, Request};
 use tokio::sync::oneshot;
 
 use crate::error::{Closed, SaveError};
-use crate::handle::{Command, Hub, Pending, answered, submit};
-use crate::session::wait::unless;
+use crate::handle::Pending;
+use crate::shared::{Command, Hub, answered, submit};
+use crate::wait::unless;
 
 impl Hub {
     /// Saves the hub now, and waits until this node's store has written every start and stop that this node knew of at the call.

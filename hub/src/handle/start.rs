@@ -10,9 +10,10 @@ use process_hub_core::request::{
 use process_hub_core::spec::{ChildSpec, Metadata};
 
 use crate::error::{Closed, SaveError, StartError};
+use crate::handle::Pending;
 use crate::handle::save::{Durability, submit_durably};
-use crate::handle::{Hub, Pending, ask};
 use crate::runtime::BoxFuture;
+use crate::shared::{Hub, ask};
 
 /// A start request: await it for the outcome, [`StartChildren::submit`] it to await the outcome later, or
 /// [`StartChildren::initiate`] it without one. Until then it does nothing.

@@ -10,7 +10,7 @@ use process_hub_core::spec::Labels;
 use process_hub_core::steering::{Change, Explanation, Plan, SharedSettings, Steer, Steered, Steering};
 
 use crate::error::{Closed, LeaveHubError, ResetError, SteerError};
-use crate::handle::{Hub, ask, last_copies};
+use crate::shared::{Hub, ask, last_copies};
 
 /// What an operator can do about where children run, and what an operator can ask about it.
 ///

@@ -7,9 +7,10 @@ use process_hub_core::id::ChildId;
 use process_hub_core::request::{Reply, Request, StopError as Refusal, StopOptions, StopOutcome, StopResult};
 
 use crate::error::{Closed, SaveError, StopError};
+use crate::handle::Pending;
 use crate::handle::save::{Durability, submit_durably};
-use crate::handle::{Hub, Pending, ask};
 use crate::runtime::BoxFuture;
+use crate::shared::{Hub, ask};
 
 /// A stop request: await it for the outcome, [`StopChildren::submit`] it to await the outcome later, or
 /// [`StopChildren::initiate`] it without one. Until then it does nothing.

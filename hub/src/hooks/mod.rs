@@ -13,8 +13,8 @@ use process_hub_core::spec::ChildSpec;
 use smol_str::SmolStr;
 
 use crate::error::Closed;
-use crate::handle::Hub;
 use crate::runtime::BoxFuture;
+use crate::shared::Hub;
 
 pub(crate) use table::{Hooks, discard};
 pub(crate) use worker::Queue;

@@ -13,11 +13,11 @@ use smol_str::SmolStr;
 use tokio::sync::mpsc;
 
 use crate::events::HubEvent;
-use crate::handle::Hub;
 use crate::hooks::table::discard;
 use crate::hooks::{Act, HookHandler};
 use crate::instance::{caught, yield_now};
 use crate::runtime::BoxFuture;
+use crate::shared::Hub;
 
 /// Events that may wait for slow handlers; beyond, they are dropped and counted.
 const ROOM: usize = 65_536;

@@ -17,7 +17,7 @@ use crate::instance::mailbox::Freeze;
 use crate::instance::reply::Deferred;
 use crate::instance::timers::Timers;
 use crate::runtime::{AnyRuntime, BoxFuture};
-use crate::session::wait::unless;
+use crate::wait::unless;
 
 type Closure<C> = Box<dyn FnOnce(&mut C, &mut Context<C>) + Send>;
 

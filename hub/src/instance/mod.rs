@@ -25,10 +25,10 @@ use crate::child::{Child, ChildError, StartCause, StopCause, shortened};
 use crate::codec::{self, CodecError, Encoding};
 use crate::context::Context;
 use crate::direct::message::{Call, Cast};
-use crate::handle::Hub;
 use crate::instance::background::Event;
 use crate::instance::mailbox::{Envelope, Freeze, Letter, Mailbox, Next};
 use crate::instance::reply::Caller;
+use crate::shared::Hub;
 
 /// All it takes to run an instance.
 #[derive(Debug)]

@@ -11,7 +11,7 @@ use smol_str::SmolStr;
 use crate::child::{Child, ChildError, shortened};
 use crate::codec::{self, Encoding};
 use crate::direct::message::{AnyCall, Call};
-use crate::handle::Hub;
+use crate::shared::Hub;
 
 /// A reply, or why there is none.
 type Outcome<R> = Result<R, SmolStr>;

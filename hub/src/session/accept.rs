@@ -13,7 +13,6 @@ use process_hub_core::wire::{self, HandshakeError};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::oneshot;
 
-use crate::handle::NodeShared;
 use crate::options::LinkLimits;
 use crate::runtime::Runtime;
 use crate::session::gate::{Gate, Ticket};
@@ -22,10 +21,11 @@ use crate::session::link::Link;
 use crate::session::outbox::Outbox;
 use crate::session::places::Places;
 use crate::session::urgent::Urgent;
-use crate::session::wait::{unless, within};
 use crate::session::{Dialled, LinkId, News, NewsSender, Opened};
+use crate::shared::NodeShared;
 use crate::transport::{Listener, Peer, Transport};
 use crate::trouble::Trouble;
+use crate::wait::{unless, within};
 
 /// How long to wait after a connection could not be accepted: the cause (descriptors, memory) needs time to pass.
 const RETRY: Duration = Duration::from_millis(100);

@@ -16,9 +16,9 @@ use crate::runtime::Runtime;
 use crate::session::accept::Links;
 use crate::session::handshake::{self, Refusal};
 use crate::session::places::Listener;
-use crate::session::wait::{unless, within};
 use crate::session::{Dialled, News};
 use crate::transport::{ConnectError, Transport};
+use crate::wait::{unless, within};
 
 const NOT_JOINED: &str = "the node there cannot be joined";
 

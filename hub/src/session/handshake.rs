@@ -11,9 +11,9 @@ use smol_str::SmolStr;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::error::StartNodeError;
-use crate::handle::NodeShared;
 use crate::options::NodeOptions;
 use crate::runtime::Runtime;
+use crate::shared::NodeShared;
 use crate::transport::Channel;
 
 /// What this node brings into every handshake.

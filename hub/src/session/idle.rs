@@ -56,8 +56,8 @@ mod tests {
     use std::future::poll_fn;
 
     use super::*;
-    use crate::session::wait::within;
     use crate::testing::TestRuntime;
+    use crate::wait::within;
 
     const PERIOD: Duration = Duration::from_millis(500);
 

@@ -13,15 +13,15 @@ use smol_str::{SmolStr, format_smolstr};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::oneshot;
 
-use crate::handle::NodeShared;
 use crate::runtime::Runtime;
 use crate::session::idle::Idle;
 use crate::session::outbox::{Outbox, Work};
 use crate::session::urgent::Urgent;
-use crate::session::wait::{unless, within, write_all};
 use crate::session::writer::Writer;
 use crate::session::{LinkId, News, NewsSender};
+use crate::shared::NodeShared;
 use crate::trouble::Trouble;
+use crate::wait::{unless, within, write_all};
 
 /// Bytes read at a time, and written at a time unless a single message is larger: a probe never waits behind more.
 pub(crate) const CHUNK: usize = 64 << 10;

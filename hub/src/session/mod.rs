@@ -12,7 +12,6 @@ mod link;
 pub(crate) mod outbox;
 mod places;
 pub(crate) mod urgent;
-pub(crate) mod wait;
 mod writer;
 
 use std::sync::Arc;

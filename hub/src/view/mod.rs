@@ -4,6 +4,8 @@
 //! cell that the driver marks dead in the moment the member leaves the view, so that no reader is shown an instance of
 //! a member that is gone, however many rows it had.
 
+mod lookup;
+
 use std::collections::BTreeMap;
 use std::collections::HashMap;
 use std::fmt;
@@ -19,7 +21,7 @@ use process_hub_core::steering::{SharedSettings, Steering};
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::handle::{ChildList, ChildLookup};
+pub use lookup::{ChildList, ChildLookup};
 
 const SHARDS: usize = 64;
 

@@ -1,0 +1,154 @@
+//! The state of one hub that handles, children and the driver share. `handle` adds the operations to [`Hub`].
+
+use std::collections::{BTreeMap, btree_map};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use process_hub_core::NotReady;
+use process_hub_core::config::HubConfig;
+use process_hub_core::id::{HubId, Member};
+use process_hub_core::message::Phase;
+use tokio::sync::{broadcast, mpsc, watch};
+
+use crate::direct::Routes;
+use crate::direct::watchdog::Watchdog;
+use crate::events::HubEvent;
+use crate::hooks::Hooks;
+use crate::kinds::Kinds;
+use crate::resources::Resources;
+use crate::runtime::AnyRuntime;
+use crate::shared::{ChildReport, Command, NodeShared, Report};
+use crate::timing::Timing;
+use crate::view::ReadView;
+
+/// One hub as seen from this node. Cheap to clone; lookups never wait for anything.
+#[derive(Clone)]
+pub struct Hub(pub(crate) Arc<HubShared>);
+
+/// What the handle, the children and the driver share of a hub.
+pub(crate) struct HubShared {
+    pub(crate) config: HubConfig,
+    pub(crate) node: Arc<NodeShared>,
+    pub(crate) kinds: Kinds,
+    pub(crate) resources: Resources,
+    pub(crate) view: ReadView,
+    pub(crate) routes: Routes,
+    pub(crate) watchdog: Watchdog,
+    /// Whether the driver opens routes.
+    pub(crate) direct: bool,
+    pub(crate) on_blocked: OnBlocked,
+    /// By kind.
+    pub(crate) takeover_delays: BTreeMap<&'static str, Duration>,
+    pub(crate) events: broadcast::Sender<HubEvent>,
+    pub(crate) hooks: Hooks,
+    pub(crate) timing: Timing,
+    /// How far this node is with the hub; `None` once the node has ended.
+    pub(crate) phase: watch::Sender<Option<Phase>>,
+    /// Whether this node is ready in the hub.
+    pub(crate) readiness: watch::Sender<Result<(), NotReady>>,
+}
+
+impl HubShared {
+    /// Tells the driver what happened to an instance; nobody listens any more once the node has ended.
+    pub(crate) fn report(&self, sequence: u64, report: impl Into<Report>) {
+        let _ = self.node.reports.send(ChildReport { hub: self.config.id.clone(), sequence, report: report.into() });
+    }
+
+    /// The node has left the hub, or has ended.
+    pub(crate) fn end(&self) {
+        self.tell_readiness(Err(NotReady::Leaving));
+        self.phase.send_replace(None);
+    }
+
+    /// Tells whoever waits for it whether this node is ready.
+    pub(crate) fn tell_readiness(&self, now: Result<(), NotReady>) {
+        if *self.readiness.borrow() != now {
+            self.readiness.send_modify(|told| *told = now);
+        }
+    }
+
+    /// Tells whoever listens.
+    pub(crate) fn tell(&self, event: impl FnOnce() -> HubEvent) {
+        if self.events.receiver_count() > 0 {
+            // Fails only if the last receiver has just gone.
+            let _ = self.events.send(event());
+        }
+    }
+}
+
+/// What a node does when an instance still runs after its `stop_timeout`, because it blocks its thread. In both cases the node
+/// logs an error, counts it in `children_blocked`, and shows it in [`Hub::explain`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum OnBlocked {
+    /// Treats it as ended. Its successor starts on time, and may run beside the blocked callback.
+    #[default]
+    Abandon,
+    /// Waits for its real end. Its stop, and a successor that needs this end, wait as long: perhaps for ever.
+    Wait,
+}
+
+impl Hub {
+    pub(crate) fn shared(&self) -> &Arc<HubShared> {
+        &self.0
+    }
+    pub(crate) fn commands(&self) -> &mpsc::Sender<Command> {
+        &self.0.node.commands
+    }
+    pub(crate) fn runtime(&self) -> &AnyRuntime {
+        &self.0.node.runtime
+    }
+
+    /// Its name.
+    #[must_use]
+    pub fn id(&self) -> &HubId {
+        &self.0.config.id
+    }
+
+    /// The configuration that it was started with. The hub may have other [shared settings](Hub::settings).
+    #[must_use]
+    pub fn config(&self) -> &HubConfig {
+        &self.0.config
+    }
+
+    /// This node's name and incarnation.
+    #[must_use]
+    pub fn member(&self) -> &Member {
+        &self.0.node.member
+    }
+
+    /// The members of the view, this node included, sorted by name.
+    #[must_use]
+    pub fn members(&self) -> Arc<[Member]> {
+        self.0.view.members()
+    }
+}
+
+impl fmt::Debug for Hub {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Hub").field("id", self.id()).field("member", self.member()).finish_non_exhaustive()
+    }
+}
+
+/// The hubs of a node by name.
+#[derive(Debug, Default)]
+pub(crate) struct HubSlot(BTreeMap<HubId, Hub>);
+
+impl HubSlot {
+    pub(crate) fn get(&self, id: &HubId) -> Option<&Hub> {
+        self.0.get(id)
+    }
+    pub(crate) fn values(&self) -> btree_map::Values<'_, HubId, Hub> {
+        self.0.values()
+    }
+    pub(crate) fn insert(&mut self, hub: Hub) {
+        self.0.insert(hub.id().clone(), hub);
+    }
+    pub(crate) fn remove(&mut self, id: &HubId) -> Option<Hub> {
+        self.0.remove(id)
+    }
+    pub(crate) fn clear(&mut self) {
+        self.0.clear();
+    }
+}

@@ -1,0 +1,13 @@
+//! State and channel messages that both `handle` and `driver` use. Those two modules import this one, never each other.
+
+mod command;
+mod hub;
+mod node;
+mod report;
+
+pub use hub::{Hub, OnBlocked};
+
+pub(crate) use command::{Command, Decision, answered, ask, last_copies, submit};
+pub(crate) use hub::{HubShared, HubSlot};
+pub(crate) use node::NodeShared;
+pub(crate) use report::{ChildReport, ChildReports, Report};
