@@ -67,7 +67,7 @@ fn specs(range: std::ops::Range<usize>) -> Vec<ChildSpec> {
 }
 
 async fn seen(hubs: &[Hub], count: usize) {
-    while hubs.iter().any(|hub| hub.child_count() != count) {
+    while hubs.iter().any(|hub| hub.children().count() != count) {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
@@ -80,7 +80,7 @@ async fn nodes(size: usize) -> (Vec<NodeHandle>, Vec<Hub>) {
         hubs.push(hub(&node).await);
         nodes.push(node);
     }
-    while hubs.iter().any(|hub| hub.nodes(true).len() != size) {
+    while hubs.iter().any(|hub| hub.members().len() != size) {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     (nodes, hubs)
@@ -130,32 +130,32 @@ fn lookups(hub: &Hub, count: usize) {
     let meter = Meter::start();
     let mut found = 0;
     for _ in 0..10 {
-        found += ids.iter().filter(|id| hub.get_pid(id).is_some()).count();
+        found += ids.iter().filter(|id| hub.child(id).pid().is_some()).count();
     }
-    meter.print("get_pid, every child, shuffled", found);
+    meter.print("pid lookups, every child, shuffled", found);
     let meter = Meter::start();
     std::thread::scope(|scope| {
         for _ in 0..2 {
-            scope.spawn(|| (0..10).for_each(|_| assert!(ids.iter().all(|id| hub.get_pid(id).is_some()))));
+            scope.spawn(|| (0..10).for_each(|_| assert!(ids.iter().all(|id| hub.child(id).pid().is_some()))));
         }
     });
-    meter.print("get_pid, two threads at once", 20 * count);
+    meter.print("pid lookups, two threads at once", 20 * count);
 }
 
 async fn calls(hub: &Hub, count: usize) {
     let count = count.min(20_000);
     let meter = Meter::start();
     for n in 0..count {
-        hub.call::<Counter>(&id(&format!("c{n}")), Ask::Get).await.unwrap();
+        hub.child(&id(&format!("c{n}"))).typed::<Counter>().call(Ask::Get).await.unwrap();
     }
     meter.print("calls, one after the other", count);
     let meter = Meter::start();
     let callers: Vec<_> = (0..64)
         .map(|_| {
-            let hub = hub.clone();
+            let child = hub.child_ref::<Counter>("c0").unwrap();
             tokio::spawn(async move {
                 for _ in 0..count / 64 {
-                    hub.call::<Counter>(&id("c0"), Ask::Get).await.unwrap();
+                    child.call(Ask::Get).await.unwrap();
                 }
             })
         })

@@ -96,7 +96,7 @@ pub trait Child: Sized + Send + 'static {
     /// `None`, or the limit has passed since the move was first due. The node asks after each callback, so keep it
     /// cheap. Default: `None`.
     ///
-    /// It holds back rebalancing, [`Hub::migrate`](crate::Hub::migrate), a drain, and a leave up to the leave's deadline. It does
+    /// It holds back rebalancing, [`Operator::migrate`](crate::Operator::migrate), a drain, and a leave up to the leave's deadline. It does
     /// not hold back a stop, a lost quorum, or a move that has begun. It has no effect where the successor does not wait for this
     /// instance: under hot swap without handover, and under autonomous migration.
     fn defer_move(&self) -> Option<Duration> {

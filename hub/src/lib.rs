@@ -16,6 +16,7 @@ extern crate self as process_hub;
 mod blocks;
 mod child;
 mod codec;
+mod compat;
 mod contain;
 mod context;
 mod direct;
@@ -48,6 +49,8 @@ mod wait;
 
 pub use child::{Child, ChildError, StartCause, StopCause};
 pub use codec::{CodecError, Encoding, OldArgs};
+#[doc(hidden)]
+pub use compat::ListScope;
 pub use context::Context;
 #[cfg(feature = "json")]
 pub use error::JsonError;
@@ -56,7 +59,12 @@ pub use error::{
     SpecError, StartError, StartNodeError, SteerError, StopError,
 };
 pub use events::{Events, HubEvent};
-pub use handle::{ChildRef, HubBuilder, ListScope, NodeHandle, Pending, StartChildren, StopChildren, WatchMembers};
+#[cfg(feature = "json")]
+pub use handle::JsonCodec;
+pub use handle::{
+    ChildEntry, ChildQuery, ChildRef, HookHandlers, HubBuilder, NodeHandle, Operator, Pending, RawChildRef,
+    StartChildren, StopChildren, WatchMembers,
+};
 pub use hooks::{HandlerInfo, HookError, HookHandler};
 pub use instance::background::{InstanceEnded, SelfSender};
 pub use instance::reply::Responder;

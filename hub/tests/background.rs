@@ -139,7 +139,7 @@ async fn a_handover_waits_for_deferred_replies_up_to_its_limit() {
         let (local, remote, other) = local_and_remote().await;
         let moved = async {
             sleep(ms(10)).await;
-            other.migrate(local.id(), &other.member().node, ms(20_000)).await.unwrap();
+            other.operator().migrate(local.id(), &other.member().node, ms(20_000)).await.unwrap();
         };
         let replies = tokio::join!(local.ask(Work(millis)), remote.ask(Work(millis)), moved);
         assert_eq!(replies, (reply.clone(), reply, ()));

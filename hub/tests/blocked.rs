@@ -71,12 +71,12 @@ async fn successor_runs_beside_it(on_blocked: OnBlocked) -> bool {
     let builder = node.hub(config()).child::<Blocker>().resource(barrier.clone());
     let hub = builder.on_blocked(on_blocked).start().await.unwrap();
     let start = || hub.start_children([ChildSpec::of::<Blocker>("b", ()).unwrap()]).initiate();
-    let is_explained = async || format!("{:?}", hub.explain(&id("b")).await).contains("blocks its thread");
+    let is_explained = async || format!("{:?}", hub.operator().explain(&id("b")).await).contains("blocks its thread");
     hub.ready().await.unwrap();
     runtime.1.store(true, Ordering::Relaxed);
     start().await.unwrap();
-    spin_until(async || hub.get_pid(&id("b")).is_some()).await;
-    hub.cast::<Blocker>(&id("b"), ()).await.unwrap();
+    spin_until(async || hub.child(&id("b")).pid().is_some()).await;
+    hub.child(&id("b")).typed::<Blocker>().cast(()).await.unwrap();
     barrier.wait();
 
     let stopped = hub.stop_child(id("b")).await.unwrap();

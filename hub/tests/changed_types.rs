@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use process_hub::core::config::{HubConfig, Migration};
 use process_hub::core::id::Pid;
-use process_hub::core::request::{ChildFailure, Target};
+use process_hub::core::request::ChildFailure;
 use process_hub::core::spec::ChildSpec;
 use process_hub::core::steering::Obstacle;
 use process_hub::{Child, ChildError, Context, Hub, NodeHandle, OldArgs, SpecExt, State};
@@ -99,7 +99,7 @@ async fn open<C: Child>(network: &Network, name: &str, migration: &Migration) ->
 }
 
 async fn add_one(hub: &Hub, child: &str) -> u32 {
-    hub.call::<First>(&id(child), FirstMessage::Add { amount: 1 }).await.unwrap().total
+    hub.child(&id(child)).typed::<First>().call(FirstMessage::Add { amount: 1 }).await.unwrap().total
 }
 
 #[tokio::test(start_paused = true)]
@@ -112,15 +112,16 @@ async fn a_child_moves_to_a_new_release_and_back_with_its_state() {
     assert_eq!((add_one(&old, "old").await, add_one(&old, "new").await), (11, 21));
 
     let (n2, new) = open::<Second>(&network, "n2", &migration).await;
-    until("both share the hub", || old.nodes(true).len() == 2).await;
-    assert_eq!(old.drain(SOON).await, Ok(0));
+    until("both share the hub", || old.members().len() == 2).await;
+    assert_eq!(old.operator().drain(SOON).await, Ok(0));
     assert_eq!((add_one(&old, "old").await, add_one(&old, "new").await), (12, 22));
-    assert_eq!(new.call::<Second>(&id("old"), SecondMessage::Read).await.unwrap().total, 12);
+    assert_eq!(new.child(&id("old")).typed::<Second>().call(SecondMessage::Read).await.unwrap().total, 12);
 
-    old.undrain().await.unwrap();
-    until("n2 knows that n1 takes children", || new.steering().nodes.values().all(|node| !node.draining)).await;
+    old.operator().undrain().await.unwrap();
+    until("n2 knows that n1 takes children", || new.operator().steering().nodes.values().all(|node| !node.draining))
+        .await;
     assert_eq!(n2.leave(SOON).await, Ok(0));
-    let unknown = old.call::<Second>(&id("old"), SecondMessage::Read).await.unwrap_err();
+    let unknown = old.child(&id("old")).typed::<Second>().call(SecondMessage::Read).await.unwrap_err();
     assert!(unknown.to_string().contains("unknown variant `Read`"), "{unknown}");
     assert_eq!((add_one(&old, "old").await, add_one(&old, "new").await), (13, 23));
 }
@@ -129,7 +130,7 @@ async fn a_child_moves_to_a_new_release_and_back_with_its_state() {
 async fn bincode_arguments_are_migrated_and_a_bincode_call_is_answered_in_bincode() {
     let (_node, hub) = open::<Second>(&Network::default(), "n1", &HOT).await;
     hub.start_child(ChildSpec::new(id("c"), "account".parse().unwrap(), [7])).await.unwrap().unwrap();
-    let reply = hub.call_raw(Target::Child(id("c")), vec![0].into(), SOON).await.unwrap();
+    let reply = hub.child(&id("c")).raw().with_timeout(SOON).call(vec![0].into()).await.unwrap();
     assert_eq!(&reply[..], b"\x08migrated\x07");
 }
 
@@ -140,7 +141,7 @@ fn names() -> impl Iterator<Item = String> {
 }
 
 fn pids(hub: &Hub) -> Vec<Option<Pid>> {
-    names().map(|name| hub.get_pid(&id(&name))).collect()
+    names().map(|name| hub.child(&id(&name)).pid()).collect()
 }
 
 fn on(hub: &Hub, node: &str) -> usize {
@@ -166,30 +167,30 @@ async fn an_owner_that_cannot_read_the_arguments_leaves_the_child_where_it_runs_
         let network = Network::default();
         let (_n1, old) = open::<First>(&network, "n1", &migration).await;
         let (_n3, idle) = open::<First>(&network, "n3", &migration).await;
-        old.set_labels(["accounts"].into_iter().collect()).await.unwrap();
+        old.operator().set_labels(["accounts"].into_iter().collect()).await.unwrap();
         let specs = names().map(|name| ChildSpec::of::<First>(name.as_str(), First { total: 0 }).unwrap());
         old.start_children(specs.map(|spec| spec.requires(["accounts"]))).await.unwrap();
         all_count_to(&old, 1).await;
         let before = pids(&old);
 
         let (n2, new) = open::<Broken>(&network, "n2", &migration).await;
-        new.set_labels(["accounts"].into_iter().collect()).await.unwrap();
+        new.operator().set_labels(["accounts"].into_iter().collect()).await.unwrap();
         tokio::time::sleep(SOON).await;
         assert_eq!(pids(&old), before, "{migration:?}");
         all_count_to(&new, 2).await;
         let names_field = |obstacle: &_| matches!(obstacle, Obstacle::Failed { reason, .. } if reason.contains("missing field `region`"));
         let mut its = 0;
         for name in names() {
-            let why = idle.explain(&id(&name)).await.unwrap();
+            let why = idle.operator().explain(&id(&name)).await.unwrap();
             assert_eq!(why.owners == [n2.member().node.clone()], why.obstacles.iter().any(names_field), "{why:?}");
             its += usize::from(!why.obstacles.is_empty());
         }
-        let refused = old.migrate(&id("c0"), &n2.member().node, SOON).await.unwrap_err().to_string();
+        let refused = old.operator().migrate(&id("c0"), &n2.member().node, SOON).await.unwrap_err().to_string();
         assert!(its > 0 && refused.contains("missing field `region`"), "{its}: {refused}");
 
         assert_eq!(n2.leave(SOON).await, Ok(0));
         let (_n2, mended) = open::<Second>(&network, "n2", &migration).await;
-        mended.set_labels(["accounts"].into_iter().collect()).await.unwrap();
+        mended.operator().set_labels(["accounts"].into_iter().collect()).await.unwrap();
         until("a release that can read them gets its children", || on(&old, "n2") == its).await;
     }
 }
@@ -203,7 +204,7 @@ async fn new_and_moving_children_pass_over_a_node_that_cannot_read_them() {
     let n4 = node(&network, "n4", &["n1"]).await;
     let without_the_kind = n4.hub(HubConfig { migration, ..config() }).start().await.unwrap();
     without_the_kind.joined().await.unwrap();
-    until("all share the hub", || first.nodes(true).len() == 4).await;
+    until("all share the hub", || first.members().len() == 4).await;
 
     start_all(&first).await;
     all_count_to(&broken, 1).await;

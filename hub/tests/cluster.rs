@@ -5,7 +5,7 @@ use std::time::Duration;
 use process_hub::core::MemberState;
 use process_hub::core::id::{Boot, NodeId};
 use process_hub::core::spec::ChildSpec;
-use process_hub::{Channel, Closed, Cookie, ListScope, SpecExt};
+use process_hub::{Channel, Closed, Cookie, SpecExt};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::support::{self, Ask, Counter, Network, TestRuntime, cluster, id, node, options, until};
@@ -21,17 +21,17 @@ async fn three_nodes_share_the_children_and_each_can_call_all() {
     let (_, first) = &nodes[0];
     let started = first.start_children(counters(300)).await.unwrap();
     assert_eq!(started.errors(), []);
-    until("all see all", || nodes.iter().all(|(_, hub)| hub.process_list(ListScope::Global).len() == 300)).await;
-    let dumps: Vec<_> = nodes.iter().map(|(_, hub)| hub.registry_dump()).collect();
+    until("all see all", || nodes.iter().all(|(_, hub)| hub.children().running().len() == 300)).await;
+    let dumps: Vec<_> = nodes.iter().map(|(_, hub)| hub.children().lookups()).collect();
     assert!(dumps.iter().all(|dump| *dump == dumps[0]));
     for (_, hub) in &nodes {
-        let local = hub.process_list(ListScope::Local).len();
+        let local = hub.children().local().running().len();
         assert!((50..=150).contains(&local), "{local}");
         for n in [0, 100, 299] {
             let child = id(&format!("c{n}"));
-            let (value, pid) = hub.call::<Counter>(&child, Ask::Add(1)).await.unwrap();
+            let (value, pid) = hub.child(&child).typed::<Counter>().call(Ask::Add(1)).await.unwrap();
             assert!(value > n);
-            assert_eq!(pid, hub.get_pid(&child).unwrap().to_string());
+            assert_eq!(pid, hub.child(&child).pid().unwrap().to_string());
         }
     }
 }
@@ -42,17 +42,20 @@ async fn each_node_can_cast_to_all() {
     let network = Network::default();
     let nodes = cluster(&network, 3).await;
     nodes[0].1.start_children(counters(3)).await.unwrap();
-    let see_all = || nodes.iter().all(|(_, hub)| hub.process_list(ListScope::Global).len() == 3);
+    let see_all = || nodes.iter().all(|(_, hub)| hub.children().running().len() == 3);
     until("all see all", see_all).await;
     for (at, begins) in (0..3).map(|n| (id(&format!("c{n}")), n)) {
-        let pid = nodes[0].1.get_pid(&at).unwrap();
+        let pid = nodes[0].1.child(&at).pid().unwrap();
         for (_, hub) in &nodes {
-            hub.cast::<Counter>(&at, Ask::Add(1)).await.unwrap();
-            hub.cast_pid::<Counter>(&at, &pid, Ask::Add(10)).await.unwrap();
+            hub.child(&at).typed::<Counter>().cast(Ask::Add(1)).await.unwrap();
+            hub.child(&at).typed::<Counter>().with_pid(pid.clone()).cast(Ask::Add(10)).await.unwrap();
             // What is called after it on the same way is handled after it.
-            hub.call::<Counter>(&at, Ask::Get).await.unwrap();
+            hub.child(&at).typed::<Counter>().call(Ask::Get).await.unwrap();
         }
-        assert_eq!(nodes[1].1.call::<Counter>(&at, Ask::Get).await.unwrap(), (begins + 33, pid.to_string()));
+        assert_eq!(
+            nodes[1].1.child(&at).typed::<Counter>().call(Ask::Get).await.unwrap(),
+            (begins + 33, pid.to_string())
+        );
     }
 }
 
@@ -65,15 +68,16 @@ async fn a_node_that_dies_gives_up_its_children_and_one_that_comes_back_takes_so
     nodes[2].0.shutdown().await;
     let survivors = &nodes[..2];
     until("the survivors run all", || {
-        survivors.iter().map(|(_, hub)| hub.process_list(ListScope::Local).len()).sum::<usize>() == 300
+        survivors.iter().map(|(_, hub)| hub.children().local().running().len()).sum::<usize>() == 300
     })
     .await;
-    until("they agree", || survivors[0].1.registry_dump() == survivors[1].1.registry_dump()).await;
+    until("they agree", || survivors[0].1.children().lookups() == survivors[1].1.children().lookups()).await;
     let again = node(&network, "n3", &["n1"]).await;
     let hub = support::hub(&again).await;
-    until("it has its share", || hub.process_list(ListScope::Local).len() > 50).await;
-    until("all agree", || survivors.iter().all(|(_, other)| other.registry_dump() == hub.registry_dump())).await;
-    assert_eq!(hub.process_list(ListScope::Global).len(), 300);
+    until("it has its share", || hub.children().local().running().len() > 50).await;
+    until("all agree", || survivors.iter().all(|(_, other)| other.children().lookups() == hub.children().lookups()))
+        .await;
+    assert_eq!(hub.children().running().len(), 300);
 }
 
 #[tokio::test(start_paused = true)]
@@ -88,7 +92,7 @@ async fn a_node_that_comes_back_with_an_earlier_boot_is_raised_above_it_and_serv
     };
     let before = second(5_000).await.unwrap();
     support::hub(&before).await;
-    until("they meet", || hub.nodes(true).len() == 2).await;
+    until("they meet", || hub.members().len() == 2).await;
     before.shutdown().await;
     let after = second(3_000).await.unwrap();
     let theirs = support::hub(&after).await;
@@ -97,13 +101,13 @@ async fn a_node_that_comes_back_with_an_earlier_boot_is_raised_above_it_and_serv
     })
     .await;
     hub.start_children(counters(40)).await.unwrap();
-    until("both see all", || theirs.process_list(ListScope::Global).len() == 40).await;
-    assert_eq!(hub.registry_dump(), theirs.registry_dump());
-    let here = theirs.process_list(ListScope::Local);
+    until("both see all", || theirs.children().running().len() == 40).await;
+    assert_eq!(hub.children().lookups(), theirs.children().lookups());
+    let here = theirs.children().local().running();
     assert!(!here.is_empty());
     assert!(here.iter().all(|(_, pids)| pids[0].boot == Boot(3_000)), "pids keep the boot they were made in");
     for (child, _) in here {
-        hub.call::<Counter>(&child, Ask::Get).await.unwrap();
+        hub.child(&child).typed::<Counter>().call(Ask::Get).await.unwrap();
     }
 }
 
@@ -116,7 +120,7 @@ async fn a_node_that_leaves_hands_over_and_is_gone() {
     assert_eq!(remaining, 0);
     let others = [&nodes[0].1, &nodes[2].1];
     until("the others run all", || {
-        others.iter().map(|hub| hub.process_list(ListScope::Local).len()).sum::<usize>() == 60
+        others.iter().map(|hub| hub.children().local().running().len()).sum::<usize>() == 60
     })
     .await;
 }
@@ -182,7 +186,7 @@ async fn garbage_and_silence_are_cut_and_harm_nobody() {
         assert!(cut.is_ok(), "cut in time");
     }
     assert_eq!(nodes[0].0.stats().handshakes_failed, 3);
-    assert!(nodes[0].1.nodes(true).len() == 2);
+    assert!(nodes[0].1.members().len() == 2);
 }
 
 /// Found by reading: whoever looked at the members held up the node for as long as it did.
@@ -197,7 +201,7 @@ async fn who_watches_the_members_holds_up_nobody() {
     let second = node(&network, "n2", &["n1"]).await;
     let both = watch.wait_for(|members| members.len() == 2).await.unwrap();
     assert_eq!((alone.len(), both[1].member.node.as_str()), (1, "n2"));
-    assert_eq!(hub.call::<Counter>(&id("c"), Ask::Get).await.unwrap().0, 5);
+    assert_eq!(hub.child(&id("c")).typed::<Counter>().call(Ask::Get).await.unwrap().0, 5);
     second.shutdown().await;
     while watch
         .changed()

@@ -6,12 +6,12 @@ use process_hub::core::config::{HubConfig, Synchronization};
 use process_hub::core::hook::HookEvent;
 use process_hub::core::id::{ChildId, NodeId};
 use process_hub::core::spec::ChildSpec;
-use process_hub::{Events, Hub, HubEvent, ListScope, NodeHandle, SpecExt};
+use process_hub::{Events, Hub, HubEvent, NodeHandle, SpecExt};
 
 use crate::support::{Counter, Network, Slow, cluster_with, config, node, until};
 
 fn all(hub: &Hub) -> usize {
-    hub.process_list(ListScope::Global).len()
+    hub.children().running().len()
 }
 
 /// Defect 2: the only host of a child is lost, and its new owner before it has told anybody that it runs it.
@@ -24,24 +24,24 @@ async fn a_child_outlives_its_host_and_the_owner_that_was_starting_it() {
         let hub = node.hub(config()).child::<Slow>().start().await.unwrap();
         nodes.push((node, hub));
     }
-    until("the views are complete", || nodes.iter().all(|(_, hub)| hub.nodes(true).len() == 4)).await;
+    until("the views are complete", || nodes.iter().all(|(_, hub)| hub.members().len() == 4)).await;
     let first = &nodes[0].1;
     let children: Vec<_> = (0..60).map(|n| ChildSpec::of::<Slow>(format!("c{n}"), Some(2_000)).unwrap()).collect();
     assert_eq!(first.start_children(children).await.unwrap().errors(), []);
     let of = |hub: &Hub, node: &str| -> Vec<ChildId> {
-        let list = hub.process_list(ListScope::Global);
+        let list = hub.children().running();
         list.into_iter().filter(|(_, pids)| pids[0].node.as_str() == node).map(|(child, _)| child).collect()
     };
     let lost = of(first, "n4");
     assert!(lost.len() > 5, "{}", lost.len());
     nodes[3].0.shutdown().await;
-    until("its loss is known", || nodes[..3].iter().all(|(_, hub)| hub.nodes(true).len() == 3)).await;
+    until("its loss is known", || nodes[..3].iter().all(|(_, hub)| hub.members().len() == 3)).await;
     // Some of them are n3's now, which is starting them: nobody was told of a copy.
     let third = NodeId::new("n3").unwrap();
     let mut between = 0;
     for child in &lost {
-        let why = first.explain(child).await.unwrap();
-        between += usize::from(why.owners == [third.clone()] && first.get_pids(child).is_empty());
+        let why = first.operator().explain(child).await.unwrap();
+        between += usize::from(why.owners == [third.clone()] && first.child(child).pids().is_empty());
     }
     assert!(between > 1, "{between} of {}", lost.len());
     nodes[2].0.shutdown().await;
@@ -50,7 +50,7 @@ async fn a_child_outlives_its_host_and_the_owner_that_was_starting_it() {
         left.iter().all(|(_, hub)| all(hub) == 60 && of(hub, "n3").is_empty() && of(hub, "n4").is_empty())
     })
     .await;
-    assert_eq!(left.iter().map(|(_, hub)| hub.process_list(ListScope::Local).len()).sum::<usize>(), 60);
+    assert_eq!(left.iter().map(|(_, hub)| hub.children().local().running().len()).sum::<usize>(), 60);
 }
 
 /// Defect 8: what a node has told of itself before it started a child arrives after the start.
@@ -68,8 +68,8 @@ async fn a_comparison_of_before_a_start_takes_nothing_away_that_came_after() {
         for _ in 0..7 {
             tokio::time::sleep(Duration::from_millis(1)).await;
             for ((_, hub), most) in nodes.iter().zip(&mut most) {
-                assert!(hub.child_count() >= *most, "{} of {most} children are left", hub.child_count());
-                *most = hub.child_count();
+                assert!(hub.children().count() >= *most, "{} of {most} children are left", hub.children().count());
+                *most = hub.children().count();
             }
         }
         events.iter_mut().for_each(nothing_is_lost);
@@ -78,8 +78,7 @@ async fn a_comparison_of_before_a_start_takes_nothing_away_that_came_after() {
     events.iter_mut().for_each(nothing_is_lost);
     // Had one of them been removed anywhere, it would be lost with its host.
     nodes[2].0.shutdown().await;
-    let on_third =
-        |hub: &Hub| hub.process_list(ListScope::Global).iter().any(|(_, pids)| pids[0].node.as_str() == "n3");
+    let on_third = |hub: &Hub| hub.children().running().iter().any(|(_, pids)| pids[0].node.as_str() == "n3");
     until("the others run all", || nodes[..2].iter().all(|(_, hub)| all(hub) == 1_000 && !on_third(hub))).await;
 }
 

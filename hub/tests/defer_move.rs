@@ -83,11 +83,11 @@ async fn a_busy_child_puts_its_move_off_until_it_is_done_or_the_limit_is_reached
             let (hub, to) = (&nodes[0].1, name(&nodes[1].1));
             let meanwhile = async {
                 sleep(Duration::from_secs(10)).await;
-                assert!(hub.explain(child.id()).await.unwrap().obstacles.contains(&Obstacle::Deferred));
+                assert!(hub.operator().explain(child.id()).await.unwrap().obstacles.contains(&Obstacle::Deferred));
                 assert_eq!(child.call(Duration::from_secs(1)).await, Ok(2), "the same instance serves");
             };
             let (took, ()) =
-                tokio::join!(seconds(async { hub.migrate(child.id(), to, LONG).await.unwrap() }), meanwhile);
+                tokio::join!(seconds(async { hub.operator().migrate(child.id(), to, LONG).await.unwrap() }), meanwhile);
             assert_eq!(took, waits, "{migration}");
         }
     }
@@ -107,11 +107,11 @@ async fn a_move_that_is_called_off_does_not_shorten_the_next_deferral() {
     for migration in waiting_migrations() {
         let (nodes, child) = busy(migration.clone(), LONG).await;
         let (hub, pid) = (&nodes[0].1, child.pid());
-        assert_eq!(hub.drain(Duration::from_secs(20)).await, Ok(1));
-        hub.undrain().await.unwrap();
+        assert_eq!(hub.operator().drain(Duration::from_secs(20)).await, Ok(1));
+        hub.operator().undrain().await.unwrap();
         sleep(LIMIT).await;
         assert_eq!(child.pid(), pid);
-        assert_eq!(seconds(hub.drain(LONG)).await, LIMIT.as_secs(), "{migration}");
+        assert_eq!(seconds(hub.operator().drain(LONG)).await, LIMIT.as_secs(), "{migration}");
     }
 }
 
@@ -121,7 +121,7 @@ async fn neither_a_stop_nor_a_successor_that_serves_waits_for_a_busy_child() {
     assert_eq!(seconds(nodes[0].1.stop_child(id("w"))).await, 0);
     for migration in [Migration::hot_swap(), Migration::Autonomous] {
         let (nodes, _) = busy(migration, LONG).await;
-        assert_eq!(seconds(nodes[0].1.drain(LONG)).await, 0);
+        assert_eq!(seconds(nodes[0].1.operator().drain(LONG)).await, 0);
     }
 }
 
@@ -144,14 +144,14 @@ async fn random_joins_and_drains_cut_no_job_short() {
             sleep(Duration::from_millis(1_000 + draw(round, 9_000))).await;
             if round > 0 {
                 let drained = &nodes[draw(!round, round) as usize].1;
-                drained.drain(Duration::from_secs(draw(round + 7, 9))).await.unwrap();
-                drained.undrain().await.unwrap();
+                drained.operator().drain(Duration::from_secs(draw(round + 7, 9))).await.unwrap();
+                drained.operator().undrain().await.unwrap();
             }
             sleep(LIMIT).await;
         }
         until("all run", || children.iter().all(|child| child.pid().is_some())).await;
         for child in &children {
-            assert_eq!(nodes[0].1.explain(child.id()).await.unwrap().obstacles, [], "seed {seed}");
+            assert_eq!(nodes[0].1.operator().explain(child.id()).await.unwrap().obstacles, [], "seed {seed}");
         }
         assert!(nodes.iter().map(|(node, _)| node.stats().children_ended).sum::<u64>() > 12);
         assert_eq!(CUT.get(), 0, "seed {seed}");

@@ -52,9 +52,9 @@ async fn starts_anew_after(byte: u8) {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = node.hub(config()).child::<Touchy>().start().await.unwrap();
     let first = hub.start_child(ChildSpec::of::<Touchy>("c", Picky(0)).unwrap()).await.unwrap().unwrap();
-    let _ = hub.call::<Touchy>(&id("c"), Picky(byte)).await;
-    until("another instance runs", || hub.get_pid(&id("c")).is_some_and(|pid| pid != first)).await;
-    assert_eq!(hub.call::<Touchy>(&id("c"), Picky(7)).await, Ok(7));
+    let _ = hub.child(&id("c")).typed::<Touchy>().call(Picky(byte)).await;
+    until("another instance runs", || hub.child(&id("c")).pid().is_some_and(|pid| pid != first)).await;
+    assert_eq!(hub.child(&id("c")).typed::<Touchy>().call(Picky(7)).await, Ok(7));
 }
 
 #[tokio::test(start_paused = true)]
@@ -116,7 +116,7 @@ fn nothing_is_left_of_a_node_that_has_ended_or_whose_runtime_has() {
                 let _ = held.id();
                 async {}
             });
-            hub.register_hook_handlers(HookKind::ChildRegistered, [handler]).await.unwrap();
+            hub.hooks().register(HookKind::ChildRegistered, [handler]).await.unwrap();
             if shut_down {
                 node.shutdown().await;
                 drop((hub, node));

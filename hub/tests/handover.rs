@@ -8,7 +8,7 @@ use process_hub::core::config::{HubConfig, Migration};
 use process_hub::core::id::{ChildId, NodeId};
 use process_hub::core::spec::ChildSpec;
 use process_hub::core::steering::{Change, SteerError as Refused};
-use process_hub::{Child, ChildError, Context, Hub, ListScope, NodeHandle, SpecExt, State, SteerError};
+use process_hub::{Child, ChildError, Context, Hub, NodeHandle, SpecExt, State, SteerError};
 use serde::{Deserialize, Serialize};
 
 use crate::support::{Network, config, id, node, until};
@@ -86,7 +86,7 @@ async fn cluster(network: &Network, size: usize, migration: &Migration) -> Vec<(
         let hub = open(&node, migration).await;
         nodes.push((node, hub));
     }
-    until("all views are complete", || nodes.iter().all(|(_, hub)| hub.nodes(true).len() == size)).await;
+    until("all views are complete", || nodes.iter().all(|(_, hub)| hub.members().len() == size)).await;
     nodes
 }
 
@@ -95,11 +95,11 @@ fn ledgers(count: usize, mood: Mood) -> Vec<ChildSpec> {
 }
 
 fn here(hub: &Hub) -> usize {
-    hub.process_list(ListScope::Local).len()
+    hub.children().local().running().len()
 }
 
 async fn read(hub: &Hub, child: &ChildId) -> Vec<u64> {
-    hub.call::<Ledger>(child, Tell::Read).await.unwrap()
+    hub.child(child).typed::<Ledger>().call(Tell::Read).await.unwrap()
 }
 
 /// What callers have sent, and what of it was acknowledged.
@@ -125,7 +125,7 @@ async fn keep_telling(hub: Hub, child: ChildId, first: u64, book: Arc<Mutex<Book
             }
             book.sent.entry(child.clone()).or_default().insert(number);
         }
-        let told = hub.call::<Ledger>(&child, Tell::Note(number)).await;
+        let told = hub.child(&child).typed::<Ledger>().call(Tell::Note(number)).await;
         let mut book = book.lock().unwrap();
         match told {
             Ok(_) => drop(book.acknowledged.entry(child).or_default().insert(number)),
@@ -149,12 +149,12 @@ async fn nothing_is_lost_or_done_twice(migration: Migration) {
     // One joins, one is emptied and filled again, one leaves, one child is sent about.
     let fourth = open(&node(&network, "n4", &["n1"]).await, &migration).await;
     until("the fourth has its share", || here(&fourth) > 2).await;
-    assert_eq!(second.drain(SOON).await, Ok(0));
-    second.undrain().await.unwrap();
+    assert_eq!(second.operator().drain(SOON).await, Ok(0));
+    second.operator().undrain().await.unwrap();
     until("the second has its share again", || here(second) > 2).await;
     assert_eq!(nodes[2].0.leave(SOON).await, Ok(0));
-    let away = if first.get_pid(&id("c3")).unwrap().node.as_str() == "n1" { "n2" } else { "n1" };
-    first.migrate(&id("c3"), &NodeId::new(away).unwrap(), SOON).await.unwrap();
+    let away = if first.child(&id("c3")).pid().unwrap().node.as_str() == "n1" { "n2" } else { "n1" };
+    first.operator().migrate(&id("c3"), &NodeId::new(away).unwrap(), SOON).await.unwrap();
 
     book.lock().unwrap().over = true;
     for caller in callers {
@@ -190,9 +190,9 @@ async fn a_child_that_hands_nothing_over_stays_and_serves() {
     let nodes = cluster(&network, 1, &migration).await;
     let first = &nodes[0].1;
     first.start_children(ledgers(8, Mood::Stubborn)).await.unwrap();
-    first.call::<Ledger>(&id("c1"), Tell::Note(7)).await.unwrap();
+    first.child(&id("c1")).typed::<Ledger>().call(Tell::Note(7)).await.unwrap();
     let second = open(&node(&network, "n2", &["n1"]).await, &migration).await;
-    until("it is there", || first.nodes(true).len() == 2).await;
+    until("it is there", || first.members().len() == 2).await;
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert_eq!((here(first), here(&second)), (8, 0));
     assert_eq!(read(&second, &id("c1")).await, [7]);
@@ -205,12 +205,12 @@ async fn a_child_whose_successor_refuses_stays_and_serves() {
     let nodes = cluster(&network, 2, &migration).await;
     let first = &nodes[0].1;
     first.start_children(ledgers(1, Mood::Proud)).await.unwrap();
-    first.call::<Ledger>(&id("c0"), Tell::Note(7)).await.unwrap();
-    let before = first.get_pid(&id("c0")).unwrap();
+    first.child(&id("c0")).typed::<Ledger>().call(Tell::Note(7)).await.unwrap();
+    let before = first.child(&id("c0")).pid().unwrap();
     let away = if before.node.as_str() == "n1" { "n2" } else { "n1" };
-    let refused = first.migrate(&id("c0"), &NodeId::new(away).unwrap(), Duration::from_secs(3)).await;
+    let refused = first.operator().migrate(&id("c0"), &NodeId::new(away).unwrap(), Duration::from_secs(3)).await;
     assert!(matches!(refused, Err(SteerError::Refused(Refused::Timeout(_)))), "{refused:?}");
-    assert_eq!(first.get_pid(&id("c0")), Some(before));
+    assert_eq!(first.child(&id("c0")).pid(), Some(before));
     assert_eq!(read(first, &id("c0")).await, [7]);
 }
 
@@ -222,11 +222,11 @@ async fn what_was_planned_is_what_takes_its_state_along() {
     let first = &nodes[0].1;
     first.start_children(ledgers(40, Mood::Willing)).await.unwrap();
     for n in 0..40 {
-        first.call::<Ledger>(&id(&format!("c{n}")), Tell::Note(n)).await.unwrap();
+        first.child(&id(&format!("c{n}"))).typed::<Ledger>().call(Tell::Note(n)).await.unwrap();
     }
-    let plan = first.plan(Change::Leave(NodeId::new("n2").unwrap())).await.unwrap();
+    let plan = first.operator().plan(Change::Leave(NodeId::new("n2").unwrap())).await.unwrap();
     assert!(plan.total > 5, "{}", plan.total);
-    assert_eq!(nodes[1].1.drain(SOON).await, Ok(0));
+    assert_eq!(nodes[1].1.operator().drain(SOON).await, Ok(0));
     for n in 0..40 {
         assert_eq!(read(first, &id(&format!("c{n}"))).await, [n]);
     }
@@ -240,8 +240,8 @@ async fn a_node_that_drains_is_emptied_though_rebalancing_is_paused() {
     let nodes = cluster(&network, 2, &migration).await;
     let (first, second) = (&nodes[0].1, &nodes[1].1);
     first.start_children(ledgers(20, Mood::Willing)).await.unwrap();
-    first.pause().await.unwrap();
+    first.operator().pause().await.unwrap();
     assert!(here(second) > 2);
-    assert_eq!(second.drain(SOON).await, Ok(0));
+    assert_eq!(second.operator().drain(SOON).await, Ok(0));
     assert_eq!(here(first), 20);
 }

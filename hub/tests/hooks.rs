@@ -74,9 +74,9 @@ async fn handlers_run_by_priority_and_then_as_registered() {
     let (_node, hub) = one_node().await;
     let notes = Notes::default();
     let kind = HookKind::ChildRegistered;
-    hub.register_hook_handlers(kind, [notes.handler("b"), notes.handler("first").priority(5)]).await.unwrap();
-    hub.register_hook_handlers(kind, [notes.handler("a"), notes.handler("last").priority(-5)]).await.unwrap();
-    let listed: Vec<_> = hub.hook_handlers().into_iter().map(|info| (info.id, info.priority)).collect();
+    hub.hooks().register(kind, [notes.handler("b"), notes.handler("first").priority(5)]).await.unwrap();
+    hub.hooks().register(kind, [notes.handler("a"), notes.handler("last").priority(-5)]).await.unwrap();
+    let listed: Vec<_> = hub.hooks().list().into_iter().map(|info| (info.id, info.priority)).collect();
     assert_eq!(listed, [("first".into(), 5), ("b".into(), 0), ("a".into(), 0), ("last".into(), -5)]);
     hub.start_child(counter("c")).await.unwrap().unwrap();
     until("all have run", || notes.all().len() == 4).await;
@@ -88,9 +88,9 @@ async fn a_start_is_told_in_the_order_of_the_reference() {
     let (_node, hub) = one_node().await;
     let notes = Notes::default();
     for kind in [HookKind::ChildRegistered, HookKind::PostChildrenStart, HookKind::PreChildrenStart] {
-        hub.register_hook_handlers(kind, [notes.handler("h")]).await.unwrap();
+        hub.hooks().register(kind, [notes.handler("h")]).await.unwrap();
     }
-    hub.register_hook_handlers(HookKind::ChildDataAlter, [notes.alter("h")]).await.unwrap();
+    hub.hooks().register(HookKind::ChildDataAlter, [notes.alter("h")]).await.unwrap();
     hub.start_child(counter("c")).await.unwrap().unwrap();
     until("all have run", || notes.all().len() == 4).await;
     let order = ["pre_children_start", "child_data_alter", "post_children_start", "child_registered"];
@@ -102,11 +102,11 @@ async fn cancelled_handlers_are_silent_and_unknown_ids_are_fine() {
     let (_node, hub) = one_node().await;
     let notes = Notes::default();
     let kind = HookKind::ChildRegistered;
-    hub.cancel_hook_handlers(kind, ["nobody"]).await.unwrap();
-    hub.register_hook_handlers(kind, [notes.handler("a"), notes.handler("b")]).await.unwrap();
+    hub.hooks().cancel(kind, ["nobody"]).await.unwrap();
+    hub.hooks().register(kind, [notes.handler("a"), notes.handler("b")]).await.unwrap();
     hub.start_child(counter("c1")).await.unwrap().unwrap();
     until("both have run", || notes.all().len() == 2).await;
-    hub.cancel_hook_handlers(kind, ["a", "nobody"]).await.unwrap();
+    hub.hooks().cancel(kind, ["a", "nobody"]).await.unwrap();
     hub.start_child(counter("c2")).await.unwrap().unwrap();
     until("the other has run", || notes.all().len() == 3).await;
     assert_eq!(notes.all()[2], "b child_registered");
@@ -117,10 +117,10 @@ async fn a_duplicate_id_refuses_the_whole_group() {
     let (_node, hub) = one_node().await;
     let notes = Notes::default();
     let kind = HookKind::ChildRegistered;
-    hub.register_hook_handlers(kind, [notes.handler("a")]).await.unwrap();
-    let refused = hub.register_hook_handlers(kind, [notes.handler("b"), notes.handler("a")]).await;
+    hub.hooks().register(kind, [notes.handler("a")]).await.unwrap();
+    let refused = hub.hooks().register(kind, [notes.handler("b"), notes.handler("a")]).await;
     assert_eq!(refused, Err(HookError::AlreadyRegistered { kind, ids: vec!["a".into()] }));
-    assert_eq!(hub.hook_handlers().len(), 1);
+    assert_eq!(hub.hooks().list().len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -140,7 +140,7 @@ async fn handlers_of_the_builder_miss_nothing() {
         .start()
         .await
         .unwrap();
-    until("the static child runs", || hub.get_pid(&id("s")).is_some()).await;
+    until("the static child runs", || hub.child(&id("s")).pid().is_some()).await;
     until("all were told", || notes.all().len() == 3).await;
     assert_eq!(notes.all(), ["pre_node_join", "child_data_alter", "child_registered"].map(|key| format!("a {key}")));
 }
@@ -154,10 +154,10 @@ async fn failing_and_slow_handlers_are_reported_and_hold_nothing_up() {
     let panics_at_once = HookHandler::new("at once", |_, _| -> std::future::Ready<()> { panic!("never") }).priority(2);
     let hangs = HookHandler::new("hangs", |_, _| std::future::pending()).timeout(Duration::from_secs(1)).priority(1);
     let kind = HookKind::ChildRegistered;
-    hub.register_hook_handlers(kind, [panics, panics_at_once, hangs, notes.handler("last")]).await.unwrap();
+    hub.hooks().register(kind, [panics, panics_at_once, hangs, notes.handler("last")]).await.unwrap();
     hub.start_child(counter("c")).await.unwrap().unwrap();
     // The hub serves while they are at it.
-    hub.call::<Counter>(&id("c"), Ask::Add(1)).await.unwrap();
+    hub.child(&id("c")).typed::<Counter>().call(Ask::Add(1)).await.unwrap();
     assert_eq!(notes.all(), [""; 0]);
     until("the last one has run", || notes.all().len() == 1).await;
     let mut failed = Vec::new();
@@ -178,23 +178,23 @@ async fn alter_handlers_pass_the_recipe_on_and_leave_what_is_declared() {
     let swaps = HookHandler::alter("swaps", |_, _| async { counter("another") }).priority(1);
     let panics = HookHandler::alter("panics", |_, _| async { panic!("no") }).priority(2);
     let kind = HookKind::ChildDataAlter;
-    hub.register_hook_handlers(kind, [notes.alter("x"), notes.alter("y"), swaps, panics]).await.unwrap();
+    hub.hooks().register(kind, [notes.alter("x"), notes.alter("y"), swaps, panics]).await.unwrap();
     let seen = Notes::default();
     let altered = seen.clone();
     let watch = HookHandler::alter("watch", move |_, spec: ChildSpec| {
         altered.add(format!("{:?}", spec.metadata.get("by")));
         async { spec }
     });
-    hub.register_hook_handlers(kind, [watch.priority(-1)]).await.unwrap();
+    hub.hooks().register(kind, [watch.priority(-1)]).await.unwrap();
     hub.start_children([counter("c")]).metadata(Metadata::new().with("tag", "t")).await.unwrap();
     assert_eq!(seen.all(), [r#"Some(Text("xy"))"#]);
-    let declared = hub.child_lookup(&id("c")).unwrap().spec.unwrap();
+    let declared = hub.child(&id("c")).lookup().unwrap().spec.unwrap();
     assert_eq!((declared.metadata.tag(), declared.metadata.get("by")), (Some("t"), None));
     // A handler that hangs costs its time, and the start goes on without it.
     let hangs = HookHandler::alter("hangs", |_, _| std::future::pending()).timeout(Duration::from_secs(2));
-    hub.register_hook_handlers(kind, [hangs]).await.unwrap();
+    hub.hooks().register(kind, [hangs]).await.unwrap();
     hub.start_child(counter("d")).await.unwrap().unwrap();
-    hub.cancel_hook_handlers(kind, ["x", "y", "swaps", "panics", "watch", "hangs"]).await.unwrap();
+    hub.hooks().cancel(kind, ["x", "y", "swaps", "panics", "watch", "hangs"]).await.unwrap();
     hub.start_child(counter("e")).await.unwrap().unwrap();
     assert_eq!(seen.all().len(), 2);
 }
@@ -204,12 +204,12 @@ async fn a_restart_is_told_on_every_node() {
     let nodes = cluster(&Network::default(), 3).await;
     let told: Vec<Notes> = nodes.iter().map(|_| Notes::default()).collect();
     for ((_, hub), notes) in nodes.iter().zip(&told) {
-        hub.register_hook_handlers(HookKind::ChildPidUpdated, [notes.handler("h")]).await.unwrap();
+        hub.hooks().register(HookKind::ChildPidUpdated, [notes.handler("h")]).await.unwrap();
     }
     let hub = &nodes[0].1;
     let pid = hub.start_child(counter("c")).await.unwrap().unwrap();
-    hub.call::<Counter>(&id("c"), Ask::Panic).await.unwrap_err();
-    until("it is back", || hub.get_pid(&id("c")).is_some_and(|new| new != pid)).await;
+    hub.child(&id("c")).typed::<Counter>().call(Ask::Panic).await.unwrap_err();
+    until("it is back", || hub.child(&id("c")).pid().is_some_and(|new| new != pid)).await;
     until("all were told", || told.iter().all(|notes| notes.all() == ["h child_pid_updated"])).await;
 }
 
@@ -218,7 +218,7 @@ async fn the_end_is_told_once() {
     for leaves in [true, false] {
         let (node, hub) = one_node().await;
         let notes = Notes::default();
-        hub.register_hook_handlers(HookKind::CoordinatorShutdown, [notes.handler("h")]).await.unwrap();
+        hub.hooks().register(HookKind::CoordinatorShutdown, [notes.handler("h")]).await.unwrap();
         if leaves {
             node.leave(Duration::from_secs(5)).await.unwrap();
         } else {
@@ -227,7 +227,7 @@ async fn the_end_is_told_once() {
         until("it was told", || !notes.all().is_empty()).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(notes.all(), ["h coordinator_shutdown"]);
-        let closed = hub.register_hook_handlers(HookKind::PreNodeJoin, []).await;
+        let closed = hub.hooks().register(HookKind::PreNodeJoin, []).await;
         assert!(matches!(closed, Err(HookError::Closed(_))));
     }
 }
@@ -265,9 +265,9 @@ async fn what_a_handler_drops_is_its_own_affair() {
     let (node, hub) = one_node().await;
     hub.start_child(counter("c")).await.unwrap().unwrap();
     let kind = HookKind::ChildRegistered;
-    hub.register_hook_handlers(kind, [handler("a")]).await.unwrap();
-    assert!(hub.register_hook_handlers(kind, [handler("a")]).await.is_err());
-    hub.cancel_hook_handlers(kind, ["a"]).await.unwrap();
+    hub.hooks().register(kind, [handler("a")]).await.unwrap();
+    assert!(hub.hooks().register(kind, [handler("a")]).await.is_err());
+    hub.hooks().cancel(kind, ["a"]).await.unwrap();
     assert!(node.is_alive());
-    hub.call::<Counter>(&id("c"), Ask::Add(1)).await.unwrap();
+    hub.child(&id("c")).typed::<Counter>().call(Ask::Add(1)).await.unwrap();
 }

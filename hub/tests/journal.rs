@@ -5,7 +5,7 @@ use std::time::Duration;
 use process_hub::core::config::{HubConfig, Partition};
 use process_hub::core::spec::ChildSpec;
 use process_hub::core::steering::Obstacle;
-use process_hub::{Hub, ListScope, SpecExt};
+use process_hub::{Hub, SpecExt};
 
 use crate::support::{Ask, Counter, Network, cluster, cluster_with, config, hub, hub_with, id, log, node, until};
 
@@ -56,12 +56,12 @@ async fn a_child_that_cannot_be_started_again_is_logged_with_its_reason_and_so_i
         let node = node(&network, name, &["n1", "n2"]).await;
         hubs.push(node.hub(config()).child::<moody::Moody>().start().await.unwrap());
     }
-    until("both are there", || hubs.iter().all(|hub| hub.nodes(true).len() == 2)).await;
+    until("both are there", || hubs.iter().all(|hub| hub.members().len() == 2)).await;
     let started = hubs[0].start_child(ChildSpec::of::<moody::Moody>("m", ()).unwrap()).await;
     let at = started.unwrap().unwrap().node;
     moody::MAY.store(false, Relaxed);
-    hubs[0].cast::<moody::Moody>(&id("m"), ()).await.unwrap();
-    until("it is gone", || hubs.iter().all(|hub| hub.get_pid(&id("m")).is_none())).await;
+    hubs[0].child(&id("m")).typed::<moody::Moody>().cast(()).await.unwrap();
+    until("it is gone", || hubs.iter().all(|hub| hub.child(&id("m")).pid().is_none())).await;
     tokio::time::sleep(Duration::from_secs(60)).await;
     let lines = log::about("cannot be started");
     assert!((2..=5).contains(&lines.len()), "{lines:#?}");
@@ -70,16 +70,16 @@ async fn a_child_that_cannot_be_started_again_is_logged_with_its_reason_and_so_i
         assert!(lines[0].contains(part), "{part} is not in {:?}", lines[0]);
     }
     for hub in &hubs {
-        let why = hub.explain(&id("m")).await.unwrap();
+        let why = hub.operator().explain(&id("m")).await.unwrap();
         let failed = Obstacle::Failed { node: at.clone(), reason: "not in the mood".into() };
         assert!(why.obstacles.contains(&failed), "{:?} knows of {:?}", hub.member(), why.obstacles);
     }
     moody::MAY.store(true, Relaxed);
-    until("it runs", || hubs[0].get_pid(&id("m")).is_some()).await;
+    until("it runs", || hubs[0].child(&id("m")).pid().is_some()).await;
     tokio::time::sleep(Duration::from_secs(15)).await;
     let lines = log::about("the child runs again");
     assert_eq!(lines.len(), 1, "{lines:#?}");
-    let why = hubs[1].explain(&id("m")).await.unwrap();
+    let why = hubs[1].operator().explain(&id("m")).await.unwrap();
     assert_eq!(why.obstacles, [], "it is forgotten");
 }
 
@@ -101,7 +101,7 @@ async fn a_child_that_comes_up_and_fails_again_and_again_does_not_fill_the_log()
     let hub = cluster(&Network::default(), 1).await.remove(0).1;
     run(&hub, 1).await;
     for _ in 0..50 {
-        let _ = hub.call::<Counter>(&id("c0"), Ask::Panic).await;
+        let _ = hub.child(&id("c0")).typed::<Counter>().call(Ask::Panic).await;
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
     let lines = log::about("c0");
@@ -123,8 +123,8 @@ async fn nodes_log_how_many_children_come_and_go() {
 
     let joined = node(&network, "n3", &["n1"]).await;
     let hub = hub(&joined).await;
-    let local = || hub.process_list(ListScope::Local).len();
-    until("all is in place", || nodes[0].1.nodes(true).len() == 3 && local() > 5).await;
+    let local = || hub.children().local().running().len();
+    until("all is in place", || nodes[0].1.members().len() == 3 && local() > 5).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     let (share, lines) = (local(), log::about("children have moved"));
     assert_eq!(lines.len(), 3, "{lines:#?}");
@@ -139,11 +139,11 @@ async fn nodes_log_how_many_children_come_and_go() {
     assert!(there.iter().all(|line| line.contains("came=0") && line.contains(" n3\"")), "{there:#?}");
 
     // It is lost, and the others say so, and what they took over.
-    let before = [0, 1].map(|at| nodes[at].1.process_list(ListScope::Local).len());
+    let before = [0, 1].map(|at| nodes[at].1.children().local().running().len());
     joined.shutdown().await;
-    until("all run", || nodes[0].1.process_list(ListScope::Global).len() == 60).await;
+    until("all run", || nodes[0].1.children().running().len() == 60).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
-    let after = [0, 1].map(|at| nodes[at].1.process_list(ListScope::Local).len());
+    let after = [0, 1].map(|at| nodes[at].1.children().local().running().len());
     let lines = log::about("");
     for (before, after) in before.into_iter().zip(after) {
         let came = format!("came={} from=\"{} n3\"", after - before, after - before);
@@ -153,7 +153,7 @@ async fn nodes_log_how_many_children_come_and_go() {
 
     // One that leaves says what it has given away before it ends.
     let (leaver, hub) = nodes.remove(1);
-    let share = hub.process_list(ListScope::Local).len();
+    let share = hub.children().local().running().len();
     assert_eq!(leaver.leave(Duration::from_secs(10)).await.unwrap(), 0);
     let lines = log::about("children have moved");
     let gone = format!("went={share} to=\"{share} n1\"");
@@ -170,7 +170,7 @@ async fn a_hub_that_loses_its_quorum_and_finds_it_again_says_so() {
     let nodes = cluster_with(&network, 2, config.clone()).await;
     let (first, hub) = &nodes[0];
     run(hub, 20).await;
-    let here = hub.process_list(ListScope::Local).len();
+    let here = hub.children().local().running().len();
     let _ = log::about("");
     nodes[1].0.shutdown().await;
     until("it is locked", || hub.is_locked()).await;

@@ -7,7 +7,7 @@ use process_hub::core::NotTaking;
 use process_hub::core::config::{HubConfig, Migration};
 use process_hub::core::steering::Obstacle;
 use process_hub::core::strategy::Migrate;
-use process_hub::{ChildSpec, Hub, LeaveError, LeaveHubError, ListScope, NodeHandle, SpecExt};
+use process_hub::{ChildSpec, Hub, LeaveError, LeaveHubError, NodeHandle, SpecExt};
 
 use crate::support::{Counter, Network, cluster, config, hub_with, id, log, node, until};
 
@@ -53,7 +53,7 @@ async fn two(one: HubConfig, other: HubConfig) -> ((NodeHandle, Hub), (NodeHandl
 async fn children_move_to_a_node_with_another_restart_limit() {
     let ((n1, _), (_, second)) = two(config(), HubConfig { max_restarts: 5, stop_timeout: SOON, ..config() }).await;
     assert_eq!(n1.try_leave(SOON).await, Ok(0));
-    until("all run there", || second.process_list(ListScope::Local).len() == 50).await;
+    until("all run there", || second.children().local().running().len() == 50).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -61,17 +61,17 @@ async fn a_wish_waits_aloud_and_takes_effect_when_the_last_other_node_has_left()
     log::listen();
     let ((n1, first), (n2, second)) = two(config(), HubConfig { migration: Migration::hot_swap(), ..config() }).await;
     let wish = vec![("migration".into(), "cold".into(), "hot".into())];
-    assert_eq!(first.settings().waiting, [(n2.member().node.clone(), wish)].into());
+    assert_eq!(first.operator().settings().waiting, [(n2.member().node.clone(), wish)].into());
     let said = log::about("settings wait (migration from cold to hot), because other settings are wished by n1");
     assert!(said.len() == 1 && said[0].starts_with("WARN"), "{said:?}");
 
     assert_eq!(n1.try_leave(SOON).await, Ok(0));
-    until("it is effective", || second.settings().effective == second.config().shared_fields()).await;
-    assert_eq!(second.process_list(ListScope::Local).len(), 50);
+    until("it is effective", || second.operator().settings().effective == second.config().shared_fields()).await;
+    assert_eq!(second.children().local().running().len(), 50);
     assert_eq!(log::about("settings have changed: migration from cold to hot").len(), 1);
 
-    second.change_setting("migration", "cold:handover").await.unwrap();
-    assert!(second.settings().effective.contains(&("migration".into(), "cold:handover".into())));
+    second.operator().change_setting("migration", "cold:handover").await.unwrap();
+    assert!(second.operator().settings().effective.contains(&("migration".into(), "cold:handover".into())));
 }
 
 #[tokio::test(start_paused = true)]
@@ -80,11 +80,11 @@ async fn nodes_that_do_not_share_a_hub_say_what_differs() {
     let ((n1, first), (n2, second)) = apart().await;
     for (hub, other, ours, theirs) in [(&first, &n2, "custom own v1", "cold"), (&second, &n1, "cold", "custom own v1")]
     {
-        let [mismatch] = &*hub.mismatches() else { panic!("{:?}", hub.mismatches()) };
+        let [mismatch] = &*hub.operator().mismatches() else { panic!("{:?}", hub.operator().mismatches()) };
         assert_eq!(mismatch.member.node, other.member().node);
         assert_eq!(mismatch.fields, [("migration".into(), ours.into(), theirs.into())]);
     }
-    let why = first.explain(&id("c1")).await.unwrap().obstacles;
+    let why = first.operator().explain(&id("c1")).await.unwrap().obstacles;
     assert!(matches!(&why[..], [Obstacle::OtherSettings { node, .. }] if *node == n2.member().node), "{why:?}");
     let said = log::about("do not share this hub");
     for words in ["migration is cold here and custom own v1 there", "migration is custom own v1 here and cold there"] {
@@ -92,7 +92,7 @@ async fn nodes_that_do_not_share_a_hub_say_what_differs() {
         assert!(lines.clone().all(|line| line.starts_with("ERROR")) && (1..=2).contains(&lines.count()), "{said:?}");
     }
     n2.shutdown().await;
-    until("it is over", || first.mismatches().is_empty()).await;
+    until("it is over", || first.operator().mismatches().is_empty()).await;
     assert_eq!(log::about("no longer conflict").len(), 1);
 }
 
@@ -103,7 +103,7 @@ async fn a_leave_that_would_end_the_last_copies_is_refused_and_else_counts_them(
     assert_eq!((last.len(), last[0].children), (1, 50));
     assert!(matches!(&last[0].others[..], [(node, NotTaking::OtherSettings(_))] if *node == n2.member().node));
     assert!(matches!(first.try_leave(SOON).await, Err(LeaveHubError::LastCopies(last)) if last.children == 50));
-    assert_eq!(first.process_list(ListScope::Local).len(), 50, "they go on");
+    assert_eq!(first.children().local().running().len(), 50, "they go on");
     assert_eq!(second.try_leave(SOON).await, Ok(0), "it has none");
     assert_eq!(n1.leave(SOON).await, Ok(50));
 }
@@ -119,18 +119,18 @@ async fn nodes_that_are_given_nothing_take_nothing() {
     let network = Network::default();
     let nodes = cluster(&network, 3).await;
     start(&nodes[0].1, 60).await;
-    nodes[1].1.cordon().await.unwrap();
-    nodes[2].1.set_weight(0).await.unwrap();
-    until("it has given its own away", || nodes[2].1.process_list(ListScope::Local).is_empty()).await;
+    nodes[1].1.operator().cordon().await.unwrap();
+    nodes[2].1.operator().set_weight(0).await.unwrap();
+    until("it has given its own away", || nodes[2].1.children().local().running().is_empty()).await;
     tokio::time::sleep(SOON).await;
-    let here = nodes[0].1.process_list(ListScope::Local).len() as u64;
+    let here = nodes[0].1.children().local().running().len() as u64;
     assert!(here > 10);
     let Err(LeaveError::LastCopies(last)) = nodes[0].0.try_leave(SOON).await else { panic!("it has left") };
     let why: Vec<&NotTaking> = last[0].others.iter().map(|(_, why)| why).collect();
     assert_eq!((last[0].children, why), (here, vec![&NotTaking::Cordoned, &NotTaking::NoShare]));
-    nodes[1].1.uncordon().await.unwrap();
+    nodes[1].1.operator().uncordon().await.unwrap();
     assert_eq!(nodes[0].0.try_leave(SOON).await, Ok(0));
-    until("all are there", || nodes[1].1.process_list(ListScope::Local).len() == 60).await;
+    until("all are there", || nodes[1].1.children().local().running().len() == 60).await;
 }
 
 #[tokio::test(start_paused = true)]

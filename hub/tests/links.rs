@@ -5,7 +5,7 @@ use std::time::Duration;
 use process_hub::core::config::limits;
 use process_hub::core::spec::{ChildSpec, MetaValue, Metadata};
 use process_hub::core::{request, wire};
-use process_hub::{CallError, Child, ChildError, Context, Hub, ListScope, NodeHandle, NodeOptions, SpecExt};
+use process_hub::{CallError, Child, ChildError, Context, Hub, NodeHandle, NodeOptions, SpecExt};
 
 use crate::support::{Counter, Network, TestRuntime, config, options, until};
 
@@ -19,7 +19,7 @@ async fn pair(network: &Network, outbound: usize, patience: Duration) -> [(NodeH
         let hub = node.hub(config()).child::<Counter>().child::<Meter>().start().await.unwrap();
         nodes.push((node, hub));
     }
-    until("both see both", || nodes.iter().all(|(_, hub)| hub.nodes(true).len() == 2)).await;
+    until("both see both", || nodes.iter().all(|(_, hub)| hub.members().len() == 2)).await;
     nodes.try_into().unwrap()
 }
 
@@ -36,9 +36,9 @@ fn large(batch: usize, count: usize) -> Vec<ChildSpec> {
 
 async fn agree(nodes: &[(NodeHandle, Hub); 2], children: usize) {
     let [(_, one), (_, other)] = nodes;
-    let agreed = || one.registry_dump() == other.registry_dump();
-    until("both know all", || one.process_list(ListScope::Global).len() == children && agreed()).await;
-    assert_eq!(one.process_list(ListScope::Local).len() + other.process_list(ListScope::Local).len(), children);
+    let agreed = || one.children().lookups() == other.children().lookups();
+    until("both know all", || one.children().running().len() == children && agreed()).await;
+    assert_eq!(one.children().local().running().len() + other.children().local().running().len(), children);
 }
 
 #[tokio::test]
@@ -84,13 +84,13 @@ async fn what_waits_for_a_slow_peer_is_bounded() {
     nodes[0].1.start_children(meters).await.unwrap();
     agree(&nodes, 20).await;
     let links = nodes.each_ref().map(|(node, _)| node.stats().links_up);
-    let there = nodes[1].1.process_list(ListScope::Local)[0].0.clone();
+    let there = nodes[1].1.children().local().running()[0].0.clone();
 
     network.stall(true);
     let calls: Vec<_> = (0..20)
         .map(|_| {
             let (hub, there) = (nodes[0].1.clone(), there.clone());
-            let call = async move { hub.call::<Meter>(&there, "x".repeat(400 << 10)).await };
+            let call = async move { hub.child(&there).typed::<Meter>().call("x".repeat(400 << 10)).await };
             tokio::spawn(call)
         })
         .collect();
@@ -110,7 +110,7 @@ async fn what_waits_for_a_slow_peer_is_bounded() {
     assert!(refused > 0, "who comes when it is known need not wait");
     assert!((8..=12).contains(&answered), "those that fitted were answered, and no others: {answered}");
     agree(&nodes, 120).await;
-    assert_eq!(nodes[0].1.call::<Meter>(&there, "x".into()).await, Ok(1));
+    assert_eq!(nodes[0].1.child(&there).typed::<Meter>().call("x".into()).await, Ok(1));
     assert_eq!(nodes.each_ref().map(|(node, _)| node.stats().links_up), links, "no link was lost");
 }
 

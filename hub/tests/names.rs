@@ -10,7 +10,7 @@ use std::time::Duration;
 use process_hub::core::MemberState;
 use process_hub::core::id::{Addr, Boot};
 use process_hub::core::spec::ChildSpec;
-use process_hub::{ConnectError, Connection, ListScope, NodeFailure, NodeHandle, SpecExt, Transport};
+use process_hub::{ConnectError, Connection, NodeFailure, NodeHandle, SpecExt, Transport};
 
 use crate::support::{Counter, Network, TestRuntime, config, log, options, until};
 
@@ -195,7 +195,7 @@ async fn a_second_process_of_a_name_is_refused_by_those_that_know_the_first() {
             let runs = async {
                 loop {
                     assert!(
-                        second.is_empty() || hub.process_list(ListScope::Local).is_empty(),
+                        second.is_empty() || hub.children().local().running().is_empty(),
                         "it takes itself to be alone"
                     );
                     tokio::time::sleep(Duration::from_millis(50)).await;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use process_hub::core::config::{HubConfig, Partition};
 use process_hub::core::id::HubId;
-use process_hub::core::request::{self, ChildFailure, OnFailure, Status, Target};
+use process_hub::core::request::{self, ChildFailure, OnFailure, Status};
 use process_hub::core::spec::{ChildSpec, Metadata, Restart};
-use process_hub::{CallError, Child, ChildError, Context, HubEvent, ListScope, OpenHubError, SpecExt, StartError};
+use process_hub::{CallError, Child, ChildError, Context, HubEvent, OpenHubError, SpecExt, StartError};
 
 use crate::support::{Ask, Counter, Network, config, hub, hub_with, id, node, until};
 
@@ -23,27 +23,27 @@ async fn children_are_started_found_called_and_stopped() {
     assert_eq!(started.status(), Status::Ok);
     assert_eq!(started.cids().count(), 10);
     // Visible as soon as the start was awaited.
-    assert_eq!(hub.get_pid(&id("c3")).as_ref(), started.pids().nth(3));
-    assert_eq!(hub.process_list(ListScope::Local), hub.process_list(ListScope::Global));
-    assert_eq!(hub.process_list(ListScope::Local).len(), 10);
-    assert_eq!(hub.tag_query("even").len(), 10);
-    assert_eq!(hub.tag_query("odd").len(), 0);
-    assert_eq!(hub.registry_dump().len(), 10);
-    let lookup = hub.child_lookup(&id("c3")).unwrap();
+    assert_eq!(hub.child(&id("c3")).pid().as_ref(), started.pids().nth(3));
+    assert_eq!(hub.children().local().running(), hub.children().running());
+    assert_eq!(hub.children().local().running().len(), 10);
+    assert_eq!(hub.children().tagged("even").running().len(), 10);
+    assert_eq!(hub.children().tagged("odd").running().len(), 0);
+    assert_eq!(hub.children().lookups().len(), 10);
+    let lookup = hub.child(&id("c3")).lookup().unwrap();
     assert_eq!(lookup.spec.unwrap().metadata.tag(), Some("even"));
 
-    let pid = hub.get_pid(&id("c3")).unwrap();
-    assert_eq!(hub.call::<Counter>(&id("c3"), Ask::Add(4)).await.unwrap(), (7, pid.to_string()));
-    hub.cast::<Counter>(&id("c3"), Ask::Add(1)).await.unwrap();
-    assert_eq!(hub.call_pid::<Counter>(&id("c3"), &pid, Ask::Get).await.unwrap().0, 8);
+    let pid = hub.child(&id("c3")).pid().unwrap();
+    assert_eq!(hub.child(&id("c3")).typed::<Counter>().call(Ask::Add(4)).await.unwrap(), (7, pid.to_string()));
+    hub.child(&id("c3")).typed::<Counter>().cast(Ask::Add(1)).await.unwrap();
+    assert_eq!(hub.child(&id("c3")).typed::<Counter>().with_pid(pid.clone()).call(Ask::Get).await.unwrap().0, 8);
 
     let stopped = hub.stop_children([id("c3"), id("c4")]).await.unwrap();
     assert_eq!(stopped.status(), Status::Ok);
-    assert_eq!(hub.get_pid(&id("c3")), None);
-    assert_eq!(hub.child_lookup(&id("c3")), None);
-    let gone = hub.call::<Counter>(&id("c3"), Ask::Get).await;
+    assert_eq!(hub.child(&id("c3")).pid(), None);
+    assert_eq!(hub.child(&id("c3")).lookup(), None);
+    let gone = hub.child(&id("c3")).typed::<Counter>().call(Ask::Get).await;
     assert_eq!(gone, Err(CallError::Refused(request::CallError::NotFound(id("c3")))));
-    assert_eq!(hub.child_count(), 8);
+    assert_eq!(hub.children().count(), 8);
 }
 
 #[tokio::test(start_paused = true)]
@@ -65,7 +65,7 @@ async fn what_cannot_start_says_why() {
     let batch = counters(0..5).chain([refused]);
     let result = hub.start_children(batch).on_failure(OnFailure::Rollback).check_existing(false).await.unwrap();
     assert!(result.rollback);
-    until("the batch is rolled back", || hub.process_list(ListScope::Global).is_empty()).await;
+    until("the batch is rolled back", || hub.children().running().is_empty()).await;
     let none: Vec<ChildSpec> = Vec::new();
     let refused = hub.start_children(none).await;
     assert_eq!(refused, Err(StartError::Refused(request::StartError::NoChildren)));
@@ -76,17 +76,17 @@ async fn a_panicking_child_is_started_again_and_its_caller_told() {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = hub(&node).await;
     let pid = hub.start_child(ChildSpec::of::<Counter>("c", 5).unwrap()).await.unwrap().unwrap();
-    let told = hub.call::<Counter>(&id("c"), Ask::Panic).await;
+    let told = hub.child(&id("c")).typed::<Counter>().call(Ask::Panic).await;
     let Err(CallError::Refused(request::CallError::Failed(_, why))) = told else { panic!("{told:?}") };
     assert_eq!(why, "panicked: asked to");
-    until("it is back", || hub.get_pid(&id("c")).is_some_and(|new| new != pid)).await;
-    assert_eq!(hub.call::<Counter>(&id("c"), Ask::Get).await.unwrap().0, 5);
-    let stale = hub.call_pid::<Counter>(&id("c"), &pid, Ask::Get).await;
+    until("it is back", || hub.child(&id("c")).pid().is_some_and(|new| new != pid)).await;
+    assert_eq!(hub.child(&id("c")).typed::<Counter>().call(Ask::Get).await.unwrap().0, 5);
+    let stale = hub.child(&id("c")).typed::<Counter>().with_pid(pid.clone()).call(Ask::Get).await;
     assert_eq!(stale, Err(CallError::Refused(request::CallError::NotFound(id("c")))));
     let temporary = ChildSpec::of::<Counter>("t", 5).unwrap().restart(Restart::Temporary);
     hub.start_child(temporary).await.unwrap().unwrap();
-    let _ = hub.call::<Counter>(&id("t"), Ask::Panic).await;
-    until("it is gone for good", || hub.child_lookup(&id("t")).is_none()).await;
+    let _ = hub.child(&id("t")).typed::<Counter>().call(Ask::Panic).await;
+    until("it is gone for good", || hub.child(&id("t")).lookup().is_none()).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -95,7 +95,7 @@ async fn a_message_of_another_type_is_an_error() {
     let hub = hub(&node).await;
     hub.start_children(counters(0..1)).await.unwrap();
     let bytes = vec![99, 1, 2].into();
-    let refused = hub.call_raw(Target::Child(id("c0")), bytes, Duration::from_secs(1)).await;
+    let refused = hub.child(&id("c0")).raw().with_timeout(Duration::from_secs(1)).call(bytes).await;
     let Err(CallError::Refused(request::CallError::Failed(_, why))) = refused else { panic!("{refused:?}") };
     assert!(why.starts_with("the message does not fit kind `counter`"));
 }
@@ -107,7 +107,7 @@ async fn dropping_a_start_cancels_the_wait_and_not_the_start() {
     let start = std::future::IntoFuture::into_future(hub.start_children(counters(0..10)));
     let cut = tokio::time::timeout(Duration::ZERO, start).await;
     assert!(cut.is_err());
-    until("they run all the same", || hub.process_list(ListScope::Global).len() == 10).await;
+    until("they run all the same", || hub.children().running().len() == 10).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -150,7 +150,7 @@ async fn after_a_shutdown_everything_says_so() {
     first.shutdown().await;
     assert!(!first.is_alive() && !hub.is_alive());
     assert!(matches!(hub.start_children(counters(3..4)).await, Err(StartError::Closed(_))));
-    assert!(matches!(hub.call::<Counter>(&id("c0"), Ask::Get).await, Err(CallError::Closed(_))));
+    assert!(matches!(hub.child(&id("c0")).typed::<Counter>().call(Ask::Get).await, Err(CallError::Closed(_))));
     while events.try_next().is_some() {}
     // Its address is free again.
     node(&network, "n1", &[]).await;
@@ -167,11 +167,11 @@ async fn a_hub_that_has_yet_to_find_its_quorum_is_locked_and_says_so() {
         },
     )
     .await;
-    assert!(hub.is_locked() && hub.is_partitioned());
+    assert!(hub.is_locked());
     let refused = hub.start_children(counters(0..1)).await.unwrap_err();
     assert!(matches!(refused, StartError::Refused(request::StartError::Locked(_))), "{refused}");
-    assert!(hub.child_lookup(&id("c0")).is_none());
-    assert!(hub.process_list(ListScope::Global).stale && hub.tag_query("any").stale);
+    assert!(hub.child(&id("c0")).lookup().is_none());
+    assert!(hub.children().running().stale && hub.children().tagged("any").running().stale);
 }
 
 /// Handles messages without a pause, and counts them.
@@ -205,7 +205,7 @@ async fn a_busy_child_does_not_keep_the_node_from_its_work() {
     let callers = (0..40).map(|_| {
         let hub = hub.clone();
         tokio::spawn(async move {
-            hub.call::<Busy>(&id("c"), ()).await.unwrap();
+            hub.child(&id("c")).typed::<Busy>().call(()).await.unwrap();
             HANDLED.load(Ordering::SeqCst)
         })
     });

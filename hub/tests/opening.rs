@@ -16,11 +16,13 @@ async fn static_children_wait_for_a_minimum_of_nodes_and_are_found_by_their_meta
     let builder = node(&network, "n1", &[]).await.hub(config()).child::<Counter>();
     let first = builder.static_children(specs).min_nodes(2).start().await.unwrap();
     tokio::time::sleep(Duration::from_secs(30)).await;
-    assert_eq!(first.child_count(), 0);
+    assert_eq!(first.children().count(), 0);
     hub(&node(&network, "n2", &["n1"]).await).await;
-    until("both run", || first.copies_by_node().values().sum::<usize>() == 2).await;
-    assert!(matches!(&first.metadata_query("zone", "west")[..], [(id, _)] if id.as_str() == "west"));
-    assert!(first.metadata_query("rack", "west").is_empty());
+    until("both run", || first.children().copies_by_node().values().sum::<usize>() == 2).await;
+    assert!(
+        matches!(&first.children().with_metadata("zone", "west").running()[..], [(id, _)] if id.as_str() == "west")
+    );
+    assert!(first.children().with_metadata("rack", "west").running().is_empty());
 }
 
 #[tokio::test(start_paused = true)]

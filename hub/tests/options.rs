@@ -64,7 +64,7 @@ async fn the_load_balancer_places_copies_on_different_nodes() {
     let started = nodes[1].1.start_children(counters(30)).await.unwrap();
     assert_eq!(started.errors(), []);
     assert!(started.started.iter().all(|(_, pids)| pids.len() == 2 && pids[0].node != pids[1].node), "{started:?}");
-    let counts = nodes[0].1.copies_by_node();
+    let counts = nodes[0].1.children().copies_by_node();
     assert!(counts.len() == 3 && counts.values().all(|count| *count >= 10), "{counts:?}");
 }
 
@@ -80,11 +80,11 @@ async fn two_hubs_of_one_cluster_are_balanced_each_by_itself() {
     for (node, _) in &first {
         second.push(hub_with(node, balanced("other")).await);
     }
-    until("the views are complete", || second.iter().all(|hub| hub.nodes(true).len() == 3)).await;
+    until("the views are complete", || second.iter().all(|hub| hub.members().len() == 3)).await;
     first[1].1.start_children(counters(30)).await.unwrap();
     second[2].start_children(counters(60)).await.unwrap();
     for (hub, least) in [(&first[0].1, 5), (&second[0], 10)] {
-        let counts = hub.copies_by_node();
+        let counts = hub.children().copies_by_node();
         assert!(counts.len() == 3 && counts.values().all(|count| *count >= least), "{counts:?}");
     }
 }
@@ -96,13 +96,13 @@ async fn a_guided_child_that_is_migrated_waits_for_its_new_node() {
     let nodes = cluster_with(&network, 3, guided).await;
     let (first, child) = (&nodes[0].1, id("c0"));
     first.start_children(counters(1)).child_mapping([(child.clone(), [name("n2")])]).await.unwrap();
-    assert_eq!(first.migrate(&child, &name("n3"), Duration::from_secs(5)).await.unwrap().node, name("n3"));
+    assert_eq!(first.operator().migrate(&child, &name("n3"), Duration::from_secs(5)).await.unwrap().node, name("n3"));
     nodes[2].0.shutdown().await;
-    until("its loss is known", || first.nodes(true).len() == 2).await;
+    until("its loss is known", || first.members().len() == 2).await;
     tokio::time::sleep(Duration::from_secs(20)).await;
-    assert_eq!(first.get_pid(&child), None, "it has gone back to nobody");
+    assert_eq!(first.child(&child).pid(), None, "it has gone back to nobody");
     let again = hub_with(&node(&network, "n3", &["n1"]).await, first.config().clone()).await;
-    until("it is back with its node", || again.get_pid(&child).is_some_and(|pid| pid.node == name("n3"))).await;
+    until("it is back with its node", || again.child(&child).pid().is_some_and(|pid| pid.node == name("n3"))).await;
 }
 
 // ---- redundancy
@@ -139,13 +139,13 @@ async fn told(model: Model, signal: Signal) -> Vec<(Role, Vec<Role>)> {
         let hub = node.hub(config).child::<Player>().start().await.unwrap();
         nodes.push((node, hub));
     }
-    until("the views are complete", || nodes.iter().all(|(_, hub)| hub.nodes(true).len() == 2)).await;
+    until("the views are complete", || nodes.iter().all(|(_, hub)| hub.members().len() == 2)).await;
     let hub = &nodes[0].1;
     hub.start_child(ChildSpec::of::<Player>("p", ()).unwrap()).await.unwrap().unwrap();
     tokio::time::sleep(Duration::from_secs(2)).await;
     let mut told = Vec::new();
-    for pid in hub.get_pids(&id("p")) {
-        told.push(hub.call_pid::<Player>(&id("p"), &pid, ()).await.unwrap());
+    for pid in hub.child(&id("p")).pids() {
+        told.push(hub.child(&id("p")).typed::<Player>().with_pid(pid.clone()).call(()).await.unwrap());
     }
     told
 }
@@ -179,7 +179,8 @@ async fn as_many_copies_run_as_the_factor_says() {
     let nodes = cluster_with(&network, 4, config).await;
     let started = nodes[0].1.start_children(counters(20)).await.unwrap();
     assert!(started.started.iter().all(|(_, pids)| pids.len() == 3), "{started:?}");
-    until("another node sees all copies", || nodes[3].1.copies_by_node().values().sum::<usize>() == 60).await;
+    until("another node sees all copies", || nodes[3].1.children().copies_by_node().values().sum::<usize>() == 60)
+        .await;
 }
 
 /// Defect 22 of the original: it counts every node that is there.
@@ -195,9 +196,9 @@ async fn cluster_size_counts_only_nodes_that_take_part_in_the_hub() {
     assert!(started.started.iter().all(|(_, pids)| pids.len() == 2), "{started:?}");
     // Once it takes part, it counts.
     let third = hub_with(&bystander, nodes[0].1.config().clone()).await;
-    let full = |hub: &Hub| hub.copies_by_node().values().copied().collect::<Vec<_>>() == [10, 10, 10];
+    let full = |hub: &Hub| hub.children().copies_by_node().values().copied().collect::<Vec<_>>() == [10, 10, 10];
     until("a copy of each runs on each", || full(&third) && full(&nodes[0].1)).await;
-    assert_eq!(other.child_count(), 0);
+    assert_eq!(other.children().count(), 0);
 }
 
 // ---- synchronization
@@ -290,15 +291,15 @@ async fn moved(migration: Migration, takes: Takes) -> (String, i64, Vec<String>)
         let hub = node.hub(config).child::<Mover>().start().await.unwrap();
         nodes.push((node, hub));
     }
-    until("the views are complete", || nodes.iter().all(|(_, hub)| hub.nodes(true).len() == 2)).await;
+    until("the views are complete", || nodes.iter().all(|(_, hub)| hub.members().len() == 2)).await;
     let hub = &nodes[0].1;
     let mut events = hub.events();
     let child = owned_by(hub, "n1").await;
     hub.start_child(ChildSpec::of::<Mover>(&child, takes).unwrap()).await.unwrap().unwrap();
-    hub.call::<Mover>(&child, 7).await.unwrap();
-    let _ = hub.migrate(&child, &name("n2"), Duration::from_secs(10)).await;
+    hub.child(&child).typed::<Mover>().call(7).await.unwrap();
+    let _ = hub.operator().migrate(&child, &name("n2"), Duration::from_secs(10)).await;
     tokio::time::sleep(Duration::from_secs(10)).await;
-    let count = hub.call::<Mover>(&child, 0).await.unwrap();
+    let count = hub.child(&child).typed::<Mover>().call(0).await.unwrap();
     let mut reasons: Vec<String> = hooks(&mut events)
         .into_iter()
         .filter_map(|event| match event {
@@ -309,7 +310,7 @@ async fn moved(migration: Migration, takes: Takes) -> (String, i64, Vec<String>)
         })
         .collect();
     reasons.dedup();
-    let at: Option<Pid> = hub.get_pid(&child);
+    let at: Option<Pid> = hub.child(&child).pid();
     (at.map_or_else(String::new, |pid| pid.node.as_str().to_owned()), count, reasons)
 }
 
@@ -318,7 +319,8 @@ async fn owned_by(hub: &Hub, node: &str) -> ChildId {
     let probes: Vec<ChildSpec> =
         (0..40).map(|n| ChildSpec::of::<Mover>(format!("p{n}"), Takes::default()).unwrap()).collect();
     hub.start_children(probes).await.unwrap();
-    let child = (0..40).map(|n| id(&format!("p{n}"))).find(|child| hub.get_pid(child).unwrap().node.as_str() == node);
+    let child =
+        (0..40).map(|n| id(&format!("p{n}"))).find(|child| hub.child(child).pid().unwrap().node.as_str() == node);
     hub.stop_children((0..40).map(|n| id(&format!("p{n}")))).await.unwrap();
     child.unwrap()
 }
@@ -385,7 +387,7 @@ async fn without_startup_confirm_a_quorum_that_was_never_seen_is_not_missed() {
         // Once it was seen, it is missed either way.
         let second = node(&network, "n2", &["n1"]).await;
         let theirs = hub_with(&second, config).await;
-        until("there is a quorum", || !hub.is_locked() && !theirs.is_locked() && hub.nodes(true).len() == 2).await;
+        until("there is a quorum", || !hub.is_locked() && !theirs.is_locked() && hub.members().len() == 2).await;
         tokio::time::sleep(10 * S).await;
         second.shutdown().await;
         until("it is lost", || hub.is_locked()).await;
@@ -402,7 +404,7 @@ async fn a_size_that_is_not_tracked_admits_nobody_beyond_it() {
         let fourth = node(&network, "n4", &["n1"]).await;
         let theirs = hub_with(&fourth, config).await;
         tokio::time::sleep(20 * S).await;
-        let seen = (theirs.is_locked(), nodes[0].1.nodes(true).len());
+        let seen = (theirs.is_locked(), nodes[0].1.members().len());
         assert_eq!(seen, if track_max_size { (false, 4) } else { (true, 3) }, "{track_max_size}");
         assert_eq!(nodes[0].1.start_children(counters(1)).await.unwrap().errors(), [], "the three go on");
         // Two are no majority of four, and one of three.

@@ -39,13 +39,13 @@ async fn calls_beyond_the_mailbox_are_refused_as_overload() {
     hub.start_child(ChildSpec::of::<Slow>("s", ()).unwrap()).await.unwrap().unwrap();
     let other = support::node(&network, "n2", &["n1"]).await;
     let there = other.hub(config()).child::<Slow>().start().await.unwrap();
-    until("n2 knows of it", || there.get_pid(&id("s")).is_some() && there.nodes(true).len() == 2).await;
+    until("n2 knows of it", || there.child(&id("s")).pid().is_some() && there.members().len() == 2).await;
     let mut handled = 0;
     for caller in [&hub, &there] {
         let calls: Vec<_> = (0..6)
             .map(|_| {
                 let caller = caller.clone();
-                tokio::spawn(async move { caller.call::<Slow>(&id("s"), ()).await })
+                tokio::spawn(async move { caller.child(&id("s")).typed::<Slow>().call(()).await })
             })
             .collect();
         let (mut answered, mut refused) = (0, 0);
@@ -60,5 +60,9 @@ async fn calls_beyond_the_mailbox_are_refused_as_overload() {
         assert!((2..=3).contains(&answered) && refused == 6 - answered, "{answered} were answered, {refused} refused");
         handled += answered;
     }
-    assert_eq!(hub.call::<Slow>(&id("s"), ()).await.unwrap(), handled + 1, "what was refused was not handled");
+    assert_eq!(
+        hub.child(&id("s")).typed::<Slow>().call(()).await.unwrap(),
+        handled + 1,
+        "what was refused was not handled"
+    );
 }

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use process_hub::SpecExt;
 use process_hub::core::config::{Distribution, Partition, Redundancy};
 use process_hub::core::id::{Member, NodeId};
 use process_hub::core::spec::ChildSpec;
 use process_hub::core::strategy::{Candidate, Distribute, Replicate, Tolerate};
-use process_hub::{ListScope, SpecExt};
 
 use crate::support::{Ask, Counter, Network, cluster_with, config, hub_with, id, node, until};
 
@@ -65,12 +65,12 @@ async fn a_distribution_that_panics_leaves_its_child_to_nobody_and_all_others_al
     nodes[2].0.shutdown().await;
     let left = &nodes[..2];
     until("the others run what can run", || {
-        left.iter().map(|(_, hub)| hub.process_list(ListScope::Local).len()).sum::<usize>() == 3
+        left.iter().map(|(_, hub)| hub.children().local().running().len()).sum::<usize>() == 3
     })
     .await;
     for (node, hub) in left {
         assert!(node.is_alive() && hub.is_alive());
-        assert!(hub.call::<Counter>(&id("ccc"), Ask::Add(1)).await.is_ok());
+        assert!(hub.child(&id("ccc")).typed::<Counter>().call(Ask::Add(1)).await.is_ok());
     }
 }
 
@@ -81,7 +81,7 @@ async fn a_redundancy_that_panics_comes_down_to_one_copy() {
     config.redundancy = Redundancy::Custom(Arc::new(Broken));
     let nodes = cluster_with(&network, 2, config.clone()).await;
     nodes[0].1.start_children(["a", "b", "c"].map(counter).to_vec()).await.unwrap();
-    let copies = |hub: &process_hub::Hub| ["a", "b", "c"].map(|child| hub.get_pids(&id(child)).len());
+    let copies = |hub: &process_hub::Hub| ["a", "b", "c"].map(|child| hub.child(&id(child)).pids().len());
     until("two copies run", || nodes.iter().all(|(_, hub)| copies(hub) == [2; 3])).await;
     let third = node(&network, "n3", &["n1"]).await;
     let hub = hub_with(&third, config).await;
@@ -102,10 +102,10 @@ async fn a_partition_rule_that_panics_does_not_hold_until_it_knows() {
     nodes[2].0.shutdown().await;
     let left = &nodes[..2];
     until("both are locked", || left.iter().all(|(_, hub)| hub.is_locked())).await;
-    until("nothing runs", || left.iter().all(|(_, hub)| hub.process_list(ListScope::Local).is_empty())).await;
+    until("nothing runs", || left.iter().all(|(_, hub)| hub.children().local().running().is_empty())).await;
     let third = node(&network, "n3", &["n1"]).await;
     let hub = hub_with(&third, config).await;
     until("all serve again", || !hub.is_locked() && left.iter().all(|(_, hub)| !hub.is_locked())).await;
-    until("all run again", || hub.process_list(ListScope::Global).len() == 3).await;
-    assert!(nodes[0].1.call::<Counter>(&id("a"), Ask::Add(1)).await.is_ok());
+    until("all run again", || hub.children().running().len() == 3).await;
+    assert!(nodes[0].1.child(&id("a")).typed::<Counter>().call(Ask::Add(1)).await.is_ok());
 }

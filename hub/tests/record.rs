@@ -91,15 +91,15 @@ async fn life(kept: &Kept) -> Vec<process_hub::NodeHandle> {
     for node in &nodes {
         hubs.push(hub(node).await);
     }
-    until("all views are complete", || hubs.iter().all(|hub| hub.nodes(true).len() == 3)).await;
+    until("all views are complete", || hubs.iter().all(|hub| hub.members().len() == 3)).await;
     let specs = (0..40).map(|number| ChildSpec::of::<Counter>(format!("c{number}"), number).unwrap());
     hubs[0].start_children(specs).await.unwrap();
     for number in 0..40 {
-        hubs[2].call::<Counter>(&id(&format!("c{number}")), Ask::Add(1)).await.unwrap();
+        hubs[2].child(&id(&format!("c{number}"))).typed::<Counter>().call(Ask::Add(1)).await.unwrap();
     }
     hubs[1].stop_children((0..10).map(|number| id(&format!("c{number}")))).await.unwrap();
     nodes.pop().unwrap().leave(Duration::from_secs(5)).await.unwrap();
-    until("the third is gone", || hubs[0].nodes(true).len() == 2).await;
+    until("the third is gone", || hubs[0].members().len() == 2).await;
     nodes
 }
 
@@ -177,7 +177,7 @@ async fn a_request_that_breaks_the_limits_leaves_the_record_whole() {
     let hub = nodes[0].hubs().remove(0);
     let huge = ChildSpec::new(id("huge"), "counter".parse().unwrap(), vec![7; 2 << 20]);
     hub.start_child(huge).await.unwrap_err();
-    hub.call::<Counter>(&id("c20"), Ask::Get).await.unwrap();
+    hub.child(&id("c20")).typed::<Counter>().call(Ask::Get).await.unwrap();
     nodes[0].leave(Duration::from_secs(5)).await.unwrap();
     until("the node has ended", || !nodes[0].is_alive()).await;
     let (progress, error) = replay(&kept.file()).unwrap();

@@ -46,9 +46,9 @@ async fn each_node_of_a_process_has_its_own() {
     for n in 0..20 {
         let spec = ChildSpec::of::<User>(format!("u{n}"), false).unwrap();
         let pid = hubs[0].start_child(spec.clone()).await.unwrap().unwrap();
-        assert_eq!(hubs[0].call::<User>(&spec.id, ()).await.unwrap(), pid.node.as_str());
+        assert_eq!(hubs[0].child(&spec.id).typed::<User>().call(()).await.unwrap(), pid.node.as_str());
     }
-    assert_eq!(hubs[0].copies_by_node().len(), 2);
+    assert_eq!(hubs[0].children().copies_by_node().len(), 2);
 }
 
 #[tokio::test(start_paused = true)]

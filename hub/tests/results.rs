@@ -7,7 +7,7 @@ use process_hub::core::hook::HookEvent;
 use process_hub::core::id::{ChildId, NodeId, Pid};
 use process_hub::core::request::{ChildFailure, Failure, OnFailure, Status};
 use process_hub::core::spec::{ChildSpec, Role};
-use process_hub::{Hub, HubEvent, ListScope, NodeHandle, SpecExt};
+use process_hub::{Hub, HubEvent, NodeHandle, SpecExt};
 use tokio::time::Instant;
 
 use crate::support::{Counter, Network, Slow, cluster_with, config, id, log, node, until};
@@ -54,7 +54,7 @@ async fn without_time_each_child_is_an_error_entry() {
     assert_eq!((started.cids().count(), started.pids().count(), started.nodes().count()), (0, 0, 0));
     assert_eq!((started.first(), started.pid(), started.node(), started.rollback), (None, None, None, false));
 
-    until("they come up all the same", || hub.process_list(ListScope::Global).len() == 2).await;
+    until("they come up all the same", || hub.children().running().len() == 2).await;
 
     hub.start_children([slow("c", 0)]).await.unwrap();
     let stopped = hub.stop_children([id("c"), id("nobody")]).timeout(Duration::ZERO).await.unwrap();
@@ -73,7 +73,7 @@ async fn one_deadline_is_for_the_whole_batch() {
     assert_eq!(ids(started.cids()), ["c1", "c2"]);
     assert_eq!(started.errors(), ["c3", "c4", "c5"].map(timed_out));
     // What timed out stays declared, and comes up.
-    until("all run", || hub.process_list(ListScope::Global).len() == 5).await;
+    until("all run", || hub.children().running().len() == 5).await;
 
     let begun = Instant::now();
     let started = hub.start_children([slow("later", 60_000)]).await.unwrap();
@@ -90,11 +90,11 @@ async fn each_child_that_fails_has_an_entry_of_its_own() {
 
     // One id twice in a batch, and one that runs: each is an error beside what started.
     let again = |name| Failure { id: id(name), node: None, reason: ChildFailure::AlreadyStarted };
-    let before = hub.get_pid(&id("a"));
+    let before = hub.child(&id("a")).pid();
     let batch = [slow("b", 0), slow("b", 0), slow("a", 0)];
     let mixed = hub.start_children(batch).check_existing(false).await.unwrap();
     assert_eq!((ids(mixed.cids()), mixed.errors()), (vec!["b"], &[again("b"), again("a")][..]));
-    assert_eq!(hub.get_pid(&id("a")), before);
+    assert_eq!(hub.child(&id("a")).pid(), before);
 }
 
 #[tokio::test(start_paused = true)]
@@ -104,7 +104,7 @@ async fn results_are_read_by_their_accessors() {
     let hub = &nodes[0].1;
     let children = ["a", "b"].map(|name| ChildSpec::of::<Counter>(name, 1).unwrap());
     let started = hub.start_children(children).await.unwrap();
-    let pids: Vec<Pid> = ["a", "b"].iter().flat_map(|name| hub.get_pids(&id(name))).collect();
+    let pids: Vec<Pid> = ["a", "b"].iter().flat_map(|name| hub.child(&id(name)).pids()).collect();
     assert_eq!((started.status(), started.errors(), started.rollback), (Status::Ok, &[][..], false));
     assert_eq!(ids(started.cids()), ["a", "b"]);
     assert_eq!(started.pids().count(), 4);
@@ -150,27 +150,30 @@ async fn lookups_name_every_copy_and_nothing_of_what_is_unknown() {
     let first = &nodes[0].1;
     first.start_child(ChildSpec::of::<Counter>("a", 1).unwrap()).await.unwrap().unwrap();
     let one_active = |hub: &Hub| {
-        let lookup = hub.child_lookup(&id("a"));
+        let lookup = hub.child(&id("a")).lookup();
         lookup.is_some_and(|row| {
             row.placements.iter().map(|place| place.role).collect::<Vec<_>>() == [Role::Active, Role::Passive]
         })
     };
     until("all see an active copy and a passive one", || nodes.iter().all(|(_, hub)| one_active(hub))).await;
-    let pids = first.get_pids(&id("a"));
+    let pids = first.child(&id("a")).pids();
     assert_eq!(pids.len(), 2);
     assert_ne!(pids[0].node, pids[1].node);
     for (_, hub) in &nodes {
-        assert_eq!((hub.get_pids(&id("a")), hub.get_pid(&id("a"))), (pids.clone(), pids.first().cloned()));
-        assert_eq!(*hub.process_list(ListScope::Global), [(id("a"), pids.clone())]);
+        assert_eq!((hub.child(&id("a")).pids(), hub.child(&id("a")).pid()), (pids.clone(), pids.first().cloned()));
+        assert_eq!(*hub.children().running(), [(id("a"), pids.clone())]);
         let own: Vec<Pid> = pids.iter().filter(|pid| pid.node == hub.member().node).cloned().collect();
-        let local = hub.process_list(ListScope::Local);
+        let local = hub.children().local().running();
         assert_eq!(*local, if own.is_empty() { vec![] } else { vec![(id("a"), own)] });
 
         let nobody = id("nobody");
-        assert_eq!((hub.get_pids(&nobody), hub.get_pid(&nobody), hub.child_lookup(&nobody)), (vec![], None, None));
-        assert_eq!((hub.tag_query("nobody").len(), hub.registry_dump().len()), (0, 1));
-        assert_eq!(hub.nodes(true).len(), 3);
-        assert!(!hub.nodes(false).contains(&hub.member().node));
+        assert_eq!(
+            (hub.child(&nobody).pids(), hub.child(&nobody).pid(), hub.child(&nobody).lookup()),
+            (vec![], None, None)
+        );
+        assert_eq!((hub.children().tagged("nobody").running().len(), hub.children().lookups().len()), (0, 1));
+        assert_eq!(hub.members().len(), 3);
+        assert!(hub.members().contains(hub.member()));
     }
 }
 
@@ -184,10 +187,10 @@ async fn late_starters_are_rolled_back_too() {
     let undone = start.await.unwrap();
     assert!(undone.rollback);
     assert_eq!((ids(undone.cids()), undone.errors()), (vec!["early"], &[timed_out("late"), never("bad")][..]));
-    assert_eq!(hub.child_count(), 0, "undeclared at once");
+    assert_eq!(hub.children().count(), 0, "undeclared at once");
     // Long after the late one would have come up.
     tokio::time::sleep(Duration::from_secs(30)).await;
-    assert_eq!((hub.child_count(), hub.process_list(ListScope::Global).len()), (0, 0));
+    assert_eq!((hub.children().count(), hub.children().running().len()), (0, 0));
     let mut registered = Vec::new();
     while let Some(event) = events.try_next() {
         if let HubEvent::Hook(HookEvent::ChildRegistered { id, .. }) = event {
@@ -204,7 +207,7 @@ async fn a_static_child_that_fails_is_told_and_the_hub_goes_on() {
     let children = (0..9).map(|n| slow(&format!("c{n}"), 0)).chain([bad("bad")]);
     let hub = node.hub(config()).child::<Slow>().static_children(children).start().await.unwrap();
     let mut events = hub.events();
-    until("the others run", || hub.process_list(ListScope::Global).len() == 9).await;
+    until("the others run", || hub.children().running().len() == 9).await;
     let mut failed = Vec::new();
     while let Some(event) = events.try_next() {
         if let HubEvent::Hook(HookEvent::ChildStartFailed { id, .. }) = event {
@@ -212,7 +215,7 @@ async fn a_static_child_that_fails_is_told_and_the_hub_goes_on() {
         }
     }
     assert_eq!(failed, [id("bad")]);
-    assert!(hub.is_alive() && hub.child_lookup(&id("bad")).is_none());
+    assert!(hub.is_alive() && hub.child(&id("bad")).lookup().is_none());
     hub.start_child(slow("more", 0)).await.unwrap().unwrap();
 }
 

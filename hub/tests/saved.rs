@@ -100,7 +100,7 @@ async fn a_cluster_that_has_ended_as_a_whole_comes_back() {
     let network = Network::default();
     let (n1, h1) = node_on(&network, "n1", &["n2"], &disks[0]).await;
     let (n2, h2) = node_on(&network, "n2", &["n1"], &disks[1]).await;
-    until("they see each other", || h1.nodes(true).len() == 2 && h2.nodes(true).len() == 2).await;
+    until("they see each other", || h1.members().len() == 2 && h2.members().len() == 2).await;
     h1.start_children(counters(0..40)).await.unwrap();
     h2.stop_children([id("c7")]).await.unwrap();
     until("both have kept it", || disks.iter().all(|disk| disk.kept() == 39)).await;
@@ -110,9 +110,9 @@ async fn a_cluster_that_has_ended_as_a_whole_comes_back() {
     let network = Network::default();
     let (_n1, h1) = node_on(&network, "n1", &["n2"], &disks[0]).await;
     let (_n2, h2) = node_on(&network, "n2", &["n1"], &disks[1]).await;
-    until("all run again", || [&h1, &h2].iter().all(|hub| hub.registry_dump().len() == 39)).await;
-    assert_eq!((h1.get_pid(&id("c7")), h2.get_pid(&id("c7"))), (None, None), "it was stopped");
-    assert_eq!(h1.get_pid(&id("c8")), h2.get_pid(&id("c8")));
+    until("all run again", || [&h1, &h2].iter().all(|hub| hub.children().lookups().len() == 39)).await;
+    assert_eq!((h1.child(&id("c7")).pid(), h2.child(&id("c7")).pid()), (None, None), "it was stopped");
+    assert_eq!(h1.child(&id("c8")).pid(), h2.child(&id("c8")).pid());
 }
 
 /// Each hub is saved and restored by itself, whatever becomes of the other.
@@ -134,7 +134,7 @@ async fn two_hubs_do_not_meet_on_a_disk() {
             hubs[1].start_children(counters(10..15)).await.unwrap();
         }
         let counts = [3, 5];
-        until("all run", || hubs.iter().map(|hub| hub.registry_dump().len()).eq(counts)).await;
+        until("all run", || hubs.iter().map(|hub| hub.children().lookups().len()).eq(counts)).await;
         node.shutdown().await;
         let kept = |hub: &HubId| disk.0.lock().unwrap().whole[hub].iter().map(SavedPart::len).sum::<usize>();
         assert_eq!(ids.each_ref().map(kept), counts);
@@ -306,10 +306,10 @@ async fn durable_starts_and_stops_are_answered_once_the_disk_has_them() {
 
     disk.0.lock().unwrap().is_pending = true;
     assert_eq!(start(3).await, Err(StartError::NotSaved(SaveError::Timeout(saving.id().clone()))));
-    assert_eq!(saving.registry_dump().len(), 2, "the start is in effect");
+    assert_eq!(saving.children().lookups().len(), 2, "the start is in effect");
 
     let diskless = hub(&crate::support::node(&Network::default(), "n1", &[]).await).await;
     let refused = diskless.start_children(counters(0..1)).durable(true).await;
     assert_eq!(refused, Err(StartError::NotSaved(SaveError::NoStore(diskless.id().clone()))));
-    assert!(diskless.registry_dump().is_empty());
+    assert!(diskless.children().lookups().is_empty());
 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use process_hub::ListScope;
 use process_hub::prelude::*;
 use tokio::time::sleep;
 
@@ -31,14 +30,14 @@ impl Child for Why {
 }
 
 fn local(hub: &Hub) -> Vec<ChildId> {
-    hub.process_list(ListScope::Local).into_iter().map(|(id, _)| id).collect()
+    hub.children().local().running().into_iter().map(|(id, _)| id).collect()
 }
 
 async fn causes(hub: &Hub, ids: &[ChildId]) -> Vec<String> {
     sleep(Duration::from_secs(10)).await;
     let mut causes = BTreeSet::new();
     for id in ids {
-        causes.insert(hub.call::<Why>(id, false).await.unwrap());
+        causes.insert(hub.child(id).typed::<Why>().call(false).await.unwrap());
     }
     causes.into_iter().collect()
 }
@@ -52,7 +51,7 @@ async fn through_a_clusters_life(migration: Migration) {
     hub.start_children(specs()).await.unwrap();
     assert_eq!(causes(hub, &all).await, ["New"]);
 
-    hub.call::<Why>(&all[0], true).await.unwrap();
+    hub.child(&all[0]).typed::<Why>().call(true).await.unwrap();
     assert_eq!(causes(hub, &all[..1]).await, ["Restarted"]);
 
     hub.stop_children(all.clone()).initiate().await.unwrap();

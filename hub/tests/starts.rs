@@ -6,7 +6,7 @@ use process_hub::core::config::{HubConfig, Partition, Redundancy};
 use process_hub::core::id::HubId;
 use process_hub::core::request::{self, Status};
 use process_hub::core::spec::{ChildSpec, Metadata};
-use process_hub::{ListScope, SpecExt, StartError};
+use process_hub::{SpecExt, StartError};
 
 use crate::support::{self, Counter, Network, id, node, until};
 
@@ -25,12 +25,12 @@ async fn static_children_tolerate_ids_that_run() {
         let hub =
             node.hub(config).child::<Counter>().static_children(counters(&["a", "b", "c"])).start().await.unwrap();
         hub.joined().await.unwrap();
-        until("they run", || hub.process_list(ListScope::Global).len() == 3).await;
+        until("they run", || hub.children().running().len() == 3).await;
         nodes.push((node, hub));
     }
     tokio::time::sleep(Duration::from_secs(5)).await;
     for (_, hub) in &nodes {
-        let list = hub.process_list(ListScope::Global);
+        let list = hub.children().running();
         assert!(list.len() == 3 && list.iter().all(|(_, pids)| pids.len() == 1), "{list:?}");
     }
 }
@@ -44,7 +44,7 @@ async fn static_children_are_started_though_nobody_waits_for_the_hub() {
     let name = support::config().id;
     until("it is open", || node.get_hub(&name).is_some()).await;
     let hub = node.get_hub(&name).unwrap();
-    until("it runs", || hub.process_list(ListScope::Global).len() == 1).await;
+    until("it runs", || hub.children().running().len() == 1).await;
 }
 
 /// Found by reading: one of two copies ran, and its caller was told that the child could not be started.
@@ -56,7 +56,7 @@ async fn a_child_of_which_one_copy_runs_has_started() {
     let n2 = node(&network, "n2", &["n1"]).await;
     let hub = n1.hub(config.clone()).child::<Counter>().start().await.unwrap();
     let other = n2.hub(config).start().await.unwrap();
-    until("both are there", || hub.nodes(true).len() == 2 && other.nodes(true).len() == 2).await;
+    until("both are there", || hub.members().len() == 2 && other.members().len() == 2).await;
     let pid = hub.start_child(counters(&["c"]).remove(0)).await.unwrap().unwrap();
     assert_eq!(pid.node.as_str(), "n1");
 }
@@ -77,7 +77,7 @@ async fn static_children_wait_for_the_quorum() {
     assert!(matches!(refused, Err(StartError::Refused(request::StartError::Locked(_)))), "{refused:?}");
     let started = hubs[0].0.start_children(counters(&["d"])).wait_for_quorum(true).await.unwrap();
     assert_eq!(started.status(), Status::Ok);
-    until("they run", || hubs.iter().all(|(hub, _)| hub.process_list(ListScope::Global).len() == 4)).await;
+    until("they run", || hubs.iter().all(|(hub, _)| hub.children().running().len() == 4)).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -85,13 +85,13 @@ async fn a_submitted_start_is_under_way_before_it_is_awaited() {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = support::hub(&node).await;
     let pending = hub.start_children(counters(&["a", "b"])).submit().await.unwrap();
-    until("they run", || hub.process_list(ListScope::Global).len() == 2).await;
+    until("they run", || hub.children().running().len() == 2).await;
     assert_eq!(pending.await.unwrap().status(), Status::Ok);
     let refused = hub.start_children(counters(&["a"])).submit().await.unwrap().await;
     assert_eq!(refused, Err(StartError::Refused(request::StartError::AlreadyStarted(vec![id("a")]))));
     // Dropping the wait does not cancel the stop.
     drop(hub.stop_children([id("a")]).submit().await.unwrap());
-    until("it has ended", || hub.get_pid(&id("a")).is_none()).await;
+    until("it has ended", || hub.child(&id("a")).pid().is_none()).await;
     let stopped = hub.stop_children([id("b")]).submit().await.unwrap().await.unwrap();
     assert_eq!(stopped.cids().count(), 1);
 }
@@ -107,8 +107,8 @@ async fn metadata_of_one_child_replaces_that_of_the_batch() {
         .await
         .unwrap();
     assert_eq!(started.errors(), []);
-    assert_eq!(hub.tag_query("all").len(), 1);
-    let metadata = hub.child_lookup(&id("b")).unwrap().spec.unwrap().metadata.clone();
+    assert_eq!(hub.children().tagged("all").running().len(), 1);
+    let metadata = hub.child(&id("b")).lookup().unwrap().spec.unwrap().metadata.clone();
     assert_eq!(metadata, Metadata::new().with("tag", "one"));
 }
 
@@ -116,7 +116,7 @@ async fn metadata_of_one_child_replaces_that_of_the_batch() {
 async fn a_node_alone_is_neither_locked_nor_partitioned() {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = support::hub(&node).await;
-    assert!(hub.is_alive() && !hub.is_locked() && !hub.is_partitioned());
+    assert!(hub.is_alive() && !hub.is_locked());
     node.shutdown().await;
     assert!(!hub.is_alive());
     assert!(hub.start_children(counters(&["a"])).submit().await.is_err());

@@ -8,7 +8,7 @@ use process_hub::core::id::{ChildId, NodeId};
 use process_hub::core::request::{self, Status};
 use process_hub::core::spec::ChildSpec;
 use process_hub::core::steering::{self, Change, Obstacle, Rule};
-use process_hub::{Hub, HubEvent, ListScope, ResetError, SpecExt, StartError, SteerError};
+use process_hub::{Hub, HubEvent, ResetError, SpecExt, StartError, SteerError};
 
 use crate::support::{Ask, Counter, Network, cluster, cluster_with, config, hub, id, node, until};
 
@@ -23,15 +23,15 @@ fn counters(count: usize) -> Vec<ChildSpec> {
 }
 
 fn node_of(hub: &Hub, child: &ChildId) -> NodeId {
-    hub.get_pid(child).unwrap().node
+    hub.child(child).pid().unwrap().node
 }
 
 fn here(hub: &Hub) -> usize {
-    hub.process_list(ListScope::Local).len()
+    hub.children().local().running().len()
 }
 
 fn all(hub: &Hub) -> usize {
-    hub.process_list(ListScope::Global).len()
+    hub.children().running().len()
 }
 
 #[tokio::test(start_paused = true)]
@@ -41,25 +41,25 @@ async fn a_child_is_given_to_a_node_and_explained() {
     let first = &nodes[0].1;
     let child = id("c7");
     first.start_children(counters(20)).await.unwrap();
-    let why = first.explain(&child).await.unwrap();
+    let why = first.operator().explain(&child).await.unwrap();
     assert!(matches!(why.rule, Rule::Ring { .. }), "{why:?}");
     let home = node_of(first, &child);
     assert_eq!((why.owners, why.obstacles), (vec![home.clone()], vec![]));
     let away = ["n1", "n2", "n3"].into_iter().map(name).find(|node| *node != home).unwrap();
-    let pid = nodes[2].1.migrate(&child, &away, SOON).await.unwrap();
+    let pid = nodes[2].1.operator().migrate(&child, &away, SOON).await.unwrap();
     assert_eq!(pid.node, away);
-    until("all see it there", || nodes.iter().all(|(_, hub)| hub.get_pid(&child).as_ref() == Some(&pid))).await;
-    assert_eq!(first.call::<Counter>(&child, Ask::Get).await.unwrap().1, pid.to_string());
-    let why = first.explain(&child).await.unwrap();
+    until("all see it there", || nodes.iter().all(|(_, hub)| hub.child(&child).pid().as_ref() == Some(&pid))).await;
+    assert_eq!(first.child(&child).typed::<Counter>().call(Ask::Get).await.unwrap().1, pid.to_string());
+    let why = first.operator().explain(&child).await.unwrap();
     assert_eq!(why.rule, Rule::Assigned { nodes: vec![away.clone()], by: name("n3") });
 
-    let same = first.migrate(&child, &away, SOON).await;
+    let same = first.operator().migrate(&child, &away, SOON).await;
     assert_eq!(same, Err(steering::SteerError::SameNode { id: child, node: away }.into()));
-    let nobody = first.migrate(&id("nobody"), &name("n2"), SOON).await;
+    let nobody = first.operator().migrate(&id("nobody"), &name("n2"), SOON).await;
     assert_eq!(nobody, Err(steering::SteerError::NotFound(id("nobody")).into()));
-    let nowhere = first.migrate(&id("c1"), &name("n9"), SOON).await;
+    let nowhere = first.operator().migrate(&id("c1"), &name("n9"), SOON).await;
     assert_eq!(nowhere, Err(steering::SteerError::NotAMember(name("n9")).into()));
-    assert_eq!(first.explain(&id("nobody")).await, Err(steering::SteerError::NotFound(id("nobody")).into()));
+    assert_eq!(first.operator().explain(&id("nobody")).await, Err(steering::SteerError::NotFound(id("nobody")).into()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -70,9 +70,9 @@ async fn dropping_a_migration_cancels_the_wait_and_not_the_move() {
     first.start_children(counters(1)).await.unwrap();
     let child = id("c0");
     let away = if node_of(first, &child) == name("n1") { name("n2") } else { name("n1") };
-    let cut = tokio::time::timeout(Duration::ZERO, first.migrate(&child, &away, SOON)).await;
+    let cut = tokio::time::timeout(Duration::ZERO, first.operator().migrate(&child, &away, SOON)).await;
     assert!(cut.is_err());
-    until("it moves all the same", || first.get_pid(&child).is_some_and(|pid| pid.node == away)).await;
+    until("it moves all the same", || first.child(&child).pid().is_some_and(|pid| pid.node == away)).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -81,26 +81,28 @@ async fn a_node_is_cordoned_drained_and_taken_back() {
     let nodes = cluster(&network, 3).await;
     let (first, second) = (&nodes[0].1, &nodes[1].1);
     first.start_children(counters(60)).await.unwrap();
-    second.cordon().await.unwrap();
-    until("all nodes know of the cordon", || nodes.iter().all(|(_, hub)| hub.steering().nodes[&name("n2")].cordoned))
-        .await;
+    second.operator().cordon().await.unwrap();
+    until("all nodes know of the cordon", || {
+        nodes.iter().all(|(_, hub)| hub.operator().steering().nodes[&name("n2")].cordoned)
+    })
+    .await;
     let kept = here(second);
     assert!(kept > 5, "{kept}");
     let more: Vec<ChildSpec> = (60..120).map(|n| ChildSpec::of::<Counter>(format!("c{n}"), 0).unwrap()).collect();
     first.start_children(more).await.unwrap();
     assert_eq!((here(second), all(first)), (kept, 120));
-    second.uncordon().await.unwrap();
-    assert!(!second.steering().nodes[&name("n2")].cordoned);
+    second.operator().uncordon().await.unwrap();
+    assert!(!second.operator().steering().nodes[&name("n2")].cordoned);
 
-    assert_eq!(second.drain(SOON).await, Ok(0));
-    assert_eq!((here(second), second.nodes(true).len()), (0, 3));
+    assert_eq!(second.operator().drain(SOON).await, Ok(0));
+    assert_eq!((here(second), second.members().len()), (0, 3));
     until("the others have all", || here(first) + here(&nodes[2].1) == 120).await;
-    assert!(second.steering().nodes[&name("n2")].draining);
-    assert_eq!(second.drain(SOON).await, Err(steering::SteerError::Draining.into()));
-    nodes[2].1.drain(SOON).await.unwrap();
-    assert_eq!(first.drain(SOON).await, Err(steering::SteerError::NoTargetNodes.into()));
+    assert!(second.operator().steering().nodes[&name("n2")].draining);
+    assert_eq!(second.operator().drain(SOON).await, Err(steering::SteerError::Draining.into()));
+    nodes[2].1.operator().drain(SOON).await.unwrap();
+    assert_eq!(first.operator().drain(SOON).await, Err(steering::SteerError::NoTargetNodes.into()));
     for (_, hub) in &nodes {
-        hub.undrain().await.unwrap();
+        hub.operator().undrain().await.unwrap();
     }
     until("each has its share again", || nodes.iter().all(|(_, hub)| here(hub) > 10 && all(hub) == 120)).await;
 }
@@ -111,26 +113,26 @@ async fn rebalancing_is_planned_paused_and_resumed() {
     let nodes = cluster(&network, 2).await;
     let first = &nodes[0].1;
     first.start_children(counters(60)).await.unwrap();
-    let before = first.registry_dump();
+    let before = first.children().lookups();
     let join = Change::Join { node: name("n3"), weight: 1, labels: Vec::new() };
-    let plan = first.plan(join.clone()).await.unwrap();
+    let plan = first.operator().plan(join.clone()).await.unwrap();
     assert!((5..50).contains(&plan.total), "{}", plan.total);
-    nodes[1].1.pause().await.unwrap();
-    until("all nodes know of the pause", || nodes.iter().all(|(_, hub)| hub.steering().paused)).await;
+    nodes[1].1.operator().pause().await.unwrap();
+    until("all nodes know of the pause", || nodes.iter().all(|(_, hub)| hub.operator().steering().paused)).await;
     let joiner = node(&network, "n3", &["n1"]).await;
     let third = hub(&joiner).await;
-    until("it is there", || first.nodes(true).len() == 3 && all(&third) == 60).await;
+    until("it is there", || first.members().len() == 3 && all(&third) == 60).await;
     tokio::time::sleep(SOON).await;
-    assert_eq!((here(&third), first.registry_dump()), (0, before));
+    assert_eq!((here(&third), first.children().lookups()), (0, before));
     let moved = &plan.moves[0];
-    let why = third.explain(&moved.id).await.unwrap();
+    let why = third.operator().explain(&moved.id).await.unwrap();
     assert!(why.obstacles.contains(&Obstacle::Paused), "{why:?}");
     assert_eq!(why.owners, [name("n3")]);
-    assert!(third.steering().paused, "a joiner learns of it");
-    third.resume().await.unwrap();
+    assert!(third.operator().steering().paused, "a joiner learns of it");
+    third.operator().resume().await.unwrap();
     until("what was planned has moved", || here(&third) == plan.total as usize && all(first) == 60).await;
     assert!(plan.moves.iter().all(|moved| node_of(first, &moved.id) == name("n3")));
-    assert_eq!(first.plan(join).await, Err(steering::SteerError::NotAMember(name("n3")).into()));
+    assert_eq!(first.operator().plan(join).await, Err(steering::SteerError::NotAMember(name("n3")).into()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -156,7 +158,7 @@ async fn guided_children_run_where_their_caller_says() {
     let started = first.start_children(counters(6)).child_mapping(mapping).await.unwrap();
     assert_eq!(started.status(), Status::Ok);
     assert_eq!((here(first), here(&nodes[1].1)), (2, 4));
-    let why = first.explain(&id("c0")).await.unwrap();
+    let why = first.operator().explain(&id("c0")).await.unwrap();
     assert_eq!(why.rule, Rule::Mapping(vec![name("n2")]));
 
     let ring = cluster(&Network::default(), 1).await;
@@ -168,16 +170,16 @@ async fn guided_children_run_where_their_caller_says() {
 async fn a_cluster_without_a_known_size_has_none_to_reset() {
     let network = Network::default();
     let nodes = cluster(&network, 1).await;
-    let refused = nodes[0].1.reset_cluster_size(3).await;
+    let refused = nodes[0].1.operator().reset_cluster_size(3).await;
     assert_eq!(refused, Err(request::ResetError::NoQuorum(config().id).into()));
     let majority = HubConfig {
         partition: Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true },
         ..config()
     };
     let alone = cluster_with(&Network::default(), 1, majority).await;
-    let refused = alone[0].1.reset_cluster_size(0).await;
+    let refused = alone[0].1.operator().reset_cluster_size(0).await;
     assert_eq!(refused, Err(request::ResetError::OutOfRange(0).into()));
-    alone[0].1.reset_cluster_size(1).await.unwrap();
+    alone[0].1.operator().reset_cluster_size(1).await.unwrap();
     until("it has its quorum", || !alone[0].1.is_locked()).await;
 }
 
@@ -187,10 +189,10 @@ async fn after_a_shutdown_nothing_is_steered() {
     let nodes = cluster(&network, 1).await;
     nodes[0].0.shutdown().await;
     let hub = &nodes[0].1;
-    assert_eq!(hub.cordon().await, Err(SteerError::Closed(process_hub::Closed)));
-    assert_eq!(hub.drain(SOON).await, Err(SteerError::Closed(process_hub::Closed)));
-    assert_eq!(hub.explain(&id("c")).await, Err(SteerError::Closed(process_hub::Closed)));
-    assert_eq!(hub.reset_cluster_size(1).await, Err(ResetError::Closed(process_hub::Closed)));
+    assert_eq!(hub.operator().cordon().await, Err(SteerError::Closed(process_hub::Closed)));
+    assert_eq!(hub.operator().drain(SOON).await, Err(SteerError::Closed(process_hub::Closed)));
+    assert_eq!(hub.operator().explain(&id("c")).await, Err(SteerError::Closed(process_hub::Closed)));
+    assert_eq!(hub.operator().reset_cluster_size(1).await, Err(ResetError::Closed(process_hub::Closed)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -206,13 +208,13 @@ async fn a_hub_is_left_while_its_node_stays() {
     assert_eq!(second.leave(SOON).await, Ok(0));
     // It is gone for the hub, at once and everywhere, and nowhere else.
     assert!(!second.is_alive() && second.members().is_empty() && all(second) == 0);
-    assert_eq!((second.child_count(), second.child_lookup(&id("c1"))), (0, None));
-    until("the others know", || [first, &nodes[2].1].iter().all(|hub| hub.nodes(true).len() == 2)).await;
+    assert_eq!((second.children().count(), second.child(&id("c1")).lookup()), (0, None));
+    until("the others know", || [first, &nodes[2].1].iter().all(|hub| hub.members().len() == 2)).await;
     assert_eq!(here(first) + here(&nodes[2].1), 60);
     assert_eq!(nodes[0].0.members().len(), 3);
     assert!(nodes[1].0.is_alive() && nodes[1].0.get_hub(first.id()).is_none());
     assert_eq!(here(&other), 5);
-    other.call::<Counter>(&id("c1"), Ask::Get).await.unwrap();
+    other.child(&id("c1")).typed::<Counter>().call(Ask::Get).await.unwrap();
 
     let again = second.leave(SOON).await;
     assert_eq!(again, Err(request::LeaveHubError::UnknownHub(config().id).into()));
@@ -259,7 +261,7 @@ async fn the_load_balancer_hears_of_every_node_and_spreads_children() {
     assert!(scoreboard.iter().all(|(_, score)| *score < 1_000), "{scoreboard:?}");
     first.start_children(counters(30)).await.unwrap();
     until("all see all", || nodes.iter().all(|(_, hub)| all(hub) == 30)).await;
-    assert!(nodes.iter().all(|(_, hub)| here(hub) >= 5), "{:?}", first.copies_by_node());
-    let why = first.explain(&id("c0")).await.unwrap();
+    assert!(nodes.iter().all(|(_, hub)| here(hub) >= 5), "{:?}", first.children().copies_by_node());
+    let why = first.operator().explain(&id("c0")).await.unwrap();
     assert_eq!(why.rule, Rule::Balancer(vec![node_of(first, &id("c0"))]));
 }

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use process_hub::NodeHandle;
 use process_hub::core::steering::Obstacle;
 use process_hub::prelude::*;
-use process_hub::{ListScope, NodeHandle};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::support::{Counter, Network, Slow, config, id, options, until};
@@ -36,7 +36,7 @@ impl Cluster {
         for name in ["n1", "n2", "n3"] {
             nodes.push(member(&network, name, &config).await);
         }
-        until("all are ready", || nodes.iter().all(|(_, hub)| hub.readiness().is_ok() && hub.nodes(true).len() == 3))
+        until("all are ready", || nodes.iter().all(|(_, hub)| hub.readiness().is_ok() && hub.members().len() == 3))
             .await;
         let counters = (0..30).map(|n| ChildSpec::of::<Counter>(format!("c{n}"), 0).unwrap());
         assert_eq!(nodes[0].1.start_children(counters).await.unwrap().errors, []);
@@ -51,12 +51,12 @@ impl Cluster {
 
     async fn lose_n3(&self) -> Instant {
         self.nodes[2].0.shutdown().await;
-        until("n3 is lost", || self.hub().nodes(true).len() == 2).await;
+        until("n3 is lost", || self.hub().members().len() == 2).await;
         Instant::now()
     }
 
     fn running(&self) -> usize {
-        self.theirs.iter().filter(|id| self.hub().get_pid(id).is_some()).count()
+        self.theirs.iter().filter(|id| self.hub().child(id).pid().is_some()).count()
     }
 
     fn started_on_survivors(&self) -> u64 {
@@ -65,7 +65,7 @@ impl Cluster {
 }
 
 fn local(hub: &Hub) -> Vec<ChildId> {
-    hub.process_list(ListScope::Local).into_iter().map(|(id, _)| id).collect()
+    hub.children().local().running().into_iter().map(|(id, _)| id).collect()
 }
 
 #[tokio::test(start_paused = true)]
@@ -97,11 +97,11 @@ async fn others_take_over_after_the_delay_and_other_kinds_at_once() {
     hub.start_children((0..30).map(|n| ChildSpec::of::<Slow>(format!("s{n}"), Some(0)).unwrap())).await.unwrap();
     let lost = cluster.lose_n3().await;
     sleep_until(lost + DELAY - Duration::from_secs(2)).await;
-    assert!((0..30).all(|n| hub.get_pid(&id(&format!("s{n}"))).is_some()));
+    assert!((0..30).all(|n| hub.child(&id(&format!("s{n}"))).pid().is_some()));
     assert_eq!(cluster.running(), 0);
     let mut obstacles = BTreeSet::new();
     for (_, hub) in &cluster.nodes[..2] {
-        obstacles.extend(hub.explain(&cluster.theirs[0]).await.unwrap().obstacles);
+        obstacles.extend(hub.operator().explain(&cluster.theirs[0]).await.unwrap().obstacles);
     }
     assert!(obstacles.contains(&Obstacle::AwaitsNode("n3".parse().unwrap())), "{obstacles:?}");
     sleep(Duration::from_secs(4)).await;

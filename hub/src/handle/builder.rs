@@ -95,7 +95,7 @@ impl HubBuilder {
     /// for children whose data lie on their node. Default: they start at once.
     ///
     /// If a node of that name returns in time, the children go where they belong, which under consistent hashing is that node.
-    /// Meanwhile messages to them wait until their deadlines, and [`Hub::explain`] on this node names the awaited node.
+    /// Meanwhile messages to them wait until their deadlines, and [`Operator::explain`](crate::Operator::explain) on this node names the awaited node.
     ///
     /// Children do not wait for a node that has left in order. A node that joins during the wait has not seen the loss, and starts
     /// its share at once. So does a replica that is to become the active one among others that run.

@@ -24,62 +24,25 @@ use crate::shared::{Command, Hub, answered};
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Hub {
-    /// Sends a message to a child on any node, and waits up to 5 s for its reply. The message is handled at most once.
-    /// The child must be of the kind `C`: a message that it cannot decode is an error.
-    ///
-    /// # Errors
-    /// See [`CallError`]; each variant documents whether the message may have been handled.
-    pub async fn call<C: Child>(&self, id: &ChildId, message: C::Message) -> Result<C::Reply, CallError> {
-        self.call_child::<C>(id, message, CALL_TIMEOUT).await
-    }
-
-    /// [`Hub::call`] for one instance. Fails if that instance is gone, even if another has replaced it.
-    ///
-    /// # Errors
-    /// See [`CallError`].
-    pub async fn call_pid<C: Child>(
-        &self,
-        id: &ChildId,
-        pid: &Pid,
-        message: C::Message,
-    ) -> Result<C::Reply, CallError> {
-        self.call_within::<C>(Target::Pid(id.clone(), pid.clone()), message, CALL_TIMEOUT).await
-    }
-
-    /// [`Hub::call`] with a custom timeout, which includes moves and retries.
-    ///
-    /// # Errors
-    /// See [`CallError`].
-    pub async fn call_within<C: Child>(
-        &self,
-        to: Target,
-        message: C::Message,
-        timeout: Duration,
-    ) -> Result<C::Reply, CallError> {
-        if let Target::Child(id) = &to {
-            return self.call_child::<C>(id, message, timeout).await;
-        }
-        let payload = codec::encode(&message, C::ENCODING)?;
-        let reply = self.call_raw(to, payload, timeout).await?;
-        Ok(codec::decode(&reply)?)
-    }
-
-    /// [`Hub::call`] with bytes in the kind's encoding.
-    ///
-    /// # Errors
-    /// See [`CallError`].
-    pub async fn call_raw(&self, to: Target, payload: Bytes, timeout: Duration) -> Result<Bytes, CallError> {
+    /// Calls a child with an encoded message, through the driver.
+    pub(crate) async fn call_bytes(&self, to: Target, payload: Bytes, timeout: Duration) -> Result<Bytes, CallError> {
         let now = self.runtime().now();
         let result = self.call_by_driver(to, payload, timeout, None).await;
         self.0.timing.called(self.runtime(), now, result.is_ok());
         result
     }
 
-    /// Sends a message to a child on any node, and waits only until it is sent. The message is handled at most once.
-    ///
-    /// # Errors
-    /// When it was certainly not sent. Success means that it was sent, not that it arrived.
-    pub async fn cast<C: Child>(&self, id: &ChildId, message: C::Message) -> Result<(), CallError> {
+    /// Casts to a child, or to its instance `pid` only.
+    pub(crate) async fn cast_child<C: Child>(
+        &self,
+        id: &ChildId,
+        pid: Option<&Pid>,
+        message: C::Message,
+    ) -> Result<(), CallError> {
+        if let Some(pid) = pid {
+            let payload = codec::encode(&message, C::ENCODING)?;
+            return Box::pin(self.cast_by_driver(Target::Pid(id.clone(), pid.clone()), payload, None)).await;
+        }
         // A full mailbox drops casts. From half of that on they go through the driver, which slows their sender down.
         let room = self.0.node.mailbox_capacity / 2;
         let sent = self.0.routes.send::<C, _>(id, self.runtime().now(), message, |mailbox, message| {
@@ -99,29 +62,26 @@ impl Hub {
         Box::pin(self.cast_by_driver(Target::Child(id.clone()), payload, ticket)).await
     }
 
-    /// [`Hub::cast`] for one instance.
-    ///
-    /// # Errors
-    /// As [`Hub::cast`].
-    pub async fn cast_pid<C: Child>(&self, id: &ChildId, pid: &Pid, message: C::Message) -> Result<(), CallError> {
-        self.cast_raw(Target::Pid(id.clone(), pid.clone()), codec::encode(&message, C::ENCODING)?).await
-    }
-
-    /// [`Hub::cast`] with bytes in the kind's encoding.
-    ///
-    /// # Errors
-    /// As [`Hub::cast`].
-    pub async fn cast_raw(&self, to: Target, payload: Bytes) -> Result<(), CallError> {
+    /// Casts an encoded message, through the driver.
+    pub(crate) async fn cast_bytes(&self, to: Target, payload: Bytes) -> Result<(), CallError> {
         self.cast_by_driver(to, payload, None).await
     }
 
+    /// Calls a child, or its instance `pid` only.
+    ///
     /// One future for the whole direct call: each nested one would move the message and the reply once more.
-    pub(super) async fn call_child<C: Child>(
+    pub(crate) async fn call_child<C: Child>(
         &self,
         id: &ChildId,
+        pid: Option<&Pid>,
         message: C::Message,
         timeout: Duration,
     ) -> Result<C::Reply, CallError> {
+        if let Some(pid) = pid {
+            let payload = codec::encode(&message, C::ENCODING)?;
+            let reply = Box::pin(self.call_bytes(Target::Pid(id.clone(), pid.clone()), payload, timeout)).await?;
+            return Ok(codec::decode(&reply)?);
+        }
         let now = self.runtime().now();
         let deadline = now + timeout;
         let sent = self.0.routes.send::<C, _>(id, now, message, |mailbox, message| {

@@ -3,6 +3,7 @@
 use std::any::type_name;
 use std::fmt;
 use std::marker::PhantomData;
+use std::sync::Arc;
 use std::time::Duration;
 
 use process_hub_core::id::{ChildId, IdError, Pid};
@@ -14,10 +15,14 @@ use crate::handle::call::CALL_TIMEOUT;
 use crate::messages::MessageFor;
 use crate::shared::Hub;
 
-/// A child's name and kind. It stays valid when the child restarts or moves. Cheap to clone.
+/// Sends messages to one child, on any node. It stays valid when the child restarts or moves. Cheap to clone.
+///
+/// The child must be of the kind `C`: a message that it cannot decode is an error.
 pub struct ChildRef<C> {
     hub: Hub,
     id: ChildId,
+    /// The only instance that may receive the messages.
+    pid: Option<Arc<Pid>>,
     timeout: Duration,
     kind: PhantomData<fn() -> C>,
 }
@@ -34,7 +39,7 @@ impl Hub {
 
 impl<C: Child> ChildRef<C> {
     pub(crate) fn new(hub: Hub, id: ChildId) -> Self {
-        Self { hub, id, timeout: CALL_TIMEOUT, kind: PhantomData }
+        Self { hub, id, pid: None, timeout: CALL_TIMEOUT, kind: PhantomData }
     }
 
     /// The child's name.
@@ -46,35 +51,41 @@ impl<C: Child> ChildRef<C> {
     /// The instance that serves, as far as this node knows.
     #[must_use]
     pub fn pid(&self) -> Option<Pid> {
-        self.hub.get_pid(&self.id)
+        self.hub.child(&self.id).pid()
     }
 
-    /// Sets how long its calls wait for a reply. Default 5 s.
+    /// Sets how long its calls wait for a reply, moves and retries included. Default 5 s.
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
 
-    /// Sends a message and waits for the reply.
-    ///
-    /// # Errors
-    /// As [`Hub::call`].
-    pub fn call(&self, message: C::Message) -> impl Future<Output = Result<C::Reply, CallError>> + Send {
-        self.hub.call_child::<C>(&self.id, message, self.timeout)
+    /// Sends to this instance only. Messages fail once it is gone, even if another instance has replaced it.
+    #[must_use]
+    pub fn with_pid(self, pid: Pid) -> Self {
+        Self { pid: Some(Arc::new(pid)), ..self }
     }
 
-    /// Sends a message and waits for no reply.
+    /// Sends a message and waits for the reply. The message is handled at most once.
     ///
     /// # Errors
-    /// As [`Hub::cast`].
+    /// See [`CallError`]; each variant documents whether the message may have been handled.
+    pub fn call(&self, message: C::Message) -> impl Future<Output = Result<C::Reply, CallError>> + Send {
+        self.hub.call_child::<C>(&self.id, self.pid.as_deref(), message, self.timeout)
+    }
+
+    /// Sends a message and waits only until it is sent. The message is handled at most once.
+    ///
+    /// # Errors
+    /// When the message was certainly not sent. Success means that it was sent, not that it arrived.
     pub async fn cast(&self, message: C::Message) -> Result<(), CallError> {
-        self.hub.cast::<C>(&self.id, message).await
+        self.hub.cast_child::<C>(&self.id, self.pid.as_deref(), message).await
     }
 
     /// [`ChildRef::call`] for a message with its own reply type.
     ///
     /// # Errors
-    /// As [`Hub::call`]. A reply of another type is a [`CallError::Codec`].
+    /// As [`ChildRef::call`]. A reply of another type is a [`CallError::Codec`].
     pub async fn ask<M: MessageFor<C>>(&self, message: M) -> Result<M::Reply, CallError> {
         M::from_reply(self.call(message.into_message()).await?).ok_or_else(|| {
             let text = format!("child `{}` answered `{}` with the reply to another message", self.id, type_name::<M>());
@@ -85,7 +96,7 @@ impl<C: Child> ChildRef<C> {
     /// [`ChildRef::cast`] for a message with its own reply type.
     ///
     /// # Errors
-    /// As [`Hub::cast`].
+    /// As [`ChildRef::cast`].
     pub async fn tell<M: MessageFor<C>>(&self, message: M) -> Result<(), CallError> {
         self.cast(message.into_message()).await
     }
@@ -93,7 +104,7 @@ impl<C: Child> ChildRef<C> {
 
 impl<C> Clone for ChildRef<C> {
     fn clone(&self) -> Self {
-        Self { hub: self.hub.clone(), id: self.id.clone(), ..*self }
+        Self { hub: self.hub.clone(), id: self.id.clone(), pid: self.pid.clone(), ..*self }
     }
 }
 

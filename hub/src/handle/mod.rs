@@ -4,21 +4,34 @@ mod builder;
 mod call;
 mod child_ref;
 mod get_or_start;
+mod hooks;
 mod hub;
+#[cfg(feature = "json")]
+mod json;
+mod leave;
+mod lookup;
 mod members;
 mod node;
+mod operator;
 mod pending;
+mod raw_ref;
 mod readiness;
 mod save;
 mod start;
-mod steer;
 mod stop;
 
 pub use builder::HubBuilder;
 pub use child_ref::ChildRef;
-pub use hub::ListScope;
+pub use hooks::HookHandlers;
+#[cfg(feature = "json")]
+pub use json::JsonCodec;
+pub use lookup::{ChildEntry, ChildQuery};
 pub use members::WatchMembers;
 pub use node::NodeHandle;
+pub use operator::Operator;
 pub use pending::Pending;
+pub use raw_ref::RawChildRef;
 pub use start::StartChildren;
 pub use stop::StopChildren;
+
+pub(crate) use call::CALL_TIMEOUT;

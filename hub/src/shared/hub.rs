@@ -23,6 +23,14 @@ use crate::timing::Timing;
 use crate::view::ReadView;
 
 /// One hub as seen from this node. Cheap to clone; lookups never wait for anything.
+///
+/// | to | use |
+/// |---|---|
+/// | start and stop children | [`Hub::get_or_start`], [`Hub::start_children`], [`Hub::stop_children`] |
+/// | send messages | a [`ChildRef`](crate::ChildRef), from [`Hub::child_ref`] or [`Hub::get_or_start`] |
+/// | look up children | [`Hub::child`], [`Hub::children`] |
+/// | react to changes | [`Hub::events`], [`Hub::hooks`] |
+/// | migrate, drain, pause, explain | [`Hub::operator`] |
 #[derive(Clone)]
 pub struct Hub(pub(crate) Arc<HubShared>);
 
@@ -78,7 +86,7 @@ impl HubShared {
 }
 
 /// What a node does when an instance still runs after its `stop_timeout`, because it blocks its thread. In both cases the node
-/// logs an error, counts it in `children_blocked`, and shows it in [`Hub::explain`].
+/// logs an error, counts it in `children_blocked`, and shows it in [`Operator::explain`](crate::Operator::explain).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum OnBlocked {
@@ -106,7 +114,7 @@ impl Hub {
         &self.0.config.id
     }
 
-    /// The configuration that it was started with. The hub may have other [shared settings](Hub::settings).
+    /// The configuration that it was started with. The hub may have other [shared settings](crate::Operator::settings).
     #[must_use]
     pub fn config(&self) -> &HubConfig {
         &self.0.config

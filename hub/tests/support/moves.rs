@@ -74,15 +74,23 @@ pub async fn lost_notes(migration: Migration, seed: u64) -> usize {
     let hubs: Vec<_> =
         cluster_of::<Notes>(&Network::default(), 3, config).await.into_iter().map(|(_, hub)| hub).collect();
     let child = hubs[0].get_or_start::<Notes>("c", ()).await.unwrap();
-    until("all know the child", || hubs.iter().all(|hub| hub.get_pid(child.id()).is_some())).await;
+    until("all know the child", || hubs.iter().all(|hub| hub.child(child.id()).pid().is_some())).await;
     let over = Arc::new(AtomicBool::new(false));
     let senders: Vec<_> =
         (0..9).map(|n| tokio::spawn(send(hubs[n % 3].clone(), seed, (n as u64) << 32, over.clone()))).collect();
     for nth in 0..6 {
         sleep(Duration::from_millis(20 + draw(seed, nth, 40))).await;
-        let others: Vec<_> =
-            hubs[0].nodes(true).into_iter().filter(|node| *node != child.pid().unwrap().node).collect();
-        hubs[0].migrate(child.id(), &others[draw(!seed, nth, 2) as usize], Duration::from_secs(20)).await.unwrap();
+        let others: Vec<_> = hubs[0]
+            .members()
+            .iter()
+            .map(|member| member.node.clone())
+            .filter(|node| *node != child.pid().unwrap().node)
+            .collect();
+        hubs[0]
+            .operator()
+            .migrate(child.id(), &others[draw(!seed, nth, 2) as usize], Duration::from_secs(20))
+            .await
+            .unwrap();
     }
     over.store(true, Ordering::Relaxed);
     let mut sent = BTreeSet::new();

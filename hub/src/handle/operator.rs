@@ -1,4 +1,4 @@
-//! Steering where children run, and asking about it.
+//! An operator's commands and queries.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,15 +9,28 @@ use process_hub_core::request::{Reply, Request};
 use process_hub_core::spec::Labels;
 use process_hub_core::steering::{Change, Explanation, Plan, SharedSettings, Steer, Steered, Steering};
 
-use crate::error::{Closed, LeaveHubError, ResetError, SteerError};
-use crate::shared::{Hub, ask, last_copies};
+use crate::error::{Closed, ResetError, SteerError};
+use crate::shared::{Hub, ask};
 
-/// What an operator can do about where children run, and what an operator can ask about it.
-///
-/// Cordons, drains, weights and labels are about this very node: ask the node that is meant. They last until they are undone or the node
-/// ends. All else is about the whole hub and can be asked of any of its nodes. Dropping one of these futures once it was
-/// polled cancels the wait, never the operation; where nothing changed, the error says so.
 impl Hub {
+    /// Commands and queries for operators: migrate, drain, pause, explain, change settings.
+    pub fn operator(&self) -> Operator<'_> {
+        Operator { hub: self }
+    }
+}
+
+/// Controls and explains where the children of a hub run. Returned by [`Hub::operator`].
+///
+/// Cordons, drains, weights and labels apply to this node, and last until they are undone or the node ends. The other
+/// methods apply to the whole hub and work on any of its nodes. Dropping a future after it was polled cancels the wait,
+/// never the operation. Each method documents the errors after which nothing has changed.
+#[derive(Clone, Copy, Debug)]
+#[must_use]
+pub struct Operator<'a> {
+    hub: &'a Hub,
+}
+
+impl Operator<'_> {
     /// Moves a child to a node, waits up to `timeout` until a copy runs there, and returns that copy. The child stays
     /// until that node drains, leaves or is lost; then the hub's distribution decides again.
     ///
@@ -27,7 +40,7 @@ impl Hub {
     /// [`SameNode`](process_hub_core::steering::SteerError::SameNode), `Joining`, `Leaving`, `Locked`, `Overloaded`:
     /// nothing changed. `Unanswered`: the child stays where it is. `Timeout`: the move continues. `Superseded`: another
     /// decision about the child won meanwhile.
-    pub async fn migrate(&self, id: &ChildId, to: &NodeId, timeout: Duration) -> Result<Pid, SteerError> {
+    pub async fn migrate(self, id: &ChildId, to: &NodeId, timeout: Duration) -> Result<Pid, SteerError> {
         match self.steer(Steer::Migrate { id: id.clone(), to: to.clone(), timeout }).await? {
             Steered::Migrated(pid) => Ok(pid),
             _ => Err(Closed.into()),
@@ -38,36 +51,36 @@ impl Hub {
     ///
     /// # Errors
     /// When the node leaves or was shut down: nothing changed.
-    pub async fn cordon(&self) -> Result<(), SteerError> {
+    pub async fn cordon(self) -> Result<(), SteerError> {
         self.steer(Steer::Cordon).await.map(drop)
     }
 
     /// Undoes a cordon. Children placed elsewhere meanwhile stay there; new ones may be placed here again.
     ///
     /// # Errors
-    /// As [`Hub::cordon`].
-    pub async fn uncordon(&self) -> Result<(), SteerError> {
+    /// As [`Operator::cordon`].
+    pub async fn uncordon(self) -> Result<(), SteerError> {
         self.steer(Steer::Uncordon).await.map(drop)
     }
 
     /// Moves all children of this node to others, and waits up to `deadline` until none runs here. Returns how many
     /// still do; those keep moving. The node stays a member and serves requests, but gets no children until
-    /// [`Hub::undrain`].
+    /// [`Operator::undrain`].
     ///
     /// # Errors
     /// `NoTargetNodes`, `Draining`, `Leaving`, `Locked`: nothing changed.
-    pub async fn drain(&self, deadline: Duration) -> Result<u64, SteerError> {
+    pub async fn drain(self, deadline: Duration) -> Result<u64, SteerError> {
         match self.steer(Steer::Drain { deadline }).await? {
             Steered::Drained(left) => Ok(left),
             _ => Err(Closed.into()),
         }
     }
 
-    /// Undoes a drain: this node gets children again, and a pending [`Hub::drain`] returns.
+    /// Undoes a drain: this node gets children again, and a pending [`Operator::drain`] returns.
     ///
     /// # Errors
-    /// As [`Hub::cordon`].
-    pub async fn undrain(&self) -> Result<(), SteerError> {
+    /// As [`Operator::cordon`].
+    pub async fn undrain(self) -> Result<(), SteerError> {
         self.steer(Steer::Undrain).await.map(drop)
     }
 
@@ -76,7 +89,7 @@ impl Hub {
     ///
     /// # Errors
     /// `TooHeavy`, `Leaving`: nothing changed.
-    pub async fn set_weight(&self, weight: u32) -> Result<(), SteerError> {
+    pub async fn set_weight(self, weight: u32) -> Result<(), SteerError> {
         self.steer(Steer::Weight(weight)).await.map(drop)
     }
 
@@ -84,24 +97,24 @@ impl Hub {
     ///
     /// # Errors
     /// `BadLabels`, `Leaving`: nothing changed.
-    pub async fn set_labels(&self, labels: Labels) -> Result<(), SteerError> {
+    pub async fn set_labels(self, labels: Labels) -> Result<(), SteerError> {
         self.steer(Steer::Labels(labels)).await.map(drop)
     }
 
-    /// Suspends rebalancing in the whole hub until [`Hub::resume`]. New children and those of lost nodes still start,
+    /// Suspends rebalancing in the whole hub until [`Operator::resume`]. New children and those of lost nodes still start,
     /// and nodes that drain or leave are still emptied. Returns once this node has paused; the others follow shortly.
     ///
     /// # Errors
-    /// As [`Hub::cordon`].
-    pub async fn pause(&self) -> Result<(), SteerError> {
+    /// As [`Operator::cordon`].
+    pub async fn pause(self) -> Result<(), SteerError> {
         self.steer(Steer::Pause).await.map(drop)
     }
 
     /// Undoes a pause: children move to their owners.
     ///
     /// # Errors
-    /// As [`Hub::cordon`].
-    pub async fn resume(&self) -> Result<(), SteerError> {
+    /// As [`Operator::cordon`].
+    pub async fn resume(self) -> Result<(), SteerError> {
         self.steer(Steer::Resume).await.map(drop)
     }
 
@@ -110,22 +123,22 @@ impl Hub {
     ///
     /// # Errors
     /// `StillHere`, `UnknownName`, `Leaving`: nothing changed.
-    pub async fn forget_node(&self, node: &NodeId) -> Result<(), SteerError> {
+    pub async fn forget_node(self, node: &NodeId) -> Result<(), SteerError> {
         self.steer(Steer::Forget { node: node.clone() }).await.map(drop)
     }
 
     /// Whether rebalancing is paused, and each member's weight, labels, cordon and drain, as this node knows them.
     /// Never waits.
     #[must_use]
-    pub fn steering(&self) -> Arc<Steering> {
-        self.shared().view.steering()
+    pub fn steering(self) -> Arc<Steering> {
+        self.hub.shared().view.steering()
     }
 
     /// The effective values of the [settings that members must agree on](crate::HubConfig::shared_fields), and the wishes
     /// that wait. [`Hub::config`] is this node's wish. From a mirror that is at most a second old.
     #[must_use]
-    pub fn settings(&self) -> Arc<SharedSettings> {
-        self.shared().view.settings()
+    pub fn settings(self) -> Arc<SharedSettings> {
+        self.hub.shared().view.settings()
     }
 
     /// Changes one of these settings on all members, such as `migration` to `hot:handover`. Returns once this node has
@@ -135,7 +148,7 @@ impl Hub {
     ///
     /// # Errors
     /// `BadSetting`, `Hindered`, `Joining`, `Leaving`: nothing changed.
-    pub async fn change_setting(&self, name: &str, value: &str) -> Result<(), SteerError> {
+    pub async fn change_setting(self, name: &str, value: &str) -> Result<(), SteerError> {
         self.steer(Steer::Set { name: name.into(), value: value.into() }).await.map(drop)
     }
 
@@ -143,46 +156,18 @@ impl Hub {
     /// strategy, or speaks an older protocol version. Neither takes over the other's children. Each is logged as an error
     /// and reported by a hook when it is met. From a mirror, without waiting.
     #[must_use]
-    pub fn mismatches(&self) -> Arc<[Mismatch]> {
-        self.shared().view.mismatches()
+    pub fn mismatches(self) -> Arc<[Mismatch]> {
+        self.hub.shared().view.mismatches()
     }
 
     /// The highest protocol version that each member of the view speaks. The hub uses the lowest of them.
     #[must_use]
-    pub fn protocols(&self) -> Arc<std::collections::BTreeMap<NodeId, u16>> {
-        self.shared().view.protocols()
+    pub fn protocols(self) -> Arc<std::collections::BTreeMap<NodeId, u16>> {
+        self.hub.shared().view.protocols()
     }
 
-    /// Moves this node's children of this hub to other nodes, and leaves the hub. The node stays in the cluster and its
-    /// other hubs. Returns how many children ended here: those still running at `deadline`, and those that no remaining
-    /// node could take. To rejoin the hub, restart the node.
-    ///
-    /// Pending operations of this hub on this node end as if they had timed out. Later ones fail with `UnknownHub`, and
-    /// lookups find nothing.
-    ///
-    /// # Errors
-    /// When this node has left the hub already, or was shut down: nothing changed.
-    pub async fn leave(&self, deadline: Duration) -> Result<u64, LeaveHubError> {
-        match ask(self.commands(), Request::LeaveHub { hub: self.id().clone(), deadline }).await? {
-            Reply::HubLeft(left) => Ok(left?),
-            _ => Err(Closed.into()),
-        }
-    }
-
-    /// Like [`Hub::leave`], but fails if children would be lost although other nodes stay, as
-    /// [`NodeHandle::try_leave`](crate::NodeHandle::try_leave) does.
-    ///
-    /// # Errors
-    /// [`LeaveHubError::LastCopies`], and as [`Hub::leave`]: nothing changed.
-    pub async fn try_leave(&self, deadline: Duration) -> Result<u64, LeaveHubError> {
-        match last_copies(self.commands(), Some(self.id().clone())).await?.pop() {
-            Some(last) => Err(LeaveHubError::LastCopies(last)),
-            None => self.leave(deadline).await,
-        }
-    }
-
-    async fn steer(&self, act: Steer) -> Result<Steered, SteerError> {
-        match ask(self.commands(), Request::Steer { hub: self.id().clone(), act }).await? {
+    async fn steer(self, act: Steer) -> Result<Steered, SteerError> {
+        match ask(self.hub.commands(), Request::Steer { hub: self.hub.id().clone(), act }).await? {
             Reply::Steered(done) => Ok(done?),
             _ => Err(Closed.into()),
         }
@@ -192,8 +177,8 @@ impl Hub {
     ///
     /// # Errors
     /// `NotFound` when the child is neither declared nor running.
-    pub async fn explain(&self, id: &ChildId) -> Result<Explanation, SteerError> {
-        match ask(self.commands(), Request::Explain { hub: self.id().clone(), id: id.clone() }).await? {
+    pub async fn explain(self, id: &ChildId) -> Result<Explanation, SteerError> {
+        match ask(self.hub.commands(), Request::Explain { hub: self.hub.id().clone(), id: id.clone() }).await? {
             Reply::Explained(why) => Ok(why?),
             _ => Err(Closed.into()),
         }
@@ -203,8 +188,8 @@ impl Hub {
     ///
     /// # Errors
     /// `NotAMember` when the change is about a node that is not in the view (or, for a join, is).
-    pub async fn plan(&self, change: Change) -> Result<Plan, SteerError> {
-        match ask(self.commands(), Request::Plan { hub: self.id().clone(), change }).await? {
+    pub async fn plan(self, change: Change) -> Result<Plan, SteerError> {
+        match ask(self.hub.commands(), Request::Plan { hub: self.hub.id().clone(), change }).await? {
             Reply::Planned(plan) => Ok(plan?),
             _ => Err(Closed.into()),
         }
@@ -215,8 +200,8 @@ impl Hub {
     ///
     /// # Errors
     /// When the hub has no quorum of a known size, or the size is invalid: nothing changed.
-    pub async fn reset_cluster_size(&self, size: u32) -> Result<(), ResetError> {
-        match ask(self.commands(), Request::ResetClusterSize { hub: self.id().clone(), size }).await? {
+    pub async fn reset_cluster_size(self, size: u32) -> Result<(), ResetError> {
+        match ask(self.hub.commands(), Request::ResetClusterSize { hub: self.hub.id().clone(), size }).await? {
             Reply::Reset(done) => Ok(done?),
             _ => Err(Closed.into()),
         }

@@ -1,0 +1,91 @@
+//! Lookup methods that [`Hub::child`], [`Hub::children`] and [`Hub::members`] replace.
+
+use std::collections::BTreeMap;
+
+use process_hub_core::id::{ChildId, NodeId, Pid};
+
+use crate::shared::Hub;
+use crate::view::{ChildList, ChildLookup};
+
+/// Which children a listing includes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum ListScope {
+    /// Those of every node of the view.
+    #[default]
+    Global,
+    /// Those of this node.
+    Local,
+}
+
+impl Hub {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn get_pid(&self, id: &ChildId) -> Option<Pid> {
+        self.child(id).pid()
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn get_pids(&self, id: &ChildId) -> Vec<Pid> {
+        self.child(id).pids()
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn child_lookup(&self, id: &ChildId) -> Option<ChildLookup> {
+        self.child(id).lookup()
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn process_list(&self, scope: ListScope) -> ChildList {
+        if scope == ListScope::Local { self.children().local() } else { self.children() }.running()
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn tag_query(&self, tag: &str) -> ChildList {
+        self.children().tagged(tag).running()
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn metadata_query(&self, key: &str, text: &str) -> ChildList {
+        self.children().with_metadata(key, text).running()
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn registry_dump(&self) -> BTreeMap<ChildId, ChildLookup> {
+        self.children().lookups()
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn child_count(&self) -> usize {
+        self.children().count()
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn copies_by_node(&self) -> BTreeMap<NodeId, usize> {
+        self.children().copies_by_node()
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn nodes(&self, include_local: bool) -> Vec<NodeId> {
+        self.members()
+            .iter()
+            .map(|member| &member.node)
+            .filter(|node| include_local || **node != self.member().node)
+            .cloned()
+            .collect()
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_partitioned(&self) -> bool {
+        self.is_locked()
+    }
+}

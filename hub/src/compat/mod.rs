@@ -1,0 +1,11 @@
+//! Methods of [`Hub`](crate::Hub) that newer ones replace. They keep their signatures and behaviour, so that existing
+//! programs compile, and are hidden from the documentation. Add nothing here but forwarding methods.
+
+mod hooks;
+#[cfg(feature = "json")]
+mod json;
+mod lookup;
+mod operator;
+mod send;
+
+pub use lookup::ListScope;

@@ -1,0 +1,64 @@
+//! Sending methods that [`ChildRef`](crate::ChildRef) and [`RawChildRef`](crate::RawChildRef) replace.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use process_hub_core::id::{ChildId, Pid};
+use process_hub_core::request::Target;
+
+use crate::child::Child;
+use crate::error::CallError;
+use crate::handle::CALL_TIMEOUT;
+use crate::shared::Hub;
+
+impl Hub {
+    #[doc(hidden)]
+    pub async fn call<C: Child>(&self, id: &ChildId, message: C::Message) -> Result<C::Reply, CallError> {
+        self.call_child::<C>(id, None, message, CALL_TIMEOUT).await
+    }
+
+    #[doc(hidden)]
+    pub async fn call_pid<C: Child>(
+        &self,
+        id: &ChildId,
+        pid: &Pid,
+        message: C::Message,
+    ) -> Result<C::Reply, CallError> {
+        self.call_child::<C>(id, Some(pid), message, CALL_TIMEOUT).await
+    }
+
+    #[doc(hidden)]
+    pub async fn call_within<C: Child>(
+        &self,
+        to: Target,
+        message: C::Message,
+        timeout: Duration,
+    ) -> Result<C::Reply, CallError> {
+        let (id, pid) = match &to {
+            Target::Child(id) => (id, None),
+            Target::Pid(id, pid) => (id, Some(pid)),
+        };
+        self.call_child::<C>(id, pid, message, timeout).await
+    }
+
+    #[doc(hidden)]
+    pub async fn call_raw(&self, to: Target, payload: Bytes, timeout: Duration) -> Result<Bytes, CallError> {
+        self.call_bytes(to, payload, timeout).await
+    }
+
+    // Not an `async fn`, which would nest one more future on the direct path.
+    #[doc(hidden)]
+    pub fn cast<C: Child>(&self, id: &ChildId, message: C::Message) -> impl Future<Output = Result<(), CallError>> {
+        self.cast_child::<C>(id, None, message)
+    }
+
+    #[doc(hidden)]
+    pub async fn cast_pid<C: Child>(&self, id: &ChildId, pid: &Pid, message: C::Message) -> Result<(), CallError> {
+        self.cast_child::<C>(id, Some(pid), message).await
+    }
+
+    #[doc(hidden)]
+    pub async fn cast_raw(&self, to: Target, payload: Bytes) -> Result<(), CallError> {
+        self.cast_bytes(to, payload).await
+    }
+}

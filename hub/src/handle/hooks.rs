@@ -1,0 +1,64 @@
+//! Registering and cancelling the hook handlers of a running hub.
+
+use process_hub_core::hook::HookKind;
+use smol_str::SmolStr;
+use tokio::sync::oneshot;
+
+use crate::error::Closed;
+use crate::hooks::{Change, HandlerInfo, HookError, HookHandler};
+use crate::shared::{Command, Hub, answered};
+
+impl Hub {
+    /// The hub's hook handlers on this node: register, cancel or list them.
+    pub fn hooks(&self) -> HookHandlers<'_> {
+        HookHandlers { hub: self }
+    }
+}
+
+/// The hook handlers of one hub on this node. Returned by [`Hub::hooks`].
+#[derive(Clone, Copy, Debug)]
+#[must_use]
+pub struct HookHandlers<'a> {
+    hub: &'a Hub,
+}
+
+impl HookHandlers<'_> {
+    /// Registers handlers for one kind of hook event, from its next occurrence on. [`HookHandler`] describes how they
+    /// run.
+    ///
+    /// # Errors
+    /// When an id is already registered for this kind, or a handler cannot handle this kind. None of the group is
+    /// registered then.
+    pub async fn register(
+        self,
+        kind: HookKind,
+        handlers: impl IntoIterator<Item = HookHandler>,
+    ) -> Result<(), HookError> {
+        self.change(Change::Register(kind, handlers.into_iter().collect())).await
+    }
+
+    /// Cancels handlers of one kind of hook event by their ids. Unknown ids are ignored.
+    ///
+    /// # Errors
+    /// When the node was shut down.
+    pub async fn cancel<I: AsRef<str>>(
+        self,
+        kind: HookKind,
+        ids: impl IntoIterator<Item = I>,
+    ) -> Result<(), HookError> {
+        self.change(Change::Cancel(kind, ids.into_iter().map(SmolStr::new).collect())).await
+    }
+
+    /// The handlers that are registered, by kind, in the order in which they are run.
+    #[must_use]
+    pub fn list(self) -> Vec<HandlerInfo> {
+        self.hub.0.hooks.list()
+    }
+
+    async fn change(self, change: Change) -> Result<(), HookError> {
+        let (answer, changed) = oneshot::channel();
+        let command = Command::Hooks { hub: self.hub.id().clone(), change, answer };
+        self.hub.commands().send(command).await.map_err(|_| Closed)?;
+        answered(self.hub.commands(), changed).await?
+    }
+}

@@ -1,0 +1,152 @@
+//! Looking up children in the read view, without waiting for the driver.
+
+use std::collections::BTreeMap;
+
+use process_hub_core::id::{ChildId, NodeId, Pid};
+use process_hub_core::spec::{ChildSpec, MetaValue};
+
+use crate::child::Child;
+use crate::handle::{ChildRef, RawChildRef};
+use crate::shared::Hub;
+use crate::view::{ChildList, ChildLookup};
+
+impl Hub {
+    /// Looks up one child, which need not exist.
+    pub fn child<'a>(&'a self, id: &'a ChildId) -> ChildEntry<'a> {
+        ChildEntry { hub: self, id }
+    }
+
+    /// Looks up all children, or those that pass the filters set on the returned query.
+    ///
+    /// ```
+    /// # fn example(hub: &process_hub::Hub) {
+    /// for (id, pids) in hub.children().local().tagged("session").running() {
+    ///     println!("{id} runs here as {}", pids[0]);
+    /// }
+    /// # }
+    /// ```
+    pub fn children(&self) -> ChildQuery<'_> {
+        ChildQuery { hub: self, local: false, metadata: Vec::new() }
+    }
+}
+
+/// One name in this node's registry. Returned by [`Hub::child`]; each lookup reads the current state and never waits.
+#[derive(Clone, Copy, Debug)]
+#[must_use]
+pub struct ChildEntry<'a> {
+    hub: &'a Hub,
+    id: &'a ChildId,
+}
+
+impl ChildEntry<'_> {
+    /// The serving instance; `None` if this node knows of none. Only [`ChildEntry::lookup`] reports stale results.
+    #[must_use]
+    #[inline]
+    pub fn pid(self) -> Option<Pid> {
+        self.hub.0.view.pid(self.id)
+    }
+
+    /// All running copies, the active one first. Only [`ChildEntry::lookup`] reports stale results.
+    #[must_use]
+    pub fn pids(self) -> Vec<Pid> {
+        self.hub.0.view.pids(self.id)
+    }
+
+    /// The spec, and the copies with their roles and tokens; marked as stale while the hub is locked. `None` if the
+    /// child is neither declared nor running.
+    #[must_use]
+    pub fn lookup(self) -> Option<ChildLookup> {
+        self.hub.0.view.lookup(self.id)
+    }
+
+    /// A handle that sends messages of the kind `C`. Unlike [`Hub::child_ref`] it cannot fail, as the name is valid.
+    #[must_use]
+    pub fn typed<C: Child>(self) -> ChildRef<C> {
+        ChildRef::new(self.hub.clone(), self.id.clone())
+    }
+
+    /// A handle that sends encoded messages, for callers that do not know the child's type.
+    #[must_use]
+    pub fn raw(self) -> RawChildRef {
+        RawChildRef::new(self.hub.clone(), self.id.clone())
+    }
+}
+
+/// A query of this node's registry. Returned by [`Hub::children`]. A child must pass every filter that is set.
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct ChildQuery<'a> {
+    hub: &'a Hub,
+    local: bool,
+    /// Keys, each with the text that it must have.
+    metadata: Vec<(&'a str, &'a str)>,
+}
+
+impl<'a> ChildQuery<'a> {
+    /// Keeps only the children that run on this node, and of their copies only the local ones.
+    pub fn local(self) -> Self {
+        Self { local: true, ..self }
+    }
+
+    /// Keeps only the children whose metadata has this text under the key `tag`.
+    pub fn tagged(self, tag: &'a str) -> Self {
+        self.with_metadata("tag", tag)
+    }
+
+    /// Keeps only the children whose metadata has this text under this key.
+    pub fn with_metadata(mut self, key: &'a str, text: &'a str) -> Self {
+        self.metadata.push((key, text));
+        self
+    }
+
+    /// The running children with their copies, sorted by name; marked as stale while the hub is locked.
+    #[must_use]
+    pub fn running(&self) -> ChildList {
+        self.hub.0.view.list(self.local.then(|| self.hub.member()), |spec| self.matches(spec))
+    }
+
+    /// The declared or running children with their specs and copies; each marked as stale while the hub is locked.
+    #[must_use]
+    pub fn lookups(&self) -> BTreeMap<ChildId, ChildLookup> {
+        let mut children = self.hub.0.view.dump();
+        if !self.metadata.is_empty() {
+            children.retain(|_, child| child.spec.as_deref().is_some_and(|spec| self.matches(spec)));
+        }
+        if self.local {
+            let member = self.hub.member();
+            children.retain(|_, child| {
+                child.placements.retain(|copy| copy.pid.node == member.node && copy.pid.boot == member.boot);
+                !child.placements.is_empty()
+            });
+        }
+        children
+    }
+
+    /// How many children are declared or running. Cheap without filters; with one it reads the whole registry.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        if self.is_filtered() { self.lookups().len() } else { self.hub.0.view.len() }
+    }
+
+    /// How many copies run on each node that runs any. Cheap without filters; with one it reads the whole registry.
+    #[must_use]
+    pub fn copies_by_node(&self) -> BTreeMap<NodeId, usize> {
+        if !self.is_filtered() {
+            return self.hub.0.view.copies().into_iter().map(|(member, count)| (member.node, count)).collect();
+        }
+        let mut counts = BTreeMap::new();
+        for copy in self.lookups().into_values().flat_map(|child| child.placements) {
+            *counts.entry(copy.pid.node).or_default() += 1;
+        }
+        counts
+    }
+
+    fn is_filtered(&self) -> bool {
+        self.local || !self.metadata.is_empty()
+    }
+
+    fn matches(&self, spec: &ChildSpec) -> bool {
+        let has = |key, text| matches!(spec.metadata.get(key), Some(MetaValue::Text(value)) if value == text);
+        self.metadata.iter().all(|&(key, text)| has(key, text))
+    }
+}

@@ -1,0 +1,63 @@
+//! An untyped handle of one child.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use process_hub_core::id::{ChildId, Pid};
+use process_hub_core::request::Target;
+
+use crate::error::CallError;
+use crate::handle::CALL_TIMEOUT;
+use crate::shared::Hub;
+
+/// A [`ChildRef`](crate::ChildRef) whose messages and replies are bytes in the encoding of the child's kind. Returned
+/// by [`ChildEntry::raw`](crate::ChildEntry::raw).
+#[derive(Clone, Debug)]
+pub struct RawChildRef {
+    hub: Hub,
+    id: ChildId,
+    /// The only instance that may receive the messages.
+    pid: Option<Pid>,
+    timeout: Duration,
+}
+
+impl RawChildRef {
+    pub(crate) fn new(hub: Hub, id: ChildId) -> Self {
+        Self { hub, id, pid: None, timeout: CALL_TIMEOUT }
+    }
+
+    /// Sets how long its calls wait for a reply, moves and retries included. Default 5 s.
+    #[must_use]
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
+    /// Sends to this instance only. Messages fail once it is gone, even if another instance has replaced it.
+    #[must_use]
+    pub fn with_pid(self, pid: Pid) -> Self {
+        Self { pid: Some(pid), ..self }
+    }
+
+    /// Sends a message and waits for the reply. The message is handled at most once.
+    ///
+    /// # Errors
+    /// See [`CallError`]; each variant documents whether the message may have been handled.
+    pub async fn call(&self, payload: Bytes) -> Result<Bytes, CallError> {
+        self.hub.call_bytes(self.target(), payload, self.timeout).await
+    }
+
+    /// Sends a message and waits only until it is sent. The message is handled at most once.
+    ///
+    /// # Errors
+    /// When the message was certainly not sent. Success means that it was sent, not that it arrived.
+    pub async fn cast(&self, payload: Bytes) -> Result<(), CallError> {
+        self.hub.cast_bytes(self.target(), payload).await
+    }
+
+    fn target(&self) -> Target {
+        match &self.pid {
+            Some(pid) => Target::Pid(self.id.clone(), pid.clone()),
+            None => Target::Child(self.id.clone()),
+        }
+    }
+}
