@@ -17,7 +17,6 @@ mod blocks;
 mod child;
 mod codec;
 mod compat;
-mod contain;
 mod context;
 mod direct;
 mod driver;
@@ -27,6 +26,7 @@ mod handle;
 mod hooks;
 mod instance;
 mod kinds;
+mod log_backoff;
 mod messages;
 mod options;
 pub mod record;
@@ -39,11 +39,11 @@ mod spec;
 mod start;
 mod state;
 mod stats;
+mod strategy_guard;
 #[cfg(test)]
 mod testing;
 mod timing;
 mod transport;
-mod trouble;
 mod view;
 mod wait;
 
@@ -69,6 +69,7 @@ pub use hooks::{HandlerInfo, HookError, HookHandler};
 pub use instance::background::{InstanceEnded, SelfSender};
 pub use instance::reply::Responder;
 pub use instance::timers::TimerKey;
+pub use log_backoff::Trouble;
 pub use messages::MessageFor;
 pub use options::{LinkLimits, NodeOptions};
 pub use resources::{MissingResource, Needs};
@@ -79,7 +80,6 @@ pub use start::start;
 pub use state::State;
 pub use stats::StatsSnapshot;
 pub use transport::{Channel, ConnectError, Connection, Listener, Peer, Transport};
-pub use trouble::Trouble;
 pub use view::{ChildList, ChildLookup};
 
 /// The pure core, which defines the ids, specs, results, hook events and configuration used by this crate.

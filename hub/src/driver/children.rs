@@ -13,7 +13,7 @@ use smol_str::{SmolStr, format_smolstr};
 
 use crate::child::StartCause;
 use crate::driver::blocked::Blocked;
-use crate::driver::counted::ByNumber;
+use crate::driver::id_map::IdMap;
 use crate::driver::takeovers::Takeovers;
 use crate::hooks::Queue;
 use crate::instance::mailbox::{Envelope, Freeze, Mailbox, Take};
@@ -31,9 +31,9 @@ pub(crate) struct Children {
 struct Local {
     hub: Hub,
     hooks: Queue,
-    instances: ByNumber<u64, Instance>,
+    instances: IdMap<u64, Instance>,
     /// The instances that a direct route leads to.
-    routed: ByNumber<u64, ChildId>,
+    routed: IdMap<u64, ChildId>,
     blocked: Blocked,
     takeovers: Takeovers,
 }
@@ -117,7 +117,7 @@ impl Children {
             if let HookEvent::PostNodeJoin { node } = event {
                 takeovers.joined(node);
             }
-            hooks.tell(hub, event);
+            hooks.emit(hub, event);
         }
     }
 

@@ -21,7 +21,7 @@ use crate::shared::HubSlot;
 use crate::view::ReadView;
 
 impl Driver {
-    pub(super) fn carry_out(&mut self, now: Time, effect: Effect) {
+    pub(super) fn apply_effect(&mut self, now: Time, effect: Effect) {
         match effect {
             Effect::Send { to, lane, message } => self.send(now, to, lane, message),
             Effect::Dial { addr } => self.dialler.dial(addr),
@@ -46,7 +46,7 @@ impl Driver {
                 let cause = self.start_cause(&hub, &spec.id, standby);
                 let awaits = self.awaited_node(&hub, &spec, cause);
                 if let Err(reason) = self.children.start(&hub, spec, &pid, (token, role), standby, (cause, awaits)) {
-                    self.later.push_back(Input::Child {
+                    self.follow_ups.push_back(Input::Child {
                         hub,
                         sequence: pid.sequence,
                         event: ChildEvent::StartFailed { reason },
@@ -56,7 +56,7 @@ impl Driver {
             Effect::Stop { hub, id, sequence, why, deadline } => {
                 self.journal.resumed(now, &self.children, &hub, sequence);
                 if why == StopReason::Leaving {
-                    self.ends_untaken(now, &hub, &id);
+                    self.count_unplaced(now, &hub, &id);
                 }
                 self.children.stop(&hub, id, sequence, why, now, deadline);
             }
@@ -64,8 +64,8 @@ impl Driver {
             Effect::Deliver { hub, sequence, call, payload, .. } => {
                 if let Err(Some(call)) = self.children.deliver(&hub, sequence, payload, call) {
                     let event = ChildEvent::Refused { call };
-                    self.later.push_back(Input::Child { hub, sequence, event });
-                } else if self.tape.is_none() {
+                    self.follow_ups.push_back(Input::Child { hub, sequence, event });
+                } else if self.recorder.is_none() {
                     // A flight record would lack direct messages.
                     self.delivered.push((hub, sequence));
                 }
@@ -82,7 +82,7 @@ impl Driver {
             Effect::SampleLoad { hub } => {
                 let children = u32::try_from(self.children.count()).unwrap_or(u32::MAX);
                 let sample = LoadSample { children, ..self.shared.runtime.load() };
-                self.later.push_back(Input::Load { hub, sample });
+                self.follow_ups.push_back(Input::Load { hub, sample });
             }
             Effect::HubClosed { hub } => {
                 self.journal.close(&hub);
@@ -124,7 +124,7 @@ impl Driver {
             Some(Pushed::Overflowed) => {
                 self.shared.stats.messages_dropped.one();
                 self.journal.congested(now, &to);
-                self.later.push_back(Input::Link(LinkEvent::Congested { member: to }));
+                self.follow_ups.push_back(Input::Link(LinkEvent::Congested { member: to }));
             }
             Some(Pushed::Dropped) => self.shared.stats.messages_dropped.one(),
             None => self.shared.stats.messages_unsent.one(),
@@ -154,14 +154,14 @@ impl Driver {
                 changed
             });
         }
-        self.tell(id, || HubEvent::View(members));
+        self.emit(id, || HubEvent::View(members));
     }
 
     /// Tells whoever waits for it in which hubs this node is ready, and direct callers how long its leases last.
-    pub(super) fn tell_readiness(&self) {
+    pub(super) fn publish_readiness(&self) {
         for core in self.node.hubs() {
             if let Some(hub) = self.children.hub(&core.config().id) {
-                hub.shared().tell_readiness(core.readiness());
+                hub.shared().publish_readiness(core.readiness());
                 hub.shared().routes.serve_until(serves_until(core));
             }
         }
@@ -176,9 +176,9 @@ impl Driver {
         hub.shared().end();
     }
 
-    fn tell(&self, hub: &HubId, event: impl FnOnce() -> HubEvent) {
+    fn emit(&self, hub: &HubId, event: impl FnOnce() -> HubEvent) {
         if let Some(hub) = self.children.hub(hub) {
-            hub.shared().tell(event);
+            hub.shared().emit(event);
         }
     }
 
@@ -187,15 +187,15 @@ impl Driver {
             hub.shared().view.was_on(id, pid);
         }
         if matches!(event, HookEvent::ConfigMismatch { .. }) {
-            self.apart.look_now();
+            self.mismatches.check_now();
         }
         self.children.hook(hub, &event);
-        self.tell(hub, || HubEvent::Hook(event));
+        self.emit(hub, || HubEvent::Hook(event));
     }
 
     fn alter(&mut self, now: Time, hub: HubId, sequence: u64, spec: Arc<ChildSpec>) {
         if !self.children.alter(&hub, sequence, spec.clone(), now) {
-            self.later.push_back(Input::Child { hub, sequence, event: ChildEvent::Altered { spec } });
+            self.follow_ups.push_back(Input::Child { hub, sequence, event: ChildEvent::Altered { spec } });
         }
     }
 
@@ -243,7 +243,7 @@ impl Driver {
             (Some(Caller::Open(hub, answer)), Reply::Opened(Ok(()))) => {
                 // A hub that has yet to find its quorum is locked from its first step on, and no view tells of that.
                 hub.shared().view.lock(self.node.hub(hub.id()).is_some_and(process_hub_core::Hub::is_locked));
-                self.tell_readiness();
+                self.publish_readiness();
                 drop(answer.send(Ok(())));
             }
             (Some(Caller::Open(hub, answer)), Reply::Opened(Err(error))) => {
@@ -255,7 +255,7 @@ impl Driver {
             (Some(Caller::Restore(hub)), Reply::Restored(Err(error))) => {
                 tracing::error!(%hub, %error, "the saved data could not be restored completely; it is left unchanged, and saving is off: stop the node, move the hub's data away or put a copy in its place, and start it again");
                 if let Some(saver) = &mut self.saver {
-                    saver.spoil(hub);
+                    saver.mark_unrestored(hub);
                 }
             }
             (Some(Caller::Open(..) | Caller::Explain(..) | Caller::Restore(_)), _) | (None, _) => {

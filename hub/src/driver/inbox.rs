@@ -8,7 +8,7 @@ use process_hub_core::Time;
 use tokio::sync::mpsc;
 
 use crate::runtime::{AnyRuntime, BoxFuture};
-use crate::session::News;
+use crate::session::SessionEvent;
 use crate::shared::{ChildReport, Command};
 
 /// Inputs taken at a time; what a batch sends is flushed after it.
@@ -18,10 +18,10 @@ const BATCH: usize = 512;
 pub(crate) struct Inbox {
     from_handles: mpsc::Receiver<Command>,
     from_children: mpsc::UnboundedReceiver<ChildReport>,
-    from_links: mpsc::Receiver<News>,
+    from_links: mpsc::Receiver<SessionEvent>,
     pub(crate) commands: Vec<Command>,
     pub(crate) reports: Vec<ChildReport>,
-    pub(crate) news: Vec<News>,
+    pub(crate) news: Vec<SessionEvent>,
     sleep: Option<(Time, BoxFuture<()>)>,
 }
 
@@ -40,7 +40,7 @@ impl Inbox {
     pub(crate) fn new(
         from_handles: mpsc::Receiver<Command>,
         from_children: mpsc::UnboundedReceiver<ChildReport>,
-        from_links: mpsc::Receiver<News>,
+        from_links: mpsc::Receiver<SessionEvent>,
     ) -> Self {
         let (commands, reports, news) = (Vec::new(), Vec::new(), Vec::new());
         Self { from_handles, from_children, from_links, commands, reports, news, sleep: None }

@@ -84,7 +84,7 @@ impl Meter {
 
 impl Driver {
     /// Tells the recorder how things are, if it is time to.
-    pub(super) fn measure_in_time(&mut self, now: Time) {
+    pub(super) fn measure_if_due(&mut self, now: Time) {
         if now >= self.meter.next {
             self.meter.next = now + EVERY;
             self.measure();

@@ -1,24 +1,24 @@
 //! The loop that drives one core node: inputs in, effects carried out in order, one sleep.
 
-mod apart;
 mod blocked;
 mod children;
-mod counted;
 mod effects;
-mod history;
+mod id_map;
 mod inbox;
 mod journal;
+mod leave;
+mod link_events;
 mod links;
 #[cfg(feature = "metrics")]
 mod measure;
-mod name;
-mod news;
-mod parting;
+mod mismatches;
+mod name_conflict;
 mod saving;
+mod settings;
+mod start_cause;
 mod start_once;
 mod takeovers;
 mod unreadable;
-mod wishes;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -36,23 +36,23 @@ use process_hub_core::{ChildEvent, Effects, Input, Node, Time};
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::Instrument;
 
-use crate::driver::apart::Apart;
 use crate::driver::children::Children;
-use crate::driver::counted::ByNumber;
-use crate::driver::history::Unseen;
+use crate::driver::id_map::IdMap;
 use crate::driver::inbox::{Inbox, Woken};
 use crate::driver::journal::Journal;
+use crate::driver::leave::LeaveLosses;
 use crate::driver::links::Links;
-use crate::driver::name::Contest;
-use crate::driver::parting::Parting;
+use crate::driver::mismatches::Mismatches;
+use crate::driver::name_conflict::NameConflict;
 use crate::driver::saving::Saver;
+use crate::driver::start_cause::Unseen;
 use crate::driver::start_once::Requester;
 use crate::error::{OpenHubError, SaveError, StartNodeError};
 use crate::instance::yield_now;
 use crate::options::NodeOptions;
-use crate::record::Tape;
+use crate::record::Recorder;
 use crate::runtime::{AnyRuntime, Runtime};
-use crate::session::{self, Credentials, News, Stop};
+use crate::session::{self, Credentials, SessionEvent, Stop};
 use crate::shared::{ChildReport, Command, Hub, NodeShared, Report};
 use crate::stats::Stats;
 use crate::transport::{Listener, Transport};
@@ -60,15 +60,15 @@ use crate::transport::{Listener, Transport};
 /// Requests that may wait for the driver; callers beyond wait in line.
 const COMMANDS: usize = 1_024;
 /// Pieces of news from the links that may wait for the driver; readers beyond wait, and their peers with them.
-const NEWS: usize = 256;
+const SESSION_EVENTS: usize = 256;
 /// How long what is queued on the links may take to be written when the node ends.
-const LAST_WRITES: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long inputs are handled without a look at the clock and the links: probes and keep-alives must not wait for a
 /// burst of other work to be over, or the others take this node for dead.
 const TURN: Duration = Duration::from_millis(5);
 
 /// How often the core learns of members that were heard, though what they said waits.
-const HEARD: Duration = Duration::from_millis(100);
+const LIVENESS_PERIOD: Duration = Duration::from_millis(100);
 
 /// Binds the node's address and spawns the driver and the tasks of its links.
 pub(crate) async fn spawn<R: Runtime, T: Transport>(
@@ -118,21 +118,21 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
         hubs: Default::default(),
         stats: Stats::default(),
     });
-    let (news, from_links) = mpsc::channel(NEWS);
+    let (news, from_links) = mpsc::channel(SESSION_EVENTS);
     let (stop, stopped) = oneshot::channel();
     let links = session::Links::new(runtime.clone(), transport, shared.clone(), options.limits, credentials, news);
     let links = Arc::new(links);
     let span = tracing::info_span!("node", node = %shared.member.node, boot = shared.member.boot.0);
     let dialler = Dialler { links: links.clone(), span: span.clone() };
     let mut driver = Driver::new(node, shared.clone(), Box::new(dialler), stop);
-    driver.contest = Contest::new(&options.membership);
+    driver.name_conflict = NameConflict::new(&options.membership);
     driver.saver = options.store.map(Saver::new);
-    driver.tape = options.record.zip(beginning).and_then(|(sink, beginning)| Tape::begin(sink, beginning));
+    driver.recorder = options.record.zip(beginning).and_then(|(sink, beginning)| Recorder::begin(sink, beginning));
     if options.max_protocol != process_hub_core::wire::PROTOCOL {
         driver.handle(runtime.now(), Input::max_protocol(shared.member.clone(), options.max_protocol)?);
     }
     for addr in &options.join {
-        runtime.spawn(session::look_again(links.clone(), addr.clone()).instrument(span.clone()));
+        runtime.spawn(session::resolve_periodically(links.clone(), addr.clone()).instrument(span.clone()));
     }
     let inbox = Inbox::new(from_handles, from_children, from_links);
     runtime.spawn(session::accept(links, listener, stopped).instrument(span.clone()));
@@ -171,41 +171,41 @@ struct Driver {
     dialler: Box<dyn Dial>,
     // Dropped to stop listening.
     listening: Option<Stop>,
-    callers: ByNumber<RequestId, Caller>,
+    callers: IdMap<RequestId, Caller>,
     journal: Journal,
     #[cfg(feature = "metrics")]
     meter: measure::Meter,
     next_request: u64,
     effects: Effects,
     // What carrying out an effect has brought about, for the core to hear after the present step.
-    later: VecDeque<Input>,
+    follow_ups: VecDeque<Input>,
     // The instances that got a message in the present step: a direct route may open to them after it.
     delivered: Vec<(HubId, u64)>,
     unseen: Unseen,
     // When the timers and the links were last looked after, or there was nothing to do.
-    looked_after: Time,
+    maintained_at: Time,
     // When the core last learnt who was heard.
     heard: Time,
     // When other tasks had a turn on its thread.
-    gave_way: Time,
+    yielded_at: Time,
     // The core's next timeout, unless it has taken a step since.
     timeout: Option<Option<Time>>,
     // The core's steps since the driver last waited.
     steps: usize,
     stopping: bool,
     /// What is recorded of the node, if anything is.
-    tape: Option<Tape>,
+    recorder: Option<Recorder>,
     /// What saves its hubs, if they are to be saved.
     saver: Option<Saver>,
     /// What has ended with it as it left.
-    parting: Parting,
+    leave_losses: LeaveLosses,
     /// Who does not share its hubs.
-    apart: Apart,
-    wishes: wishes::Wishes,
+    mismatches: Mismatches,
+    settings_monitor: settings::SettingsMonitor,
     /// Whether another process has this node's name.
-    contest: Contest,
+    name_conflict: NameConflict,
     /// Specs that this node cannot read, for the log.
-    unreadable: crate::trouble::Trouble,
+    unreadable: crate::log_backoff::Trouble,
 }
 
 /// Who waits for a reply of the core.
@@ -246,24 +246,24 @@ impl Driver {
             dialler,
             listening: Some(stop),
             shared,
-            callers: ByNumber::default(),
+            callers: IdMap::default(),
             next_request: 0,
             effects: Effects::new(),
-            later: VecDeque::new(),
+            follow_ups: VecDeque::new(),
             delivered: Vec::new(),
             unseen: Unseen::default(),
-            looked_after: Time::ZERO,
+            maintained_at: Time::ZERO,
             heard: Time::ZERO,
-            gave_way: Time::ZERO,
+            yielded_at: Time::ZERO,
             timeout: None,
             steps: 0,
             stopping: false,
-            tape: None,
+            recorder: None,
             saver: None,
-            parting: Parting::default(),
-            apart: Apart::default(),
-            wishes: wishes::Wishes::default(),
-            contest: Contest::new(&Default::default()),
+            leave_losses: LeaveLosses::default(),
+            mismatches: Mismatches::default(),
+            settings_monitor: settings::SettingsMonitor::default(),
+            name_conflict: NameConflict::new(&Default::default()),
             unreadable: Default::default(),
         }
     }
@@ -273,87 +273,87 @@ impl Driver {
         while !self.stopping {
             let saves = self.saver.as_ref().and_then(Saver::next_due);
             let wake = [self.next_timeout(), self.children.next_deadline(), saves].into_iter().flatten().min();
-            let woken = inbox.wait(&self.shared.runtime, self.looked_after, wake).await;
-            (self.looked_after, self.steps) = (self.now(), 0);
+            let woken = inbox.wait(&self.shared.runtime, self.maintained_at, wake).await;
+            (self.maintained_at, self.steps) = (self.now(), 0);
             match woken {
                 Woken::Inputs => self.take(&mut inbox).await,
                 Woken::Time => {}
-                Woken::Busy => self.give_way().await,
+                Woken::Busy => self.yield_to_tasks().await,
             }
             // Under load, the tasks that this turn has woken run first. Otherwise the first of them to answer would wake the driver
             // again, and each message would take a turn and a write of its own.
             let gathers = self.steps > 1;
-            self.look_after();
-            if gathers || self.looked_after.since(self.gave_way) >= TURN {
-                self.give_way().await;
+            self.maintain();
+            if gathers || self.maintained_at.since(self.yielded_at) >= TURN {
+                self.yield_to_tasks().await;
             }
         }
         self.close(inbox).await;
     }
 
     /// Handles what is urgent, does what is due, and has what was said written.
-    fn look_after(&mut self) {
+    fn maintain(&mut self) {
         let now = self.now();
-        self.shared.stats.longest_turn_us.at_least(now.since(self.looked_after).as_micros() as u64);
-        self.hear();
-        if now.since(self.heard) >= HEARD {
+        self.shared.stats.longest_turn_us.at_least(now.since(self.maintained_at).as_micros() as u64);
+        self.handle_urgent();
+        if now.since(self.heard) >= LIVENESS_PERIOD {
             self.heard = now;
-            self.note_heard();
+            self.report_live_peers();
         }
         let is_lone = self.steps == 1;
         self.tick(now);
         self.shared.stats.timeout_factor.set(self.node.timeout_factor().into());
         self.links.flush(is_lone);
-        self.tell_readiness();
-        if let Some(tape) = &mut self.tape {
-            tape.flush();
+        self.publish_readiness();
+        if let Some(recorder) = &mut self.recorder {
+            recorder.flush();
         }
         if let Some(saver) = &mut self.saver {
-            saver.go_on(&self.node, &self.shared.runtime);
+            saver.save_due_parts(&self.node, &self.shared.runtime);
         }
-        self.looked_after = self.now();
-        self.journal.look(self.looked_after, &self.node, &self.children);
+        self.maintained_at = self.now();
+        self.journal.look(self.maintained_at, &self.node, &self.children);
         #[cfg(feature = "metrics")]
-        self.measure_in_time(self.looked_after);
-        self.look_for_mismatches(self.looked_after);
-        self.look_at_wishes(self.looked_after);
+        self.measure_if_due(self.maintained_at);
+        self.check_mismatches(self.maintained_at);
+        self.check_settings(self.maintained_at);
     }
 
     /// Whatever was woken here, such as the task that writes to a link, may be next on this very thread, and no other takes it over: it would
     /// stand still for as long as inputs come.
-    async fn give_way(&mut self) {
+    async fn yield_to_tasks(&mut self) {
         yield_now().await;
-        self.gave_way = self.now();
+        self.yielded_at = self.now();
     }
 
     /// The present time; in a long burst of inputs, what is due is done first.
-    fn breathe(&mut self) -> Time {
+    fn maintain_if_due(&mut self) -> Time {
         let now = self.now();
-        if now.since(self.looked_after) >= TURN {
-            self.look_after();
+        if now.since(self.maintained_at) >= TURN {
+            self.maintain();
         }
         now
     }
 
     /// The same where others can have a turn.
-    async fn breathe_out(&mut self) -> Time {
-        let now = self.breathe();
-        if now.since(self.gave_way) < TURN {
+    async fn maintain_and_yield(&mut self) -> Time {
+        let now = self.maintain_if_due();
+        if now.since(self.yielded_at) < TURN {
             return now;
         }
-        self.give_way().await;
+        self.yield_to_tasks().await;
         self.now()
     }
 
     /// Handles everything that has arrived.
     async fn take(&mut self, inbox: &mut Inbox) {
         for news in inbox.news.drain(..) {
-            let now = self.breathe_out().await;
+            let now = self.maintain_and_yield().await;
             self.news(now, news);
         }
         for ChildReport { hub, sequence, report } in inbox.reports.drain(..) {
             // Before the report, which takes what waits out of a frozen child's mailbox: what is due may have it go on.
-            let now = self.breathe_out().await;
+            let now = self.maintain_and_yield().await;
             match report {
                 Report::Event(event) => self.child_event(now, hub, sequence, event),
                 Report::Deferral(unread) => {
@@ -363,7 +363,7 @@ impl Driver {
             }
         }
         for command in inbox.commands.drain(..) {
-            let now = self.breathe_out().await;
+            let now = self.maintain_and_yield().await;
             self.command(now, command);
         }
     }
@@ -461,7 +461,7 @@ impl Driver {
         let parts = saver.load(hub);
         let children: usize = parts.iter().map(SavedPart::len).sum();
         for part in parts {
-            let now = self.breathe();
+            let now = self.maintain_if_due();
             self.request(
                 now,
                 Request::Restore { hub: hub.clone(), part: Box::new(part) },
@@ -483,18 +483,18 @@ impl Driver {
         self.shared.stats.inputs.one();
         (self.timeout, self.steps) = (None, self.steps + 1);
         let mut effects = std::mem::take(&mut self.effects);
-        if let Some(tape) = &mut self.tape {
-            tape.input(now, &input);
+        if let Some(recorder) = &mut self.recorder {
+            recorder.input(now, &input);
         }
         self.node.handle(now, input, &mut effects);
-        if let Some(tape) = &mut self.tape {
-            tape.effects(&effects);
+        if let Some(recorder) = &mut self.recorder {
+            recorder.effects(&effects);
         }
         // Links that the effects open are to be opened in the life that the node goes by now.
         self.shared.boot.store(self.node.member().boot.0, Ordering::Release);
         self.shared.stats.effects.add(effects.len() as u64);
         for effect in effects.drain() {
-            self.carry_out(now, effect);
+            self.apply_effect(now, effect);
         }
         self.effects = effects;
         for (hub, sequence) in self.delivered.drain(..) {
@@ -507,7 +507,7 @@ impl Driver {
     /// Tells the core what carrying out its effects has brought about.
     fn settle(&mut self, now: Time) {
         // Such inputs are answers to effects and rarely lead to more of their sort, so this ends.
-        while let Some(input) = self.later.pop_front() {
+        while let Some(input) = self.follow_ups.pop_front() {
             self.step(now, input);
         }
     }
@@ -516,15 +516,15 @@ impl Driver {
     async fn close(mut self, mut inbox: Inbox) {
         self.journal.finish();
         self.announce_end();
-        if let Some(tape) = &mut self.tape {
-            tape.flush();
+        if let Some(recorder) = &mut self.recorder {
+            recorder.flush();
         }
         self.children.kill_all();
         self.hubs_mut().clear();
         self.links.close_all();
         self.listening = None;
         let mut listening = true;
-        let until = self.now() + LAST_WRITES;
+        let until = self.now() + FLUSH_TIMEOUT;
         if let Some(saver) = self.saver.take() {
             saver.finish(&self.node, &self.shared.runtime, until).await;
         }
@@ -532,8 +532,8 @@ impl Driver {
             inbox.wait(&self.shared.runtime, self.now(), Some(until)).await;
             for news in inbox.news.drain(..) {
                 match news {
-                    News::Lost { link, member, .. } => drop(self.links.lost(link, &member)),
-                    News::NotListening => listening = false,
+                    SessionEvent::Lost { link, member, .. } => drop(self.links.lost(link, &member)),
+                    SessionEvent::NotListening => listening = false,
                     _ => {}
                 }
             }
@@ -542,7 +542,7 @@ impl Driver {
             inbox.reports.clear();
         }
         // Last: the sink may wait for its disk as it is dropped.
-        self.tape = None;
+        self.recorder = None;
         tracing::info!("node ended");
         // Only now: whoever waits for the end of the node sees a node that has ended.
         drop(inbox);

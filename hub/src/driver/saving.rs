@@ -101,7 +101,7 @@ impl Saver {
     }
 
     /// What was saved of it could not be restored in whole.
-    pub(super) fn spoil(&mut self, hub: HubId) {
+    pub(super) fn mark_unrestored(&mut self, hub: HubId) {
         self.spoiled.insert(hub);
     }
 
@@ -129,7 +129,7 @@ impl Saver {
     }
 
     /// Does what is due: at most one part a hub.
-    pub(super) fn go_on(&mut self, node: &Node, runtime: &AnyRuntime) {
+    pub(super) fn save_due_parts(&mut self, node: &Node, runtime: &AnyRuntime) {
         let now = runtime.now();
         if self.next_due().is_none_or(|due| due > now) {
             return;

@@ -38,6 +38,6 @@ impl Driver {
         self.next_request += 1;
         self.callers.insert(id, Caller::Handle(oneshot::channel().0));
         let request = Request::Steer { hub: hub.clone(), act: Steer::Unreadable { id: spec.id.clone(), reason } };
-        self.later.push_back(Input::Request { id, request });
+        self.follow_ups.push_back(Input::Request { id, request });
     }
 }

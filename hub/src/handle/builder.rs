@@ -14,18 +14,18 @@ use process_hub_core::spec::ChildSpec;
 use tokio::sync::{broadcast, oneshot, watch};
 
 use crate::child::Child;
-use crate::contain::contained;
 use crate::direct::Routes;
 use crate::error::{Closed, OpenHubError};
 use crate::hooks::{Change, HookHandler, Hooks};
 use crate::kinds::Kinds;
 use crate::resources::{Needs, Resources};
 use crate::shared::{Command, Hub, HubShared, NodeShared, OnBlocked, answered};
+use crate::strategy_guard::contained;
 use crate::timing::Timing;
 use crate::view::ReadView;
 
 /// How many events a slow receiver may be behind before it misses some.
-const EVENT_ROOM: usize = 4_096;
+const EVENT_CAPACITY: usize = 4_096;
 
 const COUNT_NODES_EVERY: Duration = Duration::from_millis(100);
 
@@ -141,7 +141,7 @@ impl HubBuilder {
         let hooks = Hooks::default();
         changes.into_iter().try_for_each(|change| hooks.change(change))?;
         let view = ReadView::new(node.map_seed, node.member.clone());
-        let (events, _) = broadcast::channel(EVENT_ROOM);
+        let (events, _) = broadcast::channel(EVENT_CAPACITY);
         let phase = watch::Sender::new(Some(Phase::Joining));
         let readiness = watch::Sender::new(Err(NotReady::Joining));
         let timing = Timing::new(&node.member.node, &config.id);
@@ -169,16 +169,16 @@ impl HubBuilder {
             return Ok(hub);
         }
         // The hub is open from here on, also for who waits no longer. Who does can listen to its events first.
-        let (told, outcome) = oneshot::channel();
+        let (opened_tx, outcome) = oneshot::channel();
         let (_waits, over) = oneshot::channel::<()>();
-        let again = hub.clone();
+        let task_hub = hub.clone();
         hub.runtime().spawn(Box::pin(async move {
-            let opened = answered(again.commands(), opened).await.unwrap_or_else(|closed| Err(closed.into()));
+            let opened = answered(task_hub.commands(), opened).await.unwrap_or_else(|closed| Err(closed.into()));
             let is_open = opened.is_ok();
-            let _ = told.send(opened);
+            let _ = opened_tx.send(opened);
             let _ = over.await;
             if is_open {
-                start_static(again, children, min_nodes).await;
+                start_static(task_hub, children, min_nodes).await;
             }
         }));
         outcome.await.map_err(|_| Closed)??;

@@ -25,15 +25,15 @@ pub struct StartChildren {
     options: StartOptions,
     durable: bool,
     silent: bool,
-    patient: bool,
+    wait_for_quorum: bool,
 }
 
 /// How often a start that waits for a quorum looks for one.
-const AGAIN: Duration = Duration::from_millis(100);
+const QUORUM_POLL_PERIOD: Duration = Duration::from_millis(100);
 
 impl StartChildren {
     pub(crate) fn new(hub: Hub, children: Vec<ChildSpec>) -> Self {
-        Self { hub, children, options: StartOptions::default(), durable: false, silent: false, patient: false }
+        Self { hub, children, options: StartOptions::default(), durable: false, silent: false, wait_for_quorum: false }
     }
 
     /// Attaches this metadata to every child of the batch that has none of its own.
@@ -96,7 +96,7 @@ impl StartChildren {
     /// Makes an awaited start wait while the hub has no quorum or too many open requests. The deadline counts from its
     /// acceptance. Default: it is rejected at once.
     pub fn wait_for_quorum(mut self, wait: bool) -> Self {
-        self.patient = wait;
+        self.wait_for_quorum = wait;
         self
     }
 
@@ -149,14 +149,14 @@ impl StartChildren {
     async fn ask(self) -> Result<Reply, Closed> {
         let hub = self.hub.clone();
         loop {
-            if !(self.patient && hub.is_locked() && hub.is_alive()) {
+            if !(self.wait_for_quorum && hub.is_locked() && hub.is_alive()) {
                 match ask(hub.commands(), self.clone().request().1).await? {
-                    Reply::Start(Err(Refusal::Locked(_) | Refusal::Overloaded(_))) if self.patient => {}
+                    Reply::Start(Err(Refusal::Locked(_) | Refusal::Overloaded(_))) if self.wait_for_quorum => {}
                     reply => return Ok(reply),
                 }
             }
             let runtime = hub.runtime();
-            runtime.sleep_until(runtime.now() + AGAIN).await;
+            runtime.sleep_until(runtime.now() + QUORUM_POLL_PERIOD).await;
         }
     }
 }

@@ -74,7 +74,7 @@ impl Hooks {
     }
 
     /// The hub has ended. Handlers may hold it, so it would be there for ever with them.
-    pub(crate) fn let_go(&self) {
+    pub(crate) fn release_handlers(&self) {
         let all = std::mem::take(&mut *self.handlers.write().unwrap_or_else(PoisonError::into_inner));
         self.wanted.store(0, Ordering::Release);
         discard(all);

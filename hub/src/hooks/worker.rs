@@ -49,7 +49,7 @@ impl Queue {
     }
 
     /// Has the handlers of an event run, if there are any.
-    pub(crate) fn tell(&mut self, hub: &Hub, event: &HookEvent) {
+    pub(crate) fn emit(&mut self, hub: &Hub, event: &HookEvent) {
         if !hub.shared().hooks.wants(event.kind()) {
             return;
         }
@@ -86,7 +86,7 @@ struct Working(Hub);
 
 impl Drop for Working {
     fn drop(&mut self) {
-        self.0.shared().hooks.let_go();
+        self.0.shared().hooks.release_handlers();
     }
 }
 
@@ -96,7 +96,7 @@ async fn work(hub: Hub, mut jobs: mpsc::Receiver<Job>) {
     let mut is_late = false;
     while let Some(job) = jobs.recv().await {
         match job {
-            Job::Tell(event) => tell(hub, event).await,
+            Job::Tell(event) => emit(hub, event).await,
             Job::Alter { sequence, spec, until } => {
                 let spec = alter(hub, spec, until, &mut is_late).await;
                 hub.shared().report(sequence, ChildEvent::Altered { spec });
@@ -106,7 +106,7 @@ async fn work(hub: Hub, mut jobs: mpsc::Receiver<Job>) {
     }
 }
 
-async fn tell(hub: &Hub, event: HookEvent) {
+async fn emit(hub: &Hub, event: HookEvent) {
     let handlers = hub.shared().hooks.of(event.kind());
     for handler in handlers.iter() {
         let Act::Tell(act) = &handler.act else { continue };
@@ -184,5 +184,5 @@ fn report(hub: &Hub, kind: HookKind, handler: &HookHandler, why: SmolStr) {
     let shared = hub.shared();
     shared.node.stats.hook_handlers_failed.one();
     tracing::error!(hub = %hub.id(), %kind, handler = %handler.id, %why, "a hook handler failed; the hub continues");
-    shared.tell(|| HubEvent::HandlerFailed { kind, id: handler.id.clone(), why });
+    shared.emit(|| HubEvent::HandlerFailed { kind, id: handler.id.clone(), why });
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 /// The limit that the driver has yet to read. A newer one replaces it, so an instance has at most one such report under way.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Unread(Arc<Mutex<Option<Duration>>>);
+pub(crate) struct PendingLimit(Arc<Mutex<Option<Duration>>>);
 
-impl Unread {
+impl PendingLimit {
     pub(crate) fn take(&self) -> Option<Duration> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
@@ -17,12 +17,12 @@ impl Unread {
 #[derive(Debug, Default)]
 pub(crate) struct Deferral {
     limit: Duration,
-    unread: Unread,
+    unread: PendingLimit,
 }
 
 impl Deferral {
     /// Returns the report to send, if the limit has changed and no report is under way.
-    pub(crate) fn set(&mut self, limit: Duration) -> Option<Unread> {
+    pub(crate) fn set(&mut self, limit: Duration) -> Option<PendingLimit> {
         if std::mem::replace(&mut self.limit, limit) == limit {
             return None;
         }

@@ -80,7 +80,7 @@ struct State {
     queue: VecDeque<Letter>,
     stop: Option<StopReason>,
     // Most children are never told any of it, so they pay a pointer for it.
-    told: Option<Box<Told>>,
+    commands: Option<Box<PendingCommands>>,
     // Set only while the task waits for what comes next, or (for the kill) for a callback.
     waker: Option<Waker>,
     waits_for: WaitsFor,
@@ -105,7 +105,7 @@ enum WaitsFor {
 
 /// What the driver has told and the task has not heard. Of two of a sort the last counts: what was told before it is over.
 #[derive(Debug, Default)]
-struct Told {
+struct PendingCommands {
     serve: Option<Token>,
     role: Option<(Role, Token)>,
     freeze: Option<Freeze>,
@@ -183,30 +183,30 @@ impl Mailbox {
 
     /// Has the instance told its part, before any message that still waits.
     pub(crate) fn set_role(&self, role: Role, token: Token) {
-        self.tell(|told| told.role = Some((role, token)));
+        self.command(|commands| commands.role = Some((role, token)));
     }
 
     /// Has the instance prepare its state after the present callback, and handle no more messages.
     pub(crate) fn freeze(&self, freeze: Freeze) {
-        self.tell(|told| told.freeze = Some(freeze));
+        self.command(|commands| commands.freeze = Some(freeze));
     }
 
     /// Has the instance take the state of another copy after the present callback.
     pub(crate) fn take(&self, take: Take) {
-        self.tell(|told| told.take = Some(take));
+        self.command(|commands| commands.take = Some(take));
     }
 
     /// Has the instance handle messages, whatever kept it from that.
     pub(crate) fn serve(&self, token: Token) {
-        self.tell(|told| {
-            told.freeze = None;
-            told.serve = Some(token);
+        self.command(|commands| {
+            commands.freeze = None;
+            commands.serve = Some(token);
         });
     }
 
-    fn tell(&self, change: impl FnOnce(&mut Told)) {
+    fn command(&self, change: impl FnOnce(&mut PendingCommands)) {
         let mut state = self.state();
-        change(state.told.get_or_insert_default());
+        change(state.commands.get_or_insert_default());
         wake(state, WaitsFor::Order);
     }
 
@@ -241,10 +241,10 @@ impl Mailbox {
         if let Some(why) = state.stop.take() {
             return Poll::Ready(Next::Stop(why));
         }
-        if let Some(next) = state.told.as_mut().and_then(|told| told.next()) {
+        if let Some(next) = state.commands.as_mut().and_then(|commands| commands.next()) {
             return Poll::Ready(next);
         }
-        state.told = None;
+        state.commands = None;
         if serving && let Some(letter) = state.queue.pop_front() {
             if let Letter::Call(call) = &letter {
                 state.in_hand = Some(call.clone());
@@ -265,7 +265,7 @@ impl Mailbox {
         let mut state = self.state();
         state.waits_for = WaitsFor::Message;
         register(&mut state, cx);
-        if self.is_killed() || state.stop.is_some() || state.told.is_some() || !state.queue.is_empty() {
+        if self.is_killed() || state.stop.is_some() || state.commands.is_some() || !state.queue.is_empty() {
             wake(state, WaitsFor::Message);
         }
     }
@@ -301,7 +301,7 @@ impl Letter {
     }
 }
 
-impl Told {
+impl PendingCommands {
     fn next(&mut self) -> Option<Next> {
         if let Some(token) = self.serve.take() {
             return Some(Next::Serve(token));

@@ -12,11 +12,11 @@
 //! Opening a hub with a custom strategy leaves a gap, because the strategy's results are not recorded. An exact replay
 //! needs the release that wrote the record, and a machine of the same word size.
 
+mod recorder;
 mod replay;
 mod segment;
-mod tape;
 
+pub(crate) use recorder::Recorder;
+pub use recorder::{Piece, RecordSink, Sink};
 pub use replay::{Replay, ReplayError, Replayed, Watch};
 pub use segment::{Head, Item, RecordError, Segment, SegmentWriter};
-pub(crate) use tape::Tape;
-pub use tape::{Piece, RecordSink, Sink};

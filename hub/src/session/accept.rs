@@ -13,18 +13,18 @@ use process_hub_core::wire::{self, HandshakeError};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::oneshot;
 
+use crate::log_backoff::Trouble;
 use crate::options::LinkLimits;
 use crate::runtime::Runtime;
-use crate::session::gate::{Gate, Ticket};
+use crate::session::addresses::Addresses;
+use crate::session::admission::{Admission, Ticket};
 use crate::session::handshake::{self, Credentials, Refusal};
 use crate::session::link::Link;
 use crate::session::outbox::Outbox;
-use crate::session::places::Places;
 use crate::session::urgent::Urgent;
-use crate::session::{Dialled, LinkId, News, NewsSender, Opened};
+use crate::session::{Dialled, LinkId, Opened, SessionEvent, SessionEventSender};
 use crate::shared::NodeShared;
 use crate::transport::{Listener, Peer, Transport};
-use crate::trouble::Trouble;
 use crate::wait::{unless, within};
 
 /// How long to wait after a connection could not be accepted: the cause (descriptors, memory) needs time to pass.
@@ -40,8 +40,8 @@ pub(crate) struct Links<R, T> {
     pub(crate) node: Arc<NodeShared>,
     pub(crate) limits: LinkLimits,
     pub(crate) credentials: Credentials,
-    pub(crate) news: NewsSender,
-    pub(crate) places: Places,
+    pub(crate) news: SessionEventSender,
+    pub(crate) addresses: Addresses,
     next: AtomicU64,
     // What was complained about, by address: dials are repeated for ever, complaints are not.
     complaints: Mutex<BTreeMap<(Addr, String), Trouble>>,
@@ -57,9 +57,9 @@ impl<R: Runtime, T: Transport> Links<R, T> {
         node: Arc<NodeShared>,
         limits: LinkLimits,
         credentials: Credentials,
-        news: NewsSender,
+        news: SessionEventSender,
     ) -> Self {
-        let places = Places::new(&node.member, [node.listens_at.clone(), node.advertises.clone()]);
+        let addresses = Addresses::new(&node.member, [node.listens_at.clone(), node.advertises.clone()]);
         Self {
             runtime,
             transport,
@@ -67,7 +67,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
             limits,
             credentials,
             news,
-            places,
+            addresses,
             next: AtomicU64::new(0),
             complaints: Mutex::default(),
         }
@@ -78,7 +78,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
     }
 
     /// Logs why there is no link with an address, each reason at growing intervals.
-    pub(crate) fn complain(&self, addr: &Addr, what: &str, why: &str) {
+    pub(crate) fn log_link_failure(&self, addr: &Addr, what: &str, why: &str) {
         match self.news(addr, why) {
             Some(times) => tracing::warn!(%addr, why, times, "{what}"),
             None => tracing::debug!(%addr, why, "{what}"),
@@ -86,16 +86,16 @@ impl<R: Runtime, T: Transport> Links<R, T> {
     }
 
     /// Logs that the programs at both ends cannot speak with each other, which no setting mends.
-    pub(crate) fn cannot_speak(&self, addr: &Addr, why: &HandshakeError) {
+    pub(crate) fn log_incompatible(&self, addr: &Addr, why: &HandshakeError) {
         if self.news(addr, &why.to_string()).is_some() {
             tracing::error!(%addr, %why, "a node there runs another version of the program: the two do not form one cluster");
         }
     }
 
     /// Logs why somebody who dialled is no peer. Its port is another one each time.
-    fn turned_away(&self, peer: Peer, why: &str) {
+    fn log_rejected(&self, peer: Peer, why: &str) {
         let from = peer.ip.map_or(peer.addr, |ip| Addr::new(ip.to_string()));
-        self.complain(&from, "a node from there was rejected", why);
+        self.log_link_failure(&from, "a node from there was rejected", why);
     }
 
     /// How often that has happened, if it is to be said now. Strangers can come from many addresses: what does not fit is no news.
@@ -121,7 +121,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
         let (keep, kept) = oneshot::channel();
         let Proved { peer: wire::Peer { member, addr, known, version }, frames } = proved;
         if let Some(dialled) = &dialled {
-            self.places.met(&dialled.at, &member);
+            self.addresses.met(&dialled.at, &member);
         }
         let opened = Opened {
             link: id,
@@ -134,10 +134,10 @@ impl<R: Runtime, T: Transport> Links<R, T> {
             urgent: urgent.clone(),
             keep,
         };
-        if self.news.send(News::Opened(opened)).await.is_err() || !kept.await.unwrap_or(false) {
+        if self.news.send(SessionEvent::Opened(opened)).await.is_err() || !kept.await.unwrap_or(false) {
             return;
         }
-        self.places.linked(id, &member, &addr);
+        self.addresses.linked(id, &member, &addr);
         let link = Link {
             runtime: self.runtime.clone(),
             node: self.node.clone(),
@@ -150,7 +150,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
             write_timeout: self.limits.write_timeout,
         };
         link.run(stream, frames).await;
-        self.places.unlinked(id);
+        self.addresses.unlinked(id);
     }
 }
 
@@ -160,7 +160,7 @@ pub(crate) async fn accept<R: Runtime, T: Transport>(
     mut listener: T::Listener,
     mut stop: oneshot::Receiver<()>,
 ) {
-    let gate = Gate::new(links.limits.clone());
+    let admission = Admission::new(links.limits.clone());
     let mut trouble = Trouble::default();
     while let Ok(accepted) = unless(&mut stop, listener.accept()).await {
         if accepted.is_ok()
@@ -169,12 +169,12 @@ pub(crate) async fn accept<R: Runtime, T: Transport>(
             tracing::info!(seconds = lasted.as_secs(), "connections are accepted again");
         }
         match accepted {
-            Ok((incoming, peer)) => match gate.admit(links.now(), &peer) {
-                Some(ticket) => links.runtime.spawn(welcome(links.clone(), incoming, peer, ticket)),
+            Ok((incoming, peer)) => match admission.admit(links.now(), &peer) {
+                Some(ticket) => links.runtime.spawn(authenticate_inbound(links.clone(), incoming, peer, ticket)),
                 None => {
                     links.node.stats.strangers_refused.one();
-                    if gate.is_waiting(links.now(), &peer) {
-                        links.turned_away(peer, "an attempt from there has just failed: the next one has to wait");
+                    if admission.is_waiting(links.now(), &peer) {
+                        links.log_rejected(peer, "an attempt from there has just failed: the next one has to wait");
                     }
                 }
             },
@@ -190,7 +190,7 @@ pub(crate) async fn accept<R: Runtime, T: Transport>(
         }
     }
     drop(listener);
-    let _ = links.news.send(News::NotListening).await;
+    let _ = links.news.send(SessionEvent::NotListening).await;
 }
 
 /// That is no failure of its address, which other nodes may share with a health check.
@@ -200,7 +200,12 @@ fn hung_up(peer: &Peer, ticket: &Ticket) {
 }
 
 /// Lets a stranger prove itself.
-async fn welcome<R: Runtime, T: Transport>(links: Arc<Links<R, T>>, incoming: T::Incoming, peer: Peer, ticket: Ticket) {
+async fn authenticate_inbound<R: Runtime, T: Transport>(
+    links: Arc<Links<R, T>>,
+    incoming: T::Incoming,
+    peer: Peer,
+    ticket: Ticket,
+) {
     let Links { runtime, transport, limits, .. } = &*links;
     let secured = within(runtime, limits.connect_timeout, transport.establish(incoming)).await;
     let connection = match secured.unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into())) {
@@ -211,7 +216,7 @@ async fn welcome<R: Runtime, T: Transport>(links: Arc<Links<R, T>>, incoming: T:
             ticket.failed(links.now());
             // Whoever shows a certificate is no stranger that has lost its way.
             return match error.kind() {
-                io::ErrorKind::PermissionDenied => links.turned_away(peer, &error.to_string()),
+                io::ErrorKind::PermissionDenied => links.log_rejected(peer, &error.to_string()),
                 _ => tracing::debug!(%peer, %error, "an incoming stream could not be secured"),
             };
         }
@@ -227,25 +232,25 @@ async fn welcome<R: Runtime, T: Transport>(links: Arc<Links<R, T>>, incoming: T:
         Some(Err(Refusal::Silent)) => hung_up(&peer, &ticket),
         // These have proved themselves. Other processes of their machine need not wait for what they did.
         Some(Err(Refusal::Open(OpenError::Handshake(HandshakeError::NameTaken { holder, addr, by })))) => {
-            let _ = links.news.send(News::NameTaken { holder, addr, by }).await;
+            let _ = links.news.send(SessionEvent::NameTaken { holder, addr, by }).await;
         }
         Some(Err(
             why @ (Refusal::Open(OpenError::SecondProcess { .. })
             | Refusal::Open(OpenError::Handshake(HandshakeError::SameName { .. }))),
         )) => {
             links.node.stats.handshakes_failed.one();
-            links.turned_away(peer, &why.to_string());
+            links.log_rejected(peer, &why.to_string());
         }
         failed => {
             links.node.stats.handshakes_failed.one();
             ticket.failed(links.now());
             match failed {
                 Some(Err(Refusal::Open(OpenError::Handshake(why @ HandshakeError::Version { .. })))) => {
-                    links.cannot_speak(&peer.ip.map_or(peer.addr, |ip| Addr::new(ip.to_string())), &why);
+                    links.log_incompatible(&peer.ip.map_or(peer.addr, |ip| Addr::new(ip.to_string())), &why);
                 }
                 // It is told no reason, and sends its operator here.
                 Some(Err(Refusal::Open(OpenError::Handshake(why)))) if why.is_setting() => {
-                    links.turned_away(peer, &why.to_string())
+                    links.log_rejected(peer, &why.to_string())
                 }
                 Some(Err(why)) => tracing::debug!(%peer, %why, "an unauthenticated connection was rejected"),
                 _ => tracing::debug!(%peer, "a connection took too long to authenticate"),

@@ -14,25 +14,25 @@ use tracing::Instrument;
 
 use crate::runtime::Runtime;
 use crate::session::accept::Links;
+use crate::session::addresses::Listener;
 use crate::session::handshake::{self, Refusal};
-use crate::session::places::Listener;
-use crate::session::{Dialled, News};
+use crate::session::{Dialled, SessionEvent};
 use crate::transport::{ConnectError, Transport};
 use crate::wait::{unless, within};
 
 const NOT_JOINED: &str = "the node there cannot be joined";
 
 /// How often a name to join by is looked up again: its records may come late, and change.
-const LOOK_AGAIN: Duration = Duration::from_secs(30);
+const RESOLVE_PERIOD: Duration = Duration::from_secs(30);
 /// The same while there is no link at all.
-const LOOK_AGAIN_ALONE: Duration = Duration::from_secs(5);
+const RESOLVE_PERIOD_ALONE: Duration = Duration::from_secs(5);
 /// How many addresses of one name are dialled after one look-up. The others have their turn after a later one, or are heard of.
 const AT_ONCE: usize = 32;
 
 /// Tries once to open a link to `addr`, and runs it; the driver hears of either outcome. Where `addr` stands for several nodes, the
 /// same holds for each that has no link yet.
 pub(crate) async fn dial<R: Runtime, T: Transport>(links: Arc<Links<R, T>>, addr: Addr) {
-    let Some(looking) = links.places.look_up(&addr) else {
+    let Some(looking) = links.addresses.look_up(&addr) else {
         // Whoever could tell takes its time.
         return links.failed(&addr, DialFailure::Unreachable).await;
     };
@@ -41,7 +41,7 @@ pub(crate) async fn dial<R: Runtime, T: Transport>(links: Arc<Links<R, T>>, addr
         match within(&links.runtime, links.limits.connect_timeout, answer.as_mut()).await {
             Some(found) => found,
             None => {
-                links.complain(&addr, NOT_FOUND, "the look-up takes long: do the name servers answer?");
+                links.log_link_failure(&addr, NOT_FOUND, "the look-up takes long: do the name servers answer?");
                 links.failed(&addr, DialFailure::Unreachable).await;
                 answer.await
             }
@@ -61,14 +61,14 @@ const NOT_FOUND: &str = "no connection can be opened to this address";
 
 /// Looks a name to join by up again and again, and opens links to those behind it that have none: nodes that are given one name may
 /// have met in several clusters, or each itself only. Ends with the node, or if it is no name.
-pub(crate) async fn look_again<R: Runtime, T: Transport>(links: Arc<Links<R, T>>, name: Addr) {
+pub(crate) async fn resolve_periodically<R: Runtime, T: Transport>(links: Arc<Links<R, T>>, name: Addr) {
     loop {
-        let wait = if links.places.has_link() { LOOK_AGAIN } else { LOOK_AGAIN_ALONE };
+        let wait = if links.addresses.has_link() { RESOLVE_PERIOD } else { RESOLVE_PERIOD_ALONE };
         let pause = links.runtime.sleep_until(links.now() + wait);
         if unless(links.news.closed(), pause).await.is_err() {
             return;
         }
-        let Some(looking) = links.places.look_up(&name) else { continue };
+        let Some(looking) = links.addresses.look_up(&name) else { continue };
         let found = links.transport.resolve(&name).await;
         drop(looking);
         match found {
@@ -97,7 +97,7 @@ async fn reach<R: Runtime, T: Transport>(
     };
     let mut strangers = Vec::new();
     for at in found {
-        match links.places.listener(&at) {
+        match links.addresses.listener(&at) {
             Some(Listener::Myself) => {}
             Some(Listener::Linked) => failure = DialFailure::Duplicate,
             None => strangers.push(at),
@@ -170,24 +170,24 @@ async fn open<R: Runtime, T: Transport>(
     let failure = match within(runtime, limits.hello_timeout, proof).await {
         Some(Ok(proved)) => return Ok((stream, proved)),
         Some(Err(Refusal::Open(OpenError::Handshake(HandshakeError::Myself)))) => {
-            links.places.met(at, &links.node.member);
+            links.addresses.met(at, &links.node.member);
             DialFailure::Myself
         }
         Some(Err(Refusal::Open(OpenError::Handshake(why @ HandshakeError::Version { .. })))) => {
-            links.cannot_speak(&named, &why);
+            links.log_incompatible(&named, &why);
             DialFailure::Rejected
         }
         Some(Err(Refusal::Open(OpenError::Handshake(HandshakeError::NameTaken { holder, addr, by })))) => {
-            let _ = links.news.send(News::NameTaken { holder, addr, by }).await;
+            let _ = links.news.send(SessionEvent::NameTaken { holder, addr, by }).await;
             DialFailure::Rejected
         }
         Some(Err(why)) => {
             let explained = if let Refusal::Stream(broken) = &why { transport.explain(broken) } else { None };
-            links.complain(&named, NOT_JOINED, &explained.unwrap_or_else(|| why.to_string()));
+            links.log_link_failure(&named, NOT_JOINED, &explained.unwrap_or_else(|| why.to_string()));
             DialFailure::Rejected
         }
         None => {
-            links.complain(&named, NOT_JOINED, "the process at that address does not answer");
+            links.log_link_failure(&named, NOT_JOINED, "the process at that address does not answer");
             DialFailure::Rejected
         }
     };
@@ -198,12 +198,12 @@ async fn open<R: Runtime, T: Transport>(
 impl<R: Runtime, T: Transport> Links<R, T> {
     /// Such as a name that nobody knows: it may be misspelt, or its record yet to come.
     fn not_found(&self, addr: &Addr, error: &io::Error) -> DialFailure {
-        self.complain(addr, NOT_FOUND, &error.to_string());
+        self.log_link_failure(addr, NOT_FOUND, &error.to_string());
         DialFailure::Unreachable
     }
 
     async fn failed(&self, addr: &Addr, reason: DialFailure) {
         tracing::debug!(%addr, ?reason, "a dial gave no link");
-        let _ = self.news.send(News::Failed { addr: addr.clone(), reason }).await;
+        let _ = self.news.send(SessionEvent::Failed { addr: addr.clone(), reason }).await;
     }
 }

@@ -90,7 +90,7 @@ pub(crate) async fn initiate<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     channel: Channel,
 ) -> Result<Proved, Refusal> {
-    let config = credentials.config(&node.goes_by(), channel)?.age(runtime.now().since(node.started));
+    let config = credentials.config(&node.current_member(), channel)?.age(runtime.now().since(node.started));
     let mut hello = Vec::new();
     let mut opening = Opening::dialled(config, nonce(runtime), &mut hello)?;
     if let Err(unsent) = send(stream, &hello).await {
@@ -112,7 +112,7 @@ pub(crate) async fn respond<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     channel: Channel,
 ) -> Result<Proved, Refusal> {
-    let config = credentials.config(&node.goes_by(), channel)?.age(runtime.now().since(node.started));
+    let config = credentials.config(&node.current_member(), channel)?.age(runtime.now().since(node.started));
     let mut opening = Opening::accepted(config, nonce(runtime));
     let first = receive(stream).await.map_err(|_| Refusal::Silent)?;
     converse(&mut opening, node, stream, first).await

@@ -13,14 +13,14 @@ use smol_str::{SmolStr, format_smolstr};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::oneshot;
 
+use crate::log_backoff::Trouble;
 use crate::runtime::Runtime;
-use crate::session::idle::Idle;
+use crate::session::keepalive::Idle;
 use crate::session::outbox::{Outbox, Work};
 use crate::session::urgent::Urgent;
 use crate::session::writer::Writer;
-use crate::session::{LinkId, News, NewsSender};
+use crate::session::{LinkId, SessionEvent, SessionEventSender};
 use crate::shared::NodeShared;
-use crate::trouble::Trouble;
 use crate::wait::{unless, within, write_all};
 
 /// Bytes read at a time, and written at a time unless a single message is larger: a probe never waits behind more.
@@ -34,7 +34,7 @@ const LINGER: Duration = Duration::from_millis(500);
 pub(crate) struct Link<R> {
     pub(crate) runtime: R,
     pub(crate) node: Arc<NodeShared>,
-    pub(crate) news: NewsSender,
+    pub(crate) news: SessionEventSender,
     pub(crate) id: LinkId,
     pub(crate) member: Member,
     /// The protocol version that messages are written in.
@@ -64,7 +64,7 @@ impl<R: Runtime> Link<R> {
         };
         this.outbox.abort();
         drop(reading);
-        let news = News::Lost { link: this.id, member: this.member.clone(), why };
+        let news = SessionEvent::Lost { link: this.id, member: this.member.clone(), why };
         let _ = this.news.send(news).await;
     }
 
@@ -101,14 +101,14 @@ impl<R: Runtime> Link<R> {
 
     /// Hands messages to the driver, once it has room for them; false if it has ended.
     async fn report(&self, mut messages: Vec<Message>) -> bool {
-        if self.urgent.sift(&mut messages) {
+        if self.urgent.extract_urgent(&mut messages) {
             // Where there is no room the driver is at work, and looks at what is urgent by itself.
-            let _ = self.news.try_send(News::Urgent);
+            let _ = self.news.try_send(SessionEvent::Urgent);
         }
         if messages.is_empty() {
             return true;
         }
-        let news = News::Messages { link: self.id, from: self.member.clone(), messages };
+        let news = SessionEvent::Messages { link: self.id, from: self.member.clone(), messages };
         let Err(refused) = self.news.try_send(news) else { return true };
         self.urgent.held_up(true);
         let taken = self.news.send(refused.into_inner()).await;
@@ -162,7 +162,7 @@ impl<R: Runtime> Link<R> {
                     write_all(&self.runtime, self.write_timeout, stream, &buffer).await?;
                     self.node.stats.bytes_sent.add(buffer.len() as u64);
                     if drained {
-                        let news = News::Drained { link: self.id, member: self.member.clone() };
+                        let news = SessionEvent::Drained { link: self.id, member: self.member.clone() };
                         let _ = self.news.send(news).await;
                     }
                 }

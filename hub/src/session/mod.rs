@@ -1,16 +1,16 @@
 //! Links to other nodes: opened or accepted, authenticated, then framed messages both ways.
 //!
 //! A link is a task that reads and a task that writes. The driver alone decides which links stay; what happens on
-//! them reaches it as [`News`], in order for each link.
+//! them reaches it as [`SessionEvent`], in order for each link.
 
 mod accept;
+mod addresses;
+mod admission;
 mod dial;
-mod gate;
 mod handshake;
-mod idle;
+mod keepalive;
 mod link;
 pub(crate) mod outbox;
-mod places;
 pub(crate) mod urgent;
 mod writer;
 
@@ -27,12 +27,12 @@ use crate::session::urgent::Urgent;
 pub(crate) use process_hub_core::links::LinkId;
 
 pub(crate) use crate::session::accept::{Links, Stop, accept};
-pub(crate) use crate::session::dial::{dial, look_again};
+pub(crate) use crate::session::dial::{dial, resolve_periodically};
 pub(crate) use crate::session::handshake::Credentials;
 
 /// What the links tell the driver.
 #[derive(Debug)]
-pub(crate) enum News {
+pub(crate) enum SessionEvent {
     /// A link is authenticated and waits for the driver's word whether it is to be kept.
     Opened(Opened),
     /// Messages arrived.
@@ -86,4 +86,4 @@ impl Dialled {
 }
 
 /// To the driver from the links: bounded, so that a driver that is behind slows the peers down.
-pub(crate) type NewsSender = mpsc::Sender<News>;
+pub(crate) type SessionEventSender = mpsc::Sender<SessionEvent>;

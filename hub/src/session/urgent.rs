@@ -30,7 +30,7 @@ impl Urgent {
     }
 
     /// Takes the urgent ones out of `messages`; whether there were any.
-    pub(crate) fn sift(&self, messages: &mut Vec<Message>) -> bool {
+    pub(crate) fn extract_urgent(&self, messages: &mut Vec<Message>) -> bool {
         if !messages.iter().any(Message::is_urgent) {
             return false;
         }
@@ -74,17 +74,17 @@ mod tests {
     fn what_nodes_watch_each_other_by_overtakes_their_work() {
         let urgent = Urgent::default();
         let mut messages = vec![work(), Message::Keepalive, work(), refused()];
-        assert!(urgent.sift(&mut messages));
+        assert!(urgent.extract_urgent(&mut messages));
         assert_eq!(messages, [work(), work()]);
         assert_eq!(urgent.take(), [Message::Keepalive, refused()]);
-        assert!(!urgent.sift(&mut messages) && urgent.take().is_empty());
+        assert!(!urgent.extract_urgent(&mut messages) && urgent.take().is_empty());
     }
 
     #[test]
     fn what_finds_no_room_keeps_its_place_among_the_rest() {
         let urgent = Urgent::default();
         let mut messages = vec![Message::Keepalive; MOST + 3];
-        urgent.sift(&mut messages);
+        urgent.extract_urgent(&mut messages);
         assert_eq!((urgent.take().len(), messages.len()), (MOST, 3));
     }
 

@@ -65,19 +65,19 @@ impl HubShared {
 
     /// The node has left the hub, or has ended.
     pub(crate) fn end(&self) {
-        self.tell_readiness(Err(NotReady::Leaving));
+        self.publish_readiness(Err(NotReady::Leaving));
         self.phase.send_replace(None);
     }
 
     /// Tells whoever waits for it whether this node is ready.
-    pub(crate) fn tell_readiness(&self, now: Result<(), NotReady>) {
+    pub(crate) fn publish_readiness(&self, now: Result<(), NotReady>) {
         if *self.readiness.borrow() != now {
             self.readiness.send_modify(|told| *told = now);
         }
     }
 
     /// Tells whoever listens.
-    pub(crate) fn tell(&self, event: impl FnOnce() -> HubEvent) {
+    pub(crate) fn emit(&self, event: impl FnOnce() -> HubEvent) {
         if self.events.receiver_count() > 0 {
             // Fails only if the last receiver has just gone.
             let _ = self.events.send(event());

@@ -43,7 +43,7 @@ pub(crate) struct NodeShared {
 
 impl NodeShared {
     /// The member that it is to others at present.
-    pub(crate) fn goes_by(&self) -> Member {
+    pub(crate) fn current_member(&self) -> Member {
         Member { node: self.member.node.clone(), boot: Boot(self.boot.load(Ordering::Acquire)) }
     }
 

@@ -4,7 +4,7 @@ use process_hub_core::ChildEvent;
 use process_hub_core::id::HubId;
 use tokio::sync::mpsc;
 
-use crate::instance::deferral::Unread;
+use crate::instance::deferral::PendingLimit;
 
 /// What an instance's task tells the driver.
 #[derive(Debug)]
@@ -17,7 +17,7 @@ pub(crate) struct ChildReport {
 #[derive(Debug)]
 pub(crate) enum Report {
     Event(ChildEvent),
-    Deferral(Unread),
+    Deferral(PendingLimit),
 }
 
 impl From<ChildEvent> for Report {
@@ -26,8 +26,8 @@ impl From<ChildEvent> for Report {
     }
 }
 
-impl From<Unread> for Report {
-    fn from(unread: Unread) -> Self {
+impl From<PendingLimit> for Report {
+    fn from(unread: PendingLimit) -> Self {
         Self::Deferral(unread)
     }
 }

@@ -40,7 +40,7 @@ pub(crate) struct ReadView {
     steering: RwLock<Arc<Steering>>,
     settings: RwLock<Arc<SharedSettings>>,
     /// Members that do not share the hub.
-    apart: RwLock<Arc<[Mismatch]>>,
+    mismatches: RwLock<Arc<[Mismatch]>>,
     /// The highest protocol version of each member.
     protocols: RwLock<Arc<BTreeMap<NodeId, u16>>>,
 }
@@ -85,7 +85,7 @@ impl ReadView {
             locks: AtomicU64::new(0),
             steering: RwLock::default(),
             settings: RwLock::default(),
-            apart: RwLock::new(Arc::new([])),
+            mismatches: RwLock::new(Arc::new([])),
             protocols: RwLock::default(),
         }
     }
@@ -111,9 +111,9 @@ impl ReadView {
     }
 
     /// The members that do not share the hub, as of here.
-    pub(crate) fn keep_apart(&self, mismatches: Vec<Mismatch>) {
+    pub(crate) fn set_mismatches(&self, mismatches: Vec<Mismatch>) {
         if *self.mismatches() != *mismatches {
-            *self.apart.write().unwrap_or_else(PoisonError::into_inner) = mismatches.into();
+            *self.mismatches.write().unwrap_or_else(PoisonError::into_inner) = mismatches.into();
         }
     }
 
@@ -337,7 +337,7 @@ impl ReadView {
     }
 
     pub(crate) fn mismatches(&self) -> Arc<[Mismatch]> {
-        self.apart.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.mismatches.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(crate) fn settings(&self) -> Arc<SharedSettings> {

@@ -7,7 +7,7 @@ use process_hub_core::id::{ChildId, HubId, NodeId};
 use process_hub_core::{Hub, Time};
 
 use super::seconds;
-use crate::trouble::Trouble;
+use crate::log_backoff::Trouble;
 
 /// Children with lines of their own. Where more fail, the cause is the same for most: one line speaks for the rest.
 const MOST: usize = 100;

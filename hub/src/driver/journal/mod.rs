@@ -16,7 +16,7 @@ use smol_str::format_smolstr;
 use crate::driver::children::Children;
 use crate::driver::journal::failing::Failing;
 use crate::driver::journal::moving::Moving;
-use crate::trouble::Trouble;
+use crate::log_backoff::Trouble;
 
 /// How often it is looked whether something is over.
 const LOOKS: Duration = Duration::from_millis(200);
@@ -24,7 +24,7 @@ const LOOKS: Duration = Duration::from_millis(200);
 /// The journal of one node.
 pub(super) struct Journal {
     me: NodeId,
-    hubs: BTreeMap<HubId, Diary>,
+    hubs: BTreeMap<HubId, HubLog>,
     /// Peers that did not keep up.
     slow: BTreeMap<NodeId, Trouble>,
     looked: Time,
@@ -32,7 +32,7 @@ pub(super) struct Journal {
 
 /// The part of one hub.
 #[derive(Default)]
-struct Diary {
+struct HubLog {
     failing: Failing,
     moving: Option<Moving>,
     /// Instances that stand still for their state to be taken elsewhere, and since when.
@@ -64,7 +64,7 @@ impl Journal {
         Self { me, hubs: BTreeMap::new(), slow: BTreeMap::new(), looked: Time::ZERO }
     }
 
-    fn diary(&mut self, hub: &HubId) -> &mut Diary {
+    fn diary(&mut self, hub: &HubId) -> &mut HubLog {
         self.hubs.entry(hub.clone()).or_default()
     }
 
@@ -104,7 +104,7 @@ impl Journal {
                 tracing::warn!(hub = %id, nodes = members, needed, children, "the hub is locked: it has lost its quorum, and its children on this node end");
             }
             HookEvent::SettingsChanged { fields } => {
-                tracing::info!(hub = %id, "the hub's settings have changed: {}", super::wishes::words(fields));
+                tracing::info!(hub = %id, "the hub's settings have changed: {}", super::settings::describe(fields));
             }
             HookEvent::QuorumRegained { members } => {
                 tracing::info!(hub = %id, nodes = members, "the hub is unlocked: it has its quorum, and its children start");
@@ -241,7 +241,7 @@ impl Journal {
     }
 }
 
-impl Diary {
+impl HubLog {
     /// The moves that are under way.
     fn moves(&mut self, now: Time) -> &mut Moving {
         self.moving.get_or_insert_with(|| Moving::new(now))

@@ -10,7 +10,7 @@ use crate::session::LinkId;
 
 /// What one node knows of where others listen.
 #[derive(Debug)]
-pub(crate) struct Places {
+pub(crate) struct Addresses {
     local: NodeId,
     state: Mutex<State>,
 }
@@ -29,7 +29,7 @@ pub(crate) enum Listener {
     Linked,
 }
 
-impl Places {
+impl Addresses {
     /// Where `local` itself is reached is known.
     pub(crate) fn new(local: &Member, own: impl IntoIterator<Item = Addr>) -> Self {
         let listeners = own.into_iter().map(|addr| (addr, local.clone())).collect();
@@ -73,7 +73,7 @@ impl Places {
 
     /// The right to look `addr` up, one at a time: a look-up may take long and cannot always be cancelled.
     pub(crate) fn look_up(&self, addr: &Addr) -> Option<LookUp<'_>> {
-        self.state().looked_up.insert(addr.clone()).then(|| LookUp { places: self, addr: addr.clone() })
+        self.state().looked_up.insert(addr.clone()).then(|| LookUp { addresses: self, addr: addr.clone() })
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -84,12 +84,12 @@ impl Places {
 /// A look-up under way. Dropped when it is over.
 #[derive(Debug)]
 pub(crate) struct LookUp<'a> {
-    places: &'a Places,
+    addresses: &'a Addresses,
     addr: Addr,
 }
 
 impl Drop for LookUp<'_> {
     fn drop(&mut self) {
-        self.places.state().looked_up.remove(&self.addr);
+        self.addresses.state().looked_up.remove(&self.addr);
     }
 }

@@ -19,7 +19,7 @@ const PENALTIES: usize = 1_024;
 
 /// Counts the connections that have not proved themselves.
 #[derive(Clone, Debug)]
-pub(crate) struct Gate(Arc<Inner>);
+pub(crate) struct Admission(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -56,13 +56,13 @@ struct Penalty {
 /// A stranger's place in the door, given back when dropped.
 #[derive(Debug)]
 pub(crate) struct Ticket {
-    gate: Gate,
+    admission: Admission,
     ip: Option<IpAddr>,
     /// The second whose rate it was let in by.
     since: Option<Time>,
 }
 
-impl Gate {
+impl Admission {
     pub(crate) fn new(limits: LinkLimits) -> Self {
         Self(Arc::new(Inner { limits, state: Mutex::default() }))
     }
@@ -97,7 +97,7 @@ impl Gate {
         }
         state.strangers += 1;
         state.accepted += 1;
-        Some(Ticket { gate: self.clone(), ip, since: state.since })
+        Some(Ticket { admission: self.clone(), ip, since: state.since })
     }
 
     /// Whether its address has to wait for the penalty of a failure.
@@ -131,7 +131,7 @@ impl State {
 impl Ticket {
     /// This stranger hung up before it said anything, which has cost next to nothing: another one may come in its stead.
     pub(crate) fn hung_up(&self) {
-        let mut state = self.gate.state();
+        let mut state = self.admission.state();
         if state.since != self.since {
             return;
         }
@@ -144,7 +144,7 @@ impl Ticket {
     /// Takes note that this stranger's handshake failed: its address waits before it is let in again.
     pub(crate) fn failed(&self, now: Time) {
         let Some(ip) = self.ip else { return };
-        let mut state = self.gate.state();
+        let mut state = self.admission.state();
         state.penalties.retain(|_, penalty| now.since(penalty.until) < PENALTY_MAX);
         let failures = state.penalties.get(&ip).map_or(0, |penalty| penalty.failures);
         let wait = PENALTY.saturating_mul(1 << failures.min(10)).min(PENALTY_MAX);
@@ -156,7 +156,7 @@ impl Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        let mut state = self.gate.state();
+        let mut state = self.admission.state();
         state.strangers = state.strangers.saturating_sub(1);
         let Some(ip) = self.ip else { return };
         if let Some(share) = state.by_network.get_mut(&Peer::network(ip)) {
@@ -186,29 +186,29 @@ mod tests {
 
     #[test]
     fn strangers_are_counted_in_all_and_by_address_and_leave_again() {
-        let gate = Gate::new(LinkLimits { strangers: 3, strangers_per_ip: 2, ..LinkLimits::default() });
+        let admission = Admission::new(LinkLimits { strangers: 3, strangers_per_ip: 2, ..LinkLimits::default() });
         let now = Time::ZERO;
-        let first = gate.admit(now, &peer(1)).unwrap();
-        let _second = gate.admit(now, &peer(1)).unwrap();
-        assert!(gate.admit(now, &peer(1)).is_none(), "two from one address");
-        let _third = gate.admit(now, &peer(2)).unwrap();
-        assert!(gate.admit(now, &peer(3)).is_none(), "three in all");
+        let first = admission.admit(now, &peer(1)).unwrap();
+        let _second = admission.admit(now, &peer(1)).unwrap();
+        assert!(admission.admit(now, &peer(1)).is_none(), "two from one address");
+        let _third = admission.admit(now, &peer(2)).unwrap();
+        assert!(admission.admit(now, &peer(3)).is_none(), "three in all");
         drop(first);
-        assert!(gate.admit(now, &peer(1)).is_some());
+        assert!(admission.admit(now, &peer(1)).is_some());
     }
 
     #[test]
     fn loopback_is_exempt_from_the_limit_by_address_only() {
-        let gate = Gate::new(LinkLimits { strangers: 3, strangers_per_ip: 1, ..LinkLimits::default() });
+        let admission = Admission::new(LinkLimits { strangers: 3, strangers_per_ip: 1, ..LinkLimits::default() });
         let local = Peer { addr: Addr::new("127.0.0.1:1"), ip: Some(Ipv4Addr::LOCALHOST.into()) };
-        let tickets: Vec<_> = (0..4).filter_map(|_| gate.admit(Time::ZERO, &local)).collect();
+        let tickets: Vec<_> = (0..4).filter_map(|_| admission.admit(Time::ZERO, &local)).collect();
         assert_eq!(tickets.len(), 3);
     }
 
     #[test]
     fn no_more_than_the_rate_in_any_second() {
-        let gate = Gate::new(LinkLimits { accepts_per_second: 2, ..LinkLimits::default() });
-        let admitted = |at, from| gate.admit(Time::from_millis(at), &peer(from)).is_some();
+        let admission = Admission::new(LinkLimits { accepts_per_second: 2, ..LinkLimits::default() });
+        let admitted = |at, from| admission.admit(Time::from_millis(at), &peer(from)).is_some();
         assert_eq!([admitted(0, 1), admitted(10, 2), admitted(20, 3), admitted(1_001, 3)], [true, true, false, true]);
     }
 
@@ -223,51 +223,55 @@ mod tests {
             LinkLimits { strangers: 20, ..LinkLimits::default() },
             LinkLimits { accepts_per_second: 20, ..LinkLimits::default() },
         ] {
-            let gate = Gate::new(limits);
-            let admit = |network| (0..100).filter_map(|host| gate.admit(Time::ZERO, &from(network, host))).collect();
+            let admission = Admission::new(limits);
+            let admit =
+                |network| (0..100).filter_map(|host| admission.admit(Time::ZERO, &from(network, host))).collect();
             let tickets: [Vec<_>; 3] = [1, 2, 3].map(admit);
             assert_eq!(tickets.each_ref().map(Vec::len), [10, 10, 0]);
             drop(tickets);
-            assert!(gate.admit(Time::from_millis(1_000), &from(1, 0)).is_some());
+            assert!(admission.admit(Time::from_millis(1_000), &from(1, 0)).is_some());
         }
     }
 
     #[test]
     fn an_address_that_failed_waits_and_each_time_longer() {
-        let gate = Gate::new(LinkLimits::default());
+        let admission = Admission::new(LinkLimits::default());
         let at = Time::from_millis;
-        gate.admit(at(0), &peer(1)).unwrap().failed(at(0));
-        assert!(gate.admit(at(99), &peer(1)).is_none());
-        gate.admit(at(100), &peer(1)).unwrap().failed(at(100));
-        assert!(gate.admit(at(299), &peer(1)).is_none());
-        assert!(gate.admit(at(299), &peer(2)).is_some(), "others do not wait");
-        assert!(gate.admit(at(301), &peer(1)).is_some());
+        admission.admit(at(0), &peer(1)).unwrap().failed(at(0));
+        assert!(admission.admit(at(99), &peer(1)).is_none());
+        admission.admit(at(100), &peer(1)).unwrap().failed(at(100));
+        assert!(admission.admit(at(299), &peer(1)).is_none());
+        assert!(admission.admit(at(299), &peer(2)).is_some(), "others do not wait");
+        assert!(admission.admit(at(301), &peer(1)).is_some());
     }
 
     /// Found by reading: two addresses that connected and hung up, over and over, used up the rate of all others.
     #[test]
     fn who_hangs_up_at_once_uses_up_no_rate() {
-        let gate = Gate::new(LinkLimits { accepts_per_second: 4, ..LinkLimits::default() });
+        let admission = Admission::new(LinkLimits { accepts_per_second: 4, ..LinkLimits::default() });
         let at = Time::from_millis;
         for from in (0..100).map(|number| 1 + number % 2) {
-            gate.admit(at(0), &peer(from)).unwrap().hung_up();
+            admission.admit(at(0), &peer(from)).unwrap().hung_up();
         }
-        let early: Vec<_> = (3..9).filter_map(|from| gate.admit(at(0), &peer(from))).collect();
+        let early: Vec<_> = (3..9).filter_map(|from| admission.admit(at(0), &peer(from))).collect();
         assert_eq!(early.len(), 4);
-        let _late: Vec<_> = (3..9).filter_map(|from| gate.admit(at(1_000), &peer(from))).collect();
+        let _late: Vec<_> = (3..9).filter_map(|from| admission.admit(at(1_000), &peer(from))).collect();
         early.iter().for_each(Ticket::hung_up);
-        assert!(gate.admit(at(1_001), &peer(9)).is_none(), "what was let in a second ago makes no room in this one");
+        assert!(
+            admission.admit(at(1_001), &peer(9)).is_none(),
+            "what was let in a second ago makes no room in this one"
+        );
     }
 
     /// One address that hammers at the door, and waits for its penalty, uses up nobody else's rate.
     #[test]
     fn who_waits_for_its_penalty_uses_up_no_rate() {
-        let gate = Gate::new(LinkLimits { accepts_per_second: 5, ..LinkLimits::default() });
+        let admission = Admission::new(LinkLimits { accepts_per_second: 5, ..LinkLimits::default() });
         let now = Time::from_millis(1);
-        gate.admit(now, &peer(1)).unwrap().failed(now);
+        admission.admit(now, &peer(1)).unwrap().failed(now);
         for _ in 0..100 {
-            assert!(gate.admit(now, &peer(1)).is_none());
+            assert!(admission.admit(now, &peer(1)).is_none());
         }
-        assert!(gate.admit(now, &peer(2)).is_some(), "another address is shut out");
+        assert!(admission.admit(now, &peer(2)).is_some(), "another address is shut out");
     }
 }

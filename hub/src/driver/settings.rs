@@ -7,33 +7,33 @@ use process_hub_core::id::HubId;
 use process_hub_core::{Difference, Time};
 
 use crate::driver::Driver;
-use crate::trouble::Trouble;
+use crate::log_backoff::Trouble;
 
 /// Other members' wishes change without an effect of the core, so the driver looks at them this often.
 const EVERY: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
-pub(super) struct Wishes {
+pub(super) struct SettingsMonitor {
     next: Time,
     waiting: BTreeMap<HubId, Trouble>,
 }
 
 impl Driver {
-    pub(super) fn look_at_wishes(&mut self, now: Time) {
-        if self.wishes.next > now {
+    pub(super) fn check_settings(&mut self, now: Time) {
+        if self.settings_monitor.next > now {
             return;
         }
-        self.wishes.next = now + EVERY;
-        let mut former = std::mem::take(&mut self.wishes.waiting);
+        self.settings_monitor.next = now + EVERY;
+        let mut former = std::mem::take(&mut self.settings_monitor.waiting);
         for core in self.node.hubs() {
             let (hub, settings) = (&core.config().id, core.settings());
             if let Some((fields, why)) = settings.waiting.get(&self.node.member().node).zip(settings.hindrance.as_ref())
             {
                 let mut trouble = former.remove(hub).unwrap_or_default();
                 if core.readiness().is_ok() && trouble.happened(now).is_some() {
-                    tracing::warn!(%hub, "this node's settings wait ({}), because {why}", words(fields));
+                    tracing::warn!(%hub, "this node's settings wait ({}), because {why}", describe(fields));
                 }
-                self.wishes.waiting.insert(hub.clone(), trouble);
+                self.settings_monitor.waiting.insert(hub.clone(), trouble);
             }
             if let Some(hub) = self.children.hub(hub) {
                 hub.shared().view.set_settings(settings);
@@ -43,7 +43,7 @@ impl Driver {
 }
 
 /// Changes of settings, in words.
-pub(super) fn words(fields: &[Difference]) -> String {
-    let words = |(name, from, to): &Difference| format!("{name} from {from} to {to}");
-    fields.iter().map(words).collect::<Vec<_>>().join(", ")
+pub(super) fn describe(fields: &[Difference]) -> String {
+    let describe = |(name, from, to): &Difference| format!("{name} from {from} to {to}");
+    fields.iter().map(describe).collect::<Vec<_>>().join(", ")
 }

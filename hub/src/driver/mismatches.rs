@@ -7,31 +7,31 @@ use process_hub_core::id::{HubId, NodeId};
 use process_hub_core::{Mismatch, Time};
 
 use crate::driver::Driver;
-use crate::trouble::Trouble;
+use crate::log_backoff::Trouble;
 
 /// How often it is looked for them.
 const EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub(super) struct Apart {
+pub(super) struct Mismatches {
     next: Time,
     troubles: BTreeMap<(HubId, NodeId), Trouble>,
 }
 
-impl Apart {
+impl Mismatches {
     /// One has just been met.
-    pub(super) fn look_now(&mut self) {
+    pub(super) fn check_now(&mut self) {
         self.next = Time::ZERO;
     }
 }
 
 impl Driver {
-    pub(super) fn look_for_mismatches(&mut self, now: Time) {
-        if self.apart.next > now {
+    pub(super) fn check_mismatches(&mut self, now: Time) {
+        if self.mismatches.next > now {
             return;
         }
-        self.apart.next = now + EVERY;
-        let mut former = std::mem::take(&mut self.apart.troubles);
+        self.mismatches.next = now + EVERY;
+        let mut former = std::mem::take(&mut self.mismatches.troubles);
         for core in self.node.hubs() {
             let id = &core.config().id;
             let mismatches = core.mismatches();
@@ -41,10 +41,10 @@ impl Driver {
                 if trouble.happened(now).is_some() {
                     log(id, mismatch);
                 }
-                self.apart.troubles.insert(about, trouble);
+                self.mismatches.troubles.insert(about, trouble);
             }
             if let Some(hub) = self.children.hub(id) {
-                hub.shared().view.keep_apart(mismatches);
+                hub.shared().view.set_mismatches(mismatches);
             }
         }
         for ((hub, peer), mut trouble) in former {

@@ -61,7 +61,7 @@ impl fmt::Debug for Sink {
 
 /// The record of one node, as far as it was not given away.
 #[derive(Debug)]
-pub(crate) struct Tape {
+pub(crate) struct Recorder {
     sink: Sink,
     fingerprint: Fingerprint,
     /// The number of the step that is next.
@@ -75,7 +75,7 @@ pub(crate) struct Tape {
     lost: Option<(u64, u64)>,
 }
 
-impl Tape {
+impl Recorder {
     /// A record, unless the sink refuses its beginning: without that, nothing is worth anything.
     pub(crate) fn begin(sink: Sink, beginning: Beginning) -> Option<Self> {
         if sink.0.put(Piece::Beginning(Box::new(beginning))).is_err() {

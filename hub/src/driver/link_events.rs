@@ -4,16 +4,16 @@ use process_hub_core::id::Member;
 use process_hub_core::{DialFailure, Input, Lane, LinkEvent, Message, Time};
 
 use crate::driver::Driver;
-use crate::session::{Dialled, News, Opened};
+use crate::session::{Dialled, Opened, SessionEvent};
 
 impl Driver {
-    pub(super) fn news(&mut self, now: Time, news: News) {
+    pub(super) fn news(&mut self, now: Time, news: SessionEvent) {
         match news {
-            News::Opened(opened) => self.link_opened(now, opened),
-            News::Messages { link, from, messages } => {
+            SessionEvent::Opened(opened) => self.link_opened(now, opened),
+            SessionEvent::Messages { link, from, messages } => {
                 // A link that was replaced or hung up may have had frames on their way.
                 for message in messages {
-                    let now = self.breathe();
+                    let now = self.maintain_if_due();
                     if !self.links.is_open(link, &from) {
                         break;
                     }
@@ -22,29 +22,29 @@ impl Driver {
                     }
                 }
             }
-            News::Urgent => self.hear(),
-            News::Drained { link, member } => {
+            SessionEvent::Urgent => self.handle_urgent(),
+            SessionEvent::Drained { link, member } => {
                 if self.links.is_open(link, &member) {
                     self.journal.drained(now, &member);
                     self.handle(now, Input::Link(LinkEvent::Drained { member }));
                 }
             }
-            News::Lost { link, member, why } => {
+            SessionEvent::Lost { link, member, why } => {
                 if self.links.lost(link, &member) {
                     self.link_down(member, &why);
                     self.settle(now);
                 }
             }
-            News::Failed { addr, reason } => {
+            SessionEvent::Failed { addr, reason } => {
                 self.handle(now, Input::Link(LinkEvent::Failed { addr, reason, node: None }));
             }
-            News::NameTaken { holder, addr, by } => self.name_taken(now, holder, addr, &by),
-            News::NotListening => tracing::error!("no more links are accepted"),
+            SessionEvent::NameTaken { holder, addr, by } => self.name_taken(now, holder, addr, &by),
+            SessionEvent::NotListening => tracing::error!("no more links are accepted"),
         }
     }
 
     /// Handles what is urgent, ahead of all that waits.
-    pub(super) fn hear(&mut self) {
+    pub(super) fn handle_urgent(&mut self) {
         for (link, from, message) in self.links.urgent() {
             if self.links.is_open(link, &from) {
                 self.handle(self.now(), Input::Message { from, message });
@@ -53,7 +53,7 @@ impl Driver {
     }
 
     /// Has the core know who was heard: what they said may have to wait.
-    pub(super) fn note_heard(&mut self) {
+    pub(super) fn report_live_peers(&mut self) {
         for from in self.links.heard() {
             self.handle(self.now(), Input::Message { from, message: Message::Keepalive });
         }
@@ -86,6 +86,6 @@ impl Driver {
     pub(super) fn link_down(&mut self, member: Member, why: &str) {
         self.shared.stats.links_down.one();
         tracing::info!(peer = %member, why, "link down");
-        self.later.push_back(Input::Link(LinkEvent::Down { member }));
+        self.follow_ups.push_back(Input::Link(LinkEvent::Down { member }));
     }
 }

@@ -11,7 +11,7 @@ use crate::driver::Driver;
 
 /// The children of each hub that have ended with this node because no other one takes them.
 #[derive(Debug, Default)]
-pub(super) struct Parting(BTreeMap<HubId, Ended>);
+pub(super) struct LeaveLosses(BTreeMap<HubId, Ended>);
 
 #[derive(Debug, Default)]
 struct Ended {
@@ -32,7 +32,7 @@ impl Driver {
     }
 
     /// A child is told to end because no other node takes it over from this one.
-    pub(super) fn ends_untaken(&mut self, now: Time, hub: &HubId, id: &ChildId) {
+    pub(super) fn count_unplaced(&mut self, now: Time, hub: &HubId, id: &ChildId) {
         let Some(core) = self.node.hub(hub).filter(|hub| hub.phase() == Phase::Leaving) else { return };
         let me = &self.node.member().node;
         let runs_elsewhere = core.registry().lookup(id).is_some_and(|row| {
@@ -42,7 +42,7 @@ impl Driver {
         if runs_elsewhere {
             return;
         }
-        let ended = self.parting.0.entry(hub.clone()).or_default();
+        let ended = self.leave_losses.0.entry(hub.clone()).or_default();
         if ended.others_stay.0 != Some(now) {
             ended.others_stay = (Some(now), !self.node.non_takers(hub).is_empty());
         }
@@ -53,13 +53,13 @@ impl Driver {
     /// The answer to who has asked for a leave, of one hub or of all: with what other nodes could have gone on with.
     pub(super) fn leave_reply(&mut self, hub: Option<&HubId>, reply: Reply) -> Reply {
         let is_saved = self.saver.is_some();
-        for (id, ended) in self.parting.0.iter_mut().filter(|(id, _)| hub.is_none_or(|hub| hub == *id)) {
+        for (id, ended) in self.leave_losses.0.iter_mut().filter(|(id, _)| hub.is_none_or(|hub| hub == *id)) {
             if !std::mem::replace(&mut ended.is_logged, true) {
                 ended.log(id, is_saved);
             }
         }
         // Those that have yet to end are among those that still run.
-        let lost = |id: &HubId| self.parting.0.get(id).filter(|_| !is_saved).map_or(0, |ended| ended.lost);
+        let lost = |id: &HubId| self.leave_losses.0.get(id).filter(|_| !is_saved).map_or(0, |ended| ended.lost);
         match (reply, hub) {
             (Reply::HubLeft(Ok(running)), Some(hub)) => Reply::HubLeft(Ok(running.max(lost(hub)))),
             (Reply::Left(_), _) => {
