@@ -49,7 +49,7 @@ fn links_negotiate_the_protocol() -> Outcome {
     let mut now = Time::ZERO;
     let mut run_a_second = |drivers: &mut [Driver; 2]| {
         for (at, other) in [(0, 1), (1, 0)].repeat(50) {
-            now = now + Duration::from_millis(10);
+            now += Duration::from_millis(10);
             let mut tick = Some(Input::Tick);
             while let Some(input) = links[at].input().or_else(|| tick.take()) {
                 for effect in drivers[at].step(now, input) {
