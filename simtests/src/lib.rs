@@ -1,42 +1,35 @@
 //! ProcessHub's discrete-event simulator: many core nodes on virtual time, a fault model, the ground truth, and one set
 //! of oracles that scenario tests, seeds and model checks share.
+//!
+//! Each folder imports only from those above it in this table:
+//!
+//! | folder | job |
+//! |---|---|
+//! | `base` | names, units, random streams, custom strategies |
+//! | `oracles` | the ground truth, the invariants and their time bounds |
+//! | `world` | hosts, network, disks and children around real core nodes |
+//! | `plan` | options, profiles, the settings, faults and requests drawn from a seed, scripts |
+//! | `run` | runs a plan in a world: single seeds, sweeps, scenarios |
+//! | `shrink` | reduces a failing run |
 
 #![forbid(unsafe_code)]
 
-mod bounds;
-mod census;
-mod chaos;
-mod client;
-pub mod decisions;
-mod focus;
-mod golden;
-mod history;
+mod base;
 mod oracles;
-mod own;
-mod panics;
-mod parts;
 mod plan;
-mod profile;
-mod rarer;
 mod run;
-pub mod scenario;
 mod shrink;
-mod sim;
-mod story;
-mod strategies;
-mod sweep;
-mod table;
+mod world;
 
-pub use focus::Focus;
-pub use golden::golden_traces;
+pub use base::HostId;
 pub use oracles::seen::Violation;
-pub use panics::remember_panics;
-pub use plan::Options;
+pub use plan::focus::Focus;
+pub use plan::profile::Profile;
+pub use plan::{Options, decisions};
 pub use process_hub_viewer::History;
-pub use profile::Profile;
-pub use run::{Report, beside, record, repeat, replay, replay_with_history, run, run_with_history};
+pub use run::golden::golden_traces;
+pub use run::panics::remember_panics;
+pub use run::partition_table::partition_table;
+pub use run::sweep::{Summary, oracles, sweep};
+pub use run::{Report, beside, record, repeat, replay, replay_with_history, run, run_with_history, scenario, story};
 pub use shrink::{Shrunk, shrink};
-pub use sim::HostId;
-pub use story::story;
-pub use sweep::{Summary, oracles, sweep};
-pub use table::partition_table;

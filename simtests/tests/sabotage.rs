@@ -173,7 +173,7 @@ fn table() -> String {
          invariants by which the simulator finds it. `cargo test -p process-hub-simtests --features sabotage --test sabotage`\n\
          shows each, and holds this page to its table; `process-hub-sim sweep --seeds 0..100 --sabotage NAME`, built with that\n\
          feature, does it by hand. Beside that each oracle fires on a trace that was made by hand (`simtests/src/oracles/tests`; S28, which compares\n\
-         two runs, in `simtests/src/sweep.rs`). What they ask is in [Simulation](simulation.md#what-is-checked).\n\n\
+         two runs, in `simtests/src/run/sweep.rs`). What they ask is in [Simulation](simulation.md#what-is-checked).\n\n\
          | defect | what is wrong | strategy | found by |\n|---|---|---|---|\n",
     );
     for (defect, words, strategy, by) in DEFECTS.iter() {

@@ -10,7 +10,7 @@ use process_hub_core::{ChildEvent, Effect, Input, Message};
 
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::{Key, Truth};
-use crate::sim::HostId;
+use crate::base::HostId;
 
 /// The longest time from one try to send a state to the next.
 const AGAIN: u64 = 600_000;

@@ -11,11 +11,11 @@ use process_hub_core::steering::Steer;
 use process_hub_core::{Effect, Input, Message, StopReason};
 
 use super::moves::mutual;
-use super::owed::Owed;
+use super::payload::SimState;
 use super::seen::{Oracle, Seen, Verdict, kind};
+use super::state_arrival::Owed;
 use super::truth::{Instance, Key, Truth};
-use crate::sim::HostId;
-use crate::sim::moving::SimState;
+use crate::base::HostId;
 
 /// The other instances of a child, gone ones included.
 fn others<'a>(truth: &'a Truth, key: Key, id: &'a ChildId) -> impl Iterator<Item = (&'a Key, &'a Instance)> {

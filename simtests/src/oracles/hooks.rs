@@ -8,7 +8,7 @@ use process_hub_core::id::{ChildId, Member, NodeId, Pid};
 
 use super::seen::{Census, Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
-use crate::sim::HostId;
+use crate::base::HostId;
 
 /// The stages of a change of the view, in their order.
 const STAGES: [&str; 4] = ["pre_node", "pre_redistribution", "post_redistribution", "post_node"];

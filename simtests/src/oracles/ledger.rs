@@ -14,7 +14,7 @@ use process_hub_core::{ChildEvent, Effect, ExitReason, Input, Message};
 
 use super::seen::Seen;
 use super::truth::Truth;
-use crate::sim::HostId;
+use crate::base::HostId;
 
 /// The arguments of a start with this version.
 #[must_use]

@@ -7,7 +7,7 @@ use process_hub_core::{Effect, Message};
 
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
-use crate::sim::HostId;
+use crate::base::HostId;
 
 /// L6: no move, request or instance is left half way.
 #[derive(Debug)]

@@ -1,17 +1,20 @@
 //! What must hold: one small oracle each, fed from what the simulator sees, with the ground truth beside it.
 
-mod amo;
-mod decide;
+mod at_most_once;
+pub(crate) mod bounds;
+pub(crate) mod census;
+mod database;
+mod delivery;
 mod dropped;
 mod handover;
-mod heard;
+mod homes;
 mod hooks;
 pub(crate) mod ledger;
 mod liveness;
 mod moves;
 mod outcome;
 mod overlap;
-mod owed;
+pub(crate) mod payload;
 mod quorum;
 mod requests;
 mod restarts;
@@ -19,9 +22,9 @@ mod roles;
 mod rows;
 pub(crate) mod seen;
 mod starts;
-mod steered;
+mod state_arrival;
+mod steering;
 mod steps;
-mod stored;
 #[cfg(test)]
 mod tests;
 pub(crate) mod truth;
@@ -76,7 +79,7 @@ fn all() -> Vec<Box<dyn Oracle>> {
         Box::new(moves::ColdOrder),
         Box::new(handover::Continuity::default()),
         Box::new(handover::StateMoves::default()),
-        Box::new(stored::NoneOutdated::default()),
+        Box::new(database::NoneOutdated::default()),
         Box::new(handover::Abort::default()),
         Box::new(handover::Autonomous::default()),
         Box::new(dropped::Dropped::default()),
@@ -91,9 +94,9 @@ fn all() -> Vec<Box<dyn Oracle>> {
         Box::new(steps::NoLoop),
         Box::new(steps::Books),
         Box::new(steps::NothingTwice::default()),
-        Box::new(amo::AtMostOnce::default()),
+        Box::new(at_most_once::AtMostOnce::default()),
         Box::new(waits::NoneWaitsInVain::default()),
-        Box::new(heard::NoneUnheard::default()),
+        Box::new(delivery::NoneUnheard::default()),
         Box::new(starts::Unique::default()),
         Box::new(rows::Mirror::default()),
         Box::new(rows::Alike),
@@ -109,7 +112,7 @@ fn all() -> Vec<Box<dyn Oracle>> {
         Box::new(liveness::Prompt),
         Box::new(handover::Last::default()),
         Box::new(liveness::Memory),
-        Box::new(decide::SameDecisions),
+        Box::new(homes::SameDecisions),
     ]
 }
 

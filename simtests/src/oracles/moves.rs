@@ -10,7 +10,7 @@ use process_hub_core::{Effect, Input};
 use super::ledger::version;
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::{Key, Truth};
-use crate::sim::HostId;
+use crate::base::HostId;
 
 /// S14: under ColdSwap a copy is started only after the former one has ended, as long as the node of the former one
 /// is in the view: with several copies, only where fewer than all of them live elsewhere. Copies of a declaration that is

@@ -10,9 +10,9 @@ use process_hub_core::steering::NodeSteering;
 
 use super::ledger::LifeKey;
 use super::seen::{Census, Oracle, Seen, Verdict, kind};
-use super::steered::misplaced;
+use super::steering::misplaced;
 use super::truth::Truth;
-use crate::sim::HostId;
+use crate::base::HostId;
 
 /// The first census, which all others must equal.
 fn reference(truth: &Truth) -> Option<(&HostId, &Census)> {

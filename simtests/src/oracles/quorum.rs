@@ -8,7 +8,7 @@ use process_hub_core::spec::Role;
 
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::{Instance, Key, Truth};
-use crate::sim::HostId;
+use crate::base::HostId;
 
 /// S4: two nodes that are not in each other's view never both serve a child, but where two copies serve while it moves: a
 /// cut in that moment leaves both until the one without a quorum loses its lease. Of several copies the active one serves.

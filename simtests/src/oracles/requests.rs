@@ -11,7 +11,7 @@ use process_hub_core::steering::Steer;
 
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
-use crate::sim::HostId;
+use crate::base::HostId;
 
 /// S21: each request is answered exactly once, by its deadline.
 #[derive(Debug, Default)]

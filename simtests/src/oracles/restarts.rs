@@ -9,7 +9,7 @@ use process_hub_core::{ChildEvent, Effect, ExitReason, Input};
 use super::ledger;
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
-use crate::sim::HostId;
+use crate::base::HostId;
 
 /// S25: restart rules, the back-off and the intensity limit are honoured.
 #[derive(Debug, Default)]

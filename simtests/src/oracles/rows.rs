@@ -11,7 +11,7 @@ use process_hub_core::{Effect, Input, Message};
 
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
-use crate::sim::HostId;
+use crate::base::HostId;
 
 /// S9: within one view, what a registry shows of a member's row never goes back to an older instance. And in one life, a hub takes
 /// its cluster to be smaller than before only where an operator has said so.

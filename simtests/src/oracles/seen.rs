@@ -8,9 +8,9 @@ use process_hub_core::registry::Lookup;
 use process_hub_core::steering::Steering;
 use process_hub_core::{Effect, Grant, Input};
 
+use super::payload::SimState;
 use super::truth::Truth;
-use crate::sim::HostId;
-use crate::sim::moving::SimState;
+use crate::base::HostId;
 
 /// One thing that the simulator saw. Oracles know nothing else, so a bad trace can be written by hand.
 #[derive(Clone, Copy, Debug)]

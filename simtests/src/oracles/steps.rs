@@ -10,7 +10,7 @@ use process_hub_core::{Effect, Input, LinkEvent, Message};
 
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
-use crate::sim::HostId;
+use crate::base::HostId;
 
 /// S26: what one step emits, what one message lists, what is open, and what waits for a member or a child is bounded.
 #[derive(Debug)]

@@ -7,10 +7,10 @@ use process_hub_core::message::Phase;
 use process_hub_core::spec::{Restart, Role};
 use process_hub_core::{ChildEvent, Effect, ExitReason, Input, StopReason};
 
-use super::ledger::{self, Ledger};
+use super::ledger;
+use super::ledger::Ledger;
 use super::seen::{Census, Seen};
-use crate::sim::HostId;
-use crate::sim::newcomer::widened;
+use crate::base::{HostId, widened};
 
 /// The spans that the oracles judge by, in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
@@ -274,7 +274,7 @@ impl Truth {
     /// Whether it is not the member that says anything that says what this is.
     #[must_use]
     pub(crate) fn is_honest(&self, pid: &Pid) -> bool {
-        self.insider.is_none_or(|host| crate::sim::world::node_name(host) != pid.node)
+        self.insider.is_none_or(|host| crate::base::names::node_name(host) != pid.node)
     }
 
     /// The instances of a child that are not gone.

@@ -11,7 +11,7 @@ use process_hub_core::{Effect, Input, Message};
 
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::{Key, Truth};
-use crate::sim::HostId;
+use crate::base::HostId;
 
 /// WAIT: no call waits at its caller until its time is up while its child serves within reach. One that is on its way, or that
 /// a child was handed, may be lost: it is sent once.

@@ -8,11 +8,10 @@ use process_hub_core::id::RequestId;
 use process_hub_core::request::{Reply, Request, StartOptions, StartOutcome, Status};
 
 use super::{PROBE, Run};
-use crate::client::child_id;
-use crate::decisions::{Declared, Restarts};
+use crate::base::HostId;
+use crate::base::names::{child_id, node_name};
 use crate::oracles::seen::Seen;
-use crate::sim::HostId;
-use crate::sim::world::node_name;
+use crate::world::act::{Declared, Restarts};
 
 /// The child that is started; no caller starts it before.
 pub(super) const NEW_CHILD: usize = 1_000;

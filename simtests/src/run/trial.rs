@@ -11,13 +11,12 @@ use process_hub_core::steering::Steer;
 
 use super::join::NEW_CHILD;
 use super::{PROBE, Run};
-use crate::client::child_id;
-use crate::decisions::PARTED_FOR_GOOD;
+use crate::base::names::{child_id, node_name};
+use crate::base::random::{Random, Stream};
+use crate::base::{HostId, SECOND};
 use crate::oracles::seen::Seen;
-use crate::plan::SECOND;
-use crate::sim::HostId;
-use crate::sim::random::{Random, Stream};
-use crate::sim::world::{World, node_name};
+use crate::world::World;
+use crate::world::act::PARTED_FOR_GOOD;
 
 /// The first of the operations that are asked for here; no caller gets so far.
 const OPERATION: u64 = u64::MAX / 2;

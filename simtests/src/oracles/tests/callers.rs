@@ -6,7 +6,7 @@ use process_hub_core::message::HubMessage;
 use process_hub_core::request::{CallError, StartError, StopOutcome, StopResult, Target};
 
 use super::*;
-use crate::sim::moving::reply_to;
+use crate::oracles::payload::reply_to;
 
 #[test]
 fn s21_two_answers() {

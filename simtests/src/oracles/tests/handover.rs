@@ -6,8 +6,8 @@ use process_hub_core::steering::Steer;
 use process_hub_core::{Lane, Message};
 
 use super::*;
+use crate::oracles::payload::SimState;
 use crate::oracles::truth::Key;
-use crate::sim::moving::SimState;
 
 fn bench(set: impl FnOnce(&mut Bounds)) -> Bench {
     let mut bench = Bench::settled(2);

@@ -3,7 +3,7 @@
 use process_hub_core::hook::{HookEvent, StartedChild, TopologyChange};
 
 use super::*;
-use crate::sim::moving::SimState;
+use crate::oracles::payload::SimState;
 
 fn tell(bench: &mut Bench, event: HookEvent) {
     bench.effect(0, &Effect::Hook { hub: hub_id(), event });

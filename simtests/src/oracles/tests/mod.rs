@@ -1,15 +1,15 @@
 //! Every oracle fires on a bad trace made by hand, and not on the same trace without the defect.
 
-mod after;
 mod callers;
 mod copies;
 mod guided;
 mod handover;
 mod hooks;
+mod outcome;
 mod quorum;
 mod roles;
 mod rows;
-mod steered;
+mod steering;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,9 +27,8 @@ use super::Watch;
 use super::ledger::args;
 use super::seen::{Census, Seen};
 use super::truth::Bounds;
-use crate::client::{child_id, counter};
-use crate::plan::hub_id;
-use crate::sim::HostId;
+use crate::base::HostId;
+use crate::base::names::{child_id, counter, hub_id};
 
 const SECOND: u64 = 1_000_000;
 
@@ -86,7 +85,7 @@ fn lived(host: HostId, boot: u64) -> Member {
 }
 
 fn name(host: HostId) -> NodeId {
-    crate::sim::world::node_name(host)
+    crate::base::names::node_name(host)
 }
 
 fn child() -> ChildId {
@@ -272,7 +271,7 @@ fn census(rows: &[(u64, Pid)], owner: HostId, local: &[u64]) -> Census {
 #[test]
 fn each_oracle_has_a_test_that_it_fires() {
     let tests = [
-        include_str!("after.rs"),
+        include_str!("outcome.rs"),
         include_str!("callers.rs"),
         include_str!("copies.rs"),
         include_str!("guided.rs"),

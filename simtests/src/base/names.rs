@@ -1,0 +1,54 @@
+//! The names and addresses of hosts, and the names of the hub and its children.
+
+use std::sync::LazyLock;
+
+use process_hub_core::id::{ChildId, HubId, Kind, NodeId};
+
+use super::HostId;
+
+/// The name of a host.
+pub(crate) fn node_name(host: HostId) -> NodeId {
+    static NAMES: LazyLock<Vec<NodeId>> = LazyLock::new(|| (0..64).map(named).collect());
+    NAMES.get(host).cloned().unwrap_or_else(|| named(host))
+}
+
+fn named(host: HostId) -> NodeId {
+    match NodeId::new(format!("n{}", host + 1)) {
+        Ok(name) => name,
+        Err(error) => unreachable!("a short name: {error}"),
+    }
+}
+
+/// The address of a host.
+pub(crate) fn address(host: HostId) -> String {
+    format!("n{}:1", host + 1)
+}
+
+/// An alias of `address`. The node that answers there advertises `address` itself.
+pub(crate) fn alias(address: &str) -> String {
+    format!("alias-of-{address}")
+}
+
+/// The name of the one hub.
+pub(crate) fn hub_id() -> HubId {
+    match HubId::new("hub") {
+        Ok(id) => id,
+        Err(error) => unreachable!("a short name: {error}"),
+    }
+}
+
+/// The name of a child.
+pub(crate) fn child_id(number: usize) -> ChildId {
+    match ChildId::new(format!("c{number}")) {
+        Ok(id) => id,
+        Err(error) => unreachable!("a short name: {error}"),
+    }
+}
+
+/// The kind of all simulated children.
+pub(crate) fn counter() -> Kind {
+    match Kind::new("counter") {
+        Ok(kind) => kind,
+        Err(error) => unreachable!("a short name: {error}"),
+    }
+}

@@ -1,0 +1,101 @@
+//! Messages to children: carried out at most once, by the child that they are for, and carried out if a caller was told so.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use process_hub_core::id::{ChildId, RequestId};
+use process_hub_core::request::{CallError, Reply, Request, Target};
+use process_hub_core::{Effect, Input};
+
+use super::payload::{operation_of, replied};
+use super::seen::{Oracle, Seen, Verdict, kind};
+use super::truth::Truth;
+use crate::base::HostId;
+
+/// At most once: no operation is applied twice, nor by another child than it was for; a call that was answered Ok was
+/// applied, and has the answer to itself; and one that is said not to have been handled was not, and never will be.
+#[derive(Debug, Default)]
+pub(super) struct AtMostOnce {
+    applied: BTreeMap<u64, u32>,
+    open: BTreeMap<(HostId, RequestId), u64>,
+    /// Whom each operation is for.
+    meant: BTreeMap<u64, ChildId>,
+    /// Operations of which a caller was told that nobody has handled them.
+    refused: BTreeSet<u64>,
+}
+
+/// Whether a caller is told that his message was not handled.
+fn was_not_handled(error: &CallError) -> bool {
+    use CallError::{Locked, NotFound, Overloaded, TooLarge, UnknownHub};
+    matches!(error, NotFound(_) | UnknownHub(_) | Overloaded(_) | Locked(_) | TooLarge { .. })
+}
+
+impl AtMostOnce {
+    fn applied(&mut self, operation: u64, child: Option<&ChildId>, host: HostId, verdict: &mut Verdict<'_>) {
+        verdict.checked();
+        let times = self.applied.entry(operation).or_default();
+        *times += 1;
+        if *times > 1 {
+            verdict.fails(Some(host), child, format!("operation {operation} is applied {times} times"));
+        }
+        if let Some(meant) = self.meant.get(&operation).filter(|meant| Some(*meant) != child) {
+            verdict.fails(Some(host), child, format!("operation {operation} is applied here, and was for {meant}"));
+        }
+        if self.refused.contains(&operation) {
+            verdict.fails(Some(host), child, format!("operation {operation} is applied after its caller was refused"));
+        }
+    }
+}
+
+impl Oracle for AtMostOnce {
+    fn id(&self) -> &'static str {
+        "AMO"
+    }
+
+    fn wants(&self) -> u32 {
+        kind::APPLIED | kind::REQUEST | kind::REPLY
+    }
+
+    fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
+        match *seen {
+            Seen::Applied { host, sequence, operation } => {
+                let child = truth.instance(host, sequence).map(|instance| &instance.id);
+                self.applied(operation, child, host, verdict);
+            }
+            Seen::Input { host, input: Input::Request { id, request } } => {
+                let (Request::Call { to, payload, .. } | Request::Cast { to, payload, .. }) = request else { return };
+                let (Target::Child(child) | Target::Pid(child, _)) = to;
+                let operation = operation_of(payload);
+                self.meant.insert(operation, child.clone());
+                if matches!(request, Request::Call { .. }) {
+                    self.open.insert((host, *id), operation);
+                }
+            }
+            Seen::Effect { host, effect: Effect::Reply { id, reply: Reply::Call(outcome) } } => {
+                let Some(operation) = self.open.remove(&(host, *id)) else { return };
+                let (was_applied, child) = (self.applied.contains_key(&operation), self.meant.get(&operation));
+                match outcome {
+                    Ok(_) if !was_applied => {
+                        let text = format!("operation {operation} is answered and was never applied");
+                        verdict.fails(Some(host), child, text);
+                    }
+                    Ok(reply) => {
+                        let other = replied(reply);
+                        if other != operation {
+                            let text = format!("operation {operation} is given the answer to {other}");
+                            verdict.fails(Some(host), child, text);
+                        }
+                    }
+                    Err(error) if was_not_handled(error) => {
+                        self.refused.insert(operation);
+                        if was_applied {
+                            let text = format!("operation {operation} was applied, and its caller is told: {error}");
+                            verdict.fails(Some(host), child, text);
+                        }
+                    }
+                    Err(_) => {}
+                }
+            }
+            _ => {}
+        }
+    }
+}

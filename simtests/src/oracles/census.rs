@@ -1,0 +1,70 @@
+//! What hubs hold in the end.
+
+use process_hub_core::Hub;
+use process_hub_core::config::Distribution;
+use process_hub_core::id::ChildId;
+use process_hub_core::message::Phase;
+use process_hub_core::registry::Lookup;
+use process_hub_core::spec::ChildSpec;
+
+use super::seen::Census;
+
+/// The children that belong to fewer nodes than there are copies of them, although more nodes could take one. Of those that
+/// callers map, or that users distribute by themselves, nobody can say; nodes that are locked, or
+/// were never let in for want of a quorum, have nobody who gives anything.
+fn lacking(hub: &Hub) -> Vec<(ChildId, usize, usize)> {
+    let gives = !hub.is_locked() && hub.phase() == Phase::Ready;
+    if !gives || matches!(hub.config().distribution, Distribution::Guided | Distribution::Custom(_)) {
+        return Vec::new();
+    }
+    let (copies, steering) = (hub.copies(), hub.steering());
+    let able = |spec: &ChildSpec| {
+        let nodes = steering.nodes.values();
+        nodes
+            .filter(|node| !node.draining && !node.cordoned && node.weight > 0 && node.labels.cover(&spec.requires))
+            .count()
+    };
+    let lacks = |(id, row): (&ChildId, Lookup)| {
+        let (has, should) = (hub.owners(id).len(), copies.min(able(row.spec.as_deref()?)));
+        (has < should).then(|| (id.clone(), has, should))
+    };
+    hub.registry().iter().filter_map(lacks).collect()
+}
+
+/// All that a hub holds, but for its size.
+pub(crate) fn take_census(hub: &Hub) -> Census {
+    let registry = hub.registry();
+    Census {
+        copies: hub.copies(),
+        lacking: lacking(hub),
+        decides: registry.iter().filter_map(|(id, _)| Some((id.clone(), hub.decides(id)?))).collect(),
+        steering: hub.steering(),
+        rows: registry
+            .iter()
+            .map(|(id, row)| (id.clone(), row, hub.owners(id).into_iter().cloned().collect()))
+            .collect(),
+        digest: registry.declared_digest(),
+        settled: hub.is_settled(),
+        locked: hub.is_locked(),
+        open: hub.open_requests(),
+        moves: hub.migrations(),
+        local: hub.local().map(|(id, sequence)| (id.clone(), sequence)).collect(),
+        size: None,
+    }
+}
+
+/// How large all that a hub holds is when it is written out, in bytes: every field of it, whatever it is for.
+pub(crate) fn state_size(hub: &Hub) -> usize {
+    /// Counts what is written.
+    struct Counter(usize);
+    impl std::fmt::Write for Counter {
+        fn write_str(&mut self, text: &str) -> std::fmt::Result {
+            self.0 += text.len();
+            Ok(())
+        }
+    }
+    let mut counter = Counter(0);
+    // A counter takes everything.
+    let _ = std::fmt::Write::write_fmt(&mut counter, format_args!("{hub:?}"));
+    counter.0
+}

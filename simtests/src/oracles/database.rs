@@ -1,0 +1,62 @@
+//! What children keep in a database: READ.
+
+use std::collections::BTreeMap;
+
+use process_hub_core::Effect;
+use process_hub_core::id::ChildId;
+
+use super::seen::{Oracle, Seen, Verdict, kind};
+use super::truth::{Key, Truth};
+use crate::base::HostId;
+
+/// READ: a child writes to a database whatever it handles, and reads that when it starts. A copy that stood by meanwhile, and was given
+/// no state, does not serve if its predecessor has written since.
+#[derive(Debug, Default)]
+pub(super) struct NoneOutdated {
+    /// How often each child has written, and which copy did last.
+    written: BTreeMap<ChildId, (u64, Key)>,
+    /// How much of that each copy that stands by has read; nothing matters to one that was given the state.
+    read: BTreeMap<Key, Option<u64>>,
+}
+
+impl Oracle for NoneOutdated {
+    fn id(&self) -> &'static str {
+        "READ"
+    }
+
+    fn wants(&self) -> u32 {
+        kind::CHILD_EFFECT | kind::APPLIED | kind::MOVE | kind::SERVING
+    }
+
+    fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
+        let key = |host: HostId, sequence: u64| (host, truth.hosts[host].lives, sequence);
+        match *seen {
+            Seen::Effect { host, effect: Effect::Start { spec, pid, standby: true, .. } } => {
+                let written = self.written.get(&spec.id).map_or(0, |(count, _)| *count);
+                self.read.insert(key(host, pid.sequence), Some(written));
+            }
+            Seen::Applied { host, sequence, .. } => {
+                let Some(instance) = truth.instance(host, sequence) else { return };
+                let written = self.written.entry(instance.id.clone()).or_insert((0, key(host, sequence)));
+                *written = (written.0 + 1, key(host, sequence));
+            }
+            Seen::Took { host, sequence, .. } => {
+                if let Some(read) = self.read.get_mut(&key(host, sequence)) {
+                    *read = None;
+                }
+            }
+            Seen::Serving { host, sequence } => {
+                let Some(read) = self.read.remove(&key(host, sequence)) else { return };
+                let Some(read) = read else { return verdict.checked() };
+                let Some(id) = truth.instance(host, sequence).map(|instance| &instance.id) else { return };
+                let Some((count, writer)) = self.written.get(id) else { return };
+                // Two sides of a partition may both write.
+                let is_over = truth.instances.get(writer).is_none_or(|writer| writer.down.or(writer.gone).is_some());
+                verdict.check(*count == read || !is_over, host, id, || {
+                    format!("it serves with what it had read before the last {} writes", count - read)
+                });
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Messages that arrive where a child runs: HEARD.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use process_hub_core::id::Member;
+use process_hub_core::message::HubMessage;
+use process_hub_core::{Effect, Input, Message};
+
+use super::seen::{Oracle, Seen, Verdict, kind};
+use super::truth::{Key, Truth};
+use crate::base::HostId;
+
+/// HEARD: a message that comes from a member for the first time is handed to the copy that it is for, in that very step, or its
+/// caller is answered. It may wait for a copy that was asked for its state.
+#[derive(Debug, Default)]
+pub(super) struct NoneUnheard {
+    /// The numbers that came from each member, in each life of a host.
+    came: BTreeSet<(HostId, u32, Member, u64)>,
+    /// When each message was sent.
+    sent: BTreeMap<(HostId, u32, u64), u64>,
+    /// What has come in this step: its number, and whether its caller waits.
+    now: Option<(HostId, u64, Key, bool)>,
+    /// Copies that were asked for their state and have not been told to serve since.
+    asked: BTreeSet<Key>,
+}
+
+impl Oracle for NoneUnheard {
+    fn id(&self) -> &'static str {
+        "HEARD"
+    }
+
+    fn wants(&self) -> u32 {
+        kind::INPUT | kind::SENT | kind::CHILD_EFFECT | kind::STEP
+    }
+
+    fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
+        let key = |host: HostId, sequence: u64| (host, truth.hosts[host].lives, sequence);
+        match *seen {
+            Seen::Input { host, input: Input::Message { from, message } } => {
+                self.now = None;
+                // Of a member that is taken to be down nothing is passed on.
+                let (from, body, certain) = match message {
+                    Message::Hub { body, .. } => (from, body, true),
+                    Message::Relayed { origin, body, .. } => (origin, body, truth.hosts[host].settled.is_some()),
+                    _ => return,
+                };
+                let HubMessage::Call { number, sequence, reply, .. } = body else { return };
+                // Whoever loses its caller takes all that was on its way for what has come already.
+                let caller = truth.host_of(from).filter(|_| truth.hosts[host].view.contains(from));
+                let of_view = caller.is_some_and(|caller| {
+                    let sent = self.sent.get(&(caller, truth.hosts[caller].lives, *number));
+                    sent.is_none_or(|sent| truth.hosts[host].lost[caller] < *sent)
+                });
+                if self.came.insert((host, truth.hosts[host].lives, from.clone(), *number)) && of_view && certain {
+                    self.now = Some((host, *number, key(host, *sequence), *reply));
+                }
+            }
+            Seen::Input { .. } => self.now = None,
+            Seen::Effect { host, effect } => match effect {
+                Effect::TakeState { sequence, .. } => drop(self.asked.insert(key(host, *sequence))),
+                Effect::Serve { sequence, .. } => drop(self.asked.remove(&key(host, *sequence))),
+                Effect::Deliver { .. } => self.now = None,
+                Effect::Send { message: Message::Hub { body, .. } | Message::Relay { body, .. }, .. } => match body {
+                    HubMessage::CallReply { .. } => self.now = None,
+                    HubMessage::Call { number, .. } => {
+                        self.sent.insert((host, truth.hosts[host].lives, *number), truth.now);
+                    }
+                    _ => {}
+                },
+                _ => {}
+            },
+            Seen::Step { .. } => {
+                let Some((host, number, copy, waits)) = self.now.take() else { return };
+                let Some(instance) = truth.instances.get(&copy) else { return };
+                // Nobody is told what became of a cast.
+                let there = instance.known_up && instance.stopping.is_none() && instance.gone.is_none();
+                if (waits || there) && !self.asked.contains(&copy) {
+                    verdict.fails(
+                        Some(host),
+                        Some(&instance.id),
+                        format!("message {number} is neither handed over nor answered"),
+                    );
+                }
+            }
+            _ => {}
+        }
+        if self.now.is_some() {
+            verdict.checked();
+        }
+    }
+}

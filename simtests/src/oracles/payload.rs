@@ -1,0 +1,46 @@
+//! The bytes of simulated children: their messages, replies and states.
+
+use bytes::Bytes;
+
+use super::truth::Key;
+
+/// What a simulated child hands over: how much it has done in all, and which instance it is. The rest is filling.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct SimState {
+    pub(crate) value: u64,
+    pub(crate) of: Key,
+}
+
+impl SimState {
+    pub(crate) const LEN: usize = 28;
+
+    pub(crate) fn encode(self, len: usize) -> Bytes {
+        let mut bytes = self.value.to_le_bytes().to_vec();
+        bytes.extend((self.of.0 as u64).to_le_bytes());
+        bytes.extend(self.of.1.to_le_bytes());
+        bytes.extend(self.of.2.to_le_bytes());
+        bytes.resize(len.max(Self::LEN), 0x5a);
+        bytes.into()
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        let word = |at: usize| bytes.get(at..at + 8)?.first_chunk().map(|word| u64::from_le_bytes(*word));
+        let life = bytes.get(16..20)?.first_chunk().map(|word| u32::from_le_bytes(*word))?;
+        Some(Self { value: word(0)?, of: (usize::try_from(word(8)?).ok()?, life, word(20)?) })
+    }
+}
+
+/// The operation that a message to a child asks for.
+pub(crate) fn operation_of(payload: &[u8]) -> u64 {
+    payload.first_chunk::<8>().map_or(0, |bytes| u64::from_le_bytes(*bytes))
+}
+
+/// What a child answers: how much it has done, and what it was asked for.
+pub(crate) fn reply_to(operation: u64, value: u64) -> Bytes {
+    [value.to_le_bytes(), operation.to_le_bytes()].concat().into()
+}
+
+/// The operation that a reply of a child is for.
+pub(crate) fn replied(reply: &[u8]) -> u64 {
+    operation_of(reply.get(8..).unwrap_or_default())
+}

@@ -1,0 +1,86 @@
+//! Whether a state arrives at all: a part of S16.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use process_hub_core::hook::HookEvent;
+use process_hub_core::id::ChildId;
+use process_hub_core::{Effect, StopReason};
+
+use super::ledger::version;
+use super::seen::{Seen, Verdict};
+use super::truth::{Key, Truth};
+use crate::base::HostId;
+
+/// Where all states are handed over, no copy that serves is ended for a move without being asked for its own; and what one that was
+/// ended has left is taken, or its node says that it is not. A state goes with its node, its quorum, and the start that it
+/// belongs to; and but under `Divergence`, which merges what two sides have done, that of a copy that another one outranks, which
+/// has come up apart from it.
+#[derive(Debug, Default)]
+pub(super) struct Owed {
+    /// Copies that have ended with a state that nobody has taken.
+    states: BTreeMap<Key, ChildId>,
+    taken: BTreeSet<Key>,
+}
+
+impl Owed {
+    fn forget(&mut self, host: HostId, child: Option<&ChildId>) {
+        self.states.retain(|key, id| key.0 != host || child.is_some_and(|child| child != id));
+    }
+
+    pub(super) fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
+        if !truth.bounds.all_hand_over {
+            self.states.clear();
+            return;
+        }
+        match *seen {
+            Seen::Effect { host, effect: Effect::Stop { id, sequence, why: StopReason::Moved, .. } } => {
+                let Some(instance) = truth.instance(host, *sequence) else { return };
+                // One that its node takes to be on its way up has done nothing that it knows of.
+                let unasked = instance.serves() && instance.known_up;
+                verdict.check(!unasked, host, id, || format!("{} moves and was not asked for its state", instance.pid));
+            }
+            Seen::Ended { host, sequence } => {
+                let key = (host, truth.hosts[host].lives, sequence);
+                let Some(instance) = truth.instances.get(&key) else { return };
+                let serves = |other: &Key| truth.instances[other].serves();
+                let outranked = !truth.bounds.merges && truth.live(&instance.id).iter().any(serves);
+                let given = instance.frozen && instance.stopping == Some(StopReason::Moved);
+                let declared = truth.ledger.shown(host, &instance.id) == Some(instance.version);
+                // A hub that is locked keeps no state.
+                let keeps = declared && !truth.hosts[host].locked;
+                if given && keeps && !outranked && !self.taken.contains(&key) {
+                    self.states.insert(key, instance.id.clone());
+                }
+            }
+            Seen::Serving { host, sequence } if !truth.bounds.merges && !self.states.is_empty() => {
+                let Some(instance) = truth.instance(host, sequence) else { return };
+                let together = |key: &Key| truth.settled_together(host, key.0).is_some();
+                self.states.retain(|key, id| *id != instance.id || together(key));
+            }
+            Seen::Took { state, .. } => {
+                self.taken.insert(state.of);
+                self.states.remove(&state.of);
+            }
+            Seen::Died { host } => self.forget(host, None),
+            Seen::Effect { host, effect: Effect::Hook { event, .. } } => match event {
+                HookEvent::QuorumLost { .. } => self.forget(host, None),
+                HookEvent::MigrationFailed { id, .. } => self.forget(host, Some(id)),
+                _ => {}
+            },
+            Seen::Row { host, id, lookup, .. } => {
+                let declared = lookup.and_then(|row| row.spec.as_ref()).map(|spec| version(spec));
+                self.states.retain(|key, child| {
+                    key.0 != host || child != id || declared == Some(truth.instances[key].version)
+                });
+            }
+            Seen::Converged => {
+                // Whoever is cut off for good keeps what it has until its time is up.
+                for (key, id) in self.states.iter().filter(|(key, _)| truth.core.contains(&key.0)) {
+                    let text = format!("the state of {} was not taken, and nobody was told", truth.instances[key].pid);
+                    verdict.fails(Some(key.0), Some(id), text);
+                }
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,329 @@
+//! What a run simulates: the full set of its options, whatever they were drawn from.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use process_hub_core::config::{HubConfig, MembershipConfig};
+use serde::{Deserialize, Serialize};
+
+use crate::base::names::{address, alias, hub_id};
+use crate::base::random::{Purpose, Random};
+use crate::base::{custom, host_name};
+use crate::oracles::bounds::bounds;
+use crate::oracles::truth::Bounds;
+use crate::plan::{ALTER_PATIENCE, Plan, node_configs};
+use crate::world::host::Clock;
+use crate::world::{NetFaults, World, WorldConfig};
+
+/// A host's clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClockSetup {
+    /// What it shows at the beginning, in microseconds.
+    pub offset: u64,
+    /// How fast it runs, in millionths more than the true rate.
+    pub ppm: i64,
+}
+
+/// What is simulated. Spans are in microseconds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Setup {
+    /// What delays, names of lives and the like are drawn from.
+    pub seed: u64,
+    /// How many nodes.
+    pub nodes: usize,
+    /// The settings of the hub, as `process-hub` reads them.
+    pub hub: BTreeMap<String, String>,
+    /// Those that it has before [`Act::Reconfigure`](super::Act::Reconfigure), where all nodes start with others.
+    #[serde(default)]
+    pub hub_before: Option<BTreeMap<String, String>>,
+    /// The clock of each node.
+    pub clocks: Vec<ClockSetup>,
+    /// The longest one-way delay of a link; each has its own.
+    pub delay: u64,
+    /// How much longer than its delay a frame may take, in millionths.
+    pub jitter: u64,
+    /// How long a dial may take.
+    pub dial_timeout: u64,
+    /// Whether each message is encoded and decoded on its way.
+    pub codec: bool,
+    /// The pairs of nodes of which the first looks for the second where that does not say that it listens.
+    pub aliases: Vec<(usize, usize)>,
+    /// How many of the nodes, from the first on, all others look for; 0 where everybody looks for everybody.
+    #[serde(default)]
+    pub seeds: usize,
+    /// Whether the users of the nodes have handlers that may alter what is started.
+    pub altering: bool,
+    /// Whether what is declared is saved when a process ends, and restored when it is back.
+    #[serde(default)]
+    pub disks: bool,
+    /// Whether it is saved now and then instead, so that what came last is missing.
+    #[serde(default)]
+    pub disks_lag: bool,
+    /// Whether disks fail now and then, and a process begins with nothing.
+    #[serde(default)]
+    pub disks_fail: bool,
+    /// Whether the wall clocks, which lives are named by, are far ahead now and then.
+    #[serde(default)]
+    pub clocks_jump: bool,
+    /// Whether processes stand still for longer than a quorum allows for.
+    #[serde(default)]
+    pub overlong: bool,
+    /// Whether drains, cordons and pauses outlast the faults.
+    #[serde(default)]
+    pub steered: bool,
+    /// Whether what members pass on for others comes in time, so that such others are judged as those with a link are.
+    #[serde(default)]
+    pub relays: bool,
+    /// Whether some incarnations run the previous release.
+    #[serde(default)]
+    pub two_releases: bool,
+    /// How many messages the mailbox of a child holds; `None` for as many as come.
+    #[serde(default)]
+    pub mailbox: Option<usize>,
+    /// Whether each node has a second hub.
+    #[serde(default)]
+    pub neighbour: bool,
+    /// How many bytes a member can be sent at one time, where that is little.
+    #[serde(default)]
+    pub window: Option<usize>,
+    /// How many children one step of a node looks at, where that is few.
+    #[serde(default)]
+    pub slice: Option<usize>,
+    /// How many starts a part of what is saved has, where disks take time for each; `None` where all of it is saved, and restored, at once.
+    #[serde(default)]
+    pub part: Option<usize>,
+    /// How long after another a frame comes on the same link.
+    #[serde(default)]
+    pub apart: u64,
+    /// The node that says anything, if there is one.
+    #[serde(default)]
+    pub insider: Option<usize>,
+    /// Whether children take the least time for everything.
+    pub prompt: bool,
+    /// Whether nothing ever goes wrong, so that nobody has to say anything twice.
+    #[serde(default)]
+    pub calm: bool,
+    /// When the faults are over.
+    pub faults_until: u64,
+    /// Whether it goes on for long after all has converged, for nothing to happen any more.
+    #[serde(default = "yes")]
+    pub long_quiet: bool,
+    /// Whether the time to converge is cut short where all has agreed for an eighth of it.
+    #[serde(default)]
+    pub brief: bool,
+    /// A deliberate defect of the core, if the program has it.
+    pub sabotage: Option<String>,
+}
+
+/// The longest span that a run can be set up with: a day.
+const LONGEST: u64 = 86_400_000_000;
+
+fn yes() -> bool {
+    true
+}
+
+impl Setup {
+    /// What a plan comes down to.
+    pub(crate) fn of(plan: &Plan) -> Self {
+        let world = &plan.world;
+        let clock = |clock: &Clock| ClockSetup { offset: clock.offset, ppm: clock.ppm };
+        Self {
+            seed: world.seed,
+            nodes: world.nodes.len(),
+            hub: settings(&world.hub),
+            hub_before: plan.hub_before.as_ref().map(settings),
+            clocks: world.clocks.iter().map(clock).collect(),
+            delay: world.delay,
+            jitter: plan.net.jitter,
+            dial_timeout: world.dial_timeout,
+            codec: plan.net.codec,
+            aliases: plan.aliases.clone(),
+            seeds: plan.conditions.seeds,
+            altering: plan.child_faults.altered > 0,
+            disks: plan.disks,
+            disks_lag: plan.disks_lag,
+            disks_fail: plan.disks && plan.conditions.disk_fails > 0,
+            clocks_jump: plan.conditions.clocks_jump,
+            overlong: plan.conditions.overlong,
+            steered: plan.conditions.steered,
+            relays: plan.conditions.relays,
+            two_releases: plan.conditions.two_releases,
+            mailbox: plan.mailbox,
+            neighbour: plan.neighbour,
+            window: plan.conditions.window,
+            slice: plan.conditions.slice,
+            part: plan.conditions.part.filter(|_| plan.disks),
+            apart: plan.conditions.apart,
+            insider: plan.insider,
+            prompt: false,
+            calm: plan.calm,
+            faults_until: plan.faults_until,
+            long_quiet: plan.long_quiet,
+            brief: plan.brief,
+            sabotage: sabotage_of(&world.hub),
+        }
+    }
+
+    /// # Errors
+    /// When nothing can be simulated that way; the text says why.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        if !(1..=host_name::MAX).contains(&self.nodes) || self.clocks.len() != self.nodes {
+            let (nodes, clocks) = (self.nodes, self.clocks.len());
+            return Err(format!("{nodes} nodes with {clocks} clocks: there must be 1 to {} of each", host_name::MAX));
+        }
+        if let Some((one, other)) = self.aliases.iter().find(|(one, other)| *one.max(other) >= self.nodes) {
+            return Err(format!("an alias names nodes {one} and {other}, and there are {}", self.nodes));
+        }
+        if let Some(host) = self.insider.filter(|host| *host >= self.nodes) {
+            return Err(format!("node {host} says anything, and there are {}", self.nodes));
+        }
+        if self.seeds > self.nodes {
+            return Err(format!("all look for {} nodes, and there are {}", self.seeds, self.nodes));
+        }
+        let spans = [self.delay, self.jitter, self.dial_timeout, self.apart, self.faults_until];
+        if let Some(span) = spans.into_iter().find(|span| *span > LONGEST) {
+            return Err(format!("{span} is too much for a span of the setup: there may be {LONGEST} us"));
+        }
+        self.world_config().map(drop)
+    }
+
+    /// A hub with these settings, and how long it may take for what.
+    fn hub(&self, settings: &BTreeMap<String, String>) -> Result<(HubConfig, Bounds), String> {
+        let mut hub = HubConfig::new(hub_id());
+        for (field, value) in settings {
+            if !custom::read(&mut hub, field, value) {
+                hub.set(field, value).map_err(|error| error.to_string())?;
+            }
+        }
+        (hub.window, hub.slice, hub.part) = (self.window, self.slice, self.part);
+        sabotage(&mut hub, self.sabotage.as_deref())?;
+        hub.check().map_err(|error| error.to_string())?;
+        let longest = self.delay + self.delay.saturating_mul(self.jitter) / 1_000_000;
+        let mut bounds = bounds(&hub, &MembershipConfig::default(), self.nodes, longest, self.dial_timeout);
+        if self.altering {
+            // What a handler that hangs holds up starts after the core's patience with it, and once more if its node
+            // is another by then.
+            bounds.converge += 2 * ALTER_PATIENCE;
+        }
+        bounds.mutex &= !self.overlong;
+        if self.disks {
+            bounds.converge += u64::try_from(hub.recovery_grace.as_micros()).unwrap_or(u64::MAX);
+        }
+        Ok((hub, bounds))
+    }
+
+    /// What the world is made of.
+    pub(crate) fn world_config(&self) -> Result<WorldConfig, String> {
+        let (mut hub, mut bounds) = self.hub(&self.hub)?;
+        let mut later = None;
+        if let Some(before) = &self.hub_before {
+            let before = self.hub(before)?;
+            later = Some(Box::new((hub, bounds)));
+            (hub, bounds) = before;
+        }
+        let mut nodes = node_configs(self.nodes, &MembershipConfig::default());
+        if self.seeds > 0 {
+            let seeds: Vec<_> = (0..self.seeds).map(address).collect();
+            nodes.iter_mut().for_each(|node| node.join.retain(|addr| seeds.iter().any(|seed| addr.as_str() == seed)));
+            // One that is given nobody takes itself to be the first; or it waits to be found, as `process-hub` has it.
+            if self.seeds == 1 && self.seed.is_multiple_of(2) {
+                nodes[0].join = vec![address(0).into()];
+            }
+        }
+        for (host, other) in &self.aliases {
+            let plain = address(*other);
+            let place = nodes[*host].join.iter_mut().find(|addr| addr.as_str() == plain);
+            if let Some(place) = place {
+                *place = alias(&plain).into();
+            }
+        }
+        let clocks = self.clocks.iter().map(|clock| Clock { began: 0, offset: clock.offset, ppm: clock.ppm }).collect();
+        let (seed, delay, dial_timeout) = (self.seed, self.delay, self.dial_timeout);
+        Ok(WorldConfig { seed, nodes, clocks, hub, delay, dial_timeout, bounds, later })
+    }
+
+    /// What is set in a new world besides its configuration.
+    pub(crate) fn prepare(&self, world: &mut World) {
+        for from in 0..self.nodes {
+            for to in 0..self.nodes {
+                let mut random = Random::keyed(self.seed, Purpose::Delays, [from as u64, to as u64]);
+                world.net.set_delay(from, to, random.log_between((self.delay / 10).max(20), self.delay));
+            }
+        }
+        world.net_faults = NetFaults { jitter: self.jitter, codec: self.codec, ..NetFaults::default() };
+        world.altering = self.altering;
+        (world.disks, world.disks_lag, world.clocks_jump) = (self.disks, self.disks_lag, self.clocks_jump);
+        world.slow_disks = self.part.is_some();
+        world.two_releases = self.two_releases;
+        world.has_neighbour = self.neighbour;
+        (world.apart, world.steered) = (self.apart, self.steered);
+        if self.apart > 0 {
+            world.count("frames_one_by_one");
+        }
+        if self.window.is_some() {
+            world.count("small_window");
+        }
+        if self.slice.is_some() {
+            world.count("small_slice");
+        }
+        if world.config.hub.synchronization.sync_interval() > Duration::from_secs(10) {
+            world.count("compares_seldom");
+        }
+        world.mailbox = self.mailbox.unwrap_or(usize::MAX);
+        (world.insider, world.watch.truth.insider) = (self.insider, self.insider);
+        (world.watch.truth.calm, world.watch.truth.relays) = (self.calm, self.relays);
+        world.watch.truth.window = self.window;
+        world.watch.truth.in_all_names = self.seed.is_multiple_of(2);
+        world.watch.truth.disks = self.disks && !self.disks_lag && !self.disks_fail;
+    }
+}
+
+/// The settings of a hub as text that [`HubConfig::set`] reads.
+fn settings(hub: &HubConfig) -> BTreeMap<String, String> {
+    let mut settings: BTreeMap<String, String> =
+        hub.fields().iter().map(|(field, value)| (field.to_string(), value.to_string())).collect();
+    let spans = [
+        ("restart_window", hub.restart_window),
+        ("restart_backoff", hub.restart_backoff),
+        ("stop_timeout", hub.stop_timeout),
+        ("barrier_timeout", hub.barrier_timeout),
+        ("lease", hub.lease),
+        ("pause_bound", hub.pause_bound),
+        ("recovery_grace", hub.recovery_grace),
+    ];
+    settings.extend(custom::texts(hub).into_iter().map(|(field, text)| (field.to_owned(), text)));
+    settings.insert("past_lives".to_owned(), hub.past_lives.to_string());
+    settings.extend(spans.map(|(field, span)| (field.to_owned(), text(span))));
+    settings
+}
+
+fn text(span: Duration) -> String {
+    format!("{}us", span.as_micros())
+}
+
+#[cfg(feature = "sabotage")]
+fn sabotage_of(hub: &HubConfig) -> Option<String> {
+    hub.sabotage.map(|sabotage| format!("{sabotage:?}"))
+}
+
+#[cfg(feature = "sabotage")]
+fn sabotage(hub: &mut HubConfig, name: Option<&str>) -> Result<(), String> {
+    use process_hub_core::config::Sabotage;
+    let Some(name) = name else { return Ok(()) };
+    let found = Sabotage::ALL.into_iter().find(|sabotage| format!("{sabotage:?}") == name);
+    hub.sabotage = Some(found.ok_or_else(|| format!("there is no defect {name}; there are {:?}", Sabotage::ALL))?);
+    Ok(())
+}
+
+#[cfg(not(feature = "sabotage"))]
+fn sabotage_of(_: &HubConfig) -> Option<String> {
+    None
+}
+
+#[cfg(not(feature = "sabotage"))]
+fn sabotage(_: &mut HubConfig, name: Option<&str>) -> Result<(), String> {
+    match name {
+        None => Ok(()),
+        Some(name) => Err(format!("the trace needs the defect {name}: build with `--features sabotage`")),
+    }
+}

@@ -1,0 +1,495 @@
+//! Draws a plan from a seed. The order of the draws within a stream is fixed: changing it changes the run of every seed.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use process_hub_core::config::{Distribution, HubConfig, MembershipConfig, Synchronization};
+
+use super::focus::Focus;
+use super::profile::Profile;
+use super::strategies::{self, Frame, Names, Wanted};
+use super::{ClientPlan, Conditions, Family, Options, Plan, node_configs};
+use crate::base::SECOND;
+use crate::base::names::hub_id;
+use crate::base::random::{Random, Stream};
+use crate::oracles::bounds::bounds;
+use crate::oracles::truth::Bounds;
+use crate::world::child::ChildFaults;
+use crate::world::host::Clock;
+use crate::world::{NetFaults, WorldConfig};
+
+/// How many of the faults wait for an interesting moment, in millionths.
+const AIMED: u32 = 200_000;
+
+/// One seed in so many is given all the time to converge that the bound says, and watched for long after that, where only a
+/// sample is: others go on once all has agreed for an eighth of the bound.
+const QUIET_SAMPLE: u64 = 20;
+
+/// The longest time from one comparison to the next, where that is long.
+const SELDOM: Duration = Duration::from_secs(30);
+
+/// How often a cluster with disks starts anew with other settings of the hub, in millionths; and where a seed dwells on disks.
+const RECONFIGURED: u32 = 60_000;
+const RECONFIGURED_DISKS: u32 = 300_000;
+
+impl Plan {
+    /// Draws the plan of a seed.
+    pub(crate) fn draw(options: &Options) -> Plan {
+        if options.profile == Profile::Production {
+            return Plan::production(options);
+        }
+        let mut options = *options;
+        if options.profile == Profile::Insider {
+            // Who inflates the size of a cluster locks it, which an operator has to undo.
+            strategies::want(&mut options.wanted, "divergence").unwrap_or_default();
+        }
+        let is_fixed = options.fixed().next().is_some();
+        let focus = Focus::draw(&mut options);
+        let mut plan = Plan::draw_with(&options, focus);
+        if options.profile.draws_strategies() && !is_fixed {
+            plan.draw_settings();
+        }
+        plan
+    }
+
+    fn draw_with(options: &Options, mut focus: Option<(Focus, Random)>) -> Plan {
+        let mut random = Random::new(options.seed, Stream::Cluster);
+        let nodes = random.between(3, 7) as usize;
+        let children = random.log_between(1, 60) as usize;
+        let seconds = random.log_between(5, 40);
+        let nodes = options.nodes.unwrap_or(nodes).clamp(1, 64);
+        let children = options.children.unwrap_or(children).max(1);
+        let seconds = options.seconds.unwrap_or(seconds).max(1);
+        let (mut hub, strategies) = draw_hub(&mut random, options, nodes);
+        if let Some((focus, random)) = &mut focus {
+            focus.shape_hub(&mut hub, nodes, random);
+        }
+        let membership = MembershipConfig::default();
+        let delay = random.log_between(100, 10_000);
+        let jitter = random.between(0, 1_000_000);
+        let dial_timeout = 1_000_000;
+        let bounds = bounds(&hub, &membership, nodes, delay + delay * jitter / SECOND, dial_timeout);
+        let drifts = random.coin();
+        let clocks = (0..nodes).map(|_| Clock {
+            began: 0,
+            offset: random.log_between(1, 1 << 40),
+            ppm: if drifts { i64::try_from(random.between(0, 400)).unwrap_or(0) - 200 } else { 0 },
+        });
+        let clocks = clocks.collect();
+        let nodes = node_configs(nodes, &membership);
+        let calm = random.chance(80_000) || options.profile == Profile::Calm;
+        let world = WorldConfig { seed: options.seed, nodes, clocks, hub, delay, dial_timeout, bounds, later: None };
+        let mut plan = Plan {
+            world,
+            strategies,
+            focus: None,
+            children,
+            faults_until: seconds * SECOND,
+            net: NetFaults { jitter, codec: random.chance(300_000), ..NetFaults::default() },
+            child_faults: ChildFaults::default(),
+            families: BTreeMap::new(),
+            aim: 0,
+            restarts: true,
+            heals: true,
+            calm,
+            permanent: options.profile == Profile::Permanent,
+            converges: options.profile != Profile::Hell,
+            long_quiet: !options.profile.samples_quiet() || options.seed.is_multiple_of(QUIET_SAMPLE),
+            brief: options.profile.samples_quiet() && !options.seed.is_multiple_of(QUIET_SAMPLE),
+            aliases: Vec::new(),
+            lower_boots: 0,
+            disks: false,
+            disks_lag: false,
+            mailbox: None,
+            neighbour: false,
+            insider: None,
+            late: 0,
+            conditions: Conditions::default(),
+            hub_before: None,
+            client: draw_client(&mut random, &bounds),
+        };
+        let mut steering = Random::new(options.seed, Stream::Steering);
+        if steering.chance(333_333) {
+            plan.client.steering = u32::try_from(steering.log_between(20_000, 300_000)).unwrap_or(0);
+        }
+        if options.profile == Profile::Insider {
+            plan.insider = Some(Random::new(options.seed, Stream::Insider).below(plan.world.nodes.len()));
+        }
+        if !calm {
+            plan.draw_faults(&mut random, options.profile);
+        }
+        plan.draw_aliases(&mut random);
+        if let Some((focus, random)) = focus.as_mut().filter(|_| !calm) {
+            focus.shape(&mut plan, options, random);
+        }
+        plan.draw_hub_before(options.profile);
+        if options.profile.draws_strategies() {
+            plan.draw_overlong(options.seconds);
+            plan.draw_lasting_steering();
+        }
+        plan.draw_releases();
+        plan.draw_receipts();
+        plan
+    }
+
+    /// Five nodes with default settings, a hundred children, and the faults of a usual month in a minute.
+    fn production(options: &Options) -> Plan {
+        let (nodes, children) = (options.nodes.or(Some(5)), options.children.or(Some(100)));
+        let fixed = Options { nodes, children, seconds: options.seconds.or(Some(60)), ..*options };
+        let wanted = strategies::usual(&options.wanted);
+        let mut plan = Plan::draw_with(&Options { profile: Profile::Swarm, wanted, ..fixed }, None);
+        plan.calm = false;
+        let usual = HubConfig::new(hub_id());
+        let hub = &mut plan.world.hub;
+        (hub.stop_timeout, hub.barrier_timeout) = (usual.stop_timeout, usual.barrier_timeout);
+        (hub.restart_window, hub.max_restarts) = (usual.restart_window, usual.max_restarts);
+        (hub.restart_backoff, hub.recovery_grace) = (usual.restart_backoff, usual.recovery_grace);
+        (hub.concurrent_moves, hub.past_lives) = (usual.concurrent_moves, usual.past_lives);
+        if matches!(hub.synchronization, Synchronization::PubSub { .. }) {
+            hub.synchronization = usual.synchronization;
+        }
+        (plan.mailbox, plan.late, plan.neighbour, plan.disks, plan.disks_lag) = (None, 0, false, false, false);
+        (plan.world.delay, plan.net) = (1_000, NetFaults { jitter: 500_000, ..NetFaults::default() });
+        plan.child_faults = ChildFaults { ends_in_error: 10_000, start_slow: 10_000, ..ChildFaults::default() };
+        let monthly = [
+            (Family::Crash, 30),
+            (Family::Leave, 15),
+            (Family::Pause, 20),
+            (Family::Partition, 40),
+            (Family::Rolling, 40),
+        ];
+        plan.families = monthly.into_iter().map(|(family, seconds)| (family, seconds * SECOND)).collect();
+        (plan.restarts, plan.heals, plan.lower_boots, plan.aim) = (true, true, 0, AIMED);
+        plan.client = ClientPlan {
+            every: SECOND / 10,
+            batch: 10,
+            weights: [4, 2, 10, 2],
+            steering: 0,
+            flurries: 0,
+            storms: 0,
+            ..plan.client
+        };
+        plan.aliases.clear();
+        (plan.conditions, plan.hub_before) = (Conditions::default(), None);
+        (plan.long_quiet, plan.brief) = (true, false);
+        plan
+    }
+
+    fn draw_faults(&mut self, random: &mut Random, profile: Profile) {
+        let hell = profile == Profile::Hell;
+        // Where everybody is always down nothing happens: some hells leave time for a cluster to form in between.
+        let hotter = if hell { 1 << random.between(0, 3) } else { 1 };
+        for family in Family::ALL {
+            let (on, every) = (random.coin(), random.log_between(SECOND / 2, 30 * SECOND));
+            if hell {
+                self.families.insert(family, every / hotter);
+            } else if on {
+                self.families.insert(family, every);
+            }
+        }
+        // What ends a fault may be missing, too.
+        (self.restarts, self.heals) = (!random.chance(100_000), !random.chance(100_000));
+        self.aim = AIMED;
+        let mut rate = |most: u32| {
+            let (on, rate) = (random.coin(), random.log_between(1_000, u64::from(most)));
+            if on || hell { u32::try_from(rate).unwrap_or(most) } else { 0 }
+        };
+        self.net.relayed_twice = rate(300_000);
+        self.net.relayed_late = rate(300_000);
+        self.child_faults.start_fails = rate(300_000);
+        self.child_faults.start_slow = rate(300_000);
+        self.child_faults.ends_in_error = rate(300_000);
+        self.child_faults.ends_content = rate(100_000);
+        self.child_faults.hangs_on_stop = rate(300_000);
+        self.child_faults.call_fails = rate(100_000);
+        self.lower_boots = rate(500_000);
+        if self.world.bounds.hands_over {
+            self.child_faults.state_refused = rate(200_000);
+            self.child_faults.state_hangs = rate(50_000);
+            self.child_faults.state_slow = rate(200_000);
+            self.child_faults.state_big = rate(200_000);
+            self.child_faults.take_refused = rate(100_000);
+            self.child_faults.take_hangs = rate(50_000);
+        }
+        let (altered, lost) = (rate(500_000), rate(20_000));
+        if altered > 0 {
+            self.child_faults.altered = altered;
+            self.child_faults.alter_lost = lost;
+        }
+        let mut random = Random::new(self.world.seed, Stream::Corruption);
+        let mut rate = |most: u32| {
+            let (on, rate) = (random.coin(), random.log_between(100, u64::from(most)));
+            if on || hell { u32::try_from(rate).unwrap_or(most) } else { 0 }
+        };
+        self.net.corrupted = rate(5_000);
+        self.net.timer_twice = rate(100_000);
+        self.disks = random.coin();
+        let mut random = Random::new(self.world.seed, Stream::Hosts);
+        self.disks_lag = random.coin() && self.disks;
+        self.mailbox = random.chance(300_000).then(|| random.log_between(1, 64) as usize);
+        if self.world.bounds.hands_over && random.coin() {
+            self.child_faults.take_slow = u32::try_from(random.log_between(30_000, 500_000)).unwrap_or(0);
+        }
+        // Nodes that nobody has heard of join while all else goes on.
+        let late = if random.chance(250_000) { self.world.nodes.len() / 2 } else { 0 };
+        self.late = random.between(0, late as u64) as usize;
+        self.neighbour = random.chance(100_000) && self.insider.is_none();
+        for family in Family::COMPOUND {
+            let (on, every) = (random.chance(200_000), random.log_between(SECOND, 30 * SECOND));
+            if on || hell {
+                self.families.insert(family, every);
+            }
+        }
+        if self.disks {
+            self.families.insert(Family::Save, random.log_between(SECOND / 10, 5 * SECOND));
+        }
+        if random.chance(200_000) {
+            self.child_faults.sick = u32::try_from(random.log_between(30_000, 500_000)).unwrap_or(0);
+        }
+        self.draw_conditions(hell);
+        self.draw_parts(hell);
+    }
+
+    /// In some seeds nodes look for others where those do not say that they listen.
+    fn draw_aliases(&mut self, random: &mut Random) {
+        let share = if random.chance(300_000) { 500_000 } else { 0 };
+        let nodes = self.world.nodes.len();
+        let pairs = (0..nodes).flat_map(|host| (0..nodes).map(move |other| (host, other)));
+        self.aliases = pairs.filter(|(host, other)| host != other && random.chance(share)).collect();
+    }
+
+    /// Draws slow and misdirected deliveries, failing disks and clocks, incompatible encodings and small slices.
+    fn draw_conditions(&mut self, hell: bool) {
+        let mut random = Random::new(self.world.seed, Stream::Delivery);
+        let mut rate = |share: u32, low: u64, high: u64| {
+            let (on, rate) = (random.chance(share), random.log_between(low, high));
+            if on || hell { rate } else { 0 }
+        };
+        let small = |rate| u32::try_from(rate).unwrap_or(0);
+        self.net.misdelivered = small(rate(300_000, 1_000, 20_000));
+        self.net.acknowledged_late = small(rate(200_000, 10_000, 900_000));
+        self.child_faults.hook_asks = small(rate(300_000, 1_000, 30_000));
+        self.conditions.apart = rate(200_000, 10, 2_000);
+        self.child_faults.told_late = small(rate(300_000, 3_000, 300_000));
+        self.child_faults.state_stale = small(rate(500_000, 100_000, 1_000_000));
+        self.child_faults.slow_states = small(rate(200_000, 30_000, 500_000));
+        self.client.flurries = small(rate(500_000, 5_000, 300_000));
+        self.conditions.window = random.chance(200_000).then(|| random.log_between(4 << 10, 64 << 10) as usize);
+        if random.chance(250_000) && self.insider.is_none() {
+            self.conditions.seeds = random.between(1, 2) as usize;
+        }
+        let mut random = Random::new(self.world.seed, Stream::Failures);
+        let mut rate = |share: u32, low: u64, high: u64| {
+            let (on, rate) = (random.chance(share), random.log_between(low, high));
+            u32::try_from(if on || hell { rate } else { 0 }).unwrap_or(0)
+        };
+        self.conditions.disk_fails = rate(300_000, 100_000, 1_000_000);
+        self.child_faults.altered_badly = rate(500_000, 100_000, 500_000);
+        self.child_faults.start_hangs = rate(300_000, 1_000, 100_000);
+        self.conditions.clocks_jump = random.chance(200_000);
+        if random.chance(60_000) {
+            // Hardly a link lasts: what is left of such a run is long.
+            self.net.corrupted *= 10;
+        }
+        // Nodes with incompatible encodings.
+        let mut random = Random::new(self.world.seed, Stream::Versions);
+        let (on, every) = (random.chance(200_000), random.log_between(SECOND, 30 * SECOND));
+        if on || hell {
+            self.families.insert(Family::Version, every);
+        }
+        // Nodes that examine only a few children in each step.
+        let mut random = Random::new(self.world.seed, Stream::Slices);
+        self.conditions.slice = random.chance(200_000).then(|| random.log_between(1, 16) as usize);
+        if self.conditions.slice.is_some() && random.chance(100_000) {
+            // Among so many the few that a step may look at are few indeed.
+            self.children = self.children.max(random.log_between(300, 600) as usize);
+            self.client.batch = self.children / 2;
+        }
+    }
+
+    /// In some seeds processes stand still for so long that others take over what they run.
+    fn draw_overlong(&mut self, seconds: Option<u64>) {
+        let mut random = Random::new(self.world.seed, Stream::Overlong);
+        if self.world.bounds.mutex && !self.calm && random.chance(100_000) {
+            self.conditions.overlong = true;
+            // Beside much else there would hardly be a quorum.
+            self.families = [(Family::Pause, random.log_between(5 * SECOND, 15 * SECOND))].into();
+            if seconds.is_none() {
+                self.faults_until = random.log_between(20 * SECOND, 60 * SECOND);
+            }
+        }
+    }
+
+    /// In some seeds operators have yet to undo what they did when the faults end: rather where they are at work anyway. And a load
+    /// balancer's leader is lost now and then.
+    fn draw_lasting_steering(&mut self) {
+        let mut random = Random::new(self.world.seed, Stream::LastingSteering);
+        let share = if self.client.steering > 0 { 300_000 } else { 60_000 };
+        self.conditions.steered = self.converges && self.insider.is_none() && random.chance(share);
+        let is_balanced = matches!(self.world.hub.distribution, Distribution::CentralizedLoadBalancer(_));
+        if is_balanced && !self.calm && !self.conditions.overlong && random.coin() {
+            self.families.insert(Family::Leader, random.log_between(2 * SECOND, 20 * SECOND));
+        }
+    }
+
+    /// Half of the seeds have two releases, and half have nodes with other types of children for a while. Seeds that keep to few
+    /// faults on purpose have no such nodes, so the others have them more often.
+    fn draw_releases(&mut self) {
+        let mut random = Random::new(self.world.seed, Stream::Releases);
+        self.conditions.two_releases = random.coin();
+        let keeps_to_few = self.calm || self.conditions.overlong || self.families.len() < 3;
+        if !keeps_to_few && random.chance(670_000) {
+            self.families.insert(Family::Types, random.log_between(3 * SECOND, 20 * SECOND));
+        }
+    }
+
+    /// In half of the seeds the shared settings change while the hub runs.
+    fn draw_settings(&mut self) {
+        let mut random = Random::new(self.world.seed, Stream::SettingChanges);
+        let is_free = self.hub_before.is_none() && !self.neighbour && !self.calm;
+        if is_free && random.chance(640_000) {
+            self.families.insert(Family::Settings, random.log_between(SECOND, 15 * SECOND));
+        }
+    }
+
+    /// In few seeds all nodes go down, and start with other strategies: what is on the disks was written by a hub unlike theirs.
+    /// Children stay placed by the same rule, since callers map them or do not.
+    fn draw_hub_before(&mut self, profile: Profile) {
+        let mut random = Random::new(self.world.seed, Stream::HubBefore);
+        let share = if self.focus == Some(Focus::Disks) { RECONFIGURED_DISKS } else { RECONFIGURED };
+        if !self.disks || !profile.draws_strategies() || !random.chance(share) {
+            return;
+        }
+        let (hub, mut wanted) = (&self.world.hub, Wanted::default());
+        let frame = Frame { nodes: self.world.nodes.len(), sync_interval: hub.synchronization.sync_interval() };
+        let mut before = hub.clone();
+        let placed = strategies::want(&mut wanted, self.strategies[0]);
+        if placed.and_then(|()| strategies::draw(&mut before, random.any(), &wanted, frame)).is_ok() {
+            self.hub_before = Some(before).filter(|_| hub.distribution != Distribution::Guided);
+        }
+    }
+
+    /// In a third of the seeds in which states move, unless they keep to other faults on purpose.
+    fn draw_receipts(&mut self) {
+        let mut random = Random::new(self.world.seed, Stream::Receipts);
+        let fits =
+            matches!(self.focus, None | Some(Focus::Moves | Focus::Sides)) && !self.calm && !self.conditions.overlong;
+        if fits && self.world.bounds.hands_over && random.chance(333_333) {
+            self.families.insert(Family::Receipts, random.log_between(SECOND / 5, 3 * SECOND));
+        }
+    }
+
+    /// Draws the sizes of parts, and how often a node is lost between two.
+    fn draw_parts(&mut self, hell: bool) {
+        let mut random = Random::new(self.world.seed, Stream::Parts);
+        self.conditions.part = random.chance(800_000).then(|| random.log_between(1, 4) as usize);
+        let (on, every) = (random.chance(250_000), random.log_between(SECOND / 2, 5 * SECOND));
+        if !on && !hell {
+            return;
+        }
+        self.families.insert(Family::Midway, every);
+        // What fits into one batch, or is done in one look, has no parts.
+        let (window, slice) = (random.log_between(4 << 10, 16 << 10), random.log_between(1, 16));
+        let which = random.below(3);
+        if which != 0 {
+            self.conditions.window.get_or_insert(window as usize);
+        }
+        if which != 1 {
+            self.conditions.slice.get_or_insert(slice as usize);
+        }
+    }
+}
+
+/// The hub of a seed: its strategies, each axis drawn by itself, and the numbers that all hubs have.
+fn draw_hub(random: &mut Random, options: &Options, nodes: usize) -> (HubConfig, Names) {
+    let mut span = |low: u64, high: u64| Duration::from_millis(random.log_between(low, high));
+    let mut hub = HubConfig::new(hub_id());
+    let frame = Frame { nodes, sync_interval: sync_interval(options.seed, options.profile, span(300, 5_000)) };
+    let names = match strategies::draw(&mut hub, options.seed, &options.wanted, frame) {
+        Ok(names) => names,
+        Err(error) => unreachable!("what is wanted was checked when it was asked for: {error}"),
+    };
+    #[cfg(feature = "sabotage")]
+    {
+        hub.sabotage = options.sabotage;
+    }
+    hub.stop_timeout = span(100, 2_000);
+    hub.barrier_timeout = span(500, 5_000);
+    hub.restart_window = span(500, 4_000);
+    hub.max_restarts = u32::try_from(random.log_between(2, 100)).unwrap_or(100);
+    let mut random = Random::new(options.seed, Stream::Recovery);
+    hub.past_lives = u32::try_from(random.log_between(1, 9)).unwrap_or(8);
+    hub.recovery_grace = Duration::from_millis(random.log_between(100, 5_000));
+    hub.restart_backoff = Duration::from_millis(random.log_between(1, 200));
+    (hub, names)
+}
+
+fn draw_client(random: &mut Random, bounds: &Bounds) -> ClientPlan {
+    ClientPlan {
+        every: random.log_between(SECOND / 100, 2 * SECOND),
+        batch: random.log_between(1, 20) as usize,
+        weights: [random.between(1, 10), random.between(0, 10), random.between(0, 10), random.between(0, 3)],
+        storms: u32::try_from(random.log_between(1, 20_000)).unwrap_or(0),
+        steering: 0,
+        moves: 0,
+        operators: false,
+        flurries: 0,
+        timeout: bounds.converge_with(0) / 2,
+    }
+}
+
+/// In few seeds members compare what they have a hundred times less often: nothing hides what was lost.
+fn sync_interval(seed: u64, profile: Profile, usual: Duration) -> Duration {
+    let mut random = Random::new(seed, Stream::SyncInterval);
+    if profile.draws_strategies() && profile != Profile::Calm && random.chance(40_000) {
+        (usual * 100).min(SELDOM)
+    } else {
+        usual
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_seed_has_one_plan_and_options_do_not_shift_the_rest() {
+        // The options of a quorum depend on how many nodes there are, and are to.
+        fn plan(nodes: Option<usize>) -> Plan {
+            let mut options = Options::default().with("divergence").unwrap();
+            (options.seed, options.nodes) = (11, nodes);
+            Plan::draw(&options)
+        }
+        assert_eq!(plan(None).describe(), plan(None).describe());
+        let (three, nine) = (plan(Some(3)), plan(Some(9)));
+        assert_eq!(three.world.hub, nine.world.hub);
+        assert_eq!((three.world.nodes.len(), nine.world.nodes.len()), (3, 9));
+    }
+
+    #[test]
+    fn releases_types_and_settings_each_differ_in_half_of_the_seeds() {
+        let plans = || (0..2_000).map(|seed| Plan::draw(&Options { seed, ..Options::default() }));
+        let releases = plans().filter(|plan| plan.conditions.two_releases).count();
+        let with = |family| plans().filter(|plan| plan.families.contains_key(&family)).count();
+        let counts = [releases, with(Family::Types), with(Family::Settings)];
+        assert!(counts.iter().all(|on| (900..1_100).contains(on)), "{counts:?} of 2000");
+    }
+
+    #[test]
+    fn lasting_steering_occurs_with_fast_disks() {
+        let mut plans = (0..2_000).map(|seed| Plan::draw(&Options { seed, ..Options::default() }));
+        assert!(plans.any(|plan| !plan.calm && plan.conditions.steered && plan.conditions.part.is_none()));
+    }
+
+    #[test]
+    fn every_family_is_on_in_a_quarter_of_the_seeds_and_off_in_as_many() {
+        for family in Family::ALL {
+            let on = (0..4_000).filter(|seed| {
+                let options = Options { seed: *seed, ..Options::default() };
+                Plan::draw(&options).families.contains_key(&family)
+            });
+            let on = on.count();
+            assert!((1_000..2_600).contains(&on), "{family:?} is on in {on} of 4000");
+        }
+    }
+}

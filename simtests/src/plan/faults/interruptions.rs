@@ -1,0 +1,50 @@
+//! Faults in the middle of an exchange: a node is lost after the first of several parts, or an answer is lost with its link.
+
+use super::Chaos;
+use crate::base::HostId;
+use crate::plan::Family;
+use crate::world::World;
+use crate::world::act::Act;
+use crate::world::moment::Moment;
+
+impl Chaos {
+    /// Has a fault wait for the next such moment.
+    pub(super) fn await_moment(&mut self, family: Family, moment: Moment) {
+        if !self.armed.contains(&(family, moment)) {
+            self.armed.push((family, moment));
+        }
+    }
+
+    /// A host's links break just after a step of a handover that must count only once. They open again at once or
+    /// later, or the host crashes.
+    pub(super) fn lose_receipt(&mut self, world: &mut World, now: u64, host: HostId, until: u64) {
+        world.count("receipt_lost");
+        self.disconnect(world, now, host);
+        match self.random.below(4) {
+            0 => self.cut_pairs(world, now, until, |one, other| (one == host) != (other == host)),
+            1 => {
+                self.at(now, Act::Crash { host, silent: false });
+                self.restart(until, host);
+            }
+            _ => {}
+        }
+    }
+
+    fn disconnect(&mut self, world: &World, now: u64, host: HostId) {
+        for peer in (0..world.hosts.len()).filter(|peer| *peer != host) {
+            self.at(now, Act::Disconnect { from: host, to: peer });
+        }
+    }
+
+    /// A host crashes, or its links do.
+    pub(super) fn midway(&mut self, world: &mut World, now: u64, host: HostId, until: u64) {
+        world.count("midway");
+        if self.random.chance(700_000) {
+            let silent = self.random.chance(200_000);
+            self.at(now, Act::Crash { host, silent });
+            return self.restart(until, host);
+        }
+        self.disconnect(world, now, host);
+        self.cut_pairs(world, now, until, |one, other| (one == host) != (other == host));
+    }
+}

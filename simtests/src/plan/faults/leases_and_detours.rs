@@ -1,0 +1,89 @@
+//! Faults that take all the time they may: a lease and everything that follows it, and links that others have to stand in for.
+
+use process_hub_core::Hub;
+
+use super::{Chaos, Planned};
+use crate::base::{HostId, SECOND, micros};
+use crate::plan::Family;
+use crate::world::World;
+use crate::world::act::Act;
+
+impl Chaos {
+    /// A host is cut off while it holds a lease, and stands still for as long as it may just when that runs out. Its children may take all
+    /// their time to end then: nobody may take over a moment sooner.
+    pub(super) fn use_up_lease(&mut self, world: &mut World, now: u64) {
+        let serves = |host: &HostId| {
+            let runs = world.hosts[*host].life.as_ref().is_some_and(|life| !life.instances.is_empty());
+            runs && world.hub(*host).and_then(Hub::leased_until).is_some()
+        };
+        let serving: Vec<_> = (0..world.hosts.len()).filter(serves).collect();
+        // The slower its clock, the longer it serves.
+        let slowest = serving.iter().copied().min_by_key(|host| world.hosts[*host].clock.ppm);
+        let any = self.random.pick(&serving);
+        let Some(host) = (if self.random.chance(700_000) { slowest } else { any }) else { return };
+        world.count("lease_used_up");
+        let hub = &world.config.hub;
+        let until =
+            now + micros(hub.lease + hub.stop_timeout + hub.pause_bound) + self.random.between(SECOND, 4 * SECOND);
+        self.busy = until + self.random.between(2 * SECOND, 6 * SECOND);
+        self.cut_pairs(world, now, until, |one, other| (one == host) != (other == host));
+        let sooner = self.random.log_between(1, 20_000);
+        self.plan(now + 1, Planned::StandStill { host, sooner });
+        if self.families.contains_key(&Family::Settings) && self.random.coin() {
+            self.shorten_lease(world, now, host, until);
+        }
+    }
+
+    /// The others are given a shorter lease while a host that is cut off still holds its long one.
+    fn shorten_lease(&mut self, world: &mut World, now: u64, away: HostId, until: u64) {
+        let others: Vec<_> = world.up().into_iter().filter(|host| *host != away).collect();
+        let Some(host) = self.random.pick(&others) else { return };
+        world.count("lease_shortened");
+        let (lease, soon) = (micros(world.config.hub.lease), now + self.random.log_between(1_000, SECOND));
+        for (at, lease) in [(soon, lease / 3), (until + SECOND, lease)] {
+            self.at(at, Act::Set { host, field: "lease".to_owned(), value: format!("{lease}us") });
+        }
+    }
+
+    /// Has a host stand still from shortly before its lease runs out.
+    pub(super) fn stand_still(&mut self, world: &World, now: u64, host: HostId, sooner: u64) {
+        let until = world.hub(host).and_then(Hub::leased_until).map(|until| world.hosts[host].clock.when(until));
+        if let (Some(until), Some(span)) = (until, self.pause_bound) {
+            self.at(until.saturating_sub(sooner).max(now), Act::Pause { host, span });
+        }
+    }
+
+    /// One host has links to some of the others only, at times to a single one, and that for long: all that is done meanwhile is passed on.
+    pub(super) fn detour(&mut self, world: &mut World, now: u64) {
+        let order = self.in_any_order(world);
+        let [host, _, others @ ..] = &order[..] else { return };
+        if others.is_empty() {
+            return;
+        }
+        world.count("detour");
+        let until = now + self.random.between(10 * SECOND, 40 * SECOND);
+        self.busy = until + self.random.between(SECOND, 4 * SECOND);
+        let all = self.random.coin();
+        for (at, other) in others.iter().enumerate() {
+            if at > 0 && !all && self.random.coin() {
+                continue;
+            }
+            match self.random.below(3) {
+                0 => self.cut_until(now, *host, *other, until),
+                1 => self.cut_until(now, *other, *host, until),
+                _ => self.cut_both(now, *host, *other, until),
+            }
+        }
+    }
+
+    /// The member that chooses nodes for children is lost, which some may wait for just now.
+    pub(super) fn lose_leader(&mut self, world: &mut World, now: u64, until: u64) {
+        let leaders = world.up().into_iter().filter_map(|host| world.host_named(world.hub(host)?.leader()?));
+        let leaders: Vec<_> = leaders.filter(|host| world.is_up(*host)).collect();
+        let Some(host) = self.random.pick(&leaders) else { return };
+        world.count("leader_lost");
+        let silent = self.random.coin();
+        self.at(now, Act::Crash { host, silent });
+        self.restart(until, host);
+    }
+}

@@ -1,0 +1,30 @@
+//! Finds the part of a cluster that holds the quorum, so that the end of the faults does not destroy it.
+
+use process_hub_core::message::Phase;
+use process_hub_core::quorum::grants;
+
+use crate::base::HostId;
+use crate::world::World;
+
+/// Under a quorum with leases: the members of a part of the cluster that serves now, where nobody in it is about to go, and how many of
+/// them are a quorum. So many remember all that one has to, and can do without the others for good.
+pub(crate) fn serving_part(world: &World) -> Option<(Vec<HostId>, usize)> {
+    let serves = |host: &HostId| {
+        let goes_on = world.hosts[*host].life.as_ref().is_some_and(|life| life.leaving.is_none());
+        // Whoever stands still may have yet to read that there are more nodes than it knows of.
+        let reads = !world.watch.truth.hosts[*host].stalled;
+        let hub = world.hub(*host).filter(|_| goes_on && reads && !world.is_odd(*host))?;
+        (hub.phase() == Phase::Ready && !hub.is_locked()).then_some(hub)
+    };
+    (0..world.hosts.len()).find_map(|host| {
+        let hub = serves(&host)?;
+        let needed = grants(&hub.config().partition, hub.cluster_size())?;
+        let view = hub.view();
+        let part = view.iter().map(|member| {
+            let host = world.host_named(&member.node)?;
+            serves(&host).filter(|theirs| theirs.view() == view).map(|_| host)
+        });
+        let part: Vec<HostId> = part.collect::<Option<_>>()?;
+        (part.len() >= needed as usize).then_some((part, needed as usize))
+    })
+}

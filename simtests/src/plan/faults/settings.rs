@@ -1,0 +1,77 @@
+//! Shared settings change: node by node, on one node alone, or at once for all.
+
+use std::time::Duration;
+
+use process_hub_core::config::{Distribution, HubConfig};
+
+use super::Chaos;
+use crate::base::HostId;
+use crate::base::random::Random;
+use crate::plan::strategies;
+use crate::plan::strategies::{Frame, Wanted};
+use crate::world::World;
+use crate::world::act::Act;
+
+impl Chaos {
+    pub(super) fn change_settings(&mut self, world: &World, now: u64, host: HostId, until: u64) {
+        let changes = other_settings(world, &mut self.random);
+        let mut order = self.in_any_order(world);
+        let way = self.random.below(4);
+        if way == 3 {
+            order = vec![host];
+        }
+        // An operator who changes a setting for all may forget the flags.
+        if way != 2 {
+            for (host, (field, value)) in
+                order.iter().flat_map(|host| changes.iter().map(move |change| (*host, change)))
+            {
+                self.at(now, Act::Wish { host, field: field.clone(), value: value.clone() });
+            }
+        }
+        match way {
+            0 if now >= self.busy => {
+                let deadline = self.random.between(1_000_000, 15_000_000);
+                self.busy = now + order.len() as u64 * 4_000_000;
+                self.at(now, Act::RollOut { order, deadline, setting: None });
+            }
+            0..=2 => {
+                let mut at = now;
+                for (field, value) in changes {
+                    self.at(at, Act::Set { host, field, value });
+                    at += self.random.log_between(1, 1_000_000);
+                }
+            }
+            _ => {
+                self.at(now, Act::Crash { host, silent: false });
+                self.restart(now + (until - now) / 4, host);
+            }
+        }
+    }
+}
+
+/// Values for some shared settings: newly drawn ones, or those of the setup again.
+pub(crate) fn other_settings(world: &World, random: &mut Random) -> Vec<(String, String)> {
+    let base = &world.config.hub;
+    let mut other = base.clone();
+    if !random.chance(250_000) {
+        let frame = Frame { nodes: world.config.nodes.len(), sync_interval: base.synchronization.sync_interval() };
+        if strategies::draw(&mut other, random.any(), &Wanted::default(), frame).is_err() {
+            return Vec::new();
+        }
+        other.lease = Duration::from_millis(random.between(2_000, 4_000));
+    }
+    // Callers are drawn for a guided hub and its number of copies, or for none. No text names a custom strategy.
+    let is_guided = |hub: &HubConfig| hub.distribution == Distribution::Guided;
+    let is_custom = |name: &str| {
+        let fields = [base.shared_fields(), other.shared_fields()].concat();
+        fields.iter().any(|(field, value)| field == name && value.starts_with("custom "))
+    };
+    let may = |name: &str| match name {
+        "distribution" => !is_guided(base) && !is_guided(&other),
+        "redundancy" => !is_guided(base),
+        name => ["migration", "synchronization", "partition", "lease"].contains(&name),
+    };
+    let fields = other.shared_fields().into_iter().filter(|(name, _)| may(name) && !is_custom(name));
+    let fields: Vec<_> = fields.map(|(name, value)| (name.to_string(), value.to_string())).collect();
+    fields.into_iter().filter(|_| random.coin()).collect()
+}

@@ -1,0 +1,278 @@
+//! What a seed dwells on: in ten of sixteen one part of the protocol is used far more often than chance would have it.
+//!
+//! A run in which a bit of everything happens has little of what is rare: a state that is refused twice in a row, the third restart
+//! in a window, a start that is stopped while another side starts it again.
+
+use std::time::Duration;
+
+use process_hub_core::config::{HubConfig, Partition};
+
+use super::profile::Profile;
+use super::{Family, Options, Plan, strategies};
+use crate::base::SECOND;
+use crate::base::random::{Random, Stream};
+use crate::world::child::ChildFaults;
+
+/// What a seed dwells on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Focus {
+    /// Children that move, with their states, to and fro.
+    Moves,
+    /// Parts that go their own ways, meet again, and merge what children have done on each side.
+    Sides,
+    /// Children that fail, and are restarted.
+    Restarts,
+    /// A few names, which are started and stopped on all sides at once.
+    Names,
+    /// Machines that all go down together, and what is on their disks.
+    Disks,
+    /// Copies, of which one is active.
+    Roles,
+    /// Cuts that last for minutes.
+    Age,
+    /// Nodes that are cut off while a lease of theirs lasts, and others that would take over.
+    Leases,
+    /// Nodes that leave under a quorum, and whose children take long to end.
+    Leavers,
+    /// Two majorities, one after the other, that share one node.
+    Majorities,
+    /// An upgrade: one node after the other leaves and starts anew, and nothing may be lost.
+    Upgrades,
+    /// Operators who spare, empty and weigh nodes, while nodes are lost.
+    Operators,
+    /// Nodes that are cut off and use up all that a lease allows for: its time, a pause, slow clocks, and children that are slow to end.
+    Margins,
+    /// Nodes that lack links for long, and all that is done meanwhile through others.
+    Relays,
+}
+
+impl Focus {
+    /// That of a seed, if it has one; where nothing was asked for by name it chooses the strategies that it needs.
+    pub(crate) fn draw(options: &mut Options) -> Option<(Focus, Random)> {
+        if !matches!(options.profile, Profile::Swarm | Profile::Permanent | Profile::Hell) {
+            return None;
+        }
+        let mut random = Random::new(options.seed, Stream::Focus);
+        let focus = match random.below(16) {
+            _ if options.focus.is_some() => options.focus?,
+            0 => Focus::Moves,
+            1 => [Focus::Moves, Focus::Relays][random.below(2)],
+            2 => [Focus::Leases, Focus::Margins][random.below(2)],
+            3 => Focus::Sides,
+            4 => Focus::Restarts,
+            5 => Focus::Names,
+            6 => Focus::Disks,
+            7 if random.chance(800_000) => Focus::Roles,
+            7 => Focus::Age,
+            8 => Focus::Operators,
+            9 => [Focus::Leavers, Focus::Majorities, Focus::Upgrades][random.below(3)],
+            _ => return None,
+        };
+        let needs = match focus {
+            Focus::Moves | Focus::Sides | Focus::Upgrades if random.coin() => &["hot-handover"][..],
+            Focus::Moves | Focus::Sides | Focus::Upgrades => &["cold-handover"],
+            Focus::Roles => &["active-passive"],
+            // Whether two sides serve is asked where a child never has two copies on purpose.
+            Focus::Leases | Focus::Leavers | Focus::Majorities => [
+                &["static-quorum", "cold-swap"][..],
+                &["majority-quorum", "cold-swap"],
+                &["static-quorum"],
+                &["majority-quorum"],
+            ][random.below(if focus == Focus::Leavers { 2 } else { 4 })],
+            // Callers who map children to nodes would have nobody take them over.
+            Focus::Margins => [
+                &["static-quorum", "cold-swap", "consistent-hashing"][..],
+                &["majority-quorum", "cold-swap", "consistent-hashing"],
+            ][random.below(2)],
+            Focus::Operators => [&["load-balancer"][..], &["active-passive"], &["active-active"], &[]][random.below(4)],
+            Focus::Restarts | Focus::Names | Focus::Disks | Focus::Age | Focus::Relays => &[],
+        };
+        if options.fixed().next().is_none() {
+            let divergence = (focus == Focus::Sides).then_some("divergence");
+            for strategy in needs.iter().copied().chain(divergence) {
+                strategies::want(&mut options.wanted, strategy).unwrap_or_default();
+            }
+        }
+        Some((focus, random))
+    }
+
+    /// The numbers of the hub that matter for it.
+    pub(crate) fn shape_hub(self, hub: &mut HubConfig, nodes: usize, random: &mut Random) {
+        if self == Focus::Restarts {
+            hub.max_restarts = u32::try_from(random.between(1, 6)).unwrap_or(3);
+        }
+        if self == Focus::Leases && hub.partition.is_leased() {
+            // Longer than it takes to notice a loss.
+            hub.lease = Duration::from_millis(random.between(3_000, 8_000));
+        }
+        if self == Focus::Margins && hub.partition.is_leased() {
+            // The lease ends before a node that is cut off notices its losses, and each part of the time is long enough to be missed.
+            let mut span = |low, high| Duration::from_millis(random.between(low, high));
+            (hub.lease, hub.stop_timeout, hub.pause_bound) =
+                (span(1_000, 2_000), span(1_000, 3_000), span(1_000, 2_000));
+            hub.clock_drift_ppm = [200, 1_000, 10_000][random.below(3)];
+            // A quorum that is sure of the size from the start: others promise less.
+            match &mut hub.partition {
+                Partition::MajorityQuorum { initial_cluster_size, .. } => {
+                    *initial_cluster_size = u32::try_from(nodes).unwrap_or(u32::MAX);
+                }
+                Partition::StaticQuorum { startup_confirm, .. } => *startup_confirm = true,
+                _ => {}
+            }
+        }
+        if self == Focus::Leavers {
+            hub.stop_timeout = Duration::from_millis(random.between(3_000, 6_000));
+        }
+    }
+
+    /// What callers do, and what goes wrong more often than elsewhere.
+    pub(crate) fn shape(self, plan: &mut Plan, options: &Options, random: &mut Random) {
+        // Where something else is always wrong, little comes of it.
+        plan.families.retain(|_, _| random.chance(400_000));
+        let mut often = |most: u64| {
+            if random.coin() { u32::try_from(random.log_between(30_000, most)).unwrap_or(0) } else { 0 }
+        };
+        let (client, faults) = (&mut plan.client, &mut plan.child_faults);
+        match self {
+            Focus::Moves => {
+                client.steering = 300_000 + often(600_000);
+                client.moves = 800_000;
+                client.flurries = often(400_000);
+                client.weights = [2, 1, 10, 3];
+                for rate in [
+                    &mut faults.state_refused,
+                    &mut faults.state_hangs,
+                    &mut faults.state_slow,
+                    &mut faults.take_refused,
+                    &mut faults.take_hangs,
+                    &mut faults.take_slow,
+                    &mut faults.start_fails,
+                    &mut faults.ends_in_error,
+                ] {
+                    *rate = often(400_000);
+                }
+                (faults.slow_states, faults.state_stale) = (often(500_000), 500_000);
+            }
+            Focus::Sides => {
+                client.weights = [2, 1, 10, 1];
+                plan.families.insert(Family::Partition, 3 * SECOND);
+                for rate in [&mut faults.take_refused, &mut faults.take_hangs, &mut faults.take_slow] {
+                    *rate = often(400_000);
+                }
+            }
+            Focus::Restarts => {
+                client.weights = [4, 1, 2, 0];
+                (faults.sick, faults.ends_in_error) = (300_000 + often(600_000), often(800_000));
+                (faults.start_fails, faults.ends_content) = (often(500_000), often(300_000));
+            }
+            Focus::Names => client.weights = [5, 5, 1, 0],
+            Focus::Disks => {
+                client.weights = [3, 3, 1, 0];
+                (plan.disks, plan.disks_lag) = (true, random.coin());
+                plan.families.insert(Family::Save, random.log_between(SECOND / 10, 2 * SECOND));
+                plan.families.insert(Family::Blackout, random.log_between(2 * SECOND, 10 * SECOND));
+            }
+            Focus::Roles => {
+                (client.weights, client.steering) = ([4, 1, 1, 0], often(400_000));
+                faults.hangs_on_stop = often(800_000);
+            }
+            Focus::Leases => {
+                client.weights = [4, 1, 1, 0];
+                plan.families.retain(|family, _| *family != Family::Crash);
+                if random.coin() {
+                    plan.families.insert(Family::CutBothWays, SECOND);
+                    plan.families.insert(Family::Partition, 4 * SECOND);
+                } else {
+                    plan.families.insert(Family::Rotate, 4 * SECOND);
+                }
+            }
+            Focus::Leavers => {
+                (client.weights, faults.hangs_on_stop) = ([4, 1, 1, 0], 600_000);
+                // One at a time, or no quorum is left.
+                plan.families.retain(|family, _| *family == Family::Save);
+                plan.families.insert(Family::Leave, 8 * SECOND);
+            }
+            Focus::Upgrades => {
+                client.weights = [3, 1, 6, 1];
+                plan.families.clear();
+                // The new version may not speak with the former one.
+                let apart = random.chance(300_000);
+                plan.families.insert(if apart { Family::Version } else { Family::Rolling }, 4 * SECOND);
+                plan.conditions.seeds = random.below(3);
+                if random.coin() {
+                    // Only what is taken in hand goes wrong, if anything does.
+                    *faults = ChildFaults::default();
+                }
+            }
+            Focus::Majorities => {
+                client.weights = [4, 1, 1, 0];
+                plan.families.retain(|family, _| *family == Family::Save);
+                plan.families.insert(Family::Hinge, 4 * SECOND);
+            }
+            Focus::Operators => {
+                (client.weights, client.steering, client.operators) = ([3, 1, 2, 0], 300_000 + often(600_000), true);
+                plan.families.insert(Family::Crash, random.log_between(SECOND, 10 * SECOND));
+            }
+            Focus::Margins => {
+                client.weights = [4, 1, 1, 0];
+                *faults = ChildFaults { hangs_on_stop: 900_000, ..ChildFaults::default() };
+                plan.families = [(Family::Lease, 2 * SECOND)].into();
+                (plan.world.delay, plan.conditions.apart) = (random.log_between(100, 1_000), 0);
+                // One clock is as slow as it may be, and all others as fast.
+                let drift = i64::from(plan.world.hub.clock_drift_ppm);
+                let slow = random.below(plan.world.clocks.len());
+                for (host, clock) in plan.world.clocks.iter_mut().enumerate() {
+                    clock.ppm = if host == slow { -drift } else { drift };
+                }
+            }
+            Focus::Relays => {
+                (client.weights, client.moves) = ([4, 3, 6, 1], 800_000);
+                client.steering = 100_000 + often(400_000);
+                plan.families = [(Family::Detour, 2 * SECOND)].into();
+                if random.chance(300_000) {
+                    let loss = if random.coin() { Family::Crash } else { Family::Silence };
+                    plan.families.insert(loss, 15 * SECOND);
+                }
+                (plan.net.relayed_late, plan.conditions.seeds, plan.conditions.relays) = (0, 0, true);
+            }
+            Focus::Age => {
+                (plan.heals, plan.conditions.seeds) = (false, random.below(3));
+                plan.families.retain(|family, _| *family == Family::Crash);
+                plan.families.insert(Family::Partition, 20 * SECOND);
+            }
+        }
+        plan.focus = Some(self);
+        if self == Focus::Age {
+            if options.seconds.is_none() {
+                plan.faults_until = random.between(60, 240) * SECOND;
+            }
+            plan.client.every = random.log_between(SECOND, 10 * SECOND);
+            return;
+        }
+        // Little time, and much in it.
+        plan.client.every = random.log_between(SECOND / 50, SECOND / 4);
+        let longest = match self {
+            Focus::Majorities | Focus::Upgrades | Focus::Margins | Focus::Relays => 80,
+            Focus::Leases | Focus::Leavers => 25,
+            _ => 12,
+        };
+        let seconds = random.between(5, longest);
+        if longest > 25 {
+            plan.client.every *= 4;
+        }
+        let most = match self {
+            // What is saved in several parts.
+            Focus::Disks if random.coin() => 30,
+            Focus::Names | Focus::Disks => 3,
+            Focus::Sides if random.coin() => 60,
+            _ => 12,
+        };
+        let children = random.between(1, most);
+        if options.seconds.is_none() {
+            plan.faults_until = seconds * SECOND;
+        }
+        if options.children.is_none() {
+            plan.children = children as usize;
+        }
+    }
+}

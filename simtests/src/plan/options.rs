@@ -1,0 +1,50 @@
+//! The choices that a caller fixes instead of leaving them to the seed.
+
+use std::time::Duration;
+
+use process_hub_core::config::HubConfig;
+
+use super::focus::Focus;
+use super::profile::Profile;
+use super::strategies::{self, Frame, Wanted};
+use crate::base::names::hub_id;
+
+/// What to simulate. Whatever is not given is drawn from the seed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Options {
+    /// The seed that everything is drawn from.
+    pub seed: u64,
+    /// How many nodes. Drawn: 3 to 7.
+    pub nodes: Option<usize>,
+    /// How many different child ids. Drawn: 1 to 60.
+    pub children: Option<usize>,
+    /// How long the faults last, in simulated seconds. Drawn: 5 to 40.
+    pub seconds: Option<u64>,
+    /// What sort of life it is.
+    pub profile: Profile,
+    /// What it dwells on. Drawn: one thing or another in half of the seeds.
+    pub focus: Option<Focus>,
+    /// Strategies the hub must have, one an axis; see [`Options::with`].
+    pub wanted: Wanted,
+    /// A deliberate defect of every hub, to show that an oracle catches it.
+    #[cfg(feature = "sabotage")]
+    pub sabotage: Option<process_hub_core::config::Sabotage>,
+}
+
+impl Options {
+    /// Fixes one strategy by its name, such as `pubsub`. Of two on one axis the last counts.
+    ///
+    /// # Errors
+    /// When there is no such strategy, or it cannot go with those that are fixed already. Nothing is changed then.
+    pub fn with(mut self, strategy: &str) -> Result<Options, String> {
+        strategies::want(&mut self.wanted, strategy)?;
+        let frame = Frame { nodes: 3, sync_interval: Duration::from_secs(1) };
+        strategies::draw(&mut HubConfig::new(hub_id()), 0, &self.wanted, frame)?;
+        Ok(self)
+    }
+
+    /// The strategies that are fixed.
+    pub(crate) fn fixed(&self) -> impl Iterator<Item = &'static str> {
+        self.wanted.into_iter().flatten()
+    }
+}

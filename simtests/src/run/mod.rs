@@ -1,0 +1,568 @@
+//! One seed from the beginning to the verdict.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use process_hub_core::Hub;
+use process_hub_viewer::{About, History};
+
+use crate::base::HostId;
+use crate::oracles::Watch;
+use crate::oracles::census::{state_size, take_census};
+use crate::oracles::seen::{Census, Seen, Violation};
+use crate::oracles::truth::Bounds;
+use crate::plan::client::Client;
+use crate::plan::decisions::{Decisions, Setup};
+use crate::plan::faults::Chaos;
+use crate::plan::profile::Profile;
+use crate::plan::{Options, Plan};
+use crate::world::act::{Act, Decision, PARTED_FOR_GOOD};
+use crate::world::dice::Dice;
+use crate::world::history::Tap;
+use crate::world::story::Story;
+use crate::world::{World, WorldConfig};
+
+pub(crate) mod golden;
+mod heal;
+mod join;
+mod nearest_pass;
+pub(crate) mod panics;
+pub(crate) mod partition_table;
+pub mod scenario;
+mod script;
+pub(crate) mod sweep;
+mod trial;
+mod trial_relays;
+mod trial_settings;
+mod trial_steering;
+
+pub use nearest_pass::beside;
+
+/// How often the oracles that wait for time to pass are asked, in microseconds.
+const PROBE: u64 = 100_000;
+
+/// What came of one seed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
+pub struct Report {
+    /// The seed.
+    pub seed: u64,
+    /// The command that repeats it.
+    pub repeat: String,
+    /// What it was about.
+    pub about: String,
+    /// The strategies of its hub, one an axis.
+    pub strategies: Vec<&'static str>,
+    /// The rolling hash over all that happened. Empty in most runs of a sweep.
+    pub trace_hash: String,
+    /// Inputs that nodes handled.
+    pub inputs: u64,
+    /// Messages that nodes sent.
+    pub sent: u64,
+    /// The simulated time in all, in microseconds.
+    pub simulated: u64,
+    /// The convergence bound, in microseconds.
+    pub bound: u64,
+    /// How long after the last fault all had converged, in microseconds; `None` if they never had.
+    pub converged_after: Option<u64>,
+    /// How often each oracle had something real to check.
+    pub checked: BTreeMap<&'static str, u64>,
+    /// How often each fault really happened.
+    pub faults: BTreeMap<&'static str, u64>,
+    /// What must not be and was.
+    pub violations: Vec<Violation>,
+}
+
+/// The parts of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Stage {
+    /// The faults, and the callers.
+    Faults,
+    /// The time in which all converges, and the verdict on that.
+    Convergence,
+    /// The time in which nothing happens any more.
+    Quiet,
+    /// A new node joins.
+    Join,
+}
+
+/// Where the decisions of a run come from.
+#[derive(Debug)]
+enum Source {
+    /// They are drawn as it goes on.
+    Drawn { chaos: Box<Chaos>, client: Box<Client> },
+    /// They are repeated.
+    Noted(VecDeque<Decision>),
+}
+
+/// Everything of one run.
+#[derive(Debug)]
+struct Run {
+    setup: Setup,
+    about: String,
+    strategies: Vec<&'static str>,
+    /// How far it goes.
+    until: Stage,
+    /// How far it has come.
+    stage: Stage,
+    /// When it is broken off.
+    ends: u64,
+    world: World,
+    source: Source,
+    /// What was decided so far.
+    done: Vec<Decision>,
+    probed: u64,
+    /// Whether those that are to converge can find each other: of what is left of a run when decisions are left out, not all can.
+    can_meet: bool,
+    converged_after: Option<u64>,
+    /// How long that may take.
+    bound: u64,
+    /// How many children were started in trials.
+    asked: usize,
+}
+
+/// Runs a seed. With `print` every step is printed as it happens.
+#[must_use]
+pub fn run(options: &Options, print: bool) -> Report {
+    let mut run = Run::draw(options);
+    run.world.trace.print = print;
+    run.through();
+    run.report(options.seed, repeat(options)).0
+}
+
+/// Runs a seed of which nobody wants to know the trace hash: that is empty.
+pub(crate) fn run_unhashed(options: &Options) -> Report {
+    let mut run = Run::draw(options);
+    run.world.trace.hashes = false;
+    run.through();
+    Report { trace_hash: String::new(), ..run.report(options.seed, repeat(options)).0 }
+}
+
+/// Runs a seed and keeps its history, the last `most_steps` of it. The run is the same as without.
+#[must_use]
+pub fn run_with_history(options: &Options, most_steps: usize) -> (Report, History) {
+    let mut run = Run::draw(options);
+    let about = run.about(format!("seed {}", options.seed), options.seed.to_string(), repeat(options));
+    let history = run.watched(About { most_steps, ..about });
+    (run.report(options.seed, repeat(options)).0, history)
+}
+
+/// Runs a seed, and gives all the decisions that made it what it was.
+#[must_use]
+pub fn record(options: &Options) -> (Report, Decisions) {
+    let mut run = Run::draw(options);
+    run.through();
+    run.report(options.seed, repeat(options))
+}
+
+/// Repeats a run from its decisions. With `print` every step is printed as it happens.
+///
+/// # Errors
+/// When nothing can be simulated that way; the text says why.
+pub fn replay(decisions: &Decisions, print: bool) -> Result<Report, String> {
+    let mut run = Run::repeat(decisions)?;
+    run.world.trace.print = print;
+    run.through();
+    Ok(run.report(decisions.setup.seed, "process-hub-sim replay FILE".to_owned()).0)
+}
+
+/// Repeats a run from its decisions and keeps its history, the last `most_steps` of it. `repeat` is the command that does it.
+///
+/// # Errors
+/// When nothing can be simulated that way; the text says why.
+pub fn replay_with_history(
+    decisions: &Decisions,
+    repeat: &str,
+    most_steps: usize,
+) -> Result<(Report, History), String> {
+    let mut run = Run::repeat(decisions)?;
+    let seed = decisions.setup.seed;
+    let about = run.about(format!("decisions of seed {seed}"), seed.to_string(), repeat.to_owned());
+    let history = run.watched(About { about: decisions.prose(), most_steps, ..about });
+    Ok((run.report(seed, repeat.to_owned()).0, history))
+}
+
+/// Repeats a run as far as a stage: at which it ended, its first violation, and how many inputs nodes handled.
+///
+/// # Errors
+/// When nothing can be simulated that way; the text says why.
+pub(crate) fn try_out(decisions: &Decisions, until: Stage) -> Result<(Stage, Option<Violation>, u64), String> {
+    let mut run = Run::repeat(decisions)?;
+    run.until = run.until.min(until);
+    run.world.trace.hashes = false;
+    run.through();
+    Ok((run.stage, run.world.watch.violations.into_iter().next(), run.world.inputs))
+}
+
+/// Runs the seed again and returns the last lines of its trace that concern the violation.
+#[must_use]
+pub fn story(options: &Options, violation: &Violation) -> Vec<String> {
+    let mut run = Run::draw(options);
+    run.world.trace.story = Some(Story::new(violation));
+    run.through();
+    run.world.trace.story.unwrap_or_default().into_lines()
+}
+
+/// The command that repeats a run.
+#[must_use]
+pub fn repeat(options: &Options) -> String {
+    let mut line = format!("process-hub-sim run --seed {}", options.seed);
+    if options.profile != Profile::default() {
+        line += &format!(" --profile {}", options.profile);
+    }
+    if let Some(nodes) = options.nodes {
+        line += &format!(" --nodes {nodes}");
+    }
+    if let Some(children) = options.children {
+        line += &format!(" --children {children}");
+    }
+    if let Some(seconds) = options.seconds {
+        line += &format!(" --seconds {seconds}");
+    }
+    if let Some(focus) = options.focus {
+        line += &format!(" --focus {}", format!("{focus:?}").to_lowercase());
+    }
+    options.fixed().for_each(|strategy| line += &format!(" --with {strategy}"));
+    #[cfg(feature = "sabotage")]
+    if let Some(defect) = options.sabotage {
+        line += &format!(" --sabotage {defect:?}");
+    }
+    line
+}
+
+impl Run {
+    fn draw(options: &Options) -> Self {
+        let plan = Plan::draw(options);
+        let setup = Setup::of(&plan);
+        let source = Source::Drawn { chaos: Box::new(Chaos::new(&plan)), client: Box::new(Client::new(&plan)) };
+        let config = match setup.world_config() {
+            Ok(config) => config,
+            Err(error) => unreachable!("what was drawn can be simulated: {error}"),
+        };
+        let mut run = Self::new(setup, config, source);
+        run.world.net_faults = plan.net.clone();
+        run.world.child_faults = plan.child_faults;
+        run.world.disk_fails = plan.conditions.disk_fails;
+        (run.about, run.strategies) = (plan.describe(), plan.strategies.to_vec());
+        if !plan.converges {
+            run.until = Stage::Faults;
+        } else if !plan.long_quiet {
+            run.until = Stage::Convergence;
+        }
+        run
+    }
+
+    fn repeat(decisions: &Decisions) -> Result<Self, String> {
+        let setup = decisions.setup.clone();
+        let config = setup.world_config()?;
+        let dice = Dice::noted(setup.seed, &decisions.quirks, setup.prompt);
+        let mut run = Self::new(setup, config, Source::Noted(decisions.decisions.iter().cloned().collect()));
+        run.world.dice = dice;
+        run.about = format!("{} decisions and {} quirks", decisions.decisions.len(), decisions.quirks.len());
+        if !decisions.heals() {
+            run.until = Stage::Faults;
+        } else if !run.setup.long_quiet {
+            run.until = Stage::Convergence;
+        }
+        Ok(run)
+    }
+
+    fn new(setup: Setup, config: WorldConfig, source: Source) -> Self {
+        let watch = Watch::new(config.nodes.len(), config.bounds);
+        let mut world = World::new(config, watch);
+        setup.prepare(&mut world);
+        let (about, strategies, done) = (String::new(), Vec::new(), Vec::new());
+        let (until, stage, ends) = (Stage::Quiet, Stage::Faults, u64::MAX);
+        let bound = world.config.bounds.converge;
+        Self {
+            setup,
+            about,
+            strategies,
+            until,
+            stage,
+            ends,
+            world,
+            source,
+            done,
+            probed: 0,
+            can_meet: true,
+            converged_after: None,
+            bound,
+            asked: 0,
+        }
+    }
+
+    /// From the beginning to the end; a panic of a node is a finding.
+    fn through(&mut self) {
+        if let Err(panic) = panics::caught(|| self.all()) {
+            self.world.watch.fail("S27", self.world.now, panic);
+        }
+    }
+
+    /// As [`Run::through`], and gives the history of it.
+    fn watched(&mut self, about: About) -> History {
+        self.world.history = Some(Box::new(Tap::new(about)));
+        self.through();
+        let (now, tap) = (self.world.now, self.world.history.take());
+        tap.map(|tap| tap.finish(now, &self.world.watch.violations)).unwrap_or_default()
+    }
+
+    /// What its history is of.
+    fn about(&self, title: String, key: String, repeat: String) -> About {
+        let lanes = self.world.hosts.iter().map(|host| (host.config.name.as_str().to_owned(), false)).collect();
+        let (about, late_after) = (self.about.clone(), self.bounds().delay);
+        About { title, key, repeat, about, late_after, lanes, most_steps: About::MOST_STEPS }
+    }
+
+    /// Whether there is nothing more to see.
+    fn is_over(&self) -> bool {
+        !self.world.watch.violations.is_empty() || self.world.now >= self.ends
+    }
+
+    fn bounds(&self) -> Bounds {
+        self.world.config.bounds
+    }
+
+    fn all(&mut self) {
+        self.faults();
+        if self.is_over() || self.until == Stage::Faults {
+            return;
+        }
+        self.stage = Stage::Convergence;
+        let Some(core) = self.heal() else { return };
+        let healed = self.world.now;
+        let bound = self.converges_within(&core);
+        self.bound = bound;
+        self.converged_after = self.converge(&core, bound);
+        if self.is_over() {
+            return;
+        }
+        if self.until != Stage::Convergence {
+            self.stage = Stage::Quiet;
+            while self.world.now < healed + 3 * bound && !self.is_over() {
+                self.run_until(self.world.now + 10 * PROBE);
+                self.world.tell(&Seen::Probe);
+            }
+            if self.is_over() {
+                return;
+            }
+            self.world.tell(&Seen::Finished);
+        }
+        self.stage = Stage::Join;
+        self.align_wishes(&core);
+        self.rest_steered(&core);
+        let core = self.join(core);
+        self.trial(&core);
+    }
+
+    /// Gives all as long as they may take to agree, and looks closely then. Gives when they did, if they do.
+    fn converge(&mut self, core: &[HostId], bound: u64) -> Option<u64> {
+        let healed = self.world.now;
+        let mut last_bad = None;
+        while self.world.now < healed + bound && !self.is_over() {
+            let until = (self.world.now + PROBE).min(healed + bound);
+            self.run_until(until);
+            self.resume(core, healed + bound / 4);
+            self.world.tell(&Seen::Probe);
+            if !self.has_converged(core) {
+                last_bad = Some(self.world.now);
+            }
+            let agreed_for = self.world.now - last_bad.unwrap_or(healed);
+            // Whoever is cut off for good takes a while to find that out.
+            let enough = if self.world.counts.contains_key(PARTED_FOR_GOOD) { bound / 3 } else { bound / 8 };
+            let is_done = self.setup.brief && agreed_for >= enough && !self.has_more_to_do();
+            // A dead member that no view has is listed with its settings until it is found dead.
+            if is_done && self.world.settings_lack(core).is_none() {
+                break;
+            }
+        }
+        if self.is_over() {
+            return None;
+        }
+        self.census(core, healed + bound);
+        self.world.tell(&Seen::Converged);
+        (last_bad != Some(self.world.now)).then(|| last_bad.map_or(0, |time| time - healed))
+    }
+
+    /// Lets time pass and does what was decided for then.
+    fn run_until(&mut self, until: u64) {
+        while let Some(decision) = self.noted(until) {
+            self.world.run_until(decision.at);
+            self.carry_out(decision);
+        }
+        self.world.run_until(until);
+    }
+
+    /// What is to be repeated next, if that is due by then.
+    fn noted(&mut self, until: u64) -> Option<Decision> {
+        let Source::Noted(decisions) = &mut self.source else { return None };
+        decisions.pop_front_if(|decision| decision.at <= until)
+    }
+
+    fn has_more_to_do(&self) -> bool {
+        matches!(&self.source, Source::Noted(decisions) if !decisions.is_empty())
+    }
+
+    fn carry_out(&mut self, decision: Decision) {
+        if let Act::Heal { core, .. } = &decision.act {
+            self.can_meet = self.world.can_meet(core) && self.can_recover(core);
+        }
+        decision.act.carry_out(&mut self.world);
+        self.done.push(decision);
+    }
+
+    /// Decides something now that was not planned.
+    fn decide(&mut self, at: u64, act: Act) {
+        self.world.run_until(at);
+        self.carry_out(Decision { at, fault: 0, act });
+    }
+
+    /// The faults and the clients, side by side.
+    fn faults(&mut self) {
+        let end = self.setup.faults_until;
+        while !self.is_over() {
+            let world = self.world.next_time().unwrap_or(u64::MAX);
+            let (act, probe) = (self.next_act(), self.probed + PROBE);
+            let next = world.min(act).min(probe);
+            if next > end {
+                break;
+            }
+            if next == world {
+                self.world.run_one();
+                if let Source::Drawn { chaos, client } = &mut self.source {
+                    let moments = std::mem::take(&mut self.world.moments);
+                    chaos.aim(self.world.now, &moments);
+                    client.aim(self.world.now, &moments);
+                    self.world.want_moments = chaos.waits() || client.waits();
+                }
+            } else if next == act {
+                self.act();
+            } else {
+                self.world.run_until(probe);
+                self.probed = probe;
+                self.world.tell(&Seen::Probe);
+            }
+        }
+    }
+
+    /// When the next decision comes, before the faults are over.
+    fn next_act(&self) -> u64 {
+        let next = match &self.source {
+            Source::Drawn { chaos, client } => {
+                chaos.next_time().map_or(client.next_time(), |at| at.min(client.next_time()))
+            }
+            Source::Noted(decisions) => match decisions.front() {
+                Some(Decision { act: Act::Heal { .. }, .. }) | None => u64::MAX,
+                Some(decision) => decision.at,
+            },
+        };
+        next.max(self.world.now)
+    }
+
+    fn act(&mut self) {
+        let decisions = match &mut self.source {
+            Source::Drawn { chaos, client } => match chaos.next_time().filter(|at| *at <= client.next_time()) {
+                Some(at) => {
+                    self.world.run_until(at);
+                    chaos.run_one(&mut self.world).into_iter().collect()
+                }
+                None => {
+                    let at = client.next_time();
+                    self.world.run_until(at);
+                    let acts = client.run_one(&mut self.world);
+                    acts.into_iter().map(|act| Decision { at, fault: 0, act }).collect()
+                }
+            },
+            Source::Noted(decisions) => {
+                let next = decisions.pop_front();
+                self.world.run_until(next.as_ref().map_or(0, |decision| decision.at));
+                Vec::from_iter(next)
+            }
+        };
+        decisions.into_iter().for_each(|decision| self.carry_out(decision));
+    }
+
+    /// Whether all of the core seems to agree. Cheap; the oracles look closely later.
+    fn has_converged(&self, core: &[HostId]) -> bool {
+        let hubs: Option<Vec<&Hub>> = core.iter().map(|host| self.world.hub(*host)).collect();
+        let Some(hubs) = hubs else { return false };
+        let Some(first) = hubs.first() else { return false };
+        let same = |hub: &&Hub| {
+            hub.view_hash() == first.view_hash()
+                && hub.registry().declared_digest() == first.registry().declared_digest()
+                && hub.open_requests() == 0
+                // Whoever takes time to forget whom it has lost is locked until then.
+                && !hub.is_locked()
+                && (!hub.steering().paused || self.world.steered)
+        };
+        // What is passed on may come late: nobody can tell by the owners alone that all have heard of a copy.
+        let is_parted = self.world.counts.contains_key(PARTED_FOR_GOOD);
+        if is_parted && !hubs.iter().all(|hub| hub.registry().iter().eq(first.registry().iter())) {
+            return false;
+        }
+        if self.world.steered {
+            // Children may wait, or be where they do not belong.
+            return hubs.iter().all(|hub| same(hub) && hub.is_settled()) && first.view().len() == core.len();
+        }
+        let truth = &self.world.watch.truth;
+        let live = truth.live.values().flatten().filter(|key| core.contains(&key.0));
+        // One that is told to end may take long over it.
+        let live = live.map(|key| &truth.instances[key]);
+        let live = live.filter(|instance| instance.serves() && instance.stopping.is_none()).count();
+        hubs.iter().all(same) && first.view().len() == core.len() && live == wanted(first)
+    }
+
+    /// What all hold, by `bound` at the latest, or soon after.
+    fn census(&mut self, core: &[HostId], bound: u64) {
+        let patience = (self.world.now + 20 * self.bounds().delay + PROBE).max(bound);
+        while self.world.now < patience && self.world.neighbour_lacks(core).is_some() {
+            self.world.run_until(self.world.now + 1_000);
+        }
+        if let Some(lacks) = self.world.neighbour_lacks(core) {
+            self.world.watch.fail("L1", self.world.now, format!("the second hub: {lacks}"));
+        }
+        // Whoever was restarted may have to wait before it counts again, and the others have more to do then.
+        let settled = |world: &World| core.iter().all(|host| world.hub(*host).is_some_and(Hub::is_settled));
+        while self.world.now < patience && !settled(&self.world) {
+            while self.world.now < patience && !settled(&self.world) {
+                self.world.run_until(self.world.now + 1_000);
+            }
+            // What was done last has to be heard of.
+            self.world.run_until(self.world.now + 20 * self.bounds().delay + PROBE);
+        }
+        if let Some(lacks) = self.world.settings_lack(core) {
+            self.world.watch.fail("CFG", self.world.now, lacks);
+        }
+        for host in core {
+            let Some(hub) = self.world.hub(*host) else { continue };
+            let size = (!self.setup.brief).then(|| state_size(hub));
+            let census = Census { size, ..take_census(hub) };
+            self.world.tell(&Seen::Census { host: *host, census: &census });
+            self.world.audit(*host);
+        }
+    }
+
+    fn report(self, seed: u64, repeat: String) -> (Report, Decisions) {
+        let mut decisions = Decisions::new(self.setup, self.done, self.world.dice.notes());
+        decisions.violates = self.world.watch.violations.first().map(|violation| violation.oracle.to_owned());
+        let report = Report {
+            seed,
+            repeat,
+            about: self.about,
+            strategies: self.strategies,
+            trace_hash: format!("{:016x}", self.world.trace.hash()),
+            inputs: self.world.inputs,
+            sent: self.world.sent.iter().sum(),
+            simulated: self.world.now,
+            bound: self.bound,
+            converged_after: self.converged_after,
+            checked: self.world.watch.checked(),
+            faults: self.world.counts.clone(),
+            violations: self.world.watch.violations,
+        };
+        (report, decisions)
+    }
+}
+
+/// How many copies are to run: none of a child that waits for the nodes that it is mapped to.
+fn wanted(hub: &Hub) -> usize {
+    hub.registry().iter().filter(|(_, row)| row.spec.is_some()).map(|(id, _)| hub.owners(id).len()).sum()
+}

@@ -1,0 +1,40 @@
+//! A cluster at rest in which some never hear each other: others pass on all that they say, and nothing is late for it.
+
+use process_hub_core::request::{Reply, Request};
+use process_hub_core::steering::{Steer, SteerError, Steered};
+
+use super::Run;
+use super::trial::PATIENCE;
+use crate::base::HostId;
+use crate::base::names::node_name;
+use crate::base::random::{Random, Stream};
+use crate::oracles::seen::Seen;
+
+/// How many children are started, called and stopped, and how many are moved at the most.
+const ASKED: usize = 8;
+const MOVED: u64 = 4;
+
+impl Run {
+    /// Children are started, called, moved and stopped, whoever is asked and wherever they run.
+    pub(super) fn pass_on(&mut self, core: &[HostId]) {
+        if core.len() < 3 || self.is_over() {
+            return;
+        }
+        self.world.count("trial_relayed");
+        self.come_to_rest(core);
+        self.world.tell(&Seen::Healed { core });
+        let mut random = Random::new(self.setup.seed, Stream::RelayedTrial);
+        (0..ASKED).for_each(|_| self.ask(core, &mut random));
+        // Each is moved once: who has yet to hear of a move would be told that it was overruled.
+        for id in self.some_children(core[0], MOVED, &mut random) {
+            let (Some(by), Some(to)) = (random.pick(core), random.pick(core).filter(|_| !self.is_over())) else {
+                return;
+            };
+            let hub = self.world.hub_id().clone();
+            let act = Steer::Migrate { id, to: node_name(to), timeout: PATIENCE };
+            self.answered(by, "a move", Request::Steer { hub, act }, |reply| {
+                matches!(reply, Reply::Steered(Ok(Steered::Migrated(_)) | Err(SteerError::SameNode { .. })))
+            });
+        }
+    }
+}

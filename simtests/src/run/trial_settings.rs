@@ -1,0 +1,58 @@
+//! One shared setting is changed in a cluster at rest. Nothing else happens there, so every stop must come from it.
+
+use super::Run;
+use crate::base::HostId;
+use crate::base::names::node_name;
+use crate::base::random::{Random, Stream};
+use crate::oracles::seen::Seen;
+use crate::oracles::truth::Key;
+use crate::plan::faults::other_settings;
+
+impl Run {
+    /// All children end up where the new value places them, and none is restarted where it was.
+    pub(super) fn change_setting(&mut self, core: &[HostId]) {
+        let mut random = Random::new(self.setup.seed, Stream::Trial);
+        self.come_to_rest(core);
+        let Some(by) = random.pick(core).filter(|_| !self.is_over()) else { return };
+        let before = self.world.hub_in_effect().shared_fields();
+        // A quorum is drawn for all nodes.
+        let is_whole = core.len() == self.world.hosts.len();
+        let mut changes = other_settings(&self.world, &mut random);
+        changes.retain(|(field, value)| {
+            (is_whole || field != "partition") && !before.contains(&(field.into(), value.into()))
+        });
+        random.shuffle(&mut changes);
+        let Some((field, value)) = changes.pop() else { return };
+        self.agree(core);
+        let truth = &self.world.watch.truth;
+        let serves = |key: &Key| core.contains(&key.0) && truth.instances[key].serves();
+        let serving: Vec<_> = truth.live.values().flatten().copied().filter(serves).collect();
+
+        self.world.tell(&Seen::Healed { core });
+        self.world.set(by, &field, &value);
+        self.agree(core);
+        let Some(hub) = self.world.hub(by).filter(|_| !self.is_over()) else { return };
+        let truth = &self.world.watch.truth;
+        // Once states are handed over, the home cannot tell replicas from the two ends of a move. The active or later one has the
+        // state, so the owner's copy makes room for a standby.
+        let makes_room = |key: &Key| {
+            let instance = &truth.instances[key];
+            let succeeds = |next: &Key| next != key && next.0 == key.0 && truth.instances[next].standby;
+            field == "redundancy" && truth.live(&instance.id).iter().any(succeeds)
+        };
+        let restarted = serving.iter().find_map(|key| {
+            let instance = truth.instances.get(key).filter(|_| !makes_room(key))?;
+            let why = instance.stopping.filter(|_| hub.owners(&instance.id).contains(&&node_name(key.0)))?;
+            Some(format!(
+                "{field} = {value} has stopped {} of {} ({why:?}), which belongs there still",
+                instance.pid, instance.id
+            ))
+        });
+        if hub.config().shared_fields() != before {
+            self.world.count("trial_setting");
+        }
+        if let Some(text) = restarted {
+            self.world.watch.fail("CFG", self.world.now, text);
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Rest while drains, cordons and pauses last, and what comes of their end.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use process_hub_core::config::Distribution;
+use process_hub_core::id::NodeId;
+use process_hub_core::request::{Reply, StartOutcome, Status};
+use process_hub_core::steering::Steer;
+
+use super::join::NEW_CHILD;
+use super::trial::PATIENCE;
+use super::{PROBE, Run};
+use crate::base::random::{Random, Stream};
+use crate::base::{HostId, SECOND};
+use crate::oracles::seen::Seen;
+
+/// How many children are started beside nodes that are spared.
+const STARTED: usize = 4;
+/// How long whoever drains a node waits for it.
+const DRAINED_WITHIN: Duration = Duration::from_secs(5);
+
+impl Run {
+    /// The core has come to rest with what operators had said when the faults ended. They say more, and all comes to rest once more; new
+    /// children go where they may; and once all of it is undone, everything is where the strategies want it.
+    pub(super) fn rest_steered(&mut self, core: &[HostId]) {
+        if !self.setup.steered || self.is_over() {
+            return;
+        }
+        if core.len() < 2 {
+            return self.open_to_mappings(core);
+        }
+        self.world.count("rests_steered");
+        // Things happen again.
+        self.world.tell(&Seen::Healed { core });
+        let mut random = Random::new(self.setup.seed, Stream::SteeredTrial);
+        for host in core {
+            let act = match random.below(4) {
+                0 => Steer::Cordon,
+                1 => Steer::Drain { deadline: DRAINED_WITHIN },
+                _ => continue,
+            };
+            self.world.steer(*host, act);
+            self.run_until(self.world.now + random.log_between(1, SECOND));
+        }
+        if random.chance(300_000) {
+            self.world.steer(core[0], Steer::Pause);
+        }
+        self.run_until(self.world.now + PROBE);
+        self.agree(core);
+        self.world.tell(&Seen::Healed { core });
+        for _ in 0..STARTED {
+            self.start_beside_spared(core, &mut random);
+        }
+        if !self.is_over() {
+            self.end_steering(core);
+        }
+    }
+
+    fn end_steering(&mut self, core: &[HostId]) {
+        self.world.undo_steering(core);
+        self.world.steered = false;
+        self.run_until(self.world.now + PROBE);
+        self.agree(core);
+    }
+
+    /// A lone node stays as operators left it, so a newcomer must take the next child. A guided child can only run where it is
+    /// mapped, and would wait for as long as that node is drained.
+    fn open_to_mappings(&mut self, core: &[HostId]) {
+        let Some(hub) = core.first().and_then(|host| self.world.hub(*host)) else { return };
+        let is_drained = hub.steering().nodes.values().any(|node| node.draining);
+        if is_drained && hub.config().distribution == Distribution::Guided {
+            self.world.tell(&Seen::Healed { core });
+            self.end_steering(core);
+        }
+    }
+
+    /// A new child is started on nodes that are neither cordoned nor drained, where there are as many as it has copies, whoever
+    /// is asked for it.
+    fn start_beside_spared(&mut self, core: &[HostId], random: &mut Random) {
+        let Some(host) = random.pick(core).filter(|_| !self.is_over()) else { return };
+        let Some(hub) = self.world.hub(host) else { return };
+        if hub.is_locked() || matches!(hub.config().distribution, Distribution::Guided | Distribution::Custom(_)) {
+            return;
+        }
+        let (nodes, by_weight) = (hub.steering().nodes, hub.config().distribution == Distribution::ConsistentHashing);
+        let share = |weight: u32| !by_weight || weight > 0;
+        let free = nodes.iter().filter(|(_, node)| !node.cordoned && !node.draining && share(node.weight));
+        let free: BTreeSet<NodeId> = free.map(|(name, _)| name.clone()).collect();
+        if free.len() < hub.copies() {
+            return;
+        }
+        self.asked += 1;
+        let start = self.start_of(NEW_CHILD + self.asked, host, core, PATIENCE);
+        self.answered(host, "a start beside nodes that are spared", start, |reply| {
+            let Reply::Start(Ok(StartOutcome::Done(result))) = reply else { return false };
+            let mut pids = result.started.iter().flat_map(|(_, pids)| pids);
+            result.status == Status::Ok && pids.all(|pid| free.contains(&pid.node))
+        });
+    }
+}

@@ -1,0 +1,220 @@
+//! What a run consists of, as far as it can be left out, joined or moved to another node.
+
+use std::collections::BTreeSet;
+
+use process_hub_core::hashing::stable_hash;
+
+use crate::base::HostId;
+use crate::base::names::node_name;
+use crate::plan::decisions::Decisions;
+use crate::world::act::{Act, Decision, Declared};
+
+/// What is tried to be left out together.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Together {
+    /// All cuts, all pauses, all starts.
+    OfASort,
+    /// All within one part in sixteen of the run.
+    OfATime,
+    /// The same between the same hosts.
+    OfASortThere,
+    /// What one fault did.
+    OfAFault,
+    /// Each by itself.
+    Nothing,
+}
+
+impl Together {
+    /// What a decision is left out with; nothing for those that are kept.
+    pub(super) fn decision(self, run: &Decisions, at: usize) -> Option<(u8, u64, u64)> {
+        let Decision { fault, act, .. } = &run.decisions[at];
+        let there = || act.hosts().iter().fold(0, |place, host| place * 100 + *host as u64 + 1);
+        match self {
+            _ if is_heal(act) => None,
+            Together::OfASort => Some((sort(run, at)?, 0, 0)),
+            Together::OfATime => {
+                let length = run.setup.faults_until.max(run.decisions.last().map_or(0, |last| last.at));
+                sort(run, at).map(|_| (0, run.decisions[at].at * 16 / (length + 1), 0))
+            }
+            Together::OfASortThere => Some((sort(run, at)?, there(), 0)),
+            Together::OfAFault => Some((0, u64::from(*fault), 0)),
+            Together::Nothing => Some((0, at as u64, 0)),
+        }
+    }
+
+    /// What an oddity is left out with.
+    pub(super) fn quirk(self, run: &Decisions, at: usize) -> (u8, u64, u64) {
+        let quirk = &run.quirks[at];
+        let (what, host) = (100 + quirk.what as u8, quirk.host as u64);
+        match self {
+            Together::OfASort | Together::OfATime => (what, 0, 0),
+            Together::OfASortThere => (what, host, 0),
+            Together::OfAFault => (what, host, stable_hash(quirk.of.as_bytes())),
+            Together::Nothing => (what, at as u64, 0),
+        }
+    }
+}
+
+pub(super) fn is_heal(act: &Act) -> bool {
+    matches!(act, Act::Heal { .. })
+}
+
+/// The children that a request names.
+pub(super) fn children(act: &Act) -> Vec<usize> {
+    match act {
+        Act::Start { children, .. } => children.iter().map(|declared| declared.child).collect(),
+        Act::Stop { children, .. } => children.clone(),
+        Act::Call { child, .. } | Act::Cast { child, .. } | Act::Migrate { child, .. } | Act::Explain { child, .. } => {
+            vec![*child]
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Keeps only some children of a request; false if there is none left of those it named.
+pub(super) fn keep_children(act: &mut Act, keep: impl Fn(usize) -> bool) -> bool {
+    match act {
+        Act::Start { children, .. } => {
+            children.retain(|declared| keep(declared.child));
+            !children.is_empty()
+        }
+        Act::Stop { children, .. } => {
+            children.retain(|child| keep(*child));
+            !children.is_empty()
+        }
+        Act::Call { child, .. } | Act::Cast { child, .. } | Act::Migrate { child, .. } | Act::Explain { child, .. } => {
+            keep(*child)
+        }
+        _ => true,
+    }
+}
+
+/// As if nobody had ever spoken of some children.
+pub(super) fn without_children(run: &mut Decisions, out: &BTreeSet<usize>) {
+    run.decisions.retain_mut(|decision| keep_children(&mut decision.act, |child| !out.contains(&child)));
+    let names: BTreeSet<String> = out.iter().map(|child| format!("c{child}")).collect();
+    run.quirks.retain(|quirk| !names.contains(quirk.of.as_str()));
+}
+
+/// As if a host had never been there.
+pub(super) fn without_host(run: &mut Decisions, host: HostId) {
+    for decision in &mut run.decisions {
+        match &mut decision.act {
+            Act::Heal { core, crashed, silenced } => {
+                [core, crashed, silenced].into_iter().for_each(|hosts| hosts.retain(|other| *other != host));
+            }
+            Act::RollOut { order, .. } => order.retain(|other| *other != host),
+            _ => {}
+        }
+    }
+    run.decisions.retain(|decision| is_heal(&decision.act) || !decision.act.hosts().contains(&host));
+    run.quirks.retain(|quirk| quirk.host != host && quirk.of != node_name(host).as_str());
+}
+
+/// What sort of thing a decision is. The first start of a node is none.
+fn sort(run: &Decisions, at: usize) -> Option<u8> {
+    let act = &run.decisions[at].act;
+    let boots = |other: &Decision, of| matches!(other.act, Act::Boot { host, .. } if host == of);
+    Some(match *act {
+        Act::Boot { host, .. } if !run.decisions[..at].iter().any(|other| boots(other, host)) => return None,
+        Act::Reconfigure
+        | Act::RollOut { .. }
+        | Act::Boot { .. }
+        | Act::Crash { .. }
+        | Act::Skew { .. }
+        | Act::Retype { .. }
+        | Act::Wish { .. }
+        | Act::Set { .. }
+        | Act::Upgrade { .. }
+        | Act::Leave { .. }
+        | Act::KillLeaver { .. } => 0,
+        Act::Pause { .. } => 1,
+        Act::Cut { .. } | Act::Uncut { .. } => 2,
+        Act::SlowLink { .. } => 3,
+        Act::SlowNode { .. } => 4,
+        Act::Disconnect { .. } => 5,
+        Act::Congest { .. } => 6,
+        Act::Save { .. } => 7,
+        Act::Start { .. } => 8,
+        Act::Stop { .. } => 9,
+        Act::Call { .. } | Act::Cast { .. } => 10,
+        Act::Explain { .. } | Act::Plan { .. } => 11,
+        Act::Migrate { .. } => 12,
+        _ => 13,
+    })
+}
+
+/// Whether two decisions may undo each other: they are about the same hosts, or the same child.
+pub(super) fn belong(one: &Act, other: &Act) -> bool {
+    let (named, hosts) = (children(one), one.hosts());
+    !is_heal(one)
+        && !is_heal(other)
+        && (children(other).iter().any(|child| named.contains(child))
+            || other.hosts().iter().any(|host| hosts.contains(host)))
+}
+
+/// Makes one of two decisions that are of a kind and at one host, if they can be: the later one is over.
+pub(super) fn join(run: &mut Decisions, one: usize, other: usize) {
+    let later = run.decisions[other].clone();
+    let first = &mut run.decisions[one];
+    let at = first.at;
+    let joined = match (&mut first.act, later.act) {
+        (Act::Pause { host, span }, Act::Pause { host: there, span: more }) if *host == there => {
+            *span = (*span).max(later.at - at + more);
+            true
+        }
+        (Act::Start { host, children, .. }, Act::Start { host: there, children: more, .. }) if *host == there => {
+            let new = |declared: &Declared| more.iter().all(|other| other.child != declared.child);
+            children.retain(new);
+            children.extend(more);
+            true
+        }
+        (Act::Stop { host, children, .. }, Act::Stop { host: there, children: more, .. }) if *host == there => {
+            children.retain(|child| !more.contains(child));
+            children.extend(more);
+            true
+        }
+        _ => false,
+    };
+    if joined {
+        run.decisions.remove(other);
+    }
+}
+
+/// What callers asked one host they ask another.
+pub(super) fn ask_there(run: &mut Decisions, from: HostId, to: HostId) {
+    for decision in &mut run.decisions {
+        if !children(&decision.act).is_empty()
+            && let Some(host) = decision.act.hosts_mut().into_iter().next()
+            && *host == from
+        {
+            *host = to;
+        }
+    }
+}
+
+/// Leaves out the hosts of which nothing is said: the others move up.
+pub(super) fn close_ranks(run: &mut Decisions) {
+    let named: BTreeSet<HostId> = run.decisions.iter().flat_map(|decision| decision.act.hosts()).collect();
+    let place = |host: HostId| named.iter().position(|other| *other == host);
+    for decision in &mut run.decisions {
+        for host in decision.act.hosts_mut() {
+            *host = place(*host).unwrap_or(0);
+        }
+    }
+    run.quirks.retain(|quirk| named.contains(&quirk.host));
+    for quirk in &mut run.quirks {
+        quirk.host = place(quirk.host).unwrap_or(0);
+        let of = named.iter().find(|host| node_name(**host).as_str() == quirk.of);
+        if let Some(now) = of.and_then(|host| place(*host)) {
+            quirk.of = node_name(now).as_str().into();
+        }
+    }
+    let setup = &mut run.setup;
+    setup.clocks = named.iter().filter_map(|host| setup.clocks.get(*host).copied()).collect();
+    setup.nodes = named.len();
+    setup.seeds = setup.seeds.min(setup.nodes);
+    let pairs = setup.aliases.iter();
+    setup.aliases = pairs.filter_map(|(one, other)| Some((place(*one)?, place(*other)?))).collect();
+    setup.insider = setup.insider.and_then(place);
+}

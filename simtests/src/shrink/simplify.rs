@@ -1,0 +1,200 @@
+//! What is not left out is made plainer: fewer nodes, usual settings, shorter waits, several requests as one.
+
+use std::collections::BTreeSet;
+
+use process_hub_core::config::{HubConfig, Partition};
+
+use super::{Shrinker, pieces};
+use crate::base::HostId;
+use crate::base::names::hub_id;
+use crate::plan::decisions::{ClockSetup, Decisions};
+use crate::run::Stage;
+use crate::world::act::Act;
+
+/// Of so few decisions each is looked at by itself.
+const FEW: usize = 60;
+
+impl Shrinker {
+    /// What is violated after the faults may be so without their end, too.
+    pub(super) fn without_heal(&mut self) {
+        if self.stage > Stage::Faults {
+            let time = self.violation.time;
+            self.change(|run| {
+                run.decisions.retain(|decision| !pieces::is_heal(&decision.act));
+                run.setup.faults_until = time;
+            });
+        }
+        if self.stage > Stage::Faults {
+            self.change(|run| run.setup.long_quiet = false);
+            self.change(|run| run.setup.brief = true);
+        }
+    }
+
+    /// What makes a run longer to simulate, and seldom matters.
+    pub(super) fn cheaper(&mut self) {
+        self.change(|run| run.setup.neighbour = false);
+        self.change(|run| run.setup.seeds = 0);
+        self.change(|run| run.setup.codec = false);
+        self.change(|run| run.setup.two_releases = false);
+    }
+
+    pub(super) fn plainer_setup(&mut self) {
+        self.change(|run| run.setup.altering = false);
+        self.change(|run| run.setup.hub_before = None);
+        self.change(|run| run.setup.disks = false);
+        self.change(|run| run.setup.disks_lag = false);
+        self.change(|run| run.setup.mailbox = None);
+        self.change(|run| run.setup.window = None);
+        self.change(|run| run.setup.slice = None);
+        self.change(|run| run.setup.part = None);
+        self.change(|run| run.setup.apart = 0);
+        self.change(|run| run.setup.aliases.clear());
+        self.change(|run| run.setup.jitter = 0);
+        self.change(|run| run.setup.prompt = true);
+        self.change(|run| run.setup.delay = 500);
+        let plain = ClockSetup { offset: 1, ppm: 0 };
+        self.change(|run| run.setup.clocks.iter_mut().for_each(|clock| *clock = plain));
+        let fields: Vec<String> = self.best.setup.hub.keys().cloned().collect();
+        for field in fields {
+            self.change(|run| drop(run.setup.hub.remove(&field)));
+        }
+    }
+
+    /// Without the nodes of which nothing is said: all of them, or else the last ones.
+    pub(super) fn fewer_nodes(&mut self) {
+        let named: BTreeSet<HostId> = self.best.decisions.iter().flat_map(|decision| decision.act.hosts()).collect();
+        if named.is_empty() || named.len() == self.best.setup.nodes || self.change(pieces::close_ranks) {
+            return;
+        }
+        let nodes = named.last().map_or(1, |host| host + 1);
+        self.change(|run| {
+            run.setup.nodes = nodes;
+            run.setup.clocks.truncate(nodes);
+            run.setup.aliases.retain(|(one, other)| *one.max(other) < nodes);
+            run.setup.insider = run.setup.insider.filter(|host| *host < nodes);
+            run.setup.seeds = run.setup.seeds.min(nodes);
+        });
+    }
+
+    /// A quorum of many nodes needs many of them, so none can be left out alone. Tries each three under a quorum of two.
+    pub(super) fn smaller_quorum(&mut self) {
+        let (nodes, mut hub) = (self.best.setup.nodes, HubConfig::new(hub_id()));
+        let rule = self.best.setup.hub.get("partition").filter(|_| nodes > 3 && self.best.len() <= FEW);
+        if rule.is_none_or(|rule| hub.set("partition", rule).is_err()) {
+            return;
+        }
+        match &mut hub.partition {
+            Partition::StaticQuorum { quorum_size, .. } => *quorum_size = 2,
+            Partition::MajorityQuorum { initial_cluster_size, .. } => {
+                *initial_cluster_size = 3.min(*initial_cluster_size)
+            }
+            _ => return,
+        }
+        for three in (0_u32..1 << nodes.min(7)).filter(|set| set.count_ones() == 3) {
+            let smaller = |run: &mut Decisions| {
+                let (stay, go): (Vec<HostId>, Vec<HostId>) =
+                    (0..nodes).partition(|host| *host < 7 && three >> host & 1 == 1);
+                for host in go {
+                    pieces::ask_there(run, host, stay[0]);
+                    pieces::without_host(run, host);
+                }
+                pieces::close_ranks(run);
+                run.setup.hub.insert("partition".to_owned(), hub.partition.to_string());
+            };
+            if self.change(smaller) {
+                return;
+            }
+        }
+    }
+
+    /// A quirk of a child's third stop needs two stops before it. Tries it at the first, without the earlier requests.
+    pub(super) fn earlier_quirks(&mut self) {
+        for quirk in 0..self.best.quirks.len().min(FEW) {
+            for from in (1..self.best.decisions.len().min(FEW)).rev() {
+                if self.best.quirks.get(quirk).is_none_or(|quirk| quirk.nth == 0) {
+                    break;
+                }
+                self.change(|run| {
+                    let mut at = 0..;
+                    run.decisions
+                        .retain(|decision| at.next() >= Some(from) || pieces::children(&decision.act).is_empty());
+                    run.quirks[quirk].nth = 0;
+                    run.quirks.sort();
+                });
+            }
+        }
+    }
+
+    /// Whatever callers ask for they ask one and the same host.
+    pub(super) fn at_one_host(&mut self) {
+        let asked = self.best.decisions.iter().filter(|decision| !pieces::children(&decision.act).is_empty());
+        let asked: BTreeSet<HostId> = asked.filter_map(|decision| decision.act.hosts().first().copied()).collect();
+        let Some(first) = asked.first().copied() else { return };
+        for other in asked.into_iter().skip(1) {
+            self.change(|run| pieces::ask_there(run, other, first));
+        }
+    }
+
+    /// Two pauses, starts or stops of one host become one.
+    pub(super) fn joined(&mut self) {
+        let mut at = 0;
+        while at < self.best.decisions.len() && self.best.decisions.len() <= FEW && !self.is_spent() {
+            let decisions = &self.best.decisions;
+            let (Act::Pause { host, .. } | Act::Start { host, .. } | Act::Stop { host, .. }) = decisions[at].act else {
+                at += 1;
+                continue;
+            };
+            let alike = |other: &usize| {
+                std::mem::discriminant(&decisions[*other].act) == std::mem::discriminant(&decisions[at].act)
+                    && decisions[*other].act.hosts() == [host]
+            };
+            let next = (at + 1..decisions.len()).find(alike);
+            if !next.is_some_and(|other| self.change(|run| pieces::join(run, at, other))) {
+                at += 1;
+            }
+        }
+    }
+
+    /// No wait between two decisions is longer than so much.
+    pub(super) fn sooner_in_all(&mut self) {
+        for most in [1_000, 100_000, 1_000_000, 3_000_000] {
+            let sooner = |run: &mut Decisions| {
+                let (mut before, mut by) = (0, 0);
+                for decision in &mut run.decisions {
+                    by += (decision.at - before).saturating_sub(most);
+                    before = decision.at;
+                    decision.at -= by;
+                }
+                end_sooner(run, by);
+            };
+            if self.change(sooner) {
+                break;
+            }
+        }
+    }
+
+    /// Waits between two decisions are made shorter, and times round.
+    pub(super) fn sooner(&mut self) {
+        for at in 0..self.best.decisions.len().min(FEW) {
+            let Some(decision) = self.best.decisions.get(at) else { return };
+            let before = at.checked_sub(1).map_or(0, |before| self.best.decisions[before].at);
+            let wait = decision.at - before;
+            for shorter in [0, 1_000, wait / 10 / 1_000 * 1_000, wait / 2 / 1_000 * 1_000] {
+                let sooner = |run: &mut Decisions| {
+                    let by = wait - shorter;
+                    run.decisions[at..].iter_mut().for_each(|decision| decision.at -= by);
+                    end_sooner(run, by);
+                };
+                if shorter < wait && self.change(sooner) {
+                    break;
+                }
+            }
+        }
+    }
+}
+
+/// The faults end when they are said to, or so much sooner.
+fn end_sooner(run: &mut Decisions, by: u64) {
+    let heal = run.decisions.iter().find(|decision| pieces::is_heal(&decision.act));
+    run.setup.faults_until = heal.map_or(run.setup.faults_until.saturating_sub(by), |heal| heal.at);
+}

@@ -1,0 +1,212 @@
+//! What hosts keep of what is declared while their processes do not run.
+
+use std::collections::VecDeque;
+
+use process_hub_core::Input;
+use process_hub_core::request::Request;
+use process_hub_core::saved::{SavedPart, Saving};
+
+use super::World;
+use super::dice::{Occasion, Oddity};
+use super::event::Event;
+use super::moment::Moment;
+use crate::base::HostId;
+use crate::oracles::seen::Seen;
+
+/// How long a part takes to be written, or all of it to be put in its place, in microseconds: a disk may be busy.
+const WRITES: (u64, u64) = (1_000, 1_000_000);
+/// How long a part takes to be restored.
+const READS: (u64, u64) = (10, 5_000);
+
+/// What is written beside what was saved before, and takes its place once it is whole.
+#[derive(Debug)]
+pub(crate) struct Unfinished {
+    saving: Saving,
+    /// What is saved, by its print.
+    print: u64,
+    parts: Vec<SavedPart>,
+}
+
+impl World {
+    /// A host begins to save what is declared, as it knows it: where something has changed since this life has done so last, as a
+    /// driver does. Where disks take their time the node goes on meanwhile.
+    pub(crate) fn save(&mut self, host: HostId) {
+        if self.begin_saving(host) {
+            self.write(host);
+        }
+    }
+
+    /// An orderly end: what was begun is finished, and what has changed since is saved, too.
+    pub(super) fn save_last(&mut self, host: HostId) {
+        while self.write_part(host) {}
+        if self.begin_saving(host) {
+            while self.write_part(host) {}
+        }
+    }
+
+    /// The process of a host is no more, and with it what it was about to write.
+    pub(super) fn cut_short(&mut self, host: HostId) {
+        let Some(unfinished) = self.hosts[host].unfinished.take() else { return };
+        let is_whole = unfinished.parts.last().is_some_and(SavedPart::is_last);
+        self.count(if is_whole { "save_not_put_in_place" } else { "save_cut_short" });
+    }
+
+    fn begin_saving(&mut self, host: HostId) -> bool {
+        // One after the other, and nothing before all that was saved is restored.
+        if self.restores(host) || self.hosts[host].unfinished.is_some() {
+            self.count("saves_already");
+            return false;
+        }
+        // A disk that is full, or gives an error: what it had before is there still.
+        let rate = self.disk_fails / 4;
+        if !self.healed && self.dice.roll_for(Oddity::SaveFails, rate, Occasion::Save, host, "").is_some() {
+            self.count("save_failed");
+            return false;
+        }
+        let Some(hub) = self.hub(host) else { return false };
+        let print = hub.saved_print();
+        if self.hosts[host].saved == Some((self.hosts[host].lives, print)) {
+            self.count("nothing_to_save");
+            return false;
+        }
+        let saving = hub.begin_saving();
+        self.hosts[host].unfinished = Some(Unfinished { saving, print, parts: Vec::new() });
+        self.tell(&Seen::Saving { host });
+        true
+    }
+
+    /// Writes one part, and the next ones by and by.
+    fn write(&mut self, host: HostId) {
+        while self.write_part(host) {
+            if self.slow_disks {
+                if self.want_moments {
+                    self.moments.push((host, Moment::Part));
+                }
+                let life = self.hosts[host].lives;
+                let wait = self.dice.roll(Occasion::Part, host, "").span(WRITES.0, WRITES.1);
+                return self.queue.push(self.now + wait, Event::Save { host, life });
+            }
+        }
+    }
+
+    pub(super) fn save_due(&mut self, host: HostId, life: u32) {
+        if !self.is_up(host) || self.hosts[host].lives != life {
+            return;
+        }
+        let busy_until = self.hosts[host].busy_until;
+        if busy_until > self.now {
+            return self.queue.push(busy_until, Event::Save { host, life });
+        }
+        self.write(host);
+    }
+
+    /// Writes the next part of what is being saved, or puts all of it in its place after the last. Says whether there is more to do.
+    fn write_part(&mut self, host: HostId) -> bool {
+        let Some(mut unfinished) = self.hosts[host].unfinished.take() else { return false };
+        // A hub that was left is not saved any more.
+        let Some(hub) = self.hub(host) else { return false };
+        if let Some(part) = hub.save_part(&mut unfinished.saving) {
+            if !unfinished.parts.last().map_or(part.is_first(), |before| part.follows(before)) {
+                self.watch.fail("S27", self.now, "a saved part does not follow the one before it".to_owned());
+            }
+            unfinished.parts.push(part);
+            self.hosts[host].unfinished = Some(unfinished);
+            return true;
+        }
+        let disk = unfinished.parts.iter().map(|part| {
+            let mut bytes = Vec::new();
+            match part.encode(&mut bytes) {
+                Ok(()) => bytes,
+                Err(error) => unreachable!("whatever is declared has an encoding: {error}"),
+            }
+        });
+        self.hosts[host].disk = disk.collect();
+        self.hosts[host].saved = Some((self.hosts[host].lives, unfinished.print));
+        self.count("saved");
+        self.tell(&Seen::Saved { host });
+        if self.slow_disks && self.want_moments {
+            // It has parts from different times, which the next saving would hide.
+            self.moments.push((host, Moment::Part));
+        }
+        false
+    }
+
+    /// Hands a node what was saved, unless its disk has failed: then it begins with nothing. Where disks take their time, what is due and
+    /// what is urgent comes between two parts, as a driver has it.
+    pub(super) fn restore(&mut self, host: HostId) {
+        if self.has_failed(host) {
+            (self.hosts[host].disk, self.hosts[host].saved) = (Vec::new(), None);
+        }
+        let parts: VecDeque<_> = self.hosts[host].disk.iter().cloned().collect();
+        if let Some(life) = &mut self.hosts[host].life {
+            life.to_restore = parts;
+        }
+        self.restore_part(host);
+    }
+
+    fn restore_part(&mut self, host: HostId) {
+        let next = |world: &mut Self| world.hosts[host].life.as_mut()?.to_restore.pop_front();
+        while let Some(bytes) = next(self) {
+            let part = match SavedPart::decode(&bytes) {
+                Ok(part) => Box::new(part),
+                Err(error) => unreachable!("what was encoded is read back: {error}"),
+            };
+            let (hub, is_last) = (self.hub_id().clone(), part.is_last());
+            let request = Request::Restore { hub, part };
+            self.count("restored");
+            // Whoever ends in order has had the time to restore all of it.
+            if !self.slow_disks || !self.disks_lag {
+                self.request(host, request);
+                continue;
+            }
+            let id = self.next_request_id();
+            self.step(host, Input::Request { id, request });
+            if !is_last {
+                let life = self.hosts[host].lives;
+                let wait = self.dice.roll(Occasion::Part, host, "").span(READS.0, READS.1);
+                return self.queue.push(self.now + wait, Event::Restore { host, life });
+            }
+            self.wake_at(host, self.now);
+        }
+    }
+
+    pub(super) fn restore_due(&mut self, host: HostId, life: u32) {
+        if !self.is_up(host) || self.hosts[host].lives != life {
+            return;
+        }
+        let busy_until = self.hosts[host].busy_until;
+        if busy_until > self.now {
+            return self.queue.push(busy_until, Event::Restore { host, life });
+        }
+        self.count("restored_by_and_by");
+        self.restore_part(host);
+    }
+
+    /// Whether a host is yet to restore some of what was saved.
+    pub(super) fn restores(&self, host: HostId) -> bool {
+        self.hosts[host].life.as_ref().is_some_and(|life| !life.to_restore.is_empty())
+    }
+
+    /// Whether what was saved is gone, cut short or changed. A checksum tells that to the driver; whoever reads it all the same is
+    /// to get words, or something, and no more.
+    fn has_failed(&mut self, host: HostId) -> bool {
+        let parts = self.hosts[host].disk.len();
+        if self.healed || parts == 0 {
+            return false;
+        }
+        let Some(mut roll) = self.dice.roll_for(Oddity::DiskFails, self.disk_fails, Occasion::Boot, host, "") else {
+            return false;
+        };
+        self.count("disk_failed");
+        let mut bytes = self.hosts[host].disk[roll.some(parts)].clone();
+        let at = roll.some(bytes.len());
+        bytes[at] ^= 1 << roll.some(8);
+        bytes.truncate(if roll.coin() { at + 1 } else { bytes.len() });
+        if let Err(error) = SavedPart::decode(&bytes)
+            && error.to_string().is_empty()
+        {
+            self.watch.fail("S27", self.now, "an error without words".to_owned());
+        }
+        true
+    }
+}

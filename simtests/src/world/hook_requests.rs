@@ -1,0 +1,67 @@
+//! Handlers of hooks that ask for something in the very event: the request is the next thing that the node is handed.
+
+use process_hub_core::config::Distribution;
+use process_hub_core::hook::HookEvent;
+use process_hub_core::id::ChildId;
+
+use super::World;
+use super::act::{Act, Declared, Restarts};
+use super::dice::{Occasion, Oddity};
+use super::host::Arrival;
+use crate::base::HostId;
+
+/// The versions of starts that handlers ask for: callers never come that far.
+const VERSIONS: u64 = 1 << 48;
+
+/// How long such a request waits at the most, in microseconds.
+const TIMEOUT: u64 = 5_000_000;
+
+/// The child that an event is about, if it is about children: the first.
+fn child(event: &HookEvent) -> Option<&ChildId> {
+    match event {
+        HookEvent::PreChildrenStart { children }
+        | HookEvent::PreChildrenRedistribution { children, .. }
+        | HookEvent::MigrationCompleted { children, .. }
+        | HookEvent::HandoverDelivered { children, .. } => children.first(),
+        HookEvent::PostChildrenStart { children } => children.first().map(|started| &started.id),
+        HookEvent::ChildRegistered { id, .. }
+        | HookEvent::ChildUnregistered { id, .. }
+        | HookEvent::ChildSuperseded { id, .. }
+        | HookEvent::ChildStartFailed { id, .. }
+        | HookEvent::MigrationFailed { id, .. } => Some(id),
+        _ => None,
+    }
+}
+
+impl World {
+    /// A handler is told of something, and may start, stop or look up that child or the one beside it.
+    pub(super) fn ask_in_hook(&mut self, host: HostId, event: &HookEvent) {
+        let rate = self.child_faults.hook_asks;
+        let Some(id) = child(event) else { return };
+        let Some(number) = id.as_str().strip_prefix('c').and_then(|digits| digits.parse::<usize>().ok()) else {
+            return;
+        };
+        let Some(mut roll) = self.dice.roll_for(Oddity::HookAsks, rate, Occasion::Hook, host, id.as_str()) else {
+            return;
+        };
+        let child = if roll.coin() { number } else { number ^ 1 };
+        let id = self.next_request_id();
+        let act = match roll.some(3) {
+            0 => {
+                let declared =
+                    Declared { child, version: VERSIONS + id.0, restart: Restarts::Permanent, tagged: false };
+                let hub = &self.config.hub;
+                let guided = hub.distribution == Distribution::Guided;
+                let mapped = if guided { hub.redundancy.copies(self.config.nodes.len()) } else { 0 };
+                let (wait, check_existing, rollback) = (true, roll.coin(), false);
+                Act::Start { host, children: vec![declared], wait, timeout: TIMEOUT, check_existing, rollback, mapped }
+            }
+            1 => Act::Stop { host, children: vec![child], wait: true, timeout: TIMEOUT },
+            _ => Act::Explain { host, child },
+        };
+        if let Some((_, request)) = act.request(self) {
+            self.count("hook_asks");
+            self.defer(host, Arrival::Request { id, request });
+        }
+    }
+}

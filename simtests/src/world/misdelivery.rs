@@ -1,0 +1,47 @@
+//! Messages that are for somebody else. Sessions rule out a frame at the wrong node beneath the core; what could reach it is a
+//! word for a hub that is not there, one to be passed on to an earlier life of the node itself, or its own word, come back.
+//! None of them may change anything.
+
+use process_hub_core::id::{Boot, HubId, Member};
+use process_hub_core::{Hub, Input, Message};
+
+use super::World;
+use super::dice::{Occasion, Oddity};
+use crate::base::HostId;
+
+/// A hub that nobody has.
+fn nowhere() -> HubId {
+    match HubId::new("nowhere") {
+        Ok(id) => id,
+        Err(error) => unreachable!("a short name: {error}"),
+    }
+}
+
+impl World {
+    /// Now and then a node is handed a message once more before its time, in an envelope that is not for it.
+    pub(super) fn misdeliver(&mut self, host: HostId, from: &Member, message: &Message) {
+        let Message::Hub { hub, body } = message else { return };
+        let rate = if self.healed { 0 } else { self.net_faults.misdelivered };
+        let of = from.node.as_str();
+        let Some(mut roll) = self.dice.roll_for(Oddity::Misdelivered, rate, Occasion::Envelope, host, of) else {
+            return;
+        };
+        let Some(me) = self.member(host) else { return };
+        let (hub, body) = (hub.clone(), body.clone());
+        let wrong = match roll.some(3) {
+            0 => Message::Hub { hub: nowhere(), body },
+            1 => Message::Relay { to: Member { boot: Boot(me.boot.0 - 1), ..me }, hub, body },
+            _ => Message::Relayed { origin: me, hub, body },
+        };
+        self.count("misdelivered");
+        let hubs = |world: &Self| world.node(host).map(|node| node.hubs().cloned().collect::<Vec<Hub>>());
+        let before = hubs(self);
+        self.astray = true;
+        self.step(host, Input::Message { from: from.clone(), message: wrong });
+        self.astray = false;
+        if self.is_up(host) && hubs(self) != before {
+            let text = format!("n{} takes a message for somebody else for its own", host + 1);
+            self.watch.fail("S27", self.now, text);
+        }
+    }
+}

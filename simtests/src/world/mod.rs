@@ -1,0 +1,501 @@
+//! The simulated world: hosts, the network between them, virtual time, and one loop that moves all of it on.
+
+pub(crate) mod act;
+pub(crate) mod child;
+mod codec;
+mod delays;
+pub(crate) mod dice;
+mod disk;
+mod driver;
+mod encodings;
+mod event;
+mod handover;
+pub(crate) mod history;
+mod hook_requests;
+pub(crate) mod host;
+mod insider;
+mod links;
+mod misdelivery;
+pub(crate) mod moment;
+mod multipart;
+pub(crate) mod net;
+mod newcomer;
+mod observe;
+mod process;
+mod release;
+mod rollout;
+mod second_hub;
+mod settings;
+mod steering;
+mod step_size;
+pub(crate) mod story;
+mod trace;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use process_hub_core::config::{HubConfig, NodeConfig, limits};
+use process_hub_core::hook::HookEvent;
+use process_hub_core::id::{HubId, Member, NodeId, RequestId};
+use process_hub_core::message::HubMessage;
+use process_hub_core::request::{Reply, Request};
+use process_hub_core::{Effects, Hub, Input, Node};
+
+use self::child::ChildFaults;
+use self::dice::{Dice, Occasion, Oddity};
+use self::event::{Event, Queue};
+use self::history::Tap;
+use self::host::{Arrival, Clock, Host};
+use self::moment::Moment;
+use self::net::{Letter, Net};
+use self::rollout::Rollout;
+use self::settings::Settings;
+use self::trace::Trace;
+use crate::base::HostId;
+use crate::oracles::Watch;
+use crate::oracles::seen::{Seen, StepSize};
+use crate::oracles::truth::Bounds;
+
+/// What the network does to frames besides cuts.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct NetFaults {
+    /// How much longer than its delay a frame may take, in millionths of it.
+    pub(crate) jitter: u64,
+    /// Relayed frames that come once more later, and that come later instead, in millionths.
+    pub(crate) relayed_twice: u32,
+    pub(crate) relayed_late: u32,
+    /// Frames that come with bits flipped, in millionths.
+    pub(crate) corrupted: u32,
+    /// Messages that come once more for somebody else, in millionths.
+    pub(crate) misdelivered: u32,
+    /// Acknowledgements that come long after their time, in millionths.
+    pub(crate) acknowledged_late: u32,
+    /// Timers that go off twice, in millionths.
+    pub(crate) timer_twice: u32,
+    /// Whether each message is encoded and decoded on its way.
+    pub(crate) codec: bool,
+}
+
+/// How long a driver handles what arrives before it does what is due, in microseconds: as that of real nodes.
+const TURN: u64 = 5_000;
+/// Every so many steps it is looked at whether the books of a node are right.
+const AUDIT: u64 = 1_024;
+
+/// What a world is made of.
+#[derive(Clone, Debug)]
+pub(crate) struct WorldConfig {
+    pub(crate) seed: u64,
+    pub(crate) nodes: Vec<NodeConfig>,
+    pub(crate) clocks: Vec<Clock>,
+    pub(crate) hub: HubConfig,
+    /// One-way delay while nothing is slow, in microseconds.
+    pub(crate) delay: u64,
+    pub(crate) dial_timeout: u64,
+    pub(crate) bounds: Bounds,
+    /// What hub and bounds are once all nodes start with other settings, if they ever do.
+    pub(crate) later: Option<Box<(HubConfig, Bounds)>>,
+}
+
+/// The simulated world.
+#[derive(Debug)]
+pub(crate) struct World {
+    pub(crate) now: u64,
+    pub(crate) config: WorldConfig,
+    pub(crate) hosts: Vec<Host>,
+    pub(crate) net: Net,
+    pub(crate) net_faults: NetFaults,
+    pub(crate) child_faults: ChildFaults,
+    pub(crate) queue: Queue,
+    pub(crate) dice: Dice,
+    /// Whether the faults are over.
+    pub(crate) healed: bool,
+    /// Whether users have handlers that may alter what is started.
+    pub(crate) altering: bool,
+    /// Whether hosts save what is declared, and restore it.
+    pub(crate) disks: bool,
+    /// Whether they do so now and then, rather than as they crash.
+    pub(crate) disks_lag: bool,
+    /// Whether it takes time to write and to read them, part by part.
+    pub(crate) slow_disks: bool,
+    /// How often what is on a disk cannot be read when a process starts, in millionths.
+    pub(crate) disk_fails: u32,
+    pub(crate) clocks_jump: bool,
+    /// Whether some incarnations run the previous release.
+    pub(crate) two_releases: bool,
+    /// How many messages a child's mailbox holds.
+    pub(crate) mailbox: usize,
+    /// How long after another a frame comes on the same link, in microseconds.
+    pub(crate) apart: u64,
+    /// Whether drains, cordons and pauses outlast the faults.
+    pub(crate) steered: bool,
+    /// Whether the step under way is about a message that is for somebody else: nobody may have heard it.
+    pub(crate) astray: bool,
+    /// A member that says anything, if there is one, and what it was told last.
+    pub(crate) insider: Option<HostId>,
+    pub(crate) overheard: VecDeque<HubMessage>,
+    /// Whether each node has a second hub, and who asked for something there.
+    pub(crate) has_neighbour: bool,
+    pub(crate) of_neighbour: BTreeSet<RequestId>,
+    pub(crate) watch: Watch,
+    pub(crate) trace: Trace,
+    /// Keeps what a viewer shows, if anybody wants to see it.
+    pub(crate) history: Option<Box<Tap>>,
+    /// Relayed frames on their way by themselves: to whom and which life of it, from whom, what.
+    pub(crate) late: Vec<Option<(HostId, u32, HostId, Letter)>>,
+    pub(crate) replies: BTreeMap<(HostId, RequestId), Reply>,
+    pub(crate) keep_replies: bool,
+    pub(crate) hooks: Vec<(u64, HostId, HookEvent)>,
+    /// What happened that a fault might aim at; drained by whoever wants it.
+    pub(crate) moments: Vec<(HostId, Moment)>,
+    pub(crate) want_moments: bool,
+    pub(crate) counts: BTreeMap<&'static str, u64>,
+    pub(crate) sent: Vec<u64>,
+    pub(crate) batches: u64,
+    /// Hosts that an operator restarts one after the other.
+    pub(crate) rollout: Option<Rollout>,
+    pub(crate) settings: Settings,
+    /// Hosts that left and whose process ended by itself.
+    pub(crate) left: Vec<HostId>,
+    pub(crate) inputs: u64,
+    next_request: u64,
+    effects: Effects,
+}
+
+impl World {
+    pub(crate) fn new(config: WorldConfig, mut watch: Watch) -> Self {
+        watch.truth.slices = config.hub.slice.map_or(limits::SLICE + limits::PASS, |slice| 2 * slice);
+        let seed = config.seed;
+        let count = config.nodes.len();
+        let hosts = config.nodes.iter().zip(&config.clocks).map(|(node, clock)| Host::new(node.clone(), *clock));
+        Self {
+            now: 0,
+            hosts: hosts.collect(),
+            net: Net::new(count, config.delay),
+            net_faults: NetFaults::default(),
+            child_faults: ChildFaults::default(),
+            queue: Queue::default(),
+            dice: Dice::drawn(seed),
+            healed: false,
+            altering: false,
+            disks: false,
+            disks_lag: false,
+            slow_disks: false,
+            disk_fails: 0,
+            clocks_jump: false,
+            two_releases: false,
+            mailbox: usize::MAX,
+            apart: 0,
+            steered: false,
+            astray: false,
+            insider: None,
+            has_neighbour: false,
+            of_neighbour: BTreeSet::new(),
+            overheard: VecDeque::new(),
+            watch,
+            trace: Trace::new(seed),
+            history: None,
+            late: Vec::new(),
+            replies: BTreeMap::new(),
+            keep_replies: false,
+            hooks: Vec::new(),
+            moments: Vec::new(),
+            want_moments: false,
+            counts: BTreeMap::new(),
+            sent: vec![0; count],
+            batches: 0,
+            rollout: None,
+            settings: Settings::default(),
+            left: Vec::new(),
+            inputs: 0,
+            next_request: 0,
+            effects: Effects::new(),
+            config,
+        }
+    }
+
+    pub(crate) fn hub_id(&self) -> &HubId {
+        &self.config.hub.id
+    }
+
+    /// The node of a host, while one runs.
+    pub(crate) fn node(&self, host: HostId) -> Option<&Node> {
+        self.hosts[host].life.as_ref().map(|life| &life.node)
+    }
+
+    pub(crate) fn is_up(&self, host: HostId) -> bool {
+        self.hosts[host].life.is_some()
+    }
+
+    /// The hosts with a running node.
+    pub(crate) fn up(&self) -> Vec<HostId> {
+        (0..self.hosts.len()).filter(|host| self.is_up(*host)).collect()
+    }
+
+    /// One more of a kind of fault that really happened.
+    pub(crate) fn count(&mut self, what: &'static str) {
+        *self.counts.entry(what).or_default() += 1;
+    }
+
+    pub(crate) fn tell(&mut self, seen: &Seen<'_>) {
+        if matches!(seen, Seen::Probe | Seen::Census { .. }) {
+            self.narrow_promises(!matches!(seen, Seen::Probe));
+        }
+        if let Some(history) = &mut self.history {
+            history.see(self.now, seen);
+        }
+        self.watch.see(self.now, seen);
+    }
+
+    /// Has a host handle nothing until `until`; what comes in waits.
+    pub(crate) fn pause(&mut self, host: HostId, until: u64) {
+        if !self.is_up(host) || self.hosts[host].busy_until >= until {
+            return;
+        }
+        self.hosts[host].busy_until = until;
+        self.tell(&Seen::Stalled { host, on: true });
+        self.trace.mark(self.now, host, "pause", until - self.now);
+        self.wake_at(host, until);
+    }
+
+    /// A number for a request that no other has.
+    pub(crate) fn next_request_id(&mut self) -> RequestId {
+        self.next_request += 1;
+        RequestId(self.next_request)
+    }
+
+    /// Hands a request of a local caller to a node, as its driver would.
+    pub(crate) fn request(&mut self, host: HostId, request: Request) -> RequestId {
+        let id = self.next_request_id();
+        if let (Request::Leave { .. } | Request::LeaveHub { .. }, Some(life)) = (&request, &mut self.hosts[host].life) {
+            life.leaving = Some(id);
+            if self.want_moments {
+                self.moments.push((host, Moment::Leave));
+            }
+        }
+        self.arrive(host, Arrival::Request { id, request });
+        id
+    }
+
+    /// The time of what happens next.
+    pub(crate) fn next_time(&self) -> Option<u64> {
+        self.queue.next_time()
+    }
+
+    /// Lets happen all that is planned before or at `until`, and moves time there.
+    pub(crate) fn run_until(&mut self, until: u64) {
+        while self.next_time().is_some_and(|time| time <= until) {
+            self.run_one();
+        }
+        self.now = self.now.max(until);
+    }
+
+    /// Lets the next thing happen.
+    pub(crate) fn run_one(&mut self) {
+        let Some((time, event)) = self.queue.pop() else { return };
+        self.now = self.now.max(time);
+        match event {
+            Event::Tick { host } => self.tick(host, time),
+            Event::Wake { host } => self.wake(host, time),
+            Event::Frame { link, dir, lane } => self.frame_due(link, dir, lane),
+            Event::Fin { link, dir } => self.fin_due(link, dir),
+            Event::Syn { dial } => self.syn_due(dial),
+            Event::Refuse { dial } => self.refuse_due(dial),
+            Event::DialTimeout { dial } => self.dial_timeout(dial),
+            Event::Child { host, life, sequence, step } => self.child_step(host, life, sequence, step),
+            Event::Late { index } => self.late_due(index),
+            Event::Drain { link, dir } => self.drain(link, dir),
+            Event::Told { host, life } => self.told_due(host, life),
+            Event::Save { host, life } => self.save_due(host, life),
+            Event::Restore { host, life } => self.restore_due(host, life),
+        }
+        self.go_on_rolling();
+    }
+
+    /// Something arrived for the driver of a host: it is handled now, or once the host is not busy.
+    pub(crate) fn arrive(&mut self, host: HostId, arrival: Arrival) {
+        if !self.is_up(host) {
+            return;
+        }
+        let restores = self.restores(host);
+        let this = &mut self.hosts[host];
+        let is_urgent = matches!(&arrival, Arrival::Frame { letter, .. } if letter.message.is_urgent());
+        let waits = if restores { !is_urgent } else { !this.inbox.is_empty() };
+        if this.busy_until > self.now || waits {
+            this.inbox.push_back(arrival);
+            let at = this.busy_until.max(self.now);
+            self.wake_at(host, at);
+            return;
+        }
+        self.take(host, arrival);
+        self.work(host);
+    }
+
+    /// A slow host is busy for a while after each input.
+    fn work(&mut self, host: HostId) {
+        let this = &mut self.hosts[host];
+        if this.service > 0 {
+            this.busy_until = this.busy_until.max(self.now + this.service);
+        }
+    }
+
+    pub(crate) fn wake_at(&mut self, host: HostId, at: u64) {
+        let this = &mut self.hosts[host];
+        if this.wake_at.is_none_or(|planned| planned > at) {
+            this.wake_at = Some(at);
+            self.queue.push(at, Event::Wake { host });
+        }
+    }
+
+    fn wake(&mut self, host: HostId, time: u64) {
+        if self.hosts[host].wake_at != Some(time) {
+            return;
+        }
+        self.hosts[host].wake_at = None;
+        if self.hosts[host].busy_until > self.now {
+            let until = self.hosts[host].busy_until;
+            return self.wake_at(host, until);
+        }
+        if self.watch.truth.hosts[host].stalled {
+            self.tell(&Seen::Stalled { host, on: false });
+            self.plan_tick(host);
+        }
+        if self.restores(host) {
+            return;
+        }
+        while self.hosts[host].busy_until <= self.now {
+            if self.is_overdue(host) {
+                self.step(host, Input::Tick);
+            } else {
+                let Some(arrival) = self.hosts[host].inbox.pop_front() else { return };
+                self.take(host, arrival);
+            }
+            self.work(host);
+        }
+        let until = self.hosts[host].busy_until;
+        self.wake_at(host, until);
+    }
+
+    /// Whether a slow host has handled what arrives for so long that its driver first does what is due.
+    fn is_overdue(&self, host: HostId) -> bool {
+        let this = &self.hosts[host];
+        this.service > 0
+            && self.node(host).and_then(Node::next_timeout).is_some_and(|at| this.clock.when(at) + TURN <= self.now)
+    }
+
+    fn tick(&mut self, host: HostId, time: u64) {
+        if self.hosts[host].tick_at != Some(time) {
+            return;
+        }
+        self.hosts[host].tick_at = None;
+        let this = &self.hosts[host];
+        if this.busy_until > self.now {
+            let until = this.busy_until;
+            self.hosts[host].tick_at = Some(until);
+            return self.queue.push(until, Event::Tick { host });
+        }
+        let Some(wanted) = self.node(host).and_then(Node::next_timeout) else { return };
+        if this.clock.at(self.now) < wanted {
+            return self.plan_tick(host);
+        }
+        self.step(host, Input::Tick);
+        let rate = self.net_faults.timer_twice;
+        if self.dice.roll_for(Oddity::TimerTwice, rate, Occasion::Timer, host, "").is_some() {
+            self.count("timer_twice");
+            self.step(host, Input::Tick);
+        }
+        self.work(host);
+    }
+
+    /// Plans the timer of a node as it wants it now.
+    pub(crate) fn plan_tick(&mut self, host: HostId) {
+        let this = &self.hosts[host];
+        let Some(wanted) = self.node(host).and_then(Node::next_timeout) else { return };
+        // What is wanted at once comes a microsecond later: real drivers take time as well.
+        let at = this.clock.when(wanted).max(self.now + 1);
+        if this.tick_at.is_none_or(|planned| planned > at) {
+            self.hosts[host].tick_at = Some(at);
+            self.queue.push(at, Event::Tick { host });
+        }
+    }
+
+    /// One step of a node: an input in, its effects carried out, everybody told.
+    pub(crate) fn step(&mut self, host: HostId, input: Input) {
+        let time = self.hosts[host].clock.at(self.now);
+        let Some(number) = self.hosts[host].life.as_ref().map(|life| life.number) else { return };
+        self.inputs += 1;
+        if !self.astray && !self.is_for_neighbour(&input) {
+            self.watch.see(self.now, &Seen::Input { host, input: &input });
+            if let Input::Request { id, request: Request::Stop { ids, .. } } = &input {
+                self.look_at_starts(host, *id, ids);
+            }
+        }
+        let told = step_size::of_input(&input);
+        self.trace.input(self.now, host, &input);
+        if let Some(history) = &mut self.history {
+            history.begin(self.now, host, &input);
+        }
+        let mut effects = std::mem::take(&mut self.effects);
+        let of_hub = |hub: &Hub| (hub.looked(), hub.held_changes(), hub.waiting().0);
+        let (before, held, unacknowledged) = self.hub(host).map_or((0, 0, 0), of_hub);
+        let lister = multipart::lister(&input).filter(|_| self.want_moments);
+        let Some(life) = self.hosts[host].life.as_mut() else { return };
+        life.node.handle(time, input, &mut effects);
+        if self.want_moments {
+            self.look_for_parts(host, lister.as_ref(), &effects);
+        }
+        let looked = self.hub(host).map_or(0, Hub::looked).saturating_sub(before);
+        let mut tells = 0;
+        let count = effects.len();
+        let viewed = self.look_at_view(host);
+        let mut changed = Vec::new();
+        for effect in effects.drain() {
+            self.trace.effect(host, &effect);
+            tells += step_size::of_effect(&effect);
+            if let Some(history) = &mut self.history {
+                history.effect(&effect);
+            }
+            if self.is_by_neighbour(&effect) {
+                self.carry_for_neighbour(host, number, effect);
+                continue;
+            }
+            self.watch.see(self.now, &Seen::Effect { host, effect: &effect });
+            self.carry(host, number, effect, &mut changed);
+        }
+        self.effects = effects;
+        if let Some(history) = &mut self.history {
+            history.end(self.hosts[host].life.as_ref().map(|life| &life.node));
+        }
+        if self.hosts[host].life.as_ref().is_none_or(|life| life.number != number) {
+            return;
+        }
+        self.look_at_rows(host, viewed, changed);
+        let spins = self.spin(host);
+        let hub = self.hub(host);
+        let open = hub.map_or(0, Hub::open_requests);
+        let waiting = hub.map_or((0, 0), Hub::waiting);
+        let size = StepSize { input: told + held, effects: count, tells, looked, open, waiting, unacknowledged, spins };
+        self.tell(&Seen::Step { host, size });
+        if self.inputs.is_multiple_of(AUDIT) {
+            self.audit(host);
+        }
+        self.plan_tick(host);
+        while let Some(host) = self.left.pop() {
+            self.exit(host);
+        }
+    }
+
+    pub(crate) fn hub(&self, host: HostId) -> Option<&Hub> {
+        // Several calls an input: among one or two hubs, equality is quicker than a search.
+        self.node(host)?.hubs().find(|hub| hub.config().id == self.config.hub.id)
+    }
+
+    /// The member that a host is at present.
+    pub(crate) fn member(&self, host: HostId) -> Option<Member> {
+        self.node(host).map(|node| node.member().clone())
+    }
+
+    /// The host of that name, if there is one.
+    pub(crate) fn host_named(&self, node: &NodeId) -> Option<HostId> {
+        let number: usize = node.as_str().strip_prefix('n')?.parse().ok()?;
+        (1..=self.hosts.len()).contains(&number).then(|| number - 1)
+    }
+}

@@ -1,0 +1,88 @@
+//! Who finds whom, and a host that nobody has heard of.
+
+use process_hub_core::config::NodeConfig;
+use process_hub_core::{MemberInfo, MemberState};
+
+use super::World;
+use super::host::{Clock, Host, Life};
+use crate::base::HostId;
+use crate::base::names::{address, alias, node_name};
+
+impl World {
+    /// One more host, which looks for these and reaches nobody else.
+    pub(crate) fn add_host(&mut self, core: &[HostId]) -> HostId {
+        let host = self.hosts.len();
+        let mut config = NodeConfig::new(node_name(host), address(host));
+        config.join = core.iter().map(|other| address(*other).into()).collect();
+        config.membership = self.hosts[0].config.membership.clone();
+        self.hosts.push(Host::new(config, Clock { began: 0, offset: 1, ppm: 0 }));
+        self.net.add_host(self.config.delay);
+        self.sent.push(0);
+        self.watch.truth.add_host();
+        self.speak(host, self.hosts[0].encoding);
+        if let Some(history) = &mut self.history {
+            history.join(node_name(host).as_str());
+        }
+        for other in (0..host).filter(|other| !core.contains(other)) {
+            self.cut(host, other);
+            self.cut(other, host);
+        }
+        host
+    }
+
+    /// Whether one of these hosts has yet to find out that somebody else is gone.
+    pub(crate) fn misses_somebody(&self, hosts: &[HostId]) -> bool {
+        let is_up = |info: &MemberInfo| matches!(info.state, MemberState::Up | MemberState::Suspect);
+        let lives = hosts.iter().filter_map(|host| self.hosts[*host].life.as_ref());
+        lives.into_iter().any(|life| life.node.members().iter().filter(|info| is_up(info)).count() > hosts.len())
+    }
+
+    /// Whether each of these hosts, restarted alone, finds the others or is found by one of them: those that have left are looked for
+    /// only where a configuration names them.
+    pub(crate) fn finds_back(&self, hosts: &[HostId]) -> bool {
+        let told = |one: HostId, other: HostId| {
+            let (addr, join) = (address(other), &self.hosts[one].config.join);
+            join.iter().any(|join| join.as_str() == addr || join.as_str() == alias(&addr))
+        };
+        let others = |one: HostId| hosts.iter().copied().filter(move |other| *other != one);
+        hosts.iter().all(|one| others(*one).any(|other| told(*one, other) || told(other, *one)))
+    }
+
+    /// Whether these hosts can all find each other once nothing is in their way: each looks for those that it was told of, and
+    /// for those that it has met in this life, but for who says that it leaves. Whoever meets one of them hears of all.
+    pub(crate) fn can_meet(&self, hosts: &[HostId]) -> bool {
+        // Who takes it to have left tells those that took it to be lost.
+        let has_left = |host: HostId| {
+            let lives = hosts.iter().filter_map(|one| self.hosts[*one].life.as_ref());
+            let mut infos = lives.flat_map(|life| life.node.members());
+            infos.any(|info| info.state == MemberState::Left && info.member.node == node_name(host))
+        };
+        let looks_for = |one: HostId, other: HostId| {
+            let this = &self.hosts[one];
+            let addr = address(other);
+            let told = this.config.join.iter().any(|join| join.as_str() == addr || join.as_str() == alias(&addr));
+            let stays = |life: &&Life| life.leaving.is_none() && !self.is_odd(one);
+            let that = &self.hosts[other];
+            let leaves = that.life.as_ref().map_or(that.has_left, |life| life.leaving.is_some());
+            told || !leaves
+                && !has_left(other)
+                && this.life.as_ref().filter(stays).is_some_and(|life| {
+                    let name = node_name(other);
+                    let is_known = |info: &MemberInfo| {
+                        info.state != MemberState::Left
+                            && (!that.left_before || Some(&info.member.boot) == that.boots.last())
+                    };
+                    life.node.members().iter().any(|info| info.member.node == name && is_known(info))
+                })
+        };
+        let mut found: Vec<HostId> = hosts.iter().copied().take(1).collect();
+        let mut at = 0;
+        while let Some(one) = found.get(at).copied() {
+            at += 1;
+            let new = |other: &HostId| !found.contains(other) && (looks_for(one, *other) || looks_for(*other, one));
+            let new: Vec<_> = hosts.iter().copied().filter(new).collect();
+            found.extend(new);
+        }
+        found.len() == hosts.len()
+    }
+}

@@ -1,0 +1,87 @@
+//! What the oracles are shown of a node after a step, and before a stop.
+
+use process_hub_core::id::{ChildId, NodeId, RequestId};
+
+use super::World;
+use super::moment::Moment;
+use crate::base::HostId;
+use crate::oracles::ledger;
+use crate::oracles::seen::Seen;
+
+impl World {
+    /// How many steps a host has done in a row at one moment.
+    pub(super) fn spin(&mut self, host: HostId) -> u32 {
+        let this = &mut self.hosts[host];
+        let (time, spins) = this.spins;
+        // Steps within a microsecond of each other count as one moment.
+        this.spins = if self.now <= time + 1 { (self.now, spins + 1) } else { (self.now, 0) };
+        this.spins.1
+    }
+
+    /// Shows the oracles the view that a step's effects were decided on, if it is another than before.
+    pub(super) fn look_at_view(&mut self, host: HostId) -> bool {
+        let Some(life) = self.hosts[host].life.as_mut() else { return false };
+        let Some(hub) = life.node.hub(&self.config.hub.id) else { return false };
+        let (hash, phase) = (hub.view_hash(), hub.phase());
+        let known = self.watch.truth.hosts[host].member.as_ref();
+        let viewed = hash != life.view_hash || life.phase != Some(phase) || known != Some(life.node.member());
+        (life.view_hash, life.phase) = (hash, Some(phase));
+        let (size, locked) = (hub.cluster_size(), hub.is_locked());
+        self.watch.truth.hosts[host].locked = locked;
+        let is_resized = std::mem::replace(&mut life.size, size) != size;
+        self.look_at_settings(host, viewed);
+        if is_resized {
+            self.watch.see(self.now, &Seen::Size { host, size });
+        }
+        let Some(life) = self.hosts[host].life.as_ref() else { return false };
+        if let Some(hub) = life.node.hub(&self.config.hub.id).filter(|_| viewed) {
+            let view = hub.view();
+            let seen = Seen::View { host, member: life.node.member(), view: &view, hash, phase };
+            self.watch.see(self.now, &seen);
+            if self.want_moments {
+                self.moments.push((host, Moment::View));
+            }
+            self.check_protocols(host);
+        }
+        viewed
+    }
+
+    /// Shows the oracles which starts a node knows of as it is asked to stop these children.
+    pub(super) fn look_at_starts(&mut self, host: HostId, id: RequestId, ids: &[ChildId]) {
+        let Some(hub) = self.hub(host) else { return };
+        let of = |id: &ChildId| -> Vec<_> {
+            hub.registry().declared(id).map(|spec| (id.clone(), ledger::version(spec))).collect()
+        };
+        let starts: Vec<_> = ids.iter().flat_map(of).collect();
+        self.watch.see(self.now, &Seen::Observed { host, id, starts: &starts });
+    }
+
+    /// Has a hub go over its books.
+    pub(crate) fn audit(&mut self, host: HostId) {
+        let Some(audited) = self.hub(host).map(|hub| hub.registry().audit()) else { return };
+        let seen = Seen::Audited { host, wrong: audited.as_ref().err().map(String::as_str) };
+        self.watch.see(self.now, &seen);
+    }
+
+    /// Shows the oracles what a step changed in the registry of a node.
+    pub(super) fn look_at_rows(&mut self, host: HostId, viewed: bool, mut changed: Vec<ChildId>) {
+        let Some(life) = self.hosts[host].life.as_ref() else { return };
+        let Some(hub) = life.node.hub(&self.config.hub.id) else { return };
+        if viewed {
+            let rows: Vec<_> = hub.registry().iter().map(|(id, row)| (id.clone(), row)).collect();
+            for (id, row) in &rows {
+                let owners: Vec<NodeId> = hub.owners(id).into_iter().cloned().collect();
+                let seen = Seen::Row { host, id, lookup: Some(row), owners: &owners };
+                self.watch.see(self.now, &seen);
+            }
+        }
+        changed.sort_unstable();
+        changed.dedup();
+        for id in &changed {
+            let row = hub.registry().lookup(id);
+            let owners: Vec<NodeId> = hub.owners(id).into_iter().cloned().collect();
+            let seen = Seen::Row { host, id, lookup: row.as_ref(), owners: &owners };
+            self.watch.see(self.now, &seen);
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! The process of a host starts and ends.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use process_hub_core::Node;
+use process_hub_core::id::Boot;
+use process_hub_core::request::Request;
+
+use super::World;
+use super::host::{Arrival, Life};
+use super::moment::Moment;
+use super::rollout::change_own_setting;
+use crate::base::HostId;
+use crate::base::random::{Purpose, Random};
+use crate::oracles::seen::Seen;
+
+impl World {
+    /// Starts the process of a host in a new life: with a boot above all former ones, or below the last.
+    pub(crate) fn boot(&mut self, host: HostId, lower: bool) {
+        self.boot_with(host, lower, false);
+    }
+
+    /// The same, and with other settings of the hub than all others have if `skewed`.
+    pub(crate) fn boot_with(&mut self, host: HostId, lower: bool, skewed: bool) {
+        if self.is_up(host) {
+            return;
+        }
+        let former = self.hosts[host].boots.last().copied();
+        let key = [host as u64, u64::from(self.hosts[host].lives)];
+        let mut random = Random::keyed(self.config.seed, Purpose::Nodes, key);
+        let mut boot = Boot(1_000_000_000 + self.now / 1_000 * 1_000 + random.between(0, 999));
+        if let (true, Some(former)) = (lower, former) {
+            boot = Boot(former.0.saturating_sub(random.between(1, 1_000_000)));
+        }
+        if self.clocks_jump && random.chance(200_000) {
+            // By a second to a day. The next life is named below this one, unless its clock is ahead, too.
+            boot.0 += random.log_between(1_000_000, 86_400_000_000);
+            self.count("clock_ahead");
+        }
+        while self.hosts[host].boots.contains(&boot) {
+            boot.0 += 1;
+        }
+        let seed = random.any();
+        let this = &mut self.hosts[host];
+        let Ok(node) = Node::new(this.config.clone(), boot, seed) else {
+            unreachable!("the configuration was checked")
+        };
+        this.boots.push(boot);
+        if this.lives > 0 {
+            // A driver's clock begins with its process.
+            (this.clock.began, this.clock.offset) = (self.now, 1);
+        }
+        this.lives += 1;
+        this.left_before = std::mem::take(&mut this.has_left);
+        this.skewed = skewed;
+        this.powered = true;
+        this.tick_at = None;
+        this.busy_until = 0;
+        this.inbox.clear();
+        let member = node.member().clone();
+        let (number, instances, altering) = (this.lives, BTreeMap::new(), BTreeMap::new());
+        this.life = Some(Life {
+            number,
+            node,
+            instances,
+            size: 0,
+            altering,
+            view_hash: 0,
+            phase: None,
+            leaving: None,
+            told: VecDeque::new(),
+            told_until: 0,
+            to_restore: VecDeque::new(),
+        });
+        self.tell(&Seen::Booted { host, member: &member });
+        self.trace.mark(self.now, host, "boot", boot.0);
+        self.install_release(host);
+        let mut hub = self.config.hub.clone();
+        hub.first_start = self.hosts[host].lives == 1;
+        if let Some(setting) = self.hosts[host].setting {
+            change_own_setting(&mut hub, setting);
+        }
+        let second = hub.clone();
+        if skewed {
+            super::host::change_shared_settings(&mut hub, random.any(), host);
+        } else {
+            self.apply_flags(host, &mut hub);
+        }
+        self.note_wish(host, &hub);
+        self.request(host, Request::OpenHub(hub));
+        if self.altering {
+            self.arrive(host, Arrival::Altering);
+        }
+        self.open_neighbour(host, second);
+        self.restore(host);
+        if self.want_moments {
+            self.moments.push((host, Moment::Boot));
+        }
+    }
+
+    /// Ends the process of a host at once. A silent machine answers nothing; else its sockets close.
+    pub(crate) fn crash(&mut self, host: HostId, silent: bool) {
+        if !self.is_up(host) {
+            return;
+        }
+        if self.disks && !self.disks_lag {
+            self.save_last(host);
+        }
+        self.cut_short(host);
+        self.tell(&Seen::Died { host });
+        self.trace.mark(self.now, host, "crash", u64::from(silent));
+        let this = &mut self.hosts[host];
+        this.life = None;
+        this.powered = !silent;
+        let unread = std::mem::take(&mut this.inbox);
+        this.tick_at = None;
+        this.busy_until = 0;
+        for (peer, link) in self.net.open_links(host) {
+            self.close_end(link, host, silent);
+            self.net.set_slot(host, peer, None);
+        }
+        self.abandon_dials(host);
+        for arrival in unread {
+            if let Arrival::Frame { letter, .. } | Arrival::Late { letter, .. } = arrival {
+                self.lose(letter.number, "its receiver is no more");
+            }
+        }
+    }
+}

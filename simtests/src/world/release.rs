@@ -1,0 +1,106 @@
+//! Two releases in one cluster: nodes of the previous protocol version, and nodes whose children have other types.
+
+use process_hub_core::hashing::stable_hash;
+use process_hub_core::id::ChildId;
+use process_hub_core::request::Request;
+use process_hub_core::steering::Steer;
+use process_hub_core::wire::{self, PROTOCOL, VERSIONS};
+use process_hub_core::{Input, Message};
+
+use super::World;
+use super::host::Arrival;
+use crate::base::HostId;
+use crate::base::random::{Purpose, Random};
+use crate::oracles::ledger;
+
+/// For how long restarted nodes get the same release, in microseconds: about as long as a roll-out takes.
+const DEPLOYMENT: u64 = 12_000_000;
+
+impl World {
+    /// Chooses the protocol version of a node that has just booted, before it opens a hub. First incarnations are mixed; later ones
+    /// get the release that is being deployed, so every restart may roll forward or back.
+    pub(super) fn install_release(&mut self, host: HostId) {
+        let former = self.hosts[host].protocols.last().copied();
+        let key = if former.is_some() { [u64::MAX, self.now / DEPLOYMENT] } else { [u64::MAX - 1, host as u64] };
+        let is_older = self.two_releases && Random::keyed(self.config.seed, Purpose::Nodes, key).coin();
+        let protocol = if is_older { *VERSIONS.start() } else { PROTOCOL };
+        self.hosts[host].protocols.push(protocol);
+        match former {
+            Some(former) if former < protocol => self.count("release_rolled_forward"),
+            Some(former) if former > protocol => self.count("release_rolled_back"),
+            _ => {}
+        }
+        let Some(Ok(input)) = self.member(host).filter(|_| is_older).map(|me| Input::max_protocol(me, protocol)) else {
+            return;
+        };
+        self.step(host, input);
+    }
+
+    /// What arrives of a message on a link. One of the previous version always has it go through that version's bytes.
+    pub(super) fn in_version_of(&mut self, link: u32, message: Message) -> Option<Message> {
+        let ends = &self.net.links.get(&link)?.ends;
+        let version = ends.iter().map(|end| self.hosts[end.host].protocols[end.life as usize - 1]).min()?;
+        if version == PROTOCOL {
+            return Some(message);
+        }
+        self.count("frame_of_previous_version");
+        let mut bytes = Vec::new();
+        let written = wire::encode_in(version, &message, &mut bytes).map_err(|error| error.to_string());
+        let read = written.and_then(|()| wire::decode(&bytes).map_err(|error| error.to_string()));
+        // An insider may claim any version.
+        if let (Err(error), None) = (&read, self.insider) {
+            self.watch.fail("CFG", self.now, format!("a link of version {version} is given {message:?}: {error}"));
+        }
+        read.ok()
+    }
+
+    /// A hub knows the version of each member of its view, and uses the lowest.
+    pub(super) fn check_protocols(&mut self, host: HostId) {
+        let Some(hub) = self.hub(host).filter(|_| self.two_releases && self.insider.is_none()) else { return };
+        let (known, used) = (hub.protocols(), hub.protocol());
+        let is_wrong = hub.view().into_iter().any(|member| {
+            let other = self.host_named(&member.node).filter(|other| self.member(*other).as_ref() == Some(&member));
+            let spoken = other.and_then(|other| self.hosts[other].protocols.last());
+            spoken.is_some_and(|spoken| known.get(&member.node) != Some(spoken))
+        });
+        if is_wrong || known.values().min() != Some(&used) {
+            let text = format!("n{} uses protocol {used}, and takes its members to speak {known:?}", host + 1);
+            self.watch.fail("CFG", self.now, text);
+        }
+    }
+
+    /// The process of a host ends, and starts again at once with types that cannot read the arguments of half of the children.
+    pub(crate) fn retype(&mut self, host: HostId) {
+        self.count("other_types");
+        self.crash(host, false);
+        let next = self.hosts[host].lives + 1;
+        self.hosts[host].retyped = Some((next, Default::default()));
+        self.boot(host, false);
+    }
+
+    /// Whether the node of a host has such types.
+    pub(crate) fn is_retyped(&self, host: HostId) -> bool {
+        self.hosts[host].retyped.as_ref().is_some_and(|(life, _)| *life == self.hosts[host].lives)
+    }
+
+    pub(super) fn cannot_read(&self, host: HostId, child: &ChildId) -> bool {
+        self.is_retyped(host) && stable_hash(child.as_str().as_bytes()) >> 40 & 1 == 0
+    }
+
+    /// The driver checks the spec of a child whose registry entry has changed, once for each start.
+    pub(super) fn check_spec(&mut self, host: HostId, child: &ChildId) {
+        let hub = self.hub(host).filter(|_| self.cannot_read(host, child));
+        let Some(start) = hub.and_then(|hub| hub.registry().lookup(child)?.spec).map(|spec| ledger::version(&spec))
+        else {
+            return;
+        };
+        let checked = self.hosts[host].retyped.as_mut().map(|(_, checked)| checked.insert(child.clone(), start));
+        if checked == Some(Some(start)) {
+            return;
+        }
+        self.count("spec_unreadable");
+        let act = Steer::Unreadable { id: child.clone(), reason: "its arguments do not fit".into() };
+        let (id, request) = (self.next_request_id(), Request::Steer { hub: self.hub_id().clone(), act });
+        self.defer(host, Arrival::Request { id, request });
+    }
+}

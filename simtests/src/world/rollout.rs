@@ -1,0 +1,112 @@
+//! An operator who restarts nodes one after the other, each as soon as the one before it says that it is ready.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use process_hub_core::config::HubConfig;
+use process_hub_core::request::Request;
+
+use super::World;
+use crate::base::HostId;
+
+/// How long the operator waits for a node to leave, or to be ready, before giving up on the rest.
+const PATIENCE: u64 = 120_000_000;
+
+/// Nodes that are yet to be restarted.
+#[derive(Clone, Debug)]
+pub(crate) struct Rollout {
+    /// The first one is at it.
+    order: VecDeque<HostId>,
+    /// How long each may take to leave, in microseconds.
+    deadline: u64,
+    /// Which setting the restarted nodes have changed, of those in which nodes may differ.
+    setting: Option<u8>,
+    /// Whether the first one has been asked to leave, and has been started again.
+    step: Step,
+    /// When the operator gives up.
+    until: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    Next,
+    Leaves,
+    Starts,
+}
+
+impl World {
+    /// Ends all processes, and sets the hub up for the next ones as it is to be from then on.
+    pub(crate) fn reconfigure(&mut self) {
+        let Some(later) = self.config.later.take() else { return };
+        self.count("reconfigured");
+        self.up().into_iter().for_each(|host| self.crash(host, false));
+        (self.config.hub, self.config.bounds) = *later;
+        self.watch.truth.bounds = self.config.bounds;
+        self.watch.truth.settings += 1;
+        (self.settings, self.watch.truth.mixed) = (super::settings::Settings::default(), false);
+    }
+
+    /// Begins to restart these hosts one after the other.
+    pub(crate) fn roll_out(&mut self, order: &[HostId], deadline: u64, setting: Option<u8>) {
+        self.count("roll_out");
+        let order = order.iter().copied().collect();
+        self.rollout = Some(Rollout { order, deadline, setting, step: Step::Next, until: self.now + PATIENCE });
+        self.go_on_rolling();
+    }
+
+    /// Does what the operator would do now.
+    pub(super) fn go_on_rolling(&mut self) {
+        while let Some(mut rollout) = self.rollout.take() {
+            let Some(host) = rollout.order.front().copied() else {
+                return self.count("rolled_out");
+            };
+            if rollout.until < self.now {
+                return self.count("roll_out_given_up");
+            }
+            let before = rollout.step;
+            match before {
+                Step::Next => {
+                    let deadline = Duration::from_micros(rollout.deadline);
+                    if self.is_up(host) {
+                        self.request(host, Request::Leave { deadline });
+                    }
+                    rollout.step = Step::Leaves;
+                }
+                Step::Leaves if !self.is_up(host) => {
+                    self.hosts[host].setting = rollout.setting;
+                    self.boot(host, false);
+                    rollout.step = Step::Starts;
+                }
+                Step::Starts if self.is_ready(host) => {
+                    rollout.order.pop_front();
+                    rollout.step = Step::Next;
+                    rollout.until = self.now + PATIENCE;
+                }
+                Step::Leaves | Step::Starts => {}
+            }
+            let waits = rollout.step == before;
+            self.rollout = Some(rollout);
+            if waits {
+                return;
+            }
+        }
+    }
+
+    /// Whether a node would answer that it is ready.
+    fn is_ready(&self, host: HostId) -> bool {
+        self.hub(host).is_some_and(|hub| hub.readiness().is_ok())
+    }
+}
+
+/// Changes one of the settings in which nodes may differ, by so little that nothing takes noticeably longer.
+pub(crate) fn change_own_setting(hub: &mut HubConfig, which: u8) {
+    let tick = Duration::from_micros(1);
+    match which % 5 {
+        0 => hub.barrier_timeout += tick,
+        1 => hub.restart_window += tick,
+        2 => hub.restart_backoff += tick,
+        3 => hub.concurrent_moves += 1,
+        // Fewer: more than the others are told of would count as too many.
+        _ => hub.max_restarts = (hub.max_restarts - 1).max(1),
+    }
+}

@@ -1,0 +1,221 @@
+//! Nodes that wish for other shared settings, and operators who change them. While several are in effect, the oracles ask
+//! for what all of them promise; once the cluster rests under one, for all that this one promises.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use process_hub_core::Hub;
+use process_hub_core::config::{HubConfig, MembershipConfig, Synchronization};
+use process_hub_core::hashing::stable_hash;
+use process_hub_core::message::Phase;
+use process_hub_core::steering::{Hindrance, Steer};
+use process_hub_core::wire::PROTOCOL;
+
+use super::World;
+use crate::base::HostId;
+use crate::oracles::bounds::bounds;
+use crate::oracles::truth::Bounds;
+
+/// The settings of a world beside those that it was set up with.
+#[derive(Debug, Default)]
+pub(crate) struct Settings {
+    /// The bounds of the setup, once some node may have other settings. Until then nothing here is kept up to date.
+    base: Option<Bounds>,
+    /// What each host's next process is started with instead.
+    flags: BTreeMap<HostId, BTreeMap<String, String>>,
+    /// The effective configuration of each host when it was last looked at.
+    last: BTreeMap<HostId, HubConfig>,
+    /// The digests of the settings that the oracles allow for.
+    covered: BTreeSet<u64>,
+    /// A host may have stood still for longer than leases allow, since the setup has none.
+    stalled: bool,
+}
+
+fn digest(config: &HubConfig) -> u64 {
+    stable_hash(format!("{:?}", config.shared_fields()).as_bytes())
+}
+
+impl World {
+    /// From its next start on, a host has this value of a setting.
+    pub(crate) fn wish(&mut self, host: HostId, field: &str, value: &str) {
+        self.settings.flags.entry(host).or_default().insert(field.to_owned(), value.to_owned());
+        self.expect(field, value);
+    }
+
+    /// An operator changes a setting for all, through this host.
+    pub(crate) fn set(&mut self, host: HostId, field: &str, value: &str) {
+        self.count("setting_ordered");
+        self.expect(field, value);
+        self.steer(host, Steer::Set { name: field.into(), value: value.into() });
+    }
+
+    /// A value may take effect later, after the faults too. With leases these then end with a quorum left.
+    fn expect(&mut self, field: &str, value: &str) {
+        self.watch_settings();
+        let mut config = self.config.hub.clone();
+        if field == "partition" && config.set(field, value).is_ok() {
+            self.set_bounds(self.config.bounds.with_times_of(&self.bounds_of(&config)));
+        }
+    }
+
+    /// The operator brings all wishes and flags in line with what is in effect, so that no restart changes it again.
+    pub(crate) fn align_wishes(&mut self, host: HostId) {
+        let in_effect = |world: &World| -> BTreeMap<String, String> {
+            let fields = world.hub_in_effect().shared_fields().into_iter();
+            let fields = fields.filter(|(_, value)| !value.starts_with("custom "));
+            fields.map(|(field, value)| (field.to_string(), value.to_string())).collect()
+        };
+        // An order may make the remaining wishes equal, which then take effect: so each value is read anew.
+        for field in in_effect(self).keys() {
+            if let Some(value) = in_effect(self).get(field).filter(|_| self.settings_differ()) {
+                self.set(host, field, value);
+                self.run_until(self.now + 10 * self.config.bounds.delay + 1_000);
+            }
+        }
+        // Two more, for newcomers.
+        self.settings.flags = (0..self.hosts.len() + 2).map(|host| (host, in_effect(self))).collect();
+    }
+
+    /// Applies a host's flags to the configuration that its process starts with, unless they contradict each other.
+    pub(super) fn apply_flags(&self, host: HostId, config: &mut HubConfig) {
+        let mut wish = config.clone();
+        let mut flags = self.settings.flags.get(&host).into_iter().flatten();
+        if flags.all(|(field, value)| wish.set(field, value).is_ok()) && wish.check().is_ok() {
+            if let Synchronization::PubSub { sync_interval } | Synchronization::Gossip { sync_interval, .. } =
+                &mut wish.synchronization
+            {
+                *sync_interval = config.synchronization.sync_interval();
+            }
+            *config = wish;
+        }
+    }
+
+    /// A process starts with this configuration.
+    pub(super) fn note_wish(&mut self, host: HostId, wish: &HubConfig) {
+        self.settings.last.remove(&host);
+        let may_differ = self.hosts[host].skewed || self.settings.flags.contains_key(&host);
+        if may_differ && digest(wish) != digest(&self.config.hub) {
+            self.count("other_wish");
+            self.watch_settings();
+            self.set_bounds(self.config.bounds.with_times_of(&self.bounds_of(wish)));
+        }
+    }
+
+    /// A host stands still or is slow. Faults keep that within `pause_bound` only where the setup has leases.
+    pub(crate) fn note_stall(&mut self) {
+        self.settings.stalled = true;
+        if self.settings.base.is_some_and(|base| !base.mutex) {
+            self.set_bounds(Bounds { mutex: false, ..self.config.bounds });
+        }
+    }
+
+    fn watch_settings(&mut self) {
+        if self.settings.base.is_none() {
+            self.settings.base = Some(self.config.bounds);
+            self.settings.covered.insert(digest(&self.config.hub));
+            self.up().into_iter().for_each(|host| self.look_at_settings(host, true));
+        }
+    }
+
+    /// After each step of a host. Its settings change only with its view.
+    pub(super) fn look_at_settings(&mut self, host: HostId, viewed: bool) {
+        let Some(hub) = self.settings.base.and_then(|_| self.hub(host)) else { return };
+        let (is_settled, takes_part) = (hub.is_settled(), hub.phase() != Phase::Joining);
+        let config = viewed.then(|| hub.config().clone());
+        self.watch.truth.hosts[host].is_settled = is_settled;
+        let Some(config) = config else { return };
+        if self.settings.last.get(&host) != Some(&config) {
+            let history = &mut self.watch.truth.hosts[host].settings;
+            let has_switched = history.last().is_some_and(|last| *last != digest(&config));
+            history.push(digest(&config));
+            if has_switched {
+                self.watch.truth.switched = true;
+                self.count(if takes_part { "settings_switched" } else { "settings_adopted" });
+            }
+            self.set_bounds(self.config.bounds.with_times_of(&self.bounds_of(&config)));
+            self.settings.last.insert(host, config.clone());
+        }
+        let now = self.watch.truth.hosts[host].settings.last().copied();
+        if takes_part && now.is_some_and(|now| self.settings.covered.insert(now)) {
+            self.set_bounds(self.config.bounds.either(&self.bounds_of(&config)));
+            self.watch.truth.mixed = true;
+        }
+    }
+
+    /// Has the oracles judge by one set of settings again, if all hosts rest under it.
+    pub(super) fn narrow_promises(&mut self, should_rest: bool) {
+        if !self.watch.truth.mixed {
+            return;
+        }
+        let (truth, up) = (&self.watch.truth, self.up());
+        let hubs: Vec<&Hub> = up.iter().filter_map(|host| self.hub(*host)).collect();
+        let rests =
+            |hub: &&Hub| hub.is_settled() && hub.view().len() == up.len() && hub.view_hash() == hubs[0].view_hash();
+        let mut instances = truth.live.values().flatten().map(|key| &truth.instances[key]);
+        let is_calm = hubs.iter().all(rests) && instances.all(|copy| copy.serves() && copy.stopping.is_none());
+        let digests: BTreeSet<_> = up.iter().filter_map(|host| truth.hosts[*host].settings.last().copied()).collect();
+        // Grants and rows are still on their way for a moment after the last view.
+        let is_old = up.iter().all(|host| truth.hosts[*host].view_since + truth.overlap() < self.now);
+        if digests.len() != 1 || !(should_rest || is_calm && is_old) {
+            return;
+        }
+        let all = hubs.iter().map(|hub| self.bounds_of(hub.config()));
+        let Some(one) = all.reduce(|one, other| one.either(&other)) else { return };
+        self.set_bounds(one.with_times_of(&self.config.bounds));
+        self.settings.covered = digests;
+        self.watch.truth.mixed = false;
+        self.watch.truth.settings += 1;
+    }
+
+    fn set_bounds(&mut self, bounds: Bounds) {
+        (self.config.bounds, self.watch.truth.bounds) = (bounds, bounds);
+    }
+
+    fn bounds_of(&self, config: &HubConfig) -> Bounds {
+        let base = self.settings.base.unwrap_or(self.config.bounds);
+        let (nodes, membership) = (self.config.nodes.len(), MembershipConfig::default());
+        let plain = |config| bounds(config, &membership, nodes, base.delay / 2, self.config.dial_timeout);
+        let mut bounds = plain(config);
+        // What the setup allows for disks and handlers.
+        bounds.converge += base.converge.saturating_sub(plain(&self.config.hub).converge);
+        bounds.mutex &= base.mutex || !self.settings.stalled;
+        bounds
+    }
+
+    /// The configuration that the hosts follow: that of the setup, unless it was changed.
+    pub(crate) fn hub_in_effect(&self) -> &HubConfig {
+        let takes_part = |host: &HostId| self.hub(*host).filter(|hub| hub.phase() != Phase::Joining);
+        self.up().iter().find_map(takes_part).map_or(&self.config.hub, Hub::config)
+    }
+
+    /// Whether a host runs the previous release, whose settings are fixed, where others may have other ones.
+    pub(crate) fn is_held_back(&self, host: HostId) -> bool {
+        self.may_have_other_settings() && self.hosts[host].protocols.last().is_some_and(|version| *version < PROTOCOL)
+    }
+
+    pub(crate) fn may_have_other_settings(&self) -> bool {
+        self.settings.base.is_some()
+    }
+
+    /// Whether the hosts that are up differ in what they follow or wish for.
+    pub(crate) fn settings_differ(&self) -> bool {
+        let hubs = self.settings.base.iter().flat_map(|_| self.up()).filter_map(|host| self.hub(host));
+        hubs.flat_map(|hub| [digest(hub.config()), digest(hub.wish())]).collect::<BTreeSet<_>>().len() > 1
+    }
+
+    /// What is wrong with the settings of hosts that have converged: they differ, or a wish waits without a true reason.
+    pub(crate) fn settings_lack(&self, core: &[HostId]) -> Option<String> {
+        let hubs: Vec<&Hub> = core.iter().filter_map(|host| self.hub(*host)).collect();
+        let first = self.settings.base.and(hubs.first())?;
+        let one_wish = hubs.iter().all(|hub| digest(hub.wish()) == digest(first.wish()));
+        let is_wrong = |hub: &&&Hub| {
+            let settings = hub.settings();
+            let waits_in_vain = match settings.hindrance {
+                None => digest(hub.wish()) != digest(hub.config()) && hub.is_settled() && hub.phase() == Phase::Ready,
+                Some(Hindrance::OtherWishes(_)) => one_wish,
+                Some(_) => false,
+            };
+            digest(hub.config()) != digest(first.config()) || !settings.behind.is_empty() || waits_in_vain
+        };
+        hubs.iter().find(is_wrong).map(|hub| format!("the settings have not converged: {:?}", hub.settings()))
+    }
+}
