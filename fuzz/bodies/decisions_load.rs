@@ -1,5 +1,5 @@
 //! Any text is the decisions of a run, as the shrinker writes them, or is refused with words: nothing panics, and what is read is the
-//! same when it is written and read again, has a prose, and can be made a test.
+//! same when it is written and read again, also as a regression file, and has a prose.
 
 use process_hub_simtests::decisions::Decisions;
 
@@ -10,7 +10,8 @@ pub(crate) fn run(bytes: &[u8]) {
         Ok(decisions) => {
             let again = Decisions::from_json(&decisions.to_json()).expect("what was written can be read");
             assert_eq!(again, decisions);
-            assert!(decisions.to_test().contains("script.assert_holds()") && !decisions.prose().is_empty());
+            assert_eq!(Decisions::from_json(&decisions.to_regression()).as_ref(), Ok(&decisions));
+            assert!(!decisions.prose().is_empty());
         }
         Err(words) => assert!(!words.is_empty(), "it says what is wrong"),
     }

@@ -81,7 +81,7 @@ enum Command {
         #[command(flatten)]
         view: View,
     },
-    /// Makes a failing run smaller, and writes what is left: as decisions, as a test, and in words.
+    /// Makes a failing run smaller, and writes what is left: as decisions, which also serve as a regression test, and in words.
     Shrink {
         /// The seed of the run.
         #[arg(long, required_unless_present = "trace", conflicts_with = "trace")]
@@ -91,7 +91,7 @@ enum Command {
         trace: Option<PathBuf>,
         #[command(flatten)]
         fixed: Fixed,
-        /// Where the decisions go; the test goes beside it, with the ending `.rs`.
+        /// Where the decisions go.
         #[arg(long, value_name = "FILE", default_value = "shrunk.json")]
         out: PathBuf,
     },
@@ -283,13 +283,11 @@ fn read(file: &Path) -> Result<Decisions, String> {
 /// Makes a failing run smaller and writes what is left.
 fn smaller(decisions: &Decisions, out: &Path) -> Result<(), String> {
     let Shrunk { decisions, violation, events: (before, after), tries } = shrink(decisions)?;
-    let test = out.with_extension("rs");
-    write(out, &decisions.to_json())?;
-    write(&test, &decisions.to_test())?;
+    write(out, &decisions.to_regression())?;
     println!("{before} events, {after} left after {tries} tries");
     println!("{}", decisions.prose());
     println!("VIOLATION {violation}");
-    println!("as a test: {}", test.display());
+    println!("as a test: fill in `guards` in {}, and move it to simtests/tests/regressions", out.display());
     println!("repeat: process-hub-sim replay {}", out.display());
     Ok(())
 }

@@ -9,6 +9,5 @@ mod members;
 mod placement;
 mod quorum;
 mod replication;
-mod requests;
 mod settings;
 mod simulator;

@@ -6,7 +6,6 @@ use process_hub_core::config::{Factor, HubConfig, Model, Redundancy, Signal};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::request::{ChildFailure, Status};
 use process_hub_core::spec::Role;
-use process_hub_simtests::decisions::{Act, Declared, Restarts, Script};
 use process_hub_simtests::scenario::Cluster;
 
 fn names(prefix: &str, count: usize) -> Vec<String> {
@@ -266,39 +265,4 @@ fn a_copy_that_fails_to_start_is_an_error_of_its_own() {
     c.settle();
     assert!(c.lookup("n3", "d").is_none());
     c.assert_converged();
-}
-
-#[test]
-fn a_promotion_and_a_replacement_of_the_only_copy_get_different_tokens() {
-    let mut script = Script::new(9970, 3);
-    script.setup(|setup| {
-        (setup.delay, setup.jitter) = (500, 0);
-        setup.dial_timeout = 1000000;
-        setup.codec = false;
-        setup.altering = false;
-        setup.prompt = true;
-        setup.overlong = true;
-        setup.steered = true;
-        setup.brief = true;
-        setup.long_quiet = false;
-    });
-    script.set("distribution", "rendezvous");
-    script.set("migration", "hot:state_query_timeout=332ms:child_migration_timeout=2089ms:retention=1024ms");
-    script.set("partition", "majority:initial_cluster_size=5");
-    script.set("redundancy", "replication:1:active-passive:signal=passive");
-    script.at(0).boot("n2");
-    script.at(0).boot("n1");
-    script.at(0).boot("n3");
-    script.at(4565196).act(Act::Start {
-        host: 1,
-        children: vec![Declared { child: 2, version: 74, restart: Restarts::Transient, tagged: true }],
-        wait: true,
-        timeout: 3420839,
-        check_existing: false,
-        rollback: false,
-        mapped: 0,
-    });
-    script.at(4565196).drain("n2", 55157);
-    script.until(4565658);
-    script.assert_holds();
 }

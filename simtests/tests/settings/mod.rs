@@ -50,38 +50,3 @@ fn the_children_of_a_member_that_loses_its_place_are_no_longer_shown() {
     script.at(3_000_000).act(start(1, [10])).heal_without(&["n2", "n4", "n6"], &[], &[]);
     script.assert_holds();
 }
-
-/// A custom strategy hands states over once there is one copy. The owner's copy is passive and has none.
-#[test]
-fn a_passive_copy_makes_room_for_the_state_of_the_active_one() {
-    let mut script = Script::new(32753, 4);
-    script.setup(|setup| {
-        (setup.delay, setup.jitter) = (500, 0);
-        setup.dial_timeout = 1000000;
-        setup.codec = false;
-        setup.altering = false;
-        setup.prompt = true;
-        setup.seeds = 1;
-        setup.clocks_jump = true;
-        setup.brief = true;
-        setup.long_quiet = false;
-    });
-    script.set("migration", "by-parity 15");
-    script.set("redundancy", "replication:3:active-passive:signal=all");
-    script.at(0).boot("n1");
-    script.at(0).boot("n3");
-    script.at(1000).boot("n2");
-    script.at(1000).boot("n4");
-    script.at(101000).order("n4", "partition", "static:4:startup-confirm");
-    script.at(101000).act(Act::Start {
-        host: 0,
-        children: vec![Declared { child: 6, version: 191, restart: Restarts::Permanent, tagged: false }],
-        wait: true,
-        timeout: 225610,
-        check_existing: true,
-        rollback: true,
-        mapped: 0,
-    });
-    script.at(101000).heal_without(&["n1", "n2", "n3", "n4"], &[], &[]);
-    script.assert_holds();
-}

@@ -66,28 +66,13 @@ fn an_invalid_trace_is_rejected_with_a_reason() {
     assert!(refused(&json.replacen("\"stop_timeout\": \"", "\"stop_timeout\": \"x", 1)).contains("stop_timeout"));
 }
 
-/// What `to_test` writes, compiled.
-mod written {
-    #![allow(clippy::too_many_lines, clippy::unreadable_literal, reason = "a program wrote it")]
-
-    include!("../written/run.rs");
-}
-
-/// A run made smaller is given as a test, too. This one has each sort of act and no setting at its default: compiled, its test is that
-/// very run. Written anew with `PROCESS_HUB_WRITE_GOLDEN=1`.
+/// The sample has each kind of act, and few settings at their defaults. The recorded run has many.
 #[test]
-fn a_run_as_a_test_is_that_run() {
-    let run = Decisions::from_json(WRITTEN).expect("it is kept up to date");
-    // It is looked at here rather than run.
-    let function = "pub(super) fn run() -> process_hub_simtests::decisions::Decisions {";
-    let code = run
-        .to_test()
-        .replace("#[test]\nfn nothing_seed_150() {", function)
-        .replace("script.assert_holds();", "script.decisions().clone()");
-    if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_some() {
-        std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/written/run.rs"), &code).expect("it can be written");
-    } else {
-        assert_eq!(code, include_str!("../written/run.rs"));
-        assert_eq!(written::run(), run);
+fn regression_files_round_trip() {
+    let recorded = record(&Options { seed: 3, seconds: Some(2), ..Options::default() }).1;
+    for mut run in [Decisions::from_json(WRITTEN).expect("it is kept up to date"), recorded] {
+        assert_eq!(Decisions::from_json(&run.to_regression()).as_ref(), Ok(&run));
+        (run.guards, run.violates) = ("S1: a \"quoted\" text".to_owned(), Some("S1".to_owned()));
+        assert_eq!(Decisions::from_json(&run.to_regression()), Ok(run));
     }
 }

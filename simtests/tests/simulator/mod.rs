@@ -4,5 +4,6 @@ mod beside;
 mod decisions;
 mod golden;
 mod history;
+mod regressions;
 mod stream;
 mod sweep;

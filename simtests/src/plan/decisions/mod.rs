@@ -1,8 +1,8 @@
 //! A run as the list of the decisions that make it what it is: what it is set up as, what is done to it and when, and what
 //! went out of the ordinary. It can be written down as JSON, repeated exactly, and made smaller.
 
-mod code;
 mod prose;
+mod regression;
 mod script;
 mod setup;
 
@@ -21,6 +21,9 @@ const FORMAT: u32 = 1;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decisions {
     format: u32,
+    /// The behaviour that the run guards as a regression test, in one line. Empty in other runs.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub guards: String,
     /// The oracle that the run violates, if one.
     pub violates: Option<String>,
     /// What is simulated.
@@ -33,10 +36,10 @@ pub struct Decisions {
 
 impl Decisions {
     pub(crate) fn new(setup: Setup, decisions: Vec<Decision>, quirks: Vec<Quirk>) -> Self {
-        Self { format: FORMAT, violates: None, setup, decisions, quirks }
+        Self { format: FORMAT, guards: String::new(), violates: None, setup, decisions, quirks }
     }
 
-    /// Reads what [`Decisions::to_json`] wrote.
+    /// Reads the text of [`Decisions::to_json`] or [`Decisions::to_regression`].
     ///
     /// # Errors
     /// When it is something else, of another version, or speaks of hosts that are not there; the text says what.

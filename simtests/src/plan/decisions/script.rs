@@ -1,4 +1,4 @@
-//! A run written by hand, or by the shrinker: line by line what is done and when.
+//! A run written by hand: line by line what is done and when.
 //!
 //! ```
 //! use process_hub_simtests::decisions::Script;
@@ -270,7 +270,7 @@ impl Script {
         self.act(Act::Operate { host: host(node), what })
     }
 
-    /// Something goes out of the ordinary, as the shrinker writes it down.
+    /// Something goes out of the ordinary, under its name in recorded decisions.
     pub fn quirk(&mut self, what: &str, node: &str, of: &str, nth: u32) -> &mut Self {
         let what = serde_json::from_value(serde_json::Value::from(what));
         let what = what.unwrap_or_else(|error| panic!("nothing goes out of the ordinary like that: {error}"));

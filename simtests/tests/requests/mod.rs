@@ -1,3 +1,0 @@
-//! Starts, stops and calls.
-
-mod calls;
