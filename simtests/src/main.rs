@@ -224,7 +224,8 @@ fn main() -> ExitCode {
             return known("partition-table", &process_hub_simtests::partition_table(), check.as_deref());
         }
         Command::Golden { check } => {
-            return known("golden", &process_hub_simtests::golden_traces(), check.as_deref());
+            let traces = process_hub_simtests::golden_traces(process_hub_simtests::GOLDEN_SEEDS);
+            return known("golden", &traces, check.as_deref());
         }
         Command::View { history, html } => return view(history, html),
         Command::Replay { file, json, trace, view } => return again(file, *json, *trace, view),

@@ -1,29 +1,81 @@
-//! The number of states of each model, as a file: a change of what can happen shows there, wanted or not.
+//! How far each model is explored, and its number of states. The counts are kept in a file, so that any change in the reachable
+//! states shows up there.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
+
+use stateright::{Checker, Expectation, Model};
+
+/// A quick run explores a model completely if it has at most this many states. It stops a larger one after this many transitions.
+const QUICK: usize = 5_000;
 
 /// Whether the larger spaces of the nightly run are to be explored.
 pub(crate) fn large() -> bool {
     std::env::var_os("MODEL").is_some_and(|size| size == "large")
 }
 
-/// Compares with `counts.txt` in the directory of a test target, or writes it. The larger spaces are what they are.
+/// Whether every model is explored completely.
+fn long() -> bool {
+    std::env::var_os("SIM_LONG").is_some_and(|long| long == "1") || large() || writes()
+}
+
+/// Chooses a size by the kind of run.
+#[allow(dead_code, reason = "only the protocol's tests, which share this file, have walks and traces")]
+pub(crate) fn size<T>(in_quick: T, in_long: T, in_large: T) -> T {
+    match (large(), long()) {
+        (true, _) => in_large,
+        (false, true) => in_long,
+        (false, false) => in_quick,
+    }
+}
+
+fn writes() -> bool {
+    std::env::var_os("MODEL_COUNTS").is_some_and(|what| what == "write")
+}
+
+fn file(target: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join(target).join("counts.txt")
+}
+
+fn read(target: &str) -> BTreeMap<String, usize> {
+    let text = std::fs::read_to_string(file(target)).unwrap_or_default();
+    let parse = |line: &str| line.rsplit_once(' ').map(|(name, count)| (name.to_owned(), count.parse().unwrap()));
+    text.lines().filter_map(parse).collect()
+}
+
+/// The number of transitions after which the search of a model stops, or `None` for a complete search.
+pub(crate) fn limit(target: &str, name: &str) -> Option<usize> {
+    (!long() && read(target).get(name).is_some_and(|count| *count > QUICK)).then_some(QUICK)
+}
+
+/// Checks a search that stopped at its [`limit`]. Such a search may miss the examples of `sometimes` properties, but it must not find
+/// a counterexample to any other property.
+pub(crate) fn assert_no_counterexample<M>(checker: &impl Checker<M>)
+where
+    M: Model<State: Clone + PartialEq, Action: Clone + PartialEq + std::fmt::Debug>,
+{
+    assert!(checker.state_count() >= QUICK, "the search ended early");
+    let mut found = checker.discoveries();
+    for property in checker.model().properties().iter().filter(|one| one.expectation != Expectation::Sometimes) {
+        if let Some(path) = found.remove(property.name) {
+            panic!("{} is violated by {:?}", property.name, path.into_actions());
+        }
+    }
+}
+
+/// Compares with `counts.txt` in the directory of a test target, or writes it. The larger spaces have no recorded counts.
 pub(crate) fn compare(target: &str, name: &str, count: usize) {
     if large() {
         return;
     }
     static FILE: Mutex<()> = Mutex::new(());
     let _one_at_a_time = FILE.lock().unwrap_or_else(PoisonError::into_inner);
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests").join(target).join("counts.txt");
-    let text = std::fs::read_to_string(&path).unwrap_or_default();
-    let parse = |line: &str| line.rsplit_once(' ').map(|(name, count)| (name.to_owned(), count.parse().unwrap()));
-    let mut counts: BTreeMap<String, usize> = text.lines().filter_map(parse).collect();
-    if std::env::var_os("MODEL_COUNTS").is_some_and(|what| what == "write") {
+    let mut counts = read(target);
+    if writes() {
         counts.insert(name.to_owned(), count);
         let lines: Vec<String> = counts.iter().map(|(name, count)| format!("{name} {count}\n")).collect();
-        return std::fs::write(&path, lines.concat()).unwrap();
+        return std::fs::write(file(target), lines.concat()).unwrap();
     }
     assert_eq!(
         counts.get(name),

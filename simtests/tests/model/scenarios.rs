@@ -2,6 +2,7 @@
 //!
 //! The counts are those of `counts.txt`: a change of the core that changes what can happen shows there, wanted or not. After
 //! a change that is meant, `MODEL_COUNTS=write cargo test -p process-hub-simtests --test model` writes them anew.
+//! Without `SIM_LONG=1`, only the small scenarios are explored completely.
 //! `MODEL=large` explores the larger spaces of the nightly run instead.
 
 use process_hub_core::config::{Factor, Model as Serving, Partition, Redundancy, Signal};
@@ -20,7 +21,12 @@ const OURS: &str = "a";
 
 /// Explores a scenario, and compares the number of its states.
 fn check(name: &str, scenario: Scenario) {
-    let checker = Cluster::new(scenario).checker().threads(1).spawn_dfs().join();
+    let limit = counts::limit("model", name);
+    // Zero means no limit.
+    let checker = Cluster::new(scenario).checker().threads(1).target_state_count(limit.unwrap_or(0)).spawn_dfs().join();
+    if limit.is_some() {
+        return counts::assert_no_counterexample(&checker);
+    }
     checker.assert_properties();
     println!("{name}: {} states, {} transitions", checker.unique_state_count(), checker.state_count());
     // Hubs that also remember what a deliberate defect needs have other states.

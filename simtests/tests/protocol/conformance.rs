@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::cluster::Left;
-use crate::counts::large;
+use crate::counts;
 use crate::hub::Hub;
 use crate::real::Real;
 use crate::scenario::Scenario;
@@ -15,7 +15,7 @@ use crate::words::Steer;
 /// The model allows all runs. These differ, and some show the event that the scenario is about.
 fn conforms(scenario: &Scenario, expected: (usize, Seen)) {
     let beginning = Real::new(scenario);
-    let seeds = 0..if large() { 1000 } else { 40 };
+    let seeds = 0..counts::size(10, 40, 1000);
     let traces: BTreeMap<Trace, u64> = seeds.map(|seed| (beginning.clone().run(seed), seed)).collect();
     println!("{} different traces", traces.len());
     for (trace, seed) in &traces {

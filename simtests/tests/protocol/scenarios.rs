@@ -1,5 +1,6 @@
 //! Scenarios that are explored completely, and how many states they have.
 //!
+//! Without `SIM_LONG=1`, the search of the larger ones stops early.
 //! `MODEL=large` adds a fault or a request to most of them.
 
 use stateright::{Checker, Model};
@@ -71,7 +72,12 @@ fn more() -> u8 {
 }
 
 fn explore(name: &str, scenario: Scenario) {
-    let checker = scenario.checker().threads(1).spawn_bfs().join();
+    let limit = counts::limit("protocol", name);
+    // Zero means no limit.
+    let checker = scenario.checker().threads(1).target_state_count(limit.unwrap_or(0)).spawn_bfs().join();
+    if limit.is_some() {
+        return counts::assert_no_counterexample(&checker);
+    }
     println!("{name}: {} states, at most {} steps", checker.unique_state_count(), checker.max_depth() - 1);
     checker.assert_properties();
     counts::compare("protocol", name, checker.unique_state_count());

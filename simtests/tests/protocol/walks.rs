@@ -3,7 +3,7 @@
 use stateright::{Checker, Expectation, HasDiscoveries, Model, UniformChooser};
 
 use crate::cluster::Left;
-use crate::counts::large;
+use crate::counts;
 use crate::hub::Hub;
 use crate::scenario::{Action, Scenario};
 use crate::scenarios::{ON_N1, ON_N2, PLAIN, calm, hot, move_to, start, steer, stop};
@@ -31,7 +31,7 @@ pub(crate) fn walk(scenario: Scenario, steps: usize) -> Option<Violation> {
 }
 
 fn holds(scenario: Scenario) {
-    assert_eq!(walk(scenario, if large() { 20_000_000 } else { 60_000 }), None);
+    assert_eq!(walk(scenario, counts::size(5_000, 60_000, 20_000_000)), None);
 }
 
 /// Any fault and any request, at any node.

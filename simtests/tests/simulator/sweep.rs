@@ -1,16 +1,17 @@
-//! A bounded sweep in every test run. `PROCESS_HUB_SEEDS=0..10000` sweeps more, or others.
+//! A sweep in every test run: 10 seeds, or 200 with `SIM_LONG=1`. `PROCESS_HUB_SEEDS=0..10000` sweeps more, or others.
 
 use std::collections::BTreeSet;
 
 use process_hub_simtests::{Options, run, sweep};
 
 fn range() -> std::ops::Range<u64> {
-    let text = std::env::var("PROCESS_HUB_SEEDS").unwrap_or_else(|_| "0..200".to_owned());
+    let usual = if crate::long() { "0..200" } else { "0..10" };
+    let text = std::env::var("PROCESS_HUB_SEEDS").unwrap_or_else(|_| usual.to_owned());
     let ends = text.split_once("..").and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
     ends.unwrap_or_else(|| panic!("PROCESS_HUB_SEEDS={text} is no range such as 0..200"))
 }
 
-/// Nothing is violated; each oracle had something real to check and each fault really happened.
+/// No oracle is violated. With 200 seeds or more, each oracle must have had a case to check, and each fault must have happened.
 #[test]
 fn no_seed_fails() {
     let jobs = std::thread::available_parallelism().map_or(1, usize::from);
