@@ -167,7 +167,7 @@ fn a_life_with_an_older_clock_loses_nothing() {
     c.assert_converged();
 }
 
-/// L10: 100,000 children that came and went leave a state within 1.2 times of what it was.
+/// L10: after 10,000 children have come and gone (100,000 with `SIM_LONG=1`), the state is at most 1.2 times as large.
 #[test]
 fn churn_leaves_nothing_behind() {
     let mut c = Cluster::new(3);
@@ -176,7 +176,8 @@ fn churn_leaves_nothing_behind() {
     c.settle();
     c.run_for_secs(4);
     let before: Vec<usize> = c.up().iter().map(|node| c.state_size(node)).collect();
-    for round in 1..1_000 {
+    let rounds = if crate::long() { 1_000 } else { 100 };
+    for round in 1..rounds {
         let (from, to) = (["n1", "n2", "n3"][round % 3], ["n1", "n2", "n3"][(round / 3) % 3]);
         assert_eq!(c.start(from, &names(round)).status, Status::Ok);
         assert_eq!(c.stop(to, &names(round - 1)).status, Status::Ok);

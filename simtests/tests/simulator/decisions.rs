@@ -27,8 +27,9 @@ proptest! {
 
 #[test]
 fn a_run_is_repeated_exactly_from_its_decisions() {
+    let end = if crate::long() { 103 } else { 101 };
     for profile in Profile::ALL {
-        for seed in 100..103 {
+        for seed in 100..end {
             let (report, decisions) = record(&Options { seed, profile, seconds: Some(4), ..Options::default() });
             let read = Decisions::from_json(&decisions.to_json()).expect("it was just written");
             assert_eq!(read, decisions);

@@ -13,7 +13,7 @@ fn history(seed: u64) -> History {
 #[test]
 fn a_run_with_a_history_is_the_same_run_and_its_messages_are_followed() {
     let (mut fates, mut whats) = (std::collections::BTreeSet::new(), std::collections::BTreeSet::new());
-    for seed in 0..6 {
+    for seed in if crate::long() { 0..6 } else { 1..2 } {
         let history = history(seed);
         assert!(history.steps.is_sorted_by_key(|step| step.t), "seed {seed}");
         for message in &history.messages {
@@ -27,6 +27,10 @@ fn a_run_with_a_history_is_the_same_run_and_its_messages_are_followed() {
             }
         }
         whats.extend(history.steps.iter().map(|step| step.what));
+    }
+    // One seed does not have every kind of event.
+    if !crate::long() {
+        return;
     }
     for fate in [Fate::Arrived, Fate::Late, Fate::Lost] {
         assert!(fates.contains(&fate), "{fate:?} never happened in {fates:?}");

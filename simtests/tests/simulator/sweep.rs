@@ -27,7 +27,8 @@ fn no_seed_fails() {
 #[test]
 fn a_seed_is_the_same_each_time_and_seeds_differ() {
     let hash = |seed| run(&Options { seed, seconds: Some(5), ..Options::default() }, false).trace_hash;
-    let hashes: BTreeSet<_> = (0..10).map(hash).collect();
-    assert_eq!(hashes.len(), 10);
-    assert_eq!(hashes, (0..10).map(hash).collect());
+    let seeds = if crate::long() { 10 } else { 3 };
+    let hashes: BTreeSet<_> = (0..seeds).map(hash).collect();
+    assert_eq!(hashes.len() as u64, seeds);
+    assert_eq!(hashes, (0..seeds).map(hash).collect());
 }
