@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use std::pin::Pin;
 use std::time::Duration;
 
-use process_hub::record::Sink;
-use process_hub::saved::Store;
-use process_hub::{Cookie, CookieError, NodeHandle, NodeOptions, StartNodeError};
+use process_hub::record::{RecordSink, Sink};
+use process_hub::saved::{SavedStore, Store};
+use process_hub::{Cookie, CookieError, LinkLimits, NodeHandle, NodeOptions, StartNodeError};
 use process_hub_core::config::MembershipConfig;
 use process_hub_core::id::{Addr, Boot, IdError, NodeId};
 use process_hub_core::spec::Labels;
@@ -55,6 +55,9 @@ impl Node {
             weight: 1,
             labels: Labels::new(),
             max_protocol: None,
+            awaits_others: None,
+            limits: LinkLimits::default(),
+            mailbox_capacity: None,
             boot: None,
             record: None,
             data: None,
@@ -80,10 +83,27 @@ pub struct NodeBuilder {
     weight: u32,
     labels: Labels,
     max_protocol: Option<u16>,
+    awaits_others: Option<bool>,
+    limits: LinkLimits,
+    mailbox_capacity: Option<usize>,
     boot: Option<Boot>,
-    record: Option<(PathBuf, u64)>,
-    data: Option<PathBuf>,
+    record: Option<Record>,
+    data: Option<Data>,
     busy_poll: Duration,
+}
+
+/// Where the node records its inputs.
+#[derive(Debug)]
+enum Record {
+    Files { dir: PathBuf, limit: u64 },
+    Custom(Sink),
+}
+
+/// Where the node saves its declared children.
+#[derive(Debug)]
+enum Data {
+    Dir(PathBuf),
+    Custom(Store),
 }
 
 impl NodeBuilder {
@@ -168,6 +188,25 @@ impl NodeBuilder {
         self
     }
 
+    /// Whether a node without addresses to [`join`](Self::join) waits up to 3 s for nodes that knew it before a restart.
+    /// Default: it waits if it listens on a fixed port.
+    pub fn awaits_others(mut self, awaits: bool) -> Self {
+        self.awaits_others = Some(awaits);
+        self
+    }
+
+    /// Limits on unauthenticated connections and slow peers. Default: [`LinkLimits::default`].
+    pub fn limits(mut self, limits: LinkLimits) -> Self {
+        self.limits = limits;
+        self
+    }
+
+    /// The number of messages that can be queued for one child, at least 1. Default 1,024.
+    pub fn mailbox_capacity(mut self, messages: usize) -> Self {
+        self.mailbox_capacity = Some(messages);
+        self
+    }
+
     /// The node's incarnation: higher than any earlier one of its name. Default: from the wall clock and randomness.
     pub fn boot(mut self, boot: Boot) -> Self {
         self.boot = Some(boot);
@@ -177,14 +216,26 @@ impl NodeBuilder {
     /// Records the node's inputs for a replay, in files in this directory of about `limit` bytes in total. See
     /// [`process_hub::record`] and [`RecordFiles`]. Default: off.
     pub fn record(mut self, dir: impl Into<PathBuf>, limit: u64) -> Self {
-        self.record = Some((dir.into(), limit));
+        self.record = Some(Record::Files { dir: dir.into(), limit });
+        self
+    }
+
+    /// Records the node's inputs to a custom sink. Of this and [`record`](Self::record), the later call applies.
+    pub fn record_sink(mut self, sink: impl RecordSink) -> Self {
+        self.record = Some(Record::Custom(Sink::new(sink)));
         self
     }
 
     /// Saves the declared children in this directory and restores them from there, so that they survive the loss of all
     /// nodes. See [`process_hub::saved`] and [`DataDir`]. Default: off.
     pub fn data_dir(mut self, dir: impl Into<PathBuf>) -> Self {
-        self.data = Some(dir.into());
+        self.data = Some(Data::Dir(dir.into()));
+        self
+    }
+
+    /// Saves the declared children in a custom store. Of this and [`data_dir`](Self::data_dir), the later call applies.
+    pub fn store(mut self, store: impl SavedStore) -> Self {
+        self.data = Some(Data::Custom(Store::new(store)));
         self
     }
 
@@ -263,7 +314,7 @@ impl NodeBuilder {
         options.advertise = self.advertise.as_deref().map(Addr::new);
         options.join = self.join.iter().map(Addr::new).collect();
         // A port that the system chooses is another one after each restart: nobody can know it.
-        options.awaits_others = resolved.iter().all(|addr| addr.port() != 0);
+        options.awaits_others = self.awaits_others.unwrap_or_else(|| resolved.iter().all(|addr| addr.port() != 0));
         if options.cookies.is_empty() {
             tracing::warn!("no cookie was given: using the public development cookie, on loopback only");
             let public = Cookie::new(DEVELOPMENT_COOKIE).map_err(|error| StartError::Node(error.into()))?;
@@ -276,16 +327,26 @@ impl NodeBuilder {
         (options.weight, options.labels) = (self.weight, self.labels);
         options.max_protocol = self.max_protocol.unwrap_or(options.max_protocol);
         options.boot = self.boot;
-        if let Some((dir, limit)) = self.record {
-            let files = RecordFiles::create(&dir, limit).map_err(|source| StartError::Record { dir, source })?;
-            options.record = Some(Sink::new(files));
-        }
-        if let Some(dir) = self.data {
-            let (cluster, at) = (options.cluster.clone(), dir.clone());
-            let opened = tokio::task::spawn_blocking(move || DataDir::open(at, &cluster)).await;
-            let data = opened.map_err(|error| DataDirError::Io { path: dir, source: io::Error::other(error) })??;
-            options.store = Some(Store::new(data));
-        }
+        options.limits = self.limits;
+        options.mailbox_capacity = self.mailbox_capacity.unwrap_or(options.mailbox_capacity);
+        options.record = match self.record {
+            Some(Record::Files { dir, limit }) => {
+                Some(Sink::new(RecordFiles::create(&dir, limit).map_err(|source| StartError::Record { dir, source })?))
+            }
+            Some(Record::Custom(sink)) => Some(sink),
+            None => None,
+        };
+        options.store = match self.data {
+            Some(Data::Dir(dir)) => {
+                let (cluster, at) = (options.cluster.clone(), dir.clone());
+                let opened = tokio::task::spawn_blocking(move || DataDir::open(at, &cluster)).await;
+                let data =
+                    opened.map_err(|error| DataDirError::Io { path: dir, source: io::Error::other(error) })??;
+                Some(Store::new(data))
+            }
+            Some(Data::Custom(store)) => Some(store),
+            None => None,
+        };
         Ok(options)
     }
 }
@@ -422,6 +483,9 @@ fn check_reach(addr: &str, resolved: &[SocketAddr], may_leave: bool, no_cookie: 
 
 #[cfg(test)]
 mod tests {
+    use process_hub_core::config::HubConfig;
+    use process_hub_core::id::HubId;
+
     use super::*;
 
     async fn refusal(builder: NodeBuilder) -> String {
@@ -441,6 +505,7 @@ mod tests {
             (Node::builder("n1").listen("0.0.0.0:0").accept_plaintext(), "give the cluster's secret"),
             (Node::builder("n1").listen("0.0.0.0:0").accept_plaintext().cookie("long enough"), "say at which one"),
             (Node::builder("n1").cookie("x"), "a cookie of 1 bytes is too short"),
+            (Node::builder("n1").mailbox_capacity(0), "mailbox_capacity"),
             (Node::builder("n1").join(["somewhere"]), "it has no port"),
             (Node::builder("n1").join([":7401"]), "it has no host"),
             (Node::builder("n1").join([""]), "`` is not a valid address (it is empty): give HOST:PORT"),
@@ -469,6 +534,33 @@ mod tests {
         let node = Node::builder("n1").listen("localhost:0").start().await.unwrap();
         assert!(node.listens_at().as_str().parse::<SocketAddr>().unwrap().ip().is_loopback());
         node.shutdown().await;
+    }
+
+    #[tokio::test]
+    async fn builder_passes_limits_to_the_options() {
+        let default = Node::builder("n1").options().await.unwrap();
+        assert_eq!((default.mailbox_capacity, default.awaits_others), (1_024, false));
+        assert_eq!(default.limits, LinkLimits::default());
+
+        let mut limits = LinkLimits::default();
+        limits.strangers = 3;
+        let builder = Node::builder("n1").mailbox_capacity(7).limits(limits.clone()).awaits_others(true);
+        let options = builder.options().await.unwrap();
+        assert_eq!((options.mailbox_capacity, options.awaits_others, options.limits), (7, true, limits));
+    }
+
+    #[tokio::test]
+    async fn custom_store_and_sink_replace_directories() {
+        let dir = tempfile::tempdir().unwrap();
+        let [unused, data, record] = ["unused", "data", "record"].map(|name| dir.path().join(name));
+        let builder = Node::builder("n1").data_dir(&unused).record(&unused, 1 << 20);
+        let builder = builder.store(DataDir::open(&data, "default").unwrap());
+        let node = builder.record_sink(RecordFiles::create(&record, 1 << 20).unwrap()).start().await.unwrap();
+        node.hub(HubConfig::new(HubId::new("h").unwrap())).start().await.unwrap();
+        node.shutdown().await;
+        // The data directory has a lock file and the hub's file.
+        assert_eq!([data, record].map(|dir| std::fs::read_dir(dir).unwrap().count()), [2, 1]);
+        assert!(!unused.exists());
     }
 
     #[tokio::test]
