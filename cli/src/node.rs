@@ -7,8 +7,7 @@ use process_hub::{Hub, NodeHandle, StartNodeError};
 use process_hub_core::MemberState;
 use process_hub_core::config::MembershipConfig;
 use process_hub_core::request::ChildFailure;
-use process_hub_tcp::kinds::{Counter, Echo};
-use process_hub_tcp::{Node, StartError};
+use process_hub_tcp::{Node, StartError, kinds};
 use tracing_appender::non_blocking::WorkerGuard;
 
 use crate::admin;
@@ -70,7 +69,7 @@ async fn begin(args: &NodeArgs, children: Option<Manifest>) -> Outcome<Running> 
     let node = start(args, membership).await?;
     let mut first = None;
     for hub in hubs {
-        let hub = node.hub(hub).child::<Counter>().child::<Echo>().start().await.map_err(Failure::failed)?;
+        let hub = kinds::register(node.hub(hub)).start().await.map_err(Failure::failed)?;
         first.get_or_insert(hub);
     }
     let addr = bound.as_ref().map(|bound| format!("http://{}", bound.addr));
