@@ -39,22 +39,22 @@ impl Drop for Busy {
     }
 }
 
-/// With `BUSY_RUNS` and `BUSY_CHILDREN` in the environment: so often, with so many children.
+/// `BUSY_RUNS`, `BUSY_CHILDREN` and `BUSY_SHELLS` set the number of runs, children and spinning shells. The defaults are
+/// small; `.ci/run overload` uses 3,000 children and 40 shells.
 #[test]
 fn on_a_busy_machine_nobody_is_taken_for_dead_and_each_child_runs_once() {
     let number = |name, usual| std::env::var(name).map_or(usual, |value| value.parse().unwrap());
-    let (runs, children) = (number("BUSY_RUNS", 1), number("BUSY_CHILDREN", 3_000));
-    for _ in 0..runs {
-        start_beside_much_else(children);
+    for _ in 0..number("BUSY_RUNS", 1) {
+        start_beside_much_else(number("BUSY_CHILDREN", 300), number("BUSY_SHELLS", 8));
     }
 }
 
-fn start_beside_much_else(count: usize) {
+fn start_beside_much_else(count: usize, shells: usize) {
     let nodes = cluster(["n1", "n2", "n3"]);
     let over = AtomicBool::new(false);
     thread::scope(|scope| {
         let watchers: Vec<_> = nodes.iter().map(|node| scope.spawn(|| ever_down(node, &over))).collect();
-        let busy = Busy::new(40);
+        let busy = Busy::new(shells);
         let children: Vec<Value> = (0..count).map(|n| json!({"id": format!("c{n}"), "kind": "counter"})).collect();
         let (status, result) = nodes[0].post(CHILDREN, &json!({ "children": children, "timeout_ms": 100_000 }));
         drop(busy);

@@ -1,6 +1,6 @@
 //! Five processes that are stopped, killed and cut off from each other while callers use them, judged by what the callers saw.
 //!
-//! `BLACKBOX_SECONDS` says for how long (20 s if it is not set), `BLACKBOX_SEED` which faults. The faults are the same for the
+//! `BLACKBOX_SECONDS` sets the duration (default: four faults), `BLACKBOX_SEED` the faults. The faults are the same for the
 //! same seed; what becomes of them is up to the machine. What was seen, and what the nodes logged, is kept if it fails, as it
 //! does with `BLACKBOX_PARTITION=divergence`.
 
@@ -229,13 +229,14 @@ struct Faults {
     links_cut: usize,
 }
 
-/// One fault after another until `end`, never of more than two nodes: the others are a majority.
+/// Injects each of the four basic faults once, then random faults until `end`. A fault affects at most two nodes, so the
+/// others are a majority.
 fn break_things(cluster: &mut Cluster, callers: &Callers, dice: &mut ChaCha8Rng, end: Instant) -> Faults {
     let mut faults = Faults::default();
     let wait =
         |dice: &mut ChaCha8Rng, millis: Range<u64>| thread::sleep(Duration::from_millis(dice.random_range(millis)));
     for round in 0.. {
-        if Instant::now() > end {
+        if round >= 4 && Instant::now() > end {
             break;
         }
         let one = dice.random_range(0..NAMES.len());
@@ -323,7 +324,7 @@ fn callers_see_each_child_run_once_at_a_time_whatever_befalls_five_hosts() {
 
 fn run(between: &str, links: Box<dyn Links>) {
     let number = |name: &str, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    let (seed, seconds) = (number("BLACKBOX_SEED", 1), number("BLACKBOX_SECONDS", 20));
+    let (seed, seconds) = (number("BLACKBOX_SEED", 1), number("BLACKBOX_SECONDS", 0));
     eprintln!("BLACKBOX_SEED={seed} BLACKBOX_SECONDS={seconds}, {between}");
     let mut cluster = Cluster::start(between, links);
     let children: Vec<Value> = (0..COUNTERS).map(|n| json!({"id": format!("c{n}"), "kind": "counter"})).collect();

@@ -1,4 +1,4 @@
-//! The demonstration, as a newcomer runs it.
+//! The demonstration, as a newcomer runs it. `.ci/run demonstration` runs all its scenarios.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -23,28 +23,8 @@ fn every_check_of_the_demonstration_holds() {
 }
 
 #[test]
-fn the_story_of_copies_that_stand_by_holds() {
-    holds(&["--scenario", "replication"]);
-}
-
-#[test]
-fn the_story_of_a_partition_under_a_quorum_holds() {
-    holds(&["--scenario", "partition"]);
-}
-
-#[test]
-fn the_story_of_a_node_that_is_drained_holds() {
-    holds(&["--scenario", "drain"]);
-}
-
-#[test]
 fn the_story_of_children_whose_nodes_are_named_holds() {
     holds(&["--scenario", "guided"]);
-}
-
-#[test]
-fn the_story_of_children_that_move_with_their_state_holds() {
-    holds(&["--scenario", "handover"]);
 }
 
 #[test]

@@ -1,7 +1,10 @@
 //! Releases, settings and types are changed node by node, and changed back.
 //!
-//! `PROCESS_HUB_PREVIOUS` names the program of the previous release, which `.ci/run` builds. Without it, this program stands in with
-//! `--max-protocol`.
+//! `.ci/run previous_release upgrades` builds two older programs and sets these variables:
+//!
+//! - `PROCESS_HUB_PREVIOUS`: a program with the previous protocol. Default: this program with `--max-protocol`.
+//! - `PROCESS_HUB_BASELINE`: an older program with the current protocol. Default: this program.
+//! - `UPGRADE_STEPS=all`: rolls out every change. Default: one change of each kind.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -24,7 +27,10 @@ const CALLS_A_SECOND: u32 = 200;
 /// What the nodes run.
 #[derive(Clone, Copy, Debug)]
 enum Release {
+    /// The last release with the previous protocol.
     Previous,
+    /// An older release with the current protocol.
+    Baseline,
     /// With these flags.
     This(&'static str),
     /// That release of a user's program.
@@ -36,6 +42,9 @@ impl Release {
         match (self, std::env::var_os("PROCESS_HUB_PREVIOUS")) {
             (Release::Previous, Some(program)) => (Command::new(program), String::new()),
             (Release::Previous, None) => (Command::new(PROGRAM), format!("--max-protocol {}", PROTOCOL - 1)),
+            (Release::Baseline, _) => {
+                (Command::new(std::env::var_os("PROCESS_HUB_BASELINE").unwrap_or(PROGRAM.into())), String::new())
+            }
             (Release::This(flags), _) => (Command::new(PROGRAM), flags.to_owned()),
             (Release::Service(release), _) => (service::command(release), String::new()),
         }
@@ -56,6 +65,8 @@ const STEPS: &[Step] = &[
     ("the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
     ("back to the previous release", Release::Previous, |_| {}),
     ("the new release again", USUAL, |nodes| speak(nodes, PROTOCOL)),
+    ("back to the baseline", Release::Baseline, |nodes| speak(nodes, PROTOCOL)),
+    ("from the baseline to the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
     ("another max_restarts", Release::This("--set max_restarts=7"), |_| {}),
     ("back to the usual max_restarts", USUAL, |_| {}),
     ("hot swap", Release::This("--migration hot"), |nodes| follow(nodes, "migration", "hot:handover")),
@@ -76,6 +87,10 @@ const STEPS: &[Step] = &[
         assert_eq!(start_with_bonus(nodes[0], "third"), 5);
     }),
 ];
+
+/// The steps that run by default: a release, a setting, and the type of a child's arguments.
+const FEW_STEPS: [&str; 5] =
+    ["the new release", "hot swap", "back to cold swap", "a user's program", "one more field in the arguments"];
 
 /// Every node takes every member to speak this version.
 fn speak(nodes: &[&Node], version: u16) {
@@ -127,7 +142,10 @@ fn every_change_is_rolled_out_and_back_under_load() {
     meet(&nodes.each_ref());
     start_counters(&nodes[0], "c", COUNT);
 
-    for (what, release, has_taken_effect) in STEPS {
+    let runs_all = std::env::var("UPGRADE_STEPS").is_ok_and(|steps| steps == "all");
+    let steps: Vec<&Step> = STEPS.iter().filter(|step| runs_all || FEW_STEPS.contains(&step.0)).collect();
+    assert!(steps.len() >= FEW_STEPS.len(), "FEW_STEPS names a step that does not exist");
+    for (what, release, has_taken_effect) in steps {
         let children = declared(&nodes[0]);
         let load = Load::begin(&nodes.each_ref(), COUNT, Some(CALLS_A_SECOND));
         nodes = nodes.map(|node| {
@@ -171,10 +189,20 @@ fn members_and_the_log_show_which_node_holds_the_version_back() {
 
 #[test]
 fn the_previous_release_opens_what_this_one_has_saved() {
+    reopen(Release::This("--max-protocol 2"), Release::Previous);
+}
+
+#[test]
+fn the_baseline_opens_todays_files() {
+    reopen(USUAL, Release::Baseline);
+}
+
+/// Checks that `reader` restores the data directory and reads the record that `writer` wrote.
+fn reopen(writer: Release, reader: Release) {
     let dir = tempfile::tempdir().unwrap();
     let [data, record] = ["data", "record"].map(|name| dir.path().join(name).display().to_string());
     let flags = ["--data-dir", &data, "--set", "recovery_grace=0s"];
-    let node = Release::This("--max-protocol 2").start("n1", &[&flags[..], &["--record", &record]].concat());
+    let node = writer.start("n1", &[&flags[..], &["--record", &record]].concat());
     node.ready();
     start_counters(&node, "c", COUNT);
     let child =
@@ -185,12 +213,12 @@ fn the_previous_release_opens_what_this_one_has_saved() {
     node.signal(Signal::TERM);
     node.ended();
 
-    let node = Release::Previous.start("n1", &flags);
+    let node = reader.start("n1", &flags);
     agreed(&[&node], COUNT + 1);
     assert_eq!((specs(&node), add(&node, "full", 0)), (saved, -3));
 
     // Another release may decide otherwise, but it reads every step. This one repeats them.
-    let [now, before] = [USUAL, Release::Previous].map(|release| {
+    let [now, before] = [USUAL, reader].map(|release| {
         let output = release.program().0.args(["replay", &record, "--json"]).output().unwrap();
         serde_json::from_slice::<Value>(&output.stdout).unwrap()
     });
