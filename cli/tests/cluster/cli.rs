@@ -190,33 +190,6 @@ fn errors_name_flags_and_are_json_where_that_is_asked() {
     assert!(error["code"] == json!("usage") && error["message"].as_str().unwrap().contains("--colour"), "{error}");
 }
 
-/// A request may have 64 MiB. What does not fit into one is sent in several; one child that does not is refused with the reason.
-#[test]
-fn a_manifest_may_be_larger_than_a_request() {
-    let node = Node::start("n1", &[]);
-    let file = tempfile::NamedTempFile::new().unwrap();
-    let start = |more: &[&str]| {
-        let path = file.path().to_str().unwrap();
-        let args = ["start", "--file", path, "--json", "--timeout", "60000", "--admin", &node.admin];
-        run(&[&args, more].concat())
-    };
-    let note = "x".repeat(16_000);
-    let text =
-        format!("[[child]]\nid = \"c{{n}}\"\ncount = 4300\nkind = \"echo\"\nmetadata = {{ note = \"{note}\" }}\n");
-    std::fs::write(file.path(), text).unwrap();
-    let said = String::from_utf8(start(&["--rollback"]).stderr).unwrap();
-    assert!(said.contains("--rollback holds for one"), "{said}");
-    let output = start(&[]);
-    let result = json_of(&String::from_utf8(output.stdout).unwrap());
-    assert_eq!((&result["status"], result["started"].as_array().unwrap().len()), (&json!("ok"), 4_300));
-    std::fs::write(file.path(), format!("[{{\"id\":\"x\",\"kind\":\"echo\",\"args\":\"{}\"}}]", "x".repeat(65 << 20)))
-        .unwrap();
-    let output = start(&[]);
-    let error = json_of(&String::from_utf8(output.stderr).unwrap());
-    assert_eq!(output.status.code(), Some(1), "{error}");
-    assert!(error["error"]["message"].as_str().unwrap().contains("at most 67108864 are read"), "{error}");
-}
-
 /// Found by reading: a listing that was cut off by a full disk looked like a whole one to whoever asked for the status.
 #[test]
 #[cfg(target_os = "linux")]

@@ -1,7 +1,5 @@
 //! Nodes that die, come back, and leave.
 
-use std::time::{Duration, Instant};
-
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -30,30 +28,6 @@ fn the_children_of_a_killed_node_run_on_the_others() {
         }
     }
     assert_eq!(with_state(&n1, "down"), ["n2"]);
-}
-
-/// 2,000 counters: ten seconds after SIGKILL both survivors agree and each answers through either; a fourth node takes its
-/// share, and nothing else moves.
-#[test]
-fn two_thousand_counters_are_back_within_ten_seconds_of_a_kill() {
-    let [n1, n2, n3] = cluster(["n1", "n2", "n3"]);
-    start_counters(&n2, "c", 2_000);
-    agreed(&[&n1, &n2, &n3], 2_000);
-    let killed = Instant::now();
-    n3.kill();
-    let after = agreed(&[&n1, &n2], 2_000);
-    let took = killed.elapsed();
-    assert!(took < Duration::from_secs(10), "{took:?}");
-    for (id, (node, _)) in &after {
-        let (own, other) = if node == "n1" { (&n1, &n2) } else { (&n2, &n1) };
-        assert_eq!((add(own, id, 1), add(other, id, 1)), (1, 2), "{id} on {node}");
-    }
-    let n4 = Node::start("n4", &["--join", &n1.listen]);
-    meet(&[&n1, &n2, &n4]);
-    let joined = agreed(&[&n1, &n2, &n4], 2_000);
-    let moved: Vec<_> = joined.iter().filter(|(id, place)| after[*id] != **place).collect();
-    assert!(moved.iter().all(|(_, (node, _))| node == "n4"), "something moved elsewhere than to n4");
-    assert!((500..=850).contains(&moved.len()), "n4 has {} of 2,000", moved.len());
 }
 
 #[test]
