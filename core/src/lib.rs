@@ -64,10 +64,9 @@ mod handover;
 pub mod hashing;
 mod hub;
 pub mod links;
-mod members;
-mod membership;
 mod node;
 mod overdue;
+mod peers;
 mod placement;
 pub mod quorum;
 pub mod registry;
@@ -75,6 +74,7 @@ mod replication;
 mod requests;
 mod settings;
 mod supervision;
+mod swim;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod view;
@@ -87,11 +87,11 @@ pub use wire::message;
 pub use effect::{Effect, Effects, Lane, StopReason};
 pub use hub::{Hub, HubInput};
 pub use input::{CallKey, ChildEvent, DialFailure, ExitReason, Input, LinkEvent, LoadSample, Queued};
-pub use members::apart::{LastCopies, Mismatch, NotTaking};
-pub use members::readiness::NotReady;
 pub use message::{Message, StateUse};
 pub use node::{MemberInfo, MemberState, Node};
 pub use overdue::OverdueStop;
+pub use peers::apart::{LastCopies, Mismatch, NotTaking};
+pub use peers::readiness::NotReady;
 
 #[cfg(any(test, feature = "buggify"))]
 pub use placement::Grant;

@@ -9,12 +9,12 @@ use crate::effect::{Effect, Effects, Lane};
 use crate::hub::{Hub, HubInput};
 use crate::id::{Addr, Boot, HubId, Member, NodeId, RequestId};
 use crate::input::{DialFailure, Input, LinkEvent};
-use crate::membership::{Fact, Membership, Route};
 use crate::message::{Attributes, HubMessage, Message};
 use crate::overdue::{OverdueStop, Stops};
 use crate::request::{CallError, LeaveHubError, Reply, Request, ResetError, StartError, StopError};
 use crate::saved::RestoreError;
 use crate::steering::SteerError;
+use crate::swim::{Fact, Membership, Route};
 use crate::time::Time;
 use crate::wire::version;
 

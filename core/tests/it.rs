@@ -5,8 +5,8 @@
 mod config_text;
 mod handover;
 mod hub;
-mod members;
 mod messages;
+mod peers;
 mod placement;
 mod quorum;
 mod replication;

@@ -212,7 +212,7 @@ impl Hub {
                 self.call_arrived(step, &from, number, &id, sequence, reply, payload);
             }
             HubMessage::CallReply { number, reply } => self.call_answered(step, &from, number, reply),
-            _ if !self.peers.get(&from.node).is_some_and(crate::members::peer::Peer::is_accepted) => (),
+            _ if !self.peers.get(&from.node).is_some_and(crate::peers::peer::Peer::is_accepted) => (),
             _ if body.is_about_quorum() && !self.peers.get(&from.node).is_some_and(|peer| self.has_my_rule(peer)) => (),
             HubMessage::Batch { epoch, number, batch } => self.batch(step, &from.node, epoch, number, &batch),
             HubMessage::BatchAck { epoch, number, told } => self.batch_ack(step, &from.node, (epoch, number), told),

@@ -1,8 +1,8 @@
 //! The timers of a hub in one table: why each exists, when it is due, and what happens then.
 
 use crate::hub::{Hub, Step};
-use crate::members::peer::Peer;
 use crate::message::Phase;
+use crate::peers::peer::Peer;
 use crate::time::{Time, earlier};
 
 /// A reason to want a tick.

@@ -7,8 +7,8 @@ use crate::hook::{HookEvent, TopologyChange};
 use crate::hub::work::Job;
 use crate::hub::{Hub, Step};
 use crate::id::{Member, NodeId};
-use crate::members::peer::Peer;
 use crate::message::Phase;
+use crate::peers::peer::Peer;
 use crate::registry::Key;
 use crate::view::{LAST_EPOCH, Marked, Members, Seat};
 

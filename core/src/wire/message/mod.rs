@@ -76,7 +76,7 @@ impl Message {
     pub fn is_urgent(&self) -> bool {
         match self {
             Message::Keepalive | Message::Refused { .. } => true,
-            Message::Swim(bytes) => !crate::membership::is_goodbye(bytes),
+            Message::Swim(bytes) => !crate::swim::is_goodbye(bytes),
             _ => false,
         }
     }

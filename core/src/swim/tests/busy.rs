@@ -11,9 +11,9 @@ use super::steps::{at, knows};
 use crate::config::NodeConfig;
 use crate::id::{Boot, Member};
 use crate::input::{DialFailure, LinkEvent};
-use crate::membership::datagram::{self, Datagram};
-use crate::membership::{Fact, Membership};
 use crate::message;
+use crate::swim::datagram::{self, Datagram};
+use crate::swim::{Fact, Membership};
 use crate::testing::Power;
 
 const SEEDS: u64 = 20;

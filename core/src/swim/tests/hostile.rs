@@ -11,10 +11,10 @@ use super::cluster::{Cluster, name};
 use crate::config::{NodeConfig, limits};
 use crate::id::{Addr, Boot, Member, NodeId};
 use crate::input::{DialFailure, LinkEvent};
-use crate::membership::datagram::{self, Codec, Datagram};
-use crate::membership::identity::Id;
-use crate::membership::{Fact, Membership, Route};
 use crate::node::MemberState;
+use crate::swim::datagram::{self, Codec, Datagram};
+use crate::swim::identity::Id;
+use crate::swim::{Fact, Membership, Route};
 use crate::time::Time;
 
 pub(super) fn id(node: &str, boot: u64, generation: u32) -> Id {

@@ -7,8 +7,8 @@ use smol_str::SmolStr;
 use crate::hook::HookEvent;
 use crate::hub::{Hub, Step};
 use crate::id::Member;
-use crate::members::peer::Peer;
 use crate::message::{HubMessage, Phase};
+use crate::peers::peer::Peer;
 use crate::time::Time;
 
 /// No deadline is later.

@@ -4,8 +4,8 @@ use core::time::Duration;
 use super::cluster::{Cluster, name};
 use super::std;
 use crate::id::{Boot, Member};
-use crate::membership::{Fact, Route};
 use crate::node::MemberState;
+use crate::swim::{Fact, Route};
 
 const SEEDS: u64 = 20;
 

@@ -6,9 +6,9 @@ use crate::hook::HookEvent;
 use crate::hub::Hub;
 use crate::hub::{Delivery, Step};
 use crate::id::NodeId;
-use crate::members::incarnations::Incarnation;
-use crate::members::peer::Peer;
 use crate::message::{Hello, HubMessage, Phase};
+use crate::peers::incarnations::Incarnation;
+use crate::peers::peer::Peer;
 use crate::settings::Difference;
 
 impl Hub {

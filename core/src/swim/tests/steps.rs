@@ -12,12 +12,12 @@ use super::hostile::{id, linked};
 use crate::config::{MembershipConfig, NodeConfig, limits};
 use crate::id::{Addr, Boot, Member};
 use crate::input::{DialFailure, LinkEvent};
-use crate::membership::datagram::{self, Codec, Datagram, LARGEST};
-use crate::membership::dials::Dials;
-use crate::membership::identity::Id;
-use crate::membership::queue::Queue;
-use crate::membership::{Due, Fact, Membership, Route};
 use crate::node::MemberState;
+use crate::swim::datagram::{self, Codec, Datagram, LARGEST};
+use crate::swim::dials::Dials;
+use crate::swim::identity::Id;
+use crate::swim::queue::Queue;
+use crate::swim::{Due, Fact, Membership, Route};
 use crate::time::Time;
 
 pub(super) fn at(millis: u64) -> Time {

@@ -5,7 +5,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::cluster::Cluster;
 use super::std;
-use crate::membership::Route;
+use crate::swim::Route;
 use crate::testing::Power;
 
 /// One random fault after another, then none: all that run agree soon, stay agreed, and are linked to each other.

@@ -76,7 +76,7 @@ impl Hub {
     /// [`ConfigMismatch`](crate::hook::HookEvent::ConfigMismatch) event when it meets the member.
     #[must_use]
     pub fn mismatches(&self) -> Vec<Mismatch> {
-        let differing = |peer: &crate::members::peer::Peer| {
+        let differing = |peer: &crate::peers::peer::Peer| {
             peer.mismatch.clone().map(|fields| Mismatch { member: peer.member.clone(), fields })
         };
         self.peers.values().filter_map(differing).collect()

@@ -11,11 +11,11 @@ use super::steps::{at, knows, says, second};
 use crate::config::NodeConfig;
 use crate::id::{Addr, Boot, Member};
 use crate::input::{DialFailure, LinkEvent};
-use crate::membership::datagram::{self, Codec, Datagram};
-use crate::membership::identity::Id;
-use crate::membership::{Fact, Membership};
 use crate::message;
 use crate::node::MemberState;
+use crate::swim::datagram::{self, Codec, Datagram};
+use crate::swim::identity::Id;
+use crate::swim::{Fact, Membership};
 use crate::time::Time;
 
 fn member(node: usize, boot: u64) -> Member {

@@ -12,8 +12,8 @@ use crate::config::NodeConfig;
 use crate::hashing::stable_hash;
 use crate::id::{Addr, Boot, Member, NodeId};
 use crate::input::{Input, LinkEvent};
-use crate::membership::{Fact, Membership};
 use crate::message::Message;
+use crate::swim::{Fact, Membership};
 use crate::testing::{Machine, Network, Traffic};
 use crate::time::Time;
 
