@@ -7,12 +7,11 @@ use std::hint::black_box;
 use std::sync::Arc;
 
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
-use process_hub_core::Message;
 use process_hub_core::hashing::{Ring, moved, stable_hash};
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId};
-use process_hub_core::message::{Batch, HubMessage, WireDot, WireEntry};
+use process_hub_core::internals::{Batch, HubMessage, Message, WireDot, WireEntry, decode, encode};
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::wire::{Cookie, Handshake, HandshakeConfig, Step, decode, encode};
+use process_hub_core::wire::{Cookie, Handshake, HandshakeConfig, Step};
 
 fn node(number: usize) -> NodeId {
     NodeId::new(format!("node-{number}")).unwrap()

@@ -14,12 +14,13 @@ use std::time::Duration;
 
 use cpu_time::ThreadTime;
 use process_hub_core::config::HubConfig;
+use process_hub_core::driver::{ChildEvent, Effect, Effects, Packet};
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId};
-use process_hub_core::message::{
-    Attributes, Batch, Hello, HubMessage, Mark, Phase, RowState, Snapshot, WireDot, WireEntry, WireMemory, WireRow,
+use process_hub_core::internals::{
+    Batch, Hello, HubInput, HubMessage, Mark, Message, RowState, Snapshot, WireDot, WireEntry, WireMemory, WireRow,
 };
 use process_hub_core::spec::{ChildSpec, Role};
-use process_hub_core::{ChildEvent, Effect, Effects, Hub, HubInput, Time};
+use process_hub_core::{Attributes, Hub, Phase, Time};
 
 struct Counting;
 
@@ -81,7 +82,7 @@ impl Bench {
         while let Some(input) = inputs.pop() {
             let mut effects = Effects::new();
             let begin = ThreadTime::now();
-            self.hub.handle(self.now, black_box(input), &mut effects);
+            self.hub.step(self.now, black_box(input), &mut effects);
             let took = begin.elapsed();
             self.spent += took;
             self.longest = self.longest.max(took);
@@ -94,7 +95,7 @@ impl Bench {
                     }
                     Effect::Send {
                         to,
-                        message: process_hub_core::Message::Hub { body: HubMessage::Batch { epoch, number, .. }, .. },
+                        message: Packet(Message::Hub { body: HubMessage::Batch { epoch, number, .. }, .. }),
                         ..
                     } => {
                         inputs.insert(
@@ -116,7 +117,7 @@ impl Bench {
         self.input(HubInput::MemberUp(peer.clone()));
         let hello = Hello {
             config: self.hub.config().digest(),
-            fields: Vec::new(),
+            terms: Default::default(),
             phase: Phase::Ready,
             minted: peer.boot,
             position: None,

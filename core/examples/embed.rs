@@ -19,12 +19,13 @@ use std::time::{Duration, Instant, SystemTime};
 use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Token};
 use process_hub_core::config::{HubConfig, NodeConfig};
+use process_hub_core::driver::{ChildEvent, Effect, Effects, Input, Request};
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, NodeId, RequestId};
 use process_hub_core::links::{LinkId, Links, Socket};
-use process_hub_core::request::{Request, StartOptions};
+use process_hub_core::request::StartOptions;
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::wire::{Cookie, HandshakeConfig};
-use process_hub_core::{ChildEvent, Effect, Effects, ExitReason, Input, Node, Time};
+use process_hub_core::{ExitReason, Node, Time};
 
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -71,8 +72,8 @@ impl Driver {
         events.iter().for_each(|event| self.read(LinkId(event.token().0 as u64)));
 
         let (mut tick, mut effects) = (Some(Input::Tick), Effects::new());
-        while let Some(input) = self.inputs.pop_front().or_else(|| self.links.input()).or_else(|| tick.take()) {
-            self.node.handle(self.now(), input, &mut effects);
+        while let Some(input) = self.inputs.pop_front().or_else(|| self.links.next_input()).or_else(|| tick.take()) {
+            self.node.step(self.now(), input, &mut effects);
             effects.drain().for_each(|effect| self.carry_out(effect));
         }
 
@@ -118,7 +119,7 @@ impl Driver {
     }
 
     fn carry_out(&mut self, effect: Effect) {
-        match self.links.carry_out(self.now(), &self.node, effect) {
+        match self.links.apply(self.now(), &self.node, effect) {
             Some(Effect::Start { hub, spec, pid, .. }) => {
                 self.running.insert(pid.sequence, spec.id.clone());
                 self.inputs.push_back(Input::Child { hub, sequence: pid.sequence, event: ChildEvent::Started });
@@ -139,7 +140,7 @@ const CHILDREN: usize = 12;
 /// Runs a node until it is killed, and reports each change of its status. The `first` one declares the children.
 fn serve(mut driver: Driver, first: bool, killed: &AtomicBool, report: &Sender<(NodeId, Status)>) -> Outcome<()> {
     let hub = HubId::new("jobs")?;
-    let request = Request::OpenHub(HubConfig::new(hub.clone()));
+    let request = Request::open_hub(HubConfig::new(hub.clone()));
     driver.inputs.push_back(Input::Request { id: RequestId(0), request });
     if first {
         let spec = |n| Ok(ChildSpec::new(ChildId::new(format!("c{n}"))?, Kind::new("row")?, []));

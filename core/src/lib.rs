@@ -3,17 +3,18 @@
 //! Services use the crates `process-hub` and `process-hub-tcp`. Use this one to run a node in your own event loop. That
 //! loop, the *driver*, repeats three steps:
 //!
-//! 1. Pass an [`Input`] and the time to [`Node::handle`]: a request, a peer's message, or [`Input::Tick`] when
+//! 1. Pass an [`Input`](driver::Input) and the time to [`Node::step`]: a request, a peer's message, or a tick when
 //!    [`Node::next_timeout`] is due.
-//! 2. Carry out each [`Effect`] in order: send a message, start an instance, reply to a caller.
+//! 2. Carry out each [`Effect`](driver::Effect) in order: send a message, start an instance, reply to a caller.
 //! 3. Report the results as further inputs.
 //!
 //! ```
 //! use process_hub_core::config::{HubConfig, NodeConfig};
+//! use process_hub_core::driver::{ChildEvent, Effect, Effects, Input, Request};
 //! use process_hub_core::id::{Boot, ChildId, HubId, Kind, NodeId, RequestId};
-//! use process_hub_core::request::{Request, StartOptions};
+//! use process_hub_core::request::StartOptions;
 //! use process_hub_core::spec::ChildSpec;
-//! use process_hub_core::{ChildEvent, Effect, Effects, Input, Node, Time};
+//! use process_hub_core::{Node, Time};
 //! use std::collections::VecDeque;
 //!
 //! // The boot must grow with each restart of the node. 7 seeds its random choices.
@@ -22,7 +23,7 @@
 //! let children = vec![ChildSpec::new(child.clone(), Kind::new("counter")?, Vec::new())];
 //! let start = Request::Start { hub: hub.clone(), children, options: StartOptions::default() };
 //! let mut inputs = VecDeque::from([
-//!     Input::Request { id: RequestId(1), request: Request::OpenHub(HubConfig::new(hub.clone())) },
+//!     Input::Request { id: RequestId(1), request: Request::open_hub(HubConfig::new(hub.clone())) },
 //!     Input::Request { id: RequestId(2), request: start },
 //! ]);
 //!
@@ -33,7 +34,7 @@
 //!         now = now.max(node.next_timeout().unwrap_or(now));
 //!         Input::Tick
 //!     });
-//!     node.handle(now, input, &mut effects);
+//!     node.step(now, input, &mut effects);
 //!     for effect in effects.drain() {
 //!         match effect {
 //!             Effect::Start { hub, pid, .. } => {
@@ -50,7 +51,7 @@
 //! ```
 //!
 //! Any input is valid in any state, and each call does bounded work. Equal inputs give equal effects, so a log of inputs
-//! replays a node exactly. Each [`Effect`] documents the answer that it expects. [`links::Links`] carries out those
+//! replays a node exactly. Each effect documents the answer that it expects. [`links::Links`] carries out those
 //! that concern the network, and `examples/embed.rs` drives three nodes over TCP with it.
 
 #![no_std]
@@ -59,15 +60,20 @@
 extern crate alloc;
 
 mod api;
+mod compat;
 pub mod config;
+pub mod driver;
 mod handover;
 pub mod hashing;
 mod hub;
+#[cfg(feature = "internals")]
+pub mod internals;
 pub mod links;
 mod node;
 mod overdue;
 mod peers;
 mod placement;
+mod protocol;
 pub mod quorum;
 pub mod registry;
 mod replication;
@@ -75,25 +81,34 @@ mod requests;
 mod settings;
 mod supervision;
 mod swim;
-#[cfg(feature = "testing")]
-pub mod testing;
 mod view;
 pub mod wire;
 
-pub use api::{effect, hook, id, request, saved, spec, steering, strategy};
-use api::{input, time};
-pub use wire::message;
-
-pub use effect::{Effect, Effects, Lane, StopReason};
-pub use hub::{Hub, HubInput};
-pub use input::{CallKey, ChildEvent, DialFailure, ExitReason, Input, LinkEvent, LoadSample, Queued};
-pub use message::{Message, StateUse};
+use api::time;
+pub use api::{hook, id, request, saved, spec, steering, strategy};
+pub use driver::{CallKey, DialFailure, ExitReason, Lane, LoadSample, Queued, StateUse, StopReason};
+pub use hub::Hub;
 pub use node::{MemberInfo, MemberState, Node};
 pub use overdue::OverdueStop;
 pub use peers::apart::{LastCopies, Mismatch, NotTaking};
 pub use peers::readiness::NotReady;
-
 #[cfg(any(test, feature = "buggify"))]
 pub use placement::Grant;
+pub use protocol::{Attributes, Phase};
 pub use settings::Difference;
 pub use time::Time;
+
+// The frozen interface, under its old paths.
+#[cfg(feature = "testing")]
+#[doc(hidden)]
+pub use compat::testing;
+#[doc(hidden)]
+#[allow(deprecated, reason = "their old paths")]
+pub use compat::{ChildEvent, Effect, Effects, HubInput, Input, LinkEvent, message, message::Message};
+
+#[doc(hidden)]
+#[allow(deprecated, reason = "their old paths")]
+pub mod effect {
+    pub use crate::compat::{Effect, Effects, Fingerprint};
+    pub use crate::driver::{Lane, StopReason};
+}

@@ -4,14 +4,13 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::mem;
 
-use crate::config::{ConfigError, HubConfig, NodeConfig, limits};
-use crate::effect::{Effect, Effects, Lane};
+use crate::config::{ConfigError, HubConfig, HubOptions, NodeConfig, limits};
+use crate::driver::{DialFailure, Effect, Effects, Input, Lane, LinkEvent, Packet, Reply, Request};
 use crate::hub::{Hub, HubInput};
 use crate::id::{Addr, Boot, HubId, Member, NodeId, RequestId};
-use crate::input::{DialFailure, Input, LinkEvent};
-use crate::message::{Attributes, HubMessage, Message};
 use crate::overdue::{OverdueStop, Stops};
-use crate::request::{CallError, LeaveHubError, Reply, Request, ResetError, StartError, StopError};
+use crate::protocol::{Attributes, HubMessage, Message};
+use crate::request::{CallError, GetOrStartError, LeaveHubError, ResetError, StartError, StopError};
 use crate::saved::RestoreError;
 use crate::steering::SteerError;
 use crate::swim::{Fact, Membership, Route};
@@ -58,7 +57,7 @@ pub struct Node {
     /// Hubs that are being left, and those that were: this incarnation takes no part in them again.
     closing: BTreeMap<HubId, Leaving>,
     closed: BTreeSet<HubId>,
-    /// The highest protocol version of the hubs that it opens.
+    /// A cap on [`HubOptions::max_protocol`], which only drivers of the frozen interface lower.
     max_protocol: u16,
     stops: Stops,
     now: Time,
@@ -100,7 +99,7 @@ impl Node {
     }
 
     /// Handles one input and appends the resulting effects. Any input is valid in any state.
-    pub fn handle(&mut self, now: Time, input: Input, effects: &mut Effects) {
+    pub fn step(&mut self, now: Time, input: Input, effects: &mut Effects) {
         self.now = self.now.max(now);
         let begin = effects.len();
         match input {
@@ -113,12 +112,16 @@ impl Node {
             Input::Link(event) => {
                 self.with_membership(effects, |membership, now, facts| membership.link(now, event, facts))
             }
-            Input::Message { from, message } => self.message(from, message, effects),
+            Input::Message { from, message: Packet(message) } => self.message(from, message, effects),
             Input::Frame { from, bytes } => self.frame(from, &bytes, effects),
             Input::Request { id, request } => self.request(id, request, effects),
             Input::Load { hub, sample } => self.hub_input(&hub, HubInput::Load(sample), effects),
             Input::Child { hub, sequence, event } => self.hub_input(&hub, HubInput::Child { sequence, event }, effects),
             Input::Altering { hub, wanted } => self.hub_input(&hub, HubInput::Altering { wanted }, effects),
+            Input::Unreadable { hub, id, reason } => self.hub_input(&hub, HubInput::Unreadable { id, reason }, effects),
+            Input::DeferMove { hub, sequence, limit } => {
+                self.hub_input(&hub, HubInput::DeferMove { sequence, limit }, effects)
+            }
         }
         self.check_hubs_left(effects);
         self.check_left(effects);
@@ -132,16 +135,16 @@ impl Node {
         }
         let now = self.now;
         for hub in self.hubs.values_mut().filter(|hub| hub.next_timeout().is_some_and(|at| at <= now)) {
-            hub.handle(now, HubInput::Tick, effects);
+            hub.step(now, HubInput::Tick, effects);
         }
     }
 
     fn frame(&mut self, from: Member, bytes: &[u8], effects: &mut Effects) {
-        match crate::wire::decode(bytes) {
-            // See `Input::max_protocol`.
-            Ok(Message::Keepalive) if from == *self.member() => {
-                self.max_protocol = version::of_first_byte(bytes[0]).unwrap_or(self.max_protocol);
-            }
+        if let Some(max_protocol) = crate::compat::max_protocol(self.member(), &from, bytes) {
+            self.max_protocol = max_protocol;
+            return;
+        }
+        match crate::wire::codec::decode(bytes) {
             Ok(message) => self.message(from, message, effects),
             Err(error) => {
                 let reason = smol_str::format_smolstr!("bad frame: {error}");
@@ -195,14 +198,14 @@ impl Node {
             Route::Direct => (to, Message::Relayed { origin: from, hub, body }),
             Route::Via(_) | Route::Nowhere => (from, Message::RelayFailed { to }),
         };
-        effects.push(Effect::Send { to, lane: Lane::Bulk, message });
+        effects.push(Effect::Send { to, lane: Lane::Bulk, message: Packet(message) });
     }
 
     /// Hub messages to members without a link go through another member. A relay decodes what it forwards, so it must
     /// speak a version that has the message.
     fn route(&self, effects: &mut Effects, begin: usize) {
         for effect in effects.since(begin) {
-            let Effect::Send { to, message, .. } = effect else { continue };
+            let Effect::Send { to, message: Packet(message), .. } = effect else { continue };
             let Message::Hub { hub, body } = &*message else { continue };
             let speaks = |relay: &NodeId| self.hubs.get(hub).map_or(version::PREVIOUS, |hub| hub.protocol_of(relay));
             if let Route::Via(relay) = self.membership.route_among(to, |relay| speaks(relay) >= body.since()) {
@@ -215,67 +218,42 @@ impl Node {
     }
 
     fn request(&mut self, id: RequestId, request: Request, effects: &mut Effects) {
-        let hub = match &request {
-            Request::OpenHub(_) => None,
-            Request::Leave { .. } => None,
-            Request::LeaveHub { hub, .. } => Some(hub.clone()),
-            Request::Start { hub, .. }
-            | Request::Stop { hub, .. }
-            | Request::Call { hub, .. }
-            | Request::Cast { hub, .. }
-            | Request::ResetClusterSize { hub, .. }
-            | Request::Restore { hub, .. }
-            | Request::Steer { hub, .. }
-            | Request::Explain { hub, .. }
-            | Request::Plan { hub, .. } => Some(hub.clone()),
+        // Each request to a hub has its own reply for the case that the hub is not open.
+        let (hub, unknown): (_, fn(HubId) -> Reply) = match request {
+            Request::OpenHub(config, options) => {
+                let opened = self.open_hub(config, options, effects);
+                return effects.push(Effect::Reply { id, reply: Reply::Opened(opened) });
+            }
+            Request::Leave { deadline } => return self.leave(id, self.now + deadline, effects),
+            Request::LeaveHub { ref hub, .. } => (hub, |hub| Reply::HubLeft(Err(LeaveHubError::UnknownHub(hub)))),
+            Request::Start { ref hub, .. } => (hub, |hub| Reply::Start(Err(StartError::UnknownHub(hub)))),
+            Request::Stop { ref hub, .. } => (hub, |hub| Reply::Stop(Err(StopError::UnknownHub(hub)))),
+            Request::Call { ref hub, .. } => (hub, |hub| Reply::Call(Err(CallError::UnknownHub(hub)))),
+            Request::Cast { ref hub, .. } => (hub, |hub| Reply::Cast(Err(CallError::UnknownHub(hub)))),
+            Request::GetOrStart { ref hub, .. } => {
+                (hub, |hub| Reply::GetOrStart(Err(GetOrStartError::UnknownHub(hub))))
+            }
+            Request::ResetClusterSize { ref hub, .. } => (hub, |hub| Reply::Reset(Err(ResetError::UnknownHub(hub)))),
+            Request::Restore { ref hub, .. } => (hub, |hub| Reply::Restored(Err(RestoreError::UnknownHub(hub)))),
+            Request::Steer { ref hub, .. } => (hub, |hub| Reply::Steered(Err(SteerError::UnknownHub(hub)))),
+            Request::Explain { ref hub, .. } => (hub, |hub| Reply::Explained(Err(SteerError::UnknownHub(hub)))),
+            Request::Plan { ref hub, .. } => (hub, |hub| Reply::Planned(Err(SteerError::UnknownHub(hub)))),
         };
-        match (hub, request) {
-            (_, Request::OpenHub(config)) => {
-                let opened = self.open_hub(config, effects);
-                effects.push(Effect::Reply { id, reply: Reply::Opened(opened) });
-            }
-            (_, Request::Leave { deadline }) => self.leave(id, self.now + deadline, effects),
-            (Some(hub), Request::LeaveHub { deadline, .. }) if self.hubs.contains_key(&hub) => {
-                self.leave_hub(id, hub, self.now + deadline, effects);
-            }
-            (Some(hub), request) if self.hubs.contains_key(&hub) => {
-                self.hub_input(&hub, HubInput::Request { id, request }, effects);
-            }
-            (Some(hub), Request::Start { .. }) => {
-                effects.push(Effect::Reply { id, reply: Reply::Start(Err(StartError::UnknownHub(hub))) });
-            }
-            (Some(hub), Request::Stop { .. }) => {
-                effects.push(Effect::Reply { id, reply: Reply::Stop(Err(StopError::UnknownHub(hub))) });
-            }
-            (Some(hub), Request::Call { .. }) => {
-                effects.push(Effect::Reply { id, reply: Reply::Call(Err(CallError::UnknownHub(hub))) });
-            }
-            (Some(hub), Request::Cast { .. }) => {
-                effects.push(Effect::Reply { id, reply: Reply::Cast(Err(CallError::UnknownHub(hub))) });
-            }
-            (Some(hub), Request::ResetClusterSize { .. }) => {
-                effects.push(Effect::Reply { id, reply: Reply::Reset(Err(ResetError::UnknownHub(hub))) });
-            }
-            (Some(hub), Request::Restore { .. }) => {
-                effects.push(Effect::Reply { id, reply: Reply::Restored(Err(RestoreError::UnknownHub(hub))) });
-            }
-            (Some(hub), Request::LeaveHub { .. }) => {
-                effects.push(Effect::Reply { id, reply: Reply::HubLeft(Err(LeaveHubError::UnknownHub(hub))) });
-            }
-            (Some(hub), Request::Steer { .. }) => {
-                effects.push(Effect::Reply { id, reply: Reply::Steered(Err(SteerError::UnknownHub(hub))) });
-            }
-            (Some(hub), Request::Explain { .. }) => {
-                effects.push(Effect::Reply { id, reply: Reply::Explained(Err(SteerError::UnknownHub(hub))) });
-            }
-            (Some(hub), Request::Plan { .. }) => {
-                effects.push(Effect::Reply { id, reply: Reply::Planned(Err(SteerError::UnknownHub(hub))) });
-            }
-            (None, _) => {}
+        let hub = hub.clone();
+        match request {
+            _ if !self.hubs.contains_key(&hub) => effects.push(Effect::Reply { id, reply: unknown(hub) }),
+            Request::LeaveHub { deadline, .. } => self.leave_hub(id, hub, self.now + deadline, effects),
+            request => self.hub_input(&hub, HubInput::Request { id, request }, effects),
         }
     }
 
-    fn open_hub(&mut self, config: HubConfig, effects: &mut Effects) -> Result<(), ConfigError> {
+    fn open_hub(
+        &mut self,
+        config: HubConfig,
+        mut options: HubOptions,
+        effects: &mut Effects,
+    ) -> Result<(), ConfigError> {
+        options.check()?;
         let id = config.id.clone();
         if self.hubs.contains_key(&id) {
             return Err(ConfigError::new("id", id, "this node is in that hub already: choose another name"));
@@ -300,11 +278,12 @@ impl Node {
         // Whoever is new to the hub is known by nobody.
         let waits = self.seeks || (self.waits && !config.first_start);
         let alone = others.is_empty() && !waits;
-        let hub = Hub::with_attributes(config, me, self.attributes.clone(), alone, self.now)?;
-        let mut hub = hub.with_max_protocol(self.max_protocol);
-        hub.handle(self.now, HubInput::Tick, effects);
+        let mut hub = Hub::with_attributes(config, me, self.attributes.clone(), alone, self.now)?;
+        options.max_protocol = options.max_protocol.min(self.max_protocol);
+        hub.options = options;
+        hub.step(self.now, HubInput::Tick, effects);
         for member in others {
-            hub.handle(self.now, HubInput::MemberUp(member), effects);
+            hub.step(self.now, HubInput::MemberUp(member), effects);
         }
         self.hubs.insert(id, hub);
         Ok(())
@@ -332,7 +311,7 @@ impl Node {
                 continue;
             };
             let left = closed.local_len() as u64;
-            closed.handle(self.now, HubInput::Close, effects);
+            closed.step(self.now, HubInput::Close, effects);
             effects.push(Effect::HubClosed { hub: hub.clone() });
             for id in closing.callers {
                 effects.push(Effect::Reply { id, reply: Reply::HubLeft(Ok(left)) });
@@ -352,7 +331,7 @@ impl Node {
     fn tell_closed(&self, hub: HubId, from: Member, body: &HubMessage, effects: &mut Effects) {
         if self.closed.contains(&hub) && *body != HubMessage::Bye {
             let message = Message::Hub { hub, body: HubMessage::Bye };
-            effects.push(Effect::Send { to: from, lane: Lane::Bulk, message });
+            effects.push(Effect::Send { to: from, lane: Lane::Bulk, message: Packet(message) });
         }
     }
 
@@ -370,7 +349,7 @@ impl Node {
             }
             if !mem::replace(&mut leaving.over, true) {
                 if !in_time {
-                    self.hubs.values_mut().for_each(|hub| hub.handle(self.now, HubInput::Close, effects));
+                    self.hubs.values_mut().for_each(|hub| hub.step(self.now, HubInput::Close, effects));
                 }
                 let begin = effects.len();
                 self.with_membership(effects, |membership, now, facts| membership.leave(now, facts));
@@ -395,7 +374,7 @@ impl Node {
 
     fn hub_input(&mut self, hub: &HubId, input: HubInput, effects: &mut Effects) {
         let Some(hub) = self.hubs.get_mut(hub) else { return };
-        hub.handle(self.now, input, effects);
+        hub.step(self.now, input, effects);
         if let Some(known) = hub.part.take_outlived() {
             self.with_membership(effects, |membership, now, facts| membership.outlived(now, known, facts));
         }
@@ -403,7 +382,7 @@ impl Node {
 
     fn tell_hubs(&mut self, known: &[HubInput], effects: &mut Effects) {
         for hub in self.hubs.values_mut() {
-            hub.handle_all(self.now, known.iter().cloned(), effects);
+            hub.step_all(self.now, known.iter().cloned(), effects);
         }
     }
 
@@ -427,7 +406,7 @@ impl Node {
             Fact::Congested(member) => return Some(HubInput::Congested(member)),
             // Where the link is gone, there may be another way.
             Fact::Drained(member) | Fact::LinkDown(member) => return Some(HubInput::Drained(member)),
-            Fact::Send { to, message } => Effect::Send { to, lane: Lane::Probe, message },
+            Fact::Send { to, message } => Effect::Send { to, lane: Lane::Probe, message: Packet(message) },
             Fact::Dial { addr } => Effect::Dial { addr },
             Fact::Hangup { member, reason } => Effect::Hangup { member, reason },
             Fact::Changed => Effect::ViewChanged { hub: None },

@@ -3,7 +3,7 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
-use crate::effect::Effect;
+use crate::driver::Effect;
 use crate::hub::Hub;
 use crate::id::{ChildId, HubId};
 use crate::time::Time;

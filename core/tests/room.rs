@@ -6,13 +6,13 @@
 use std::sync::Arc;
 
 use peak_alloc::PeakAlloc;
-use process_hub_core::Message;
 use process_hub_core::config::limits;
 use process_hub_core::id::{Boot, ChildId, HubId, Member, NodeId};
-use process_hub_core::message::{
-    Attributes, Batch, Hello, HubMessage, Phase, WireContext, WireDot, WireMemory, WireSeen, WireStop,
+use process_hub_core::internals::{
+    Batch, Hello, HubMessage, Message, WireContext, WireDot, WireMemory, WireSeen, WireStop, decode, encode,
 };
-use process_hub_core::wire::{ENCODING, FrameReader, decode, encode};
+use process_hub_core::wire::{ENCODING, FrameReader};
+use process_hub_core::{Attributes, Phase};
 
 #[global_allocator]
 static ALLOCATOR: PeakAlloc = PeakAlloc;
@@ -44,7 +44,7 @@ fn dearest() -> Vec<(&'static str, Vec<u8>)> {
     let (phase, minted) = (Phase::Ready, Boot(1));
     let hello = Hello {
         config: 0,
-        fields,
+        terms: fields.into(),
         phase,
         minted,
         position: None,

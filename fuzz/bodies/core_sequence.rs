@@ -3,7 +3,7 @@
 //! than so small a world gives reason for, is not woken for ever, starts one instance of a child at a time and none that
 //! was stopped, answers each request once and in time; and the same sequence has the same effects.
 
-use process_hub_core::testing::{Draw, Host};
+use process_hub_core::driver::testing::{Draw, Host};
 
 /// One run.
 pub(crate) fn run(bytes: &[u8]) {

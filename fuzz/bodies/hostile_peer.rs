@@ -12,11 +12,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::config::{HubConfig, NodeConfig, Partition};
+use process_hub_core::driver::testing::{Draw, Host, Machine, Network, Traffic, hub, name};
+use process_hub_core::driver::{Input, Packet, Request};
 use process_hub_core::id::{Boot, ChildId, Member, NodeId};
-use process_hub_core::request::Request;
-use process_hub_core::testing::{Draw, Host, Machine, Network, Traffic, hub, name};
-use process_hub_core::wire::decode;
-use process_hub_core::{Hub, Input, Message, Time};
+use process_hub_core::{Hub, Time};
 
 const HONEST: [&str; 3] = ["n1", "n2", "n3"];
 /// The most acts of one run.
@@ -50,7 +49,7 @@ struct Liar {
     /// Its claims in the next handshake.
     member: Member,
     known: Option<Boot>,
-    received: Vec<Message>,
+    received: Vec<Packet>,
     traffic: Vec<Traffic>,
 }
 
@@ -140,7 +139,7 @@ impl Cluster {
             node.join = honest.iter().filter(|other| *other != me).map(|other| (*other).into()).collect();
             let mut host = Host::new(node, seed);
             HONEST.iter().for_each(|node| host.newest.trust(&name(node)));
-            host.ask(Request::OpenHub(HubConfig { first_start: true, ..config.clone() }));
+            host.ask(Request::open_hub(HubConfig { first_start: true, ..config.clone() }));
             network.add((*me).into(), Party::Honest(host));
         }
         let member = Member { node: name("n4"), boot: Boot(1) };
@@ -179,7 +178,7 @@ impl Cluster {
         }
         match draw.below(12) {
             0..5 => {
-                let message = draw.message(&self.config, &me);
+                let message = draw.packet(&self.config, &me);
                 self.send(draw, to, message);
             }
             5 | 6 => {
@@ -190,7 +189,7 @@ impl Cluster {
             7 => {
                 self.link(draw, to);
                 let bytes: Bytes = draw.frame(&self.config, &me).into();
-                if let Ok(message) = decode(&bytes) {
+                if let Ok(message) = Packet::decode(&bytes) {
                     self.doubt(&message);
                 }
                 // The frame may follow a handshake that the node has just hung up on.
@@ -200,17 +199,17 @@ impl Cluster {
             }
             8 => self.network.flap(to, self.hostile),
             9 => self.host(to, |host| {
-                let request = draw.start(host);
+                let request = draw.start_request(host);
                 host.ask(request);
             }),
-            10 => drop(self.host(to, |host| host.ask(draw.stop()))),
+            10 => drop(self.host(to, |host| host.ask(draw.stop_request()))),
             _ => {}
         }
         self.network.run(draw.one(&[0, 0, 1, 20, 100, 300, 2_000].map(Duration::from_millis)));
     }
 
     /// The liar sends a message, over a link that it opens if need be.
-    fn send(&mut self, draw: &mut Draw<'_>, to: usize, message: Message) {
+    fn send(&mut self, draw: &mut Draw<'_>, to: usize, message: Packet) {
         self.link(draw, to);
         self.doubt(&message);
         if let Some(member) = self.network.peer(self.hostile, to).cloned() {
@@ -218,8 +217,8 @@ impl Cluster {
         }
     }
 
-    fn doubt(&mut self, message: &Message) {
-        (0..self.hostile).for_each(|at| self.host(at, |host| host.newest.doubt(message)));
+    fn doubt(&mut self, message: &Packet) {
+        (0..self.hostile).for_each(|at| self.host(at, |host| host.newest.distrust(message)));
     }
 
     /// In the handshake the liar claims any boot, for itself and for the other end.

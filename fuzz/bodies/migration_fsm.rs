@@ -6,13 +6,14 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use process_hub_core::Time;
 use process_hub_core::config::{HubConfig, Migration, NodeConfig, Synchronization};
+use process_hub_core::driver::testing::{Host, Traffic, hub, name};
+use process_hub_core::driver::{Input, LinkEvent, Packet, Request};
 use process_hub_core::id::{ChildId, Kind, NodeId};
-use process_hub_core::request::{Request, StartOptions};
+use process_hub_core::request::StartOptions;
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::steering::Steer;
-use process_hub_core::testing::{Host, Traffic, hub, name};
-use process_hub_core::{Input, LinkEvent, Message, Time};
 
 const NAMES: [&str; 2] = ["n1", "n2"];
 /// How long the two may take to get to rest.
@@ -63,7 +64,7 @@ pub(crate) struct Pair {
     linked: bool,
     /// Whether all that was promised to two that are linked still is: they always were, and nothing failed.
     whole: bool,
-    ways: [VecDeque<Message>; 2],
+    ways: [VecDeque<Packet>; 2],
 }
 
 impl Pair {
@@ -82,7 +83,7 @@ impl Pair {
             let mut node = NodeConfig::new(name(NAMES[at]), NAMES[at]);
             node.join = vec![NAMES[1 - at].into()];
             let mut host = Host::new(node, at as u64);
-            host.ask(Request::OpenHub(config.clone()));
+            host.ask(Request::open_hub(config.clone()));
             host
         };
         let child = ChildId::new("c").expect("a name");

@@ -1,10 +1,8 @@
 //! Any text is a name of a node, a hub, a child or a kind, or is refused for a reason that is true; a pid that is read is
 //! printed the same; what has a name is what it was after a way over the wire.
 
-use process_hub_core::Message;
 use process_hub_core::id::{Boot, ChildId, HubId, IdError, Kind, Member, NodeId, Pid};
-use process_hub_core::message::HubMessage;
-use process_hub_core::wire::{decode, encode};
+use process_hub_core::internals::{HubMessage, Message, decode, encode};
 
 /// One run on these bytes, as text.
 pub(crate) fn run(bytes: &[u8]) {

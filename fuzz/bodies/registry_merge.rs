@@ -9,15 +9,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use process_hub_core::config::{HubConfig, Synchronization};
+use process_hub_core::driver::testing::{Draw, hub, name};
+use process_hub_core::driver::{Effect, Effects, Packet, Request};
 use process_hub_core::id::{Boot, ChildId, Member, NodeId, RequestId};
-use process_hub_core::message::{
-    Assignment, Attributes, Batch, Hello, HubMessage, Message, Phase, Snapshot, WireAssign, WireContext, WireDot,
-    WireEntry, WireMemory, WireStop,
+use process_hub_core::internals::{
+    Assignment, Batch, Hello, HubInput, HubMessage, Message, Snapshot, WireAssign, WireContext, WireDot, WireEntry,
+    WireMemory, WireStop,
 };
-use process_hub_core::request::Request;
 use process_hub_core::steering::Steer;
-use process_hub_core::testing::{Draw, hub, name};
-use process_hub_core::{Effect, Effects, Hub, HubInput, Time};
+use process_hub_core::{Attributes, Hub, Phase, Time};
 
 /// A start as all can name it: its number, and the life that took it.
 type Name = (u64, Member);
@@ -187,7 +187,7 @@ impl Replica {
         self.input(HubInput::MemberUp(from.clone()));
         let hello = Hello {
             config: self.hub.config().digest(),
-            fields: self.hub.config().fields(),
+            terms: self.hub.config().fields().into(),
             phase: Phase::Ready,
             minted: from.boot,
             position: None,
@@ -206,9 +206,9 @@ impl Replica {
 
     fn input(&mut self, input: HubInput) {
         let mut effects = Effects::new();
-        self.hub.handle(self.now, input, &mut effects);
+        self.hub.step(self.now, input, &mut effects);
         for effect in effects {
-            if let Effect::Send { to, message: Message::Hub { body, .. }, .. } = effect {
+            if let Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } = effect {
                 self.sent.push((to, body));
             }
         }

@@ -3,7 +3,8 @@
 //!
 //! A fixture is added with a new encoding, and none is changed: `fixtures/encoding-N.txt` holds lines of a name and bytes.
 
-use process_hub_core::wire::{DecodeError, ENCODING, PROTOCOL, decode, encode, encode_in};
+use process_hub_core::internals::{decode, encode, encode_in};
+use process_hub_core::wire::{DecodeError, ENCODING, PROTOCOL};
 
 /// Every encoding there was, with what it wrote.
 const FIXTURES: [(u8, &str); 4] = [

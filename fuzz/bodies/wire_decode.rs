@@ -1,6 +1,6 @@
 //! Any bytes are a message or an error; a message survives being written and read again, in no more bytes.
 
-use process_hub_core::wire::{decode, encode};
+use process_hub_core::internals::{decode, encode};
 
 /// One run on these bytes.
 pub(crate) fn run(bytes: &[u8]) {

@@ -5,7 +5,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use peak_alloc::PeakAlloc;
-use process_hub_core::wire::decode;
+use process_hub_core::internals::decode;
 
 #[path = "../bodies/wire_decode.rs"]
 mod body;

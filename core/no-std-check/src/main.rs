@@ -18,10 +18,11 @@ use core::ffi::{c_char, c_int};
 use core::time::Duration;
 
 use process_hub_core::config::{HubConfig, NodeConfig};
+use process_hub_core::driver::{ChildEvent, Effect, Effects, Input, LinkEvent, Request};
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, NodeId, RequestId};
-use process_hub_core::request::{Request, StartOptions};
+use process_hub_core::request::StartOptions;
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::{ChildEvent, Effect, Effects, ExitReason, Input, LinkEvent, Node, Time};
+use process_hub_core::{ExitReason, Node, Time};
 
 /// Room for everything that the program ever has at one time.
 #[global_allocator]
@@ -96,7 +97,7 @@ impl Cluster {
         };
         let nodes = [node("n1", None)?, node("n2", Some("n1"))?];
         let opened =
-            |at| (at, Input::Request { id: RequestId(0), request: Request::OpenHub(HubConfig::new(hub.clone())) });
+            |at| (at, Input::Request { id: RequestId(0), request: Request::open_hub(HubConfig::new(hub.clone())) });
         Some(Cluster {
             now: Time::ZERO,
             nodes,
@@ -119,7 +120,7 @@ impl Cluster {
                 }
             };
             let mut effects = Effects::new();
-            self.nodes[at].handle(self.now, input, &mut effects);
+            self.nodes[at].step(self.now, input, &mut effects);
             effects.into_iter().for_each(|effect| self.carry_out(at, effect));
         }
         done(self)

@@ -249,7 +249,7 @@ pub enum HookKind {
     PreChildrenRedistribution,
     /// Children are about to be started on this node.
     PreChildrenStart,
-    /// Handlers may alter the spec of a new instance. This is not an event: see [`crate::Effect::Alter`].
+    /// Handlers may alter the spec of a new instance. This is not an event: see [`crate::driver::Effect::Alter`].
     ChildDataAlter,
     /// Starts on this node have finished.
     PostChildrenStart,

@@ -195,10 +195,6 @@ pub struct Pid {
 }
 
 impl Pid {
-    /// The sequence of no instance. A call to it goes to that member like any other call, for its driver to answer. If the driver
-    /// passes it on to its core, the answer is `NotFound`.
-    pub const DRIVER: u64 = u64::MAX;
-
     /// The member that started this instance.
     #[must_use]
     pub fn member(&self) -> Member {

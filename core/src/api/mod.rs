@@ -1,9 +1,7 @@
-//! A node's interface: identifiers, inputs, effects and requests.
+//! The values that users and drivers share: identifiers, specs, outcomes of requests, hook events.
 
-pub mod effect;
 pub mod hook;
 pub mod id;
-pub(crate) mod input;
 pub mod request;
 pub mod saved;
 pub mod spec;

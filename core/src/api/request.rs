@@ -1,123 +1,17 @@
-//! Requests to a node, and their replies.
+//! The options, outcomes and errors of [requests](crate::driver::Request).
 
-use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-use crate::config::{ConfigError, HubConfig};
-use crate::id::{ChildId, HubId, NodeId, Pid};
-use crate::saved::{RestoreError, SavedPart};
-use crate::spec::ChildSpec;
-use crate::steering::{Change, Explanation, Plan, Steer, SteerError, Steered};
-use crate::wire::bounded;
-
-/// A request to a node. Exactly one [`Reply`] answers it.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Request {
-    /// Open a hub on this node.
-    OpenHub(HubConfig),
-    /// Declare children and have their owners start them.
-    Start {
-        /// The hub.
-        hub: HubId,
-        /// Their specs.
-        children: Vec<ChildSpec>,
-        /// The options.
-        options: StartOptions,
-    },
-    /// Remove children from the declared set and have their hosts stop them.
-    Stop {
-        /// The hub.
-        hub: HubId,
-        /// The children.
-        ids: Vec<ChildId>,
-        /// The options.
-        options: StopOptions,
-    },
-    /// Hand a message to a child and wait for its reply. At most once: after an error other than [`CallError::NotFound`],
-    /// [`CallError::UnknownHub`], [`CallError::Locked`], [`CallError::Overloaded`] and [`CallError::TooLarge`] the child may have
-    /// handled it.
-    Call {
-        /// The hub.
-        hub: HubId,
-        /// To which child or instance.
-        to: Target,
-        /// The message, opaque to the core.
-        #[serde(deserialize_with = "bounded::any")]
-        payload: Bytes,
-        /// How long to wait in all, moves and retries included.
-        timeout: Duration,
-    },
-    /// Hand a message to a child and wait for nothing. At most once. Answered as soon as it was sent or dropped.
-    Cast {
-        /// The hub.
-        hub: HubId,
-        /// To which child or instance.
-        to: Target,
-        /// The message, opaque to the core.
-        #[serde(deserialize_with = "bounded::any")]
-        payload: Bytes,
-    },
-    /// Set the cluster size of a quorum on all members of the view. Use it after the cluster has shrunk for good, or
-    /// after all members have lost their state. If another part of the cluster still serves, both parts serve
-    /// afterwards.
-    ResetClusterSize {
-        /// The hub.
-        hub: HubId,
-        /// How many nodes it has.
-        size: u32,
-    },
-    /// Merge saved declarations into the hub. Children that any member knows to be stopped stay stopped. Answered by
-    /// [`Reply::Restored`].
-    Restore {
-        /// The hub.
-        hub: HubId,
-        /// One part. Restore all parts in the order in which they were saved. Until the last one, hold back all messages that are
-        /// not [urgent](crate::Message::is_urgent): they may declare what the saved data knows to be stopped.
-        part: Box<SavedPart>,
-    },
-    /// Steer where children run. Answered by [`Reply::Steered`].
-    Steer {
-        /// The hub.
-        hub: HubId,
-        /// What to do.
-        act: Steer,
-    },
-    /// Explain a child's placement. Answered by [`Reply::Explained`]; nothing changes.
-    Explain {
-        /// The hub.
-        hub: HubId,
-        /// The child.
-        id: ChildId,
-    },
-    /// List the moves that a change would cause. Answered by [`Reply::Planned`]; nothing changes.
-    Plan {
-        /// The hub.
-        hub: HubId,
-        /// The change.
-        change: Change,
-    },
-    /// Move this node's children of one hub to other nodes, then leave that hub. The node cannot rejoin it until it
-    /// restarts. Answered by [`Reply::HubLeft`] when none of those children runs here, or after `deadline`.
-    LeaveHub {
-        /// The hub.
-        hub: HubId,
-        /// How long to wait for the children to end, at most.
-        deadline: Duration,
-    },
-    /// Hand the children of this node to others, then leave the cluster. Answered by [`Reply::Left`] when no child
-    /// runs here any more, or when `deadline` has passed.
-    Leave {
-        /// How long to wait for the children to end, at most.
-        deadline: Duration,
-    },
-}
+#[doc(hidden)]
+#[allow(deprecated, reason = "their old path")]
+pub use crate::compat::{Reply, Request};
+use crate::id::{ChildId, HubId, Kind, NodeId, Pid};
 
 /// The address of a message to a child.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -196,37 +90,8 @@ impl Default for StopOptions {
     }
 }
 
-/// The one answer to a [`Request`].
-#[derive(Clone, Debug, PartialEq)]
-pub enum Reply {
-    /// To [`Request::OpenHub`].
-    Opened(Result<(), ConfigError>),
-    /// To [`Request::Start`].
-    Start(Result<StartOutcome, StartError>),
-    /// To [`Request::Stop`].
-    Stop(Result<StopOutcome, StopError>),
-    /// To [`Request::Call`]: the child's reply.
-    Call(Result<Bytes, CallError>),
-    /// To [`Request::Cast`]. `Ok` means sent, not delivered.
-    Cast(Result<(), CallError>),
-    /// To [`Request::ResetClusterSize`].
-    Reset(Result<(), ResetError>),
-    /// To [`Request::Leave`]. The number is how many children still ran here when the deadline passed.
-    Left(u64),
-    /// To [`Request::LeaveHub`]. The number is how many of its children still ran here when the deadline passed.
-    HubLeft(Result<u64, LeaveHubError>),
-    /// To [`Request::Restore`].
-    Restored(Result<(), RestoreError>),
-    /// To [`Request::Steer`].
-    Steered(Result<Steered, SteerError>),
-    /// To [`Request::Explain`].
-    Explained(Result<Explanation, SteerError>),
-    /// To [`Request::Plan`].
-    Planned(Result<Plan, SteerError>),
-}
-
 /// The outcome of a start that was not refused.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum StartOutcome {
     /// The children are declared; nothing was waited for.
     Initiated,
@@ -235,7 +100,7 @@ pub enum StartOutcome {
 }
 
 /// The outcome of a stop that was not refused.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum StopOutcome {
     /// The children are no longer declared; nothing was waited for.
     Initiated,
@@ -244,7 +109,7 @@ pub enum StopOutcome {
 }
 
 /// A whole start was refused. Except after [`StartError::TimedOut`] nothing changed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
     /// The batch is empty.
@@ -306,7 +171,7 @@ pub enum StartError {
 }
 
 /// A whole stop was refused. Except after [`StopError::TimedOut`] nothing changed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum StopError {
     /// No ids were given.
@@ -333,8 +198,42 @@ pub enum StopError {
     TimedOut,
 }
 
+/// How a get-or-start has succeeded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum GetOrStartOutcome {
+    /// The child runs with the spec of another request.
+    Found,
+    /// This request has started the child. A short job may have ended since.
+    Started,
+}
+
+/// A get-or-start has failed. It is safe to try again.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
+#[non_exhaustive]
+pub enum GetOrStartError {
+    /// The hub is not open on this node, or was closed while the request waited.
+    #[error("this node is not in hub `{0}`: name one that it runs")]
+    UnknownHub(HubId),
+    /// The hub has lost its quorum.
+    #[error("hub `{0}` is locked: it has lost its quorum; try again when enough nodes are back")]
+    Locked(HubId),
+    /// A child of this name is declared with another kind.
+    #[error("child `{0}` exists with the kind `{1}`: stop it first, or choose another name")]
+    OtherKind(ChildId, Kind),
+    /// The start was rejected, or the child failed to start. The text has the reason.
+    #[error("child `{0}` could not be started: {1}")]
+    Failed(ChildId, SmolStr),
+    /// The child did not run by the deadline. It may still come up.
+    #[error("child `{0}` did not run in time: try again, or allow more time")]
+    Timeout(ChildId),
+    /// Too many get-or-starts are open on this node. Nothing changed.
+    #[error("this node is overloaded ({0} requests are open): wait for some to be answered, and try again")]
+    Overloaded(usize),
+}
+
 /// A cluster's size was not reset; nothing changed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum ResetError {
     /// The hub is not open on this node.
@@ -349,7 +248,7 @@ pub enum ResetError {
 }
 
 /// A hub was not left; nothing changed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum LeaveHubError {
     /// The hub is not open on this node.

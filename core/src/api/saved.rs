@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use crate::id::{HubId, Member};
-use crate::message::{WireAssign, WireContext, WireEntry};
+use crate::protocol::{WireAssign, WireContext, WireEntry};
 use crate::spec::ChildSpec;
 use crate::wire::{DecodeError, EncodeError, bounded, record};
 
@@ -123,7 +123,7 @@ pub struct Saving {
 }
 
 /// A saved part was rejected; nothing changed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum RestoreError {
     /// The hub is not open on this node.

@@ -57,7 +57,7 @@ pub enum Steer {
         node: NodeId,
     },
     /// This node cannot read the spec of a declared child, so it is given the child only if no other node can have it.
-    /// A driver sends this right after the [`Effect::RegistryChanged`](crate::Effect::RegistryChanged) that shows the
+    /// A driver sends this right after the [`Effect::RegistryChanged`](crate::driver::Effect::RegistryChanged) that shows the
     /// spec. It holds for that start, until this node restarts.
     Unreadable {
         /// The child.
@@ -84,7 +84,7 @@ pub enum Steer {
 }
 
 /// The outcome of a [`Steer`] that was not refused.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Steered {
     /// The command has taken effect.
@@ -96,7 +96,7 @@ pub enum Steered {
 }
 
 /// A steering command was rejected or did not finish.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum SteerError {
     /// The hub is not open on this node. Nothing changed.
@@ -191,7 +191,7 @@ pub struct SharedSettings {
 }
 
 /// Why settings cannot take effect now.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum Hindrance {
     /// These members wish for something else.
@@ -259,7 +259,7 @@ pub struct NodeSteering {
 }
 
 /// Why a child is where it is.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Explanation {
     /// The child.
     pub id: ChildId,
@@ -378,7 +378,7 @@ pub enum Change {
 }
 
 /// The moves that a change would cause.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Plan {
     /// The first [`Plan::MOST`] children whose owners would change, in hash order.
     pub moves: Vec<Move>,
@@ -392,7 +392,7 @@ impl Plan {
 }
 
 /// A child whose owners would change.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Move {
     /// The child.
     pub id: ChildId,

@@ -2,6 +2,7 @@
 
 mod hub;
 mod node;
+mod options;
 mod shared;
 mod strategy;
 mod text;
@@ -16,6 +17,7 @@ pub use hub::HubConfig;
 #[cfg(feature = "sabotage")]
 pub use hub::Sabotage;
 pub use node::{MembershipConfig, NodeConfig};
+pub use options::HubOptions;
 pub(crate) use shared::Shared;
 pub(crate) use strategy::Way;
 pub use strategy::{
@@ -67,7 +69,7 @@ pub mod limits {
 }
 
 /// A value is out of its range or contradicts another. Nothing was changed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[error("configuration: {field} = {value}: {problem}")]
 pub struct ConfigError {
     /// The field.

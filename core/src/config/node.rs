@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{ConfigError, limits, positive};
 use crate::hashing::MAX_WEIGHT;
 use crate::id::{Addr, NodeId};
-use crate::message::Attributes;
+use crate::protocol::Attributes;
 use crate::spec::Labels;
 
 /// The configuration of a node.

@@ -7,13 +7,12 @@ use bytes::Bytes;
 use smol_str::SmolStr;
 
 use crate::config::limits;
-use crate::effect::{Effect, StopReason};
+use crate::driver::{Effect, Queued, StopReason};
 use crate::handover::{REPEAT, RETRY, Room, Sending, Source, Stage, Target};
 use crate::hook::HookEvent;
 use crate::hub::{Hub, Step};
 use crate::id::{Member, NodeId};
-use crate::input::Queued;
-use crate::message::{Act, HandoverStep, HubMessage, RowState, StateUse};
+use crate::protocol::{Act, HandoverStep, HubMessage, RowState, StateUse};
 use crate::registry::{Key, Record, Row};
 use crate::time::Time;
 

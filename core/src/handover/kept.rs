@@ -5,7 +5,7 @@ use smol_str::SmolStr;
 use crate::handover::{Source, Stage, Target, Transfer, TransferStage};
 use crate::hook::HookEvent;
 use crate::hub::{Hub, Step};
-use crate::message::{Act, RowState, StateUse};
+use crate::protocol::{Act, RowState, StateUse};
 use crate::registry::{Key, Record};
 use crate::time::Time;
 

@@ -7,10 +7,10 @@ use bytes::Bytes;
 
 use super::{REPEAT, Target};
 use crate::config::limits;
+use crate::driver::Queued;
 use crate::hashing::stable_hash;
 use crate::id::Token;
-use crate::input::Queued;
-use crate::message::{HandoverStep, StateUse};
+use crate::protocol::{HandoverStep, StateUse};
 use crate::registry::Key;
 use crate::time::Time;
 

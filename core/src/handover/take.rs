@@ -3,11 +3,11 @@
 use smol_str::SmolStr;
 
 use crate::config::limits;
-use crate::effect::{Effect, StopReason};
+use crate::driver::{Effect, StopReason};
 use crate::handover::{Given, Offer, RETRY, Taker, Target, Transfer, TransferStage};
 use crate::hub::{Hub, Step};
 use crate::id::{Member, Token};
-use crate::message::{HandoverStep, HubMessage, RowState, StateUse};
+use crate::protocol::{HandoverStep, HubMessage, RowState, StateUse};
 use crate::registry::{Key, Record, Row};
 
 /// Identifies a transfer in its messages.

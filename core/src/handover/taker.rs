@@ -8,7 +8,7 @@ use smol_str::SmolStr;
 
 use super::{Source, Target, WINDOW};
 use crate::hashing::stable_hash;
-use crate::message::StateUse;
+use crate::protocol::StateUse;
 use crate::registry::Key;
 use crate::time::Time;
 

@@ -8,10 +8,10 @@ use bytes::Bytes;
 
 use super::*;
 use crate::config::limits::{CHUNK, WAITING_MESSAGES};
+use crate::driver::Queued;
 use crate::hashing::stable_hash;
 use crate::id::{Boot, ChildId, NodeId};
-use crate::input::Queued;
-use crate::message::{HandoverStep, StateUse};
+use crate::protocol::{HandoverStep, StateUse};
 
 fn at(millis: u64) -> Time {
     Time::from_millis(millis)

@@ -1,11 +1,11 @@
 //! How a child moves, where to, and whether there is room for one more move.
 
 use crate::config::{Redundancy, Way};
-use crate::effect::StopReason;
+use crate::driver::StopReason;
 use crate::handover::{Room, Target};
 use crate::hub::{Hub, Step};
 use crate::id::NodeId;
-use crate::message::RowState;
+use crate::protocol::RowState;
 use crate::registry::{Key, Record, Row};
 
 impl Hub {

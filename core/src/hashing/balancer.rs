@@ -4,8 +4,8 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 use crate::config::LoadBalancer;
+use crate::driver::LoadSample;
 use crate::id::NodeId;
-use crate::input::LoadSample;
 
 /// A score in millionths: 0 is idle, 1,000,000 is full.
 pub type Score = u32;

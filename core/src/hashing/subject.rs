@@ -2,7 +2,7 @@
 
 use alloc::sync::Arc;
 
-use crate::message::Assignment;
+use crate::protocol::Assignment;
 use crate::spec::{ChildSpec, Labels};
 
 /// A child, as far as its owners depend on it.

@@ -9,24 +9,27 @@ pub(crate) mod work;
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use core::time::Duration;
 
-use crate::config::{ConfigError, HubConfig};
+use smol_str::SmolStr;
+
+use crate::config::{ConfigError, HubConfig, HubOptions};
+use crate::driver::{ChildEvent, LoadSample, Request};
 use crate::handover::Migrations;
 use crate::hashing::Subject;
 use crate::hub::work::Work;
 use crate::id::{ChildId, Member, NodeId, RequestId};
-use crate::input::{ChildEvent, LoadSample};
-use crate::message::{Attributes, HubMessage, Phase};
 use crate::peers::Participation;
 use crate::peers::peer::Peer;
 use crate::placement::Placement;
+use crate::protocol::{Attributes, HubMessage, Phase};
 use crate::quorum::Quorum;
 use crate::registry::{Key, Registry};
 use crate::replication::Replication;
 use crate::replication::outbox::Outbox;
-use crate::request::Request;
 use crate::requests::Requests;
 use crate::requests::calls::Calls;
+use crate::requests::getters::Getters;
 use crate::settings::Settings;
 use crate::supervision::Supervisor;
 use crate::time::Time;
@@ -91,6 +94,20 @@ pub enum HubInput {
         /// True if the user has handlers that alter specs.
         wanted: bool,
     },
+    /// See [`Input::Unreadable`](crate::driver::Input::Unreadable).
+    Unreadable {
+        /// The child.
+        id: ChildId,
+        /// Why, for operators.
+        reason: SmolStr,
+    },
+    /// See [`Input::DeferMove`](crate::driver::Input::DeferMove).
+    DeferMove {
+        /// The instance's sequence.
+        sequence: u64,
+        /// How long it may keep serving.
+        limit: Duration,
+    },
 }
 
 /// One named group of nodes and its children, as seen by one node.
@@ -98,6 +115,7 @@ pub enum HubInput {
 pub struct Hub {
     /// The effective configuration.
     pub(crate) config: HubConfig,
+    pub(crate) options: HubOptions,
     // This node, as other members see it:
     pub(crate) me: Member,
     pub(crate) phase: Phase,
@@ -115,6 +133,7 @@ pub struct Hub {
     pub(crate) migrations: Migrations,
     pub(crate) requests: Requests,
     pub(crate) calls: Calls,
+    pub(crate) getters: Getters,
     // What a step leaves for later:
     pub(crate) outbox: Outbox,
     pub(crate) work: Work,
@@ -146,7 +165,7 @@ impl Hub {
         #[cfg(feature = "sabotage")]
         let forgetful = config.sabotage == Some(crate::config::Sabotage::ForgetRemoval);
         let quorum = Quorum::new(&config, now);
-        let counted = quorum.standing == crate::message::Standing::Counted;
+        let counted = quorum.standing == crate::protocol::Standing::Counted;
         #[cfg_attr(not(feature = "sabotage"), expect(unused_mut, reason = "only a deliberate defect changes them"))]
         let (mut registry, mut view) = (Registry::new(me.clone(), me.boot), View::new(me.node.clone(), &config));
         #[cfg(feature = "sabotage")]
@@ -173,6 +192,8 @@ impl Hub {
             migrations: Migrations::default(),
             requests: Requests::default(),
             calls: Calls::default(),
+            getters: Getters::default(),
+            options: HubOptions::default(),
             outbox: Outbox::of(&config),
             work: Work::default(),
             #[cfg(feature = "sabotage")]

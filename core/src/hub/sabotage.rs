@@ -5,11 +5,11 @@ use core::sync::atomic::{AtomicU64, Ordering};
 use core::time::Duration;
 
 use crate::config::{HubConfig, Sabotage, limits};
-use crate::effect::{Effect, StopReason};
+use crate::driver::{Effect, StopReason};
 use crate::hub::{Hub, Step};
 use crate::id::{Member, NodeId};
-use crate::message::{HubMessage, WireContext};
 use crate::node::Node;
+use crate::protocol::{HubMessage, WireContext};
 use crate::quorum::Spans;
 use crate::registry::{Dot, Key};
 
@@ -19,7 +19,7 @@ pub(crate) struct Defects {
     /// How far the streams of lost members had come.
     pub(crate) retracted: BTreeMap<Member, crate::replication::stream::Inbound>,
     /// The last rows of each member.
-    late: BTreeMap<crate::id::NodeId, (crate::id::Boot, alloc::sync::Arc<crate::message::Batch>)>,
+    late: BTreeMap<crate::id::NodeId, (crate::id::Boot, alloc::sync::Arc<crate::protocol::Batch>)>,
     pub(super) hoard: alloc::vec::Vec<HubMessage>,
     /// Comparisons since the view last changed.
     rests: u32,

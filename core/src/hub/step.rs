@@ -8,13 +8,13 @@ use alloc::vec::Vec;
 
 use smol_str::SmolStr;
 
-use crate::effect::{Effect, Effects, Lane};
+use crate::driver::{CallKey, Effect, Effects, Lane, Packet, Reply, Request};
 use crate::hook::{HookEvent, TopologyChange};
 use crate::hub::{Hub, HubInput};
 use crate::id::{ChildId, Member, NodeId, RequestId};
-use crate::message::{HubMessage, Message};
+use crate::protocol::{Decision, HubMessage, Message};
 use crate::registry::Key;
-use crate::request::{Reply, Request};
+use crate::requests::Caller;
 use crate::time::Time;
 
 /// How a message came.
@@ -44,6 +44,10 @@ pub(crate) struct Step<'a> {
     pub(crate) forwarded: Vec<(NodeId, ChildId)>,
     /// A view was installed.
     pub(crate) installed: bool,
+    /// Decisions about starts, each with the number of the get-or-start that waits for it.
+    pub(crate) decided: Vec<(u64, Decision)>,
+    /// Children that have changed while a get-or-start waits for them.
+    pub(crate) awaited: Vec<ChildId>,
     /// Children that something has happened to.
     named: VecDeque<Key>,
 }
@@ -56,20 +60,34 @@ impl Step<'_> {
         }
     }
 
+    pub(crate) fn reply(&mut self, caller: Caller, reply: Reply) {
+        match caller {
+            Caller::Driver(id) => self.fx.push(Effect::Reply { id, reply }),
+            Caller::GetOrStart(number) => self.decide(number, reply.into()),
+        }
+    }
+
+    pub(crate) fn decide(&mut self, number: u64, decision: Decision) {
+        self.decided.push((number, decision));
+    }
+
     pub(crate) fn next_named(&mut self) -> Option<Key> {
         self.named.pop_front()
     }
 }
 
 impl Hub {
-    /// Handles one input and appends its effects. Any input is valid in any state.
-    pub fn handle(&mut self, now: Time, input: HubInput, effects: &mut Effects) {
-        self.handle_all(now, [input], effects);
+    /// Handles one input and appends its effects. Any input is valid in any state. The feature `internals` exports the
+    /// input's type.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    pub fn step(&mut self, now: Time, input: HubInput, effects: &mut Effects) {
+        self.step_all(now, [input], effects);
     }
 
     /// Handles several inputs in one step. If two members go down together, the hub so starts nothing for the first
     /// loss that the second forbids.
-    pub fn handle_all(&mut self, now: Time, inputs: impl IntoIterator<Item = HubInput>, effects: &mut Effects) {
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    pub fn step_all(&mut self, now: Time, inputs: impl IntoIterator<Item = HubInput>, effects: &mut Effects) {
         let step = &mut Step {
             now,
             fx: effects,
@@ -80,6 +98,8 @@ impl Hub {
             delivered: Vec::new(),
             forwarded: Vec::new(),
             installed: false,
+            decided: Vec::new(),
+            awaited: Vec::new(),
             named: VecDeque::new(),
         };
         self.review(step);
@@ -104,6 +124,8 @@ impl Hub {
                 HubInput::Congested(member) => self.congested(&member),
                 HubInput::Drained(member) => self.drained(step, &member),
                 HubInput::Altering { wanted } => self.supervisor.alters.set_wanted(wanted),
+                HubInput::Unreadable { id, reason } => self.report_unreadable(step, &id, reason),
+                HubInput::DeferMove { sequence, limit } => self.set_deferral(step, sequence, limit),
             }
             self.reconcile_named(step);
         }
@@ -112,7 +134,8 @@ impl Hub {
 
     pub(crate) fn request(&mut self, step: &mut Step<'_>, id: RequestId, request: Request) {
         match request {
-            Request::Start { children, options, .. } => self.start(step, id, children, options),
+            Request::Start { children, options, .. } => self.start(step, Caller::Driver(id), children, options),
+            Request::GetOrStart { spec, timeout, .. } => self.get_or_start(step, id, spec, timeout),
             Request::Stop { ids, options, .. } => self.stop(step, id, ids, options),
             Request::Call { to, payload, timeout, .. } => self.call(step, id, to, payload, timeout),
             Request::Cast { to, payload, .. } => self.cast(step, id, to, payload),
@@ -129,7 +152,7 @@ impl Hub {
                 step.fx.push(Effect::Reply { id, reply: Reply::Restored(restored) });
             }
             // The node handles these itself, and passes its hubs other inputs.
-            Request::OpenHub(_) | Request::LeaveHub { .. } | Request::Leave { .. } => {}
+            Request::OpenHub(..) | Request::LeaveHub { .. } | Request::Leave { .. } => {}
         }
     }
 
@@ -158,6 +181,7 @@ impl Hub {
             self.reconcile_named(step);
             self.answer_requests(step);
         }
+        self.advance_getters(step);
         self.announce_starts(step);
         self.announce_moves(step);
         if tick {
@@ -211,6 +235,9 @@ impl Hub {
             HubMessage::Call { number, id, sequence, reply, payload } => {
                 self.call_arrived(step, &from, number, &id, sequence, reply, payload);
             }
+            HubMessage::StartOnce { number, spec, timeout } => {
+                self.start_arrived(step, CallKey { caller: from, number }, spec, timeout);
+            }
             HubMessage::CallReply { number, reply } => self.call_answered(step, &from, number, reply),
             _ if !self.peers.get(&from.node).is_some_and(crate::peers::peer::Peer::is_accepted) => (),
             _ if body.is_about_quorum() && !self.peers.get(&from.node).is_some_and(|peer| self.has_my_rule(peer)) => (),
@@ -255,13 +282,13 @@ impl Hub {
     }
 
     pub(crate) fn send(&self, step: &mut Step<'_>, to: &Member, body: HubMessage) {
-        let message = Message::Hub { hub: self.config.id.clone(), body };
+        let message = Packet(Message::Hub { hub: self.config.id.clone(), body });
         step.fx.push(Effect::Send { to: to.clone(), lane: Lane::Bulk, message });
     }
 
     /// Sends in the probe lane, so that the message does not queue behind batches.
     pub(crate) fn send_first(&self, step: &mut Step<'_>, to: &Member, body: HubMessage) {
-        let message = Message::Hub { hub: self.config.id.clone(), body };
+        let message = Packet(Message::Hub { hub: self.config.id.clone(), body });
         step.fx.push(Effect::Send { to: to.clone(), lane: Lane::Probe, message });
     }
 
@@ -271,6 +298,9 @@ impl Hub {
 
     pub(crate) fn changed(&self, step: &mut Step<'_>, id: &ChildId) {
         step.fx.push(Effect::RegistryChanged { hub: self.config.id.clone(), id: id.clone() });
+        if self.getters.wait_for(id) {
+            step.awaited.push(id.clone());
+        }
     }
 }
 

@@ -1,8 +1,8 @@
 //! The timers of a hub in one table: why each exists, when it is due, and what happens then.
 
 use crate::hub::{Hub, Step};
-use crate::message::Phase;
 use crate::peers::peer::Peer;
+use crate::protocol::Phase;
 use crate::time::{Time, earlier};
 
 /// A reason to want a tick.
@@ -28,6 +28,8 @@ enum Timer {
     Request,
     /// The deadline of a call.
     Call,
+    /// A get-or-start has backed off, and looks at its child again.
+    GetOrStart,
     /// A child that failed, or failed to move, may be tried again.
     BackOff,
     /// A busy instance has put its move off for as long as it may.
@@ -42,7 +44,7 @@ enum Timer {
 
 impl Timer {
     /// In the order in which they expire within one tick: nothing starts before the quorum is checked.
-    const ALL: [Self; 15] = [
+    const ALL: [Self; 16] = [
         Self::Quorum,
         Self::Barrier,
         Self::Sync,
@@ -53,6 +55,7 @@ impl Timer {
         Self::Handover,
         Self::Request,
         Self::Call,
+        Self::GetOrStart,
         Self::BackOff,
         Self::Deferral,
         Self::Join,
@@ -62,7 +65,7 @@ impl Timer {
 }
 
 impl Hub {
-    /// When [`HubInput::Tick`](crate::HubInput::Tick) is wanted next; a time that has passed means at once.
+    /// When the hub needs its next tick; a time that has passed means at once.
     #[must_use]
     pub fn next_timeout(&self) -> Option<Time> {
         if self.has_work() {
@@ -96,6 +99,7 @@ impl Hub {
             Timer::Handover => self.migrations.deadline(),
             Timer::Request => self.requests.deadline(),
             Timer::Call => self.calls.deadline(),
+            Timer::GetOrStart => self.getters.deadline(),
             Timer::BackOff => self.supervisor.deadline(),
             Timer::Deferral => self.placement.deferrals.deadline(),
             Timer::Join => self.join_deadline(),
@@ -125,6 +129,7 @@ impl Hub {
                     self.expire_call(step, number);
                 }
             }
+            Timer::GetOrStart => self.expire_getters(step),
             Timer::BackOff => {
                 for _ in 0..self.config.pass() {
                     let Some(key) = self.supervisor.next_due(step.now) else { break };

@@ -5,8 +5,9 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
+use crate::driver::Packet;
 use crate::id::ChildId;
-use crate::message::{HubMessage, Message};
+use crate::protocol::{HubMessage, Message};
 
 /// The most bytes that a message may weigh and still overtake.
 const SMALL: usize = 8 << 10;
@@ -27,7 +28,7 @@ pub(super) struct Bulk {
 struct Entry {
     place: u64,
     weight: usize,
-    message: Message,
+    message: Packet,
 }
 
 impl Bulk {
@@ -36,8 +37,8 @@ impl Bulk {
         self.bytes
     }
 
-    pub(super) fn push(&mut self, message: Message, weight: usize) {
-        let overtakes = match &message {
+    pub(super) fn push(&mut self, message: Packet, weight: usize) {
+        let overtakes = match &message.0 {
             Message::Hub { body: HubMessage::Call { id, .. }, .. } => {
                 let overtakes = weight <= SMALL && !self.behind.contains_key(id);
                 if !overtakes {
@@ -55,12 +56,12 @@ impl Bulk {
     }
 
     /// Moves about `room` bytes of small calls and replies to `into`, and as many of the rest, so that neither starves the other.
-    pub(super) fn take(&mut self, room: usize, into: &mut Vec<Message>) {
+    pub(super) fn take(&mut self, room: usize, into: &mut Vec<Packet>) {
         let last = self.rest.front().map_or(u64::MAX, |first| first.place + LEAD);
         self.bytes -= take(&mut self.express, last, room, into);
         let (last, from) = (self.express.front().map_or(u64::MAX, |first| first.place), into.len());
         self.bytes -= take(&mut self.rest, last, room, into);
-        for message in &into[from..] {
+        for Packet(message) in &into[from..] {
             if let Message::Hub { body: HubMessage::Call { id, .. }, .. } = message
                 && let Some(count) = self.behind.get_mut(id)
             {
@@ -74,7 +75,7 @@ impl Bulk {
 }
 
 /// Takes entries up to the place `last`, and returns their weight.
-fn take(queue: &mut VecDeque<Entry>, last: u64, room: usize, into: &mut Vec<Message>) -> usize {
+fn take(queue: &mut VecDeque<Entry>, last: u64, room: usize, into: &mut Vec<Packet>) -> usize {
     let mut taken = 0;
     while let Some(entry) = queue.pop_front_if(|entry| taken < room && entry.place <= last) {
         taken += entry.weight;
@@ -96,7 +97,7 @@ mod tests {
     fn call(bulk: &mut Bulk, child: &str, weight: usize) {
         let (number, id) = (bulk.pushed, ChildId::new(child).unwrap());
         let body = HubMessage::Call { number, id, sequence: 1, reply: true, payload: Bytes::new() };
-        bulk.push(Message::Hub { hub: HubId::new("demo").unwrap(), body }, weight);
+        bulk.push(Packet(Message::Hub { hub: HubId::new("demo").unwrap(), body }), weight);
     }
 
     /// The numbers of the calls in the order in which they are written; `u64::MAX` for any other message.
@@ -106,7 +107,7 @@ mod tests {
             bulk.take(ROOM, &mut messages);
         }
         assert!(bulk.behind.is_empty());
-        let number = |message| match message {
+        let number = |Packet(message)| match message {
             Message::Hub { body: HubMessage::Call { number, .. }, .. } => number,
             _ => u64::MAX,
         };
@@ -126,7 +127,7 @@ mod tests {
     fn a_goodbye_stays_behind_all_small_calls() {
         let mut bulk = Bulk::default();
         (0..100).for_each(|_| call(&mut bulk, "a", SMALL));
-        bulk.push(Message::Hub { hub: HubId::new("demo").unwrap(), body: HubMessage::Bye }, 64);
+        bulk.push(Packet(Message::Hub { hub: HubId::new("demo").unwrap(), body: HubMessage::Bye }), 64);
         assert!(written(&mut bulk).is_sorted());
     }
 

@@ -24,9 +24,10 @@ pub use opening::{OpenError, Opening, Proved, holder};
 pub use queue::{Pushed, SendQueue};
 pub use table::{LinkId, OpenLink, Table};
 
+use crate::driver::{DialFailure, Effect, Input, Lane, LinkEvent, Packet};
 use crate::id::{Addr, Member};
 use crate::wire::{HandshakeConfig, HandshakeError, Nonce, Peer};
-use crate::{DialFailure, Effect, Input, Lane, LinkEvent, Message, Node, Time};
+use crate::{Node, Time};
 use stream::{Stage, Stream};
 
 /// Bytes that may wait for one peer.
@@ -47,7 +48,7 @@ pub enum Socket {
 ///
 /// In each turn of its loop, the driver:
 /// 1. reports its sockets' events: [`accepted`](Self::accepted), [`received`](Self::received), [`closed`](Self::closed);
-/// 2. passes each [`input`](Self::input) to the node, and each effect to [`carry_out`](Self::carry_out);
+/// 2. passes each [`next_input`](Self::next_input) to the node, and each effect to [`apply`](Self::apply);
 /// 3. calls [`write`](Self::write), and does each [`socket`](Self::socket) job;
 /// 4. waits for an event, or the earlier of its own and the node's [`next_timeout`](Self::next_timeout).
 pub struct Links {
@@ -133,7 +134,7 @@ impl Links {
     }
 
     /// The next input for the node.
-    pub fn input(&mut self) -> Option<Input> {
+    pub fn next_input(&mut self) -> Option<Input> {
         loop {
             match self.events.pop_front()? {
                 Event::Input(input) => return Some(input),
@@ -153,7 +154,7 @@ impl Links {
     }
 
     /// Carries out [`Effect::Send`], [`Effect::Dial`] and [`Effect::Hangup`], and hands all other effects back.
-    pub fn carry_out(&mut self, now: Time, node: &Node, effect: Effect) -> Option<Effect> {
+    pub fn apply(&mut self, now: Time, node: &Node, effect: Effect) -> Option<Effect> {
         match effect {
             Effect::Send { to, lane, message } => self.send(to, lane, message),
             Effect::Dial { addr } => {
@@ -230,14 +231,14 @@ impl Links {
         };
         replaced.into_iter().for_each(|old| self.close_when_written(old.id));
         // The first frame tells the other end that the link was kept.
-        self.send(member.clone(), Lane::Probe, Message::Keepalive);
+        self.send(member.clone(), Lane::Probe, Packet::KEEPALIVE);
         Some(LinkEvent::Up { member, addr, dialled, known })
     }
 
-    fn send(&mut self, to: Member, lane: Lane, message: Message) {
+    fn send(&mut self, to: Member, lane: Lane, message: Packet) {
         let Some(link) = self.table.to(&to).map(|link| link.id) else { return };
         let Some(Stream { stage: Stage::Open { queue, .. }, .. }) = self.streams.get_mut(&link) else { return };
-        if queue.push(lane, message) == Pushed::Overflowed {
+        if queue.enqueue(lane, message) == Pushed::Overflowed {
             self.events.push_front(Event::OnLink(link, to.clone(), Input::Link(LinkEvent::Congested { member: to })));
         }
     }

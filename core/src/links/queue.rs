@@ -5,18 +5,17 @@ use alloc::vec::Vec;
 
 use super::bulk::Bulk;
 use super::weight::weight;
-use crate::effect::Lane;
-use crate::message::Message;
+use crate::driver::{Lane, Packet};
 
 /// Bytes of probes that may wait: they are tiny, and stale ones are worthless.
 const PROBE_BYTES: usize = 256 << 10;
 
-/// The result of [`SendQueue::push`].
+/// The result of [`SendQueue::enqueue`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pushed {
     /// The message waits to be written.
     Queued,
-    /// It was dropped, and the queue has just become congested: report [`Congested`](crate::LinkEvent::Congested).
+    /// It was dropped, and the queue has just become congested: report [`Congested`](crate::driver::LinkEvent::Congested).
     Overflowed,
     /// It was dropped: its lane was full already.
     Dropped,
@@ -26,7 +25,7 @@ pub enum Pushed {
 #[derive(Debug)]
 pub struct SendQueue {
     high: usize,
-    probes: VecDeque<Message>,
+    probes: VecDeque<Packet>,
     probe_bytes: usize,
     bulk: Bulk,
     congested: bool,
@@ -40,8 +39,8 @@ impl SendQueue {
     }
 
     /// Appends a message to its lane.
-    pub fn push(&mut self, lane: Lane, message: Message) -> Pushed {
-        let weight = weight(&message);
+    pub fn enqueue(&mut self, lane: Lane, message: Packet) -> Pushed {
+        let weight = weight(&message.0);
         match lane {
             Lane::Probe if self.probe_bytes + weight > PROBE_BYTES => Pushed::Dropped,
             Lane::Probe => {
@@ -62,8 +61,8 @@ impl SendQueue {
     }
 
     /// Moves all probes and about `room` bytes of other messages to `into`. Returns true if that ends a congestion:
-    /// report [`Drained`](crate::LinkEvent::Drained).
-    pub fn take(&mut self, room: usize, into: &mut Vec<Message>) -> bool {
+    /// report [`Drained`](crate::driver::LinkEvent::Drained).
+    pub fn dequeue(&mut self, room: usize, into: &mut Vec<Packet>) -> bool {
         into.extend(self.probes.drain(..));
         self.probe_bytes = 0;
         self.bulk.take(room, into);
@@ -94,17 +93,17 @@ mod tests {
     use super::*;
     use crate::id::{Boot, ChildId, HubId, Member, NodeId};
     use crate::links::weight::OVERHEAD;
-    use crate::message::{Assignment, Batch, HandoverStep, HubMessage, WireAssign, WireDot, WireMemory};
+    use crate::protocol::{Assignment, Batch, HandoverStep, HubMessage, Message, WireAssign, WireDot, WireMemory};
 
     const KIB: usize = 1_024;
 
-    fn swim(len: usize) -> Message {
-        Message::Swim(Bytes::from(vec![7; len - OVERHEAD]))
+    fn swim(len: usize) -> Packet {
+        Packet(Message::Swim(Bytes::from(vec![7; len - OVERHEAD])))
     }
 
-    fn take(queue: &mut SendQueue, room: usize) -> (Vec<Message>, bool) {
+    fn take(queue: &mut SendQueue, room: usize) -> (Vec<Packet>, bool) {
         let mut taken = Vec::new();
-        let drained = queue.take(room, &mut taken);
+        let drained = queue.dequeue(room, &mut taken);
         (taken, drained)
     }
 
@@ -112,10 +111,10 @@ mod tests {
     fn a_probe_goes_before_all_that_waits_in_bulk() {
         let mut queue = SendQueue::new(8 * KIB);
         for _ in 0..4 {
-            queue.push(Lane::Bulk, swim(KIB));
+            queue.enqueue(Lane::Bulk, swim(KIB));
         }
-        queue.push(Lane::Probe, Message::Keepalive);
-        assert_eq!(take(&mut queue, 2 * KIB), ([Message::Keepalive, swim(KIB), swim(KIB)].into(), false));
+        queue.enqueue(Lane::Probe, Packet::KEEPALIVE);
+        assert_eq!(take(&mut queue, 2 * KIB), ([Packet::KEEPALIVE, swim(KIB), swim(KIB)].into(), false));
         assert_eq!(take(&mut queue, 64 * KIB).0.len(), 2);
         assert_eq!(take(&mut queue, 64 * KIB).0, []);
     }
@@ -123,10 +122,10 @@ mod tests {
     #[test]
     fn over_the_mark_bulk_is_dropped_until_it_has_drained_and_probes_still_go() {
         let mut queue = SendQueue::new(4 * KIB);
-        let push = |queue: &mut SendQueue| queue.push(Lane::Bulk, swim(KIB));
+        let push = |queue: &mut SendQueue| queue.enqueue(Lane::Bulk, swim(KIB));
         assert_eq!([(); 4].map(|()| push(&mut queue)), [Pushed::Queued; 4]);
         assert_eq!([(); 2].map(|()| push(&mut queue)), [Pushed::Overflowed, Pushed::Dropped]);
-        assert_eq!(queue.push(Lane::Probe, Message::Keepalive), Pushed::Queued);
+        assert_eq!(queue.enqueue(Lane::Probe, Packet::KEEPALIVE), Pushed::Queued);
         assert!(!take(&mut queue, 2 * KIB).1);
         assert_eq!(push(&mut queue), Pushed::Dropped, "half is not drained");
         assert!(take(&mut queue, KIB).1);
@@ -153,8 +152,8 @@ mod tests {
         ] {
             let mut queue = SendQueue::new(4 * KIB);
             let what = format!("{body:?}");
-            let pushed =
-                (0..100).map(|_| queue.push(Lane::Bulk, Message::Hub { hub: hub.clone(), body: body.clone() }));
+            let pushed = (0..100)
+                .map(|_| queue.enqueue(Lane::Bulk, Packet(Message::Hub { hub: hub.clone(), body: body.clone() })));
             let queued = pushed.filter(|pushed| *pushed == Pushed::Queued).count();
             assert!((1..=2).contains(&queued), "{queued} of {}", &what[..what.len().min(40)]);
         }
@@ -163,7 +162,7 @@ mod tests {
     #[test]
     fn probes_are_bounded_too() {
         let mut queue = SendQueue::new(4 * KIB);
-        let pushed = (0..1_000).filter(|_| queue.push(Lane::Probe, swim(KIB)) == Pushed::Queued).count();
+        let pushed = (0..1_000).filter(|_| queue.enqueue(Lane::Probe, swim(KIB)) == Pushed::Queued).count();
         assert_eq!(pushed, PROBE_BYTES / KIB);
     }
 }

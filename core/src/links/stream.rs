@@ -7,7 +7,7 @@ use core::time::Duration;
 use super::{Opening, SendQueue};
 use crate::id::Addr;
 use crate::time::Time;
-use crate::wire::{self, FrameReader, Peer};
+use crate::wire::{FrameReader, Peer};
 
 /// How long connecting and the handshake may take together.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -53,9 +53,9 @@ impl Stream {
         loop {
             if let (true, Stage::Open { peer, queue, .. }) = (self.out.is_empty(), &mut self.stage) {
                 let mut messages = Vec::new();
-                drained |= queue.take(CHUNK, &mut messages);
+                drained |= queue.dequeue(CHUNK, &mut messages);
                 for message in messages {
-                    if let Err(error) = wire::encode_frame(peer.version, &message, &mut self.out) {
+                    if let Err(error) = message.encode_frame(peer.version, &mut self.out) {
                         tracing::error!(peer = %peer.member, %error, "a message could not be sent");
                     }
                 }

@@ -1,6 +1,6 @@
 //! Estimates the size of a message without encoding it.
 
-use crate::message::{Assignment, Batch, HandoverStep, Hello, HubMessage, Message, WireContext, WireMemory};
+use crate::protocol::{Assignment, Batch, HandoverStep, Hello, HubMessage, Message, WireContext, WireMemory};
 
 /// Bytes of a frame beyond what its message carries, as an estimate.
 pub(super) const OVERHEAD: usize = 64;
@@ -32,6 +32,7 @@ fn body_weight(body: &HubMessage) -> usize {
         HubMessage::Digests { context, buckets, .. } => context_weight(context) + buckets.len() * 8,
         HubMessage::Same { context, .. } | HubMessage::PullRange { context, .. } => context_weight(context),
         HubMessage::Call { payload, .. } => payload.len(),
+        HubMessage::StartOnce { spec, .. } => spec.size(),
         HubMessage::CallReply { reply: Ok(reply), .. } => reply.len(),
         HubMessage::Handover { step: HandoverStep::Chunk { bytes, .. }, .. } => bytes.len(),
         HubMessage::Handover { step: HandoverStep::Taken(Err(reason)), .. } => reason.len(),
@@ -52,7 +53,7 @@ fn body_weight(body: &HubMessage) -> usize {
 }
 
 fn hello_weight(hello: &Hello) -> usize {
-    let fields: usize = hello.fields.iter().map(|(name, value)| name.len() + value.len()).sum();
+    let fields: usize = hello.terms.settings().map(|(name, value)| name.len() + value.len()).sum();
     fields + hello.attributes.labels.size() + memory_weight(&hello.memory)
 }
 
@@ -75,9 +76,10 @@ fn batch_weight(batch: &Batch) -> usize {
     let stops: usize = batch.stops.iter().map(|stop| ENTRY + stop.id.as_str().len()).sum();
     let rows: usize = batch.rows.iter().map(|row| ENTRY + row.id.as_str().len()).sum();
     let gone: usize = batch.gone.iter().map(|gone| GONE + gone.id.as_str().len()).sum();
-    // These include the packed extension.
-    let failures: usize = batch.failures.iter().map(|failure| ENTRY + failure.reason.len()).sum();
+    let failures = batch.failures.iter().chain(&batch.unreadable);
+    let failures: usize = failures.map(|failure| ENTRY + failure.reason.len()).sum();
+    let grants: usize = batch.grants.iter().map(|grant| 2 * ENTRY + grant.id.as_str().len() + grant.names_len()).sum();
     let assigns: usize = batch.assigns.iter().map(|assign| assignment_weight(&assign.assignment)).sum();
     let attributes = batch.attributes.as_ref().map_or(0, |attributes| attributes.labels.size());
-    starts + stops + rows + gone + failures + assigns + attributes
+    starts + stops + rows + gone + failures + grants + assigns + attributes
 }

@@ -8,8 +8,8 @@ use core::fmt;
 use crate::config::Distribution;
 use crate::hub::Hub;
 use crate::id::{HubId, Member, NodeId};
-use crate::message::{Phase, RowState};
 use crate::node::{MemberState, Node};
+use crate::protocol::{Phase, RowState};
 use crate::registry::Key;
 use crate::settings::Difference;
 

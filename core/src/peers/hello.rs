@@ -3,12 +3,11 @@
 use alloc::vec::Vec;
 
 use crate::hook::HookEvent;
-use crate::hub::Hub;
-use crate::hub::{Delivery, Step};
+use crate::hub::{Delivery, Hub, Step};
 use crate::id::NodeId;
-use crate::message::{Hello, HubMessage, Phase};
 use crate::peers::incarnations::Incarnation;
 use crate::peers::peer::Peer;
+use crate::protocol::{Hello, HubMessage, Phase, WireTerms};
 use crate::settings::Difference;
 
 impl Hub {
@@ -21,10 +20,10 @@ impl Hub {
         peer.missed = false;
         // The hello acknowledges changes whose consequences may still be in the outbox, so count those batches in.
         let (member, position, told) = (peer.member.clone(), peer.inb.position(), peer.position_after(unsent));
-        let (config, fields) = self.settings.for_hello(peer.terms.as_ref(), is_fixed);
+        let (config, terms) = self.settings.for_hello(peer.terms.as_ref(), is_fixed);
         let hello = Hello {
             config,
-            fields,
+            terms: WireTerms { protocol: self.protocol_for_hello(), ..terms },
             phase,
             minted: self.part.minted,
             position,
@@ -34,7 +33,7 @@ impl Hub {
             memory: self.wire_memory(step.now),
             known: self.part.incarnations.past(&member),
         };
-        self.send(step, &member, HubMessage::Hello(self.with_protocol(hello)));
+        self.send(step, &member, HubMessage::Hello(hello));
     }
 
     /// The phase for hellos and stream openings: `Joining` until this node may have started something. The real phase

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use crate::hashing::stable_hash;
 use crate::id::{Boot, Member, NodeId};
-use crate::message::WireLife;
+use crate::protocol::WireLife;
 
 /// What is known of one name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

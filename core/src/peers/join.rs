@@ -7,7 +7,7 @@ use super::peer::Peer;
 use super::readiness::WasReady;
 use crate::config::Migration;
 use crate::hub::{Hub, Step};
-use crate::message::{Phase, Standing};
+use crate::protocol::{Phase, Standing};
 use crate::time::Time;
 
 /// How often a node that has restored children looks whether the members with other settings are gone.

@@ -7,8 +7,8 @@ use smol_str::SmolStr;
 use crate::hook::HookEvent;
 use crate::hub::{Hub, Step};
 use crate::id::Member;
-use crate::message::{HubMessage, Phase};
 use crate::peers::peer::Peer;
+use crate::protocol::{HubMessage, Phase};
 use crate::time::Time;
 
 /// No deadline is later.
@@ -62,6 +62,7 @@ impl Hub {
         while let Some(number) = self.calls.next_expired(END_OF_TIME) {
             self.expire_call(step, number);
         }
+        self.abandon_getters(step);
         self.abandon_moves(step);
         self.reconcile_named(step);
         // The stops of a rollback must precede `Bye`, whatever the rate limit.

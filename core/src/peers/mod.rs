@@ -52,8 +52,6 @@ pub(crate) struct Participation {
     /// Since when it may have started something.
     acts_since: Option<Time>,
     was_ready: readiness::WasReady,
-    /// The highest protocol version that this node speaks.
-    max_protocol: u16,
 }
 
 impl Participation {
@@ -78,7 +76,6 @@ impl Participation {
             founds: false,
             acts_since: None,
             was_ready: readiness::WasReady::default(),
-            max_protocol: crate::wire::PROTOCOL,
         }
     }
 

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::id::{Boot, Member};
-use crate::message::{Attributes, Mark, Phase};
+use crate::protocol::{Attributes, Mark, Phase};
 use crate::replication::stream::{Inbound, Outbound};
 use crate::settings::Difference;
 use crate::settings::terms::Terms;

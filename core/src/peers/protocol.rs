@@ -5,34 +5,28 @@
 
 use alloc::collections::BTreeMap;
 
-use smol_str::{SmolStr, ToSmolStr};
-
 use crate::hub::Hub;
 use crate::id::NodeId;
-use crate::message::Hello;
+use crate::protocol::Hello;
 use crate::wire::version::{PREVIOUS, PROTOCOL};
-
-/// The field of a hello that names the sender's highest version. Version 2 has none, and ignores it.
-const FIELD: &str = "protocol";
 
 /// The highest version that the sender of a hello speaks.
 pub(super) fn announced(hello: &Hello) -> u16 {
-    let field = hello.fields.iter().rfind(|(name, _)| name == FIELD);
-    field.and_then(|(_, version)| version.parse().ok()).map_or(PREVIOUS, |version: u16| version.max(PREVIOUS))
+    hello.terms.protocol.map_or(PREVIOUS, |version| version.max(PREVIOUS))
 }
 
 impl Hub {
     /// Makes a new hub use no protocol version above this one, which is clamped to [`VERSIONS`](crate::wire::VERSIONS).
     #[must_use]
     pub fn with_max_protocol(mut self, max_protocol: u16) -> Hub {
-        self.part.max_protocol = max_protocol.clamp(PREVIOUS, PROTOCOL);
+        self.options.max_protocol = max_protocol.clamp(PREVIOUS, PROTOCOL);
         self
     }
 
     /// The highest protocol version that this node speaks.
     #[must_use]
     pub fn max_protocol(&self) -> u16 {
-        self.part.max_protocol
+        self.options.max_protocol
     }
 
     /// The protocol version that the hub uses: the highest that all members of the installed view speak.
@@ -56,11 +50,8 @@ impl Hub {
         self.peers.get(node).map_or(PREVIOUS, |peer| peer.protocol)
     }
 
-    /// Adds this node's highest version to a hello.
-    pub(super) fn with_protocol(&self, mut hello: Hello) -> Hello {
-        if self.max_protocol() > 2 {
-            hello.fields.push((SmolStr::new_static(FIELD), self.max_protocol().to_smolstr()));
-        }
-        hello
+    /// This node's highest version, for a hello. Version 2 does not name it.
+    pub(super) fn protocol_for_hello(&self) -> Option<u16> {
+        Some(self.max_protocol()).filter(|version| *version > 2)
     }
 }

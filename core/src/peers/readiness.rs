@@ -5,8 +5,8 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::hub::Hub;
-use crate::message::{Phase, Standing};
 use crate::peers::peer::Peer;
+use crate::protocol::{Phase, Standing};
 
 /// Why a node is not ready to serve in a hub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

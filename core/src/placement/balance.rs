@@ -3,12 +3,11 @@
 use alloc::vec::Vec;
 
 use crate::config::{Distribution, LoadBalancer};
-use crate::effect::Effect;
+use crate::driver::{Effect, LoadSample};
 use crate::hook::HookEvent;
 use crate::hub::{Hub, Step};
 use crate::id::NodeId;
-use crate::input::LoadSample;
-use crate::message::HubMessage;
+use crate::protocol::HubMessage;
 use crate::registry::Key;
 
 impl Hub {

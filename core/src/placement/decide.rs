@@ -7,10 +7,10 @@ use core::cmp::Reverse;
 
 use smallvec::SmallVec;
 
-use crate::effect::StopReason;
+use crate::driver::StopReason;
 use crate::id::NodeId;
-use crate::message::RowState::{self, Kept, Running, Standby, Starting, Stopping};
-use crate::message::{Act, Stamp};
+use crate::protocol::RowState::{self, Kept, Running, Standby, Starting, Stopping};
+use crate::protocol::{Act, Stamp};
 use crate::spec::Role;
 
 /// As many as a child has copies.

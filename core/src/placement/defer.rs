@@ -6,10 +6,10 @@ use core::time::Duration;
 use smol_str::SmolStr;
 
 use crate::config::{Migration, Model};
-use crate::effect::StopReason;
+use crate::driver::StopReason;
 use crate::hook::HookEvent;
 use crate::hub::{Hub, Step};
-use crate::message::{Act, RowState};
+use crate::protocol::{Act, RowState};
 use crate::registry::Key;
 use crate::spec::Role;
 use crate::time::Time;
@@ -63,7 +63,7 @@ impl Deferrals {
 }
 
 impl Hub {
-    pub(super) fn set_deferral(&mut self, step: &mut Step<'_>, sequence: u64, limit: Duration) {
+    pub(crate) fn set_deferral(&mut self, step: &mut Step<'_>, sequence: u64, limit: Duration) {
         let Some(local) = self.supervisor.get(sequence) else { return };
         let since = self.placement.deferrals.asked.get(&sequence).and_then(|deferral| deferral.since);
         self.placement.deferrals.set(sequence, Deferral { limit, since });

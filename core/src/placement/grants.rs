@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 use super::decide::{Grant, Several};
 use crate::config::limits;
 use crate::id::NodeId;
-use crate::message::{Act, Stamp};
+use crate::protocol::{Act, Stamp};
 use crate::registry::{Dot, Key};
 
 /// A grant that its member may still carry out, or may have without the home's knowing yet.

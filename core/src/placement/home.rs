@@ -6,7 +6,7 @@ use crate::config::{Migration, Model, Partition};
 use crate::hashing::Subject;
 use crate::hub::{Hub, Step};
 use crate::id::NodeId;
-use crate::message::{Act, Stamp, WireGrant};
+use crate::protocol::{Act, Stamp, WireGrant};
 use crate::registry::{Dot, Key, Record, Row};
 
 /// What a home comes to for one child.

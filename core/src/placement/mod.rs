@@ -35,7 +35,7 @@ pub use decide::Grant;
 use crate::config::{Distribution, HubConfig};
 use crate::hashing::Balancer;
 use crate::id::NodeId;
-use crate::message::Pause;
+use crate::protocol::Pause;
 use crate::time::Time;
 
 /// What decides where children run, beside the view and the registry.

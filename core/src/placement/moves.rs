@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::ops::Bound;
 
 use crate::id::{NodeId, RequestId};
-use crate::message::Assignment;
+use crate::protocol::Assignment;
 use crate::registry::{Dot, Key};
 use crate::time::Time;
 

@@ -3,11 +3,11 @@
 use super::grants::Received;
 use super::targets::targets;
 use crate::config::Migration;
-use crate::effect::StopReason;
+use crate::driver::StopReason;
 use crate::handover::Room;
 use crate::hub::{Hub, Step};
 use crate::id::NodeId;
-use crate::message::{Act, RowState, WireGrant};
+use crate::protocol::{Act, RowState, WireGrant};
 use crate::registry::{Dot, Key, Record, Row};
 use crate::spec::Role;
 

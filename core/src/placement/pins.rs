@@ -11,7 +11,7 @@ use crate::config::{Distribution, HubConfig};
 use crate::hashing::Subject;
 use crate::hub::{Hub, Step};
 use crate::id::NodeId;
-use crate::message::{Assignment, RowState};
+use crate::protocol::{Assignment, RowState};
 use crate::registry::{Assigned, Dot, Key, RangeStart, Record};
 
 impl Hub {

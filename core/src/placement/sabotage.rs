@@ -4,7 +4,7 @@ use super::decide::{Claim, Grant, How, Several, decide};
 use super::targets::{Wanted, targets};
 use crate::config::Sabotage;
 use crate::hub::Hub;
-use crate::message::Act;
+use crate::protocol::Act;
 use crate::registry::Dot;
 use crate::spec::Role;
 use crate::view::Owners;

@@ -3,15 +3,14 @@
 use alloc::vec::Vec;
 
 use crate::config::{Distribution, limits};
-use crate::effect::Effect;
+use crate::driver::{Effect, Reply};
 use crate::hashing::MAX_WEIGHT;
 use crate::hub::work::Job;
 use crate::hub::{Hub, Step};
 use crate::id::{ChildId, NodeId, RequestId};
-use crate::message::{Pause, Phase, RowState};
 use crate::placement::moves::{Moving, Stage};
+use crate::protocol::{Pause, Phase, RowState};
 use crate::registry::{Key, Row};
-use crate::request::Reply;
 use crate::spec::Labels;
 use crate::steering::{Steer, SteerError, Steered};
 use crate::time::Time;
@@ -74,7 +73,7 @@ impl Hub {
     }
 
     /// Changes this node's attributes, and broadcasts them.
-    pub(crate) fn describe(&mut self, step: &mut Step<'_>, change: impl FnOnce(&mut crate::message::Attributes)) {
+    pub(crate) fn describe(&mut self, step: &mut Step<'_>, change: impl FnOnce(&mut crate::protocol::Attributes)) {
         let mut attributes = self.attributes.clone();
         change(&mut attributes);
         if attributes == self.attributes {

@@ -12,7 +12,7 @@ use core::cmp::Reverse;
 
 use super::decide::{Claim, Several};
 use crate::id::NodeId;
-use crate::message::{Phase, RowState};
+use crate::protocol::{Phase, RowState};
 use crate::view::{Members, Owners, Seat};
 
 /// What decides where the copies of a child belong, beside its claims.

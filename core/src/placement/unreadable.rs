@@ -14,7 +14,7 @@ use crate::config::Distribution;
 use crate::hashing::Subject;
 use crate::hub::{Hub, Step, bounded};
 use crate::id::{ChildId, Member, NodeId};
-use crate::message::{Phase, RowState};
+use crate::protocol::{Phase, RowState};
 use crate::registry::{Dot, Key, Record};
 use crate::steering::SteerError;
 use crate::view::Owners;
@@ -57,6 +57,13 @@ impl Hub {
         }
         step.look_at(&key);
         Ok(())
+    }
+
+    /// The driver's report. It has no effect on a node that leaves, or on a child that is no longer declared.
+    pub(crate) fn report_unreadable(&mut self, step: &mut Step<'_>, id: &ChildId, reason: SmolStr) {
+        if self.phase != Phase::Leaving {
+            let _ = self.cannot_read(step, id, reason);
+        }
     }
 
     /// Announces a slice of what this node cannot read. Returns whether more is left.

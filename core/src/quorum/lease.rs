@@ -7,7 +7,7 @@ use alloc::collections::BTreeMap;
 use core::time::Duration;
 
 use crate::id::{Member, NodeId};
-use crate::message::Standing;
+use crate::protocol::Standing;
 use crate::replication::stream::RETRANSMIT;
 use crate::time::Time;
 

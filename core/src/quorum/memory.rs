@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::id::{Boot, Member, NodeId};
-use crate::message::Known;
+use crate::protocol::Known;
 use crate::time::Time;
 
 /// What is remembered. Two nodes' memories are joined by the maximum; only a new *epoch* makes anything

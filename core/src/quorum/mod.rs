@@ -16,7 +16,7 @@ pub use verdict::{Count, Verdict, grants, majority, most_names, verdict};
 
 use crate::config::{HubConfig, Partition};
 use crate::id::{Member, NodeId};
-use crate::message::{Mark, Standing};
+use crate::protocol::{Mark, Standing};
 use crate::time::{Time, earlier};
 
 /// The state of a hub's quorum at one node.

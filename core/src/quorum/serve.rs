@@ -3,15 +3,15 @@
 use alloc::vec::Vec;
 
 use crate::config::{Partition, limits};
-use crate::effect::{Effect, StopReason};
+use crate::driver::{Effect, Reply, StopReason};
 use crate::hook::HookEvent;
 use crate::hub::{Hub, Step};
 use crate::id::{Member, NodeId, RequestId};
-use crate::message::{HubMessage, Known, Mark, Phase, Standing, WireLoss, WireMemory};
 use crate::peers::peer::Peer;
+use crate::protocol::{HubMessage, Known, Mark, Phase, Standing, WireLoss, WireMemory};
 use crate::quorum::{Answer, Confirm, Recovery, Verdict, tokens};
 use crate::registry::Key;
-use crate::request::{Reply, ResetError};
+use crate::request::ResetError;
 use crate::time::Time;
 use crate::view::Seat;
 

@@ -11,8 +11,8 @@ use super::{Count, Quorum, Verdict, grants, most_names, verdict};
 use crate::config::{HubConfig, Partition};
 use crate::hub::Hub;
 use crate::id::{Member, NodeId};
-use crate::message::{Phase, WireMemory};
 use crate::peers::peer::Peer;
+use crate::protocol::{Phase, WireMemory};
 use crate::steering::Hindrance;
 use crate::time::Time;
 

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use super::declared::mix;
 use super::{Context, Dot, Key, Registry};
 use crate::hashing::stable_hash;
-use crate::message::Assignment;
+use crate::protocol::Assignment;
 
 /// The result of applying an assignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use super::{BUCKETS, Context, Dot, Key, RangeStart, Record, Registry, Start};
 use crate::hashing::stable_hash;
 use crate::id::{ChildId, Member};
-use crate::message::Assignment;
+use crate::protocol::Assignment;
 use crate::spec::ChildSpec;
 
 /// The most concurrent starts of one child, which must fit into one message. Every node keeps the lowest by rank,

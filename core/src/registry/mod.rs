@@ -28,7 +28,7 @@ use core::ops::Bound;
 
 use crate::hashing::Subject;
 use crate::id::{Boot, ChildId, Member, Pid, Token};
-use crate::message::{Assignment, RowState};
+use crate::protocol::{Assignment, RowState};
 use crate::spec::{ChildSpec, Role};
 use crate::supervision::looks::Looks;
 use crate::view::Children;

@@ -6,7 +6,7 @@ use core::ops::Bound;
 use super::{Dot, Key, Placement, RangeStart, Record, Registry};
 use crate::config::limits;
 use crate::id::{Boot, ChildId, Member, NodeId, Pid, Token};
-use crate::message::{RowState, Stamp};
+use crate::protocol::{RowState, Stamp};
 use crate::spec::Role;
 
 /// The index of a host: one stream of rows of one member. A member that comes back gets a new one.

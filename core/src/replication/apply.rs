@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use crate::hook::HookEvent;
 use crate::hub::{Hub, Step};
 use crate::id::{ChildId, Member, NodeId, Pid};
-use crate::message::{Batch, Phase, RowState, Snapshot, WireAssign, WireDot, WireEntry, WireFailure, WireRow};
+use crate::protocol::{Batch, Phase, RowState, Snapshot, WireAssign, WireDot, WireEntry, WireFailure, WireRow};
 use crate::registry::{Assigned, Declared, Dot, HostIx, Key, ME, Record, Row};
 use crate::request::ChildFailure;
 use crate::requests::Outcome;
@@ -50,19 +50,18 @@ impl Hub {
                 self.row_gone(step, from, &Key::new(&gone.id), Some(gone.sequence));
             }
         }
-        for failure in batch.failed_starts() {
+        for failure in &batch.failures {
             if let Some(dot) = resolve(&origins, failure.dot) {
                 self.start_failed_there(step, from, &failure.id, dot, failure.reason.clone());
             }
         }
-        let extension = batch.extension();
-        for WireFailure { id, dot, reason } in &extension.unreadable {
+        for WireFailure { id, dot, reason } in &batch.unreadable {
             if let Some(dot) = resolve(&origins, *dot) {
                 self.unreadable_there(step, from, Key::new(id), dot, reason.clone());
             }
         }
         self.apply_marks(step, from, batch);
-        for grant in &extension.grants {
+        for grant in &batch.grants {
             if let Some(dot) = resolve(&origins, grant.dot).filter(|_| grant.to == self.me.node) {
                 self.record_token(grant.token);
                 self.receive_grant(step, from, dot, grant);

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use crate::hub::work::Job;
 use crate::hub::{Hub, Step};
 use crate::id::{ChildId, NodeId};
-use crate::message::{Batch, HubMessage, Snapshot};
+use crate::protocol::{Batch, HubMessage, Snapshot};
 use crate::registry::{Dot, Key};
 use crate::replication::outbox::Outbox;
 use crate::replication::stream::{Arrival, Outbound};

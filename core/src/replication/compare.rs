@@ -10,7 +10,7 @@ use crate::config::limits;
 use crate::hashing::stable_hash;
 use crate::hub::{Hub, Step};
 use crate::id::{Boot, Member, NodeId};
-use crate::message::{HubMessage, WireAssign, WireContext, WireDot, WireEntry, WireSeen};
+use crate::protocol::{HubMessage, WireAssign, WireContext, WireDot, WireEntry, WireSeen};
 use crate::registry::{ALL, BUCKETS, Context, Dot, Key, RangeStart, Registry};
 use crate::replication::apply::resolve;
 use crate::replication::outbox::Table;
@@ -395,10 +395,10 @@ mod tests {
 
     use super::*;
     use crate::config::HubConfig;
-    use crate::effect::{Effect, Effects};
+    use crate::driver::{Effect, Effects, Packet};
     use crate::hub::HubInput;
     use crate::id::HubId;
-    use crate::message::{Attributes, Batch, Hello, Message, Phase, Snapshot, WireMemory};
+    use crate::protocol::{Attributes, Batch, Hello, Message, Phase, Snapshot, WireMemory};
     use crate::time::Time;
 
     /// S14: the other node may have started a copy in between.
@@ -411,9 +411,11 @@ mod tests {
         let mut hear = |hub: &mut Hub, input| {
             let mut effects = Effects::new();
             now += core::time::Duration::from_millis(1);
-            hub.handle(now, input, &mut effects);
+            hub.step(now, input, &mut effects);
             effects.into_iter().find_map(|effect| match effect {
-                Effect::Send { message: Message::Hub { body: HubMessage::Pull { round, .. }, .. }, .. } => Some(round),
+                Effect::Send { message: Packet(Message::Hub { body: HubMessage::Pull { round, .. }, .. }), .. } => {
+                    Some(round)
+                }
                 _ => None,
             })
         };
@@ -421,7 +423,7 @@ mod tests {
         let same = |round| said(HubMessage::Same { round, context: WireContext::default() });
         let hello = Hello {
             config: hub.config().digest(),
-            fields: Vec::new(),
+            terms: Default::default(),
             phase: Phase::Ready,
             minted: Boot(2),
             position: None,

@@ -17,7 +17,7 @@ use alloc::vec::Vec;
 use crate::config::HubConfig;
 use crate::hashing::stable_hash;
 use crate::id::NodeId;
-use crate::message::WireSeen;
+use crate::protocol::WireSeen;
 use crate::time::Time;
 
 /// How far this node is with sending its changes to the other members, and with repairing what it has missed.

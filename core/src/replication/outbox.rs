@@ -10,9 +10,9 @@ use smol_str::SmolStr;
 
 use crate::config::{HubConfig, limits};
 use crate::id::{ChildId, Member};
-use crate::message::{
-    Assignment, Attributes, Batch, Extension, Mark, Pause, Phase, WireAssign, WireDot, WireEntry, WireFailure,
-    WireGone, WireGrant, WireRow, WireStop,
+use crate::protocol::{
+    Assignment, Attributes, Batch, Mark, Pause, Phase, WireAssign, WireDot, WireEntry, WireFailure, WireGone,
+    WireGrant, WireRow, WireStop,
 };
 use crate::registry::{Dot, MAX_STARTS, Registry, Row};
 use crate::spec::ChildSpec;
@@ -72,7 +72,6 @@ impl Table {
 pub(crate) struct Outbox {
     done: Vec<(Batch, usize)>,
     open: Batch,
-    extension: Extension,
     table: Table,
     bytes: usize,
     /// Bytes of those that are done.
@@ -87,7 +86,6 @@ impl Outbox {
         Self {
             done: Vec::new(),
             open: Batch::default(),
-            extension: Extension::default(),
             table: Table::default(),
             bytes: 0,
             waiting: 0,
@@ -116,10 +114,10 @@ impl Outbox {
         dot: Dot,
         grant: impl FnOnce(WireDot) -> WireGrant,
     ) {
-        self.room(id.as_str().len() + 56, self.extension.grants.len());
+        self.room(id.as_str().len() + 56, self.open.grants.len());
         let grant = grant(self.table.dot(registry, dot));
         self.bytes += grant.names_len();
-        self.extension.grants.push(grant);
+        self.open.grants.push(grant);
     }
 
     pub(crate) fn stop(&mut self, registry: &Registry, id: &ChildId, dots: &[Dot]) {
@@ -160,9 +158,9 @@ impl Outbox {
     }
 
     pub(crate) fn unreadable(&mut self, registry: &Registry, id: &ChildId, dot: Dot, reason: SmolStr) {
-        self.room(id.as_str().len() + reason.len() + 24, self.extension.unreadable.len());
+        self.room(id.as_str().len() + reason.len() + 24, self.open.unreadable.len());
         let dot = self.table.dot(registry, dot);
-        self.extension.unreadable.push(WireFailure { id: id.clone(), dot, reason });
+        self.open.unreadable.push(WireFailure { id: id.clone(), dot, reason });
     }
 
     pub(crate) fn phase(&mut self, phase: Phase) {
@@ -222,7 +220,7 @@ impl Outbox {
         if self.bytes == 0 {
             return;
         }
-        let mut batch = mem::take(&mut self.open).extended(&mem::take(&mut self.extension));
+        let mut batch = mem::take(&mut self.open);
         batch.origins = mem::take(&mut self.table).into_members();
         let origins: usize = batch.origins.iter().map(|member| member.node.as_str().len() + 10).sum();
         let bytes = mem::take(&mut self.bytes) + origins + 16;

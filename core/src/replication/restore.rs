@@ -108,11 +108,11 @@ mod tests {
 
     use super::*;
     use crate::config::{HubConfig, Partition};
-    use crate::effect::{Effect, Effects};
+    use crate::driver::{Effect, Effects, Reply, Request};
     use crate::hub::HubInput;
     use crate::id::{Boot, ChildId, HubId, Kind, NodeId, RequestId};
-    use crate::message::{WireContext, WireSeen};
-    use crate::request::{Reply, Request, StartOptions};
+    use crate::protocol::{WireContext, WireSeen};
+    use crate::request::StartOptions;
     use crate::spec::ChildSpec;
     use crate::time::Time;
 
@@ -123,7 +123,7 @@ mod tests {
 
     fn ask(hub: &mut Hub, request: Request) -> Option<Reply> {
         let mut effects = Effects::new();
-        hub.handle(Time::from_millis(1), HubInput::Request { id: RequestId(1), request }, &mut effects);
+        hub.step(Time::from_millis(1), HubInput::Request { id: RequestId(1), request }, &mut effects);
         effects.into_iter().find_map(|effect| match effect {
             Effect::Reply { reply, .. } => Some(reply),
             _ => None,
@@ -178,7 +178,7 @@ mod tests {
         let mut later = Hub::new(config, me, true, Time::ZERO).unwrap();
         assert_eq!(restore(&mut later, &SavedPart { lineage: 3, ..saved() }), Ok(()));
         let mut effects = Effects::new();
-        (0..100).for_each(|at| later.handle(Time::from_millis(at * 200), HubInput::Tick, &mut effects));
+        (0..100).for_each(|at| later.step(Time::from_millis(at * 200), HubInput::Tick, &mut effects));
         let tokens = effects.into_iter().filter_map(|effect| match effect {
             Effect::Start { token, .. } => Some(token.lineage),
             _ => None,
@@ -214,7 +214,7 @@ mod tests {
         let children = names.iter().map(spec).collect();
         let all = |hub: &mut Hub, request: Request| {
             ask(hub, request);
-            (0..50).for_each(|_| hub.handle(Time::from_millis(1), HubInput::Tick, &mut Effects::new()));
+            (0..50).for_each(|_| hub.step(Time::from_millis(1), HubInput::Tick, &mut Effects::new()));
             let mut saving = hub.begin_saving();
             core::iter::from_fn(|| hub.save_part(&mut saving)).collect::<Vec<_>>()
         };

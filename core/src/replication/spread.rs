@@ -12,7 +12,7 @@ use bytes::Bytes;
 use crate::config::Synchronization;
 use crate::hub::{Hub, Step};
 use crate::id::{Member, NodeId};
-use crate::message::{Batch, HubMessage};
+use crate::protocol::{Batch, HubMessage};
 use crate::replication::recipients::{Reached, choose};
 use crate::replication::stream::{Arrival, Outbound};
 use crate::view::candidate;

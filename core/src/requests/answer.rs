@@ -4,14 +4,13 @@ use alloc::vec::Vec;
 
 use smallvec::SmallVec;
 
-use crate::effect::Effect;
+use crate::driver::Reply;
 use crate::hub::{Hub, Step};
-use crate::id::RequestId;
-use crate::message::Phase;
 use crate::peers::peer::Peer;
+use crate::protocol::Phase;
 use crate::registry::{Dot, Key};
-use crate::request::{OnFailure, Reply, StartError, StartOutcome, StartResult, StopError, StopOutcome};
-use crate::requests::{Number, Open, StopRequest, StopSlot};
+use crate::request::{OnFailure, StartError, StartOutcome, StartResult, StopError, StopOutcome};
+use crate::requests::{Caller, Number, Open, StopRequest, StopSlot};
 
 impl Hub {
     /// Answers every request that has what it waits for.
@@ -76,7 +75,7 @@ impl Hub {
             if self.is_sabotaged(crate::config::Sabotage::AnswerTwice) {
                 answer(step, id, Ok(StartOutcome::Done(result.clone())));
             }
-            step.fx.push(Effect::Reply { id, reply: Reply::Start(Ok(StartOutcome::Done(result))) });
+            step.reply(id, Reply::Start(Ok(StartOutcome::Done(result))));
         }
     }
 
@@ -128,7 +127,7 @@ impl Hub {
             None => return,
         };
         if let Some(id) = id {
-            step.fx.push(Effect::Reply { id, reply });
+            step.reply(id, reply);
         }
     }
 
@@ -186,16 +185,16 @@ impl Hub {
     }
 }
 
-pub(super) fn answer(step: &mut Step<'_>, id: RequestId, outcome: Result<StartOutcome, StartError>) {
-    step.fx.push(Effect::Reply { id, reply: Reply::Start(outcome) });
+pub(super) fn answer(step: &mut Step<'_>, id: Caller, outcome: Result<StartOutcome, StartError>) {
+    step.reply(id, Reply::Start(outcome));
 }
 
 /// Answers the caller whose start was undone.
-pub(crate) fn answer_rolled_back(step: &mut Step<'_>, id: RequestId, result: StartResult) {
+pub(crate) fn answer_rolled_back(step: &mut Step<'_>, id: Caller, result: StartResult) {
     answer(step, id, Ok(StartOutcome::Done(result)));
 }
 
 /// Answers the caller of a stop.
-pub(crate) fn answer_stopped(step: &mut Step<'_>, id: RequestId, outcome: StopOutcome) {
-    step.fx.push(Effect::Reply { id, reply: Reply::Stop(Ok(outcome)) });
+pub(crate) fn answer_stopped(step: &mut Step<'_>, id: Caller, outcome: StopOutcome) {
+    step.reply(id, Reply::Stop(Ok(outcome)));
 }

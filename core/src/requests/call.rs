@@ -8,13 +8,13 @@ use smallvec::{SmallVec, smallvec};
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::config::limits;
-use crate::effect::Effect;
+use crate::driver::{CallKey, Effect, Queued, Reply};
 use crate::hub::{Hub, Step};
 use crate::id::{ChildId, Member, NodeId, Pid, RequestId};
-use crate::input::{CallKey, Queued};
-use crate::message::{HubMessage, Phase, RowState};
+use crate::protocol::{HubMessage, Phase, RowState};
 use crate::registry::{Key, ME, Row};
-use crate::request::{CallError, Reply, Target};
+use crate::request::{CallError, Target};
+use crate::requests::Caller;
 use crate::requests::calls::{Call, Sent};
 use crate::spec::Role;
 
@@ -46,7 +46,8 @@ impl Hub {
         };
         let key = Key::new(&child);
         let deadline = step.now + timeout;
-        let call = Call { caller: Some(caller), key, pid, payload, reply, deadline, sent: SmallVec::new() };
+        let call =
+            Call { caller: Some(Caller::Driver(caller)), key, pid, payload, reply, deadline, sent: SmallVec::new() };
         if len > limits::PAYLOAD {
             return Self::answer_call(step, &call, Err(CallError::TooLarge { len, limit: limits::PAYLOAD }));
         }
@@ -57,17 +58,24 @@ impl Hub {
             return Self::answer_call(step, &call, Err(CallError::Overloaded(child)));
         }
         let number = self.calls.number();
-        let driver = call.pid.as_ref().filter(|pid| reply && pid.sequence == Pid::DRIVER).map(Pid::member);
+        let driver = call.pid.as_ref().filter(|_| reply).and_then(Pid::driver);
         self.calls.insert(number, call);
-        match driver.filter(|to| self.peers.get(&to.node).is_some_and(|peer| peer.member == *to && !peer.congested)) {
+        match driver.filter(|to| self.can_call(to)) {
             Some(to) => self.call_driver(step, &to, number),
             None => self.dispatch(step, number),
         }
     }
 
+    /// Whether this member is up, and its link has room.
+    pub(super) fn can_call(&self, to: &Member) -> bool {
+        self.peers.get(&to.node).is_some_and(|peer| peer.member == *to && !peer.congested)
+    }
+
+    /// Drivers of the frozen interface can call each other.
     fn call_driver(&mut self, step: &mut Step<'_>, to: &Member, number: u64) {
         let Some(call) = self.calls.get_mut(number) else { return };
-        let (id, sequence, payload) = (call.key.id.clone(), Pid::DRIVER, call.payload.clone());
+        let Some(sequence) = call.pid.as_ref().map(|pid| pid.sequence) else { return };
+        let (id, payload) = (call.key.id.clone(), call.payload.clone());
         call.send(Sent { to: to.clone(), sequence, token: 0 });
         self.send(step, to, HubMessage::Call { number, id, sequence, reply: true, payload });
     }
@@ -319,7 +327,7 @@ impl Hub {
         }
     }
 
-    fn route_reply(&mut self, step: &mut Step<'_>, call: &CallKey, reply: Result<Bytes, CallError>) {
+    pub(super) fn route_reply(&mut self, step: &mut Step<'_>, call: &CallKey, reply: Result<Bytes, CallError>) {
         if self.is_me(&call.caller.node) {
             if let Some(open) = self.calls.remove(call.number) {
                 Self::answer_call(step, &open, reply);
@@ -342,8 +350,8 @@ impl Hub {
 
     pub(crate) fn answer_call(step: &mut Step<'_>, call: &Call, reply: Result<Bytes, CallError>) {
         let reply = if call.reply { Reply::Call(reply) } else { Reply::Cast(reply.map(|_| ())) };
-        if let Some(id) = call.caller {
-            step.fx.push(Effect::Reply { id, reply });
+        if let Some(caller) = call.caller {
+            step.reply(caller, reply);
         }
     }
 }

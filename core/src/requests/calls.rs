@@ -6,16 +6,17 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::config::limits;
-use crate::id::{Boot, Member, NodeId, Pid, RequestId};
-use crate::input::CallKey;
+use crate::driver::CallKey;
+use crate::id::{Boot, Member, NodeId, Pid};
 use crate::registry::Key;
+use crate::requests::Caller;
 use crate::time::Time;
 
 /// A message of a caller of this node that has no answer yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Call {
     /// The caller's request; `None` for a bounced cast that this node forwards.
-    pub(super) caller: Option<RequestId>,
+    pub(super) caller: Option<Caller>,
     pub(crate) key: Key,
     /// Only this instance will do.
     pub(super) pid: Option<Pid>,
@@ -90,6 +91,16 @@ impl Calls {
     pub(crate) fn insert(&mut self, number: u64, call: Call) {
         self.deadlines.insert((call.deadline, number));
         self.open.insert(number, call);
+    }
+
+    /// Opens a call for a start that a getter forwards to `starter`, and returns its number.
+    pub(super) fn await_decision(&mut self, getter: u64, key: Key, starter: &Member, deadline: Time) -> u64 {
+        // With a pid the call is never sent again to another member.
+        let pid = Some(Pid { node: starter.node.clone(), boot: starter.boot, sequence: 0 });
+        let sent = smallvec::smallvec![Sent { to: starter.clone(), sequence: 0, token: 0 }];
+        let (caller, number) = (Some(Caller::GetOrStart(getter)), self.number());
+        self.insert(number, Call { caller, key, pid, payload: Bytes::new(), reply: true, deadline, sent });
+        number
     }
 
     pub(crate) fn get_mut(&mut self, number: u64) -> Option<&mut Call> {

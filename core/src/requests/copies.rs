@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 use crate::hashing::Subject;
 use crate::hub::{Hub, Step};
 use crate::id::{NodeId, Pid};
-use crate::message::RowState;
+use crate::protocol::RowState;
 use crate::registry::{Dot, Key, Record, Row};
 use crate::request::ChildFailure;
 use crate::requests::Outcome;

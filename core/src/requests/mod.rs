@@ -4,8 +4,9 @@ mod answer;
 mod call;
 pub(crate) mod calls;
 mod copies;
+mod get_or_start;
+pub(crate) mod getters;
 mod start;
-mod starter;
 mod stop;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -22,6 +23,15 @@ use crate::time::Time;
 /// The number of an open request.
 pub(crate) type Number = u64;
 
+/// The receiver of the reply to a start, a stop or a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Caller {
+    /// A request of the driver.
+    Driver(RequestId),
+    /// The entry of [`Getters`](getters::Getters) with this number.
+    GetOrStart(u64),
+}
+
 /// How far a start is with one of its children.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Outcome {
@@ -34,7 +44,7 @@ pub(crate) enum Outcome {
 /// A start under way.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct StartRequest {
-    reply: Option<RequestId>,
+    reply: Option<Caller>,
     /// Whether the reply is for the outcome, or only for the batch being accepted.
     wait: bool,
     todo: VecDeque<ChildSpec>,
@@ -54,14 +64,14 @@ pub(crate) struct StartRequest {
 
 impl StartRequest {
     pub(crate) fn new(
-        reply: RequestId,
+        reply: Option<Caller>,
         children: Vec<ChildSpec>,
         check: bool,
         deadline: Time,
         on_failure: OnFailure,
     ) -> Self {
         Self {
-            reply: Some(reply),
+            reply,
             wait: true,
             slots: Vec::with_capacity(children.len()),
             todo: children.into(),
@@ -168,7 +178,7 @@ pub(crate) struct StopSlot {
 /// A stop under way.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct StopRequest {
-    reply: Option<RequestId>,
+    reply: Option<Caller>,
     /// Whether the reply is for the outcome, or only for the children being declared no more.
     wait: bool,
     /// The children left to process. A rollback names the one start that it removes.
@@ -184,7 +194,7 @@ pub(crate) struct StopRequest {
 }
 
 impl StopRequest {
-    pub(crate) fn new(reply: Option<RequestId>, ids: Vec<ChildId>, deadline: Time) -> Self {
+    pub(crate) fn new(reply: Option<Caller>, ids: Vec<ChildId>, deadline: Time) -> Self {
         Self {
             reply,
             wait: true,
@@ -280,8 +290,8 @@ impl Open {
         Some(match self {
             Open::Start(start) => {
                 let todo = start.todo.clone().into();
-                let mut rest = StartRequest::new(RequestId(0), todo, false, start.deadline, OnFailure::Continue);
-                (rest.reply, rest.wait, rest.mapping) = (None, false, start.mapping.clone());
+                let mut rest = StartRequest::new(None, todo, false, start.deadline, OnFailure::Continue);
+                (rest.wait, rest.mapping) = (false, start.mapping.clone());
                 Open::Start(rest)
             }
             Open::Stop(stop) => {

@@ -8,12 +8,12 @@ use smol_str::format_smolstr;
 
 use crate::config::{Distribution, limits};
 use crate::hub::{Hub, Step};
-use crate::id::{Member, RequestId};
-use crate::message::{Assignment, Phase};
+use crate::id::Member;
+use crate::protocol::{Assignment, Phase};
 use crate::registry::{Dot, Key, Row};
 use crate::request::{ChildFailure, ChildMapping, StartError, StartOptions, StartOutcome};
 use crate::requests::answer::answer;
-use crate::requests::{Number, Open, StartRequest};
+use crate::requests::{Caller, Number, Open, StartRequest};
 use crate::spec::ChildSpec;
 
 /// How many tombstones of a job are broadcast with its next start.
@@ -23,16 +23,17 @@ impl Hub {
     pub(crate) fn start(
         &mut self,
         step: &mut Step<'_>,
-        id: RequestId,
+        caller: Caller,
         children: Vec<ChildSpec>,
         options: StartOptions,
     ) {
         let accepted = self.may_accept(&children);
         if let Err(error) = accepted.and_then(|()| self.check_mapping(&children, options.child_mapping.as_ref())) {
-            return answer(step, id, Err(error));
+            return answer(step, caller, Err(error));
         }
         let deadline = step.now + options.timeout;
-        let mut request = StartRequest::new(id, children, options.check_existing, deadline, options.on_failure);
+        let mut request =
+            StartRequest::new(Some(caller), children, options.check_existing, deadline, options.on_failure);
         request.wait = options.wait;
         request.mapping = options.child_mapping.unwrap_or_default();
         self.requests.insert(Open::Start(request));
@@ -51,15 +52,7 @@ impl Hub {
         if self.open_requests() >= limits::OPEN_REQUESTS {
             return Err(StartError::Overloaded(self.open_requests()));
         }
-        for spec in children {
-            let sizes = [("metadata", spec.metadata.size(), limits::METADATA), ("spec", spec.size(), limits::SPEC)];
-            for (what, len, limit) in sizes {
-                if len > limit {
-                    return Err(StartError::TooLarge { id: spec.id.clone(), what, len, limit });
-                }
-            }
-        }
-        Ok(())
+        children.iter().try_for_each(check_size)
     }
 
     /// Validates the caller's mapping against the hub's distribution and redundancy.
@@ -215,5 +208,13 @@ impl Hub {
             }
         }
         removed
+    }
+}
+
+pub(super) fn check_size(spec: &ChildSpec) -> Result<(), StartError> {
+    let sizes = [("metadata", spec.metadata.size(), limits::METADATA), ("spec", spec.size(), limits::SPEC)];
+    match sizes.into_iter().find(|(_, len, limit)| len > limit) {
+        Some((what, len, limit)) => Err(StartError::TooLarge { id: spec.id.clone(), what, len, limit }),
+        None => Ok(()),
     }
 }

@@ -5,14 +5,14 @@ use alloc::vec::Vec;
 use smallvec::SmallVec;
 
 use crate::config::limits;
-use crate::effect::Effect;
+use crate::driver::{Effect, Reply};
 use crate::hub::{Hub, Step};
 use crate::id::{ChildId, NodeId, RequestId};
-use crate::message::Phase;
+use crate::protocol::Phase;
 use crate::registry::{Dot, Key, Row};
-use crate::request::{ChildFailure, Reply, StopError, StopOptions, StopOutcome};
+use crate::request::{ChildFailure, StopError, StopOptions, StopOutcome};
 use crate::requests::answer::{answer_rolled_back, answer_stopped};
-use crate::requests::{Number, Open, StopRequest, StopSlot};
+use crate::requests::{Caller, Number, Open, StopRequest, StopSlot};
 
 impl Hub {
     pub(crate) fn stop(&mut self, step: &mut Step<'_>, id: RequestId, ids: Vec<ChildId>, options: StopOptions) {
@@ -27,7 +27,7 @@ impl Hub {
             step.fx.push(Effect::Reply { id, reply: Reply::Stop(Err(error)) });
             return;
         }
-        let mut request = StopRequest::new(Some(id), ids, step.now + options.timeout);
+        let mut request = StopRequest::new(Some(Caller::Driver(id)), ids, step.now + options.timeout);
         request.wait = options.wait;
         self.requests.insert(Open::Stop(request));
     }

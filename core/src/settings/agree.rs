@@ -10,8 +10,8 @@ use super::{Agreement, Difference, LAST_GENERATION, Settings};
 use crate::config::{ConfigError, HubConfig, Shared};
 use crate::hub::{Delivery, Hub, Step};
 use crate::id::NodeId;
-use crate::message::{Hello, Phase, WireMemory};
 use crate::peers::peer::Peer;
+use crate::protocol::{Hello, Phase, WireMemory};
 use crate::steering::{Hindrance, SteerError};
 
 /// The shortest lease that an operator may order. One that runs out within a round locks the hub, which then takes no

@@ -9,7 +9,7 @@ use crate::hook::HookEvent;
 use crate::hub::work::Job;
 use crate::hub::{Hub, Step};
 use crate::id::NodeId;
-use crate::message::WireMemory;
+use crate::protocol::WireMemory;
 
 impl Hub {
     /// Follows an agreement from now on, with `config` as its configuration here. `theirs` is the quorum's memory at the

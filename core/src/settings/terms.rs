@@ -1,27 +1,10 @@
-//! The sender's settings, as a hello carries them.
-//!
-//! All of it stands in [`Hello::fields`], by name, since a release ignores the names that it does not know.
+//! A peer's settings, and how hellos carry them.
 
-use alloc::string::ToString;
-use alloc::vec::Vec;
-
-use smol_str::{SmolStr, format_smolstr};
+use smol_str::SmolStr;
 
 use super::{Agreement, LAST_GENERATION, Settings};
 use crate::config::Shared;
-use crate::message::Hello;
-
-/// Before the name of an effective setting that must be equal.
-const SHARED: &str = "shared ";
-/// Before the name of a wished one. They are left out if the wish is effective.
-const WISHED: &str = "wished ";
-/// A hello without it is of protocol version 2, whose settings are fixed.
-const GENERATION: &str = "settings generation";
-const REACH: &str = "settings reach";
-const VOTES: &str = "settings votes";
-const ORDERED: &str = "settings ordered";
-const VERSION: &str = "settings version";
-const SEEN: &str = "settings seen";
+use crate::protocol::{Hello, WireTerms};
 
 /// A peer's settings, as this node knows them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -36,60 +19,48 @@ pub(crate) struct Terms {
 }
 
 impl Settings {
-    /// The digest and the fields of a hello to a peer. With `is_fixed` this node acts as a release that adopts nothing.
-    pub(crate) fn for_hello(&self, peer: Option<&Terms>, is_fixed: bool) -> (u64, Vec<(SmolStr, SmolStr)>) {
-        let (mut fields, digest) = self.all.clone();
-        let mut add = |prefix: &str, shared: &Shared| {
-            let named = shared.fields().iter().map(|(name, value)| (format_smolstr!("{prefix}{name}"), value.clone()));
-            fields.extend(named);
-        };
-        add(SHARED, &self.agreed.shared);
+    /// The digest and the terms of a hello to a peer. With `is_fixed` this node acts as a release that adopts nothing.
+    pub(crate) fn for_hello(&self, peer: Option<&Terms>, is_fixed: bool) -> (u64, WireTerms) {
+        let (all, digest) = self.all.clone();
+        let Agreement { generation, reach, votes, ordered, shared } = &self.agreed;
+        let fixed = WireTerms { all, shared: shared.fields().to_vec(), ..WireTerms::default() };
         if is_fixed {
-            return (digest, fields);
+            return (digest, fixed);
         }
-        if self.wished != self.agreed.shared {
-            add(WISHED, &self.wished);
-        }
-        let Agreement { generation, reach, votes, ordered, .. } = &self.agreed;
-        let seen = peer.map_or(0, |peer| peer.version);
-        let numbers = [
-            (GENERATION, *generation),
-            (REACH, u64::from(*reach)),
-            (VOTES, u64::from(*votes)),
-            (VERSION, self.version),
-            (SEEN, seen),
-        ];
-        let numbers = numbers.into_iter().filter(|(name, number)| *number > 0 || *name == GENERATION);
-        fields.extend(numbers.map(|(name, number)| (SmolStr::new_static(name), SmolStr::new(number.to_string()))));
-        fields.extend(ordered.clone().map(|name| (SmolStr::new_static(ORDERED), name)));
-        (digest, fields)
+        let wished = if self.wished == *shared { &[] } else { self.wished.fields() };
+        let terms = WireTerms {
+            wished: wished.to_vec(),
+            generation: Some(*generation),
+            reach: *reach,
+            votes: *votes,
+            version: self.version,
+            seen: peer.map_or(0, |peer| peer.version),
+            ordered: ordered.clone(),
+            ..fixed
+        };
+        (digest, terms)
     }
 
-    /// Reads a hello: the agreement that its sender follows, and the rest.
+    /// Reads a hello: the agreement that its sender follows, and the sender's other terms.
     pub(super) fn read(&self, hello: &Hello) -> (Agreement, Terms) {
-        let under = |prefix: &str| {
-            let named = |(name, value): &(SmolStr, SmolStr)| Some((name.strip_prefix(prefix)?.into(), value.clone()));
-            Shared::from_fields(hello.fields.iter().filter_map(named))
-        };
-        let text = |name: &str| hello.fields.iter().find(|(other, _)| other == name).map(|(_, value)| value);
-        let number = |name: &str| text(name).and_then(|value| value.parse::<u64>().ok()).unwrap_or(0);
-
-        let effective = match under(SHARED) {
+        let shared = |fields: &[(SmolStr, SmolStr)]| Shared::from_fields(fields.iter().cloned());
+        let terms = &hello.terms;
+        let effective = match shared(&terms.shared) {
             _ if hello.config == self.all.1 => self.agreed.shared.clone(),
             Some(shared) => shared,
-            // Its sender wants all fields equal, and they are not.
-            None => under("").unwrap_or_default(),
+            // The sender requires all fields to be equal, and they are not.
+            None => shared(&terms.all).unwrap_or_default(),
         };
         let agreed = Agreement {
-            generation: number(GENERATION).min(LAST_GENERATION),
-            reach: u32::try_from(number(REACH)).unwrap_or(u32::MAX),
-            votes: u32::try_from(number(VOTES)).unwrap_or(u32::MAX),
-            ordered: text(ORDERED).filter(|name| effective.get(name).is_some()).cloned(),
+            generation: terms.generation.unwrap_or(0).min(LAST_GENERATION),
+            reach: terms.reach,
+            votes: terms.votes,
+            ordered: terms.ordered.clone().filter(|name| effective.get(name).is_some()),
             shared: effective.clone(),
         };
-        let wished = under(WISHED).unwrap_or_else(|| effective.clone());
-        let is_fixed = text(GENERATION).is_none();
-        (agreed, Terms { effective, wished, is_fixed, version: number(VERSION), seen: number(SEEN) })
+        let wished = shared(&terms.wished).unwrap_or_else(|| effective.clone());
+        let is_fixed = terms.generation.is_none();
+        (agreed, Terms { effective, wished, is_fixed, version: terms.version, seen: terms.seen })
     }
 }
 

@@ -3,7 +3,7 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use crate::effect::{Effect, StopReason};
+use crate::driver::{Effect, StopReason};
 use crate::hub::{Hub, Step};
 use crate::spec::ChildSpec;
 

@@ -2,11 +2,11 @@
 
 use alloc::vec::Vec;
 
-use crate::effect::Effect;
+use crate::driver::Effect;
 use crate::hook::HookEvent;
 use crate::hub::{Hub, Step};
 use crate::id::{ChildId, NodeId, Pid};
-use crate::message::RowState;
+use crate::protocol::RowState;
 use crate::registry::{Key, Row};
 
 impl Hub {

@@ -3,12 +3,11 @@
 use smallvec::SmallVec;
 use smol_str::SmolStr;
 
-use crate::effect::StopReason;
+use crate::driver::{ChildEvent, ExitReason, StopReason};
 use crate::hook::{HookEvent, StartedChild};
 use crate::hub::{Hub, Step};
 use crate::id::Pid;
-use crate::input::{ChildEvent, ExitReason};
-use crate::message::RowState;
+use crate::protocol::RowState;
 use crate::registry::{Dot, Key, Record, Row};
 use crate::request::ChildFailure;
 use crate::requests::Outcome;

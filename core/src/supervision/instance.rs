@@ -3,10 +3,10 @@
 use smol_str::SmolStr;
 
 use crate::config::{Way, limits};
-use crate::effect::{Effect, StopReason};
+use crate::driver::{Effect, StopReason};
 use crate::handover::Taker;
 use crate::hub::{Hub, Step};
-use crate::message::{Act, RowState};
+use crate::protocol::{Act, RowState};
 use crate::quorum::tokens;
 use crate::registry::{Key, ME, Record, Row};
 use crate::supervision::Local;

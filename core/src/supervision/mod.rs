@@ -15,7 +15,7 @@ use core::time::Duration;
 
 use smallvec::SmallVec;
 
-use crate::effect::StopReason;
+use crate::driver::StopReason;
 use crate::registry::{Dot, Key};
 use crate::supervision::looks::Looks;
 use crate::time::Time;

@@ -1,9 +1,9 @@
 //! A claim lasts through the back-off of a child that failed, so a restart needs no grant (M2).
 
 use crate::config::{Migration, limits};
-use crate::effect::StopReason;
+use crate::driver::StopReason;
 use crate::hub::{Hub, Step};
-use crate::message::Act;
+use crate::protocol::Act;
 use crate::registry::{Dot, Key, ME, Row};
 
 impl Hub {

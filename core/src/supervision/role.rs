@@ -1,6 +1,6 @@
 //! A copy of this node becomes active or passive, as its home has granted.
 
-use crate::effect::Effect;
+use crate::driver::Effect;
 use crate::hook::HookEvent;
 use crate::hub::{Hub, Step};
 use crate::registry::{Key, Row};

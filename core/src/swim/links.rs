@@ -8,9 +8,9 @@ use smol_str::SmolStr;
 
 use super::identity::Id;
 use super::{Due, Fact, Membership};
+use crate::driver::{DialFailure, LinkEvent};
 use crate::id::{Addr, Boot, Member, NodeId};
-use crate::input::{DialFailure, LinkEvent};
-use crate::message::Message;
+use crate::protocol::Message;
 use crate::time::Time;
 
 /// The redial interval for an alias: a second address of a member that is linked already.

@@ -31,8 +31,8 @@ use self::queue::Queue;
 use crate::config::{MembershipConfig, NodeConfig};
 use crate::hashing::stable_hash;
 use crate::id::{Addr, Boot, Member, NodeId};
-use crate::message::Message;
 use crate::node::{MemberInfo, MemberState};
+use crate::protocol::Message;
 use crate::time::Time;
 
 /// How long the node with the larger name waits to be dialled before it dials.

@@ -12,7 +12,7 @@ use super::names::Name;
 use super::{Due, Fact, LastCall, Membership};
 use crate::config::MembershipConfig;
 use crate::id::{Boot, Member, NodeId};
-use crate::message::Message;
+use crate::protocol::Message;
 use crate::time::Time;
 
 /// How many are asked, in each round of a last call, to probe a suspect.

@@ -2,13 +2,13 @@
 
 use alloc::vec::Vec;
 
-use crate::effect::Effect;
+use crate::driver::Effect;
 use crate::hook::{HookEvent, TopologyChange};
 use crate::hub::work::Job;
 use crate::hub::{Hub, Step};
 use crate::id::{Member, NodeId};
-use crate::message::Phase;
 use crate::peers::peer::Peer;
+use crate::protocol::Phase;
 use crate::registry::Key;
 use crate::view::{LAST_EPOCH, Marked, Members, Seat};
 

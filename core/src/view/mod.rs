@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 use crate::config::{Distribution, HubConfig, Redundancy};
 use crate::hashing::{Ring, Subject, moved_owners, stable_hash};
 use crate::id::{Boot, Member, NodeId};
-use crate::message::{Attributes, Mark, Pause, Phase};
+use crate::protocol::{Attributes, Mark, Pause, Phase};
 use crate::registry::Key;
 use crate::spec::Labels;
 use crate::strategy::Candidate;

@@ -5,7 +5,7 @@
 use super::*;
 use crate::config::{Factor, Model, Signal};
 use crate::id::HubId;
-use crate::message::Assignment;
+use crate::protocol::Assignment;
 
 fn name(text: &str) -> NodeId {
     NodeId::new(text).unwrap()

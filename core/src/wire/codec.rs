@@ -1,5 +1,10 @@
 //! Messages to bytes and back. The only module that knows which format is used.
 
+#![cfg_attr(
+    not(feature = "internals"),
+    allow(unreachable_pub, reason = "the feature `internals` exports the functions")
+)]
+
 use alloc::borrow::Cow;
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -9,9 +14,9 @@ use bincode::config::{self, Config};
 use bincode::enc::write::Writer;
 
 use super::frame::{PREFIX, prefix};
-use super::version::{self, ENCODING, PROTOCOL, VERSIONS};
+use super::version::{self, ENCODING, VERSIONS};
 use crate::config::limits;
-use crate::message::Message;
+use crate::protocol::Message;
 
 /// A message could not be encoded. The buffer is as it was.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -53,8 +58,9 @@ pub enum DecodeError {
 ///
 /// # Errors
 /// When it does not fit into a frame; `out` is then as it was.
+#[cfg(any(test, feature = "internals", feature = "testing"))]
 pub fn encode(message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
-    encode_in(PROTOCOL, message, out)
+    encode_in(version::PROTOCOL, message, out)
 }
 
 /// The same in the version of a link, [`Peer::version`](super::Peer::version). Fields that it lacks are left out.
@@ -63,10 +69,18 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
 /// When the message does not fit into a frame, or the version has no such message; `out` is then as it was.
 pub fn encode_in(version: u16, message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
     let message = message.in_version(version).filter(|_| VERSIONS.contains(&version));
-    let message = message.ok_or(EncodeError::Version(version))?;
+    encode_versioned(version, &*message.ok_or(EncodeError::Version(version))?, out)
+}
+
+/// Appends the version's first byte and `message`. On an error, `out` is unchanged.
+pub(crate) fn encode_versioned(
+    version: u16,
+    message: &impl serde::Serialize,
+    out: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
     let start = out.len();
     out.push(version::first_byte(version));
-    let result = encode_body(&*message, limits::FRAME - 1, out);
+    let result = encode_body(message, limits::FRAME - 1, out);
     if result.is_err() {
         out.truncate(start);
     }
@@ -78,9 +92,17 @@ pub fn encode_in(version: u16, message: &Message, out: &mut Vec<u8>) -> Result<(
 /// # Errors
 /// As [`encode_in`].
 pub fn encode_frame(version: u16, message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+    framed(out, |out| encode_in(version, message, out))
+}
+
+/// Appends the bytes that `encode` appends, with their length in front. On an error, `out` is unchanged.
+pub(crate) fn framed(
+    out: &mut Vec<u8>,
+    encode: impl FnOnce(&mut Vec<u8>) -> Result<(), EncodeError>,
+) -> Result<(), EncodeError> {
     let start = out.len();
     out.extend_from_slice(&[0; PREFIX]);
-    let prefix = encode_in(version, message, out)
+    let prefix = encode(out)
         .and_then(|()| prefix(out.len() - start - PREFIX).map_err(|_| EncodeError::TooLarge))
         .inspect_err(|_| out.truncate(start))?;
     out[start..start + PREFIX].copy_from_slice(&prefix);
@@ -102,7 +124,7 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
     if !matches!(message.in_version(version), Some(Cow::Borrowed(_))) {
         return Err(DecodeError::Malformed(format!("it has a part that protocol version {version} lacks")));
     }
-    Ok(message)
+    Ok(message.restored())
 }
 
 /// The library counts a number's size in memory against its limit, not its size on the wire, where eight bytes may be
@@ -113,7 +135,7 @@ const fn format() -> impl Config {
 }
 
 /// Appends `value`, at most `room` bytes. On an error, `out` may hold a part of it.
-pub(super) fn encode_body<T: serde::Serialize>(value: &T, room: usize, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+pub(crate) fn encode_body<T: serde::Serialize>(value: &T, room: usize, out: &mut Vec<u8>) -> Result<(), EncodeError> {
     struct Bounded<'a> {
         room: usize,
         out: &'a mut Vec<u8>,
@@ -134,7 +156,7 @@ pub(super) fn encode_body<T: serde::Serialize>(value: &T, room: usize, out: &mut
 }
 
 /// The value that is the whole of `bytes`.
-pub(super) fn decode_body<'de, T: serde::Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, DecodeError> {
+pub(crate) fn decode_body<'de, T: serde::Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, DecodeError> {
     // Borrow text and bytes, so that a claimed length allocates nothing.
     match bincode::serde::borrow_decode_from_slice(bytes, format()) {
         Ok((value, consumed)) if consumed == bytes.len() => Ok(value),

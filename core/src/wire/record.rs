@@ -5,20 +5,29 @@
 //! another node.
 
 use alloc::vec::Vec;
+use core::ops::RangeInclusive;
 
 use bincode::config::{self, Config};
 use serde::{Deserialize, Serialize};
 
 use super::codec::{DecodeError, EncodeError};
 use crate::config::NodeConfig;
+use crate::driver::Input;
 use crate::id::Boot;
-use crate::input::Input;
 use crate::time::Time;
 
-pub use crate::effect::Fingerprint;
+#[doc(hidden)]
+#[allow(deprecated, reason = "their old path")]
+pub use crate::compat::{Entry, Fingerprint};
 
-/// The version of these encodings: a record names it, and another one is refused.
-pub const VERSION: u16 = 3;
+/// The version of the encodings that this release writes. A record names it.
+pub const VERSION: u16 = 4;
+
+/// The versions that [`RecordedStep::decode`] reads.
+pub const READABLE: RangeInclusive<u16> = 3..=VERSION;
+
+/// The byte before an [`Input`]. Version 3 has the frozen input there, whose first byte is lower.
+const INPUT: u8 = 8;
 
 /// The beginning of a node: what [`crate::Node::new`] was given.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,12 +42,13 @@ pub struct Beginning {
 
 /// One step of a node.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Entry {
+#[non_exhaustive]
+pub struct RecordedStep {
     /// When.
     pub now: Time,
     /// The input.
     pub input: Input,
-    /// The rolling hash over all effects, those of this step included: see [`Fingerprint`].
+    /// The rolling hash over all effects, those of this step included: see [`Fingerprint`](crate::driver::Fingerprint).
     pub effects: u64,
 }
 
@@ -89,13 +99,13 @@ impl Beginning {
     }
 }
 
-impl Entry {
-    /// Appends a step whose effects are not known yet to `out`. [`Entry::close`] completes it.
+impl RecordedStep {
+    /// Appends a step whose effects are not known yet to `out`. [`RecordedStep::close`] completes it.
     ///
     /// # Errors
     /// When a field cannot be expressed; `out` is then as it was.
     pub fn open(now: Time, input: &Input, out: &mut Vec<u8>) -> Result<(), EncodeError> {
-        encode(&(now, input), out)
+        encode(&(now, INPUT, input), out)
     }
 
     /// Completes the step that was opened last.
@@ -104,11 +114,11 @@ impl Entry {
         out.extend_from_slice(&effects.to_le_bytes());
     }
 
-    /// Whether the bytes that [`Entry::open`] appended can be decoded. They cannot if a caller's request exceeds a
+    /// Whether the bytes that [`RecordedStep::open`] appended can be decoded. They cannot if a caller's request exceeds a
     /// limit of the decoder.
     #[must_use]
     pub fn reads_back(opened: &[u8]) -> bool {
-        decode::<(Time, Input)>(opened).is_ok_and(|(_, used)| used == opened.len())
+        decode_opened(opened).is_ok_and(|(_, _, used)| used == opened.len())
     }
 
     /// The step that `bytes` begin with, and its length in bytes.
@@ -116,8 +126,18 @@ impl Entry {
     /// # Errors
     /// When they are anything else.
     pub fn decode(bytes: &[u8]) -> Result<(Self, usize), DecodeError> {
-        let ((now, input), used): ((Time, Input), usize) = decode(bytes)?;
+        let (now, input, used) = decode_opened(bytes)?;
         let effects = bytes[used..].first_chunk().ok_or(DecodeError::Truncated)?;
         Ok((Self { now, input, effects: u64::from_le_bytes(*effects) }, used + effects.len()))
     }
+}
+
+/// The time and the input that `bytes` begin with, and their length in bytes.
+fn decode_opened(bytes: &[u8]) -> Result<(Time, Input, usize), DecodeError> {
+    let (now, at) = decode(bytes)?;
+    let (input, used) = match &bytes[at..] {
+        [INPUT, rest @ ..] => decode(rest).map(|(input, used)| (input, used + 1))?,
+        frozen => crate::compat::decode_input(frozen)?,
+    };
+    Ok((now, input, at + used))
 }

@@ -1,7 +1,7 @@
 //! The protocol version, and how a message of the newest one is said in the one before.
 //!
 //! One number covers everything that is said on a link: bytes and meaning, membership datagrams included. The types in
-//! [`message`](super::message) are those of the newest version. This file holds all that the previous one lacks.
+//! `protocol` are those of the newest version. This file holds all that the previous one lacks.
 //! `docs/wire.md` says how to change a message.
 
 use alloc::borrow::Cow;
@@ -11,9 +11,7 @@ use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
 use crate::config::ConfigError;
-use crate::id::Member;
-use crate::input::Input;
-use crate::message::{Batch, Extension, HubMessage, Message};
+use crate::protocol::{Batch, HubMessage, Message};
 
 /// The newest protocol version that this build speaks.
 pub const PROTOCOL: u16 = 3;
@@ -50,28 +48,10 @@ pub fn versions_up_to(max_protocol: u16) -> Result<RangeInclusive<u16>, ConfigEr
     Ok(PREVIOUS..=max_protocol)
 }
 
-impl Input {
-    /// Makes the node `me` use no protocol version above `max_protocol` in the hubs that it opens afterwards. The
-    /// driver limits its handshakes with [`versions_up_to`].
-    ///
-    /// The input is a keep-alive in that version from the node to itself, so the previous release can read a flight
-    /// record that has it.
-    ///
-    /// # Errors
-    /// When `max_protocol` is not among [`VERSIONS`].
-    pub fn max_protocol(me: Member, max_protocol: u16) -> Result<Input, ConfigError> {
-        versions_up_to(max_protocol)?;
-        let mut bytes = Vec::new();
-        super::encode_in(max_protocol, &Message::Keepalive, &mut bytes)
-            .map_err(|error| ConfigError::new("max_protocol", max_protocol, &format!("{error}")))?;
-        Ok(Input::Frame { from: me, bytes: bytes.into() })
-    }
-}
-
 impl HubMessage {
     /// The oldest of [`VERSIONS`] that has this message. Send it only to members that speak that version.
     #[must_use]
-    pub fn since(&self) -> u16 {
+    pub(crate) fn since(&self) -> u16 {
         // A variant that is not listed is new.
         let is_in_previous = matches!(
             self,
@@ -95,6 +75,7 @@ impl HubMessage {
                 | HubMessage::Bye
                 | HubMessage::Handover { .. }
                 | HubMessage::Reset(_)
+                | HubMessage::StartOnce { .. }
         );
         if is_in_previous { PREVIOUS } else { PROTOCOL }
     }
@@ -102,9 +83,7 @@ impl HubMessage {
     /// This message without the fields that the previous version lacks; `None` if it uses none of them.
     fn in_previous(&self) -> Option<HubMessage> {
         let older = |batch: &Batch| {
-            let Extension { grants, unreadable } = batch.extension();
-            let known = Extension { grants, unreadable: Vec::new() };
-            (!unreadable.is_empty()).then(|| Arc::new(batch.clone().extended(&known)))
+            (!batch.unreadable.is_empty()).then(|| Arc::new(Batch { unreadable: Vec::new(), ..batch.clone() }))
         };
         Some(match self {
             HubMessage::Batch { epoch, number, batch } => {
@@ -121,7 +100,7 @@ impl HubMessage {
 impl Message {
     /// The oldest of [`VERSIONS`] that has this message.
     #[must_use]
-    pub fn since(&self) -> u16 {
+    pub(crate) fn since(&self) -> u16 {
         match self {
             Message::Keepalive | Message::Swim(_) | Message::Refused { .. } | Message::RelayFailed { .. } => PREVIOUS,
             Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. } => body.since(),
@@ -136,7 +115,8 @@ impl Message {
         let (Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. }) = self else {
             return Some(Cow::Borrowed(self));
         };
-        let Some(older) = (version < PROTOCOL).then(|| body.in_previous()).flatten() else {
+        let older = (version < PROTOCOL).then(|| body.in_previous()).flatten();
+        let Some(older) = older.or_else(|| body.start_as_call()) else {
             return Some(Cow::Borrowed(self));
         };
         let mut message = self.clone();
@@ -144,5 +124,13 @@ impl Message {
             *body = older;
         }
         Some(Cow::Owned(message))
+    }
+
+    /// This message as it was decoded, in the types of the newest version.
+    pub(crate) fn restored(mut self) -> Self {
+        if let Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. } = &mut self {
+            body.restore_start();
+        }
+        self
     }
 }

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use process_hub_core::ExitReason;
+use process_hub_core::driver::ChildEvent;
 use process_hub_core::id::Member;
-use process_hub_core::message::{HandoverStep, HubMessage};
-use process_hub_core::{ChildEvent, ExitReason, HubInput};
+use process_hub_core::internals::{HandoverStep, HubInput, HubMessage};
 
 use crate::handover::steps::{Moving, cold};
 use crate::world::{id, node};

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use process_hub_core::config::{HubConfig, Migration};
+use process_hub_core::driver::{ChildEvent, Effect, Effects, Packet, Request};
 use process_hub_core::id::{RequestId, Token};
-use process_hub_core::message::{HandoverStep, Hello, HubMessage, Message};
-use process_hub_core::request::{Request, StartOptions, StopOptions, Target};
+use process_hub_core::internals::{HandoverStep, Hello, HubInput, HubMessage, Message};
+use process_hub_core::request::{StartOptions, StopOptions, Target};
 use process_hub_core::spec::{ChildSpec, Restart};
 use process_hub_core::steering::Steer;
-use process_hub_core::{ChildEvent, Effect, Effects, ExitReason, Hub, HubInput, StateUse, StopReason};
+use process_hub_core::{ExitReason, Hub, StateUse, StopReason};
 
 use crate::handover::steps::{Moving, cold, hot};
 use crate::world::{World, hub_id, id, node, spec};
@@ -368,9 +369,9 @@ fn a_hello_acknowledges_nothing_of_which_the_outcome_is_untold() {
     let (n1, n2) = (world.member("n1").unwrap(), world.member("n2").unwrap());
     let mut other = Hub::new(world.config.clone(), n1.clone(), true, world.now).unwrap();
     let mut effects = Effects::new();
-    other.handle(world.now, HubInput::MemberUp(n2.clone()), &mut effects);
+    other.step(world.now, HubInput::MemberUp(n2.clone()), &mut effects);
     for effect in effects {
-        if let Effect::Send { message: Message::Hub { body: HubMessage::Hello(said), .. }, .. } = effect {
+        if let Effect::Send { message: Packet(Message::Hub { body: HubMessage::Hello(said), .. }), .. } = effect {
             hello = Some(Hello { answer: true, ..said });
         }
     }

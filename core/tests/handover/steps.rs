@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::config::{HubConfig, Migration, Redundancy, limits};
+use process_hub_core::driver::{ChildEvent, Effect, Effects, Packet, Reply, Request};
 use process_hub_core::id::{Boot, Member, NodeId, Token};
-use process_hub_core::message::{HandoverStep, HubMessage};
-use process_hub_core::request::{CallError, Reply, Request, Target};
+use process_hub_core::internals::{HandoverStep, HubInput, HubMessage, Message};
+use process_hub_core::request::{CallError, Target};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::steering::Steer;
-use process_hub_core::{ChildEvent, Effect, Effects, ExitReason, HubInput, Message, Queued, StateUse, StopReason};
+use process_hub_core::{ExitReason, Queued, StateUse, StopReason};
 
 use crate::world::{World, hub_id, id, node, spec};
 
@@ -68,11 +69,11 @@ impl Moving {
         let mut effects = Effects::new();
         let now = self.world.now;
         let Some(hub) = self.world.hubs.get_mut(&node(name)) else { return };
-        hub.handle(now, input, &mut effects);
+        hub.step(now, input, &mut effects);
         let me = self.world.member(name).unwrap();
         for effect in effects {
             match effect {
-                Effect::Send { to, message: Message::Hub { body, .. }, .. } => {
+                Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } => {
                     if self.deaf && matches!(body, HubMessage::Handover { step: HandoverStep::Ack { .. }, .. }) {
                         continue;
                     }

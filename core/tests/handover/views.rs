@@ -2,12 +2,13 @@
 
 use crate::world::build::{handing_over, steer, way};
 use crate::world::{World, id, node, spec};
+use process_hub_core::ExitReason;
 use process_hub_core::config::{HubConfig, Partition};
+use process_hub_core::driver::ChildEvent;
 use process_hub_core::hook::HookKind;
-use process_hub_core::message::{HandoverStep, HubMessage, RowState};
+use process_hub_core::internals::{HandoverStep, HubInput, HubMessage, RowState};
 use process_hub_core::request::StartOptions;
 use process_hub_core::steering::Steer;
-use process_hub_core::{ChildEvent, ExitReason, HubInput};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

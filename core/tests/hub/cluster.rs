@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
+use process_hub_core::ExitReason;
 use process_hub_core::config::limits;
+use process_hub_core::driver::{ChildEvent, Request};
 use process_hub_core::id::{Boot, ChildId, Kind, Member, NodeId, RequestId};
-use process_hub_core::message::HubMessage;
-use process_hub_core::request::{CallError, ChildFailure, OnFailure, Request, StartError, StartOptions, Status};
+use process_hub_core::internals::{HubInput, HubMessage};
+use process_hub_core::request::{CallError, ChildFailure, OnFailure, StartError, StartOptions, Status};
 use process_hub_core::spec::{ChildSpec, Restart};
-use process_hub_core::{ChildEvent, ExitReason, HubInput};
 
 use crate::world::{World, hub_id, id, node, spec};
 
@@ -204,17 +205,17 @@ fn a_start_is_answered_once_others_have_all_of_it() {
 }
 
 /// What a node says that has just come.
-fn hello(world: &World) -> process_hub_core::message::Hello {
-    process_hub_core::message::Hello {
+fn hello(world: &World) -> process_hub_core::internals::Hello {
+    process_hub_core::internals::Hello {
         config: world.hubs[&node("n1")].config().digest(),
-        fields: vec![],
-        phase: process_hub_core::message::Phase::Ready,
+        terms: Default::default(),
+        phase: process_hub_core::Phase::Ready,
         minted: Boot(1),
         position: None,
         told: (0, 0),
         answer: false,
-        attributes: process_hub_core::message::Attributes::default(),
-        memory: process_hub_core::message::WireMemory::default(),
+        attributes: process_hub_core::Attributes::default(),
+        memory: process_hub_core::internals::WireMemory::default(),
         known: None,
     }
 }
@@ -269,16 +270,16 @@ fn owner_in_between() {
     // n3 is to leave. Of all it says only its hello comes through, on another way.
     world.input("n3", HubInput::Leave);
     let hub = &world.hubs[&node("n3")];
-    let hello = process_hub_core::message::Hello {
+    let hello = process_hub_core::internals::Hello {
         config: hub.config().digest(),
-        fields: vec![],
+        terms: Default::default(),
         phase: hub.phase(),
         minted: Boot(1),
         position: None,
         told: (0, 0),
         answer: false,
-        attributes: process_hub_core::message::Attributes::default(),
-        memory: process_hub_core::message::WireMemory::default(),
+        attributes: process_hub_core::Attributes::default(),
+        memory: process_hub_core::internals::WireMemory::default(),
         known: None,
     };
     let from = world.member("n3").unwrap();

@@ -1,13 +1,13 @@
 //! One member of a cluster that says anything.
 
 use process_hub_core::config::{HubConfig, NodeConfig, limits};
+use process_hub_core::driver::{Effects, Input, LinkEvent, Packet, Request};
 use process_hub_core::id::{Boot, ChildId, HubId, Member, NodeId, RequestId};
-use process_hub_core::message::{
-    Attributes, Batch, Hello, HubMessage, Phase, RowState, Snapshot, WireDot, WireLife, WireMemory, WireRow,
+use process_hub_core::internals::{
+    Batch, Hello, HubInput, HubMessage, Message, RowState, Snapshot, WireDot, WireLife, WireMemory, WireRow,
 };
-use process_hub_core::request::Request;
 use process_hub_core::spec::Role;
-use process_hub_core::{Effects, Hub, HubInput, Input, LinkEvent, Message, Node, Time};
+use process_hub_core::{Attributes, Hub, Node, Phase, Time};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
@@ -17,7 +17,7 @@ mod hostile_peer;
 fn hello(config: &HubConfig, phase: Phase) -> Hello {
     Hello {
         config: config.digest(),
-        fields: config.fields(),
+        terms: config.fields().into(),
         phase,
         minted: Boot(1),
         position: None,
@@ -46,20 +46,20 @@ fn who_has_a_link_is_not_spoken_for() {
     let member = |node: &str| Member { node: NodeId::new(node).unwrap(), boot: Boot(1) };
     let (honest, hostile) = (member("n2"), member("n4"));
     let mut node = Node::new(NodeConfig::new(member("n1").node, "n1"), Boot(1), 1).unwrap();
-    let mut handle = |input| node.handle(Time::from_millis(1), input, &mut Effects::new());
-    handle(Input::Request { id: RequestId(1), request: Request::OpenHub(config.clone()) });
+    let mut handle = |input| node.step(Time::from_millis(1), input, &mut Effects::new());
+    handle(Input::Request { id: RequestId(1), request: Request::open_hub(config.clone()) });
     for member in [&honest, &hostile] {
         let addr = member.node.as_str().into();
         handle(Input::Link(LinkEvent::Up { member: member.clone(), addr, dialled: None, known: None }));
     }
     let hello = hello(&config, Phase::Ready);
-    let said = |body| Message::Hub { hub: hub.clone(), body };
+    let said = |body| Packet(Message::Hub { hub: hub.clone(), body });
     handle(Input::Message { from: honest.clone(), message: said(HubMessage::Hello(hello)) });
-    let goodbye = Message::Relayed { origin: honest.clone(), hub: hub.clone(), body: HubMessage::Bye };
+    let goodbye = Packet(Message::Relayed { origin: honest.clone(), hub: hub.clone(), body: HubMessage::Bye });
     handle(Input::Message { from: hostile.clone(), message: goodbye.clone() });
     assert!(node.hub(&hub).unwrap().view().contains(&honest), "it has a link of its own");
 
-    let mut handle = |input| node.handle(Time::from_millis(1), input, &mut Effects::new());
+    let mut handle = |input| node.step(Time::from_millis(1), input, &mut Effects::new());
     handle(Input::Link(LinkEvent::Down { member: honest.clone() }));
     handle(Input::Message { from: hostile, message: goodbye });
     assert!(!node.hub(&hub).unwrap().view().contains(&honest), "who has none is spoken for by others");
@@ -72,7 +72,7 @@ fn rows_of_a_joining_member_are_ignored() {
     let member = |node: &str| Member { node: NodeId::new(node).unwrap(), boot: Boot(1) };
     let (now, from) = (Time::from_millis(1), member("n4"));
     let mut hub = Hub::new(config.clone(), member("n1"), true, now).unwrap();
-    let mut handle = |input| hub.handle(now, input, &mut Effects::new());
+    let mut handle = |input| hub.step(now, input, &mut Effects::new());
     handle(HubInput::MemberUp(from.clone()));
     let hello = hello(&config, Phase::Joining);
     handle(HubInput::Message { from: from.clone(), body: HubMessage::Hello(hello) });
@@ -93,9 +93,9 @@ fn a_member_that_tells_of_more_than_a_million_children_is_heard_up_to_a_limit() 
     let (now, from) = (Time::from_millis(1), member("n4"));
     let mut hub = Hub::new(config.clone(), member("n1"), true, now).unwrap();
     let mut effects = Effects::new();
-    hub.handle(now, HubInput::MemberUp(from.clone()), &mut effects);
+    hub.step(now, HubInput::MemberUp(from.clone()), &mut effects);
     let hello = hello(&config, Phase::Ready);
-    hub.handle(now, HubInput::Message { from: from.clone(), body: HubMessage::Hello(hello) }, &mut effects);
+    hub.step(now, HubInput::Message { from: from.clone(), body: HubMessage::Hello(hello) }, &mut effects);
     let (role, state) = (Role::Active, RowState::Running);
     let row = |sequence: u64| WireRow {
         id: ChildId::new(format!("c{sequence}")).unwrap(),
@@ -114,7 +114,7 @@ fn a_member_that_tells_of_more_than_a_million_children_is_heard_up_to_a_limit() 
         let batch = Batch { origins: vec![from.clone()], rows, snapshot, ..Batch::default() };
         let body = HubMessage::Batch { epoch: 1, number, batch: batch.into() };
         let mut effects = Effects::new();
-        hub.handle(now, HubInput::Message { from: from.clone(), body }, &mut effects);
+        hub.step(now, HubInput::Message { from: from.clone(), body }, &mut effects);
         assert!(effects.len() <= 16 * limits::BATCH, "{} effects", effects.len());
     }
     let runs = |sequence: usize| hub.registry().lookup(&ChildId::new(format!("c{sequence}")).unwrap()).is_some();
@@ -136,7 +136,7 @@ fn a_members_own_attributes_override_relayed_ones() {
     let view_after = |messages: &[HubInput]| {
         let mut hub = Hub::new(config.clone(), member("n1"), true, now).unwrap();
         for input in [&[HubInput::MemberUp(honest.clone())], messages].concat() {
-            hub.handle(now, input, &mut Effects::new());
+            hub.step(now, input, &mut Effects::new());
         }
         hub.view_hash()
     };
@@ -159,7 +159,7 @@ fn a_node_forgotten_by_its_hub_withdraws_however_large_the_cluster() {
     let member = |node: &str| Member { node: NodeId::new(node).unwrap(), boot: Boot(1) };
     for (listening, phase) in [(&["n2"][..], Phase::Ready), (&[], Phase::Leaving)] {
         let mut hub = Hub::new(config.clone(), member("n1"), true, Time::from_millis(1)).unwrap();
-        let mut say = |at: u64, input| hub.handle(Time::from_millis(at), input, &mut Effects::new());
+        let mut say = |at: u64, input| hub.step(Time::from_millis(at), input, &mut Effects::new());
         for node in ["n2", "n3", "n4", "n5"] {
             say(1, HubInput::MemberUp(member(node)));
         }

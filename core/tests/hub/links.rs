@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::config::NodeConfig;
+use process_hub_core::driver::{Effect, Effects, Input, LinkEvent, Packet};
 use process_hub_core::id::Boot;
+use process_hub_core::internals::{HubMessage, Message};
 use process_hub_core::links::{LinkId, Links, Socket};
-use process_hub_core::message::HubMessage;
 use process_hub_core::wire::{Cookie, HandshakeConfig};
-use process_hub_core::{DialFailure, Effect, Effects, Input, Lane, LinkEvent, MemberState, Message, Node, Time};
+use process_hub_core::{DialFailure, Lane, MemberState, Node, Time};
 
 use crate::world::{hub_id, node};
 
@@ -77,13 +78,13 @@ impl Net {
     fn turn(&mut self, addr: &str) {
         let (now, Process { node, links, events }) = (self.now, self.processes.get_mut(addr).unwrap());
         let mut tick = Some(Input::Tick);
-        while let Some(input) = links.input().or_else(|| tick.take()) {
+        while let Some(input) = links.next_input().or_else(|| tick.take()) {
             if let Input::Link(event) = &input {
                 events.push(event.clone());
             }
             let mut effects = Effects::new();
-            node.handle(now, input, &mut effects);
-            effects.into_iter().for_each(|effect| drop(links.carry_out(now, node, effect)));
+            node.step(now, input, &mut effects);
+            effects.into_iter().for_each(|effect| drop(links.apply(now, node, effect)));
         }
         let mut written = Vec::new();
         links.write(now, |link, bytes| {
@@ -126,8 +127,8 @@ impl Net {
         let to = self.processes[to].node.member().clone();
         let Process { node, links, .. } = self.processes.get_mut(from).unwrap();
         let body = HubMessage::CallReply { number: 1, reply: Ok(Bytes::from(vec![0; 256 << 10])) };
-        let send = Effect::Send { to, lane: Lane::Bulk, message: Message::Hub { hub: hub_id(), body } };
-        (0..40).for_each(|_| drop(links.carry_out(self.now, node, send.clone())));
+        let send = Effect::Send { to, lane: Lane::Bulk, message: Packet(Message::Hub { hub: hub_id(), body }) };
+        (0..40).for_each(|_| drop(links.apply(self.now, node, send.clone())));
     }
 }
 

@@ -1,8 +1,9 @@
 //! A driver that does not report the end of an instance.
 
 use process_hub_core::config::{HubConfig, NodeConfig};
-use process_hub_core::request::{Request, StopOptions};
-use process_hub_core::testing::Host;
+use process_hub_core::driver::Request;
+use process_hub_core::driver::testing::Host;
+use process_hub_core::request::StopOptions;
 
 use crate::world::build::start;
 use crate::world::{hub_id, id, node, spec};
@@ -11,7 +12,7 @@ use crate::world::{hub_id, id, node, spec};
 fn a_node_lists_a_stop_from_twice_its_deadline_until_it_is_answered() {
     let config = HubConfig::new(hub_id());
     let mut host = Host::new(NodeConfig::new(node("n1"), "n1"), 0);
-    host.ask(Request::OpenHub(config.clone()));
+    host.ask(Request::open_hub(config.clone()));
     host.ask(start(vec![spec("forgotten"), spec("reported")]));
     host.quiet(config.stop_timeout);
     let stop = |child| Request::Stop { hub: hub_id(), ids: vec![id(child)], options: StopOptions::default() };

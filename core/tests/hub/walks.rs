@@ -34,6 +34,7 @@ fn each_walk_leads_through_at_most_five_files_and_never_back() {
             }
         }
         assert!((3..=5).contains(&files.len()), "{files:?}");
-        assert!(caller.is_some_and(|last| last.contains("Effect::")), "no effect at the end of {files:?}");
+        let emits = |last: String| last.contains("Effect::") || last.contains("step.reply(");
+        assert!(caller.is_some_and(emits), "no effect at the end of {files:?}");
     }
 }

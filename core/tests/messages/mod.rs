@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, Token};
-use process_hub_core::message::{
-    Act, Assignment, Attributes, Batch, Extension, HandoverStep, Hello, HubMessage, Known, Mark, Pause, Phase,
-    RowState, Snapshot, Stamp, Standing, StateUse, WireAssign, WireContext, WireDot, WireEntry, WireFailure, WireGone,
-    WireGrant, WireLife, WireLoss, WireMemory, WireRow, WireSeen, WireStop,
+use process_hub_core::internals::{
+    Act, Assignment, Batch, HandoverStep, Hello, HubMessage, Known, Mark, Message, Pause, RowState, Snapshot, Stamp,
+    Standing, WireAssign, WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant, WireLife, WireLoss,
+    WireMemory, WireRow, WireSeen, WireStop,
 };
 use process_hub_core::request::CallError;
 use process_hub_core::spec::{ChildSpec, MetaValue, Metadata, Restart, Role};
-use process_hub_core::{LoadSample, Message, StopReason};
+use process_hub_core::{Attributes, LoadSample, Phase, StateUse, StopReason};
 
 pub(crate) fn hub() -> HubId {
     HubId::new("demo").unwrap()
@@ -77,6 +77,8 @@ fn batch() -> Batch {
         log: 300,
         token: 300,
         restarted: vec![5],
+        grants: Vec::new(),
+        unreadable: Vec::new(),
     }
 }
 
@@ -100,9 +102,7 @@ fn grants(unreadable: Vec<WireFailure>) -> Batch {
         let (id, to, claim) = (child("c1"), to.clone(), Some(claim));
         WireGrant { id, dot: dot(1), to, view: (300, 2), number: 3, token: 9, claim, act }
     });
-    let mut extension = Extension::default();
-    (extension.grants, extension.unreadable) = (grants.collect(), unreadable);
-    Batch { origins: vec![member("n1"), member("n2")], ..Batch::default() }.extended(&extension)
+    Batch { origins: vec![member("n1"), member("n2")], grants: grants.collect(), unreadable, ..Batch::default() }
 }
 
 fn attributes() -> Attributes {
@@ -129,7 +129,7 @@ fn memory() -> WireMemory {
 fn hello() -> Hello {
     Hello {
         config: 0x0123_4567_89ab_cdef,
-        fields: vec![("distribution".into(), "consistent_hashing".into())],
+        terms: vec![("distribution".into(), "consistent_hashing".into())].into(),
         phase: Phase::Joining,
         minted: Boot(7),
         position: Some((3, 4)),
@@ -268,8 +268,8 @@ fn step_name(step: &HandoverStep) -> &'static str {
 fn body_name(body: &HubMessage) -> String {
     match body {
         HubMessage::Hello(_) => "hello".into(),
-        HubMessage::Batch { batch, .. } if !batch.extension().unreadable.is_empty() => "batch.unreadable".into(),
-        HubMessage::Batch { batch, .. } if !batch.extension().grants.is_empty() => "batch.grants".into(),
+        HubMessage::Batch { batch, .. } if !batch.unreadable.is_empty() => "batch.unreadable".into(),
+        HubMessage::Batch { batch, .. } if !batch.grants.is_empty() => "batch.grants".into(),
         HubMessage::Batch { .. } => "batch".into(),
         HubMessage::BatchAck { .. } => "batch_ack".into(),
         HubMessage::Resync { .. } => "resync".into(),
@@ -279,6 +279,7 @@ fn body_name(body: &HubMessage) -> String {
         HubMessage::PullRange { .. } => "pull_range".into(),
         HubMessage::Listing { .. } => "listing".into(),
         HubMessage::Call { .. } => "call".into(),
+        HubMessage::StartOnce { .. } => "start_once".into(),
         HubMessage::Rumor { .. } => "rumor".into(),
         HubMessage::LeaseAsk { .. } => "lease_ask".into(),
         HubMessage::LeaseGrant { .. } => "lease_grant".into(),

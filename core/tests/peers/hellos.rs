@@ -1,8 +1,7 @@
 //! Hellos that arrive late.
 
-use process_hub_core::HubInput;
 use process_hub_core::id::RequestId;
-use process_hub_core::message::{Hello, HubMessage};
+use process_hub_core::internals::{Hello, HubInput, HubMessage};
 use process_hub_core::steering::Steer;
 
 use crate::world::World;

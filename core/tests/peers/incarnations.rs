@@ -1,13 +1,14 @@
 //! Lives of names: a clock that was set back, and what others claim of members that are up.
 
 use process_hub_core::config::HubConfig;
+use process_hub_core::driver::{Effect, Effects, Packet, Request};
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, RequestId};
-use process_hub_core::message::{
-    Attributes, Batch, Hello, HubMessage, Message, Phase, WireContext, WireLife, WireMemory, WireSeen,
+use process_hub_core::internals::{
+    Batch, Hello, HubInput, HubMessage, Message, WireContext, WireLife, WireMemory, WireSeen,
 };
-use process_hub_core::request::{Request, StartOptions};
+use process_hub_core::request::StartOptions;
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::{Effect, Effects, Hub, HubInput, Time};
+use process_hub_core::{Attributes, Hub, Phase, Time};
 
 fn member(name: &str, boot: u64) -> Member {
     Member { node: NodeId::new(name).unwrap(), boot: Boot(boot) }
@@ -16,9 +17,9 @@ fn member(name: &str, boot: u64) -> Member {
 /// What an input leads to be said.
 fn said(hub: &mut Hub, input: HubInput) -> Vec<HubMessage> {
     let mut effects = Effects::new();
-    hub.handle(Time::from_millis(1), input, &mut effects);
+    hub.step(Time::from_millis(1), input, &mut effects);
     let body = |effect| match effect {
-        Effect::Send { message: Message::Hub { body, .. }, .. } => Some(body),
+        Effect::Send { message: Packet(Message::Hub { body, .. }), .. } => Some(body),
         _ => None,
     };
     effects.into_iter().filter_map(body).collect()
@@ -39,7 +40,7 @@ fn hello(hub: &Hub) -> HubMessage {
 fn hello_of(hub: &Hub, minted: Boot) -> HubMessage {
     HubMessage::Hello(Hello {
         config: hub.config().digest(),
-        fields: vec![],
+        terms: Default::default(),
         phase: Phase::Ready,
         minted,
         position: None,

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use process_hub_core::driver::{ChildEvent, Reply, Request};
 use process_hub_core::hook::HookKind;
 use process_hub_core::id::{Boot, ChildId, Member, NodeId, RequestId};
-use process_hub_core::request::{Reply, Request, StartError, StartOptions};
-use process_hub_core::{ChildEvent, ExitReason, Hub, HubInput};
+use process_hub_core::internals::HubInput;
+use process_hub_core::request::{StartError, StartOptions};
+use process_hub_core::{ExitReason, Hub};
 
 use crate::world::{World, hub_id, id, node, spec};
 

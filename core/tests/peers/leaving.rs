@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use process_hub_core::Hub;
 use process_hub_core::config::{HubConfig, Migration, Partition};
+use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{Boot, Member, RequestId};
-use process_hub_core::request::{
-    OnFailure, Reply, Request, StartError, StartOptions, StartOutcome, StopError, StopOptions,
-};
-use process_hub_core::{Hub, HubInput};
+use process_hub_core::internals::HubInput;
+use process_hub_core::request::{OnFailure, StartError, StartOptions, StartOutcome, StopError, StopOptions};
 
 use crate::world::{World, hub_id, id, node, spec};
 

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use process_hub_core::config::{Factor, HubConfig, Model, NodeConfig, Redundancy, Signal};
+use process_hub_core::driver::testing::{Host, Network};
+use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::RequestId;
-use process_hub_core::request::{OnFailure, Reply, Request, StartOptions, StartOutcome};
+use process_hub_core::request::{OnFailure, StartOptions, StartOutcome};
 use process_hub_core::steering::{Steer, Steered};
-use process_hub_core::testing::{Host, Network};
 use process_hub_core::{Node, NotTaking};
 
 use crate::world::build::{children, config, own_migration, start};
@@ -63,7 +64,7 @@ impl Net {
     }
 
     fn open_with(&mut self, at: &str, config: HubConfig) {
-        self.ask(at, Request::OpenHub(config));
+        self.ask(at, Request::open_hub(config));
         self.0.run(Duration::from_secs(10));
     }
 

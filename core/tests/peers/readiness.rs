@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use process_hub_core::NotReady;
 use process_hub_core::config::{HubConfig, Partition};
-use process_hub_core::{HubInput, NotReady};
+use process_hub_core::internals::HubInput;
 
 use crate::world::build::own_migration;
 use crate::world::{World, hub_id, node};

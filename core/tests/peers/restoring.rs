@@ -3,12 +3,12 @@
 use crate::world::build::own_migration;
 use crate::world::{World, hub_id, id, node, spec};
 use process_hub_core::config::{HubConfig, Migration, NodeConfig};
+use process_hub_core::driver::{Effect, Effects, Input, Reply, Request};
 use process_hub_core::hook::HookKind;
 use process_hub_core::id::{Boot, HubId, Member, RequestId};
-use process_hub_core::request::{
-    CallError, Reply, Request, StartError, StartOptions, StopOptions, StopOutcome, Target,
-};
-use process_hub_core::{Effect, Effects, Hub, HubInput, Input, Node, Time};
+use process_hub_core::internals::HubInput;
+use process_hub_core::request::{CallError, StartError, StartOptions, StopOptions, StopOutcome, Target};
+use process_hub_core::{Hub, Node, Time};
 use std::time::Duration;
 
 /// A program opens a hub and starts and stops children at once: its node has yet to hear what there is.
@@ -129,12 +129,12 @@ fn a_hub_that_is_opened_while_the_node_leaves_does_not_hold_it_up() {
     let mut at = Node::new(NodeConfig::new(node("n1"), "n1:1"), Boot(1), 1).unwrap();
     let mut effects = Effects::new();
     let mut ask = |id, request| {
-        at.handle(Time::from_millis(id), Input::Request { id: RequestId(id), request }, &mut effects);
+        at.step(Time::from_millis(id), Input::Request { id: RequestId(id), request }, &mut effects);
     };
-    ask(1, Request::OpenHub(HubConfig::new(hub_id())));
+    ask(1, Request::open_hub(HubConfig::new(hub_id())));
     ask(2, Request::Leave { deadline: Duration::from_secs(60) });
-    ask(3, Request::OpenHub(HubConfig::new(HubId::new("late").unwrap())));
-    (3..1_000).for_each(|now| at.handle(Time::from_millis(now), Input::Tick, &mut effects));
+    ask(3, Request::open_hub(HubConfig::new(HubId::new("late").unwrap())));
+    (3..1_000).for_each(|now| at.step(Time::from_millis(now), Input::Tick, &mut effects));
     let left = |effect: &Effect| matches!(effect, Effect::Reply { reply: Reply::Left(0), .. });
     assert!(effects.iter().any(left));
 }

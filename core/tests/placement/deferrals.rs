@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use process_hub_core::steering::Steer;
+use process_hub_core::internals::HubInput;
 
-use crate::world::build::{config, steer};
+use crate::world::build::config;
 use crate::world::{World, node};
 
 fn make_all_busy(world: &mut World) {
     for ((_, host), sequence) in world.live.clone() {
-        world.request(host.as_str(), steer(Steer::DeferMove { sequence, limit: Duration::from_secs(3_600) }));
+        world.input(host.as_str(), HubInput::DeferMove { sequence, limit: Duration::from_secs(3_600) });
+        world.run();
     }
 }
 

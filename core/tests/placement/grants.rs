@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use process_hub_core::config::{Distribution, HubConfig};
+use process_hub_core::driver::{ChildEvent, Request};
 use process_hub_core::id::{Boot, ChildId, Member};
-use process_hub_core::message::HubMessage;
-use process_hub_core::request::{Request, StartOptions, StopOptions};
-use process_hub_core::{ChildEvent, ExitReason, Hub, HubInput};
+use process_hub_core::internals::{HubInput, HubMessage};
+use process_hub_core::request::{StartOptions, StopOptions};
+use process_hub_core::{ExitReason, Hub};
 
 use crate::handover::steps::{Moving, hot};
 use crate::world::build::{children, config, start, way};

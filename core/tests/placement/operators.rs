@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use process_hub_core::Hub;
 use process_hub_core::config::{Distribution, Factor, HubConfig, Migration, Model, Partition, Redundancy, Signal};
+use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{Boot, Member, NodeId, RequestId};
-use process_hub_core::message::{HandoverStep, HubMessage};
-use process_hub_core::request::{Reply, Request, StartOptions};
+use process_hub_core::internals::{HandoverStep, HubInput, HubMessage};
+use process_hub_core::request::StartOptions;
 use process_hub_core::steering::{Steer, SteerError, Steered};
-use process_hub_core::{Hub, HubInput};
 
 use crate::world::{World, hub_id, id, node, spec};
 
@@ -261,7 +262,8 @@ fn a_guided_child_stays_on_a_node_that_drains() {
 /// n1 takes nothing new and runs none of it, n2 is cordoned and keeps its copy, and n3's fails once.
 #[test]
 fn a_copy_that_fails_is_started_again_beside_one_that_stays() {
-    use process_hub_core::{ChildEvent, ExitReason};
+    use process_hub_core::ExitReason;
+    use process_hub_core::driver::ChildEvent;
     let mut world = World::with(&["n1", "n2", "n3"], copies(2, Model::ActiveActive));
     let child = (0..)
         .map(|at| format!("x{at}"))

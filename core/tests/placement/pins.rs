@@ -4,14 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use process_hub_core::LoadSample;
 use process_hub_core::config::{Distribution, HubConfig, LoadBalancer, Migration, Partition, Redundancy};
+use process_hub_core::driver::{Effect, Effects, Reply, Request};
 use process_hub_core::id::{ChildId, Member, NodeId};
-use process_hub_core::message::HubMessage;
-use process_hub_core::request::{Reply, Request, StartError, StartOptions, Status};
+use process_hub_core::internals::{HubInput, HubMessage};
+use process_hub_core::request::{StartError, StartOptions, Status};
 use process_hub_core::spec::{ChildSpec, Labels};
 use process_hub_core::steering::{Change, Obstacle, Rule, Steer, SteerError, Steered};
 use process_hub_core::strategy::Tolerate;
-use process_hub_core::{Effect, Effects, HubInput, LoadSample};
 
 use crate::world::{World, hub_id, id, node, spec};
 
@@ -457,7 +458,7 @@ fn losing_two_members_at_once_starts_nothing_that_the_second_loss_forbids() {
     let lost = ["n1", "n2"].map(|name| HubInput::MemberDown(world.member(name).unwrap()));
     let mut effects = Effects::new();
     let hub = world.hubs.get_mut("n3").unwrap();
-    hub.handle_all(world.now, lost, &mut effects);
+    hub.step_all(world.now, lost, &mut effects);
     assert!(hub.is_locked());
     let started: Vec<Effect> = effects.into_iter().filter(|effect| matches!(effect, Effect::Start { .. })).collect();
     assert_eq!(started, []);

@@ -5,14 +5,15 @@ use crate::world::build::{balanced, children, start, steer, way};
 use std::sync::Arc;
 use std::time::Duration;
 
+use process_hub_core::ExitReason;
 use process_hub_core::config::{Distribution, Factor, HubConfig, LoadBalancer, Model, Redundancy, Signal};
+use process_hub_core::driver::{ChildEvent, Request};
 use process_hub_core::id::{ChildId, NodeId, RequestId};
-use process_hub_core::message::{Batch, HubMessage};
-use process_hub_core::request::{Request, StartOptions, StopOptions};
+use process_hub_core::internals::{Batch, HubInput, HubMessage};
+use process_hub_core::request::{StartOptions, StopOptions};
 use process_hub_core::spec::Role;
 use process_hub_core::steering::Steer;
 use process_hub_core::strategy::Replicate;
-use process_hub_core::{ChildEvent, ExitReason, HubInput};
 
 use crate::world::{World, hub_id, id, node, spec};
 

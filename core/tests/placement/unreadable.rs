@@ -3,18 +3,21 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use process_hub_core::ExitReason;
 use process_hub_core::config::{Distribution, HubConfig, Migration};
+use process_hub_core::driver::ChildEvent;
 use process_hub_core::hook::HookKind;
 use process_hub_core::id::ChildId;
+use process_hub_core::internals::HubInput;
 use process_hub_core::request::StartOptions;
 use process_hub_core::steering::Steer;
-use process_hub_core::{ChildEvent, ExitReason, HubInput};
 
 use crate::world::build::{steer, way};
 use crate::world::{World, hub_id, id, node, spec};
 
 fn cannot_read(world: &mut World, name: &str, child: &ChildId) {
-    world.request(name, steer(Steer::Unreadable { id: child.clone(), reason: "no such kind".into() }));
+    world.input(name, HubInput::Unreadable { id: child.clone(), reason: "no such kind".into() });
+    world.run();
 }
 
 /// Eight children run on n3. Their owner n2 has announced that it cannot read them, before their home knew them.

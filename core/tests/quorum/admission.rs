@@ -2,10 +2,9 @@
 
 use crate::world::build::{steer, way};
 use crate::world::{World, hub_id};
-use process_hub_core::HubInput;
 use process_hub_core::config::{HubConfig, Partition, Synchronization};
 use process_hub_core::id::RequestId;
-use process_hub_core::message::HubMessage;
+use process_hub_core::internals::{HubInput, HubMessage};
 use process_hub_core::steering::Steer;
 use std::time::Duration;
 

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use process_hub_core::config::{HubConfig, Partition};
+use process_hub_core::driver::{Effect, Effects, Packet};
 use process_hub_core::id::{Boot, HubId, Member, NodeId};
-use process_hub_core::message::{
-    Attributes, Batch, Hello, HubMessage, Known, Mark, Message, Phase, Snapshot, Standing, WireContext, WireLoss,
-    WireMemory,
+use process_hub_core::internals::{
+    Batch, Hello, HubInput, HubMessage, Known, Mark, Message, Snapshot, Standing, WireContext, WireLoss, WireMemory,
 };
-use process_hub_core::{Effect, Effects, Hub, HubInput, Time};
+use process_hub_core::{Attributes, Hub, Phase, Time};
 
 use crate::world::{World, hub_id, node};
 
@@ -49,7 +49,7 @@ impl Restarted {
     fn hello(&self, phase: Phase, memory: WireMemory) -> HubMessage {
         HubMessage::Hello(Hello {
             config: self.hub.config().digest(),
-            fields: vec![],
+            terms: Default::default(),
             phase,
             minted: Boot(2),
             position: None,
@@ -63,9 +63,9 @@ impl Restarted {
 
     fn said(&mut self, input: HubInput) -> Vec<HubMessage> {
         let mut effects = Effects::new();
-        self.hub.handle(self.now, input, &mut effects);
+        self.hub.step(self.now, input, &mut effects);
         let body = |effect| match effect {
-            Effect::Send { message: Message::Hub { body, .. }, .. } => Some(body),
+            Effect::Send { message: Packet(Message::Hub { body, .. }), .. } => Some(body),
             _ => None,
         };
         effects.into_iter().filter_map(body).collect()

@@ -1,8 +1,8 @@
 //! More starts of one name than a message holds.
 
 use crate::world::{World, id};
+use process_hub_core::Phase;
 use process_hub_core::id::Kind;
-use process_hub_core::message::Phase;
 use process_hub_core::request::StartOptions;
 use process_hub_core::spec::ChildSpec;
 

@@ -4,14 +4,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use process_hub_core::config::{HubConfig, Migration, Synchronization};
+use process_hub_core::driver::{ChildEvent, Effect, Effects, Packet, Reply, Request};
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, RequestId, Token};
-use process_hub_core::message::{
-    Attributes, Batch, HandoverStep, Hello, HubMessage, Phase, RowState, Snapshot, StateUse, WireDot, WireEntry,
-    WireGone, WireMemory, WireRow,
+use process_hub_core::internals::{
+    Batch, HandoverStep, Hello, HubInput, HubMessage, Message, RowState, Snapshot, WireDot, WireEntry, WireGone,
+    WireMemory, WireRow,
 };
-use process_hub_core::request::{ChildFailure, Reply, Request, StopOptions, StopOutcome, StopResult};
+use process_hub_core::request::{ChildFailure, StopOptions, StopOutcome, StopResult};
 use process_hub_core::spec::{ChildSpec, Role};
-use process_hub_core::{ChildEvent, Effect, Effects, ExitReason, Hub, HubInput, Message, Time};
+use process_hub_core::{Attributes, ExitReason, Hub, Phase, StateUse, Time};
 
 fn other() -> Member {
     Member { node: NodeId::new("n2").unwrap(), boot: Boot(1) }
@@ -20,7 +21,7 @@ fn other() -> Member {
 /// The events of rows that an input leads to.
 fn events(hub: &mut Hub, input: HubInput) -> Vec<&'static str> {
     let mut effects = Effects::new();
-    hub.handle(Time::from_millis(1), input, &mut effects);
+    hub.step(Time::from_millis(1), input, &mut effects);
     let key = |effect| match effect {
         Effect::Hook { event, .. } => Some(event.key()),
         _ => None,
@@ -42,7 +43,7 @@ fn says_hello(hub: &mut Hub) {
     events(hub, HubInput::MemberUp(other()));
     let hello = Hello {
         config: hub.config().digest(),
-        fields: vec![],
+        terms: Default::default(),
         phase: Phase::Ready,
         minted: Boot(1),
         position: None,
@@ -101,7 +102,7 @@ fn a_new_token_in_a_listing_is_told_as_a_change() {
     let mut changes = |epoch, token| {
         let mut effects = Effects::new();
         let input = HubInput::Message { from: other(), body: listing(epoch, token) };
-        hub.handle(Time::from_millis(1), input, &mut effects);
+        hub.step(Time::from_millis(1), input, &mut effects);
         effects.into_iter().filter(|effect| matches!(effect, Effect::RegistryChanged { .. })).count()
     };
     assert_eq!(changes(2, 1), 0, "the same as before");
@@ -146,9 +147,9 @@ fn stopped_while_the_other_goes(is_next_told: bool) -> StopResult {
         hear(&mut hub, HubMessage::Batch { epoch: 1, number, batch: Arc::new(batch) });
     }
     let mut effects = Effects::new();
-    hub.handle(Time::from_millis(1), HubInput::MemberDown(other()), &mut effects);
+    hub.step(Time::from_millis(1), HubInput::MemberDown(other()), &mut effects);
     while let Some(now) = hub.next_timeout().filter(|at| *at < Time::from_millis(100)) {
-        hub.handle(now, HubInput::Tick, &mut effects);
+        hub.step(now, HubInput::Tick, &mut effects);
     }
     let answer = effects.into_iter().find_map(|effect| match effect {
         Effect::Reply { reply: Reply::Stop(Ok(StopOutcome::Done(result))), .. } => Some(result),
@@ -238,11 +239,12 @@ fn a_state_is_taken_though_another_was_on_its_way_whose_copy_has_gone() {
     // The instances whose states it waits for from now on.
     let mut asks_for = |body| {
         let mut effects = Effects::new();
-        hub.handle(Time::from_millis(1), HubInput::Message { from: other(), body }, &mut effects);
+        hub.step(Time::from_millis(1), HubInput::Message { from: other(), body }, &mut effects);
         let acked = |effect| match effect {
-            Effect::Send { message: Message::Hub { body: HubMessage::Handover { source, step, .. }, .. }, .. } => {
-                matches!(step, HandoverStep::Ack { .. }).then_some(source)
-            }
+            Effect::Send {
+                message: Packet(Message::Hub { body: HubMessage::Handover { source, step, .. }, .. }),
+                ..
+            } => matches!(step, HandoverStep::Ack { .. }).then_some(source),
             _ => None,
         };
         effects.into_iter().filter_map(acked).collect::<Vec<u64>>()

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use process_hub_core::ExitReason;
+use process_hub_core::driver::{ChildEvent, Effect, Effects, Reply, Request};
 use process_hub_core::id::{Boot, Member, NodeId, RequestId};
-use process_hub_core::message::HubMessage;
-use process_hub_core::request::{CallError, Reply, Request, StopOptions, Target};
-use process_hub_core::{ChildEvent, Effect, Effects, ExitReason, HubInput};
+use process_hub_core::internals::{HubInput, HubMessage};
+use process_hub_core::request::{CallError, StopOptions, Target};
 
 use crate::handover::steps::{Moving, cold};
 use crate::world::{World, hub_id, id, node};
@@ -16,7 +17,7 @@ fn delivered(world: &mut World, host: &NodeId, from: &Member, number: u64) -> us
     let body = HubMessage::Call { number, id: id("c0"), sequence, reply: false, payload: "x".into() };
     let mut effects = Effects::new();
     let input = HubInput::Message { from: from.clone(), body };
-    world.hubs.get_mut(host).unwrap().handle(world.now, input, &mut effects);
+    world.hubs.get_mut(host).unwrap().step(world.now, input, &mut effects);
     effects.into_iter().filter(|effect| matches!(effect, Effect::Deliver { .. })).count()
 }
 

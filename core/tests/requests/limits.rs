@@ -3,14 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use process_hub_core::driver::{Effect, Effects, Packet, Reply, Request};
 use process_hub_core::id::{Boot, ChildId, Kind, Member, RequestId};
-use process_hub_core::message::{Batch, HubMessage, Phase, WireDot, WireStop};
-use process_hub_core::request::{
-    Reply, Request, StartOptions, StartOutcome, Status, StopError, StopOptions, StopOutcome,
-};
+use process_hub_core::internals::{Batch, HubInput, HubMessage, Message, WireDot, WireStop};
+use process_hub_core::request::{StartOptions, StartOutcome, Status, StopError, StopOptions, StopOutcome};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::steering::{Steer, Steered};
-use process_hub_core::{Effect, Effects, Hub, HubInput, Message};
+use process_hub_core::{Hub, Phase};
 
 use crate::world::{World, hub_id, id, node};
 
@@ -157,10 +156,10 @@ fn tell_of_lives(world: &mut World, at: &str, lives: &[Member], counters: &[u64]
     let me = Member { node: node("x"), boot: Boot(world.next) };
     let mut hub = Hub::new(world.config.clone(), me.clone(), false, now).unwrap();
     let mut effects = Effects::new();
-    hub.handle(now, HubInput::MemberUp(to), &mut effects);
+    hub.step(now, HubInput::MemberUp(to), &mut effects);
     world.input(at, HubInput::MemberUp(me.clone()));
     for effect in effects {
-        if let Effect::Send { message: Message::Hub { body, .. }, .. } = effect {
+        if let Effect::Send { message: Packet(Message::Hub { body, .. }), .. } = effect {
             world.input(at, HubInput::Message { from: me.clone(), body });
         }
     }

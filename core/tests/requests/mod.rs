@@ -2,6 +2,7 @@
 
 mod answers;
 mod calls;
+mod get_or_start;
 mod limits;
 mod races;
 mod restarted_names;

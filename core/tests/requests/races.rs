@@ -3,9 +3,10 @@
 use crate::world::build::{balanced, children, start, way};
 use crate::world::{World, hub_id, node};
 use process_hub_core::config::{HubConfig, Migration};
+use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::ChildId;
-use process_hub_core::message::HubMessage;
-use process_hub_core::request::{Reply, Request, StopOptions, StopOutcome};
+use process_hub_core::internals::HubMessage;
+use process_hub_core::request::{StopOptions, StopOutcome};
 use process_hub_core::spec::ChildSpec;
 use std::time::Duration;
 

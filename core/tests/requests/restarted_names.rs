@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use process_hub_core::ExitReason;
 use process_hub_core::config::HubConfig;
+use process_hub_core::driver::{ChildEvent, Reply, Request};
 use process_hub_core::id::RequestId;
-use process_hub_core::request::{
-    ChildFailure, OnFailure, Reply, Request, StartOptions, StartOutcome, Status, StopOptions,
-};
-use process_hub_core::{ChildEvent, ExitReason, HubInput};
+use process_hub_core::internals::HubInput;
+use process_hub_core::request::{ChildFailure, OnFailure, StartOptions, StartOutcome, Status, StopOptions};
 
 use crate::world::{World, hub_id, id, node, spec};
 

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use process_hub_core::NotReady;
 use process_hub_core::config::{HubConfig, Migration};
+use process_hub_core::driver::Reply;
 use process_hub_core::hook::{HookEvent, HookKind};
 use process_hub_core::id::{ChildId, Token};
-use process_hub_core::message::HubMessage;
-use process_hub_core::request::Reply;
+use process_hub_core::internals::{HubInput, HubMessage};
 use process_hub_core::spec::Role;
 use process_hub_core::steering::{Hindrance, Steer, SteerError};
-use process_hub_core::{HubInput, NotReady};
 
 use crate::world::build::{config, own_migration, steer};
 use crate::world::{World, node};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use process_hub_core::config::Distribution;
-use process_hub_core::message::HubMessage;
+use process_hub_core::internals::HubMessage;
 use process_hub_core::steering::{Hindrance, Steer};
 
 use super::changes::{COUNT, running, set};

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use process_hub_core::Hub;
 use process_hub_core::config::HubConfig;
+use process_hub_core::driver::{Effect, Effects, Packet};
 use process_hub_core::hook::{HookEvent, HookKind};
 use process_hub_core::id::NodeId;
-use process_hub_core::message::HubMessage;
-use process_hub_core::{Effect, Effects, Hub, HubInput, Message};
+use process_hub_core::internals::{HubInput, HubMessage, Message};
 
 use crate::world::build::config;
 use crate::world::{World, node};
@@ -95,14 +96,15 @@ fn a_build_that_wants_all_fields_equal_gets_what_it_wants() {
         let me = process_hub_core::id::Member { node: node("n2"), boot: process_hub_core::id::Boot(1) };
         let mut hub = Hub::new(config(&[("max_restarts", theirs)]), me.clone(), false, world.now).unwrap();
         let mut effects = Effects::new();
-        hub.handle(world.now, HubInput::MemberUp(world.member("n1").unwrap()), &mut effects);
+        hub.step(world.now, HubInput::MemberUp(world.member("n1").unwrap()), &mut effects);
         world.input("n1", HubInput::MemberUp(me.clone()));
         let hello = effects.into_iter().find_map(|effect| match effect {
-            Effect::Send { message: Message::Hub { body: HubMessage::Hello(hello), .. }, .. } => Some(hello),
+            Effect::Send { message: Packet(Message::Hub { body: HubMessage::Hello(hello), .. }), .. } => Some(hello),
             _ => None,
         });
         let mut hello = hello.unwrap();
-        hello.fields.truncate(HubConfig::SETTINGS.len());
+        hello.terms.all.truncate(HubConfig::SETTINGS.len());
+        hello.terms = hello.terms.all.into();
         world.input("n1", HubInput::Message { from: me, body: HubMessage::Hello(hello) });
         let told = world.hooks_of(HookKind::ConfigMismatch);
         let names = |(at, event): &(NodeId, HookEvent)| match event {

@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use process_hub_core::config::{HubConfig, limits};
+use process_hub_core::driver::{ChildEvent, Effect, Effects, Packet, Request};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, RequestId};
-use process_hub_core::message::{Batch, Hello, HubMessage, Message, Phase, Snapshot};
-use process_hub_core::request::{Request, StartOptions, StopOptions};
+use process_hub_core::internals::{Batch, Hello, HubInput, HubMessage, Message, Snapshot};
+use process_hub_core::request::{StartOptions, StopOptions};
 use process_hub_core::spec::{ChildSpec, MetaValue, Metadata};
-use process_hub_core::{ChildEvent, Effect, Effects, Hub, HubInput, Time};
+use process_hub_core::{Hub, Phase, Time};
 
 fn hub_id() -> HubId {
     HubId::new("h").unwrap()
@@ -30,7 +31,7 @@ fn hub(wanted: bool) -> Hub {
 
 fn give(hub: &mut Hub, millis: u64, input: HubInput) -> Vec<Effect> {
     let mut effects = Effects::new();
-    hub.handle(Time::from_millis(millis), input, &mut effects);
+    hub.step(Time::from_millis(millis), input, &mut effects);
     effects.into_iter().collect()
 }
 
@@ -139,7 +140,9 @@ fn a_child_that_may_have_another_owner_by_now_is_not_started() {
         let other = Member { node: NodeId::new("n2").unwrap(), boot: Boot(2) };
         let effects = give(&mut hub, 2, HubInput::MemberUp(other.clone()));
         let said = effects.iter().find_map(|effect| match effect {
-            Effect::Send { message: Message::Hub { body: HubMessage::Hello(hello), .. }, .. } => Some(hello.clone()),
+            Effect::Send { message: Packet(Message::Hub { body: HubMessage::Hello(hello), .. }), .. } => {
+                Some(hello.clone())
+            }
             _ => None,
         });
         // It says of itself what this node says of itself, and takes part once it has joined, or has since it began to speak.

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use process_hub_core::ExitReason;
 use process_hub_core::config::{HubConfig, Migration, Redundancy};
+use process_hub_core::driver::ChildEvent;
 use process_hub_core::hook::{HookEvent, HookKind, StartedChild, TopologyChange};
 use process_hub_core::id::{Boot, Member, NodeId, Pid, Token};
+use process_hub_core::internals::HubInput;
 use process_hub_core::request::{ChildFailure, StartOptions, Status};
-use process_hub_core::{ChildEvent, ExitReason, HubInput};
 
 use crate::world::build::own_migration;
 use crate::world::{World, hub_id, id, node, spec};

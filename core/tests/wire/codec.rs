@@ -2,12 +2,11 @@
 
 use crate::messages;
 
-use process_hub_core::Message;
 use process_hub_core::config::limits;
-use process_hub_core::message::{Batch, HubMessage, WireContext, WireDot, WireEntry, WireSeen, WireStop};
-use process_hub_core::wire::{
-    DecodeError, ENCODING, EncodeError, FrameError, FrameReader, decode, encode, write_frame,
+use process_hub_core::internals::{
+    Batch, HubMessage, Message, WireContext, WireDot, WireEntry, WireSeen, WireStop, decode, encode,
 };
+use process_hub_core::wire::{DecodeError, ENCODING, EncodeError, FrameError, FrameReader, write_frame};
 use proptest::prelude::*;
 
 use messages::{child, hub, member, one_of_each};
@@ -297,23 +296,69 @@ fn a_claimed_frame_takes_no_room() {
 
 #[test]
 fn a_batch_with_grants_is_read_back_with_and_without_a_pause() {
-    use process_hub_core::message::{Act, Batch, Extension, HubMessage, Pause, WireDot, WireFailure, WireGrant};
+    use process_hub_core::internals::{Act, Batch, HubMessage, Pause, WireDot, WireFailure, WireGrant};
 
     use crate::world::{hub_id, id, node};
 
     let (dot, act) = (WireDot { origin: 0, counter: 1 }, Some(Act::HandOver(node("n3"), 4)));
     let grant = WireGrant { id: id("c"), dot, to: node("n2"), view: (7, 8), number: 9, token: 3, claim: None, act };
     let failed = vec![WireFailure { id: id("d"), dot, reason: "größer".into() }];
-    let mut extension = Extension::default();
-    (extension.grants, extension.unreadable) = (vec![grant], failed.clone());
     for pause in [None, Some(Pause { version: 1, by: node("n1"), paused: true })] {
-        let batch = Batch { pause, failures: failed.clone(), ..Batch::default() }.extended(&extension);
-        assert_eq!((batch.failed_starts(), batch.extension(), batch.changes()), (&failed[..], extension.clone(), 3));
-        assert_eq!(batch.clone().extended(&Extension::default()).failures, failed);
+        let (failures, grants, unreadable) = (failed.clone(), vec![grant.clone()], failed.clone());
+        let batch = Batch { pause, failures, grants, unreadable, ..Batch::default() };
+        assert_eq!(batch.changes(), 3);
         let batch = batch.into();
         let message = Message::Hub { hub: hub_id(), body: HubMessage::Batch { epoch: 1, number: 2, batch } };
         let mut bytes = Vec::new();
         encode(&message, &mut bytes).unwrap();
         assert_eq!(decode(&bytes), Ok(message));
     }
+}
+
+#[test]
+fn a_forwarded_start_has_the_bytes_of_a_call() {
+    use process_hub_core::internals::HubMessage;
+
+    let (spec, timeout) = (crate::messages::spec("c1", &[1, 2, 3]), std::time::Duration::from_millis(1_500));
+    let payload = bincode::serde::encode_to_vec((&spec, timeout), bincode::config::standard()).unwrap().into();
+    let call = HubMessage::Call { number: 7, id: spec.id.clone(), sequence: u64::MAX, reply: true, payload };
+    let start = HubMessage::StartOnce { number: 7, spec: spec.into(), timeout };
+    let [call, start] = [call, start].map(|body| Message::Hub { hub: crate::messages::hub(), body });
+    assert_eq!(encoded(&start), encoded(&call));
+    assert_eq!(decode(&encoded(&call)), Ok(start));
+}
+
+#[test]
+fn the_terms_of_a_hello_keep_their_names_on_the_wire() {
+    use process_hub_core::internals::WireTerms;
+
+    let list = [
+        ("lease", "3s"),
+        ("shared partition", "divergence"),
+        ("wished partition", "majority:3"),
+        ("settings generation", "0"),
+        ("settings reach", "2"),
+        ("settings votes", "3"),
+        ("settings version", "4"),
+        ("settings seen", "5"),
+        ("settings ordered", "partition"),
+        ("protocol", "3"),
+    ];
+    let field = |name: &str, value: &str| vec![(name.into(), value.into())];
+    let terms = WireTerms {
+        all: field("lease", "3s"),
+        shared: field("partition", "divergence"),
+        wished: field("partition", "majority:3"),
+        generation: Some(0),
+        reach: 2,
+        votes: 3,
+        version: 4,
+        seen: 5,
+        ordered: Some("partition".into()),
+        protocol: Some(3),
+    };
+    let format = bincode::config::standard();
+    let bytes = bincode::serde::encode_to_vec(&list[..], format).unwrap();
+    assert_eq!(bincode::serde::encode_to_vec(&terms, format).unwrap(), bytes);
+    assert_eq!(bincode::serde::decode_from_slice::<WireTerms, _>(&bytes, format).unwrap().0, terms);
 }

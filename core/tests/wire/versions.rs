@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use process_hub_core::config::{HubConfig, NodeConfig};
+use process_hub_core::config::{HubConfig, HubOptions, NodeConfig};
+use process_hub_core::driver::{Effect, Effects, Input, Reply, Request};
 use process_hub_core::id::{Boot, RequestId};
-use process_hub_core::message::{Batch, HubMessage};
-use process_hub_core::request::Request;
-use process_hub_core::wire::{EncodeError, PROTOCOL, VERSIONS, decode, encode_in};
-use process_hub_core::{Effects, Hub, Input, Message, Node, Time};
+use process_hub_core::internals::{Batch, HubMessage, Message, decode, encode_in};
+use process_hub_core::wire::{EncodeError, PROTOCOL, VERSIONS};
+use process_hub_core::{Hub, Node, Time};
 
 use crate::messages::{member, one_of_each};
 use crate::world::{World, hub_id, node};
@@ -92,12 +92,18 @@ fn a_hub_uses_the_highest_version_that_all_members_speak() {
 #[test]
 fn a_node_is_held_to_a_version_that_it_speaks() {
     let mut held = Node::new(NodeConfig::new(node("n1"), "n1:1"), Boot(1), 7).unwrap();
-    let refused = Input::max_protocol(held.member().clone(), PROTOCOL + 1).unwrap_err().to_string();
+    let mut open = |max_protocol| {
+        let (mut options, mut effects) = (HubOptions::default(), Effects::new());
+        options.max_protocol = max_protocol;
+        let request = Request::OpenHub(HubConfig::new(hub_id()), options);
+        held.step(Time::ZERO, Input::Request { id: RequestId(1), request }, &mut effects);
+        match effects.into_iter().last() {
+            Some(Effect::Reply { reply: Reply::Opened(opened), .. }) => opened,
+            other => panic!("{other:?}"),
+        }
+    };
+    let refused = open(PROTOCOL + 1).unwrap_err().to_string();
     assert!(refused.contains("max_protocol") && refused.contains("versions 2 and 3"), "{refused}");
-
-    let open = Input::Request { id: RequestId(1), request: Request::OpenHub(HubConfig::new(hub_id())) };
-    for input in [Input::max_protocol(held.member().clone(), PREVIOUS).unwrap(), open] {
-        held.handle(Time::ZERO, input, &mut Effects::new());
-    }
+    assert_eq!(open(PREVIOUS), Ok(()));
     assert_eq!(held.hub(&hub_id()).map(Hub::max_protocol), Some(PREVIOUS));
 }

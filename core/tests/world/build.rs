@@ -2,8 +2,9 @@
 
 use crate::world::{hub_id, node, spec};
 use process_hub_core::config::{Distribution, Factor, HubConfig, LoadBalancer, Migration, Model, Redundancy, Signal};
+use process_hub_core::driver::Request;
 use process_hub_core::id::NodeId;
-use process_hub_core::request::{Request, StartOptions};
+use process_hub_core::request::StartOptions;
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::steering::Steer;
 use process_hub_core::strategy::Migrate;

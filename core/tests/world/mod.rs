@@ -10,15 +10,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::config::HubConfig;
+use process_hub_core::driver::{ChildEvent, Effect, Effects, Packet, Reply, Request};
 use process_hub_core::hook::{HookEvent, HookKind};
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, RequestId};
-use process_hub_core::message::HubMessage;
+use process_hub_core::internals::{HubInput, HubMessage, Message, encode};
 use process_hub_core::request::{
-    CallError, Reply, Request, StartError, StartOptions, StartOutcome, StartResult, StopOptions, StopOutcome,
-    StopResult, Target,
+    CallError, StartError, StartOptions, StartOutcome, StartResult, StopOptions, StopOutcome, StopResult, Target,
 };
 use process_hub_core::spec::{ChildSpec, Role};
-use process_hub_core::{ChildEvent, Effect, Effects, ExitReason, Hub, HubInput, Message, Time, wire};
+use process_hub_core::{ExitReason, Hub, Time, wire};
 
 pub(crate) struct World {
     pub(crate) now: Time,
@@ -95,7 +95,7 @@ pub(crate) fn hub_id() -> HubId {
 /// How many bytes a message takes on its way.
 fn encoded(body: &HubMessage) -> usize {
     let mut bytes = Vec::new();
-    wire::encode(&Message::Hub { hub: hub_id(), body: body.clone() }, &mut bytes).unwrap();
+    encode(&Message::Hub { hub: hub_id(), body: body.clone() }, &mut bytes).unwrap();
     bytes.len()
 }
 
@@ -171,7 +171,7 @@ impl World {
     pub(crate) fn input(&mut self, name: &str, input: HubInput) {
         let mut effects = Effects::new();
         let Some(hub) = self.hubs.get_mut(name) else { return };
-        hub.handle(self.now, input, &mut effects);
+        hub.step(self.now, input, &mut effects);
         self.most_effects = self.most_effects.max(effects.len());
         self.carry_out(name, effects);
     }
@@ -180,7 +180,7 @@ impl World {
         let Some(me) = self.member(name) else { return };
         for effect in effects {
             match effect {
-                Effect::Send { to, message: Message::Hub { body, .. }, .. } => {
+                Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } => {
                     self.wires.push_back((me.clone(), to, body))
                 }
                 Effect::Start { spec, pid, .. } => {

@@ -8,8 +8,8 @@ use alloc::vec::Vec;
 
 use super::*;
 use crate::id::Boot;
-use crate::message::{Attributes, Phase};
 use crate::placement::targets::{Wanted, targets};
+use crate::protocol::{Attributes, Phase};
 use crate::view::{Members, Seat};
 
 const COLD: How =

@@ -6,7 +6,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::message::{Batch, Mark, Snapshot};
+use crate::protocol::{Batch, Mark, Snapshot};
 use crate::registry::HostIx;
 use crate::time::Time;
 

@@ -9,12 +9,12 @@ use super::cluster::{Cluster, name};
 use super::hostile::id;
 use super::steps::{at, knows};
 use crate::config::NodeConfig;
+use crate::driver::testing::Power;
+use crate::driver::{DialFailure, LinkEvent};
 use crate::id::{Boot, Member};
-use crate::input::{DialFailure, LinkEvent};
-use crate::message;
+use crate::protocol;
 use crate::swim::datagram::{self, Datagram};
 use crate::swim::{Fact, Membership};
-use crate::testing::Power;
 
 const SEEDS: u64 = 20;
 
@@ -91,7 +91,7 @@ fn late_answers_stretch_the_timeouts() {
             now = membership.next_timeout().unwrap().0 / 1_000;
             let facts = pass(&mut membership, now);
             probe = facts.iter().find_map(|fact| match fact {
-                Fact::Send { message: message::Message::Swim(bytes), .. } => Datagram::parse(bytes).unwrap().probes(),
+                Fact::Send { message: protocol::Message::Swim(bytes), .. } => Datagram::parse(bytes).unwrap().probes(),
                 _ => None,
             });
         }

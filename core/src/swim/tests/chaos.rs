@@ -5,8 +5,8 @@ use rand_chacha::ChaCha8Rng;
 
 use super::cluster::Cluster;
 use super::std;
+use crate::driver::testing::Power;
 use crate::swim::Route;
-use crate::testing::Power;
 
 /// One random fault after another, then none: all that run agree soon, stay agreed, and are linked to each other.
 fn chaos(seed: u64) -> Duration {

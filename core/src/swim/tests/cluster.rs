@@ -9,12 +9,12 @@ use core::time::Duration;
 use rand::RngExt;
 
 use crate::config::NodeConfig;
+use crate::driver::testing::{Machine, Network, Traffic};
+use crate::driver::{Input, LinkEvent, Packet};
 use crate::hashing::stable_hash;
 use crate::id::{Addr, Boot, Member, NodeId};
-use crate::input::{Input, LinkEvent};
-use crate::message::Message;
+use crate::protocol::Message;
 use crate::swim::{Fact, Membership};
-use crate::testing::{Machine, Network, Traffic};
 use crate::time::Time;
 
 pub(super) type Cluster = Network<Detector>;
@@ -85,7 +85,7 @@ impl Detector {
                 assert_eq!(me.boot, boot);
                 self.raised += 1;
             }
-            Fact::Send { to, message } => self.traffic.push(Traffic::Send(to, message)),
+            Fact::Send { to, message } => self.traffic.push(Traffic::Send(to, Packet(message))),
             Fact::Dial { addr } => {
                 assert!(self.dialling.insert(addr.clone()), "{me}: one dial at a time");
                 self.traffic.push(Traffic::Dial(addr));
@@ -119,7 +119,7 @@ impl Machine for Detector {
                 assert!(membership.next_timeout().is_none_or(|next| next > now), "a tick leaves nothing that is due");
             }
             Input::Link(event) => membership.link(now, event, facts),
-            Input::Message { from, message } => {
+            Input::Message { from, message: Packet(message) } => {
                 membership.frame_received(now, &from);
                 match message {
                     Message::Swim(bytes) => membership.swim(now, &from, &bytes, facts),

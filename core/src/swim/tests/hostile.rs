@@ -9,8 +9,8 @@ use rand_chacha::ChaCha8Rng;
 
 use super::cluster::{Cluster, name};
 use crate::config::{NodeConfig, limits};
+use crate::driver::{DialFailure, LinkEvent};
 use crate::id::{Addr, Boot, Member, NodeId};
-use crate::input::{DialFailure, LinkEvent};
 use crate::node::MemberState;
 use crate::swim::datagram::{self, Codec, Datagram};
 use crate::swim::identity::Id;
@@ -160,7 +160,7 @@ fn many_returns_at_once_are_announced_once() {
     let mut facts = Vec::new();
     (1..100).for_each(|round| membership.tick(Time::from_millis(round * 10), &mut facts));
     let announces = |fact: &&Fact| match fact {
-        Fact::Send { message: crate::message::Message::Swim(bytes), .. } => {
+        Fact::Send { message: crate::protocol::Message::Swim(bytes), .. } => {
             Datagram::parse(bytes).is_ok_and(|datagram| datagram.sender.generation == 1_000 && bytes.ends_with(&[6]))
         }
         _ => false,

@@ -9,10 +9,10 @@ use super::cluster::name;
 use super::hostile::id;
 use super::steps::{at, knows, says, second};
 use crate::config::NodeConfig;
+use crate::driver::{DialFailure, LinkEvent};
 use crate::id::{Addr, Boot, Member};
-use crate::input::{DialFailure, LinkEvent};
-use crate::message;
 use crate::node::MemberState;
+use crate::protocol;
 use crate::swim::datagram::{self, Codec, Datagram};
 use crate::swim::identity::Id;
 use crate::swim::{Fact, Membership};
@@ -61,7 +61,7 @@ fn pass(membership: &mut Membership, end: u64) -> Vec<(Time, Fact)> {
 
 /// What is sent in the protocol, and to whom.
 fn sent(fact: &Fact) -> Option<(&Member, Message<Id>, &[u8])> {
-    let Fact::Send { to, message: message::Message::Swim(bytes) } = fact else { return None };
+    let Fact::Send { to, message: protocol::Message::Swim(bytes) } = fact else { return None };
     Some((to, Codec.decode_header(&bytes[..]).unwrap().message, bytes))
 }
 

@@ -1,29 +1,37 @@
 //! All messages between nodes. No type here is recursive, and every list is bounded while it is decoded.
+//!
+//! These types are private, so that they can grow: drivers see a [`Packet`](crate::driver::Packet). `docs/wire.md` explains
+//! how to change one.
+
+#![cfg_attr(not(feature = "internals"), allow(unreachable_pub, reason = "the feature `internals` exports these types"))]
 
 mod batch;
-mod extension;
 mod grant;
 mod quorum;
 mod seen;
+mod start;
+mod terms;
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
+use crate::driver::LoadSample;
 use crate::id::{Boot, ChildId, HubId, Member, NodeId, Token};
-use crate::input::LoadSample;
 use crate::request::CallError;
 use crate::spec::{ChildSpec, Labels, Role};
 use crate::wire::bounded;
 
 pub use batch::{Batch, Snapshot};
-pub use extension::Extension;
 pub use grant::{Act, Stamp, WireGrant};
 pub use quorum::{Known, Mark, Standing, WireLoss, WireMemory};
 pub use seen::{WireContext, WireLife, WireSeen};
+pub(crate) use start::Decision;
+pub use terms::WireTerms;
 
 /// A message from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -292,6 +300,15 @@ pub enum HubMessage {
     /// An operator has reset the cluster's size at the sender: receivers may recover without reading from a quorum. It
     /// is sent once, so that it does not apply to later incarnations.
     Reset(WireMemory),
+    /// Asks the child's starter to declare it, unless it is declared. A [`HubMessage::CallReply`] brings the decision.
+    StartOnce {
+        /// The sender's number for it, from the same sequence as its calls.
+        number: u64,
+        /// The child.
+        spec: Arc<ChildSpec>,
+        /// How long the sender waits.
+        timeout: Duration,
+    },
 }
 
 impl HubMessage {
@@ -351,9 +368,8 @@ pub enum HandoverStep {
 pub struct Hello {
     /// The digest of its configuration of the hub.
     pub config: u64,
-    /// That configuration, so that a mismatch can be named.
-    #[serde(with = "bounded::list")]
-    pub fields: Vec<(SmolStr, SmolStr)>,
+    /// Its settings, and its highest protocol version.
+    pub terms: WireTerms,
     /// Its phase.
     pub phase: Phase,
     /// The boot that its incarnation began with: the one in its pids and starts. (Its member's boot may have been

@@ -8,8 +8,10 @@ use core::time::Duration;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
+use crate::Time;
+use crate::driver::{DialFailure, Input, LinkEvent, Packet};
 use crate::id::{Addr, Boot, Member, NodeId};
-use crate::{DialFailure, Input, LinkEvent, Message, Time};
+use crate::protocol::Message;
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a starved machine runs before it stands still again.
@@ -34,9 +36,10 @@ pub trait Machine {
 
 /// An effect that the network carries out.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub enum Traffic {
     /// Sends a message, if there is a link to that member.
-    Send(Member, Message),
+    Send(Member, Packet),
     /// Opens a link.
     Dial(Addr),
     /// Closes a link.
@@ -97,7 +100,7 @@ enum Event {
     Tick,
     Dialled(Addr),
     Link { process: u32, link: Option<usize>, event: LinkEvent },
-    Frame { link: usize, message: Message },
+    Frame { link: usize, message: Packet },
 }
 
 /// Runs machines on virtual time, the same way for the same seed. Methods name a machine by its index in `machines`.
@@ -352,7 +355,7 @@ impl<M: Machine> Network<M> {
         Some(Input::Link(event))
     }
 
-    fn frame(&mut self, at: usize, link: usize, message: Message) -> Option<Input> {
+    fn frame(&mut self, at: usize, link: usize, message: Packet) -> Option<Input> {
         let sender = self.links[link].other(at);
         if self.sites[at].links.get(&sender.at) != Some(&link) {
             return None;
@@ -368,9 +371,9 @@ impl<M: Machine> Network<M> {
         self.sites[at].links.values().copied().find(|link| self.links[*link].other(at).member == *member)
     }
 
-    fn send(&mut self, from: usize, to: &Member, message: Message) {
+    fn send(&mut self, from: usize, to: &Member, message: Packet) {
         let Some(link) = self.link_to(from, to) else { return };
-        let is_lossy = self.lose_all || matches!(message, Message::Swim(_));
+        let is_lossy = self.lose_all || matches!(message.0, Message::Swim(_));
         if is_lossy && self.loss > 0 && self.rng.random_range(0..1_000) < self.loss {
             return;
         }

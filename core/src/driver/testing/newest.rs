@@ -4,10 +4,10 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
+use crate::Node;
+use crate::driver::{Input, Packet, Request};
 use crate::id::{Boot, ChildId, HubId, NodeId};
-use crate::message::HubMessage;
-use crate::request::Request;
-use crate::{Input, Message, Node};
+use crate::protocol::{HubMessage, Message};
 
 /// Checks that a node's registry never goes back to an older instance of an honest member.
 #[derive(Debug, Default)]
@@ -40,8 +40,8 @@ impl Newest {
     }
 
     /// A member that may lie has sent this message.
-    pub fn doubt(&mut self, message: &Message) {
-        for node in speaks_for(message) {
+    pub fn distrust(&mut self, message: &Packet) {
+        for node in speaks_for(&message.0) {
             self.honest.remove(node);
         }
     }
@@ -71,7 +71,7 @@ impl Newest {
     }
 
     /// Whether an input may say that the cluster is smaller than it was.
-    pub fn may_shrink(input: &Input) -> bool {
+    pub fn can_shrink(input: &Input) -> bool {
         match input {
             Input::Message { .. } | Input::Frame { .. } => true,
             Input::Request { request, .. } => !matches!(request, Request::Start { .. } | Request::Stop { .. }),

@@ -2,19 +2,22 @@
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-use crate::id::{Addr, Boot, HubId, Member, NodeId, RequestId};
-use crate::message::Message;
-use crate::request::Request;
+use super::Packet;
+use crate::driver::Request;
+use crate::id::{Addr, Boot, ChildId, HubId, Member, NodeId, RequestId};
 use crate::spec::ChildSpec;
 use crate::wire::bounded;
 
-/// One thing that happened. Its encoding is that of [`crate::wire::record`].
+/// One thing that happened.
+// Flight records hold these types, so new variants go at the end.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum Input {
     /// The deadline from [`crate::Node::next_timeout`] has passed. Early or extra ticks are harmless.
     Tick,
@@ -23,7 +26,7 @@ pub enum Input {
         /// The member at the other end of the link, as authenticated by the handshake.
         from: Member,
         /// The message.
-        message: Message,
+        message: Packet,
     },
     /// An undecoded message arrived. If it does not decode, the node counts it and closes the link.
     Frame {
@@ -42,7 +45,7 @@ pub enum Input {
         /// The request.
         request: Request,
     },
-    /// An event of an instance that [`crate::Effect::Start`] created.
+    /// An event of an instance that [`crate::driver::Effect::Start`] created.
     Child {
         /// Its hub.
         hub: HubId,
@@ -58,12 +61,33 @@ pub enum Input {
         /// Whether there are any.
         wanted: bool,
     },
-    /// How busy this node is: the answer to an [`crate::Effect::SampleLoad`].
+    /// How busy this node is: the answer to an [`crate::driver::Effect::SampleLoad`].
     Load {
         /// The requesting hub.
         hub: HubId,
         /// The measurement.
         sample: LoadSample,
+    },
+    /// This node cannot read the spec of a declared child, so it gets the child only if no other node can have it. Send
+    /// this right after the [`Effect::RegistryChanged`](super::Effect::RegistryChanged) that shows the spec. It holds
+    /// for that start, until this node restarts.
+    Unreadable {
+        /// The hub.
+        hub: HubId,
+        /// The child.
+        id: ChildId,
+        /// Why, for operators.
+        reason: SmolStr,
+    },
+    /// A busy instance keeps serving for up to `limit` after its move is first granted. This has no effect where the
+    /// successor does not wait: under hot swap without handover, and under autonomous migration.
+    DeferMove {
+        /// Its hub.
+        hub: HubId,
+        /// Its sequence. The node ignores an instance that has ended.
+        sequence: u64,
+        /// Replaces an earlier limit; zero lets the instance move.
+        limit: Duration,
     },
 }
 
@@ -82,6 +106,7 @@ pub struct LoadSample {
 
 /// What can happen to the links of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum LinkEvent {
     /// An authenticated link to `member` is open. It silently replaces an older link to the same name. If both ends
     /// dial at once, the driver keeps the link that the smaller name opened.
@@ -101,7 +126,7 @@ pub enum LinkEvent {
         /// The peer.
         member: Member,
     },
-    /// A dial that [`crate::Effect::Dial`] asked for gave no link.
+    /// A dial that [`crate::driver::Effect::Dial`] asked for gave no link.
     Failed {
         /// The address.
         addr: Addr,
@@ -142,6 +167,7 @@ pub enum DialFailure {
 
 /// What can happen to an instance.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum ChildEvent {
     /// Its start succeeded: it serves, or stands by.
     Started,
@@ -155,7 +181,7 @@ pub enum ChildEvent {
         /// The reason.
         reason: ExitReason,
     },
-    /// Its answer to the call `call` of an [`crate::Effect::Deliver`].
+    /// Its answer to the call `call` of an [`crate::driver::Effect::Deliver`].
     Replied {
         /// The value from the effect.
         call: CallKey,
@@ -163,12 +189,12 @@ pub enum ChildEvent {
         #[serde(deserialize_with = "bounded::any_or_words")]
         reply: Result<Bytes, SmolStr>,
     },
-    /// The answer to [`crate::Effect::Alter`]. The core ignores a spec that has another id or exceeds the limits.
+    /// The answer to [`crate::driver::Effect::Alter`]. The core ignores a spec that has another id or exceeds the limits.
     Altered {
         /// The spec for this instance only. The declared spec does not change.
         spec: Arc<ChildSpec>,
     },
-    /// It is frozen, in answer to an [`crate::Effect::TakeState`].
+    /// It is frozen, in answer to an [`crate::driver::Effect::TakeState`].
     State {
         /// The value from the effect.
         attempt: u32,
@@ -179,12 +205,12 @@ pub enum ChildEvent {
         /// The unhandled messages from its mailbox, oldest first. They are handled only if they are delivered again.
         queued: Vec<Queued>,
     },
-    /// The answer to [`crate::Effect::GiveState`].
+    /// The answer to [`crate::driver::Effect::GiveState`].
     StateTaken {
         /// Whether the instance accepted the state.
         result: Result<(), SmolStr>,
     },
-    /// The mailbox is full: the call of an [`crate::Effect::Deliver`] was dropped unhandled.
+    /// The mailbox is full: the call of an [`crate::driver::Effect::Deliver`] was dropped unhandled.
     Refused {
         /// The value from the effect.
         call: CallKey,

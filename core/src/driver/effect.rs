@@ -2,23 +2,27 @@
 
 use alloc::sync::Arc;
 use alloc::vec::{self, Vec};
-use core::fmt::{self, Write};
-use core::hash::{Hash, Hasher};
+use core::fmt;
+use core::hash::Hash;
 use core::time::Duration;
 
 use bytes::Bytes;
 use smol_str::SmolStr;
 use xxhash_rust::xxh3::Xxh3;
 
+use super::Packet;
+use crate::driver::{CallKey, Reply};
 use crate::hook::HookEvent;
 use crate::id::{Addr, ChildId, HubId, Member, Pid, RequestId, Token};
-use crate::input::CallKey;
-use crate::message::{Message, StateUse};
-use crate::request::Reply;
+use crate::protocol::StateUse;
 use crate::spec::{ChildSpec, Role};
 
 /// An action for the driver.
-#[derive(Clone, Debug, PartialEq)]
+///
+/// A driver may ignore a variant that it does not know. A new effect that needs an answer is emitted only after an input
+/// has asked for it, as [`Effect::Alter`] is.
+#[derive(Clone, Debug, PartialEq, Hash)]
+#[non_exhaustive]
 pub enum Effect {
     /// Send a message on the link to `to`. Drop it if no link is open.
     Send {
@@ -27,21 +31,21 @@ pub enum Effect {
         /// The link's queue.
         lane: Lane,
         /// The message.
-        message: Message,
+        message: Packet,
     },
-    /// Try once to open a link. Answered by [`crate::LinkEvent::Up`] or [`crate::LinkEvent::Failed`].
+    /// Try once to open a link. Answered by [`crate::driver::LinkEvent::Up`] or [`crate::driver::LinkEvent::Failed`].
     Dial {
         /// The address.
         addr: Addr,
     },
-    /// Close the link to `member`, if one is open. Answered by [`crate::LinkEvent::Down`] if it was.
+    /// Close the link to `member`, if one is open. Answered by [`crate::driver::LinkEvent::Down`] if it was.
     Hangup {
         /// The peer.
         member: Member,
         /// For the log of both ends.
         reason: SmolStr,
     },
-    /// Run an instance. Answered by [`crate::ChildEvent::Started`] or [`crate::ChildEvent::StartFailed`].
+    /// Run an instance. Answered by [`crate::driver::ChildEvent::Started`] or [`crate::driver::ChildEvent::StartFailed`].
     Start {
         /// Its hub.
         hub: HubId,
@@ -58,7 +62,7 @@ pub enum Effect {
         standby: bool,
     },
     /// Freeze an instance and take a snapshot of its state. The instance finishes its current message, then handles
-    /// nothing until [`Effect::Serve`]. Answered by [`crate::ChildEvent::State`], which includes its mailbox.
+    /// nothing until [`Effect::Serve`]. Answered by [`crate::driver::ChildEvent::State`], which includes its mailbox.
     ///
     /// The instance stays frozen even if the snapshot fails, and [`Effect::Stop`] can still end it. `Effect::Serve`
     /// cancels a pending snapshot: the core accepts a late answer but ignores its state.
@@ -75,7 +79,7 @@ pub enum Effect {
         deadline: Duration,
     },
     /// Pass a state to an instance: its predecessor's to a standby, or a superseded copy's to a serving instance.
-    /// Answered by [`crate::ChildEvent::StateTaken`]. An instance receives one state at a time.
+    /// Answered by [`crate::driver::ChildEvent::StateTaken`]. An instance receives one state at a time.
     GiveState {
         /// Its hub.
         hub: HubId,
@@ -83,7 +87,7 @@ pub enum Effect {
         id: ChildId,
         /// Its sequence.
         sequence: u64,
-        /// The state from the other copy's [`crate::ChildEvent::State`].
+        /// The state from the other copy's [`crate::driver::ChildEvent::State`].
         state: Bytes,
         /// Whether to adopt or merge it.
         why: StateUse,
@@ -102,7 +106,7 @@ pub enum Effect {
         token: Token,
     },
     /// Run the user's alter handlers on the spec of a new instance. Emitted only while such handlers exist
-    /// ([`crate::Input::Altering`]). Answered by [`crate::ChildEvent::Altered`]. After a timeout the instance starts
+    /// ([`crate::driver::Input::Altering`]). Answered by [`crate::driver::ChildEvent::Altered`]. After a timeout the instance starts
     /// with its declared spec, and a late answer is ignored.
     Alter {
         /// Its hub.
@@ -112,7 +116,7 @@ pub enum Effect {
         /// The spec as it was declared.
         spec: Arc<ChildSpec>,
     },
-    /// Stop an instance, even one that is still starting. Answer within `deadline` with [`crate::ChildEvent::Exited`],
+    /// Stop an instance, even one that is still starting. Answer within `deadline` with [`crate::driver::ChildEvent::Exited`],
     /// or with `StartFailed` if it never came up. Abandon an instance that misses the deadline and report it as
     /// `Killed`.
     Stop {
@@ -140,7 +144,7 @@ pub enum Effect {
         /// Its fencing token. A promotion issues a new one.
         token: Token,
     },
-    /// Hand a message to a running instance. When `call` is given, answered by [`crate::ChildEvent::Replied`].
+    /// Hand a message to a running instance. When `call` is given, answered by [`crate::driver::ChildEvent::Replied`].
     Deliver {
         /// Its hub.
         hub: HubId,
@@ -179,7 +183,7 @@ pub enum Effect {
         /// The hub.
         hub: HubId,
     },
-    /// Measure this node's load. Answered by [`crate::Input::Load`]. Without an answer the load balancer assumes half
+    /// Measure this node's load. Answered by [`crate::driver::Input::Load`]. Without an answer the load balancer assumes half
     /// load.
     SampleLoad {
         /// The requesting hub.
@@ -299,29 +303,12 @@ impl fmt::Debug for Fingerprint {
 impl Fingerprint {
     /// Adds the effects of one step.
     pub fn add(&mut self, effects: &Effects) {
-        self.0.write_u64(effects.len() as u64);
-        for effect in effects {
-            match effect {
-                Effect::Send { to, lane, message } => (to, lane, message).hash(&mut self.0),
-                // The others are few beside messages; what is printed of them is all of them.
-                // Writing into a hash cannot fail.
-                other => drop(write!(Words(&mut self.0), "{other:?}")),
-            }
-        }
+        effects.0.hash(&mut self.0);
     }
 
     /// The hash so far.
     #[must_use]
     pub fn value(&self) -> u64 {
         self.0.digest()
-    }
-}
-
-struct Words<'a>(&'a mut Xxh3);
-
-impl Write for Words<'_> {
-    fn write_str(&mut self, text: &str) -> fmt::Result {
-        self.0.update(text.as_bytes());
-        Ok(())
     }
 }

@@ -4,32 +4,33 @@ use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 
+use crate::StopReason;
 use crate::config::HubConfig;
+use crate::driver::{LoadSample, Packet};
 use crate::id::{Member, Token};
-use crate::message::{
-    Act, Assignment, Attributes, Batch, Extension, HandoverStep, Hello, HubMessage, Known, Mark, Message, Pause, Phase,
-    RowState, Snapshot, Stamp, Standing, StateUse, WireAssign, WireContext, WireDot, WireEntry, WireFailure, WireGone,
-    WireGrant, WireLife, WireLoss, WireMemory, WireRow, WireSeen, WireStop,
+use crate::protocol::{
+    Act, Assignment, Attributes, Batch, HandoverStep, Hello, HubMessage, Known, Mark, Message, Pause, Phase, RowState,
+    Snapshot, Stamp, Standing, StateUse, WireAssign, WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant,
+    WireLife, WireLoss, WireMemory, WireRow, WireSeen, WireStop, WireTerms,
 };
 use crate::request::CallError;
-use crate::wire::encode;
-use crate::{LoadSample, StopReason};
+use crate::wire::codec::encode;
 use bytes::Bytes;
 
 use super::draw::{Draw, hub};
 
 impl Draw<'_> {
     /// Any message; hub messages most of all.
-    pub fn message(&mut self, config: &HubConfig, me: &Member) -> Message {
-        match self.below(12) {
+    pub fn packet(&mut self, config: &HubConfig, me: &Member) -> Packet {
+        Packet(match self.below(12) {
             0 => Message::Keepalive,
             1 => Message::Swim(self.datagram(me)),
             2 => Message::Refused { member: self.member() },
-            3 => Message::Relay { to: self.member(), hub: hub(), body: self.said(config) },
-            4 => Message::Relayed { origin: self.member(), hub: hub(), body: self.said(config) },
+            3 => Message::Relay { to: self.member(), hub: hub(), body: self.hub_message(config) },
+            4 => Message::Relayed { origin: self.member(), hub: hub(), body: self.hub_message(config) },
             5 => Message::RelayFailed { to: self.member() },
-            _ => Message::Hub { hub: hub(), body: self.said(config) },
-        }
+            _ => Message::Hub { hub: hub(), body: self.hub_message(config) },
+        })
     }
 
     /// Bytes that were a message once, or never.
@@ -39,7 +40,7 @@ impl Draw<'_> {
         }
         let mut bytes = Vec::new();
         // What cannot be said cannot be garbled either.
-        let _ = encode(&self.message(config, me), &mut bytes);
+        let _ = encode(&self.packet(config, me).0, &mut bytes);
         match self.below(3) {
             0 => bytes.truncate(self.byte().into()),
             1 => bytes.extend(self.raw(8)),
@@ -86,8 +87,8 @@ impl Draw<'_> {
         out.extend(node);
     }
 
-    /// Any message of a hub.
-    pub fn said(&mut self, config: &HubConfig) -> HubMessage {
+    /// Any message of a hub. The feature `internals` exports its type.
+    pub fn hub_message(&mut self, config: &HubConfig) -> HubMessage {
         match self.below(22) {
             0..3 => HubMessage::Hello(self.hello(config)),
             3..7 => HubMessage::Batch { epoch: self.short(), number: self.number(), batch: self.batch().into() },
@@ -106,6 +107,9 @@ impl Draw<'_> {
                 HubMessage::PullRange { round: self.short(), from, to, context: self.context() }
             }
             13 => self.listing(),
+            14 if self.below(4) == 0 => {
+                HubMessage::StartOnce { number: self.number(), spec: self.entry().spec, timeout: self.span() }
+            }
             14 => {
                 let (number, id, sequence) = (self.number(), self.child(), self.number());
                 HubMessage::Call { number, id, sequence, reply: self.coin(), payload: self.raw(4).into() }
@@ -169,7 +173,7 @@ impl Draw<'_> {
         let honest = self.byte() > 15;
         Hello {
             config: if honest { config.digest() } else { self.number() },
-            fields: if honest { config.fields() } else { self.some(|_| ("a".into(), "b".into())) },
+            terms: WireTerms::from(if honest { config.fields() } else { self.some(|_| ("a".into(), "b".into())) }),
             phase: self.phase(),
             minted: self.boot(),
             position: self.coin().then(|| (self.short(), self.number())),
@@ -279,7 +283,7 @@ impl Draw<'_> {
 
     fn batch(&mut self) -> Batch {
         let mark = |draw: &mut Self| Mark { view: draw.number(), number: draw.number(), ballot: draw.number() };
-        let batch = Batch {
+        Batch {
             origins: vec![self.member(), self.member()],
             starts: self.some(Self::entry),
             stops: self.some(|draw| WireStop { id: draw.child(), dots: draw.some(Self::dot) }),
@@ -295,8 +299,8 @@ impl Draw<'_> {
             token: self.number(),
             restarted: self.some(Self::number),
             pause: (self.byte() > 223).then(|| Pause { version: self.number(), by: self.node(), paused: self.coin() }),
-        };
-        let unreadable = self.some(|draw| WireFailure { id: draw.child(), dot: draw.dot(), reason: "no".into() });
-        batch.extended(&Extension { unreadable, grants: self.some(Self::grant) })
+            unreadable: self.some(|draw| WireFailure { id: draw.child(), dot: draw.dot(), reason: "no".into() }),
+            grants: self.some(Self::grant),
+        }
     }
 }

@@ -6,18 +6,16 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::config::{HubConfig, NodeConfig, limits};
-use crate::id::{Boot, ChildId, HubId, Member, NodeId, Pid, RequestId};
-use crate::request::{Reply, Request};
-use crate::spec::ChildSpec;
-use crate::wire::record::Fingerprint;
-use crate::wire::{decode, encode};
-use crate::{
-    CallKey, ChildEvent, Effect, Effects, ExitReason, Input, Lane, LoadSample, MemberInfo, MemberState, Message, Node,
-    StateUse, Time,
+use crate::driver::{
+    CallKey, ChildEvent, Effect, Effects, ExitReason, Fingerprint, Input, Lane, LoadSample, Packet, Reply, Request,
 };
+use crate::id::{Boot, ChildId, HubId, Member, NodeId, Pid, RequestId};
+use crate::spec::ChildSpec;
+use crate::wire::codec::{decode, encode};
+use crate::{MemberInfo, MemberState, Node, StateUse, Time};
 use bytes::Bytes;
 
-use super::asked::LONGEST;
+use super::requests::LONGEST;
 use super::{Draw, Machine, Newest, Traffic, hub, name};
 
 /// More than any step in so small a world may lead to.
@@ -64,16 +62,19 @@ struct Instance {
 /// - a child has one instance here (S1), and none starts under a lock (S6) or after its stop (S7);
 /// - the registry never goes back (S9), and shows only what runs here or on members of the view (S10, S11);
 /// - each reply answers an open request (S21), and each message that is sent decodes to itself.
+pub type Host = HostOf<Traffic, Reply>;
+
+/// A [`Host`] that keeps its traffic as `T` and its replies as `R`. Only the frozen interface uses other types.
 #[derive(Debug)]
-pub struct Host {
+pub struct HostOf<T, R> {
     /// The node.
     pub node: Node,
     /// Its clock.
     pub now: Time,
     /// Its messages, dials and hang-ups; the test takes them out.
-    pub traffic: Vec<Traffic>,
+    pub traffic: Vec<T>,
     /// The replies to its requests.
-    pub replies: BTreeMap<RequestId, Reply>,
+    pub replies: BTreeMap<RequestId, R>,
     /// Children that never come up on a [`Network`](super::Network).
     pub hangs: BTreeSet<ChildId>,
     /// How many instances have ended with their hub, without an [`Effect::Stop`].
@@ -100,7 +101,7 @@ fn version(spec: &ChildSpec) -> Option<u64> {
     Some(u64::from_le_bytes(spec.args.as_ref().try_into().ok()?))
 }
 
-impl Host {
+impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
     /// The node `n1`, with drawn labels and peers to look for, in a hub with these settings under the name [`hub`].
     pub fn in_hub(config: HubConfig, draw: &mut Draw<'_>) -> Self {
         let mut node = NodeConfig::new(name("n1"), "n1");
@@ -108,7 +109,7 @@ impl Host {
         node.join = draw.some(|draw| draw.node().as_str().into());
         let mut host = Self::new(node, u64::from(draw.byte()));
         host.config = HubConfig { id: hub(), ..config };
-        host.ask(Request::OpenHub(host.config.clone()));
+        host.ask(Request::open_hub(host.config.clone()));
         host
     }
 
@@ -190,7 +191,8 @@ impl Host {
     }
 
     /// A caller asks for something. Returns the key of the reply in `replies`.
-    pub fn ask(&mut self, request: Request) -> RequestId {
+    pub fn ask(&mut self, request: impl Into<Request>) -> RequestId {
+        let request = request.into();
         self.requests += 1;
         let id = RequestId(self.requests);
         let mut stops = Vec::new();
@@ -220,10 +222,10 @@ impl Host {
     }
 
     /// Hands the node an input, carries out the effects, and checks the invariants.
-    pub fn step(&mut self, input: Input) {
-        let mut effects = Effects::new();
-        let may_shrink = Newest::may_shrink(&input);
-        self.node.handle(self.now, input, &mut effects);
+    pub fn step(&mut self, input: impl Into<Input>) {
+        let (input, mut effects) = (input.into(), Effects::new());
+        let may_shrink = Newest::can_shrink(&input);
+        self.node.step(self.now, input, &mut effects);
         self.fingerprint.add(&effects);
         assert!(effects.len() <= MOST_EFFECTS, "{} effects of one step", effects.len());
         // As in a driver, probes overtake the other messages of their step.
@@ -237,8 +239,8 @@ impl Host {
     fn carry_out(&mut self, effect: Effect) {
         match effect {
             Effect::Send { to, message, .. } => self.send(to, message),
-            Effect::Dial { addr } => self.traffic.push(Traffic::Dial(addr)),
-            Effect::Hangup { member, .. } => self.traffic.push(Traffic::Hangup(member)),
+            Effect::Dial { addr } => self.traffic.extend(T::try_from(Traffic::Dial(addr)).ok()),
+            Effect::Hangup { member, .. } => self.traffic.extend(T::try_from(Traffic::Hangup(member)).ok()),
             Effect::Start { hub, spec, pid, standby, .. } => self.start(hub, &spec, pid, standby),
             Effect::Stop { hub, id, sequence, .. } => {
                 let instance = self.instance(&hub, &id, sequence);
@@ -283,13 +285,13 @@ impl Host {
         }
     }
 
-    fn send(&mut self, to: Member, message: Message) {
+    fn send(&mut self, to: Member, message: Packet) {
         let mut bytes = Vec::new();
-        encode(&message, &mut bytes).unwrap_or_else(|error| panic!("{error}: {message:?}"));
+        encode(&message.0, &mut bytes).unwrap_or_else(|error| panic!("{error}: {message:?}"));
         let read = decode(&bytes).unwrap_or_else(|error| panic!("{error}: {message:?}"));
-        assert_eq!(read, message, "what is sent is what is read");
+        assert_eq!(read, message.0, "what is sent is what is read");
         assert_ne!(to, *self.node.member(), "a node sends to itself");
-        self.traffic.push(Traffic::Send(to, message));
+        self.traffic.extend(T::try_from(Traffic::Send(to, message)).ok());
     }
 
     fn start(&mut self, hub: HubId, spec: &ChildSpec, pid: Pid, standby: bool) {
@@ -320,7 +322,7 @@ impl Host {
         if let Reply::Stop(Ok(_)) = reply {
             self.stopped.extend(stops.into_iter().map(|(_, version)| version));
         }
-        self.replies.insert(id, reply);
+        self.replies.extend(R::try_from(reply).ok().map(|reply| (id, reply)));
     }
 
     /// The driver's answer to something that is due. `how` 0 is the plain one.
@@ -423,6 +425,26 @@ impl Host {
             self.traffic.clear();
         }
     }
+
+    /// Lets time pass up to `now`, then handles the input.
+    pub(crate) fn step_at(&mut self, now: Time, input: Input) {
+        self.run_to(now);
+        if !matches!(input, Input::Tick) {
+            self.step(input);
+        }
+    }
+
+    /// Answers all effects, except the starts of children that hang, and takes the traffic.
+    pub(crate) fn settle(&mut self) -> Vec<T> {
+        while let Some(due) = self.due.pop_front() {
+            let instance =
+                if let Due::Start(hub, sequence) = &due { self.instances.get(&(hub.clone(), *sequence)) } else { None };
+            if !instance.is_some_and(|instance| self.hangs.contains(&instance.id)) {
+                self.answer(due, 0);
+            }
+        }
+        core::mem::take(&mut self.traffic)
+    }
 }
 
 /// On a network, the instances do at once what the node asks of them.
@@ -440,20 +462,10 @@ impl Machine for Host {
     }
 
     fn handle(&mut self, now: Time, input: Input) {
-        self.run_to(now);
-        if !matches!(input, Input::Tick) {
-            self.step(input);
-        }
+        self.step_at(now, input);
     }
 
     fn take_traffic(&mut self) -> Vec<Traffic> {
-        while let Some(due) = self.due.pop_front() {
-            let instance =
-                if let Due::Start(hub, sequence) = &due { self.instances.get(&(hub.clone(), *sequence)) } else { None };
-            if !instance.is_some_and(|instance| self.hangs.contains(&instance.id)) {
-                self.answer(due, 0);
-            }
-        }
-        core::mem::take(&mut self.traffic)
+        self.settle()
     }
 }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{RowState, WireDot};
-use crate::effect::StopReason;
+use crate::driver::StopReason;
 use crate::id::{ChildId, NodeId};
 use crate::spec::Role;
 

@@ -1,81 +1,59 @@
-//! One message of a member's stream of changes.
+//! The frozen [`Batch`].
+//!
+//! It has no fields for grants and unreadable specs. In memory it packs them into the last entry of `failures`, under a
+//! start that cannot exist. On the wire they are typed lists like any other change.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::extension::{self, Extension};
-use super::{
-    Attributes, Mark, Pause, Phase, WireAssign, WireEntry, WireFailure, WireGone, WireGrant, WireRow, WireStop,
+use super::message::{
+    Attributes, Mark, Pause, Phase, WireAssign, WireDot, WireEntry, WireFailure, WireGone, WireGrant, WireRow, WireStop,
 };
 use crate::id::Member;
 use crate::wire::bounded;
+use crate::wire::codec::{decode_body, encode_body};
 
-/// Where a stream's first messages, which list all rows of the sender, begin and end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Snapshot {
-    /// This batch has only changes.
     #[default]
     Not,
-    /// Part of the listing; more follows.
     Part,
-    /// The last part: rows of older streams that no part named are gone.
     Last,
 }
 
-/// Changes, in the order in which they are to be applied: starts, stops, rows, rows that are gone, failures, marks,
-/// grants.
-///
-/// Newer kinds of changes, grants among them, are in its [`extension`](Batch::extension).
 #[derive(Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Batch {
-    /// The members that dots refer to.
     #[serde(with = "bounded::list")]
     pub origins: Vec<Member>,
-    /// Children declared.
     #[serde(with = "bounded::list")]
     pub starts: Vec<WireEntry>,
-    /// Children removed.
     #[serde(with = "bounded::list")]
     pub stops: Vec<WireStop>,
-    /// The sender's rows that appeared or changed.
     #[serde(with = "bounded::list")]
     pub rows: Vec<WireRow>,
-    /// The sender's rows that are gone.
     #[serde(with = "bounded::list")]
     pub gone: Vec<WireGone>,
-    /// Starts the sender could not carry out, then the packed extension, if any: read [`Batch::failed_starts`].
     #[serde(serialize_with = "failed_starts", deserialize_with = "bounded::list::deserialize")]
     pub failures: Vec<WireFailure>,
-    /// Whether the rows are part of the stream's listing.
     pub snapshot: Snapshot,
-    /// The sender's phase, if it has changed.
     pub phase: Option<Phase>,
-    /// "With this, you have all my rows as of this view, which I have installed."
     pub installed: Option<Mark>,
-    /// Pins of starts, of this batch or before. They are applied ahead of the starts.
     #[serde(with = "bounded::list")]
     pub assigns: Vec<WireAssign>,
-    /// The sender's attributes, if they have changed.
     pub attributes: Option<Attributes>,
-    /// Under gossip, its place among the sender's changes, from 1, without gaps, the same for all members; in a
-    /// listing, the place up to which changes came before it. Else 0.
     pub log: u64,
-    /// In a listing's last part, the highest token that the sender knows of: the copy that had it may be gone, and in
-    /// no row. Else 0.
     pub token: u64,
-    /// The sequences of those of `rows` whose children ended by themselves and run again.
     #[serde(with = "bounded::list")]
     pub restarted: Vec<u64>,
-    /// Whether rebalancing is paused, where that has changed.
     #[serde(skip)]
     pub pause: Option<Pause>,
 }
 
 impl Batch {
-    /// How many changes of children it carries.
     #[must_use]
     pub fn changes(&self) -> usize {
         let Extension { grants, unreadable } = self.extension();
@@ -109,8 +87,6 @@ impl fmt::Debug for Batch {
     }
 }
 
-/// The end of an encoded batch. Its first two variants have the bytes of an `Option<Pause>`, with which batches end in
-/// flight records from before grants. A new field gets a new variant, so batches without it keep their bytes.
 #[derive(Serialize, Deserialize)]
 enum Tail {
     Empty,
@@ -124,7 +100,7 @@ enum Tail {
 }
 
 fn failed_starts<S: Serializer>(failures: &[WireFailure], to: S) -> Result<S::Ok, S::Error> {
-    bounded::list::serialize(extension::split(failures).0, to)
+    bounded::list::serialize(split(failures).0, to)
 }
 
 impl Serialize for Batch {
@@ -156,5 +132,56 @@ impl<'de> Deserialize<'de> for Batch {
             Tail::Unreadable(pause, grants, unreadable) => (pause, grants, unreadable),
         };
         Ok(Batch { pause, ..batch }.extended(&Extension { grants, unreadable }))
+    }
+}
+
+/// No node mints this counter.
+const NO_START: WireDot = WireDot { origin: 0, counter: u64::MAX };
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Extension {
+    pub grants: Vec<WireGrant>,
+    pub unreadable: Vec<WireFailure>,
+}
+
+impl Extension {
+    fn pack(&self) -> Option<WireFailure> {
+        let id = self.grants.first().map(|grant| &grant.id).or(self.unreadable.first().map(|failure| &failure.id))?;
+        let mut bytes = Vec::new();
+        encode_body(self, usize::MAX, &mut bytes).ok()?;
+        let text: String = bytes.into_iter().map(char::from).collect();
+        Some(WireFailure { id: id.clone(), dot: NO_START, reason: text.into() })
+    }
+
+    fn unpack(packed: &WireFailure) -> Option<Self> {
+        let bytes: Option<Vec<u8>> = packed.reason.chars().map(|letter| u8::try_from(letter).ok()).collect();
+        decode_body(&bytes?).ok()
+    }
+}
+
+fn split(failures: &[WireFailure]) -> (&[WireFailure], Option<&WireFailure>) {
+    match failures {
+        [failed @ .., packed] if packed.dot == NO_START => (failed, Some(packed)),
+        failed => (failed, None),
+    }
+}
+
+impl Batch {
+    #[must_use]
+    pub fn failed_starts(&self) -> &[WireFailure] {
+        split(&self.failures).0
+    }
+
+    #[must_use]
+    pub fn extension(&self) -> Extension {
+        split(&self.failures).1.and_then(Extension::unpack).unwrap_or_default()
+    }
+
+    #[must_use]
+    pub fn extended(mut self, extension: &Extension) -> Self {
+        self.failures.retain(|failure| failure.dot != NO_START);
+        self.failures.extend(extension.pack());
+        self
     }
 }

@@ -1,17 +1,19 @@
 //! Requests of callers and operators, drawn from bytes.
 
 use alloc::vec;
+use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::request::{OnFailure, Request, StartOptions, StopOptions, Target};
+use crate::driver::{Reply, Request};
+use crate::request::{OnFailure, StartOptions, StopOptions, Target};
 use crate::steering::{Change, Steer};
 
 use super::draw::{Draw, hub};
-use super::host::Host;
+use super::{HostOf, Traffic};
 
 impl Draw<'_> {
     /// Children to be started; each start has arguments of its own.
-    pub fn start(&mut self, host: &mut Host) -> Request {
+    pub fn start_request<T: TryFrom<Traffic>, R: TryFrom<Reply>>(&mut self, host: &mut HostOf<T, R>) -> Request {
         let mut children = vec![];
         for _ in 0..=self.below(3) {
             let version = host.next_version();
@@ -30,17 +32,18 @@ impl Draw<'_> {
     }
 
     /// A stop of up to two children.
-    pub fn stop(&mut self) -> Request {
+    pub fn stop_request(&mut self) -> Request {
         let ids = self.some(Self::child);
         let options = StopOptions { wait: self.coin(), timeout: self.span() };
         Request::Stop { hub: hub(), ids, options }
     }
 
     /// Anything but a start or a stop. That the node leaves is rare: it ends most of what can happen.
-    pub fn other_request(&mut self, host: &Host) -> Request {
+    pub fn any_other_request<T: TryFrom<Traffic>, R: TryFrom<Reply>>(&mut self, host: &HostOf<T, R>) -> Request {
         let (hub, id, payload, timeout) = (hub(), self.child(), self.raw(4).into(), self.span());
         match self.below(12) {
-            0 | 1 => Request::Call { hub, to: Target::Child(id), payload, timeout },
+            0 => Request::Call { hub, to: Target::Child(id), payload, timeout },
+            1 => Request::GetOrStart { hub, spec: self.spec(Vec::new()), timeout },
             2 => match host.any_pid(self.byte()) {
                 Some((id, pid)) => Request::Call { hub, to: Target::Pid(id, pid), payload, timeout },
                 None => Request::Call { hub, to: Target::Child(id), payload, timeout },
@@ -53,7 +56,7 @@ impl Draw<'_> {
             _ => match self.byte() {
                 0..32 => Request::Leave { deadline: timeout },
                 32..64 => Request::LeaveHub { hub, deadline: timeout },
-                _ => Request::OpenHub(self.config()),
+                _ => Request::open_hub(self.config()),
             },
         }
     }

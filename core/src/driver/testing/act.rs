@@ -3,9 +3,10 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Draw, Host, hub, name};
+use super::{Draw, HostOf, Traffic, hub, name};
+use crate::Time;
+use crate::driver::{ChildEvent, DialFailure, ExitReason, Input, LinkEvent, Reply};
 use crate::id::Member;
-use crate::{ChildEvent, DialFailure, ExitReason, Input, LinkEvent, Time};
 
 /// The most events of one run: the host's bounds are those of a small world.
 const MOST: usize = 250;
@@ -18,7 +19,7 @@ impl Draw<'_> {
     ///
     /// # Panics
     /// When the node breaks an invariant.
-    pub fn act(&mut self, host: &mut Host) -> bool {
+    pub fn act<T: TryFrom<Traffic>, R: TryFrom<Reply>>(&mut self, host: &mut HostOf<T, R>) -> bool {
         if self.is_empty() || self.acts == MOST {
             return false;
         }
@@ -34,7 +35,7 @@ impl Draw<'_> {
     }
 }
 
-fn act(draw: &mut Draw<'_>, host: &mut Host) {
+fn act<T: TryFrom<Traffic>, R: TryFrom<Reply>>(draw: &mut Draw<'_>, host: &mut HostOf<T, R>) {
     let config = &host.config.clone();
     let me = host.node.member().clone();
     match draw.below(20) {
@@ -46,7 +47,7 @@ fn act(draw: &mut Draw<'_>, host: &mut Host) {
             host.run_to(until);
         }
         5..9 => {
-            let message = draw.message(config, &me);
+            let message = draw.packet(config, &me);
             host.step(Input::Message { from: someone(draw, host), message });
         }
         9 => {
@@ -74,15 +75,15 @@ fn act(draw: &mut Draw<'_>, host: &mut Host) {
             host.step(Input::Link(draw.one(&events)));
         }
         13 => {
-            let request = draw.start(host);
+            let request = draw.start_request(host);
             host.ask(request);
         }
         14 => {
-            let request = draw.stop();
+            let request = draw.stop_request();
             host.ask(request);
         }
         15 => {
-            let request = draw.other_request(host);
+            let request = draw.any_other_request(host);
             host.ask(request);
         }
         16 | 17 => {
@@ -108,7 +109,7 @@ fn act(draw: &mut Draw<'_>, host: &mut Host) {
 }
 
 /// A member that is known, or anybody; not of its own name, which no handshake lets in.
-fn someone(draw: &mut Draw<'_>, host: &Host) -> Member {
+fn someone<T, R>(draw: &mut Draw<'_>, host: &HostOf<T, R>) -> Member {
     let known = host.node.members().into_iter().map(|info| info.member);
     let mut those: Vec<Member> = known.filter(|member| member.node != host.node.member().node).collect();
     if those.is_empty() || draw.below(8) == 0 {

@@ -4,7 +4,7 @@
 //! true, and into requests, link events and timers. This is the whole body of a fuzz target:
 //!
 //! ```
-//! use process_hub_core::testing::{Draw, Host};
+//! use process_hub_core::driver::testing::{Draw, Host};
 //!
 //! fn target(bytes: &[u8]) {
 //!     let mut draw = Draw::new(bytes);
@@ -23,7 +23,7 @@
 //! ```
 //! use core::time::Duration;
 //! use process_hub_core::config::NodeConfig;
-//! use process_hub_core::testing::{Host, Network, name};
+//! use process_hub_core::driver::testing::{Host, Network, name};
 //!
 //! let mut network = Network::new(1);
 //! for (seed, node) in (0..).zip(["n1", "n2"]) {
@@ -38,14 +38,14 @@
 #![expect(clippy::expect_used, reason = "constant names pass their checks, and a test fails by panicking")]
 
 mod act;
-mod asked;
 mod draw;
 mod host;
+mod messages;
 mod network;
 mod newest;
-mod said;
+mod requests;
 
 pub use draw::{Draw, hub, name};
-pub use host::{Due, Host};
+pub use host::{Due, Host, HostOf};
 pub use network::{Machine, Network, Power, Traffic};
 pub use newest::Newest;

@@ -1,0 +1,55 @@
+//! The codec for frozen messages.
+
+use alloc::vec::Vec;
+
+use super::message::{HubMessage, Message};
+use crate::driver::Packet;
+use crate::wire::codec::{decode_body, encode_versioned, framed};
+use crate::wire::version::PREVIOUS;
+use crate::wire::{DecodeError, EncodeError, PROTOCOL, VERSIONS};
+
+/// The protocol version whose messages were frozen.
+const FROZEN: u16 = 3;
+
+pub fn encode(message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+    encode_in(PROTOCOL, message, out)
+}
+
+pub fn encode_in(version: u16, message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+    // Direct encoding keeps the fields of a hello in the order in which the caller gave them.
+    if version >= FROZEN && VERSIONS.contains(&version) && message.open().is_none() {
+        return encode_versioned(version, message, out);
+    }
+    Packet::try_from(message)?.encode(version, out)
+}
+
+pub fn encode_frame(version: u16, message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+    framed(out, |out| encode_in(version, message, out))
+}
+
+pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
+    let packet = Packet::decode(bytes)?;
+    let plain = bytes.get(1..).and_then(|body| decode_body(body).ok());
+    Ok(Message::or_envelope(plain, &packet))
+}
+
+impl Message {
+    #[must_use]
+    pub fn is_urgent(&self) -> bool {
+        // Hub messages are never urgent, so they need no conversion.
+        let is_of_hub = matches!(self, Self::Hub { .. } | Self::Relay { .. } | Self::Relayed { .. });
+        !is_of_hub && Packet::try_from(self).is_ok_and(|packet| packet.is_urgent())
+    }
+
+    #[must_use]
+    pub fn since(&self) -> u16 {
+        self.open().map_or(PREVIOUS, |packet| packet.0.since())
+    }
+}
+
+impl HubMessage {
+    #[must_use]
+    pub fn since(&self) -> u16 {
+        PREVIOUS
+    }
+}

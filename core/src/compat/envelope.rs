@@ -1,0 +1,97 @@
+//! Envelopes: newer messages and inputs in the shape of frozen ones.
+//!
+//! An envelope exists only between a node and an old driver. The frozen codec unwraps it, so the wire has the real message.
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::input::{Input, Request};
+use super::message::{HubMessage, Message};
+use crate::driver::{self, Packet};
+use crate::id::{ChildId, HubId, RequestId};
+use crate::protocol;
+use crate::request::Target;
+use crate::wire::codec::{decode_body, encode_body};
+use crate::wire::{EncodeError, record};
+
+/// The first bytes of an envelope. A membership datagram begins with the length of a name, which is never 0.
+const MARK: &[u8] = b"\0envelope";
+/// The hub and the child in the envelope of an input.
+const ADDRESS: &str = "envelope";
+
+/// A value of one type as a value of another with the same bytes.
+fn transcode<T: serde::de::DeserializeOwned>(value: &impl serde::Serialize) -> Result<T, EncodeError> {
+    let mut bytes = Vec::new();
+    encode_body(value, usize::MAX, &mut bytes)?;
+    decode_body(&bytes).map_err(|error| EncodeError::Unsupported(alloc::format!("{error}")))
+}
+
+impl Message {
+    /// The message in this envelope; `None` if this is an ordinary message.
+    pub(super) fn open(&self) -> Option<Packet> {
+        let Self::Swim(bytes) = self else { return None };
+        decode_body(bytes.strip_prefix(MARK)?).ok()
+    }
+
+    /// `plain`, unless it is missing or would be mistaken for an envelope. Then an envelope with `packet`.
+    pub(super) fn or_envelope(plain: Option<Self>, packet: &Packet) -> Self {
+        plain.filter(|plain| plain.open().is_none()).unwrap_or_else(|| {
+            let mut bytes = MARK.to_vec();
+            // A link drops a message that it cannot encode. A keep-alive has no more effect than that.
+            encode_body(packet, usize::MAX, &mut bytes).map_or(Self::Keepalive, |()| Self::Swim(bytes.into()))
+        })
+    }
+}
+
+impl From<&Packet> for Message {
+    fn from(packet: &Packet) -> Self {
+        Self::or_envelope(transcode(packet).ok(), packet)
+    }
+}
+
+/// Fails for a message that exceeds the limits of the wire.
+impl TryFrom<&Message> for Packet {
+    type Error = EncodeError;
+
+    fn try_from(message: &Message) -> Result<Self, EncodeError> {
+        if let Some(packet) = message.open() {
+            return Ok(packet);
+        }
+        transcode(message).map(protocol::Message::restored).map(Packet)
+    }
+}
+
+impl HubMessage {
+    /// `None` if it exceeds the limits of the wire.
+    pub(super) fn raise(&self) -> Option<protocol::HubMessage> {
+        let mut body: protocol::HubMessage = transcode(self).ok()?;
+        body.restore_start();
+        Some(body)
+    }
+}
+
+impl Input {
+    /// The frozen form of an input, or else an envelope: a cast, which only the node's own driver can request.
+    pub(super) fn carrying(input: driver::Input) -> Self {
+        Self::try_from(input).unwrap_or_else(|input| {
+            let mut payload = MARK.to_vec();
+            let encoded = record::encode(&input, &mut payload);
+            let (Ok(()), Ok(hub), Ok(child)) = (encoded, HubId::new(ADDRESS), ChildId::new(ADDRESS)) else {
+                return Self::Tick;
+            };
+            let request = Request::Cast { hub, to: Target::Child(child), payload: Bytes::from(payload) };
+            Self::Request { id: RequestId(0), request }
+        })
+    }
+}
+
+/// The input in this envelope; `None` if this is an ordinary request.
+pub(super) fn open_input(request: &Request) -> Option<driver::Input> {
+    match request {
+        Request::Cast { hub, to, payload } if hub.as_str() == ADDRESS && to.id().as_str() == ADDRESS => {
+            record::decode(payload.strip_prefix(MARK)?).ok().map(|(input, _)| input)
+        }
+        _ => None,
+    }
+}

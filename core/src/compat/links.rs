@@ -1,0 +1,54 @@
+//! The frozen methods of [`Links`] and [`SendQueue`], and calls to a peer's driver.
+
+use alloc::vec::Vec;
+
+use super::effect::Effect;
+use super::input::Input;
+use super::message::Message;
+use crate::driver::{Lane, Packet};
+use crate::id::{Member, Pid};
+use crate::links::{Links, Pushed, SendQueue};
+use crate::node::Node;
+use crate::time::Time;
+
+impl Links {
+    /// [`Links::next_input`] with the frozen types.
+    #[doc(hidden)]
+    pub fn input(&mut self) -> Option<Input> {
+        self.next_input().map(Input::carrying)
+    }
+
+    /// [`Links::apply`] with the frozen types.
+    #[doc(hidden)]
+    pub fn carry_out(&mut self, now: Time, node: &Node, effect: Effect) -> Option<Effect> {
+        self.apply(now, node, effect.into())?.try_into().ok()
+    }
+}
+
+impl SendQueue {
+    /// [`SendQueue::enqueue`] with the frozen types.
+    #[doc(hidden)]
+    pub fn push(&mut self, lane: Lane, message: Message) -> Pushed {
+        Packet::try_from(&message).map_or(Pushed::Dropped, |packet| self.enqueue(lane, packet))
+    }
+
+    /// [`SendQueue::dequeue`] with the frozen types.
+    #[doc(hidden)]
+    pub fn take(&mut self, room: usize, into: &mut Vec<Message>) -> bool {
+        let mut packets = Vec::new();
+        let drained = self.dequeue(room, &mut packets);
+        into.extend(packets.iter().map(Message::from));
+        drained
+    }
+}
+
+impl Pid {
+    /// The sequence of no instance. A call to it goes to that member like any other call, for its driver to answer.
+    #[doc(hidden)]
+    pub const DRIVER: u64 = u64::MAX;
+
+    /// The member whose driver this pid addresses, if it does.
+    pub(crate) fn driver(&self) -> Option<Member> {
+        (self.sequence == Self::DRIVER).then(|| self.member())
+    }
+}

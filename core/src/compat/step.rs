@@ -1,0 +1,106 @@
+//! The frozen entry points of a node and of a hub.
+
+use alloc::format;
+use alloc::vec::Vec;
+
+use super::effect::Effects;
+use super::input::{ChildEvent, Input, Request};
+use super::message::HubMessage;
+use crate::config::ConfigError;
+use crate::driver::{self, LoadSample, Packet};
+use crate::hub::{self, Hub};
+use crate::id::{Member, RequestId};
+use crate::node::Node;
+use crate::time::Time;
+use crate::wire::versions_up_to;
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum HubInput {
+    Tick,
+    MemberUp(Member),
+    MemberDown(Member),
+    MemberLeft(Member),
+    Reachable(Member),
+    Raised(Member),
+    Message { from: Member, body: HubMessage },
+    Relayed { origin: Member, body: HubMessage },
+    Request { id: RequestId, request: Request },
+    Child { sequence: u64, event: ChildEvent },
+    Load(LoadSample),
+    Leave,
+    Close,
+    Congested(Member),
+    Drained(Member),
+    Altering { wanted: bool },
+}
+
+impl HubInput {
+    /// `None` for a message that no link could have carried.
+    fn raise(self) -> Option<hub::HubInput> {
+        Some(match self {
+            Self::Tick => hub::HubInput::Tick,
+            Self::MemberUp(member) => hub::HubInput::MemberUp(member),
+            Self::MemberDown(member) => hub::HubInput::MemberDown(member),
+            Self::MemberLeft(member) => hub::HubInput::MemberLeft(member),
+            Self::Reachable(member) => hub::HubInput::Reachable(member),
+            Self::Raised(member) => hub::HubInput::Raised(member),
+            Self::Message { from, body } => hub::HubInput::Message { from, body: body.raise()? },
+            Self::Relayed { origin, body } => hub::HubInput::Relayed { origin, body: body.raise()? },
+            Self::Request { id, request } => hub::HubInput::Request { id, request: request.into() },
+            Self::Child { sequence, event } => hub::HubInput::Child { sequence, event: event.into() },
+            Self::Load(sample) => hub::HubInput::Load(sample),
+            Self::Leave => hub::HubInput::Leave,
+            Self::Close => hub::HubInput::Close,
+            Self::Congested(member) => hub::HubInput::Congested(member),
+            Self::Drained(member) => hub::HubInput::Drained(member),
+            Self::Altering { wanted } => hub::HubInput::Altering { wanted },
+        })
+    }
+}
+
+impl Node {
+    /// [`Node::step`] with the frozen types.
+    #[doc(hidden)]
+    pub fn handle(&mut self, now: Time, input: Input, effects: &mut Effects) {
+        let mut new = driver::Effects::new();
+        self.step(now, input.into(), &mut new);
+        effects.extend(new);
+    }
+}
+
+impl Hub {
+    /// One step of the hub, with the frozen types.
+    #[doc(hidden)]
+    pub fn handle(&mut self, now: Time, input: HubInput, effects: &mut Effects) {
+        self.handle_all(now, [input], effects);
+    }
+
+    /// Several inputs in one step of the hub, with the frozen types.
+    #[doc(hidden)]
+    pub fn handle_all(&mut self, now: Time, inputs: impl IntoIterator<Item = HubInput>, effects: &mut Effects) {
+        let mut new = driver::Effects::new();
+        self.step_all(now, inputs.into_iter().filter_map(HubInput::raise), &mut new);
+        effects.extend(new);
+    }
+}
+
+impl Input {
+    /// Limits the protocol version of the hubs that the node `me` opens afterwards. The input is a keep-alive in that
+    /// version from the node to itself.
+    pub fn max_protocol(me: Member, max_protocol: u16) -> Result<Input, ConfigError> {
+        versions_up_to(max_protocol)?;
+        let mut bytes = Vec::new();
+        Packet::KEEPALIVE
+            .encode(max_protocol, &mut bytes)
+            .map_err(|error| ConfigError::new("max_protocol", max_protocol, &format!("{error}")))?;
+        Ok(Input::Frame { from: me, bytes: bytes.into() })
+    }
+}
+
+/// The version in a frame that [`Input::max_protocol`] has made for the node `me`.
+pub(crate) fn max_protocol(me: &Member, from: &Member, frame: &[u8]) -> Option<u16> {
+    match frame {
+        [first, 0] if from == me => crate::wire::version::of_first_byte(*first),
+        _ => None,
+    }
+}

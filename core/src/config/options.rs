@@ -1,0 +1,67 @@
+//! The settings of a hub that [`HubConfig`](super::HubConfig) has no field for.
+
+use alloc::vec;
+use alloc::vec::Vec;
+
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use smol_str::{SmolStr, ToSmolStr};
+
+use super::ConfigError;
+use crate::wire::{PROTOCOL, bounded, versions_up_to};
+
+/// More settings of a hub on one node. Start from the default, and set the fields that you need.
+///
+/// Users write literals of [`HubConfig`](super::HubConfig), so it cannot grow. New settings go here.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct HubOptions {
+    /// The highest protocol version that the hub uses on this node: one of [`VERSIONS`](crate::wire::VERSIONS), by default
+    /// the newest. The driver limits its handshakes to match, with [`versions_up_to`].
+    pub max_protocol: u16,
+}
+
+impl Default for HubOptions {
+    fn default() -> Self {
+        Self { max_protocol: PROTOCOL }
+    }
+}
+
+impl HubOptions {
+    /// # Errors
+    /// Names the first field that is out of its range.
+    pub fn check(&self) -> Result<(), ConfigError> {
+        versions_up_to(self.max_protocol).map(drop)
+    }
+
+    /// The options as names and text. Flight records hold this form, so a new option does not change their format.
+    fn fields(&self) -> Vec<(&'static str, SmolStr)> {
+        vec![("max_protocol", self.max_protocol.to_smolstr())]
+    }
+
+    /// `None` if the name is unknown or the value does not parse.
+    fn set(&mut self, name: &str, value: &str) -> Option<()> {
+        match name {
+            "max_protocol" => self.max_protocol = value.parse().ok()?,
+            _ => return None,
+        }
+        Some(())
+    }
+}
+
+impl Serialize for HubOptions {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        self.fields().serialize(to)
+    }
+}
+
+impl<'de> Deserialize<'de> for HubOptions {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let mut options = Self::default();
+        for (name, value) in bounded::list::deserialize::<_, (SmolStr, SmolStr)>(from)? {
+            let unknown = || D::Error::custom(format_args!("this release has no hub option {name:?} = {value:?}"));
+            options.set(&name, &value).ok_or_else(unknown)?;
+        }
+        Ok(options)
+    }
+}

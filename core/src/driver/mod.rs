@@ -1,0 +1,19 @@
+//! The interface between a [`Node`](crate::Node) and its driver: inputs in, effects out.
+//!
+//! This interface can grow without breaking a driver. Its enums are non-exhaustive, messages are opaque [`Packet`]s, and
+//! new settings go into [`HubOptions`](crate::config::HubOptions). The [crate's page](crate) shows the loop.
+
+mod effect;
+mod input;
+mod packet;
+mod request;
+
+pub use effect::{Effect, Effects, Fingerprint, Lane, StopReason};
+pub use input::{CallKey, ChildEvent, DialFailure, ExitReason, Input, LinkEvent, LoadSample, Queued};
+pub use packet::{Contents, Packet};
+pub use request::{Reply, Request};
+
+pub use crate::protocol::StateUse;
+
+#[cfg(feature = "testing")]
+pub mod testing;

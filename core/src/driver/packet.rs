@@ -1,0 +1,90 @@
+//! A message between two nodes, as a driver sees it.
+
+use alloc::vec::Vec;
+use core::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::id::Member;
+use crate::protocol::Message;
+use crate::wire::{DecodeError, EncodeError, codec};
+
+/// A message from one node to another. It is opaque: a driver queues, encodes and decodes it, and only nodes read it.
+///
+/// Its serde form is for flight records. Links use [`Packet::encode_frame`].
+#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Packet(#[cfg(feature = "internals")] pub Message, #[cfg(not(feature = "internals"))] pub(crate) Message);
+
+/// The kind of a [`Packet`], for logs and viewers. The text of a body may change with any release.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum Contents<'a> {
+    /// It only keeps the link from being idle.
+    Keepalive,
+    /// A datagram of the membership protocol, with its length in bytes.
+    Datagram(usize),
+    /// A message for a hub of the receiver.
+    Hub(&'a dyn fmt::Debug),
+    /// A hub's message that the receiver is to forward to this member.
+    Relay(&'a Member, &'a dyn fmt::Debug),
+    /// A hub's message that the sender forwards for this member.
+    Relayed(&'a Member, &'a dyn fmt::Debug),
+    /// Any other message between two nodes.
+    Other,
+}
+
+impl Packet {
+    /// A message without content, which keeps a link from being idle.
+    pub const KEEPALIVE: Self = Self(Message::Keepalive);
+
+    /// Decodes the payload of one frame, in any of [`VERSIONS`](crate::wire::VERSIONS).
+    ///
+    /// # Errors
+    /// When `bytes` are not exactly one message. A claimed length allocates nothing.
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        codec::decode(bytes).map(Self)
+    }
+
+    /// Appends the message to `out` in the version of a link, [`Peer::version`](crate::wire::Peer::version). Fields that
+    /// this version lacks are left out.
+    ///
+    /// # Errors
+    /// When the message does not fit into a frame, or the version has no such message. `out` is then unchanged.
+    pub fn encode(&self, version: u16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        codec::encode_in(version, &self.0, out)
+    }
+
+    /// [`Packet::encode`] as a frame: with its length in front.
+    ///
+    /// # Errors
+    /// As for [`Packet::encode`].
+    pub fn encode_frame(&self, version: u16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        codec::encode_frame(version, &self.0, out)
+    }
+
+    /// Whether a receiver may handle it ahead of its backlog, so that a busy node does not look dead.
+    #[must_use]
+    pub fn is_urgent(&self) -> bool {
+        self.0.is_urgent()
+    }
+
+    /// Its kind, for logs and viewers.
+    #[must_use]
+    pub fn contents(&self) -> Contents<'_> {
+        match &self.0 {
+            Message::Keepalive => Contents::Keepalive,
+            Message::Swim(bytes) => Contents::Datagram(bytes.len()),
+            Message::Hub { body, .. } => Contents::Hub(body),
+            Message::Relay { to, body, .. } => Contents::Relay(to, body),
+            Message::Relayed { origin, body, .. } => Contents::Relayed(origin, body),
+            _ => Contents::Other,
+        }
+    }
+}
+
+impl fmt::Debug for Packet {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}

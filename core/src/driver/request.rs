@@ -1,0 +1,172 @@
+//! Requests to a node, and their replies.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::config::{ConfigError, HubConfig, HubOptions};
+use crate::id::{ChildId, HubId};
+use crate::request::{
+    CallError, GetOrStartError, GetOrStartOutcome, LeaveHubError, ResetError, StartError, StartOptions, StartOutcome,
+    StopError, StopOptions, StopOutcome, Target,
+};
+use crate::saved::{RestoreError, SavedPart};
+use crate::spec::ChildSpec;
+use crate::steering::{Change, Explanation, Plan, Steer, SteerError, Steered};
+use crate::wire::bounded;
+
+/// A request to a node. Exactly one [`Reply`] answers it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Request {
+    /// Open a hub on this node. [`Request::open_hub`] uses the default options.
+    OpenHub(HubConfig, HubOptions),
+    /// Declare children and have their owners start them.
+    Start {
+        /// The hub.
+        hub: HubId,
+        /// Their specs.
+        children: Vec<ChildSpec>,
+        /// The options.
+        options: StartOptions,
+    },
+    /// Remove children from the declared set and have their hosts stop them.
+    Stop {
+        /// The hub.
+        hub: HubId,
+        /// The children.
+        ids: Vec<ChildId>,
+        /// The options.
+        options: StopOptions,
+    },
+    /// Hand a message to a child and wait for its reply. At most once: after an error other than [`CallError::NotFound`],
+    /// [`CallError::UnknownHub`], [`CallError::Locked`], [`CallError::Overloaded`] and [`CallError::TooLarge`] the child may have
+    /// handled it.
+    Call {
+        /// The hub.
+        hub: HubId,
+        /// To which child or instance.
+        to: Target,
+        /// The message, opaque to the core.
+        #[serde(deserialize_with = "bounded::any")]
+        payload: Bytes,
+        /// How long to wait in all, moves and retries included.
+        timeout: Duration,
+    },
+    /// Hand a message to a child and wait for nothing. At most once. Answered as soon as it was sent or dropped.
+    Cast {
+        /// The hub.
+        hub: HubId,
+        /// To which child or instance.
+        to: Target,
+        /// The message, opaque to the core.
+        #[serde(deserialize_with = "bounded::any")]
+        payload: Bytes,
+    },
+    /// Set the cluster size of a quorum on all members of the view. Use it after the cluster has shrunk for good, or
+    /// after all members have lost their state. If another part of the cluster still serves, both parts serve
+    /// afterwards.
+    ResetClusterSize {
+        /// The hub.
+        hub: HubId,
+        /// How many nodes it has.
+        size: u32,
+    },
+    /// Merge saved declarations into the hub. Children that any member knows to be stopped stay stopped. Answered by
+    /// [`Reply::Restored`].
+    Restore {
+        /// The hub.
+        hub: HubId,
+        /// One part. Restore all parts in the order in which they were saved. Until the last one, hold back all messages that are
+        /// not [urgent](super::Packet::is_urgent): they may declare what the saved data knows to be stopped.
+        part: Box<SavedPart>,
+    },
+    /// Steer where children run. Answered by [`Reply::Steered`].
+    Steer {
+        /// The hub.
+        hub: HubId,
+        /// What to do.
+        act: Steer,
+    },
+    /// Explain a child's placement. Answered by [`Reply::Explained`]; nothing changes.
+    Explain {
+        /// The hub.
+        hub: HubId,
+        /// The child.
+        id: ChildId,
+    },
+    /// List the moves that a change would cause. Answered by [`Reply::Planned`]; nothing changes.
+    Plan {
+        /// The hub.
+        hub: HubId,
+        /// The change.
+        change: Change,
+    },
+    /// Move this node's children of one hub to other nodes, then leave that hub. The node cannot rejoin it until it
+    /// restarts. Answered by [`Reply::HubLeft`] when none of those children runs here, or after `deadline`.
+    LeaveHub {
+        /// The hub.
+        hub: HubId,
+        /// How long to wait for the children to end, at most.
+        deadline: Duration,
+    },
+    /// Hand the children of this node to others, then leave the cluster. Answered by [`Reply::Left`] when no child
+    /// runs here any more, or when `deadline` has passed.
+    Leave {
+        /// How long to wait for the children to end, at most.
+        deadline: Duration,
+    },
+    /// Wait until a child runs, and start it if it is not declared. One member decides for each name, so concurrent
+    /// requests on any nodes declare the child once. Answered by [`Reply::GetOrStart`].
+    GetOrStart {
+        /// The hub.
+        hub: HubId,
+        /// The spec to start it from. An existing child must have the same kind.
+        spec: ChildSpec,
+        /// How long to wait in all.
+        timeout: Duration,
+    },
+}
+
+impl Request {
+    /// Opens a hub with the default [`HubOptions`].
+    #[must_use]
+    pub fn open_hub(config: HubConfig) -> Self {
+        Self::OpenHub(config, HubOptions::default())
+    }
+}
+
+/// The one answer to a [`Request`].
+#[derive(Clone, Debug, PartialEq, Hash)]
+#[non_exhaustive]
+pub enum Reply {
+    /// To [`Request::OpenHub`].
+    Opened(Result<(), ConfigError>),
+    /// To [`Request::Start`].
+    Start(Result<StartOutcome, StartError>),
+    /// To [`Request::Stop`].
+    Stop(Result<StopOutcome, StopError>),
+    /// To [`Request::Call`]: the child's reply.
+    Call(Result<Bytes, CallError>),
+    /// To [`Request::Cast`]. `Ok` means sent, not delivered.
+    Cast(Result<(), CallError>),
+    /// To [`Request::ResetClusterSize`].
+    Reset(Result<(), ResetError>),
+    /// To [`Request::Leave`]. The number is how many children still ran here when the deadline passed.
+    Left(u64),
+    /// To [`Request::LeaveHub`]. The number is how many of its children still ran here when the deadline passed.
+    HubLeft(Result<u64, LeaveHubError>),
+    /// To [`Request::Restore`].
+    Restored(Result<(), RestoreError>),
+    /// To [`Request::Steer`].
+    Steered(Result<Steered, SteerError>),
+    /// To [`Request::Explain`].
+    Explained(Result<Explanation, SteerError>),
+    /// To [`Request::Plan`].
+    Planned(Result<Plan, SteerError>),
+    /// To [`Request::GetOrStart`].
+    GetOrStart(Result<GetOrStartOutcome, GetOrStartError>),
+}

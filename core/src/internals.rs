@@ -1,0 +1,9 @@
+//! The private message types and the input of a single hub, for simulators, model checkers and fuzzers. Needs the feature
+//! `internals`.
+//!
+//! **Unstable:** any release may change these items. With this feature, the message in a
+//! [`Packet`](crate::driver::Packet) is a public field.
+
+pub use crate::hub::HubInput;
+pub use crate::protocol::*;
+pub use crate::wire::codec::{decode, encode, encode_frame, encode_in};

@@ -1,0 +1,113 @@
+//! The settings and the protocol version in a hello.
+//!
+//! On the wire they are one list of names and values as text. A release ignores the names that it does not know.
+
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use smol_str::{SmolStr, ToSmolStr, format_smolstr};
+
+use crate::wire::bounded;
+
+type Field = (SmolStr, SmolStr);
+
+const SHARED: &str = "shared ";
+const WISHED: &str = "wished ";
+const GENERATION: &str = "settings generation";
+const REACH: &str = "settings reach";
+const VOTES: &str = "settings votes";
+const VERSION: &str = "settings version";
+const SEEN: &str = "settings seen";
+const ORDERED: &str = "settings ordered";
+const PROTOCOL: &str = "protocol";
+
+/// The sender's settings, their rank, and its highest protocol version.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct WireTerms {
+    /// Its whole effective configuration, so that a mismatch can be named.
+    pub all: Vec<Field>,
+    /// The effective settings that members must share.
+    pub shared: Vec<Field>,
+    /// The shared settings that it wishes for; empty if they are the effective ones.
+    pub wished: Vec<Field>,
+    /// How often the shared settings were changed. `None` in protocol version 2, whose settings are fixed.
+    pub generation: Option<u64>,
+    /// The most members that have completed a view under these settings.
+    pub reach: u32,
+    /// Before any member is ready: how many other nodes wish for these settings.
+    pub votes: u32,
+    /// How often its wish or the generation has changed in this incarnation.
+    pub version: u64,
+    /// The last `version` of the receiver that it has seen.
+    pub seen: u64,
+    /// The setting that an operator has ordered with this generation.
+    pub ordered: Option<SmolStr>,
+    /// Its highest protocol version. `None` in version 2.
+    pub protocol: Option<u16>,
+}
+
+impl WireTerms {
+    /// The entries of all three lists.
+    pub(crate) fn settings(&self) -> impl Iterator<Item = &Field> {
+        self.all.iter().chain(&self.shared).chain(&self.wished)
+    }
+
+    fn to_list(&self) -> Vec<Field> {
+        let mut list = self.all.clone();
+        for (prefix, fields) in [(SHARED, &self.shared), (WISHED, &self.wished)] {
+            list.extend(fields.iter().map(|(name, value)| (format_smolstr!("{prefix}{name}"), value.clone())));
+        }
+        let unless_zero = |number: u64| (number > 0).then(|| number.to_smolstr());
+        let named = [
+            (GENERATION, self.generation.map(|generation| generation.to_smolstr())),
+            (REACH, unless_zero(self.reach.into())),
+            (VOTES, unless_zero(self.votes.into())),
+            (VERSION, unless_zero(self.version)),
+            (SEEN, unless_zero(self.seen)),
+            (ORDERED, self.ordered.clone()),
+            (PROTOCOL, self.protocol.map(|version| version.to_smolstr())),
+        ];
+        list.extend(named.into_iter().filter_map(|(name, value)| Some((SmolStr::new_static(name), value?))));
+        list
+    }
+}
+
+/// Reads the list of a hello. A number that does not parse counts as missing.
+impl From<Vec<Field>> for WireTerms {
+    fn from(mut list: Vec<Field>) -> Self {
+        let mut terms = Self::default();
+        // The list itself becomes `all`: a copy would double the memory that a hostile hello can claim.
+        list.retain(|(name, value)| {
+            let number = || value.parse::<u64>().unwrap_or(0);
+            let small = || u32::try_from(number()).unwrap_or(u32::MAX);
+            match name.as_str() {
+                GENERATION => terms.generation = value.parse().ok(),
+                REACH => terms.reach = small(),
+                VOTES => terms.votes = small(),
+                VERSION => terms.version = number(),
+                SEEN => terms.seen = number(),
+                ORDERED => terms.ordered = Some(value.clone()),
+                PROTOCOL => terms.protocol = value.parse().ok(),
+                other => match (other.strip_prefix(SHARED), other.strip_prefix(WISHED)) {
+                    (Some(name), _) => terms.shared.push((name.into(), value.clone())),
+                    (_, Some(name)) => terms.wished.push((name.into(), value.clone())),
+                    (None, None) => return true,
+                },
+            }
+            false
+        });
+        Self { all: list, ..terms }
+    }
+}
+
+impl Serialize for WireTerms {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        bounded::list::serialize(&self.to_list(), to)
+    }
+}
+
+impl<'de> Deserialize<'de> for WireTerms {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        bounded::list::deserialize::<_, Field>(from).map(Self::from)
+    }
+}

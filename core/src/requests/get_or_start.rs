@@ -1,0 +1,224 @@
+//! Get-or-start: many callers on many nodes ask for one child, and the cluster declares it once.
+//!
+//! If two nodes declare one name at once, one start supersedes the other, and its instance ends with the messages that it
+//! has answered. So a node forwards the start to the name's [starter](Hub::starter), which rejects every start after the
+//! first. A caller whose start is rejected backs off, and looks at the child again.
+
+use alloc::string::ToString;
+use alloc::sync::Arc;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::config::limits;
+use crate::driver::{CallKey, Effect, Reply};
+use crate::hub::{Hub, Step};
+use crate::id::{ChildId, Member, RequestId};
+use crate::protocol::{Decision, HubMessage, Phase};
+use crate::registry::Key;
+use crate::request::{ChildFailure, GetOrStartError, GetOrStartOutcome, StartError, StartOptions, StartOutcome};
+use crate::requests::Caller;
+use crate::spec::ChildSpec;
+
+/// How long a caller waits for its node to show a child that it has started. A short job may end before the node sees it.
+const VISIBLE: Duration = Duration::from_secs(1);
+
+type Outcome = Result<GetOrStartOutcome, GetOrStartError>;
+
+impl Hub {
+    /// The member that declares a child of this name on behalf of all others, so that no two starts of it are concurrent. It is
+    /// the child's home.
+    ///
+    /// `None` while this node may lack a start by the starter of an earlier view: until the view is complete, until it has compared
+    /// its declared set with each member's, and while another node has a copy of the child.
+    #[must_use]
+    pub fn starter(&self, id: &ChildId) -> Option<Member> {
+        let key = Key::new(id);
+        let has_copy = self.registry.record(&key).is_some_and(|record| record.theirs(&self.registry).next().is_some());
+        let compared = self.replication.pulls.deadline().is_none() || self.partners().all(|peer| peer.ever_compared);
+        if has_copy || !compared || self.phase == Phase::Joining || !self.view.is_complete() {
+            return None;
+        }
+        let (node, seat) = self.view.members().get_key_value(self.view.home(key.hash)?)?;
+        (seat.phase == Phase::Ready).then(|| Member { node: node.clone(), boot: seat.boot })
+    }
+
+    pub(crate) fn get_or_start(&mut self, step: &mut Step<'_>, id: RequestId, spec: ChildSpec, timeout: Duration) {
+        if self.getters.len() >= limits::OPEN_REQUESTS {
+            let reply = Reply::GetOrStart(Err(GetOrStartError::Overloaded(self.getters.len())));
+            return step.fx.push(Effect::Reply { id, reply });
+        }
+        let number = self.getters.insert(id, spec, step.now + timeout);
+        self.attempt(step, number);
+    }
+
+    /// Asks for the start if the child is not declared, and otherwise waits for it to run.
+    fn attempt(&mut self, step: &mut Step<'_>, number: u64) {
+        let Some(getter) = self.getters.get(number) else { return };
+        let is_declared = self.registry.declared(&getter.spec.id).next().is_some();
+        if getter.started || is_declared || self.quorum.locked {
+            return self.answer_or_back_off(step, number);
+        }
+        let (spec, timeout) = (getter.spec.clone(), getter.deadline.since(step.now));
+        if let Err(error) = super::start::check_size(&spec) {
+            return step.decide(number, Decision::Failed(error.to_string()));
+        }
+        match self.starter(&spec.id) {
+            Some(starter) if starter.node == self.me.node => self.start_once(step, number, spec, timeout),
+            Some(starter) => self.forward_start(step, number, &starter, spec, timeout),
+            None => step.decide(number, Decision::LookAgain),
+        }
+    }
+
+    /// Another member has forwarded a start to this node.
+    pub(crate) fn start_arrived(
+        &mut self,
+        step: &mut Step<'_>,
+        call: CallKey,
+        spec: Arc<ChildSpec>,
+        timeout: Duration,
+    ) {
+        // A repeated frame must not start a child again that was stopped since.
+        if !self.calls.is_first(&call.caller, call.number) {
+            return;
+        }
+        let is_starter = self.starter(&spec.id).is_some_and(|starter| starter.node == self.me.node);
+        let is_member = self.view.has(&call.caller);
+        let number = self.getters.insert_forwarded(call);
+        if is_starter && is_member {
+            self.start_once(step, number, spec, timeout);
+        } else {
+            step.decide(number, Decision::LookAgain);
+        }
+    }
+
+    /// An ordinary start, which fails if the child exists.
+    fn start_once(&mut self, step: &mut Step<'_>, number: u64, spec: Arc<ChildSpec>, timeout: Duration) {
+        let options = StartOptions { timeout, ..StartOptions::default() };
+        self.start(step, Caller::GetOrStart(number), vec![Arc::unwrap_or_clone(spec)], options);
+    }
+
+    /// Ends a step: applies the decisions that it has brought, and answers the getters whose children have changed.
+    pub(crate) fn advance_getters(&mut self, step: &mut Step<'_>) {
+        for (number, decision) in core::mem::take(&mut step.decided) {
+            self.apply_decision(step, number, decision);
+        }
+        // Getters beyond this budget are answered after their back-off.
+        let mut budget = self.config.slice();
+        for id in core::mem::take(&mut step.awaited) {
+            let waiting: Vec<u64> = self.getters.waiting_for(&id).take(budget).collect();
+            budget -= waiting.len();
+            for number in waiting {
+                if let Some(outcome) = self.outcome(step, number) {
+                    self.answer_getter(step, number, outcome);
+                }
+            }
+        }
+    }
+
+    fn apply_decision(&mut self, step: &mut Step<'_>, number: u64, decision: Decision) {
+        if let Some(call) = self.getters.remove_forwarded(number) {
+            return self.route_reply(step, &call, Ok(decision.encode()));
+        }
+        let Some(getter) = self.getters.get_mut(number) else { return };
+        match decision {
+            Decision::Started => (getter.started, getter.deadline) = (true, getter.deadline.min(step.now + VISIBLE)),
+            Decision::LookAgain => {}
+            Decision::Failed(reason) => {
+                let error = GetOrStartError::Failed(getter.spec.id.clone(), reason.into());
+                return self.answer_getter(step, number, Err(error));
+            }
+        }
+        self.answer_or_back_off(step, number);
+    }
+
+    pub(crate) fn expire_getters(&mut self, step: &mut Step<'_>) {
+        for _ in 0..self.config.slice() {
+            let Some(number) = self.getters.next_due(step.now) else { break };
+            // At its deadline a getter asks for no further start.
+            match self.outcome(step, number) {
+                Some(outcome) => self.answer_getter(step, number, outcome),
+                None => self.attempt(step, number),
+            }
+        }
+    }
+
+    /// The hub closes: answers all getters.
+    pub(crate) fn abandon_getters(&mut self, step: &mut Step<'_>) {
+        self.advance_getters(step);
+        while let Some(number) = self.getters.first() {
+            self.answer_getter(step, number, Err(GetOrStartError::UnknownHub(self.config.id.clone())));
+        }
+    }
+
+    fn answer_or_back_off(&mut self, step: &mut Step<'_>, number: u64) {
+        match self.outcome(step, number) {
+            Some(outcome) => self.answer_getter(step, number, outcome),
+            None => self.getters.back_off(number, step.now),
+        }
+    }
+
+    /// The answer for a getter; `None` while it has to wait.
+    fn outcome(&self, step: &Step<'_>, number: u64) -> Option<Outcome> {
+        let getter = self.getters.get(number)?;
+        let id = &getter.spec.id;
+        if self.quorum.locked {
+            return Some(Err(GetOrStartError::Locked(self.config.id.clone())));
+        }
+        let found = self.registry.lookup(id).and_then(|found| Some((found.spec?, !found.placements.is_empty())));
+        let runs = match found {
+            Some((spec, _)) if spec.kind != getter.spec.kind => {
+                return Some(Err(GetOrStartError::OtherKind(id.clone(), spec.kind.clone())));
+            }
+            Some((_, runs)) => runs,
+            None => false,
+        };
+        let is_over = step.now >= getter.deadline;
+        match (getter.started, runs) {
+            (true, _) if runs || is_over => Some(Ok(GetOrStartOutcome::Started)),
+            (false, true) => Some(Ok(GetOrStartOutcome::Found)),
+            _ => is_over.then(|| Err(GetOrStartError::Timeout(id.clone()))),
+        }
+    }
+
+    fn answer_getter(&mut self, step: &mut Step<'_>, number: u64, outcome: Outcome) {
+        if let Some(getter) = self.getters.remove(number) {
+            step.fx.push(Effect::Reply { id: getter.caller, reply: Reply::GetOrStart(outcome) });
+        }
+    }
+
+    /// Sends the start as an open call, which ends with the decision, at its deadline, or with the loss of the starter.
+    fn forward_start(
+        &mut self,
+        step: &mut Step<'_>,
+        getter: u64,
+        to: &Member,
+        spec: Arc<ChildSpec>,
+        timeout: Duration,
+    ) {
+        if !self.can_call(to) || self.open_requests() >= limits::OPEN_REQUESTS {
+            return step.decide(getter, Decision::LookAgain);
+        }
+        let number = self.calls.await_decision(getter, Key::new(&spec.id), to, step.now + timeout);
+        self.send(step, to, HubMessage::StartOnce { number, spec, timeout });
+    }
+}
+
+/// Reads the reply to a local start, or to a forwarded one.
+impl From<Reply> for Decision {
+    fn from(reply: Reply) -> Self {
+        use StartError::{AlreadyStarted, Joining, Leaving, Locked, Overloaded};
+        match reply {
+            Reply::Start(Ok(StartOutcome::Done(result))) if result.pid().is_some() => Self::Started,
+            Reply::Start(Ok(StartOutcome::Done(mut result))) => match result.errors.pop().map(|failure| failure.reason)
+            {
+                Some(ChildFailure::StartFailed(reason)) => Self::Failed(reason.into()),
+                _ => Self::LookAgain,
+            },
+            Reply::Start(Err(AlreadyStarted(_) | Joining(_) | Leaving | Locked(_) | Overloaded(_))) => Self::LookAgain,
+            Reply::Start(Err(error)) => Self::Failed(error.to_string()),
+            Reply::Call(Ok(bytes)) => Self::decode(&bytes).unwrap_or(Self::LookAgain),
+            _ => Self::LookAgain,
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! The open get-or-starts of this node's callers, and the starts that it carries out for other members.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
+use core::time::Duration;
+
+use crate::driver::CallKey;
+use crate::id::{ChildId, RequestId};
+use crate::spec::ChildSpec;
+use crate::time::Time;
+
+/// The back-off between two attempts.
+const FIRST_PAUSE: Duration = Duration::from_millis(1);
+const LONGEST_PAUSE: Duration = Duration::from_millis(64);
+
+/// An open get-or-start.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Getter {
+    pub(super) caller: RequestId,
+    pub(super) spec: Arc<ChildSpec>,
+    pub(super) deadline: Time,
+    /// The starter has declared the child with this spec.
+    pub(super) started: bool,
+    pause: Duration,
+    /// When it looks at the child again; `None` while it waits for the starter's decision.
+    due: Option<Time>,
+}
+
+/// Both tables share one sequence of numbers, by which a start or a call names the entry that waits for it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Getters {
+    next: u64,
+    open: BTreeMap<u64, Getter>,
+    /// The getters that are backing off, by time and by child.
+    due: BTreeSet<(Time, u64)>,
+    by_child: BTreeMap<ChildId, BTreeSet<u64>>,
+    /// The members that wait for a decision of this node.
+    forwarded: BTreeMap<u64, CallKey>,
+}
+
+impl Getters {
+    pub(crate) fn len(&self) -> usize {
+        self.open.len()
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.due.first().map(|(at, _)| *at)
+    }
+
+    /// Whether a getter is backing off for this child.
+    pub(crate) fn wait_for(&self, id: &ChildId) -> bool {
+        self.by_child.contains_key(id)
+    }
+
+    pub(super) fn insert(&mut self, caller: RequestId, spec: ChildSpec, deadline: Time) -> u64 {
+        self.next += 1;
+        let getter = Getter { caller, spec: Arc::new(spec), deadline, started: false, pause: FIRST_PAUSE, due: None };
+        self.open.insert(self.next, getter);
+        self.next
+    }
+
+    pub(super) fn get_mut(&mut self, number: u64) -> Option<&mut Getter> {
+        self.open.get_mut(&number)
+    }
+
+    pub(super) fn get(&self, number: u64) -> Option<&Getter> {
+        self.open.get(&number)
+    }
+
+    pub(super) fn first(&self) -> Option<u64> {
+        self.open.keys().next().copied()
+    }
+
+    pub(super) fn remove(&mut self, number: u64) -> Option<Getter> {
+        self.end_back_off(number);
+        self.open.remove(&number)
+    }
+
+    /// Schedules the next look at the child, no later than the getter's deadline.
+    pub(super) fn back_off(&mut self, number: u64, now: Time) {
+        let Some(getter) = self.open.get_mut(&number) else { return };
+        let due = getter.deadline.min(now + getter.pause);
+        (getter.due, getter.pause) = (Some(due), LONGEST_PAUSE.min(getter.pause * 2));
+        self.due.insert((due, number));
+        self.by_child.entry(getter.spec.id.clone()).or_default().insert(number);
+    }
+
+    /// Takes a getter whose back-off is over.
+    pub(super) fn next_due(&mut self, now: Time) -> Option<u64> {
+        let (_, number) = *self.due.first().filter(|(at, _)| *at <= now)?;
+        self.end_back_off(number);
+        Some(number)
+    }
+
+    /// The getters that are backing off for a child, oldest first.
+    pub(super) fn waiting_for(&self, id: &ChildId) -> impl Iterator<Item = u64> {
+        self.by_child.get(id).into_iter().flatten().copied()
+    }
+
+    fn end_back_off(&mut self, number: u64) {
+        let Some(getter) = self.open.get_mut(&number) else { return };
+        let Some(due) = getter.due.take() else { return };
+        self.due.remove(&(due, number));
+        if let Some(waiting) = self.by_child.get_mut(&getter.spec.id) {
+            waiting.remove(&number);
+            if waiting.is_empty() {
+                self.by_child.remove(&getter.spec.id);
+            }
+        }
+    }
+
+    pub(super) fn insert_forwarded(&mut self, call: CallKey) -> u64 {
+        self.next += 1;
+        self.forwarded.insert(self.next, call);
+        self.next
+    }
+
+    pub(super) fn remove_forwarded(&mut self, number: u64) -> Option<CallKey> {
+        self.forwarded.remove(&number)
+    }
+}

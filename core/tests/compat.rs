@@ -1,0 +1,95 @@
+//! The frozen interface beside the current one. `promises/` runs whole programs that were written against it.
+
+#![allow(deprecated, reason = "these tests are about the deprecated items")]
+
+use std::time::Duration;
+
+use process_hub_core::config::{HubConfig, NodeConfig};
+use process_hub_core::driver::{self, Packet};
+use process_hub_core::id::{Boot, RequestId};
+use process_hub_core::request::Request;
+use process_hub_core::testing::{Draw, Host};
+use process_hub_core::wire::record::{Entry, RecordedStep};
+use process_hub_core::wire::{self, PROTOCOL, VERSIONS};
+use process_hub_core::{Effects, Hub, Input, Message, Node, Time, internals};
+use proptest::prelude::*;
+
+use crate::messages::{member, one_of_each};
+use crate::world::{hub_id, node, spec};
+
+/// The frozen form of a packet has the same bytes in each version, and converts back.
+fn check_frozen_form(packet: &Packet) {
+    let frozen = Message::from(packet);
+    assert_eq!(Packet::try_from(&frozen).as_ref(), Ok(packet));
+    assert_eq!(frozen.is_urgent(), packet.is_urgent());
+    for version in VERSIONS {
+        let (mut old, mut new) = (Vec::new(), Vec::new());
+        wire::encode_frame(version, &frozen, &mut old).unwrap();
+        packet.encode_frame(version, &mut new).unwrap();
+        assert_eq!(old, new);
+        let decoded = wire::decode(&new[wire::PREFIX..]).unwrap();
+        assert_eq!(Packet::try_from(&decoded).ok(), Packet::decode(&new[wire::PREFIX..]).ok());
+    }
+}
+
+#[test]
+fn frozen_messages_have_the_same_bytes() {
+    one_of_each().into_iter().for_each(|(_, message)| check_frozen_form(&Packet(message)));
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..Default::default() })]
+
+    #[test]
+    fn drawn_messages_have_the_same_bytes(bytes in proptest::collection::vec(any::<u8>(), 200)) {
+        check_frozen_form(&Draw::new(&bytes).packet(&HubConfig::new(hub_id()), &member("n1")));
+    }
+}
+
+#[test]
+fn a_newer_message_travels_in_an_envelope() {
+    let body = internals::HubMessage::StartOnce { number: 1, spec: spec("c").into(), timeout: Duration::from_secs(1) };
+    let packet = Packet(internals::Message::Hub { hub: hub_id(), body });
+    let envelope = Message::from(&packet);
+    assert!(matches!(envelope, Message::Swim(_)) && !envelope.is_urgent());
+    check_frozen_form(&packet);
+
+    // A peer's datagram that looks like an envelope stays a datagram.
+    let Message::Swim(bytes) = envelope else { unreachable!() };
+    check_frozen_form(&Packet(internals::Message::Swim(bytes)));
+}
+
+#[test]
+fn a_newer_input_survives_an_old_reader() {
+    let input = driver::Input::DeferMove { hub: hub_id(), sequence: 3, limit: Duration::from_secs(1) };
+    let mut bytes = Vec::new();
+    RecordedStep::open(Time::from_millis(5), &input, &mut bytes).unwrap();
+    RecordedStep::close(9, &mut bytes);
+    let (entry, used) = Entry::decode(&bytes).unwrap();
+    assert_eq!((entry.now, entry.effects, used), (Time::from_millis(5), 9, bytes.len()));
+    assert_eq!(driver::Input::from(entry.input), input);
+}
+
+#[test]
+fn an_old_driver_limits_the_protocol() {
+    let mut held = Node::new(NodeConfig::new(node("n1"), "n1:1"), Boot(1), 7).unwrap();
+    assert!(Input::max_protocol(held.member().clone(), PROTOCOL + 1).is_err());
+    let open = Input::Request { id: RequestId(1), request: Request::OpenHub(HubConfig::new(hub_id())) };
+    for input in [Input::max_protocol(held.member().clone(), PROTOCOL - 1).unwrap(), open] {
+        held.handle(Time::ZERO, input, &mut Effects::new());
+    }
+    assert_eq!(held.hub(&hub_id()).map(Hub::max_protocol), Some(PROTOCOL - 1));
+}
+
+#[test]
+fn the_frozen_host_runs_like_the_current_one() {
+    let bytes: Vec<u8> = (0..=255).cycle().step_by(7).take(2_000).collect();
+    let (mut old_draw, mut new_draw) = (Draw::new(&bytes), Draw::new(&bytes));
+    let mut old = Host::in_hub(old_draw.config(), &mut old_draw);
+    let mut new = driver::testing::Host::in_hub(new_draw.config(), &mut new_draw);
+    while old_draw.act(&mut old) {
+        assert!(new_draw.act(&mut new));
+        assert_eq!((old.fingerprint(), old.traffic.len()), (new.fingerprint(), new.traffic.len()));
+    }
+    assert!(!old.replies.is_empty());
+}
