@@ -24,12 +24,12 @@ fn read(bytes: &[u8]) {
     let Ok(segment) = Segment::open(bytes) else { return };
     let mut replay = Replay::begin(segment.head()).ok();
     let mut read = 0;
-    for item in segment {
+    for item in segment.items() {
         let Ok(item) = item else { break };
         read += 1;
         assert!(read <= bytes.len(), "an item takes a byte at least");
         if let Some(replaying) = &mut replay
-            && replaying.take(item, &mut |_, _, _| {}).is_err()
+            && replaying.play(item, &mut |_, _, _| {}).is_err()
         {
             replay = None;
         }

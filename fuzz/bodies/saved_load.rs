@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use process_hub::core::config::{HubConfig, NodeConfig};
+use process_hub::core::driver::Request;
+use process_hub::core::driver::testing::{Host, hub, name};
 use process_hub::core::id::ChildId;
-use process_hub::core::request::Request;
-use process_hub::core::testing::{Host, hub, name};
 use process_hub::saved::{SavedFile, SavedPart, SavedWriter};
 
 /// One run. After an odd first byte, the rest is a part, which stands in a file with a checksum that matches; else all is a
@@ -31,7 +31,7 @@ pub(crate) fn run(bytes: &[u8]) {
 
 fn restore(parts: Vec<SavedPart>) {
     let mut host = Host::new(NodeConfig::new(name("n1"), "n1"), 1);
-    host.ask(Request::OpenHub(HubConfig { first_start: true, ..HubConfig::new(hub()) }));
+    host.ask(Request::open_hub(HubConfig { first_start: true, ..HubConfig::new(hub()) }));
     for part in parts {
         host.ask(Request::Restore { hub: hub(), part: Box::new(part) });
     }

@@ -12,9 +12,10 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use process_hub::Runtime;
+use process_hub::core::driver::{ChildEvent, Input};
 use process_hub::core::id::HubId;
-use process_hub::core::wire::record::Entry;
-use process_hub::core::{ChildEvent, ExitReason, Input, Time};
+use process_hub::core::wire::record::RecordedStep;
+use process_hub::core::{ExitReason, Time};
 use process_hub::record::{Piece, RecordSink};
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
@@ -227,13 +228,13 @@ impl Runtime for Process {
 }
 
 /// The steps in a piece of a flight record, with their numbers.
-pub(crate) fn steps(piece: &Piece) -> impl Iterator<Item = (u64, Entry)> {
+pub(crate) fn steps(piece: &Piece) -> impl Iterator<Item = (u64, RecordedStep)> {
     let (first, mut bytes) = match piece {
         Piece::Steps { first, bytes, .. } => (*first, bytes.as_slice()),
         _ => (0, [].as_slice()),
     };
     (first..).map_while(move |number| {
-        let (entry, len) = (!bytes.is_empty()).then(|| Entry::decode(bytes))?.ok()?;
+        let (entry, len) = (!bytes.is_empty()).then(|| RecordedStep::decode(bytes))?.ok()?;
         bytes = &bytes[len..];
         Some((number, entry))
     })

@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use process_hub::State;
+use process_hub::core::driver::{ChildEvent, Effect, Effects, Input, Packet};
 use process_hub::core::id::{HubId, NodeId};
 use process_hub::core::spec::ChildSpec;
-use process_hub::core::wire::record::Entry;
-use process_hub::core::{CallKey, ChildEvent, Effect, Effects, ExitReason, Input, Lane, Message, Node, StateUse};
+use process_hub::core::wire::record::RecordedStep;
+use process_hub::core::{CallKey, ExitReason, Lane, Node, StateUse};
 use process_hub::record::Piece;
 use process_hub_viewer::{About, History, Recorder, Story, What};
 
@@ -82,7 +83,7 @@ struct Replay<'a> {
     /// The text of each message that awaits a reply.
     calls: BTreeMap<(HubId, CallKey), String>,
     /// The messages that have not arrived, with their numbers, by sender, receiver and queue.
-    in_flight: BTreeMap<(u32, u32, Lane), VecDeque<(u64, Message)>>,
+    in_flight: BTreeMap<(u32, u32, Lane), VecDeque<(u64, Packet)>>,
     /// The time and the lane of the current event.
     t: u64,
     lane: u32,
@@ -117,26 +118,26 @@ impl Replay<'_> {
         self.recorder.happens(self.t, self.lane, What::Other, text, None);
     }
 
-    fn step(&mut self, Entry { now, input, .. }: Entry) {
+    fn step(&mut self, RecordedStep { now, input, .. }: RecordedStep) {
         // The driver makes up keep-alives for members that it has heard. Like a tick, one is shown only if it has an effect.
-        let keepalive = matches!(input, Input::Message { message: Message::Keepalive, .. });
+        let keepalive = matches!(&input, Input::Message { message, .. } if *message == Packet::KEEPALIVE);
         if let (Input::Message { from, message }, false) = (&input, keepalive) {
             self.arrive(&from.node, message);
         }
-        self.recorder.begin(self.t, self.lane, if keepalive { &Input::Tick } else { &input });
+        self.recorder.begin_step(self.t, self.lane, if keepalive { &Input::Tick } else { &input });
         if let Input::Child { hub, sequence, event } = &input {
             self.report(hub, *sequence, event);
         }
         let mut effects = Effects::new();
         if let Some(node) = self.nodes.get_mut(&self.lane) {
-            node.handle(now, input, &mut effects);
+            node.step(now, input, &mut effects);
         }
         effects.into_iter().for_each(|effect| self.effect(effect));
         self.recorder.end(self.nodes.get(&self.lane));
     }
 
     /// Finds the sending of a message. A queue keeps its order, so the messages before it were lost.
-    fn arrive(&mut self, from: &NodeId, message: &Message) {
+    fn arrive(&mut self, from: &NodeId, message: &Packet) {
         let from = self.recorder.lane(from.as_str());
         for queue in [Lane::Probe, Lane::Bulk] {
             let queue = self.in_flight.entry((from, self.lane, queue)).or_default();
@@ -149,12 +150,12 @@ impl Replay<'_> {
     }
 
     fn effect(&mut self, effect: Effect) {
-        self.recorder.effect(&effect);
+        self.recorder.add_effect(&effect);
         match effect {
-            Effect::Send { message: Message::Keepalive, .. } => {}
+            Effect::Send { message, .. } if message == Packet::KEEPALIVE => {}
             Effect::Send { to, lane, message } => {
                 let to = self.recorder.lane(to.node.as_str());
-                let number = self.recorder.sent(self.t, self.lane, to, &message);
+                let number = self.recorder.add_packet(self.t, self.lane, to, &message);
                 self.in_flight.entry((self.lane, to, lane)).or_default().push_back((number, message));
             }
             Effect::Start { hub, spec, pid, standby, .. } => {

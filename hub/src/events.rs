@@ -1,8 +1,8 @@
 //! What happens in a hub, as a stream.
 
+use process_hub_core::Phase;
 use process_hub_core::hook::{HookEvent, HookKind};
 use process_hub_core::id::Member;
-use process_hub_core::message::Phase;
 use smol_str::SmolStr;
 use tokio::sync::{broadcast, mpsc, watch};
 

@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use process_hub_core::StopReason;
 use process_hub_core::config::HubConfig;
+use process_hub_core::driver::ChildEvent;
 use process_hub_core::id::{Addr, Boot, HubId, Member, NodeId, Token};
 use process_hub_core::spec::{ChildSpec, Role};
-use process_hub_core::{ChildEvent, StopReason};
 use smol_str::SmolStr;
 use tokio::sync::{broadcast, mpsc, watch};
 

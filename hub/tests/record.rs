@@ -8,14 +8,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use process_hub::core::config::{HubConfig, NodeConfig};
+use process_hub::core::driver::{Effects, Fingerprint, Input, Request};
 use process_hub::core::id::{Boot, HubId, NodeId, RequestId};
-use process_hub::core::request::Request;
-use process_hub::core::wire::record::{Beginning, Entry, Fingerprint};
-use process_hub::core::{Effects, Input, Node, Time};
+use process_hub::core::spec::ChildSpec;
+use process_hub::core::wire::record::{Beginning, RecordedStep};
+use process_hub::core::{Node, Time};
 use process_hub::record::{
-    Head, Item, Piece, RecordError, RecordSink, Replay, ReplayError, Replayed, Segment, SegmentWriter, Sink,
+    Head, Piece, RecordError, RecordSink, Recorded, Replay, ReplayError, Replayed, Segment, SegmentWriter, Sink,
 };
-use process_hub::{NodeOptions, SpecExt, core::spec::ChildSpec};
+use process_hub::{NodeOptions, SpecExt};
 use proptest::prelude::*;
 
 use crate::support::{Ask, Counter, Network, TestRuntime, hub, id, node, options, until};
@@ -70,9 +71,9 @@ fn file(segment: u32, pieces: &[Piece]) -> Vec<u8> {
 fn replay(bytes: &[u8]) -> Result<(Replayed, Option<RecordError>), ReplayError> {
     let segment = Segment::open(bytes).unwrap();
     let mut replay = Replay::begin(segment.head())?;
-    for item in segment {
+    for item in segment.items() {
         match item {
-            Ok(item) => replay.take(item, &mut |_, _, _| {})?,
+            Ok(item) => replay.play(item, &mut |_, _, _| {})?,
             Err(error) => return Ok((replay.progress(), Some(error))),
         }
     }
@@ -224,13 +225,13 @@ fn small() -> Vec<u8> {
     let mut node = Node::new(config, Boot(7), 9).unwrap();
     let hub = HubConfig::new(HubId::new("demo").unwrap());
     let (mut bytes, mut fingerprint, mut effects) = (Vec::new(), Fingerprint::default(), Effects::new());
-    let inputs = [(5, Input::Request { id: RequestId(1), request: Request::OpenHub(hub) }), (9, Input::Tick)];
+    let inputs = [(5, Input::Request { id: RequestId(1), request: Request::open_hub(hub) }), (9, Input::Tick)];
     for (now, input) in inputs {
-        Entry::open(Time(now), &input, &mut bytes).unwrap();
+        RecordedStep::open(Time(now), &input, &mut bytes).unwrap();
         drop(effects.drain());
-        node.handle(Time(now), input, &mut effects);
+        node.step(Time(now), input, &mut effects);
         fingerprint.add(&effects);
-        Entry::close(fingerprint.value(), &mut bytes);
+        RecordedStep::close(fingerprint.value(), &mut bytes);
     }
     let steps = Piece::Steps { first: 0, count: 2, bytes };
     file(0, &[Piece::Beginning(Box::new(beginning)), steps, Piece::Gap { first: 2, count: 5 }])
@@ -240,21 +241,32 @@ fn small() -> Vec<u8> {
 /// too, and this file with it: `UPDATE_GOLDEN=1 cargo test -p process-hub --test it record`.
 #[test]
 fn the_format_is_what_it_was() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/small.phrec");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/small-1.4.phrec");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path, small()).unwrap();
     }
     let golden = std::fs::read(path).unwrap();
-    let items: Vec<_> = Segment::open(&golden).unwrap().collect::<Result<_, _>>().unwrap();
-    let [Item::Step(0, opened), Item::Step(1, tick), Item::Gap { first: 2, count: 5 }] = &items[..] else {
+    check_small(&golden);
+    assert_eq!(golden, small(), "the same is written today");
+}
+
+#[test]
+fn a_record_of_format_1_3_is_read_and_replayed() {
+    check_small(include_bytes!("fixtures/small.phrec"));
+}
+
+fn check_small(golden: &[u8]) {
+    let items: Vec<_> = Segment::open(golden).unwrap().items().collect::<Result<_, _>>().unwrap();
+    let [Recorded::Step(0, opened), Recorded::Step(1, tick), Recorded::Gap { first: 2, count: 5 }] = &items[..] else {
         panic!("{items:?}")
     };
     assert!(
-        matches!(&opened.input, Input::Request { request: Request::OpenHub(config), .. } if config.id.as_str() == "demo")
+        matches!(&opened.input, Input::Request { request: Request::OpenHub(config, _), .. } if config.id.as_str() == "demo")
     );
     assert_eq!((opened.now, tick.now, &tick.input), (Time(5), Time(9), &Input::Tick));
-    assert_eq!(Segment::open(&golden).unwrap().head().beginning.config.name.as_str(), "n1");
-    assert_eq!(golden, small(), "the same is written today");
+    assert_eq!(Segment::open(golden).unwrap().head().beginning.config.name.as_str(), "n1");
+    let (progress, error) = replay(golden).unwrap();
+    assert_eq!((progress.steps, error), (2, None));
 }
 
 #[test]
@@ -266,12 +278,12 @@ fn files_that_are_none_are_refused_with_words() {
     let mut newer = good.clone();
     newer[8] = 2;
     let said = Segment::open(&newer).unwrap_err().to_string();
-    assert!(said.contains("format 2.3, this program reads 1.3"), "{said}");
+    assert!(said.contains("format 2.4, this program reads 1.3 to 1.4"), "{said}");
     for cut in 0..good.len() {
         match Segment::open(&good[..cut]) {
             Err(RecordError::Torn { .. }) => {}
             Ok(segment) => {
-                let last = segment.last();
+                let last = segment.items().last();
                 let whole = matches!(last, None | Some(Ok(_)) | Some(Err(RecordError::Torn { .. })));
                 assert!(whole, "cut at {cut}: {last:?}");
             }

@@ -218,8 +218,9 @@ async fn a_disk_that_takes_nothing_does_not_hold_up_the_end() {
 
 /// What a hub with some children saves, as bytes.
 fn part() -> Vec<u8> {
+    use process_hub_core::driver::Request;
     use process_hub_core::id::{Boot, Member, NodeId, RequestId};
-    use process_hub_core::request::{Request, StartOptions};
+    use process_hub_core::request::StartOptions;
     let id = HubId::new("h").unwrap();
     let me = Member { node: NodeId::new("n2").unwrap(), boot: Boot(1) };
     let mut hub =
@@ -227,8 +228,8 @@ fn part() -> Vec<u8> {
     let options = StartOptions { wait: false, ..StartOptions::default() };
     let children = counters(0..4).collect();
     let request = Request::Start { hub: id, children, options };
-    let input = process_hub_core::HubInput::Request { id: RequestId(1), request };
-    hub.handle(process_hub_core::Time::from_millis(1), input, &mut process_hub_core::Effects::new());
+    let input = process_hub_core::internals::HubInput::Request { id: RequestId(1), request };
+    hub.step(process_hub_core::Time::from_millis(1), input, &mut process_hub_core::driver::Effects::new());
     let mut bytes = Vec::new();
     hub.save_part(&mut hub.begin_saving()).unwrap().encode(&mut bytes).unwrap();
     bytes

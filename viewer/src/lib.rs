@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+mod compat;
 mod history;
 mod page;
 mod recorder;

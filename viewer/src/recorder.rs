@@ -1,8 +1,7 @@
 //! Being told what happens, and keeping what a viewer needs of it.
 
-use process_hub_core::message::Message;
-use process_hub_core::request::Request;
-use process_hub_core::{Effect, Input, Node};
+use process_hub_core::Node;
+use process_hub_core::driver::{Effect, Input, Packet, Request};
 
 use crate::history::{Act, Fate, History, Instance, Lane, Phase, Pin, Sent, Step, What};
 use crate::state::{self, Changes, Touched, Values};
@@ -132,7 +131,7 @@ impl Recorder {
     }
 
     /// A message is sent, in the step under way if there is one. Returns its number.
-    pub fn sent(&mut self, t: u64, from: u32, to: u32, message: &Message) -> u64 {
+    pub fn add_packet(&mut self, t: u64, from: u32, to: u32, message: &Packet) -> u64 {
         let remote = self.history.lanes[to as usize].remote;
         let step = self.open.as_mut().filter(|open| open.step.lane == from).map(|open| {
             open.sent = true;
@@ -172,11 +171,11 @@ impl Recorder {
     }
 
     /// A node begins to handle an input.
-    pub fn begin(&mut self, t: u64, lane: u32, input: &Input) {
+    pub fn begin_step(&mut self, t: u64, lane: u32, input: &Input) {
         let (what, text) = words::input(input);
         let message = self.arriving.take().and_then(|number| self.arrive(t, number, lane, input));
         let first = &mut self.first_hubs[lane as usize];
-        if let Input::Request { request: Request::OpenHub(config), .. } = input
+        if let Input::Request { request: Request::OpenHub(config, _), .. } = input
             && first.is_empty()
         {
             config.id.as_str().clone_into(first);
@@ -229,7 +228,7 @@ impl Recorder {
     }
 
     /// It wants something done.
-    pub fn effect(&mut self, effect: &Effect) {
+    pub fn add_effect(&mut self, effect: &Effect) {
         if let Some(open) = &mut self.open {
             open.touched.note(effect);
             let mut act = words::effect(effect);

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use process_hub_core::driver::Effect;
 use process_hub_core::id::ChildId;
 use process_hub_core::registry::Lookup;
-use process_hub_core::{Effect, Hub, Node};
+use process_hub_core::{Hub, Node};
 
 use crate::words;
 

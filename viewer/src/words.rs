@@ -2,12 +2,12 @@
 
 use std::fmt::Write;
 
+use process_hub_core::driver::{ChildEvent, Contents, Effect, Input, LinkEvent, Packet, Reply, Request};
 use process_hub_core::id::{ChildId, HubId};
-use process_hub_core::message::{HubMessage, Message};
-use process_hub_core::request::{Reply, Request, StartOutcome, StopOutcome};
+use process_hub_core::request::{StartOutcome, StopOutcome};
 use process_hub_core::spec::Role;
 use process_hub_core::steering::Steer;
-use process_hub_core::{ChildEvent, DialFailure, Effect, ExitReason, Input, LinkEvent};
+use process_hub_core::{DialFailure, ExitReason};
 
 use crate::history::{Act, What};
 
@@ -115,6 +115,7 @@ fn link(event: &LinkEvent) -> String {
             };
             format!("opens no link to {addr}: {why}")
         }
+        other => plain(other),
     }
 }
 
@@ -147,10 +148,11 @@ fn asked(request: &Request) -> String {
             let ids: Vec<_> = ids.iter().map(|id| id.as_str()).collect();
             cut(format!("stop {}", ids.join(" ")))
         }
+        Request::GetOrStart { spec, .. } => format!("get or start {}", spec.id),
         Request::Call { to, .. } => format!("call {}", to.id()),
         Request::Cast { to, .. } => format!("cast to {}", to.id()),
         Request::Restore { part, .. } => format!("restore {} children of {}", part.len(), part.by()),
-        Request::OpenHub(config) => format!("open hub {}", config.id),
+        Request::OpenHub(config, _) => format!("open hub {}", config.id),
         Request::Steer { act: Steer::Set { name, value }, .. } => format!("set {name} to {value} on all nodes"),
         Request::Steer { act: Steer::Migrate { id, to, .. }, .. } => format!("move {id} to {to}"),
         Request::Steer { act, .. } => plain(act),
@@ -177,6 +179,8 @@ fn answered(reply: &Reply) -> String {
         Reply::Start(Err(error)) => cut(error.to_string()),
         Reply::Stop(Err(error)) => cut(error.to_string()),
         Reply::Steered(Err(error)) => cut(error.to_string()),
+        Reply::GetOrStart(Err(error)) => cut(error.to_string()),
+        Reply::GetOrStart(Ok(outcome)) => plain(outcome),
         Reply::Steered(Ok(done)) => plain(done),
         Reply::Stop(Ok(StopOutcome::Done(result))) => {
             let stopped: Vec<_> = result.cids().map(|id| id.as_str()).collect();
@@ -228,15 +232,11 @@ fn plays(hub: &HubId, id: &ChildId, seq: u64, role: String, token: String) -> Ac
 }
 
 /// The sort of a message: its name in the alphabet, as words.
-pub(crate) fn sort(message: &Message) -> String {
-    match message {
-        Message::Hub { body, .. } => hub_sort(body),
-        other => spoken(&format!("{other:?}")),
+pub(crate) fn sort(message: &Packet) -> String {
+    match message.contents() {
+        Contents::Hub(body) => spoken(&format!("{body:?}")),
+        _ => spoken(&format!("{message:?}")),
     }
-}
-
-fn hub_sort(body: &HubMessage) -> String {
-    spoken(&format!("{body:?}"))
 }
 
 /// The name that a text printed for debugging begins with, in small letters: `BatchAck { .. }` is `batch ack`.
@@ -253,19 +253,19 @@ fn spoken(debugged: &str) -> String {
 }
 
 /// Whether a message only keeps links and membership alive.
-pub(crate) fn is_chatter(message: &Message) -> bool {
-    matches!(message, Message::Keepalive | Message::Swim(_))
+pub(crate) fn is_chatter(message: &Packet) -> bool {
+    matches!(message.contents(), Contents::Keepalive | Contents::Datagram(_))
 }
 
 /// A message in words.
-pub(crate) fn message(message: &Message) -> String {
-    match message {
-        Message::Keepalive => String::new(),
-        Message::Swim(bytes) => format!("{} bytes", bytes.len()),
-        Message::Hub { body, .. } => plain(body),
-        Message::Relay { to, body, .. } => cut(format!("to {to}: {}", plain(body))),
-        Message::Relayed { origin, body, .. } => cut(format!("of {origin}: {}", plain(body))),
-        other => plain(other),
+pub(crate) fn message(message: &Packet) -> String {
+    match message.contents() {
+        Contents::Keepalive => String::new(),
+        Contents::Datagram(len) => format!("{len} bytes"),
+        Contents::Hub(body) => plain(body),
+        Contents::Relay(to, body) => cut(format!("to {to}: {}", plain(body))),
+        Contents::Relayed(origin, body) => cut(format!("of {origin}: {}", plain(body))),
+        _ => plain(message),
     }
 }
 

@@ -8,10 +8,11 @@ mod trace_load;
 use std::collections::BTreeMap;
 
 use process_hub_core::config::{HubConfig, NodeConfig};
+use process_hub_core::driver::{ChildEvent, Effect, Effects, Input, Packet, Request};
 use process_hub_core::id::{Boot, HubId, Member, NodeId, RequestId};
-use process_hub_core::request::{Request, StartOptions};
+use process_hub_core::request::StartOptions;
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::{ChildEvent, Effect, Effects, Input, Message, Node, Time};
+use process_hub_core::{Node, Time};
 use process_hub_viewer::{About, Act, Beside, Fate, History, HistoryError, Recorder, What};
 use proptest::prelude::*;
 
@@ -41,17 +42,17 @@ impl Watched {
         let node = Node::new(NodeConfig::new(name, "n1:1"), Boot(7), 1).unwrap();
         let mut this = Self { node, recorder: Recorder::new(about), now: 0 };
         this.recorder.happens(0, 0, What::Boot, "boots", None);
-        this.hand(Input::Request { id: RequestId(1), request: Request::OpenHub(HubConfig::new(hub())) });
+        this.hand(Input::Request { id: RequestId(1), request: Request::open_hub(HubConfig::new(hub())) });
         this
     }
 
     fn hand(&mut self, input: Input) -> Vec<Effect> {
         self.now += 1_000;
-        self.recorder.begin(self.now, 0, &input);
+        self.recorder.begin_step(self.now, 0, &input);
         let mut effects = Effects::new();
-        self.node.handle(Time(self.now), input, &mut effects);
+        self.node.step(Time(self.now), input, &mut effects);
         for effect in &effects {
-            self.recorder.effect(effect);
+            self.recorder.add_effect(effect);
         }
         self.recorder.end(Some(&self.node));
         effects.into_iter().collect()
@@ -184,7 +185,7 @@ fn two_hubs_of_a_node_are_told_apart() {
     let mut watched = Watched::new(1_000);
     watched.start(1);
     let second = HubId::new("second").unwrap();
-    watched.hand(Input::Request { id: RequestId(90), request: Request::OpenHub(HubConfig::new(second.clone())) });
+    watched.hand(Input::Request { id: RequestId(90), request: Request::open_hub(HubConfig::new(second.clone())) });
     let child = ChildSpec::new("other".parse().unwrap(), "kind".parse().unwrap(), vec![]);
     let request = Request::Start { hub: second.clone(), children: vec![child], options: StartOptions::default() };
     watched.hand(Input::Request { id: RequestId(91), request });
@@ -207,13 +208,13 @@ fn messages_are_followed_to_their_end() {
     let mut watched = Watched::new(100);
     let other = Member { node: NodeId::new("n2").unwrap(), boot: Boot(1) };
     let recorder = &mut watched.recorder;
-    let [quick, slow, lost] = [1_900, 0, 0].map(|t| recorder.sent(t, 1, 0, &Message::Keepalive));
+    let [quick, slow, lost] = [1_900, 0, 0].map(|t| recorder.add_packet(t, 1, 0, &Packet::KEEPALIVE));
     recorder.lost(300, lost, "no way");
     for number in [quick, slow, quick] {
         watched.recorder.arriving(number);
-        watched.hand(Input::Message { from: other.clone(), message: Message::Keepalive });
+        watched.hand(Input::Message { from: other.clone(), message: Packet::KEEPALIVE });
     }
-    let under_way = watched.recorder.sent(watched.now, 0, 1, &Message::Keepalive);
+    let under_way = watched.recorder.add_packet(watched.now, 0, 1, &Packet::KEEPALIVE);
     let history = watched.recorder.finish(9_000);
     let fate = |number: u64| history.messages[usize::try_from(number).unwrap()].fate;
     assert_eq!(

@@ -1,4 +1,4 @@
-//! Methods of [`Hub`](crate::Hub) that newer ones replace. They keep their signatures and behaviour, so that existing
+//! Methods of [`Hub`](crate::Hub) and of flight records that newer ones replace. They keep their signatures and behaviour, so that existing
 //! programs compile, and are hidden from the documentation. Add nothing here but forwarding methods.
 
 mod hooks;
@@ -6,6 +6,9 @@ mod hooks;
 mod json;
 mod lookup;
 mod operator;
+mod record;
 mod send;
 
 pub use lookup::ListScope;
+pub(crate) use record::FrozenHash;
+pub use record::{Item, Watch};

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use process_hub_core::driver::ChildEvent;
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, HubId, Member, NodeId, Pid, Token};
 use process_hub_core::spec::{ChildSpec, Role};
 use process_hub_core::steering::{Explanation, SteerError};
-use process_hub_core::{CallKey, ChildEvent, ExitReason, StopReason, Time};
+use process_hub_core::{CallKey, ExitReason, StopReason, Time};
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::child::StartCause;

@@ -2,13 +2,12 @@
 
 use std::sync::{Arc, PoisonError, RwLockWriteGuard};
 
+use process_hub_core::driver::{ChildEvent, Effect, Input, LinkEvent, Packet, Reply};
 use process_hub_core::hook::{HookEvent, HookKind};
 use process_hub_core::id::{ChildId, HubId, Member, RequestId};
 use process_hub_core::links::Pushed;
-use process_hub_core::message::Phase;
-use process_hub_core::request::Reply;
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::{ChildEvent, Effect, Input, Lane, LinkEvent, LoadSample, Message, StopReason, Time};
+use process_hub_core::{Lane, LoadSample, Phase, StopReason, Time};
 
 use smol_str::SmolStr;
 
@@ -70,7 +69,7 @@ impl Driver {
                     self.delivered.push((hub, sequence));
                 }
             }
-            Effect::Reply { id, reply } => self.reply(now, id, reply),
+            Effect::Reply { id, reply } => self.reply(id, reply),
             Effect::Alter { hub, pid, spec } => self.alter(now, hub, pid.sequence, spec),
             Effect::Hook { hub, event } => {
                 if let Some(core) = self.node.hub(&hub) {
@@ -92,6 +91,7 @@ impl Driver {
                 self.shared.members.send_replace(self.node.members().into());
             }
             Effect::ViewChanged { hub: Some(hub) } => self.install_view(now, &hub),
+            other => tracing::error!(effect = ?other, "the driver does not know this effect of the core"),
         }
     }
 
@@ -118,7 +118,7 @@ impl Driver {
         }
     }
 
-    pub(super) fn send(&mut self, now: Time, to: Member, lane: Lane, message: Message) {
+    fn send(&mut self, now: Time, to: Member, lane: Lane, message: Packet) {
         match self.links.send(&to, lane, message) {
             Some(Pushed::Queued) => {}
             Some(Pushed::Overflowed) => {
@@ -228,7 +228,7 @@ impl Driver {
         }
     }
 
-    fn reply(&mut self, now: Time, id: RequestId, reply: Reply) {
+    fn reply(&mut self, id: RequestId, reply: Reply) {
         // Whoever asked for it may not wait any more.
         self.stopping |= matches!(reply, Reply::Left(_));
         match (self.callers.remove(&id), reply) {
@@ -236,7 +236,6 @@ impl Driver {
             (Some(Caller::Handle(answer)), reply @ Reply::Left(_)) => drop(answer.send(self.leave_reply(None, reply))),
             (Some(Caller::Handle(answer)), reply) => drop(answer.send(reply)),
             (Some(Caller::LeaveHub(hub, answer)), reply) => drop(answer.send(self.leave_reply(Some(&hub), reply))),
-            (Some(Caller::StartOnce(to)), reply) => self.send_decision(now, *to, reply.into()),
             (Some(Caller::Explain(hub, answer)), Reply::Explained(why)) => {
                 drop(answer.send(Reply::Explained(self.children.explain(&hub, why))));
             }

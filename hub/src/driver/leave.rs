@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use process_hub_core::driver::Reply;
 use process_hub_core::id::{ChildId, HubId};
-use process_hub_core::message::Phase;
-use process_hub_core::request::Reply;
-use process_hub_core::{Hub, LastCopies, Time};
+use process_hub_core::{Hub, LastCopies, Phase, Time};
 
 use crate::driver::Driver;
 

@@ -1,7 +1,8 @@
 //! What happens on the links, as inputs to the core.
 
+use process_hub_core::driver::{Input, LinkEvent, Packet};
 use process_hub_core::id::Member;
-use process_hub_core::{DialFailure, Input, Lane, LinkEvent, Message, Time};
+use process_hub_core::{DialFailure, Lane, Time};
 
 use crate::driver::Driver;
 use crate::session::{Dialled, Opened, SessionEvent};
@@ -17,9 +18,7 @@ impl Driver {
                     if !self.links.is_open(link, &from) {
                         break;
                     }
-                    if !self.forwarded_start(now, &from, &message) {
-                        self.handle(now, Input::Message { from: from.clone(), message });
-                    }
+                    self.handle(now, Input::Message { from: from.clone(), message });
                 }
             }
             SessionEvent::Urgent => self.handle_urgent(),
@@ -55,7 +54,7 @@ impl Driver {
     /// Has the core know who was heard: what they said may have to wait.
     pub(super) fn report_live_peers(&mut self) {
         for from in self.links.heard() {
-            self.handle(self.now(), Input::Message { from, message: Message::Keepalive });
+            self.handle(self.now(), Input::Message { from, message: Packet::KEEPALIVE });
         }
     }
 
@@ -78,7 +77,7 @@ impl Driver {
         self.shared.stats.links_up.one();
         tracing::info!(peer = %member, %addr, opened_by_us = dialled.is_some(), protocol = version, "link up");
         // The first frame tells the other end that the link was kept.
-        self.links.send(&member, Lane::Probe, Message::Keepalive);
+        self.links.send(&member, Lane::Probe, Packet::KEEPALIVE);
         self.handle(now, Input::Link(LinkEvent::Up { member, addr, dialled, known }));
     }
 

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use process_hub_core::Lane;
+use process_hub_core::driver::Packet;
 use process_hub_core::id::{Member, NodeId};
 use process_hub_core::links::{LinkId, OpenLink, Pushed, Table};
-use process_hub_core::{Lane, Message};
 
 use crate::session::outbox::Outbox;
 use crate::session::urgent::Urgent;
@@ -63,7 +64,7 @@ impl Links {
     }
 
     /// Takes the urgent messages that have arrived.
-    pub(crate) fn urgent(&self) -> Vec<(LinkId, Member, Message)> {
+    pub(crate) fn urgent(&self) -> Vec<(LinkId, Member, Packet)> {
         let mut all = Vec::new();
         for link in self.open.links() {
             for message in link.data.urgent.take() {
@@ -79,7 +80,7 @@ impl Links {
     }
 
     /// Queues a message for `to`; `None` when there is no such link.
-    pub(crate) fn send(&mut self, to: &Member, lane: Lane, message: Message) -> Option<Pushed> {
+    pub(crate) fn send(&mut self, to: &Member, lane: Lane, message: Packet) -> Option<Pushed> {
         let link = &mut self.open.to(to)?.data;
         if link.unflushed == 0 {
             self.unflushed.push(to.clone());

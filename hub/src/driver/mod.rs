@@ -16,7 +16,6 @@ mod name_conflict;
 mod saving;
 mod settings;
 mod start_cause;
-mod start_once;
 mod takeovers;
 mod unreadable;
 
@@ -25,14 +24,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use process_hub_core::config::NodeConfig;
+use process_hub_core::config::{HubOptions, NodeConfig};
+use process_hub_core::driver::{ChildEvent, Effects, Input, Reply, Request};
 use process_hub_core::hook::HookKind;
 use process_hub_core::id::{Addr, Boot, HubId, RequestId};
-use process_hub_core::request::{Reply, Request};
 use process_hub_core::saved::SavedPart;
-use process_hub_core::steering::Steer;
 use process_hub_core::wire::record::Beginning;
-use process_hub_core::{ChildEvent, Effects, Input, Node, Time};
+use process_hub_core::{Node, Time};
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::Instrument;
 
@@ -46,7 +44,6 @@ use crate::driver::mismatches::Mismatches;
 use crate::driver::name_conflict::NameConflict;
 use crate::driver::saving::Saver;
 use crate::driver::start_cause::Unseen;
-use crate::driver::start_once::Requester;
 use crate::error::{OpenHubError, SaveError, StartNodeError};
 use crate::instance::yield_now;
 use crate::options::NodeOptions;
@@ -128,9 +125,7 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
     driver.name_conflict = NameConflict::new(&options.membership);
     driver.saver = options.store.map(Saver::new);
     driver.recorder = options.record.zip(beginning).and_then(|(sink, beginning)| Recorder::begin(sink, beginning));
-    if options.max_protocol != process_hub_core::wire::PROTOCOL {
-        driver.handle(runtime.now(), Input::max_protocol(shared.member.clone(), options.max_protocol)?);
-    }
+    driver.hub_options.max_protocol = options.max_protocol;
     for addr in &options.join {
         runtime.spawn(session::resolve_periodically(links.clone(), addr.clone()).instrument(span.clone()));
     }
@@ -166,6 +161,8 @@ fn boot(runtime: &impl Runtime) -> Boot {
 struct Driver {
     node: Node,
     shared: Arc<NodeShared>,
+    /// The options of every hub that this node opens.
+    hub_options: HubOptions,
     children: Children,
     links: Links,
     dialler: Box<dyn Dial>,
@@ -214,7 +211,6 @@ enum Caller {
     /// One that has asked to leave this hub.
     LeaveHub(HubId, oneshot::Sender<Reply>),
     Explain(HubId, oneshot::Sender<Reply>),
-    StartOnce(Box<Requester>),
     Open(Hub, oneshot::Sender<Result<(), OpenHubError>>),
     /// Nobody: what was saved of this hub is restored.
     Restore(HubId),
@@ -238,6 +234,7 @@ impl Driver {
     fn new(node: Node, shared: Arc<NodeShared>, dialler: Box<dyn Dial>, stop: Stop) -> Self {
         Self {
             node,
+            hub_options: HubOptions::default(),
             children: Children::default(),
             links: Links::new(shared.member.node.clone()),
             journal: Journal::new(shared.member.node.clone()),
@@ -357,8 +354,7 @@ impl Driver {
             match report {
                 Report::Event(event) => self.child_event(now, hub, sequence, event),
                 Report::Deferral(unread) => {
-                    let act = Steer::DeferMove { sequence, limit: unread.take().unwrap_or_default() };
-                    self.request(now, Request::Steer { hub, act }, Caller::Handle(oneshot::channel().0));
+                    self.handle(now, Input::DeferMove { hub, sequence, limit: unread.take().unwrap_or_default() });
                 }
             }
         }
@@ -407,9 +403,6 @@ impl Driver {
                 drop(ticket);
                 self.request(now, request, Caller::Handle(answer));
             }
-            Command::StartOnce { hub, spec, timeout, answer } => {
-                self.start_once(now, hub, spec, timeout, Requester::Local(answer))
-            }
             Command::Request { request, answer } => self.request(now, request, Caller::Handle(answer)),
             Command::LastCopies { hub, answer } => drop(answer.send(self.last_copies(hub.as_ref()))),
             Command::Save { hub, answer } => match &mut self.saver {
@@ -447,7 +440,7 @@ impl Driver {
         // Known before the core is told: its first effects may name the hub.
         self.hubs_mut().insert(hub.clone());
         self.children.open(hub.clone());
-        let request = Request::OpenHub(hub.config().clone());
+        let request = Request::OpenHub(hub.config().clone(), self.hub_options.clone());
         self.request(now, request, Caller::Open(hub.clone(), answer));
         if hub.shared().hooks.wants(HookKind::ChildDataAlter) {
             self.handle(now, Input::Altering { hub: hub.id().clone(), wanted: true });
@@ -486,7 +479,7 @@ impl Driver {
         if let Some(recorder) = &mut self.recorder {
             recorder.input(now, &input);
         }
-        self.node.handle(now, input, &mut effects);
+        self.node.step(now, input, &mut effects);
         if let Some(recorder) = &mut self.recorder {
             recorder.effects(&effects);
         }

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use process_hub_core::config::MembershipConfig;
+use process_hub_core::driver::{Input, LinkEvent};
 use process_hub_core::id::{Addr, Member};
-use process_hub_core::{DialFailure, Input, LinkEvent, Time};
+use process_hub_core::{DialFailure, Time};
 
 use crate::driver::Driver;
 use crate::error::NodeFailure;

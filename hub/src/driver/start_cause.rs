@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_core::MemberState;
 use process_hub_core::id::{ChildId, HubId, Member};
-use process_hub_core::message::Phase;
 use process_hub_core::registry::Lookup;
+use process_hub_core::{MemberState, Phase};
 
 use crate::child::StartCause;
 use crate::driver::Driver;

@@ -2,16 +2,14 @@
 
 use std::sync::Arc;
 
+use process_hub_core::Time;
+use process_hub_core::driver::Input;
 use process_hub_core::hook::HookKind;
-use process_hub_core::id::{HubId, RequestId};
-use process_hub_core::request::Request;
+use process_hub_core::id::HubId;
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::steering::Steer;
-use process_hub_core::{Input, Time};
 use smol_str::SmolStr;
-use tokio::sync::oneshot;
 
-use crate::driver::{Caller, Driver};
+use crate::driver::Driver;
 use crate::shared::Hub;
 
 /// Why this node cannot read a spec that the read view does not have yet.
@@ -34,10 +32,6 @@ impl Driver {
         {
             tracing::warn!(%hub, child = %spec.id, %reason, times, "this node cannot read a child's spec: the child stays on other nodes, if any can run it");
         }
-        let id = RequestId(self.next_request);
-        self.next_request += 1;
-        self.callers.insert(id, Caller::Handle(oneshot::channel().0));
-        let request = Request::Steer { hub: hub.clone(), act: Steer::Unreadable { id: spec.id.clone(), reason } };
-        self.follow_ups.push_back(Input::Request { id, request });
+        self.follow_ups.push_back(Input::Unreadable { hub: hub.clone(), id: spec.id.clone(), reason });
     }
 }

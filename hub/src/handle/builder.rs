@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use process_hub_core::NotReady;
 use process_hub_core::config::{HubConfig, Partition};
 use process_hub_core::hook::HookKind;
-use process_hub_core::message::Phase;
 use process_hub_core::request::{ChildFailure, Failure};
 use process_hub_core::spec::ChildSpec;
+use process_hub_core::{NotReady, Phase};
 use tokio::sync::{broadcast, oneshot, watch};
 
 use crate::child::Child;

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::Time;
+use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{ChildId, Pid};
-use process_hub_core::request::{CallError as Refusal, Reply, Request, Target};
+use process_hub_core::request::{CallError as Refusal, Target};
 use tokio::sync::oneshot;
 
 use crate::child::Child;

@@ -2,22 +2,19 @@
 
 use std::time::Duration;
 
+use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::ChildId;
-use process_hub_core::request::StartOptions;
+use process_hub_core::request::{GetOrStartError as Refusal, StartOptions};
 use process_hub_core::spec::ChildSpec;
-use tokio::sync::oneshot;
 
 use crate::child::Child;
 use crate::error::{Closed, GetOrStartError, SpecError};
 use crate::handle::ChildRef;
-use crate::shared::{Command, Decision, Hub, answered};
+use crate::shared::{Hub, ask};
 use crate::spec::SpecExt;
 
-/// The back-off between two lookups.
-const FIRST_PAUSE: Duration = Duration::from_millis(1);
-const LONGEST_PAUSE: Duration = Duration::from_millis(64);
-/// How long a caller waits for its node to show a child that has started. A short job may end before any lookup finds it.
-const VISIBLE: Duration = Duration::from_secs(1);
+/// How long a caller waits before it asks an overloaded node again.
+const OVERLOAD_PAUSE: Duration = Duration::from_millis(64);
 
 impl Hub {
     /// Returns the child with this name once it runs, and starts it as a permanent child if it does not exist. Waits up to 10 s.
@@ -33,7 +30,7 @@ impl Hub {
         args: C::Args,
     ) -> Result<ChildRef<C>, GetOrStartError> {
         let id = ChildId::new(id).map_err(SpecError::from)?;
-        if self.runs::<C>(&id)? == Some(true) {
+        if self.runs::<C>(&id)? {
             return Ok(ChildRef::new(self.clone(), id));
         }
         Box::pin(self.get_or_start_spec(ChildSpec::of::<C>(id, args)?, StartOptions::default().timeout)).await
@@ -50,44 +47,42 @@ impl Hub {
     ) -> Result<ChildRef<C>, GetOrStartError> {
         check_kind::<C>(&spec)?;
         let (runtime, id) = (self.runtime(), spec.id.clone());
-        let mut deadline = runtime.now() + timeout;
-        let (mut pause, mut started) = (FIRST_PAUSE, false);
-        loop {
-            if !started && self.runs::<C>(&id)?.is_none() {
-                match self.request_start(spec.clone(), deadline.since(runtime.now())).await? {
-                    Decision::Started => (started, deadline) = (true, deadline.min(runtime.now() + VISIBLE)),
-                    Decision::LookAgain => {}
-                    Decision::Failed(reason) => return Err(GetOrStartError::Failed { id, reason }),
+        let deadline = runtime.now() + timeout;
+        while !self.runs::<C>(&id)? {
+            let (hub, timeout) = (self.id().clone(), deadline.since(runtime.now()));
+            let reply = ask(self.commands(), Request::GetOrStart { hub, spec: spec.clone(), timeout }).await?;
+            match reply {
+                Reply::GetOrStart(Ok(_)) => break,
+                Reply::GetOrStart(Err(Refusal::Overloaded(_))) if runtime.now() < deadline => {
+                    runtime.sleep_until(deadline.min(runtime.now() + OVERLOAD_PAUSE)).await;
                 }
+                Reply::GetOrStart(Err(refusal)) => return Err(error::<C>(id, refusal)),
+                _ => return Err(Closed.into()),
             }
-            let now = runtime.now();
-            if self.runs::<C>(&id)? == Some(true) || (started && now >= deadline) {
-                return Ok(ChildRef::new(self.clone(), id));
-            }
-            if now >= deadline {
-                return Err(GetOrStartError::Timeout(id));
-            }
-            runtime.sleep_until(deadline.min(now + pause)).await;
-            pause = LONGEST_PAUSE.min(pause * 2);
         }
+        Ok(ChildRef::new(self.clone(), id))
     }
 
-    /// Whether the child runs, as far as this node knows; `None` if it is not declared.
-    fn runs<C: Child>(&self, id: &ChildId) -> Result<Option<bool>, GetOrStartError> {
+    /// Whether the child runs, as far as this node knows.
+    fn runs<C: Child>(&self, id: &ChildId) -> Result<bool, GetOrStartError> {
         if !self.is_alive() {
             return Err(Closed.into());
         }
         if self.is_locked() {
             return Err(GetOrStartError::Locked(self.id().clone()));
         }
-        self.0.view.declared(id).map(|(spec, runs)| check_kind::<C>(&spec).map(|()| runs)).transpose()
+        self.0.view.declared(id).map_or(Ok(false), |(spec, runs)| check_kind::<C>(&spec).map(|()| runs))
     }
+}
 
-    async fn request_start(&self, spec: ChildSpec, timeout: Duration) -> Result<Decision, Closed> {
-        let (answer, decision) = oneshot::channel();
-        let command = Command::StartOnce { hub: self.id().clone(), spec, timeout, answer };
-        self.commands().send(command).await.map_err(|_| Closed)?;
-        answered(self.commands(), decision).await
+fn error<C: Child>(id: ChildId, refusal: Refusal) -> GetOrStartError {
+    match refusal {
+        Refusal::UnknownHub(_) => Closed.into(),
+        Refusal::Locked(hub) => GetOrStartError::Locked(hub),
+        Refusal::OtherKind(_, found) => GetOrStartError::OtherKind { id, found, expected: C::KIND },
+        Refusal::Timeout(_) | Refusal::Overloaded(_) => GetOrStartError::Timeout(id),
+        Refusal::Failed(_, reason) => GetOrStartError::Failed { id, reason: reason.into() },
+        other => GetOrStartError::Failed { id, reason: other.to_string() },
     }
 }
 

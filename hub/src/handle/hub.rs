@@ -1,7 +1,7 @@
 //! The handle of one hub on this node.
 
+use process_hub_core::Phase;
 use process_hub_core::id::{ChildId, Kind, Pid};
-use process_hub_core::message::Phase;
 use process_hub_core::request::{ChildFailure, Failure};
 use process_hub_core::spec::ChildSpec;
 

@@ -5,8 +5,8 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use process_hub_core::config::HubConfig;
+use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{Addr, HubId, Member};
-use process_hub_core::request::{Reply, Request};
 use process_hub_core::{LastCopies, MemberInfo};
 
 use crate::error::{Closed, LeaveError, NodeFailure};

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use process_hub_core::Mismatch;
+use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{ChildId, NodeId, Pid};
-use process_hub_core::request::{Reply, Request};
 use process_hub_core::spec::Labels;
 use process_hub_core::steering::{Change, Explanation, Plan, SharedSettings, Steer, Steered, Steering};
 

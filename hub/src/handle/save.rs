@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use process_hub_core::request::{Reply, Request};
+use process_hub_core::driver::{Reply, Request};
 use tokio::sync::oneshot;
 
 use crate::error::{Closed, SaveError};

@@ -3,10 +3,9 @@
 use std::future::IntoFuture;
 use std::time::Duration;
 
+use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{ChildId, NodeId};
-use process_hub_core::request::{
-    OnFailure, Reply, Request, StartError as Refusal, StartOptions, StartOutcome, StartResult,
-};
+use process_hub_core::request::{OnFailure, StartError as Refusal, StartOptions, StartOutcome, StartResult};
 use process_hub_core::spec::{ChildSpec, Metadata};
 
 use crate::error::{Closed, SaveError, StartError};

@@ -3,8 +3,9 @@
 use std::future::IntoFuture;
 use std::time::Duration;
 
+use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::ChildId;
-use process_hub_core::request::{Reply, Request, StopError as Refusal, StopOptions, StopOutcome, StopResult};
+use process_hub_core::request::{StopError as Refusal, StopOptions, StopOutcome, StopResult};
 
 use crate::error::{Closed, SaveError, StopError};
 use crate::handle::Pending;

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use process_hub_core::Time;
 use process_hub_core::config::limits;
+use process_hub_core::driver::ChildEvent;
 use process_hub_core::hook::{HookEvent, HookKind};
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::{ChildEvent, Time};
 use smol_str::SmolStr;
 use tokio::sync::mpsc;
 

@@ -4,8 +4,8 @@
 mod tests;
 
 use bytes::Bytes;
-use process_hub_core::ChildEvent;
-use process_hub_core::message::StateUse;
+use process_hub_core::StateUse;
+use process_hub_core::driver::ChildEvent;
 use smol_str::SmolStr;
 
 use crate::child::{Child, ChildError};

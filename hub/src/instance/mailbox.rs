@@ -7,9 +7,8 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use process_hub_core::id::Token;
-use process_hub_core::message::StateUse;
 use process_hub_core::spec::Role;
-use process_hub_core::{CallKey, Queued, StopReason, Time};
+use process_hub_core::{CallKey, Queued, StateUse, StopReason, Time};
 
 use crate::direct::message::{AnyCall, AnyCast};
 use crate::instance::caught;

@@ -16,9 +16,10 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{self, Poll};
 
+use process_hub_core::ExitReason;
+use process_hub_core::driver::ChildEvent;
 use process_hub_core::id::Token;
 use process_hub_core::spec::{ChildSpec, Role};
-use process_hub_core::{ChildEvent, ExitReason};
 use smol_str::SmolStr;
 
 use crate::child::{Child, ChildError, StartCause, StopCause, shortened};

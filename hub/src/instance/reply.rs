@@ -5,7 +5,8 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-use process_hub_core::{CallKey, ChildEvent};
+use process_hub_core::CallKey;
+use process_hub_core::driver::ChildEvent;
 use smol_str::SmolStr;
 
 use crate::child::{Child, ChildError, shortened};

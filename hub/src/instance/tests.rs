@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub_core::ChildEvent::{self, Exited, Replied, StartFailed, Started};
+use process_hub_core::driver::ChildEvent::{self, Exited, Replied, StartFailed, Started};
 use process_hub_core::id::Token;
 use process_hub_core::spec::Role;
 use process_hub_core::{ExitReason, StopReason};

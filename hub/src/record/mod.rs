@@ -16,7 +16,10 @@ mod recorder;
 mod replay;
 mod segment;
 
+#[doc(hidden)]
+#[allow(deprecated, reason = "their old path")]
+pub use crate::compat::{Item, Watch};
 pub(crate) use recorder::Recorder;
 pub use recorder::{Piece, RecordSink, Sink};
-pub use replay::{Replay, ReplayError, Replayed, Watch};
-pub use segment::{Head, Item, RecordError, Segment, SegmentWriter};
+pub use replay::{Observer, Replay, ReplayError, Replayed};
+pub use segment::{Head, RecordError, Recorded, Segment, SegmentWriter};

@@ -3,8 +3,9 @@
 use std::fmt;
 use std::sync::Arc;
 
-use process_hub_core::wire::record::{Beginning, Entry, Fingerprint};
-use process_hub_core::{Effect, Effects, Input, Time};
+use process_hub_core::Time;
+use process_hub_core::driver::{Effect, Effects, Fingerprint, Input};
+use process_hub_core::wire::record::{Beginning, RecordedStep};
 
 /// A block is given away at the latest when it has so many bytes.
 const BLOCK: usize = 256 << 10;
@@ -89,11 +90,11 @@ impl Recorder {
     /// The node is about to be handed an input.
     pub(crate) fn input(&mut self, now: Time, input: &Input) {
         let start = self.bytes.len();
-        self.open = (Entry::open(now, input, &mut self.bytes).is_ok()).then_some(start);
+        self.open = (RecordedStep::open(now, input, &mut self.bytes).is_ok()).then_some(start);
         // What a caller asked may break the limits that hold for whatever is read. A refused request changes nothing, and
         // is left out; should it not be refused, it is missing.
         if let (Input::Request { .. }, Some(start)) = (input, self.open)
-            && !Entry::reads_back(&self.bytes[start..])
+            && !RecordedStep::reads_back(&self.bytes[start..])
         {
             self.bytes.truncate(start);
             self.open = None;
@@ -115,7 +116,7 @@ impl Recorder {
             return;
         }
         self.fingerprint.add(effects);
-        Entry::close(self.fingerprint.value(), &mut self.bytes);
+        RecordedStep::close(self.fingerprint.value(), &mut self.bytes);
         self.next += 1;
         self.count += 1;
         if self.bytes.len() >= BLOCK {

@@ -1,10 +1,12 @@
 //! Doing again what a node did.
 
 use process_hub_core::config::ConfigError;
-use process_hub_core::wire::record::{Beginning, Entry, Fingerprint};
-use process_hub_core::{Effects, Node, Time};
+use process_hub_core::driver::{Effects, Fingerprint};
+use process_hub_core::wire::record::{Beginning, RecordedStep};
+use process_hub_core::{Node, Time};
 
-use crate::record::{Head, Item};
+use crate::compat::FrozenHash;
+use crate::record::{Head, Recorded};
 
 /// A replay cannot start, or differs from the record.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -60,7 +62,7 @@ pub struct Replayed {
 }
 
 /// A callback for each step: its number, the step, and, if it was replayed, its effects and the node after it.
-pub type Watch<'a> = dyn FnMut(u64, Entry, Option<(&Effects, &Node)>) + 'a;
+pub type Observer<'a> = dyn FnMut(u64, RecordedStep, Option<(&Effects, &Node)>) + 'a;
 
 /// A node that replays a record.
 #[derive(Debug)]
@@ -69,6 +71,7 @@ pub struct Replay {
     beginning: Beginning,
     effects: Effects,
     fingerprint: Fingerprint,
+    frozen: FrozenHash,
     next: u64,
     next_segment: u32,
     progress: Replayed,
@@ -89,6 +92,7 @@ impl Replay {
             beginning: head.beginning.clone(),
             effects: Effects::new(),
             fingerprint: Fingerprint::default(),
+            frozen: FrozenHash::default(),
             next: 0,
             next_segment: 1,
             progress: Replayed::default(),
@@ -120,39 +124,39 @@ impl Replay {
         self.progress.missing == 0
     }
 
-    /// Replays one item, unless it follows a gap, and passes each step to `watch`.
+    /// Replays one item, unless it follows a gap, and passes each step to `observe`.
     ///
     /// # Errors
     /// When the effects are not those that were recorded.
-    pub fn take(&mut self, item: Item, watch: &mut Watch<'_>) -> Result<(), ReplayError> {
+    pub fn play(&mut self, item: Recorded, observe: &mut Observer<'_>) -> Result<(), ReplayError> {
         match item {
-            Item::Gap { first, count } => {
+            Recorded::Gap { first, count } => {
                 self.skip_to(first.saturating_add(count));
                 Ok(())
             }
-            Item::Step(number, entry) => {
+            Recorded::Step(number, entry) => {
                 self.skip_to(number);
                 self.next = self.next.saturating_add(1);
                 if !self.is_exact() {
                     self.progress.beyond += 1;
-                    watch(number, entry, None);
+                    observe(number, entry, None);
                     return Ok(());
                 }
-                self.step(number, entry, watch)
+                self.step(number, entry, observe)
             }
         }
     }
 
-    fn step(&mut self, number: u64, entry: Entry, watch: &mut Watch<'_>) -> Result<(), ReplayError> {
+    fn step(&mut self, number: u64, entry: RecordedStep, observe: &mut Observer<'_>) -> Result<(), ReplayError> {
         drop(self.effects.drain());
-        self.node.handle(entry.now, entry.input.clone(), &mut self.effects);
+        self.node.step(entry.now, entry.input.clone(), &mut self.effects);
         self.fingerprint.add(&self.effects);
         let (now, recorded, replayed) = (entry.now, entry.effects, self.fingerprint.value());
         if self.progress.steps == 0 {
             self.progress.from = now;
         }
-        watch(number, entry, Some((&self.effects, &self.node)));
-        if recorded != replayed {
+        observe(number, entry, Some((&self.effects, &self.node)));
+        if !self.frozen.matches(&self.effects, recorded) && recorded != replayed {
             return Err(ReplayError::Diverged { number, now, recorded, replayed });
         }
         self.progress.steps += 1;

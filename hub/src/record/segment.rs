@@ -6,7 +6,7 @@
 use std::io::{self, Write};
 
 use process_hub_core::id::Boot;
-use process_hub_core::wire::record::{self, Beginning, Entry};
+use process_hub_core::wire::record::{self, Beginning, RecordedStep};
 use process_hub_core::wire::{DecodeError, EncodeError};
 
 use crate::blocks::{self, BadBlock};
@@ -35,9 +35,10 @@ pub struct Head {
 
 /// What a file holds after its head.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Item {
+#[non_exhaustive]
+pub enum Recorded {
     /// A step, with its number.
-    Step(u64, Entry),
+    Step(u64, RecordedStep),
     /// Steps are missing.
     Gap {
         /// The number of the first one.
@@ -91,7 +92,7 @@ struct Known;
 
 impl std::fmt::Display for Known {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{VERSION}.{}", record::VERSION)
+        write!(f, "{VERSION}.{} to {VERSION}.{}", record::READABLE.start(), record::READABLE.end())
     }
 }
 
@@ -195,7 +196,7 @@ impl<W: Write> SegmentWriter<W> {
     }
 }
 
-/// Reads one file: its items in order, up to the first error.
+/// Reads one file: its [head](Segment::head), then its [items](Segment::items).
 #[derive(Clone, Debug)]
 pub struct Segment<'a> {
     bytes: &'a [u8],
@@ -219,7 +220,7 @@ impl<'a> Segment<'a> {
         let preamble = bytes.get(..PREAMBLE).ok_or(RecordError::Torn { at: 0 })?;
         let number = |at: usize| u16::from_le_bytes([preamble[at], preamble[at + 1]]);
         let (file, entries) = (number(8), number(10));
-        if (file, entries) != (VERSION, record::VERSION) {
+        if file != VERSION || !record::READABLE.contains(&entries) {
             return Err(RecordError::Version { file, entries });
         }
         let (body, at) = block(bytes, PREAMBLE)?.ok_or(RecordError::Torn { at: PREAMBLE })?;
@@ -236,14 +237,28 @@ impl<'a> Segment<'a> {
         &self.head
     }
 
-    fn read(&mut self) -> Result<Option<Item>, RecordError> {
+    /// The steps and gaps in order. The first error is the last item.
+    pub fn items(mut self) -> impl Iterator<Item = Result<Recorded, RecordError>> {
+        std::iter::from_fn(move || self.next_item())
+    }
+
+    pub(crate) fn next_item(&mut self) -> Option<Result<Recorded, RecordError>> {
+        if self.over {
+            return None;
+        }
+        let item = self.read().transpose();
+        self.over = !matches!(item, Some(Ok(_)));
+        item
+    }
+
+    fn read(&mut self) -> Result<Option<Recorded>, RecordError> {
         loop {
             if let Some((at, number, left, bytes)) = self.block.take() {
                 if left > 0 {
                     let (entry, used) =
-                        Entry::decode(bytes).map_err(|source| RecordError::Unreadable { at, source })?;
+                        RecordedStep::decode(bytes).map_err(|source| RecordError::Unreadable { at, source })?;
                     self.block = Some((at, number.wrapping_add(1), left - 1, &bytes[used..]));
-                    return Ok(Some(Item::Step(number, entry)));
+                    return Ok(Some(Recorded::Step(number, entry)));
                 }
                 if !bytes.is_empty() {
                     let source = DecodeError::Trailing(bytes.len());
@@ -263,24 +278,11 @@ impl<'a> Segment<'a> {
                 }
                 GAP => {
                     let count = u64::from_le_bytes(take(&mut rest).map_err(unreadable)?);
-                    return Ok(Some(Item::Gap { first, count }));
+                    return Ok(Some(Recorded::Gap { first, count }));
                 }
                 _ => return Err(RecordError::Damaged { at, what: "the block has an unknown type" }),
             }
         }
-    }
-}
-
-impl Iterator for Segment<'_> {
-    type Item = Result<Item, RecordError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        if self.over {
-            return None;
-        }
-        let item = self.read().transpose();
-        self.over = !matches!(item, Some(Ok(_)));
-        item
     }
 }
 

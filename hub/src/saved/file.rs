@@ -148,10 +148,12 @@ impl<W: Write> SavedWriter<W> {
 #[cfg(test)]
 mod tests {
     use process_hub_core::config::HubConfig;
+    use process_hub_core::driver::{Effects, Request};
     use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, RequestId};
-    use process_hub_core::request::{Request, StartOptions};
+    use process_hub_core::internals::HubInput;
+    use process_hub_core::request::StartOptions;
     use process_hub_core::spec::ChildSpec;
-    use process_hub_core::{Effects, Hub, HubInput, Time};
+    use process_hub_core::{Hub, Time};
 
     use super::*;
 
@@ -165,7 +167,7 @@ mod tests {
         let children = ["a", "b", "c", "d", "e", "f", "g", "h"].map(child).to_vec();
         let request =
             Request::Start { hub: id, children, options: StartOptions { wait: false, ..StartOptions::default() } };
-        hub.handle(Time::from_millis(1), HubInput::Request { id: RequestId(1), request }, &mut Effects::new());
+        hub.step(Time::from_millis(1), HubInput::Request { id: RequestId(1), request }, &mut Effects::new());
         let mut saving = hub.begin_saving();
         let parts: Vec<SavedPart> = std::iter::from_fn(|| hub.save_part(&mut saving)).collect();
         (parts.clone(), write(&parts))

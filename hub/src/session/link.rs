@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use process_hub_core::Message;
+use process_hub_core::driver::Packet;
 use process_hub_core::id::Member;
-use process_hub_core::wire::{self, FrameReader};
+use process_hub_core::wire::FrameReader;
 use smol_str::{SmolStr, format_smolstr};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::oneshot;
@@ -100,7 +100,7 @@ impl<R: Runtime> Link<R> {
     }
 
     /// Hands messages to the driver, once it has room for them; false if it has ended.
-    async fn report(&self, mut messages: Vec<Message>) -> bool {
+    async fn report(&self, mut messages: Vec<Packet>) -> bool {
         if self.urgent.extract_urgent(&mut messages) {
             // Where there is no room the driver is at work, and looks at what is urgent by itself.
             let _ = self.news.try_send(SessionEvent::Urgent);
@@ -117,10 +117,10 @@ impl<R: Runtime> Link<R> {
     }
 
     /// Every whole message that has arrived.
-    fn decode(&self, frames: &mut FrameReader) -> Result<Vec<Message>, SmolStr> {
+    fn decode(&self, frames: &mut FrameReader) -> Result<Vec<Packet>, SmolStr> {
         let mut messages = Vec::new();
         while let Some(payload) = frames.next().map_err(|error| format_smolstr!("bad frame: {error}"))? {
-            messages.push(wire::decode(&payload).map_err(|error| format_smolstr!("bad frame: {error}"))?);
+            messages.push(Packet::decode(&payload).map_err(|error| format_smolstr!("bad frame: {error}"))?);
         }
         self.node.stats.frames_received.add(messages.len() as u64);
         Ok(messages)
@@ -173,7 +173,7 @@ impl<R: Runtime> Link<R> {
     }
 
     /// What is to be written next: what the driver has sent, or a sign of life if it does not get to that.
-    fn poll_work(&self, cx: &mut Context<'_>, idle: &mut Idle<R>, messages: &mut Vec<Message>) -> Poll<Work> {
+    fn poll_work(&self, cx: &mut Context<'_>, idle: &mut Idle<R>, messages: &mut Vec<Packet>) -> Poll<Work> {
         let work = self.outbox.poll_take(cx, CHUNK, messages);
         if work.is_ready() {
             idle.is_over();
@@ -181,17 +181,17 @@ impl<R: Runtime> Link<R> {
         }
         idle.poll_due(cx).map(|()| {
             self.node.stats.keepalives_late.one();
-            messages.push(Message::Keepalive);
+            messages.push(Packet::KEEPALIVE);
             Work::Write { drained: false }
         })
     }
 
     /// Moves `messages` into `buffer`, as frames.
-    fn encode(&self, messages: &mut Vec<Message>, buffer: &mut Vec<u8>, unsent: &mut Trouble) {
+    fn encode(&self, messages: &mut Vec<Packet>, buffer: &mut Vec<u8>, unsent: &mut Trouble) {
         self.node.stats.frames_sent.add(messages.len() as u64);
         for message in messages.drain(..) {
             // The core sends it again and again.
-            if let Err(error) = wire::encode_frame(self.version, &message, buffer)
+            if let Err(error) = message.encode_frame(self.version, buffer)
                 && let Some(times) = unsent.happened(self.runtime.now())
             {
                 tracing::error!(peer = %self.member, %error, times, "a message could not be sent");

@@ -16,8 +16,9 @@ mod writer;
 
 use std::sync::Arc;
 
+use process_hub_core::DialFailure;
+use process_hub_core::driver::Packet;
 use process_hub_core::id::{Addr, Boot, Member};
-use process_hub_core::{DialFailure, Message};
 use smol_str::SmolStr;
 use tokio::sync::{mpsc, oneshot};
 
@@ -36,7 +37,7 @@ pub(crate) enum SessionEvent {
     /// A link is authenticated and waits for the driver's word whether it is to be kept.
     Opened(Opened),
     /// Messages arrived.
-    Messages { link: LinkId, from: Member, messages: Vec<Message> },
+    Messages { link: LinkId, from: Member, messages: Vec<Packet> },
     /// Urgent messages arrived: they lie with the link.
     Urgent,
     /// The congested outbox of the link to this member has come below its low mark.

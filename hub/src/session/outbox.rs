@@ -3,8 +3,9 @@
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::task::{Context, Poll, Waker};
 
+use process_hub_core::Lane;
+use process_hub_core::driver::Packet;
 use process_hub_core::links::{Pushed, SendQueue};
-use process_hub_core::{Lane, Message};
 
 use crate::session::writer::Writer;
 
@@ -42,9 +43,9 @@ impl Outbox {
     }
 
     /// Puts a message at the end of its lane. The writer hears of it at the next [`Outbox::flush`].
-    pub(crate) fn push(&self, lane: Lane, message: Message) -> Pushed {
+    pub(crate) fn push(&self, lane: Lane, message: Packet) -> Pushed {
         let mut state = self.state();
-        if state.closing { Pushed::Dropped } else { state.queue.push(lane, message) }
+        if state.closing { Pushed::Dropped } else { state.queue.enqueue(lane, message) }
     }
 
     /// Wakes the writer if it waits.
@@ -94,9 +95,9 @@ impl Outbox {
     }
 
     /// Moves messages of about `room` bytes to `into`, probes first; pending while there are none.
-    pub(crate) fn poll_take(&self, cx: &mut Context<'_>, room: usize, into: &mut Vec<Message>) -> Poll<Work> {
+    pub(crate) fn poll_take(&self, cx: &mut Context<'_>, room: usize, into: &mut Vec<Packet>) -> Poll<Work> {
         let mut state = self.state();
-        let drained = state.queue.take(room, into);
+        let drained = state.queue.dequeue(room, into);
         if !into.is_empty() || (drained && !state.closing) {
             return Poll::Ready(Work::Write { drained });
         }
@@ -129,7 +130,7 @@ mod tests {
     #[test]
     fn the_writer_learns_when_a_congestion_is_over() {
         let outbox = Outbox::new(1_024);
-        while outbox.push(Lane::Bulk, Message::Keepalive) == Pushed::Queued {}
+        while outbox.push(Lane::Bulk, Packet::KEEPALIVE) == Pushed::Queued {}
         assert_eq!(take(&outbox).1, Poll::Ready(Work::Write { drained: true }));
         assert_eq!(take(&outbox), (0, Poll::Pending));
     }
@@ -137,13 +138,13 @@ mod tests {
     #[test]
     fn closing_writes_the_queue_and_aborting_does_not() {
         let outbox = Outbox::new(4_096);
-        outbox.push(Lane::Bulk, Message::Keepalive);
+        outbox.push(Lane::Bulk, Packet::KEEPALIVE);
         outbox.close();
-        assert_eq!(outbox.push(Lane::Bulk, Message::Keepalive), Pushed::Dropped);
+        assert_eq!(outbox.push(Lane::Bulk, Packet::KEEPALIVE), Pushed::Dropped);
         assert_eq!(take(&outbox), (1, Poll::Ready(Work::Write { drained: false })));
         assert_eq!(take(&outbox), (0, Poll::Ready(Work::Close)));
         let outbox = Outbox::new(4_096);
-        outbox.push(Lane::Bulk, Message::Keepalive);
+        outbox.push(Lane::Bulk, Packet::KEEPALIVE);
         outbox.abort();
         assert_eq!(take(&outbox), (0, Poll::Ready(Work::Close)));
     }

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use process_hub_core::Message;
+use process_hub_core::driver::Packet;
 
 /// Urgent messages that may wait for the driver; further ones come in their turn.
 const MOST: usize = 256;
@@ -11,7 +11,7 @@ const MOST: usize = 256;
 /// Filled by the link's reader, emptied by the driver whenever it looks after its links.
 #[derive(Debug, Default)]
 pub(crate) struct Urgent {
-    messages: Mutex<Vec<Message>>,
+    messages: Mutex<Vec<Packet>>,
     /// Whether anything has arrived that the driver does not know of.
     heard: AtomicBool,
     /// Whether the reader waits for the driver to take what it has read: then the peer cannot be heard, and is not silent.
@@ -30,8 +30,8 @@ impl Urgent {
     }
 
     /// Takes the urgent ones out of `messages`; whether there were any.
-    pub(crate) fn extract_urgent(&self, messages: &mut Vec<Message>) -> bool {
-        if !messages.iter().any(Message::is_urgent) {
+    pub(crate) fn extract_urgent(&self, messages: &mut Vec<Packet>) -> bool {
+        if !messages.iter().any(Packet::is_urgent) {
             return false;
         }
         let mut urgent = self.messages.lock().unwrap_or_else(PoisonError::into_inner);
@@ -45,7 +45,7 @@ impl Urgent {
     }
 
     /// What is urgent, in the order in which it came.
-    pub(crate) fn take(&self) -> Vec<Message> {
+    pub(crate) fn take(&self) -> Vec<Packet> {
         std::mem::take(&mut *self.messages.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -58,32 +58,32 @@ impl Urgent {
 #[cfg(test)]
 mod tests {
     use process_hub_core::id::{Boot, HubId, Member, NodeId};
-    use process_hub_core::message::HubMessage;
+    use process_hub_core::internals::{HubMessage, Message};
 
     use super::*;
 
-    fn work() -> Message {
-        Message::Hub { hub: HubId::new("demo").unwrap(), body: HubMessage::Bye }
+    fn work() -> Packet {
+        Packet(Message::Hub { hub: HubId::new("demo").unwrap(), body: HubMessage::Bye })
     }
 
-    fn refused() -> Message {
-        Message::Refused { member: Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) } }
+    fn refused() -> Packet {
+        Packet(Message::Refused { member: Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) } })
     }
 
     #[test]
     fn what_nodes_watch_each_other_by_overtakes_their_work() {
         let urgent = Urgent::default();
-        let mut messages = vec![work(), Message::Keepalive, work(), refused()];
+        let mut messages = vec![work(), Packet::KEEPALIVE, work(), refused()];
         assert!(urgent.extract_urgent(&mut messages));
         assert_eq!(messages, [work(), work()]);
-        assert_eq!(urgent.take(), [Message::Keepalive, refused()]);
+        assert_eq!(urgent.take(), [Packet::KEEPALIVE, refused()]);
         assert!(!urgent.extract_urgent(&mut messages) && urgent.take().is_empty());
     }
 
     #[test]
     fn what_finds_no_room_keeps_its_place_among_the_rest() {
         let urgent = Urgent::default();
-        let mut messages = vec![Message::Keepalive; MOST + 3];
+        let mut messages = vec![Packet::KEEPALIVE; MOST + 3];
         urgent.extract_urgent(&mut messages);
         assert_eq!((urgent.take().len(), messages.len()), (MOST, 3));
     }

@@ -1,12 +1,8 @@
 //! Commands from handles to the driver, and helpers that send them and await the answer.
 
-use std::time::Duration;
-
 use process_hub_core::LastCopies;
+use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::HubId;
-use process_hub_core::request::{Reply, Request};
-use process_hub_core::spec::ChildSpec;
-use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::direct::Ticket;
@@ -22,8 +18,6 @@ pub(crate) enum Command {
     Request { request: Request, answer: oneshot::Sender<Reply> },
     /// A call or a cast.
     Message { request: Request, ticket: Option<Ticket>, answer: oneshot::Sender<Reply> },
-    /// The start of a get-or-start.
-    StartOnce { hub: HubId, spec: ChildSpec, timeout: Duration, answer: oneshot::Sender<Decision> },
     /// Save a hub now.
     Save { hub: HubId, answer: oneshot::Sender<Result<(), SaveError>> },
     /// A new hub on this node.
@@ -37,15 +31,6 @@ pub(crate) enum Command {
     LastCopies { hub: Option<HubId>, answer: oneshot::Sender<Vec<LastCopies>> },
     /// End everything at once.
     Shutdown,
-}
-
-/// The starter's answer to a get-or-start. It travels between nodes, so its encoding must not change.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Decision {
-    Started,
-    /// The child is declared already, or the cluster is changing.
-    LookAgain,
-    Failed(String),
 }
 
 /// Sends a request and waits for its one answer. Once sent, dropping the future changes nothing for the operation.

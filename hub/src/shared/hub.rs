@@ -5,10 +5,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use process_hub_core::NotReady;
 use process_hub_core::config::HubConfig;
 use process_hub_core::id::{HubId, Member};
-use process_hub_core::message::Phase;
+use process_hub_core::{NotReady, Phase};
 use tokio::sync::{broadcast, mpsc, watch};
 
 use crate::direct::Routes;

@@ -1,6 +1,6 @@
 //! Reports from instances to the driver.
 
-use process_hub_core::ChildEvent;
+use process_hub_core::driver::ChildEvent;
 use process_hub_core::id::HubId;
 use tokio::sync::mpsc;
 

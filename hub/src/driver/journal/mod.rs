@@ -6,11 +6,12 @@ mod moving;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use process_hub_core::driver::ChildEvent;
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, HubId, Member, NodeId};
 use process_hub_core::request::ChildFailure;
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::{ChildEvent, ExitReason, Hub, Node, StateUse, Time};
+use process_hub_core::{ExitReason, Hub, Node, StateUse, Time};
 use smol_str::format_smolstr;
 
 use crate::driver::children::Children;

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub_core::ChildEvent::{self, Exited, Replied, Started, State as Prepared, StateTaken};
-use process_hub_core::message::StateUse;
-use process_hub_core::{ExitReason, Queued, StopReason, Time};
+use process_hub_core::driver::ChildEvent::{self, Exited, Replied, Started, State as Prepared, StateTaken};
+use process_hub_core::{ExitReason, Queued, StateUse, StopReason, Time};
 use serde::{Deserialize, Serialize};
 
 use crate::child::{Child, ChildError};

@@ -1,0 +1,23 @@
+//! Methods of [`Recorder`] that take the core's frozen types.
+
+#![allow(deprecated, reason = "these methods convert deprecated types")]
+
+use process_hub_core::driver::Packet;
+use process_hub_core::{Effect, Input, Message};
+
+use crate::Recorder;
+
+#[doc(hidden)]
+impl Recorder {
+    pub fn sent(&mut self, t: u64, from: u32, to: u32, message: &Message) -> u64 {
+        self.add_packet(t, from, to, &Packet::try_from(message).unwrap_or(Packet::KEEPALIVE))
+    }
+
+    pub fn begin(&mut self, t: u64, lane: u32, input: &Input) {
+        self.begin_step(t, lane, &input.clone().into());
+    }
+
+    pub fn effect(&mut self, effect: &Effect) {
+        self.add_effect(&effect.clone().into());
+    }
+}
