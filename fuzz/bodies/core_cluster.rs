@@ -10,8 +10,8 @@ use std::time::Duration;
 use process_hub_core::config::{
     Distribution, Factor, HubConfig, LoadBalancer, Migration, Model, Partition, Redundancy, Signal, Synchronization,
 };
+use process_hub_core::driver::testing::Draw;
 use process_hub_core::id::HubId;
-use process_hub_core::testing::Draw;
 use process_hub_simtests::decisions::{Act, ClockSetup, Decision, Decisions, Declared, Operation, Restarts, Setup};
 use process_hub_simtests::{Report, replay};
 use serde_json::json;

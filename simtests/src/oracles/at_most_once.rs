@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use process_hub_core::driver::{Effect, Input, Reply, Request};
 use process_hub_core::id::{ChildId, RequestId};
-use process_hub_core::request::{CallError, Reply, Request, Target};
-use process_hub_core::{Effect, Input};
+use process_hub_core::request::{CallError, Target};
 
 use super::payload::{operation_of, replied};
 use super::seen::{Oracle, Seen, Verdict, kind};

@@ -1,11 +1,10 @@
 //! What hubs hold in the end.
 
-use process_hub_core::Hub;
 use process_hub_core::config::Distribution;
 use process_hub_core::id::ChildId;
-use process_hub_core::message::Phase;
 use process_hub_core::registry::Lookup;
 use process_hub_core::spec::ChildSpec;
+use process_hub_core::{Hub, Phase};
 
 use super::seen::Census;
 

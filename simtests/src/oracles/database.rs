@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use process_hub_core::Effect;
+use process_hub_core::driver::Effect;
 use process_hub_core::id::ChildId;
 
 use super::seen::{Oracle, Seen, Verdict, kind};

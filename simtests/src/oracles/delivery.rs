@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use process_hub_core::driver::{Effect, Input, Packet};
 use process_hub_core::id::Member;
-use process_hub_core::message::HubMessage;
-use process_hub_core::{Effect, Input, Message};
+use process_hub_core::internals::{HubMessage, Message};
 
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::{Key, Truth};
@@ -36,7 +36,7 @@ impl Oracle for NoneUnheard {
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         let key = |host: HostId, sequence: u64| (host, truth.hosts[host].lives, sequence);
         match *seen {
-            Seen::Input { host, input: Input::Message { from, message } } => {
+            Seen::Input { host, input: Input::Message { from, message: Packet(message) } } => {
                 self.now = None;
                 // Of a member that is taken to be down nothing is passed on.
                 let (from, body, certain) = match message {
@@ -60,13 +60,15 @@ impl Oracle for NoneUnheard {
                 Effect::TakeState { sequence, .. } => drop(self.asked.insert(key(host, *sequence))),
                 Effect::Serve { sequence, .. } => drop(self.asked.remove(&key(host, *sequence))),
                 Effect::Deliver { .. } => self.now = None,
-                Effect::Send { message: Message::Hub { body, .. } | Message::Relay { body, .. }, .. } => match body {
-                    HubMessage::CallReply { .. } => self.now = None,
-                    HubMessage::Call { number, .. } => {
-                        self.sent.insert((host, truth.hosts[host].lives, *number), truth.now);
+                Effect::Send { message: Packet(Message::Hub { body, .. } | Message::Relay { body, .. }), .. } => {
+                    match body {
+                        HubMessage::CallReply { .. } => self.now = None,
+                        HubMessage::Call { number, .. } => {
+                            self.sent.insert((host, truth.hosts[host].lives, *number), truth.now);
+                        }
+                        _ => {}
                     }
-                    _ => {}
-                },
+                }
                 _ => {}
             },
             Seen::Step { .. } => {

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use process_hub_core::driver::{ChildEvent, Effect, Input, Packet};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, Member};
-use process_hub_core::message::{HandoverStep, HubMessage};
-use process_hub_core::{ChildEvent, Effect, Input, Message};
+use process_hub_core::internals::{HandoverStep, HubMessage, Message};
 
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::{Key, Truth};
@@ -126,7 +126,7 @@ impl Oracle for Dropped {
         let key = |host: HostId, sequence: u64| (host, truth.hosts[host].lives, sequence);
         match *seen {
             Seen::Frozen { host, sequence } => drop(self.frozen.insert(key(host, sequence), truth.now)),
-            Seen::Input { host, input: Input::Message { from, message: Message::Hub { body, .. } } } => {
+            Seen::Input { host, input: Input::Message { from, message: Packet(Message::Hub { body, .. }) } } => {
                 self.arrived(truth, from, host, body);
             }
             Seen::Input { host, input: Input::Child { sequence, event: ChildEvent::Started, .. } } => {
@@ -153,7 +153,7 @@ impl Oracle for Dropped {
                 let before = self.giving.insert(key, id.clone());
                 self.slow.extend(before.map(|_| (key, truth.now)));
             }
-            Seen::Effect { host, effect: Effect::Send { to, message: Message::Hub { body, .. }, .. } } => {
+            Seen::Effect { host, effect: Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } } => {
                 self.said(truth, host, to, body);
             }
             Seen::Effect { host, effect: Effect::Hook { event: HookEvent::MigrationFailed { id, .. }, .. } } => {

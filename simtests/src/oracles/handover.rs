@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use process_hub_core::driver::{Effect, Input, Packet, Reply, Request};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, Member, Pid};
-use process_hub_core::message::{HubMessage, Phase};
+use process_hub_core::internals::{HubMessage, Message};
 use process_hub_core::registry::Lookup;
-use process_hub_core::request::{Reply, Request};
 use process_hub_core::steering::Steer;
-use process_hub_core::{Effect, Input, Message, StopReason};
+use process_hub_core::{Phase, StopReason};
 
 use super::moves::mutual;
 use super::payload::SimState;
@@ -457,7 +457,9 @@ impl Oracle for Autonomous {
                 Effect::TakeState { id, .. } | Effect::GiveState { id, .. } => {
                     verdict.fails(Some(host), Some(id), "a state is moved");
                 }
-                Effect::Send { message: Message::Hub { body: HubMessage::Handover { id, .. }, .. }, .. } => {
+                Effect::Send {
+                    message: Packet(Message::Hub { body: HubMessage::Handover { id, .. }, .. }), ..
+                } => {
                     verdict.fails(Some(host), Some(id), "a move is talked about");
                 }
                 Effect::Stop { id, why: StopReason::Moved, .. } => {

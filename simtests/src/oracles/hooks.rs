@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_core::Effect;
+use process_hub_core::driver::Effect;
 use process_hub_core::hook::{HookEvent, StartedChild, TopologyChange};
 use process_hub_core::id::{ChildId, Member, NodeId, Pid};
 

@@ -6,11 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use process_hub_core::ExitReason;
+use process_hub_core::driver::{ChildEvent, Effect, Input, Packet, Reply, Request};
 use process_hub_core::id::{ChildId, RequestId};
-use process_hub_core::message::{HubMessage, WireEntry};
-use process_hub_core::request::{ChildFailure, OnFailure, Reply, Request, StartOutcome, StopOutcome};
+use process_hub_core::internals::{HubMessage, Message, WireEntry};
+use process_hub_core::request::{ChildFailure, OnFailure, StartOutcome, StopOutcome};
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::{ChildEvent, Effect, ExitReason, Input, Message};
 
 use super::seen::Seen;
 use super::truth::Truth;
@@ -244,7 +245,7 @@ fn input_seen(truth: &mut Truth, host: HostId, input: &Input) {
         Input::Request { request: Request::Restore { part, .. }, .. } => part.children().for_each(|spec| {
             truth.ledger.learn(host, &spec.id, version(spec));
         }),
-        Input::Message { message, .. } => entries(message).iter().for_each(|entry| {
+        Input::Message { message: Packet(message), .. } => entries(message).iter().for_each(|entry| {
             truth.ledger.learn(host, &entry.spec.id, version(&entry.spec));
         }),
         Input::Child { sequence, event: ChildEvent::Exited { reason }, .. } => {

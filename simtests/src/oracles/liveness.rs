@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_core::message::HubMessage;
-use process_hub_core::{Effect, Message};
+use process_hub_core::driver::{Effect, Packet};
+use process_hub_core::internals::{HubMessage, Message};
 
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
@@ -110,7 +110,7 @@ impl Oracle for Quiet {
         match *seen {
             Seen::Healed { .. } => *self = Self::default(),
             Seen::Converged => self.since = Some(truth.now),
-            Seen::Effect { host, effect: Effect::Send { message, .. } } if self.since.is_some() => {
+            Seen::Effect { host, effect: Effect::Send { message: Packet(message), .. } } if self.since.is_some() => {
                 *self.sent.entry(host).or_default() += 1;
                 if let Message::Hub { body: HubMessage::Batch { batch, .. }, .. } = message
                     && !(batch.starts.is_empty() && batch.stops.is_empty() && batch.rows.is_empty())

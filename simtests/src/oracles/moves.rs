@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use process_hub_core::driver::{Effect, Input, Request};
 use process_hub_core::id::{ChildId, NodeId};
-use process_hub_core::request::Request;
 use process_hub_core::steering::Steer;
-use process_hub_core::{Effect, Input};
 
 use super::ledger::version;
 use super::seen::{Oracle, Seen, Verdict, kind};

@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_core::Effect;
+use process_hub_core::driver::{Effect, Reply};
 use process_hub_core::id::{ChildId, NodeId, Pid};
 use process_hub_core::registry::Lookup;
-use process_hub_core::request::Reply;
 use process_hub_core::steering::NodeSteering;
 
 use super::ledger::LifeKey;

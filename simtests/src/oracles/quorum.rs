@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use process_hub_core::Effect;
+use process_hub_core::driver::Effect;
 use process_hub_core::id::{ChildId, Token};
 use process_hub_core::spec::Role;
 

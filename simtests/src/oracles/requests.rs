@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use process_hub_core::driver::{Effect, Input, Reply, Request};
 use process_hub_core::id::{ChildId, RequestId};
-use process_hub_core::request::{Reply, Request, StartOutcome, StartResult, Status, StopOutcome, StopResult};
-use process_hub_core::{Effect, Input};
+use process_hub_core::request::{StartOutcome, StartResult, Status, StopOutcome, StopResult};
 
 use process_hub_core::steering::Steer;
 
@@ -34,18 +34,13 @@ fn deadline(request: &Request) -> Duration {
     match request {
         Request::Start { options, .. } if options.wait => options.timeout,
         Request::Stop { options, .. } if options.wait => options.timeout,
-        Request::Call { timeout, .. } => *timeout,
+        Request::Call { timeout, .. } | Request::GetOrStart { timeout, .. } => *timeout,
         Request::Leave { deadline } | Request::LeaveHub { deadline, .. } => *deadline,
         Request::Steer { act: Steer::Migrate { timeout, .. }, .. } => *timeout,
         Request::Steer { act: Steer::Drain { deadline }, .. } => *deadline,
-        Request::Steer { .. } | Request::Explain { .. } | Request::Plan { .. } => Duration::ZERO,
         // It waits a while for its child to come up.
         Request::Cast { .. } => Duration::from_secs(5),
-        Request::Start { .. }
-        | Request::Stop { .. }
-        | Request::OpenHub(_)
-        | Request::ResetClusterSize { .. }
-        | Request::Restore { .. } => Duration::ZERO,
+        _ => Duration::ZERO,
     }
 }
 

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use process_hub_core::ExitReason;
+use process_hub_core::driver::{ChildEvent, Effect, Input};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::ChildId;
-use process_hub_core::{ChildEvent, Effect, ExitReason, Input};
 
 use super::ledger;
 use super::seen::{Oracle, Seen, Verdict, kind};

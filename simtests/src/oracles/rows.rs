@@ -2,12 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use process_hub_core::driver::{Effect, Input, Packet, Request};
 use process_hub_core::id::{ChildId, Member, NodeId, Pid};
-use process_hub_core::message::{Batch, HubMessage, RowState};
+use process_hub_core::internals::{Batch, HubMessage, Message, RowState};
 use process_hub_core::registry::Lookup;
-use process_hub_core::request::Request;
 use process_hub_core::steering::Steer;
-use process_hub_core::{Effect, Input, Message};
 
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
@@ -111,10 +110,10 @@ impl Oracle for OwnRows {
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         match *seen {
-            Seen::Input { host, input: Input::Message { from, message: Message::Relay { .. } } } => {
+            Seen::Input { host, input: Input::Message { from, message: Packet(Message::Relay { .. }) } } => {
                 self.relayed.entry(host).or_default().insert(from.clone());
             }
-            Seen::Effect { host, effect: Effect::Send { message, .. } } => match message {
+            Seen::Effect { host, effect: Effect::Send { message: Packet(message), .. } } => match message {
                 Message::Hub { body, .. } | Message::Relay { body, .. } => {
                     if let HubMessage::Batch { batch, .. } = body {
                         Self::sent(host, batch, truth, verdict);

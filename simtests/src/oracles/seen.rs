@@ -2,11 +2,11 @@
 
 use std::fmt;
 
+use process_hub_core::driver::{Effect, Input};
 use process_hub_core::id::{ChildId, Member, NodeId, RequestId};
-use process_hub_core::message::Phase;
 use process_hub_core::registry::Lookup;
 use process_hub_core::steering::Steering;
-use process_hub_core::{Effect, Grant, Input};
+use process_hub_core::{Grant, Phase};
 
 use super::payload::SimState;
 use super::truth::Truth;

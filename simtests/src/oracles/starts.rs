@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use process_hub_core::driver::{Effect, Input, Packet, Request};
 use process_hub_core::id::{ChildId, Member, Pid, Token};
-use process_hub_core::message::{Batch, HubMessage, WireDot};
-use process_hub_core::request::Request;
-use process_hub_core::{Effect, Input, Message};
+use process_hub_core::internals::{Batch, HubMessage, Message, WireDot};
 
 use super::ledger;
 use super::seen::{Oracle, Seen, Verdict, kind};
@@ -140,7 +139,7 @@ impl Oracle for NoResurrection {
                 let saved = self.saved.get(&host).cloned().unwrap_or_default();
                 self.hosts.entry(host).or_default().gone.extend(saved);
             }
-            Seen::Input { host, input: Input::Message { from, message: Message::Hub { body, .. } } } => {
+            Seen::Input { host, input: Input::Message { from, message: Packet(Message::Hub { body, .. }) } } => {
                 let HubMessage::Batch { epoch, number, batch } = body else { return };
                 if batch.stops.is_empty() {
                     return;
@@ -148,11 +147,13 @@ impl Oracle for NoResurrection {
                 let stopped = self.names.stopped(batch);
                 self.hosts.entry(host).or_default().came.insert((from.clone(), *epoch, *number), stopped);
             }
-            Seen::Effect { host, effect: Effect::Send { to, message: Message::Hub { body, .. }, .. } } => match body {
-                HubMessage::Batch { batch, .. } => self.names.learn(batch),
-                HubMessage::BatchAck { epoch, number, .. } => self.acknowledged(host, to, *epoch, *number),
-                _ => {}
-            },
+            Seen::Effect { host, effect: Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } } => {
+                match body {
+                    HubMessage::Batch { batch, .. } => self.names.learn(batch),
+                    HubMessage::BatchAck { epoch, number, .. } => self.acknowledged(host, to, *epoch, *number),
+                    _ => {}
+                }
+            }
             Seen::Effect { host, effect: Effect::Start { spec, .. } } => {
                 self.judge(host, &spec.id, ledger::version(spec), "runs", truth, verdict);
             }

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use process_hub_core::StopReason;
+use process_hub_core::driver::Effect;
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::ChildId;
-use process_hub_core::{Effect, StopReason};
 
 use super::ledger::version;
 use super::seen::{Seen, Verdict};

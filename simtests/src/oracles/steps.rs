@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use process_hub_core::config::limits;
+use process_hub_core::driver::{Effect, Input, LinkEvent, Packet};
 use process_hub_core::id::{HubId, NodeId};
-use process_hub_core::message::{Batch, HubMessage};
-use process_hub_core::{Effect, Input, LinkEvent, Message};
+use process_hub_core::internals::{Batch, HubMessage, Message};
 
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
@@ -23,8 +23,7 @@ const EFFECTS_A_CHILD: usize = 8;
 const SMALLEST_BATCH: usize = 16;
 
 fn longest(batch: &Batch) -> usize {
-    let lists =
-        [batch.starts.len(), batch.stops.len(), batch.rows.len(), batch.gone.len(), batch.failed_starts().len()];
+    let lists = [batch.starts.len(), batch.stops.len(), batch.rows.len(), batch.gone.len(), batch.failures.len()];
     lists.into_iter().max().unwrap_or(0).max(batch.origins.len())
 }
 
@@ -59,7 +58,7 @@ impl Oracle for BoundedQueues {
                     verdict.fails(Some(host), None, format!("{} requests are open", size.open));
                 }
             }
-            Seen::Effect { host, effect: Effect::Send { message, .. } } => {
+            Seen::Effect { host, effect: Effect::Send { message: Packet(message), .. } } => {
                 let (Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. }) = message
                 else {
                     return;
@@ -171,7 +170,8 @@ impl Oracle for NothingTwice {
         {
             self.last.retain(|(from, to, _), _| (from, to) != (host, &member.node));
         }
-        let Seen::Effect { host, effect: Effect::Send { to, message: Message::Hub { hub, body }, .. } } = *seen else {
+        let Seen::Effect { host, effect: Effect::Send { to, message: Packet(Message::Hub { hub, body }), .. } } = *seen
+        else {
             return;
         };
         let HubMessage::Batch { epoch, number, .. } = *body else { return };

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use process_hub_core::driver::{ChildEvent, Effect, Input};
 use process_hub_core::id::{ChildId, Member, Pid, Token};
-use process_hub_core::message::Phase;
 use process_hub_core::spec::{Restart, Role};
-use process_hub_core::{ChildEvent, Effect, ExitReason, Input, StopReason};
+use process_hub_core::{ExitReason, Phase, StopReason};
 
 use super::ledger;
 use super::ledger::Ledger;

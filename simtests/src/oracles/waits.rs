@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use process_hub_core::driver::{Effect, Input, Packet, Reply, Request};
 use process_hub_core::id::{ChildId, RequestId};
-use process_hub_core::message::HubMessage;
-use process_hub_core::request::{CallError, Reply, Request, Target};
+use process_hub_core::internals::{HubMessage, Message};
+use process_hub_core::request::{CallError, Target};
 use process_hub_core::spec::Role;
-use process_hub_core::{Effect, Input, Message};
 
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::{Key, Truth};
@@ -61,7 +61,7 @@ impl Oracle for NoneWaitsInVain {
                 self.open.insert((host, *id), Asked { child: child.clone(), operation });
                 self.here.insert(operation, truth.now);
             }
-            Seen::Input { host, input: Input::Message { from, message } } => {
+            Seen::Input { host, input: Input::Message { from, message: Packet(message) } } => {
                 let (from, body) = match message {
                     Message::Hub { body, .. } => (from, body),
                     Message::Relayed { origin, body, .. } => (origin, body),
@@ -77,7 +77,7 @@ impl Oracle for NoneWaitsInVain {
                     self.here.insert(operation, truth.now);
                 }
             }
-            Seen::Effect { host, effect: Effect::Send { message, .. } } => {
+            Seen::Effect { host, effect: Effect::Send { message: Packet(message), .. } } => {
                 let (Message::Hub { body, .. } | Message::Relay { body, .. }) = message else { return };
                 if let HubMessage::Call { number, payload, reply: true, .. } = body {
                     self.here.remove(&operation(payload));

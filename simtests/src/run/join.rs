@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use process_hub_core::Hub;
 use process_hub_core::config::{Distribution, Partition};
+use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::RequestId;
-use process_hub_core::request::{Reply, Request, StartOptions, StartOutcome, Status};
+use process_hub_core::request::{StartOptions, StartOutcome, Status};
 
 use super::{PROBE, Run};
 use crate::base::HostId;

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use process_hub_core::config::{Distribution, Partition};
+use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::ChildId;
-use process_hub_core::request::{Reply, Request, StartOutcome, Status, StopOptions, StopOutcome, Target};
+use process_hub_core::request::{StartOutcome, Status, StopOptions, StopOutcome, Target};
 use process_hub_core::spec::Role;
 use process_hub_core::steering::Steer;
 

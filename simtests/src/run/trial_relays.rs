@@ -1,6 +1,6 @@
 //! A cluster at rest in which some never hear each other: others pass on all that they say, and nothing is late for it.
 
-use process_hub_core::request::{Reply, Request};
+use process_hub_core::driver::{Reply, Request};
 use process_hub_core::steering::{Steer, SteerError, Steered};
 
 use super::Run;

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use process_hub_core::config::Distribution;
+use process_hub_core::driver::Reply;
 use process_hub_core::id::NodeId;
-use process_hub_core::request::{Reply, StartOutcome, Status};
+use process_hub_core::request::{StartOutcome, Status};
 use process_hub_core::steering::Steer;
 
 use super::join::NEW_CHILD;

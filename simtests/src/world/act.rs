@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use process_hub_core::driver::Request;
 use process_hub_core::hashing::stable_hash;
 use process_hub_core::id::ChildId;
-use process_hub_core::request::{ChildMapping, OnFailure, Request, StartOptions, StopOptions, Target};
+use process_hub_core::request::{ChildMapping, OnFailure, StartOptions, StopOptions, Target};
 use process_hub_core::spec::{ChildSpec, Metadata, Restart};
 use process_hub_core::steering::{Change, Steer};
 use serde::{Deserialize, Serialize};

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use process_hub_core::ExitReason;
+use process_hub_core::driver::ChildEvent;
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::{ChildEvent, ExitReason};
 
 use super::World;
 use super::dice::{Occasion, Oddity, Roll};

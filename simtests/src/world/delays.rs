@@ -1,8 +1,7 @@
 //! Drivers that are slow to say what they have to: one frame after the other, acknowledgements long after their time, and what
 //! became of children when their node has decided something else.
 
-use process_hub_core::Message;
-use process_hub_core::message::{HandoverStep, HubMessage};
+use process_hub_core::internals::{HandoverStep, HubMessage, Message};
 
 use super::World;
 use super::dice::{Occasion, Oddity};

@@ -2,8 +2,7 @@
 
 use std::collections::VecDeque;
 
-use process_hub_core::Input;
-use process_hub_core::request::Request;
+use process_hub_core::driver::{Input, Request};
 use process_hub_core::saved::{SavedPart, Saving};
 
 use super::World;

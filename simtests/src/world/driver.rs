@@ -1,9 +1,9 @@
 //! The simulated driver: carries out a node's effects, and hands it what comes in.
 
+use process_hub_core::driver::{Effect, Input, LinkEvent, Packet, Reply};
 use process_hub_core::id::{ChildId, HubId, Member};
-use process_hub_core::message::{HandoverStep, HubMessage};
-use process_hub_core::request::Reply;
-use process_hub_core::{Effect, Input, Lane, LinkEvent, LoadSample, Message};
+use process_hub_core::internals::{HandoverStep, HubMessage, Message};
+use process_hub_core::{Lane, LoadSample};
 
 use super::World;
 use super::host::{Arrival, Running};
@@ -19,7 +19,7 @@ impl World {
             self.note_moment(host, &effect);
         }
         match effect {
-            Effect::Send { to, lane, message } => self.send(host, &to, lane, message),
+            Effect::Send { to, lane, message: Packet(message) } => self.send(host, &to, lane, message),
             Effect::Dial { addr } => self.dial(host, life, &addr),
             Effect::Hangup { member, .. } => self.hangup(host, &member),
             Effect::Start { hub, pid, spec, standby, .. } => {
@@ -49,6 +49,7 @@ impl World {
             // The host ends with the answer that follows.
             Effect::ViewChanged { .. } | Effect::HubClosed { .. } => {}
             Effect::SampleLoad { hub } => self.sample_load(host, hub),
+            other => panic!("the simulator does not know the effect {other:?}"),
         }
     }
 
@@ -125,7 +126,7 @@ impl World {
             history.arriving(letter.number);
         }
         self.overhear(host, &letter.message);
-        self.step(host, Input::Message { from, message: letter.message });
+        self.step(host, Input::Message { from, message: Packet(letter.message) });
     }
 
     /// A share of the runs sends every message through its bytes.
@@ -199,7 +200,7 @@ impl World {
 
     fn note_moment(&mut self, host: HostId, effect: &Effect) {
         let is_receipt = match effect {
-            Effect::Send { message: Message::Hub { body: HubMessage::Handover { step, .. }, .. }, .. } => {
+            Effect::Send { message: Packet(Message::Hub { body: HubMessage::Handover { step, .. }, .. }), .. } => {
                 matches!(step, HandoverStep::Taken(_) | HandoverStep::Commit)
             }
             other => matches!(other, Effect::Serve { .. }),
@@ -213,7 +214,7 @@ impl World {
             Effect::TakeState { .. } | Effect::GiveState { .. } | Effect::Serve { .. } => Moment::Move,
             Effect::Stop { .. } => Moment::Stop,
             Effect::Reply { reply: Reply::Start(Ok(_)) | Reply::Stop(Ok(_)), .. } => Moment::Answer,
-            Effect::Send { message: Message::Hub { body, .. }, .. } => match body {
+            Effect::Send { message: Packet(Message::Hub { body, .. }), .. } => match body {
                 HubMessage::Hello(_) => Moment::Hello,
                 HubMessage::Batch { batch, .. } => {
                     if !batch.starts.is_empty() {

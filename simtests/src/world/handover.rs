@@ -1,8 +1,9 @@
 //! Children that are given away and take over: their mailboxes, their states, and what goes wrong with them.
 
 use bytes::Bytes;
+use process_hub_core::driver::ChildEvent;
 use process_hub_core::id::HubId;
-use process_hub_core::{CallKey, ChildEvent, Queued, StateUse};
+use process_hub_core::{CallKey, Queued, StateUse};
 
 use super::World;
 use super::child::NEARLY_ALWAYS;

@@ -1,6 +1,8 @@
 //! The tap through which a run tells its history. Without one, nothing of this costs more than a look whether there is.
 
-use process_hub_core::{Effect, Input, Message, Node};
+use process_hub_core::Node;
+use process_hub_core::driver::{Effect, Input, Packet};
+use process_hub_core::internals::Message;
 use process_hub_viewer::{About, History, Recorder, What};
 
 use crate::base::HostId;
@@ -55,11 +57,11 @@ impl Tap {
     }
 
     pub(crate) fn begin(&mut self, now: u64, host: HostId, input: &Input) {
-        self.0.begin(now, lane(host), input);
+        self.0.begin_step(now, lane(host), input);
     }
 
     pub(crate) fn effect(&mut self, effect: &Effect) {
-        self.0.effect(effect);
+        self.0.add_effect(effect);
     }
 
     pub(crate) fn end(&mut self, node: Option<&Node>) {
@@ -67,7 +69,7 @@ impl Tap {
     }
 
     pub(crate) fn sent(&mut self, now: u64, from: HostId, to: HostId, message: &Message) -> u64 {
-        self.0.sent(now, lane(from), lane(to), message)
+        self.0.add_packet(now, lane(from), lane(to), &Packet(message.clone()))
     }
 
     pub(crate) fn arriving(&mut self, number: u64) {

@@ -6,9 +6,9 @@ use std::time::Duration;
 use process_hub_core::config::{
     Distribution, Factor, HubConfig, LoadBalancer, Migration, NodeConfig, Partition, Redundancy, Synchronization,
 };
+use process_hub_core::driver::{ChildEvent, Request};
 use process_hub_core::id::{Boot, ChildId, HubId, Member, RequestId};
-use process_hub_core::request::Request;
-use process_hub_core::{ChildEvent, DialFailure, LoadSample, Node, Queued, Time};
+use process_hub_core::{DialFailure, LoadSample, Node, Queued, Time};
 
 use super::disk::Unfinished;
 use super::net::Letter;
@@ -169,7 +169,7 @@ pub(crate) struct Life {
     pub(crate) altering: BTreeMap<u64, std::sync::Arc<process_hub_core::spec::ChildSpec>>,
     /// The view hash that was last seen, so that a change is noticed cheaply.
     pub(crate) view_hash: u64,
-    pub(crate) phase: Option<process_hub_core::message::Phase>,
+    pub(crate) phase: Option<process_hub_core::Phase>,
     pub(crate) leaving: Option<RequestId>,
     /// What instances have said and the node has yet to hear, and when it hears the last of it.
     pub(crate) told: VecDeque<Arrival>,

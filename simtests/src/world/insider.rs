@@ -1,8 +1,7 @@
 //! A member that says anything: of what its node sends some is changed on the way, and what it was told is said once more, as
 //! its own or in the name of another. The links are its own, so that whoever is told takes it for a member's word.
 
-use process_hub_core::Message;
-use process_hub_core::message::{HubMessage, WireContext};
+use process_hub_core::internals::{HubMessage, Message, WireContext};
 
 use super::World;
 use super::dice::{Occasion, Oddity, Roll};

@@ -1,7 +1,9 @@
 //! Connections: opened by dialling, carrying frames in order, and ending with the loss of whatever was last.
 
+use process_hub_core::driver::{Input, LinkEvent};
 use process_hub_core::id::{Addr, Member};
-use process_hub_core::{DialFailure, Input, Lane, LinkEvent, Message};
+use process_hub_core::internals::Message;
+use process_hub_core::{DialFailure, Lane};
 
 use super::World;
 use super::dice::{Occasion, Oddity, Roll};

@@ -2,8 +2,10 @@
 //! word for a hub that is not there, one to be passed on to an earlier life of the node itself, or its own word, come back.
 //! None of them may change anything.
 
+use process_hub_core::Hub;
+use process_hub_core::driver::{Input, Packet};
 use process_hub_core::id::{Boot, HubId, Member};
-use process_hub_core::{Hub, Input, Message};
+use process_hub_core::internals::Message;
 
 use super::World;
 use super::dice::{Occasion, Oddity};
@@ -37,7 +39,7 @@ impl World {
         let hubs = |world: &Self| world.node(host).map(|node| node.hubs().cloned().collect::<Vec<Hub>>());
         let before = hubs(self);
         self.astray = true;
-        self.step(host, Input::Message { from: from.clone(), message: wrong });
+        self.step(host, Input::Message { from: from.clone(), message: Packet(wrong) });
         self.astray = false;
         if self.is_up(host) && hubs(self) != before {
             let text = format!("n{} takes a message for somebody else for its own", host + 1);

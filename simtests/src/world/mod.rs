@@ -34,11 +34,11 @@ mod trace;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use process_hub_core::config::{HubConfig, NodeConfig, limits};
+use process_hub_core::driver::{Effects, Input, Reply, Request};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{HubId, Member, NodeId, RequestId};
-use process_hub_core::message::HubMessage;
-use process_hub_core::request::{Reply, Request};
-use process_hub_core::{Effects, Hub, Input, Node};
+use process_hub_core::internals::HubMessage;
+use process_hub_core::{Hub, Node};
 
 use self::child::ChildFaults;
 use self::dice::{Dice, Occasion, Oddity};
@@ -438,7 +438,7 @@ impl World {
         let (before, held, unacknowledged) = self.hub(host).map_or((0, 0, 0), of_hub);
         let lister = multipart::lister(&input).filter(|_| self.want_moments);
         let Some(life) = self.hosts[host].life.as_mut() else { return };
-        life.node.handle(time, input, &mut effects);
+        life.node.step(time, input, &mut effects);
         if self.want_moments {
             self.look_for_parts(host, lister.as_ref(), &effects);
         }

@@ -1,9 +1,10 @@
 //! Who is in the middle of something that takes several parts.
 
+use process_hub_core::Node;
 use process_hub_core::config::limits;
+use process_hub_core::driver::{Effect, Effects, Input, Packet};
 use process_hub_core::id::Member;
-use process_hub_core::message::{HandoverStep, HubMessage, Snapshot};
-use process_hub_core::{Effect, Effects, Input, Message, Node};
+use process_hub_core::internals::{HandoverStep, HubMessage, Message, Snapshot};
 
 use super::World;
 use super::moment::Moment;
@@ -12,7 +13,9 @@ use crate::base::HostId;
 /// Who says a listing, if the input is a part of one.
 pub(super) fn lister(input: &Input) -> Option<Member> {
     match input {
-        Input::Message { from, message: Message::Hub { body: HubMessage::Listing { .. }, .. } } => Some(from.clone()),
+        Input::Message { from, message: Packet(Message::Hub { body: HubMessage::Listing { .. }, .. }) } => {
+            Some(from.clone())
+        }
         _ => None,
     }
 }
@@ -23,7 +26,7 @@ impl World {
         let mut told: Vec<&Member> = Vec::new();
         let (mut says, mut asks) = (false, false);
         for effect in effects.iter() {
-            let Effect::Send { to, message: Message::Hub { body, .. }, .. } = effect else { continue };
+            let Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } = effect else { continue };
             match body {
                 HubMessage::Batch { batch, .. } => {
                     says |= told.contains(&to) || batch.snapshot == Snapshot::Part;

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use process_hub_core::Lane;
 use process_hub_core::id::{Addr, Boot, Member};
-use process_hub_core::{Lane, Message};
+use process_hub_core::internals::Message;
 
 use crate::base::{HostId, widened};
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use process_hub_core::Node;
+use process_hub_core::driver::Request;
 use process_hub_core::id::Boot;
-use process_hub_core::request::Request;
 
 use super::World;
 use super::host::{Arrival, Life};
@@ -87,7 +87,7 @@ impl World {
             self.apply_flags(host, &mut hub);
         }
         self.note_wish(host, &hub);
-        self.request(host, Request::OpenHub(hub));
+        self.request(host, Request::open_hub(hub));
         if self.altering {
             self.arrive(host, Arrival::Altering);
         }

@@ -1,11 +1,12 @@
 //! Two releases in one cluster: nodes of the previous protocol version, and nodes whose children have other types.
 
+use process_hub_core::Input as FrozenInput;
+use process_hub_core::driver::Request;
 use process_hub_core::hashing::stable_hash;
 use process_hub_core::id::ChildId;
-use process_hub_core::request::Request;
+use process_hub_core::internals::{Message, decode, encode_in};
 use process_hub_core::steering::Steer;
-use process_hub_core::wire::{self, PROTOCOL, VERSIONS};
-use process_hub_core::{Input, Message};
+use process_hub_core::wire::{PROTOCOL, VERSIONS};
 
 use super::World;
 use super::host::Arrival;
@@ -30,10 +31,11 @@ impl World {
             Some(former) if former > protocol => self.count("release_rolled_back"),
             _ => {}
         }
-        let Some(Ok(input)) = self.member(host).filter(|_| is_older).map(|me| Input::max_protocol(me, protocol)) else {
+        let Some(Ok(input)) = self.member(host).filter(|_| is_older).map(|me| FrozenInput::max_protocol(me, protocol))
+        else {
             return;
         };
-        self.step(host, input);
+        self.step(host, input.into());
     }
 
     /// What arrives of a message on a link. One of the previous version always has it go through that version's bytes.
@@ -45,8 +47,8 @@ impl World {
         }
         self.count("frame_of_previous_version");
         let mut bytes = Vec::new();
-        let written = wire::encode_in(version, &message, &mut bytes).map_err(|error| error.to_string());
-        let read = written.and_then(|()| wire::decode(&bytes).map_err(|error| error.to_string()));
+        let written = encode_in(version, &message, &mut bytes).map_err(|error| error.to_string());
+        let read = written.and_then(|()| decode(&bytes).map_err(|error| error.to_string()));
         // An insider may claim any version.
         if let (Err(error), None) = (&read, self.insider) {
             self.watch.fail("CFG", self.now, format!("a link of version {version} is given {message:?}: {error}"));

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use process_hub_core::config::HubConfig;
-use process_hub_core::request::Request;
+use process_hub_core::driver::Request;
 
 use super::World;
 use crate::base::HostId;

@@ -3,10 +3,12 @@
 
 use bytes::Bytes;
 use process_hub_core::config::HubConfig;
+use process_hub_core::driver::{ChildEvent, Effect, Input, Packet, Request};
 use process_hub_core::id::{ChildId, HubId};
-use process_hub_core::request::{Request, StartOptions};
+use process_hub_core::internals::Message;
+use process_hub_core::request::StartOptions;
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::{ChildEvent, Effect, ExitReason, Hub, Input, Message};
+use process_hub_core::{ExitReason, Hub};
 
 use super::World;
 use super::host::Arrival;
@@ -39,7 +41,7 @@ impl World {
         if !self.has_neighbour {
             return;
         }
-        self.ask_neighbour(host, Request::OpenHub(HubConfig { id: name(), ..config }));
+        self.ask_neighbour(host, Request::open_hub(HubConfig { id: name(), ..config }));
         self.start_neighbours_children(host);
     }
 
@@ -68,7 +70,7 @@ impl World {
     pub(super) fn is_for_neighbour(&self, input: &Input) -> bool {
         self.has_neighbour
             && match input {
-                Input::Message { message, .. } => is_of_neighbour(message),
+                Input::Message { message: Packet(message), .. } => is_of_neighbour(message),
                 Input::Request { id, .. } => self.of_neighbour.contains(id),
                 Input::Child { hub, .. } | Input::Altering { hub, .. } | Input::Load { hub, .. } => *hub == name(),
                 _ => false,
@@ -79,7 +81,7 @@ impl World {
     pub(super) fn is_by_neighbour(&self, effect: &Effect) -> bool {
         self.has_neighbour
             && match effect {
-                Effect::Send { message, .. } => is_of_neighbour(message),
+                Effect::Send { message: Packet(message), .. } => is_of_neighbour(message),
                 Effect::Reply { id, .. } => self.of_neighbour.contains(id),
                 Effect::ViewChanged { hub } => hub.as_ref().is_some_and(|hub| *hub == name()),
                 Effect::Dial { .. } | Effect::Hangup { .. } => false,
@@ -95,6 +97,7 @@ impl World {
                 | Effect::RegistryChanged { hub, .. }
                 | Effect::HubClosed { hub }
                 | Effect::SampleLoad { hub } => *hub == name(),
+                _ => false,
             }
     }
 

@@ -3,12 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_core::Hub;
 use process_hub_core::config::{HubConfig, MembershipConfig, Synchronization};
 use process_hub_core::hashing::stable_hash;
-use process_hub_core::message::Phase;
 use process_hub_core::steering::{Hindrance, Steer};
 use process_hub_core::wire::PROTOCOL;
+use process_hub_core::{Hub, Phase};
 
 use super::World;
 use crate::base::HostId;

@@ -1,6 +1,6 @@
 //! What operators have said about nodes, and how it is undone.
 
-use process_hub_core::request::Request;
+use process_hub_core::driver::Request;
 use process_hub_core::steering::Steer;
 
 use super::World;

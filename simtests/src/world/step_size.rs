@@ -1,8 +1,8 @@
 //! How many children a step is told of, and tells of: what the work that it does is held against.
 
-use process_hub_core::message::HubMessage;
-use process_hub_core::request::{Reply, Request, StartOutcome, StopOutcome};
-use process_hub_core::{Effect, Input, Message};
+use process_hub_core::driver::{Effect, Input, Packet, Reply, Request};
+use process_hub_core::internals::{HubMessage, Message};
+use process_hub_core::request::{StartOutcome, StopOutcome};
 
 /// More arcs than the rings of so few nodes have.
 const PLAN: usize = 10_000;
@@ -18,7 +18,8 @@ pub(super) fn of_input(input: &Input) -> usize {
             Request::Plan { .. } => PLAN,
             _ => 1,
         },
-        Input::Message { message: Message::Hub { body, .. } | Message::Relayed { body, .. }, .. } => match body {
+        Input::Message { message: Packet(Message::Hub { body, .. } | Message::Relayed { body, .. }), .. } => match body
+        {
             HubMessage::Batch { batch, .. } | HubMessage::Rumor { batch, .. } => batch.changes(),
             HubMessage::Listing { dots, entries, assigns, .. } => dots.len() + entries.len() + assigns.len(),
             HubMessage::Digests { buckets, .. } => buckets.len(),

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::config::{HubConfig, Migration};
+use process_hub_core::driver::{Reply, Request};
 use process_hub_core::hook::{HookEvent, HookKind};
 use process_hub_core::id::{ChildId, HubId, NodeId};
-use process_hub_core::request::{Reply, Request, Target};
+use process_hub_core::request::Target;
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::steering::{Steer, Steered};
 use process_hub_core::strategy::Migrate;

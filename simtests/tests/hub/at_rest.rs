@@ -6,8 +6,9 @@ use std::time::Duration;
 use process_hub_core::config::{
     Distribution, Factor, HubConfig, LoadBalancer, Migration, Model, Partition, Redundancy, Signal, Synchronization,
 };
+use process_hub_core::driver::Request;
 use process_hub_core::id::{ChildId, HubId, NodeId, Pid};
-use process_hub_core::request::{Request, StartOptions};
+use process_hub_core::request::StartOptions;
 use process_hub_core::spec::Role;
 use process_hub_core::steering::Steer;
 use process_hub_simtests::scenario::Cluster;

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use process_hub_core::request::{OnFailure, Reply, StartOptions, StartOutcome, Status};
+use process_hub_core::driver::Reply;
+use process_hub_core::request::{OnFailure, StartOptions, StartOutcome, Status};
 use process_hub_simtests::scenario::Cluster;
 
 fn names(prefix: &str, count: usize) -> Vec<String> {

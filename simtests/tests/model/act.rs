@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use process_hub_core::driver::{ChildEvent, Effect, Effects, Packet, Request};
 use process_hub_core::id::{Boot, ChildId, Kind, Member, RequestId};
-use process_hub_core::message::{HubMessage, Message};
-use process_hub_core::request::{Request, StartOptions, StopOptions};
+use process_hub_core::internals::{HubInput, HubMessage, Message};
+use process_hub_core::request::{StartOptions, StopOptions};
 use process_hub_core::spec::{ChildSpec, Role};
-use process_hub_core::{ChildEvent, Effect, Effects, ExitReason, Hub, HubInput};
+use process_hub_core::{ExitReason, Hub};
 
 use crate::cluster::{Ask, Cluster, node};
 use crate::state::{Instance, Knows, Letter, Life, NODES, Side, State};
@@ -186,12 +187,12 @@ impl Cluster {
         let Some(side) = &state.sides[at] else { return };
         let (mut hub, mut now) = (Hub::clone(&side.hub), side.now);
         let mut effects = Effects::new();
-        hub.handle(now, input, &mut effects);
+        hub.step(now, input, &mut effects);
         self.carry_out(state, at, &hub, &mut effects);
         let soon = now + SOON;
         while let Some(due) = hub.next_timeout().filter(|due| *due <= soon) {
             now = now.max(due);
-            hub.handle(now, HubInput::Tick, &mut effects);
+            hub.step(now, HubInput::Tick, &mut effects);
             self.carry_out(state, at, &hub, &mut effects);
         }
         self.note_removed(state, at, &hub);
@@ -211,7 +212,7 @@ impl Cluster {
         let locked = hub.is_locked();
         for effect in effects.drain() {
             match effect {
-                Effect::Send { to, message: Message::Hub { body, .. }, .. } => self.send(state, at, &to, body),
+                Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } => self.send(state, at, &to, body),
                 Effect::Start { spec, pid, role, .. } => {
                     if locked {
                         state.broken.insert("S6");

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use process_hub_core::config::{HubConfig, Redundancy, Synchronization};
 use process_hub_core::id::{Boot, ChildId, HubId, Member, NodeId};
-use process_hub_core::message::Phase;
-use process_hub_core::{Hub, Time};
+use process_hub_core::{Hub, Phase, Time};
 use stateright::{Model, Property};
 
 use crate::act::Action;

@@ -5,8 +5,8 @@
 //! Without `SIM_LONG=1`, only the small scenarios are explored completely.
 //! `MODEL=large` explores the larger spaces of the nightly run instead.
 
+use process_hub_core::Phase;
 use process_hub_core::config::{Factor, Model as Serving, Partition, Redundancy, Signal};
-use process_hub_core::message::Phase;
 use process_hub_core::spec::Role;
 use stateright::{Checker, Model};
 

@@ -5,7 +5,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use process_hub_core::id::{Boot, ChildId};
-use process_hub_core::message::HubMessage;
+use process_hub_core::internals::HubMessage;
 use process_hub_core::spec::Role;
 use process_hub_core::{Hub, Time};
 

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use process_hub_core::config::{Distribution, Factor, HubConfig, LoadBalancer, Migration, Model, Redundancy, Signal};
+use process_hub_core::driver::Request;
 use process_hub_core::id::{ChildId, HubId, NodeId};
-use process_hub_core::request::{Request, StartOptions};
+use process_hub_core::request::StartOptions;
 use process_hub_core::spec::{ChildSpec, Labels};
 use process_hub_core::steering::Steer;
 use process_hub_core::strategy::{Candidate, Distribute, Replicate};

@@ -1,7 +1,8 @@
 //! Which start of a child is carried out, and by whom.
 
+use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{ChildId, HubId};
-use process_hub_core::request::{Reply, Request, StartOptions, StartOutcome, StopOptions, StopOutcome};
+use process_hub_core::request::{StartOptions, StartOutcome, StopOptions, StopOutcome};
 use process_hub_simtests::scenario::Cluster;
 
 /// A caller that does not wait for the outcome is answered after the last slice of its request, not the first.

@@ -4,8 +4,8 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use process_hub_core::config::Migration;
+use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{ChildId, HubId, NodeId};
-use process_hub_core::request::{Reply, Request};
 use process_hub_core::steering::{Steer, Steered};
 use process_hub_simtests::scenario::Cluster;
 

@@ -6,12 +6,14 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use process_hub_core::config::{Factor, HubConfig, Migration, Model, Redundancy, Signal};
+use process_hub_core::driver::{ChildEvent, Effect, Effects, Packet, Request};
 use process_hub_core::hashing::{Ring, stable_hash};
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, RequestId};
-use process_hub_core::request::{Request, StartOptions, StopOptions};
+use process_hub_core::internals::{HubInput, Message};
+use process_hub_core::request::{StartOptions, StopOptions};
 use process_hub_core::spec::{ChildSpec, Role};
 use process_hub_core::steering::Steer as Steering;
-use process_hub_core::{ChildEvent, Effect, Effects, ExitReason, Hub, HubInput, Message, Time};
+use process_hub_core::{ExitReason, Hub, Time};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
@@ -48,8 +50,7 @@ fn config(scenario: &Scenario) -> HubConfig {
 
 /// A child whose ring is that of the model's first child.
 fn child(scenario: &Scenario) -> ChildId {
-    let ring =
-        Ring::new((0..NODES).map(|at| (member(at).node, process_hub_core::message::Attributes::default().weight)));
+    let ring = Ring::new((0..NODES).map(|at| (member(at).node, process_hub_core::Attributes::default().weight)));
     let fits = |id: &String| ring.owners(stable_hash(id.as_bytes()), NODES).map(index).eq(scenario.hub.rings[0]);
     ChildId::new((0..1000).map(|number| format!("c{number}")).find(fits).unwrap()).unwrap()
 }
@@ -224,7 +225,7 @@ impl<'a> Real<'a> {
     fn input(&mut self, at: usize, input: HubInput) {
         let Some(hub) = &mut self.hubs[at] else { return };
         let mut effects = Effects::new();
-        hub.handle(self.now, input, &mut effects);
+        hub.step(self.now, input, &mut effects);
         let answers: Vec<_> = effects.into_iter().filter_map(|effect| self.carry_out(at, effect)).collect();
         answers.into_iter().for_each(|(sequence, event)| self.input(at, HubInput::Child { sequence, event }));
     }
@@ -232,7 +233,7 @@ impl<'a> Real<'a> {
     /// Returns the answer of the instance, if the effect has one.
     fn carry_out(&mut self, at: usize, effect: Effect) -> Option<(u64, ChildEvent)> {
         match effect {
-            Effect::Send { to, message: Message::Hub { body, .. }, .. } => {
+            Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } => {
                 self.wires[at][index(&to.node)].push_back(HubInput::Message { from: member(at), body });
             }
             Effect::Start { pid, standby, .. } => {

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use process_hub_core::config::{HubConfig, Partition};
+use process_hub_core::driver::Request;
 use process_hub_core::id::HubId;
-use process_hub_core::request::{Request, Status};
+use process_hub_core::request::Status;
 use process_hub_simtests::decisions::{Act, Script};
 use process_hub_simtests::replay;
 use process_hub_simtests::scenario::Cluster;

@@ -1,8 +1,8 @@
 //! What callers are told.
 
 use bytes::Bytes;
-use process_hub_core::Message;
-use process_hub_core::message::HubMessage;
+use process_hub_core::driver::Packet;
+use process_hub_core::internals::{HubMessage, Message};
 use process_hub_core::request::{CallError, StartError, StopOutcome, StopResult, Target};
 
 use super::*;
@@ -189,7 +189,7 @@ fn heard_a_message_that_nobody_hands_over() {
         let payload = Bytes::copy_from_slice(&7_u64.to_le_bytes());
         let body = HubMessage::Call { number: 1, id: child(), sequence: 1, reply: true, payload };
         let message = Message::Hub { hub: hub_id(), body };
-        bench.see(&Seen::Input { host: 0, input: &Input::Message { from: member(1), message } });
+        bench.see(&Seen::Input { host: 0, input: &Input::Message { from: member(1), message: Packet(message) } });
     };
     let over = Seen::Step { host: 0, size: Default::default() };
     let mut bench = Bench::settled(2);

@@ -1,8 +1,9 @@
 //! How many copies run, and in which order they start.
 
+use process_hub_core::ExitReason;
 use process_hub_core::config::limits;
+use process_hub_core::driver::Effect;
 use process_hub_core::spec::Restart;
-use process_hub_core::{Effect, ExitReason};
 
 use super::*;
 use crate::oracles::seen::StepSize;

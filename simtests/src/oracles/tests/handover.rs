@@ -1,9 +1,10 @@
 //! Moves of children, with and without their states.
 
 use bytes::Bytes;
-use process_hub_core::message::{HandoverStep, HubMessage, StateUse};
+use process_hub_core::driver::Packet;
+use process_hub_core::internals::{HandoverStep, HubMessage, Message};
 use process_hub_core::steering::Steer;
-use process_hub_core::{Lane, Message};
+use process_hub_core::{Lane, StateUse};
 
 use super::*;
 use crate::oracles::payload::SimState;
@@ -461,7 +462,7 @@ fn s18_a_word_about_a_move() {
     let mut bench = bench(|bounds| (bounds.cold, bounds.autonomous) = (false, true));
     let body = HubMessage::Handover { id: child(), source: 1, to: 1, attempt: 1, step: HandoverStep::Commit };
     let message = Message::Hub { hub: hub_id(), body };
-    bench.effect(0, &Effect::Send { to: member(1), lane: Lane::Bulk, message });
+    bench.effect(0, &Effect::Send { to: member(1), lane: Lane::Bulk, message: Packet(message) });
     bench.assert_fired("S18");
 }
 
@@ -497,7 +498,7 @@ fn offer() -> Message {
 impl Bench {
     /// Says something to the other one of two.
     fn say(&mut self, host: HostId, message: &Message) {
-        self.effect(host, &Effect::Send { to: member(1 - host), lane: Lane::Bulk, message: message.clone() });
+        self.effect(host, &Effect::Send { to: member(1 - host), lane: Lane::Bulk, message: Packet(message.clone()) });
     }
 
     fn give_up(&mut self) {
@@ -531,7 +532,7 @@ fn drop_a_state_that_has_arrived() {
     let mut bench = offered(true);
     bench.wait(SECOND / 2);
     bench.say(0, &offer());
-    bench.input(1, &Input::Message { from: member(0), message: offer() });
+    bench.input(1, &Input::Message { from: member(0), message: Packet(offer()) });
     bench.wait(SECOND / 2);
     bench.give_up();
     bench.assert_fired("DROP");

@@ -1,9 +1,9 @@
 //! What is left when all is over.
 
-use process_hub_core::message::Act;
-use process_hub_core::message::HubMessage;
+use process_hub_core::driver::Packet;
+use process_hub_core::internals::{Act, HubMessage, Message};
 use process_hub_core::request::{StopOutcome, StopResult};
-use process_hub_core::{Grant, Lane, Message};
+use process_hub_core::{Grant, Lane};
 
 use super::*;
 
@@ -222,7 +222,7 @@ fn l8_chatter_after_convergence() {
     let mut bench = one_child();
     bench.converged(&good());
     for _ in 0..500 {
-        bench.effect(0, &Effect::Send { to: member(1), lane: Lane::Bulk, message: Message::Keepalive });
+        bench.effect(0, &Effect::Send { to: member(1), lane: Lane::Bulk, message: Packet::KEEPALIVE });
     }
     bench.wait(SECOND);
     bench.see(&Seen::Finished);
@@ -252,7 +252,7 @@ fn twice_a_change_that_nobody_acknowledges_though_nothing_is_wrong() {
         let body = HubMessage::Batch { epoch: 3, number, batch: Arc::default() };
         bench.effect(
             0,
-            &Effect::Send { to: member(1), lane: Lane::Bulk, message: Message::Hub { hub: hub_id(), body } },
+            &Effect::Send { to: member(1), lane: Lane::Bulk, message: Packet(Message::Hub { hub: hub_id(), body }) },
         );
     };
     for calm in [false, true] {

@@ -1,6 +1,6 @@
 //! Several copies of a child, and which of them is active.
 
-use process_hub_core::Effect;
+use process_hub_core::driver::Effect;
 use process_hub_core::request::{StopOutcome, StopResult};
 
 use super::*;

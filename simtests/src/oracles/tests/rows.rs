@@ -1,8 +1,9 @@
 //! What registries say.
 
 use process_hub_core::config::HubConfig;
-use process_hub_core::message::{Batch, HubMessage, RowState, WireDot, WireEntry, WireRow, WireStop};
-use process_hub_core::{Hub, Lane, Message, Time};
+use process_hub_core::driver::Packet;
+use process_hub_core::internals::{Batch, HubMessage, Message, RowState, WireDot, WireEntry, WireRow, WireStop};
+use process_hub_core::{Hub, Lane, Time};
 
 use super::*;
 
@@ -63,12 +64,12 @@ fn s7_a_stop_that_was_acknowledged_counts_for_a_start_that_comes_later() {
         let origins = vec![member(1)];
         let starts = vec![WireEntry { dot, spec: Arc::new(spec(10)) }];
         let start = Batch { origins: origins.clone(), starts, ..Batch::default() };
-        bench.effect(1, &Effect::Send { to: member(0), lane: Lane::Bulk, message: batch(1, start) });
+        bench.effect(1, &Effect::Send { to: member(0), lane: Lane::Bulk, message: Packet(batch(1, start)) });
         let stop = Batch { origins, stops: vec![WireStop { id: child(), dots: vec![dot] }], ..Batch::default() };
-        bench.input(0, &Input::Message { from: member(1), message: batch(2, stop) });
+        bench.input(0, &Input::Message { from: member(1), message: Packet(batch(2, stop)) });
         if acknowledged {
             let message = hub(HubMessage::BatchAck { epoch: 1, number: 2, told: (0, 0) });
-            bench.effect(0, &Effect::Send { to: member(1), lane: Lane::Bulk, message });
+            bench.effect(0, &Effect::Send { to: member(1), lane: Lane::Bulk, message: Packet(message) });
         }
         bench.start(0, 1, 10);
         assert_eq!(bench.fired().contains(&"S7"), acknowledged);
@@ -108,7 +109,7 @@ fn s10_a_node_that_tells_of_what_it_does_not_run() {
         let batch = Arc::new(Batch { rows: vec![row], ..Batch::default() });
         let body = HubMessage::Batch { epoch: 1, number: 0, batch };
         let message = Message::Hub { hub: hub_id(), body };
-        Effect::Send { to: member(1), lane: Lane::Bulk, message }
+        Effect::Send { to: member(1), lane: Lane::Bulk, message: Packet(message) }
     };
     bench.effect(0, &told(1));
     bench.assert_quiet();

@@ -1,6 +1,6 @@
 //! Finds the part of a cluster that holds the quorum, so that the end of the faults does not destroy it.
 
-use process_hub_core::message::Phase;
+use process_hub_core::Phase;
 use process_hub_core::quorum::grants;
 
 use crate::base::HostId;

@@ -21,12 +21,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::config::{HubConfig, MembershipConfig, Synchronization};
+use process_hub_core::driver::{Reply, Request};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, NodeId, Pid, RequestId};
 use process_hub_core::registry::Lookup;
 use process_hub_core::request::{
-    CallError, Reply, Request, StartError, StartOptions, StartOutcome, StartResult, StopOptions, StopOutcome,
-    StopResult, Target,
+    CallError, StartError, StartOptions, StartOutcome, StartResult, StopOptions, StopOutcome, StopResult, Target,
 };
 use process_hub_core::spec::{ChildSpec, Restart, Role};
 use process_hub_core::steering::{Steer, SteerError};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use process_hub_core::request::{Reply, Request};
+use process_hub_core::driver::{Reply, Request};
 use process_hub_core::steering::{Steer, SteerError, Steered};
 
 use super::{Cluster, id};

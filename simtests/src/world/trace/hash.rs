@@ -7,22 +7,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub_core::config::{ConfigError, HubConfig};
+use process_hub_core::config::{ConfigError, HubConfig, HubOptions};
+use process_hub_core::driver::{ChildEvent, Effect, Input, LinkEvent, Packet, Reply, Request};
 use process_hub_core::hook::{HookEvent, StartedChild, TopologyChange};
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, Pid, RequestId, Token};
+use process_hub_core::internals::{Message, encode};
 use process_hub_core::request::{
-    CallError, ChildFailure, Failure, LeaveHubError, OnFailure, Reply, Request, ResetError, StartError, StartOptions,
-    StartOutcome, StartResult, Status, StopError, StopOptions, StopOutcome, StopResult, Target,
+    CallError, ChildFailure, Failure, LeaveHubError, OnFailure, ResetError, StartError, StartOptions, StartOutcome,
+    StartResult, Status, StopError, StopOptions, StopOutcome, StopResult, Target,
 };
 use process_hub_core::saved::{RestoreError, SavedPart};
 use process_hub_core::spec::{ChildSpec, Labels, MetaValue, Metadata, Restart, Role};
 use process_hub_core::steering::{
     Change, Copy as ExplainedCopy, Explanation, Hindrance, Move, Obstacle, Plan, Rule, Steer, SteerError, Steered,
 };
-use process_hub_core::{
-    CallKey, ChildEvent, DialFailure, Effect, ExitReason, Input, Lane, LinkEvent, LoadSample, Message, Queued,
-    StateUse, StopReason, wire,
-};
+use process_hub_core::{CallKey, DialFailure, ExitReason, Lane, LoadSample, Queued, StateUse, StopReason, wire};
 use smol_str::SmolStr;
 
 /// A rolling 64-bit hash that is the same on every machine. It works word by word, because most values are only a few words long.
@@ -126,6 +125,21 @@ impl<T: Traced + ?Sized> Traced for &T {
     }
 }
 
+/// Default options add nothing, so a new option changes only the traces that use it.
+impl Traced for HubOptions {
+    fn trace(&self, hash: &mut Rolling) {
+        if self.max_protocol != wire::PROTOCOL {
+            hash.word(self.max_protocol.into());
+        }
+    }
+}
+
+impl Traced for Packet {
+    fn trace(&self, hash: &mut Rolling) {
+        self.0.trace(hash);
+    }
+}
+
 impl<T: Traced> Traced for Vec<T> {
     fn trace(&self, hash: &mut Rolling) {
         hash.list(self);
@@ -166,7 +180,7 @@ values! {
     (SmolStr, SmolStr, SmolStr) => |texts, hash| hash.list([&texts.0, &texts.1, &texts.2]);
     Labels, Metadata, process_hub_core::request::ChildMapping => |items, hash| hash.list(items.iter());
     Arc<ChildSpec> => |spec, hash| ChildSpec::trace(spec, hash);
-    Message => |message, hash| hash.encoded(|out| wire::encode(message, out));
+    Message => |message, hash| hash.encoded(|out| encode(message, out));
     Box<SavedPart> => |part, hash| hash.encoded(|out| SavedPart::encode(part, out));
     // The settings' text form, which nodes also exchange.
     HubConfig => |config, hash| (&config.id, config.fields()).trace(hash);
@@ -213,7 +227,7 @@ enums! {
     }
     ExitReason { 0 Normal, 1 Shutdown, 2 Error(reason), 3 Killed, }
     Request {
-        0 OpenHub(config), 1 Start { hub, children, options }, 2 Stop { hub, ids, options },
+        0 OpenHub(config, options), 1 Start { hub, children, options }, 2 Stop { hub, ids, options },
         3 Call { hub, to, payload, timeout }, 4 Cast { hub, to, payload }, 5 ResetClusterSize { hub, size },
         6 Restore { hub, part }, 7 Steer { hub, act }, 8 Explain { hub, id }, 9 Plan { hub, change },
         10 LeaveHub { hub, deadline }, 11 Leave { deadline },
@@ -315,8 +329,8 @@ mod tests {
     fn a_message_hashes_like_its_frame() {
         let from = |boot| Member { node: NodeId::new("n1").unwrap(), boot: Boot(boot) };
         let mut bytes = Vec::new();
-        wire::encode(&Message::Keepalive, &mut bytes).unwrap();
-        let message = |boot| hash(&Input::Message { from: from(boot), message: Message::Keepalive });
+        encode(&Message::Keepalive, &mut bytes).unwrap();
+        let message = |boot| hash(&Input::Message { from: from(boot), message: Packet::KEEPALIVE });
         assert_eq!(message(1), hash(&Input::Frame { from: from(1), bytes: bytes.into() }));
         assert_ne!(message(1), message(2));
     }

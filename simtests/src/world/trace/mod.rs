@@ -2,7 +2,7 @@
 
 mod hash;
 
-use process_hub_core::{Effect, Input};
+use process_hub_core::driver::{Effect, Input};
 
 use self::hash::{Rolling, Traced};
 use super::story::Story;
