@@ -11,7 +11,7 @@ use crate::id::{ChildId, Member, NodeId, Pid, Token};
 use crate::request::ChildFailure;
 use crate::spec::{ChildSpec, Role};
 
-/// Which way the view of a hub changed.
+/// Whether a member joined or left the view of a hub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TopologyChange {
     /// A member joined.
@@ -27,7 +27,7 @@ pub struct StartedChild {
     pub id: ChildId,
     /// The spec, metadata included, as it was declared; `None` if the child was stopped meanwhile.
     pub spec: Option<Arc<ChildSpec>>,
-    /// Its instance, or why there is none.
+    /// The child's instance, or the reason why it did not start.
     pub outcome: Result<Pid, SmolStr>,
 }
 
@@ -57,14 +57,14 @@ pub enum HookEvent {
     },
     /// Children are about to be moved because of a change of the view.
     PreRedistribution {
-        /// Which way it changed.
+        /// Whether the nodes joined or left.
         event: TopologyChange,
         /// The nodes that joined or left.
         nodes: Vec<NodeId>,
     },
     /// All moves from or to this node that a view change causes have begun.
     PostRedistribution {
-        /// Which way it changed.
+        /// Whether the nodes joined or left.
         event: TopologyChange,
         /// The nodes that joined or left.
         nodes: Vec<NodeId>,
@@ -102,7 +102,7 @@ pub enum HookEvent {
     },
     /// This node's copies of these children are about to be ended, because they belong to another node now.
     PreChildrenRedistribution {
-        /// Which way the view changed; `None` if it is not because of a change of the view.
+        /// Whether a member joined or left; `None` if the move is not caused by a change of the view.
         event: Option<TopologyChange>,
         /// The new owner.
         node: NodeId,
@@ -123,23 +123,24 @@ pub enum HookEvent {
         /// The children.
         children: Vec<ChildId>,
     },
-    /// This node's copy lost to another one and is ended.
+    /// This node's copy of a child lost a conflict with another copy and is stopped.
     ChildSuperseded {
         /// The child.
         id: ChildId,
         /// The losing instance.
         pid: Pid,
-        /// The token of the winner, where one runs.
+        /// The fencing token of the winning copy, if one runs.
         winner: Option<Token>,
     },
-    /// A child could not be started here; it stays declared and is tried again unless a request still waits for it.
+    /// A child failed to start on this node. It stays declared, and the start is retried unless a request still waits
+    /// for it.
     ChildStartFailed {
         /// The child.
         id: ChildId,
         /// The reason.
         reason: ChildFailure,
     },
-    /// A child failed so often that its next restart waits until the window of its restart intensity has room again.
+    /// A child has used up `max_restarts` within `restart_window`. Its next restart waits until the window allows one.
     RestartIntensityReached {
         /// The child.
         id: ChildId,
@@ -157,7 +158,7 @@ pub enum HookEvent {
         id: ChildId,
         /// The target node.
         node: NodeId,
-        /// Why not yet.
+        /// The reason for the delay.
         reason: SmolStr,
     },
     /// A move was aborted. The child stays where it was, and the move is retried.
@@ -194,7 +195,7 @@ pub enum HookEvent {
     ConfigMismatch {
         /// The member.
         node: Member,
-        /// The fields that differ: name, ours, theirs.
+        /// The fields that differ, as (name, this node's value, the member's value).
         fields: Vec<(SmolStr, SmolStr, SmolStr)>,
     },
     /// This node's part of the cluster has lost its quorum: its children are ended, and nothing is started or stopped.
@@ -211,9 +212,9 @@ pub enum HookEvent {
     },
     /// A member was rejected because one more name would allow two disjoint quorums.
     JoinerRefused {
-        /// The member.
+        /// The rejected member.
         node: Member,
-        /// How many names there are already.
+        /// How many node names the hub has already admitted.
         names: u32,
     },
     /// An operator ran `forget` on this node while it was away. If most members have forgotten it, it stays out until
@@ -222,9 +223,9 @@ pub enum HookEvent {
         /// The member that reported it.
         by: NodeId,
     },
-    /// Other shared settings have taken effect on this node. A joiner also reports those that it adopts.
+    /// New shared settings have taken effect on this node. A joining node also reports the settings that it adopts.
     SettingsChanged {
-        /// The fields: name, before, now.
+        /// The changed fields, as (name, old value, new value).
         fields: Vec<(SmolStr, SmolStr, SmolStr)>,
     },
 }
@@ -259,19 +260,19 @@ pub enum HookKind {
     ChildUnregistered,
     /// A restarted child has a new instance.
     ChildPidUpdated,
-    /// Children that were to be started here were passed on.
+    /// Children that were due to start on this node got another owner before they were up.
     ChildrenForwarded,
-    /// Children of this node were ended so that others start them.
+    /// This node stopped children so that their new owners can start them.
     MigrationCompleted,
     /// A move is delayed.
     MigrationDeferred,
-    /// A move of a child was given up.
+    /// A child's move was aborted.
     MigrationFailed,
-    /// State of children was taken over by their new copies.
+    /// New copies have taken over the state of children that ran on this node.
     HandoverDelivered,
     /// A copy's role has changed.
     ChildRoleChanged,
-    /// A copy lost to another one.
+    /// This node's copy of a child lost a conflict with another copy.
     ChildSuperseded,
     /// A child could not be started here.
     ChildStartFailed,
@@ -291,12 +292,12 @@ pub enum HookKind {
     ConfigMismatch,
     /// This node is leaving the hub.
     CoordinatorShutdown,
-    /// Other shared settings have taken effect.
+    /// New shared settings have taken effect.
     SettingsChanged,
 }
 
 impl HookKind {
-    /// All of them.
+    /// Every hook kind, in declaration order.
     pub const ALL: &[HookKind] = &[
         HookKind::PreNodeJoin,
         HookKind::PostNodeJoin,
@@ -330,7 +331,7 @@ impl HookKind {
         HookKind::SettingsChanged,
     ];
 
-    /// Its key, as in ProcessHub for Elixir.
+    /// The hook's name, as in ProcessHub for Elixir.
     #[must_use]
     pub fn key(self) -> &'static str {
         match self {

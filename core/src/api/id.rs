@@ -15,7 +15,7 @@ pub enum IdError {
     Empty {
         /// The type of name.
         what: &'static str,
-        /// Its limit in bytes.
+        /// The maximum length in bytes.
         limit: usize,
     },
     /// The text has too many bytes.
@@ -23,7 +23,7 @@ pub enum IdError {
     TooLong {
         /// The type of name.
         what: &'static str,
-        /// Its limit in bytes.
+        /// The maximum length in bytes.
         limit: usize,
         /// The length that was given, in bytes.
         len: usize,
@@ -46,10 +46,10 @@ macro_rules! name {
         pub struct $name(SmolStr);
 
         impl $name {
-            /// The most bytes such a name may have.
+            /// The maximum length of such a name, in bytes.
             pub const MAX_LEN: usize = $limit;
 
-            /// Checks and takes `text`.
+            /// Validates `text` and creates a name from it.
             ///
             /// # Errors
             /// When it is empty, longer than [`Self::MAX_LEN`] bytes, or holds a control character.
@@ -234,13 +234,14 @@ pub struct PidError;
 
 /// The fencing token of an instance: a later owner of a child holds a greater one.
 ///
-/// Under `Divergence` tokens are unique and grow along every chain of owners that knew of each other, and promise no
-/// more: two sides of a partition may each hold one. Ordered by lineage, then counter, then node and boot.
+/// Under `Divergence`, tokens are unique and only grow along a chain of owners that knew of each other: two sides of a
+/// partition may each hold one. Tokens are ordered by lineage, then counter, then node and boot.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Token {
-    /// Raised only by an operator's reset of a quorum.
+    /// The most significant part of the token. It rises with an operator's reset of a quorum, or when no member
+    /// remembers the quorum's ballots.
     pub lineage: u32,
-    /// One hub-wide counter; an issuer takes one more than the highest it has seen.
+    /// A hub-wide counter. The issuing node uses the highest value that it has seen, plus one.
     pub counter: u64,
     /// The issuing node.
     pub node: NodeId,
@@ -260,7 +261,7 @@ impl fmt::Debug for Token {
     }
 }
 
-/// Where a node can be reached: text such as `127.0.0.1:7401`, given meaning by the transport alone.
+/// The address of a node, such as `127.0.0.1:7401`. Only the transport interprets the text.
 pub type Addr = SmolStr;
 
 /// Identifies a request and its reply. The driver must not reuse the id of an open request.

@@ -32,31 +32,32 @@ impl Target {
     }
 }
 
-/// What to do with the rest of a batch when a child could not be started.
+/// The policy for the rest of a batch when one child fails to start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OnFailure {
-    /// Keep what started.
+    /// Keep the children that did start.
     #[default]
     Continue,
-    /// Stop the whole batch, late starters included.
+    /// Stop the whole batch, including children that come up later.
     Rollback,
 }
 
 /// The options of a start.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartOptions {
-    /// Wait for the outcome (else the answer is [`StartOutcome::Initiated`], once they are declared). Default true.
+    /// Whether to wait for the outcome. If false, the answer is [`StartOutcome::Initiated`] as soon as the children are
+    /// declared. Default true.
     pub wait: bool,
     /// One deadline for the whole request. Default 10 s.
     pub timeout: Duration,
-    /// Refuse the whole batch if any id is declared already. If false, such an id is one error among the results.
-    /// Best effort while views differ: two starts on two sides may both answer Ok; they converge to one. Default true.
+    /// Reject the whole batch if any id is already declared. If false, only that child fails. Default true. The check
+    /// is best effort while views differ: two concurrent starts may both succeed, and one of them wins later.
     pub check_existing: bool,
-    /// What a failure means for the rest. Default [`OnFailure::Continue`].
+    /// How the failure of one child affects the rest of the batch. Default [`OnFailure::Continue`].
     pub on_failure: OnFailure,
-    /// Under [`crate::config::Distribution::Guided`]: the nodes of each child, first owner first, as many as copies are
-    /// to run. There it must name every child of the batch; elsewhere it must be `None`. Default `None`.
+    /// The nodes of each child, one per copy, first owner first. Under [`crate::config::Distribution::Guided`] the
+    /// mapping must name every child of the batch. Under other distributions it must be `None`, the default.
     pub child_mapping: Option<ChildMapping>,
 }
 
@@ -78,7 +79,8 @@ impl Default for StartOptions {
 /// The options of a stop.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StopOptions {
-    /// Wait for the outcome (else the answer is [`StopOutcome::Initiated`], once they are not declared any more). Default true.
+    /// Whether to wait for the outcome. If false, the answer is [`StopOutcome::Initiated`] as soon as the children are
+    /// no longer declared. Default true.
     pub wait: bool,
     /// One deadline for the whole request. Default 10 s.
     pub timeout: Duration,
@@ -93,7 +95,7 @@ impl Default for StopOptions {
 /// The outcome of a start that was not refused.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum StartOutcome {
-    /// The children are declared; nothing was waited for.
+    /// The children are declared. The request did not wait for them to start.
     Initiated,
     /// The outcome that the request waited for.
     Done(StartResult),
@@ -102,7 +104,7 @@ pub enum StartOutcome {
 /// The outcome of a stop that was not refused.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum StopOutcome {
-    /// The children are no longer declared; nothing was waited for.
+    /// The children are no longer declared. The request did not wait for them to stop.
     Initiated,
     /// The outcome that the request waited for.
     Done(StopResult),
@@ -118,12 +120,12 @@ pub enum StartError {
     /// Some ids are declared already and `check_existing` is on.
     #[error("{} of the children exist already, the first is `{}`: stop them first, or start with check_existing = false", .0.len(), First(.0))]
     AlreadyStarted(Vec<ChildId>),
-    /// A spec breaks a limit.
+    /// A spec exceeds a size limit.
     #[error("child `{id}`: its {what} has {len} bytes, the limit is {limit}: make it smaller")]
     TooLarge {
         /// The child.
         id: ChildId,
-        /// What is too large.
+        /// The part of the spec that is too large.
         what: &'static str,
         /// Its size in bytes.
         len: usize,
@@ -198,11 +200,11 @@ pub enum StopError {
     TimedOut,
 }
 
-/// How a get-or-start has succeeded.
+/// The outcome of a successful get-or-start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum GetOrStartOutcome {
-    /// The child runs with the spec of another request.
+    /// The child runs, but another request started it, with that request's spec.
     Found,
     /// This request has started the child. A short job may have ended since.
     Started,
@@ -232,14 +234,14 @@ pub enum GetOrStartError {
     Overloaded(usize),
 }
 
-/// A cluster's size was not reset; nothing changed.
+/// Resetting the cluster size failed. Nothing changed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum ResetError {
     /// The hub is not open on this node.
     #[error("this node is not in hub `{0}`: name one that it runs")]
     UnknownHub(HubId),
-    /// The hub's partition tolerance remembers no size.
+    /// The hub's partition strategy does not track a cluster size.
     #[error("hub `{0}` has no quorum of a known size: there is nothing to reset")]
     NoQuorum(HubId),
     /// The size is 0 or above the limit of members.
@@ -247,7 +249,7 @@ pub enum ResetError {
     OutOfRange(u32),
 }
 
-/// A hub was not left; nothing changed.
+/// Leaving a hub failed. Nothing changed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum LeaveHubError {
@@ -260,13 +262,13 @@ pub enum LeaveHubError {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum CallError {
-    /// No such child is declared, or that instance is gone. It was not handled.
+    /// No such child is declared, or the addressed instance is gone. The message was not handled.
     #[error("no child `{0}` runs: start it first, or look it up again")]
     NotFound(ChildId),
-    /// The hub is not open on this node. It was not handled.
+    /// The hub is not open on this node. The message was not handled.
     #[error("this node is not in hub `{0}`: name one that it runs")]
     UnknownHub(HubId),
-    /// Too many messages wait already (for this child's next instance, or on this node). It was not handled.
+    /// Too many messages are queued, for this child's next instance or on this node. The message was not handled.
     #[error("too many messages wait for child `{0}`: try again later")]
     Overloaded(ChildId),
     /// The message is larger than a frame allows. It was not handled.
@@ -277,7 +279,7 @@ pub enum CallError {
         /// The limit in bytes.
         limit: usize,
     },
-    /// No reply in time. The child may or may not have handled it.
+    /// No reply arrived in time. The child may or may not have handled the message.
     #[error("child `{0}` did not reply in time; it may or may not have handled the message")]
     Timeout(ChildId),
     /// The instance ended, or its node was lost, before it replied. It may or may not have handled the message.
@@ -286,7 +288,7 @@ pub enum CallError {
     /// The instance could not decode the message, panicked, or sent no usable reply. The text has the reason.
     #[error("child `{0}` failed on the message: {1}")]
     Failed(ChildId, SmolStr),
-    /// The hub has lost its quorum. It was not handled.
+    /// The hub has lost its quorum. The message was not handled.
     #[error("hub `{0}` is locked: it has lost its quorum; try again when enough nodes are back")]
     Locked(HubId),
 }
@@ -295,9 +297,9 @@ pub enum CallError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Status {
-    /// All did.
+    /// Every child succeeded.
     Ok,
-    /// At least one did not; see the errors.
+    /// At least one child failed; see the errors.
     Error,
 }
 
@@ -305,17 +307,17 @@ pub enum Status {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ChildFailure {
-    /// It is already declared, or occurs twice in the batch.
+    /// The child is already declared, or occurs twice in the batch.
     #[error("already_started")]
     AlreadyStarted,
-    /// Its own start failed; the text is the child's.
+    /// The child's start failed. The text is the child's error message.
     #[error("start_failed: {0}")]
     StartFailed(SmolStr),
     /// The deadline passed. After a start, the child stays declared and may still come up. After a stop, it is no
     /// longer declared but may still run.
     #[error("timeout")]
     Timeout,
-    /// Another request stopped it meanwhile.
+    /// Another request stopped the child in the meantime.
     #[error("stopped")]
     Stopped,
     /// A concurrent start of the same id won. If that start fails, this one takes effect: look the child up to see
@@ -325,7 +327,7 @@ pub enum ChildFailure {
     /// No such child is declared.
     #[error("not_found")]
     NotFound,
-    /// The node that ran it left the view before it confirmed.
+    /// The child's node left the view before it confirmed the outcome.
     #[error("node_down")]
     NodeDown,
 }
@@ -341,14 +343,14 @@ pub struct Failure {
     pub reason: ChildFailure,
 }
 
-/// The outcome of an awaited start. Order: as in the request.
+/// The outcome of an awaited start. Children are listed in the order of the request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct StartResult {
     /// [`Status::Ok`] when there are no errors.
     pub status: Status,
     /// The children that run, and where. After a rollback: those that had started and were stopped again.
     pub started: Vec<(ChildId, Vec<Pid>)>,
-    /// The children that do not.
+    /// The children that did not start.
     pub errors: Vec<Failure>,
     /// Whether the batch was rolled back.
     pub rollback: bool,
@@ -407,14 +409,14 @@ impl StartResult {
 /// Children that started, and where.
 pub type Started = Vec<(ChildId, Vec<Pid>)>;
 
-/// The outcome of an awaited stop. Order: as in the request.
+/// The outcome of an awaited stop. Children are listed in the order of the request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct StopResult {
     /// [`Status::Ok`] when there are no errors.
     pub status: Status,
     /// The children that no longer run, and the nodes that confirmed it (none when it ran nowhere).
     pub stopped: Vec<(ChildId, Vec<NodeId>)>,
-    /// The children that could not be stopped, or not confirmed.
+    /// The children that could not be stopped, or whose stop was not confirmed.
     pub errors: Vec<Failure>,
 }
 

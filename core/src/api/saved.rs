@@ -1,7 +1,7 @@
 //! A hub's declared children, in parts that a driver can save and restore.
 //!
-//! The hub merges a snapshot as it would the listing of a member that had stalled. A snapshot may therefore be old, and
-//! any node of the hub may restore it at any time. Children that any member knows to be stopped stay stopped.
+//! The hub merges a snapshot in the same way as data from a member that had stalled. A snapshot may therefore be old,
+//! and any node of the hub may restore it at any time. Children that any member knows to be stopped stay stopped.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -13,21 +13,22 @@ use crate::protocol::{WireAssign, WireContext, WireEntry};
 use crate::spec::ChildSpec;
 use crate::wire::{DecodeError, EncodeError, bounded, record};
 
-/// A part of what a hub had declared. Its bytes ([`SavedPart::encode`]) are read by versions with the same
-/// [`crate::wire::ENCODING`].
+/// One part of a snapshot of a hub's declared children. Releases with the same [`crate::wire::ENCODING`] can read its
+/// bytes ([`SavedPart::encode`]).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedPart {
     /// The hub.
     pub(crate) hub: HubId,
-    /// Who saved it, as the starts that it minted name it.
+    /// The member that saved the part, with the boot that identifies its starts.
     pub(crate) by: Member,
-    /// The highest counter of a token that it knew of.
+    /// The highest fencing token counter that the saving member knew.
     pub(crate) token: u64,
-    /// The lineage of tokens that it knew of.
+    /// The lineage of fencing tokens that the saving member knew.
     pub(crate) lineage: u32,
-    /// The hashes that it is complete for, both ends included. Parts are handed back in this order.
+    /// The inclusive range of child hashes that this part covers. Parts are restored in ascending order of ranges.
     pub(crate) range: (u64, u64),
-    /// What had been seen when the first part was made. Where that is too much for one part, each of the first ones tells some.
+    /// The starts that the member had seen when the save began. A context too large for one part is split across the
+    /// first parts.
     pub(crate) context: WireContext,
     /// The members that `entries` and `assigns` refer to.
     #[serde(with = "bounded::list")]
@@ -35,7 +36,7 @@ pub struct SavedPart {
     /// The starts.
     #[serde(with = "bounded::list")]
     pub(crate) entries: Vec<WireEntry>,
-    /// What of them was given to nodes.
+    /// The pins that assign these starts to nodes.
     #[serde(with = "bounded::list")]
     pub(crate) assigns: Vec<WireAssign>,
 }
@@ -47,18 +48,18 @@ impl SavedPart {
         &self.hub
     }
 
-    /// The member that saved it, in the incarnation that issued its starts.
+    /// The member that saved this part, in the incarnation that issued its starts.
     #[must_use]
     pub fn by(&self) -> &Member {
         &self.by
     }
 
-    /// The specs of its starts.
+    /// The specs of the children in this part.
     pub fn children(&self) -> impl Iterator<Item = &ChildSpec> {
         self.entries.iter().map(|entry| &*entry.spec)
     }
 
-    /// How many starts it has.
+    /// The number of starts in this part.
     #[must_use]
     pub fn len(&self) -> usize {
         self.entries.len()
@@ -90,15 +91,15 @@ impl SavedPart {
         self.range.1 == u64::MAX
     }
 
-    /// Appends its bytes to `out`.
+    /// Appends the encoded part to `out`.
     ///
     /// # Errors
-    /// When a field cannot be expressed; `out` is then as it was.
+    /// When a field cannot be encoded. `out` is then unchanged.
     pub fn encode(&self, out: &mut Vec<u8>) -> Result<(), EncodeError> {
         record::encode(self, out)
     }
 
-    /// Reads a part, all of `bytes`.
+    /// Decodes a part, which must take up all of `bytes`.
     ///
     /// # Errors
     /// When the bytes are not a valid part.
@@ -113,12 +114,13 @@ impl SavedPart {
 /// The progress of a save: from [`crate::Hub::begin_saving`], for [`crate::Hub::save_part`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Saving {
-    /// Who saves. It may come to mint in a later incarnation before the last part; what it mints then is in no part, or new.
+    /// The saving member. It may switch to a later boot before the last part is saved; starts that it issues after that
+    /// are either in no part or count as new.
     pub(crate) by: Member,
-    /// What had been seen at the beginning, as much as one part tells each; the last is told by all that come after it. To claim less
-    /// than has been seen by the time of a later part is safe: what came since counts as unseen, and is in the part or is new.
+    /// The starts seen when the save began, split into one chunk per part. All remaining parts repeat the last chunk. A
+    /// stale context is safe: starts that arrived since count as unseen, so they are either in the part or new.
     pub(crate) contexts: VecDeque<WireContext>,
-    /// Where the next part begins.
+    /// The hash at which the next part begins; `None` after the last part.
     pub(crate) next: Option<u64>,
 }
 
@@ -132,19 +134,19 @@ pub enum RestoreError {
     /// The part belongs to another hub.
     #[error("this snapshot belongs to hub `{of}`, not `{hub}`: restore it there")]
     OtherHub {
-        /// The hub that was asked.
+        /// The hub into which the caller tried to restore the part.
         hub: HubId,
         /// The hub that saved it.
         of: HubId,
     },
-    /// A part is missing before it.
+    /// The part does not follow the previously restored one.
     #[error(
         "parts are missing: this one begins at {begins:x}, and {expected:x} is next; restore all parts in their order"
     )]
     OutOfOrder {
-        /// Where it begins.
+        /// The hash at which this part begins.
         begins: u64,
-        /// Where the next one has to begin.
+        /// The hash at which the next part must begin.
         expected: u64,
     },
 }

@@ -11,17 +11,17 @@ use crate::config::limits;
 use crate::id::{ChildId, Kind};
 use crate::wire::bounded;
 
-/// What happens when a child's instance ends by itself.
+/// The restart rule for a child whose instance exits on its own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Restart {
-    /// It is started again, whatever the reason.
+    /// The child is always restarted, whatever the exit reason.
     #[default]
     Permanent,
-    /// It is started again after an error; a normal end stops the child in the whole cluster.
+    /// The child is restarted after an error. A normal exit stops it in the whole cluster.
     Transient,
-    /// It is never started again: any end stops the child in the whole cluster. (The loss of its *node* is no end of
-    /// the child: it is started on another.)
+    /// The child is never restarted: any exit stops it in the whole cluster. The loss of its *node* is not an exit, so
+    /// the child then starts on another node.
     Temporary,
 }
 
@@ -30,7 +30,7 @@ pub enum Restart {
 pub enum MetaValue {
     /// A text.
     Text(SmolStr),
-    /// Anything else, as JSON text; the core does not look into it.
+    /// Any other value, as JSON text. The core does not parse it.
     Json(SmolStr),
 }
 
@@ -42,13 +42,13 @@ pub enum MetaValue {
 pub struct Metadata(Option<Box<BTreeMap<SmolStr, MetaValue>>>);
 
 impl Metadata {
-    /// No entries.
+    /// Creates empty metadata.
     #[must_use]
     pub const fn new() -> Self {
         Self(None)
     }
 
-    /// With one more text entry.
+    /// Adds a text entry, replacing any value under `key`.
     #[must_use]
     pub fn with(mut self, key: &str, text: &str) -> Self {
         self.insert(SmolStr::new(key), MetaValue::Text(SmolStr::new(text)));
@@ -86,7 +86,7 @@ impl Metadata {
         }
     }
 
-    /// Its size against [`crate::config::limits::METADATA`], in bytes.
+    /// The size in bytes that counts against [`crate::config::limits::METADATA`].
     #[must_use]
     pub fn size(&self) -> usize {
         let value = |value: &MetaValue| match value {
@@ -124,13 +124,13 @@ impl<'de> Deserialize<'de> for Metadata {
 pub struct Labels(Option<Box<Vec<SmolStr>>>);
 
 impl Labels {
-    /// None.
+    /// Creates an empty set.
     #[must_use]
     pub const fn new() -> Self {
         Self(None)
     }
 
-    /// All of them, sorted.
+    /// Iterates over the labels in sorted order.
     pub fn iter(&self) -> impl Iterator<Item = &SmolStr> {
         self.as_slice().iter()
     }
@@ -139,32 +139,32 @@ impl Labels {
         self.0.as_ref().map_or(&[], |labels| labels)
     }
 
-    /// Whether there are none.
+    /// Whether the set is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
     }
 
-    /// How many there are.
+    /// The number of labels.
     #[must_use]
     pub fn len(&self) -> usize {
         self.as_slice().len()
     }
 
-    /// Whether each of `wanted` is among these.
+    /// Whether this set contains every label in `wanted`.
     #[must_use]
     pub fn cover(&self, wanted: &Labels) -> bool {
         wanted.iter().all(|label| self.as_slice().binary_search(label).is_ok())
     }
 
-    /// Whether a node may have them: at most [`limits::LABELS`], each of 1 to [`limits::LABEL`] bytes.
+    /// Whether the set is valid for a node: at most [`limits::LABELS`] labels, each of 1 to [`limits::LABEL`] bytes.
     #[must_use]
     pub fn are_within_limits(&self) -> bool {
         self.len() <= limits::LABELS && self.iter().all(|label| label.len() <= limits::LABEL)
     }
 
-    /// Their size against [`crate::config::limits::SPEC`], in bytes. Each label counts 15 bytes beyond its text, which
-    /// keeps their number within the limit for lists on the wire.
+    /// The size in bytes that counts against [`crate::config::limits::SPEC`]. Each label counts 15 extra bytes, which
+    /// keeps the number of labels within the limit for lists on the wire.
     #[must_use]
     pub fn size(&self) -> usize {
         self.iter().map(|label| label.len() + 15).sum()
@@ -204,7 +204,7 @@ pub struct ChildSpec {
     /// The kind's own arguments, opaque to the core.
     #[serde(with = "bounded::boxed")]
     pub args: Box<[u8]>,
-    /// What to do when an instance ends by itself.
+    /// Whether to restart the child when an instance exits on its own.
     pub restart: Restart,
     /// The user's metadata.
     #[serde(deserialize_with = "bounded::metadata")]
@@ -242,7 +242,7 @@ impl ChildSpec {
         self
     }
 
-    /// Its size against [`crate::config::limits::SPEC`], in bytes.
+    /// The size in bytes that counts against [`crate::config::limits::SPEC`].
     #[must_use]
     pub fn size(&self) -> usize {
         let named = self.id.as_str().len() + self.kind.as_str().len();
@@ -254,9 +254,9 @@ impl ChildSpec {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
-    /// It serves.
+    /// The copy serves.
     #[default]
     Active,
-    /// It stands by.
+    /// The copy stands by, ready to take over from the active one.
     Passive,
 }

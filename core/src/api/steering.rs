@@ -56,25 +56,27 @@ pub enum Steer {
         /// Its name.
         node: NodeId,
     },
-    /// This node cannot read the spec of a declared child, so it is given the child only if no other node can have it.
-    /// A driver sends this right after the [`Effect::RegistryChanged`](crate::driver::Effect::RegistryChanged) that shows the
-    /// spec. It holds for that start, until this node restarts.
+    /// Reports that this node cannot read the spec of a declared child, so the child is placed here only as a last
+    /// resort. A driver sends this right after the [`Effect::RegistryChanged`](crate::driver::Effect::RegistryChanged)
+    /// that shows the spec. The report applies to that start of the child, until this node restarts.
     Unreadable {
         /// The child.
         id: ChildId,
         /// Why, for operators.
         reason: SmolStr,
     },
-    /// Let an instance of this node serve on for up to `limit` after its move is first granted. A driver sends this for a busy
-    /// child. It has no effect where the successor does not wait: under hot swap without handover, and autonomous migration.
+    /// Let a local instance keep serving for up to `limit` after its move is first granted. A driver sends this for a
+    /// busy child. It has no effect if the successor does not wait: under hot swap without handover, and under
+    /// autonomous migration.
     DeferMove {
-        /// The instance. One that has ended is ignored.
+        /// The instance's sequence number. The command is ignored if the instance has ended.
         sequence: u64,
         /// Replaces an earlier limit; zero lets the instance move.
         limit: Duration,
     },
-    /// Change one of the [shared settings](crate::config::HubConfig::shared_fields) on all members, and their wishes with
-    /// it. Answered once this node has changed; [`SharedSettings::behind`] names those that have not.
+    /// Change one of the [shared settings](crate::config::HubConfig::shared_fields) on all members, both the effective
+    /// and the desired value. Answered once this node has applied the change; [`SharedSettings::behind`] lists the
+    /// members that have not.
     Set {
         /// The setting.
         name: SmolStr,
@@ -89,7 +91,7 @@ pub enum Steer {
 pub enum Steered {
     /// The command has taken effect.
     Done,
-    /// The child runs there.
+    /// The child runs on the target node, as this instance.
     Migrated(Pid),
     /// How many children still ran here at the deadline; 0 if the drain finished.
     Drained(u64),
@@ -182,9 +184,10 @@ pub enum SteerError {
 pub struct SharedSettings {
     /// The names and values that are in effect.
     pub effective: Vec<(SmolStr, SmolStr)>,
-    /// The members, this node included, that wish for others: name, effective value, wished value.
+    /// The members, this node included, that are configured with different settings. Each difference is (name,
+    /// effective value, desired value).
     pub waiting: BTreeMap<NodeId, Vec<Difference>>,
-    /// Why this node's wish has not taken effect, if it waits.
+    /// Why this node's desired settings have not taken effect, if they are pending.
     pub hindrance: Option<Hindrance>,
     /// The members that still follow earlier settings, as far as this node knows.
     pub behind: Vec<NodeId>,
@@ -194,13 +197,15 @@ pub struct SharedSettings {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum Hindrance {
-    /// These members wish for something else.
+    /// These members are configured with different settings.
     #[error("other settings are wished by {}: restart each with the same ones, or change the setting for all", names(.0))]
     OtherWishes(Vec<NodeId>),
-    /// These members were lost and may still run: at least half of all, or one of an older protocol version.
+    /// These members were lost but may still be running. They are at least half of all members, or one of them uses an
+    /// older protocol version.
     #[error("members were lost that may still run ({}): bring them back, or change the setting for all", names(.0))]
     MembersLost(Vec<NodeId>),
-    /// The hub would become guided, which maps children for good, while so many nodes of its largest view are away or drain.
+    /// The hub would switch to guided distribution, which pins children permanently, while this many nodes of its
+    /// largest view are absent or draining.
     #[error(
         "the hub has had {0} more nodes than take children now: bring them back or undrain them. If they are gone for good, change the setting for all"
     )]
@@ -214,20 +219,20 @@ pub enum Hindrance {
     /// The members would have no quorum under the new partition strategy.
     #[error("{members} members would have no quorum under the new partition strategy: start more nodes first")]
     NoQuorum {
-        /// How many there are.
+        /// The current number of members.
         members: u32,
         /// How many are needed, if the strategy has a fixed number.
         needed: Option<u32>,
     },
-    /// The hub knows more names than the new partition strategy admits.
+    /// The hub knows more node names than the new partition strategy admits.
     #[error(
         "the hub knows {names} nodes, and the new partition strategy admits {most}: choose a larger quorum, or remove nodes \
          and reset the cluster's size"
     )]
     TooManyNames {
-        /// How many it knows.
+        /// The number of node names that the hub knows.
         names: u32,
-        /// How many the strategy admits.
+        /// The maximum number of names that the strategy admits.
         most: u32,
     },
 }
@@ -258,22 +263,23 @@ pub struct NodeSteering {
     pub draining: bool,
 }
 
-/// Why a child is where it is.
+/// An explanation of a child's placement.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Explanation {
     /// The child.
     pub id: ChildId,
-    /// What decides where it belongs.
+    /// The rule that determines the child's owners.
     pub rule: Rule,
-    /// The nodes it belongs to, first owner first.
+    /// The nodes on which the child should run, first owner first.
     pub owners: Vec<NodeId>,
     /// The copies that this node knows of, including those that are starting or stopping.
     pub copies: Vec<Copy>,
-    /// Why it does not run on its owners, most important first. Empty if it does and all members share the hub.
+    /// Why the child does not run on its owners, most important first. Empty if it does and no member has conflicting
+    /// settings.
     pub obstacles: Vec<Obstacle>,
 }
 
-/// What decides where a child belongs.
+/// The rule that determines a child's owners.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Rule {
@@ -282,7 +288,7 @@ pub enum Rule {
         /// The hash.
         hash: u64,
     },
-    /// The caller of its start named its nodes.
+    /// The caller that started the child named these nodes.
     Mapping(Vec<NodeId>),
     /// The load balancer chose its nodes.
     Balancer(Vec<NodeId>),
@@ -296,14 +302,14 @@ pub enum Rule {
     },
     /// The load balancer has yet to choose.
     Unassigned,
-    /// Another strategy decides.
+    /// Another strategy, such as a custom one, chooses the owners.
     Other,
 }
 
 /// One copy of a child.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Copy {
-    /// The instance, and with it the node.
+    /// The instance. Its pid also names the node.
     pub pid: Pid,
     /// Its role.
     pub role: Role,
@@ -311,7 +317,7 @@ pub struct Copy {
     pub serves: bool,
 }
 
-/// What keeps a child from being where it belongs.
+/// A reason why a child does not run on its owners.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Obstacle {
@@ -323,37 +329,37 @@ pub enum Obstacle {
     ViewIncomplete(Vec<NodeId>),
     /// Rebalancing is paused in the hub.
     Paused,
-    /// Never reported: moves wait for no hold. It is here for programs that name it.
+    /// Never reported. The variant remains so that programs that name it still compile.
     Held,
-    /// A copy has to end first.
+    /// The misplaced copy on this node has to end first.
     Occupied(NodeId),
-    /// It failed on this node and waits for its next start.
+    /// The child failed on this node, and its restart is backing off.
     BackOff,
-    /// Its copy on this node puts its move off or has refused it, or the move failed. The move is tried again.
+    /// The local copy has deferred or refused its move, or the move failed. The move will be retried.
     Deferred,
-    /// It waits for the limit on concurrent moves from or to this node.
+    /// The move is queued behind the limit on concurrent moves from or to this node.
     Queued,
-    /// Its owner has yet to start it.
+    /// This owner has not started the child yet.
     Starting(NodeId),
-    /// It could not be started on this node, or failed there, and has not come up since. Or the node cannot read its spec.
+    /// The child failed on `node` and has not come up since, or `node` cannot read its spec.
     Failed {
         /// The node.
         node: NodeId,
         /// The reason: the child's own error, if there is one.
         reason: SmolStr,
     },
-    /// A member runs the hub with other settings: the two do not share it, and it may run copies of its own.
+    /// A member runs the hub with incompatible settings. It is not in this node's view and may run separate copies.
     OtherSettings {
         /// The member.
         node: NodeId,
-        /// What differs.
+        /// The settings that differ.
         fields: Vec<Difference>,
     },
-    /// This node delays its start, so that this lost node can return. Only a driver reports it.
+    /// This node delays the child's start to give the named lost node time to return. Only a driver reports this.
     AwaitsNode(NodeId),
 }
 
-/// A change of the members, to be planned.
+/// A hypothetical change of membership, for which a [`Plan`] lists the moves.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Change {
@@ -366,7 +372,7 @@ pub enum Change {
         /// Its labels.
         labels: Vec<SmolStr>,
     },
-    /// A node goes: it leaves, drains or is lost.
+    /// A node leaves, drains or is lost.
     Leave(NodeId),
     /// A node's share of the ring changes.
     Weight {
@@ -382,12 +388,12 @@ pub enum Change {
 pub struct Plan {
     /// The first [`Plan::MOST`] children whose owners would change, in hash order.
     pub moves: Vec<Move>,
-    /// How many there are in all.
+    /// The total number of children whose owners would change.
     pub total: u64,
 }
 
 impl Plan {
-    /// How many moves are listed at the most.
+    /// The maximum number of moves that a plan lists.
     pub const MOST: usize = 4_096;
 }
 

@@ -26,7 +26,7 @@ pub struct Candidate {
     pub labels: Labels,
 }
 
-/// Which nodes a child belongs to.
+/// A custom distribution strategy: chooses the nodes that own a child.
 pub trait Distribute: Send + Sync {
     /// Its name. Nodes compare strategies by name and version.
     fn name(&self) -> &str;
@@ -42,7 +42,7 @@ pub trait Distribute: Send + Sync {
     fn owners(&self, child: &ChildSpec, members: &[Candidate], copies: usize) -> Vec<NodeId>;
 }
 
-/// How many copies of a child run, and which of them serve.
+/// A custom redundancy strategy: how many copies of a child run, and which of them serve.
 pub trait Replicate: Send + Sync {
     /// Its name. Nodes compare strategies by name and version.
     fn name(&self) -> &str;
@@ -67,7 +67,7 @@ pub trait Replicate: Send + Sync {
     }
 }
 
-/// Whether a part of a cluster may serve.
+/// A custom partition strategy: decides whether one side of a partition may serve.
 pub trait Tolerate: Send + Sync {
     /// Its name. Nodes compare strategies by name and version.
     fn name(&self) -> &str;
@@ -84,7 +84,7 @@ pub trait Tolerate: Send + Sync {
     fn holds(&self, members: &[Member], lost: &[Member]) -> bool;
 }
 
-/// How changes reach the other members.
+/// A custom synchronization strategy: chooses how changes reach the other members.
 ///
 /// A node sends each batch of changes to some members, which forward it. The origin later resends it to members that
 /// missed it, and anti-entropy runs once an interval. A strategy can therefore delay changes but not lose them.
@@ -108,7 +108,7 @@ pub trait Synchronize: Send + Sync {
     fn recipients(&self, teller: &Candidate, change: u64, open: &[Candidate]) -> Vec<NodeId>;
 }
 
-/// How each child moves.
+/// A custom migration strategy: chooses how each child moves.
 pub trait Migrate: Send + Sync {
     /// Its name. Nodes compare strategies by name and version.
     fn name(&self) -> &str;

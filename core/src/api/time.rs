@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Time(pub u64);
 
-/// The earlier of two deadlines. Drivers ask for the next timeout after every input, and this is cheaper than iterators.
+/// The earlier of two deadlines. Drivers ask for the next timeout after every input, and this is cheaper than
+/// iterators.
 #[inline]
 pub(crate) fn earlier(one: Option<Time>, other: Option<Time>) -> Option<Time> {
     match (one, other) {
