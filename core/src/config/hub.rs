@@ -13,8 +13,9 @@ use super::{ConfigError, as_text, limits, positive};
 use crate::hashing::stable_hash;
 use crate::id::HubId;
 
-/// The configuration of a hub. Its [`HubConfig::shared_fields`] are a wish: a node joins under the hub's values, which
-/// change once all members wish the same. All other fields are each node's own.
+/// The configuration of a hub. The [`HubConfig::shared_fields`] are only this node's desired values, its *wish*: the
+/// node joins under the hub's current values, which change once all members want the same. All other fields are local
+/// to each node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct HubConfig {
     /// Its name.
@@ -31,7 +32,7 @@ pub struct HubConfig {
     /// How changes reach the other members.
     #[serde(with = "as_text")]
     pub synchronization: Synchronization,
-    /// What happens during a partition.
+    /// Which side serves during a network partition.
     #[serde(with = "as_text")]
     pub partition: Partition,
     /// How many children may be moving away from this node at once, at least 1. A move counts until the child serves
@@ -51,9 +52,9 @@ pub struct HubConfig {
     /// The duration of a quorum's lease, counted from its request. Default 3 s. A third of it must cover a round trip.
     /// A lost member is replaced after `lease` + `stop_timeout` + `pause_bound`.
     pub lease: Duration,
-    /// The longest time that a node's process may stand still without two nodes serving one child. Default 1 s.
+    /// The longest pause of a node's process that cannot cause two nodes to serve one child. Default 1 s.
     pub pause_bound: Duration,
-    /// How much faster or slower than another a node's clock may run, in millionths. Default 200.
+    /// The maximum drift between two nodes' clocks, in parts per million. Default 200.
     pub clock_drift_ppm: u32,
     /// Declares that no node of this name was ever a member of the hub. Default false.
     ///
@@ -75,7 +76,7 @@ pub struct HubConfig {
     #[cfg(feature = "buggify")]
     #[serde(skip)]
     pub slice: Option<usize>,
-    /// How many starts a part of what is saved has, in place of some thousand.
+    /// Overrides the number of starts in one saved part, which is normally a few thousand.
     #[cfg(feature = "buggify")]
     #[serde(skip)]
     pub part: Option<usize>,
@@ -85,34 +86,35 @@ pub struct HubConfig {
     pub sabotage: Option<Sabotage>,
 }
 
-/// A deliberate defect of a hub, to show that an oracle catches it. Each has been the defect of a known system.
+/// A deliberate defect of a hub, to show that a test oracle catches it. Each is modelled on a defect of a known system.
 #[cfg(feature = "sabotage")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Sabotage {
     /// Merging with a peer forgets that a start was removed.
     ForgetRemoval,
-    /// Who owns a child depends on the order in which this node met the members.
+    /// A child's owner depends on the order in which this node met the members.
     RingInJoinOrder,
-    /// Batches of an earlier incarnation of a member are applied as if the present one had sent them.
+    /// Batches from a member's earlier incarnation are applied as if its current one had sent them.
     AcceptOldBoot,
-    /// A member that is taken to be down has its rows removed for good: its stream goes on where it was when it is back,
-    /// as if they had only been hidden.
+    /// The rows of a member that is considered down are deleted instead of hidden, yet its stream resumes at the old
+    /// position when it returns.
     RetractInsteadOfFilter,
     /// The context of an incarnation that has ended is compacted although others may have seen more of it.
     CompactEarly,
-    /// A copy whose state was taken goes on handling messages.
+    /// A copy keeps handling messages after its snapshot was taken.
     SnapshotBeforeFreeze,
-    /// The old copy is ended when the time of its move is up, whatever has become of the new one.
+    /// The old copy is stopped when its move times out, even if the state of the new copy is unknown.
     EndOnUnknownOutcome,
-    /// A copy that stood by in a move that was given up stays, and is given the state of the next.
+    /// The standby of an aborted move is kept and receives the state of the next move.
     ReuseStandby,
-    /// A copy that has ended takes its state with it.
+    /// The state of a copy that has ended is discarded instead of kept for its successor.
     ForgetState,
-    /// A node that acts by itself starts a copy that it has just ended, and does not own: of one child in eight.
+    /// Under autonomous migration, a node restarts a copy that it has just stopped and does not own. Affects one child
+    /// in eight.
     FlipFlop,
     /// A child is started twice on its node.
     StartTwice,
-    /// An owner starts its copy whatever copies others have.
+    /// An owner starts its copy without regard to other members' claims.
     IgnoreClaims,
     /// A copy that belongs elsewhere is never ended.
     NeverYield,
@@ -120,75 +122,75 @@ pub enum Sabotage {
     RestartTemporary,
     /// Half of a quorum is enough.
     HalfAQuorum,
-    /// A hub that has its quorum back stays locked.
+    /// A hub stays locked after it regains its quorum.
     NeverUnlock,
-    /// Each copy is given the token of the one before.
+    /// Each copy gets the same fencing token as its predecessor.
     RepeatTokens,
     /// A first owner promotes its copy while another one is active.
     PromoteEarly,
     /// No copy is ever promoted.
     NeverPromote,
-    /// A child whose nodes were named goes where the ring says.
+    /// The hash ring places a child even though the caller mapped it to nodes.
     IgnoreMapping,
-    /// The end of a copy is not told.
+    /// A node does not report that a copy has ended.
     SilentEnd,
-    /// Rows of members that are gone are shown until they are swept.
+    /// Lookups return rows of departed members until those rows are swept.
     ShowGone,
-    /// What opens a stream replaces what is newer.
+    /// The initial listing of a stream overwrites newer rows.
     OlderRowsWin,
-    /// A node tells rows of others as its own.
+    /// A node broadcasts other members' rows as its own.
     Parrot,
-    /// A stop removes all starts of a name, those too that it cannot have seen.
+    /// A stop removes all starts of a child, including starts that its node cannot have seen.
     StopUnseen,
     /// A request is answered twice.
     AnswerTwice,
     /// A start is answered as soon as the child is about to start.
     AnswerEarly,
-    /// That children are about to start is told after they were started.
+    /// Emits `PreChildrenStart` after the children were started.
     HookLate,
-    /// A child that is up is told of twice.
+    /// Emits `ChildRegistered` twice.
     HookTwice,
-    /// A child that was stopped goes on where it runs.
+    /// A stopped child keeps running.
     NeverStop,
     /// A message is handed to its child twice.
     DeliverTwice,
-    /// A node tells everybody what it remembers whenever it looks at its clock.
+    /// A node broadcasts its quorum memory on every tick.
     Chatter,
-    /// A tick tells of the same change thousands of times.
+    /// A tick reports the same registry change thousands of times.
     Shout,
-    /// There is always something left to do.
+    /// The hub always reports pending work, so it never goes idle.
     NeverRest,
-    /// A look at the clock has the whole registry gone through for each member.
+    /// Every tick scans the whole registry once per member.
     LookAround,
-    /// What has come already is applied again.
+    /// Duplicate batches are applied again.
     ApplyAgain,
-    /// What a node has granted to members that are gone is forgotten at once.
+    /// A node does not wait out the leases that it granted to departed members.
     ForgetGrants,
-    /// A copy that stands by goes on doing so although its move was given up.
+    /// A standby keeps standing by after its move was aborted.
     KeepStandby,
-    /// A copy that stood by serves with what it had read while its predecessor went on.
+    /// A standby starts serving with data that it read while its predecessor was still running.
     ServeUnread,
-    /// What runs where the lease has run out is let run.
+    /// Instances keep running after the lease has expired.
     NeverLock,
-    /// A copy whose move has failed is not let go on.
+    /// A frozen copy is not resumed after its move has failed.
     StayFrozen,
-    /// A node ends and starts a child now and then although nothing has changed.
+    /// A node occasionally restarts a child although nothing has changed.
     Unrest,
-    /// A node keeps all that it was ever told.
+    /// A node keeps every message that it receives, which leaks memory.
     Hoard,
     /// A start is answered before another member knows of it.
     AnswerAlone,
-    /// When a node compares depends on what other nodes of the same process have done.
+    /// The timing of anti-entropy depends on global state shared by all nodes in the process.
     OutsideState,
     /// A member with other settings counts in a complete view.
     LetIn,
-    /// What was lost of a state on its way is not said again.
+    /// Lost chunks of a state transfer are not retransmitted.
     SayOnce,
-    /// A call that waits for its child is not tried again when the child is there.
+    /// A call that waits for its child is not retried when the child comes up.
     KeepWaiting,
-    /// Now and then a message is dropped as if it had come before.
+    /// Some calls are dropped as if they were duplicates.
     Deaf,
-    /// Rows that are swept out go on counting for the starts that they carried out.
+    /// Swept rows still count as instances of their starts.
     Miscount,
     /// A copy is ended although no node can take it.
     EndUntaken,
@@ -200,31 +202,31 @@ pub enum Sabotage {
     KeepDrained,
     /// A cordoned node starts new children.
     IgnoreCordon,
-    /// What a node has granted is over sooner than it may be: a fifth of the lease is missing.
+    /// A node waits a fifth of `lease` too little before it considers a granted lease expired.
     ShortLease,
-    /// A fifth of the time that a child may take to end is missing there.
+    /// The wait for a granted lease to expire omits a fifth of `stop_timeout`.
     ShortStop,
-    /// A fifth of the time that a node may stand still is missing there.
+    /// The wait for a granted lease to expire omits a fifth of `pause_bound`.
     ShortPause,
-    /// Clocks are taken to be right there.
+    /// The wait for a granted lease to expire ignores clock drift.
     IgnoreDrift,
-    /// Answers of children are not passed on for others.
+    /// A relay drops call replies instead of forwarding them.
     KeepAnswers,
-    /// Where the load balancer's leader is gone there is none until the next change of the members.
+    /// When the load balancer's leader is gone, no new one is chosen until the next membership change.
     MissLeader,
-    /// A node takes no note of the tokens that others hand out.
+    /// A node ignores the fencing tokens that other nodes issue.
     IgnoreTokens,
-    /// Of the nodes that were named for a child only the first counts.
+    /// Only the first of the nodes mapped to a child counts.
     OneOfMapping,
-    /// The last part of what is saved claims all that was seen by then, and not only what was seen as the first was made.
+    /// Saved parts carry the current causal context instead of the context from when the save began.
     ClaimLater,
-    /// What a member had seen that was lost in the middle of a comparison counts as compared.
+    /// The causal context of a member that is lost during anti-entropy is merged as if the round had finished.
     CountBrokenOff,
 }
 
 #[cfg(feature = "sabotage")]
 impl Sabotage {
-    /// All of them.
+    /// Every defect.
     pub const ALL: [Sabotage; 65] = [
         Sabotage::ForgetRemoval,
         Sabotage::RingInJoinOrder,
@@ -295,7 +297,7 @@ impl Sabotage {
 }
 
 impl HubConfig {
-    /// How many bytes a member can be sent at one time, and not acknowledge.
+    /// The limit on unacknowledged bytes sent to one member.
     pub(crate) fn window(&self) -> usize {
         #[cfg(feature = "buggify")]
         return self.window.unwrap_or(limits::WINDOW);
@@ -303,7 +305,7 @@ impl HubConfig {
         limits::WINDOW
     }
 
-    /// How many children of requests one step looks at, and how many it lists for a member.
+    /// How many children of requests one step processes, and how many it lists for a member.
     pub(crate) fn slice(&self) -> usize {
         #[cfg(feature = "buggify")]
         return self.slice.unwrap_or(limits::SLICE);
@@ -311,7 +313,7 @@ impl HubConfig {
         limits::SLICE
     }
 
-    /// How many starts a part of what is saved has.
+    /// The number of starts in one saved part.
     pub(crate) fn part(&self) -> usize {
         let usual = self.slice().div_ceil(2);
         #[cfg(feature = "buggify")]
@@ -320,7 +322,7 @@ impl HubConfig {
         usual
     }
 
-    /// How many children a change of the view is worked out for one by one.
+    /// The number of children up to which a view change checks each child instead of comparing rings.
     pub(crate) fn few(&self) -> usize {
         #[cfg(feature = "buggify")]
         return self.slice.unwrap_or(limits::FEW);
@@ -328,7 +330,7 @@ impl HubConfig {
         limits::FEW
     }
 
-    /// How many children one step looks at because the view has changed.
+    /// How many children one step reconciles after a view change.
     pub(crate) fn pass(&self) -> usize {
         #[cfg(feature = "buggify")]
         return self.slice.unwrap_or(limits::PASS);
@@ -336,7 +338,7 @@ impl HubConfig {
         limits::PASS
     }
 
-    /// The defaults.
+    /// A configuration with default settings for the hub `id`.
     #[must_use]
     pub fn new(id: HubId) -> Self {
         Self {

@@ -36,15 +36,15 @@ pub mod limits {
     pub const METADATA: usize = 16 << 10;
     /// A message to a child, and a child's reply, in bytes.
     pub const PAYLOAD: usize = 512 << 10;
-    /// The state of a child on its way to its next owner, in bytes.
+    /// A child's state in a handover, in bytes.
     pub const STATE: usize = 64 << 20;
-    /// A part of such a state in one message, in bytes.
+    /// One chunk of a handed-over state, in bytes.
     pub const CHUNK: usize = 256 << 10;
     /// Entries in one list of a wire message. Requests may be larger: they are split.
     pub const BATCH: usize = 4_096;
-    /// Children of requests that one step of a node looks at, and that it lists for a member; the rest waits for the next step.
+    /// The most children of requests that one step processes, or lists for a member. The rest wait for the next step.
     pub const SLICE: usize = 4_096;
-    /// Children that one step of a node looks at because the view has changed: about two milliseconds' worth.
+    /// The most children that one step reconciles after a view change: about two milliseconds of work.
     pub const PASS: usize = 1_024;
     /// Up to this many children, a view change checks each child, which is cheaper than comparing two rings.
     pub const FEW: usize = 256;
@@ -76,7 +76,7 @@ pub struct ConfigError {
     pub field: &'static str,
     /// Its value.
     pub value: SmolStr,
-    /// What is wrong and how to mend it.
+    /// A description of the problem and how to fix it.
     pub problem: SmolStr,
 }
 

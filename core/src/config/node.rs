@@ -17,7 +17,7 @@ use crate::spec::Labels;
 pub struct NodeConfig {
     /// Its name, unique in the cluster.
     pub name: NodeId,
-    /// Where others reach it.
+    /// The address at which other nodes reach this node.
     pub advertise: Addr,
     /// Addresses of other nodes, retried forever at a bounded rate. The node skips its own address. If that is the only
     /// one, it waits for nodes that knew it before a restart to find it.
@@ -61,17 +61,18 @@ impl NodeConfig {
     }
 }
 
-/// How a node watches the others. The defaults aim at ten nodes on one network: a killed process is known everywhere
-/// in half a second, a silent machine in three, a heal in five.
+/// The timing of failure detection. The defaults suit ten nodes on one network: all nodes detect a killed process in
+/// half a second, a silent machine in three seconds, and a healed partition in five.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembershipConfig {
     /// One member is probed in each such period. Raise it on slow networks: detection slows in proportion.
     pub probe_period: Duration,
     /// How long a probed member has to answer before others are asked to probe it. At most half the period.
     pub probe_rtt: Duration,
-    /// How long a suspect has to refute before it is declared down. Raise it where nodes stall (overload, long pauses).
+    /// How long a suspected member has to prove that it is alive before it is declared down. Raise it if nodes stall
+    /// (overload, long pauses).
     pub suspicion: Duration,
-    /// Each link carries at least one frame in each such period, and is closed after three without.
+    /// Each link carries at least one frame per period. A link is closed after three periods without a frame.
     pub keepalive: Duration,
     /// The first wait before a failed dial is tried again; doubles, with jitter, up to `redial_max`.
     pub redial_min: Duration,

@@ -10,14 +10,15 @@ use smol_str::{SmolStr, ToSmolStr};
 use super::ConfigError;
 use crate::wire::{PROTOCOL, bounded, versions_up_to};
 
-/// More settings of a hub on one node. Start from the default, and set the fields that you need.
+/// Additional settings of a hub on one node. Start from the default, and set the fields that you need.
 ///
-/// Users write literals of [`HubConfig`](super::HubConfig), so it cannot grow. New settings go here.
+/// Users construct [`HubConfig`](super::HubConfig) with struct literals, so a new field there would break them. New
+/// settings go here.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct HubOptions {
-    /// The highest protocol version that the hub uses on this node: one of [`VERSIONS`](crate::wire::VERSIONS), by default
-    /// the newest. The driver limits its handshakes to match, with [`versions_up_to`].
+    /// The highest protocol version that the hub uses on this node: one of [`VERSIONS`](crate::wire::VERSIONS), by
+    /// default the newest. The driver limits its handshakes to match, with [`versions_up_to`].
     pub max_protocol: u16,
 }
 
@@ -39,7 +40,7 @@ impl HubOptions {
         vec![("max_protocol", self.max_protocol.to_smolstr())]
     }
 
-    /// `None` if the name is unknown or the value does not parse.
+    /// Sets one option from text. Returns `None` if the name is unknown or the value does not parse.
     fn set(&mut self, name: &str, value: &str) -> Option<()> {
         match name {
             "max_protocol" => self.max_protocol = value.parse().ok()?,

@@ -1,4 +1,4 @@
-//! What nodes must agree on to share a hub. All else may differ, for as long as it takes to change it node by node.
+//! The settings that nodes must agree on to share a hub. All others may differ, so they can be changed node by node.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -14,12 +14,12 @@ use crate::hashing::stable_hash;
 use crate::settings::Difference;
 
 impl HubConfig {
-    /// What the members of a hub must agree on, by the names of the fields, with values as text: where children run, how many
-    /// copies, how they move, how changes spread, and who serves during a partition. Of a strategy's options only those are in
-    /// the text that decide this.
+    /// The settings that all members of a hub must agree on, as (field name, value as text): where children run, how
+    /// many copies run, how they move, how changes spread, and which side serves during a partition. The text of a
+    /// strategy includes only the options that affect these decisions.
     ///
-    /// Under a quorum with leases, a node that takes over children relies on the timeouts of the node that had them. So these are
-    /// shared there, and nowhere else.
+    /// Under a quorum with leases, a node that takes over children relies on the timeouts of their previous node. These
+    /// timeouts are therefore shared too, but only under such a quorum.
     #[must_use]
     pub fn shared_fields(&self) -> Vec<(SmolStr, SmolStr)> {
         let field = |name: &str, value: String| (SmolStr::new(name), SmolStr::new(value));
@@ -65,9 +65,10 @@ impl HubConfig {
     }
 }
 
-/// Each strategy with its nodes' own options at their defaults, which a text leaves out.
+/// Each strategy's `shared` method resets the node-local options to their defaults, which the text form omits.
 impl Distribution {
-    /// Each node tells its load as often as it likes, and the one that leads scores by its own options.
+    /// The load balancer's options are local: each node picks its reporting interval, and the leader scores by its own
+    /// options.
     fn shared(&self) -> Self {
         match self {
             Distribution::CentralizedLoadBalancer(_) => Distribution::CentralizedLoadBalancer(LoadBalancer::default()),
@@ -77,7 +78,7 @@ impl Distribution {
 }
 
 impl Redundancy {
-    /// A node tells its own copies their roles, or not.
+    /// `signal` is local: each node decides whether to notify its copies of their roles.
     fn shared(&self) -> Self {
         match self {
             Redundancy::Replication { factor, model, .. } => {
@@ -89,7 +90,7 @@ impl Redundancy {
 }
 
 impl Migration {
-    /// Both ends of a move have their own timeouts: when one gives up, it notifies the other.
+    /// Timeouts are local: when one end of a move gives up, it notifies the other.
     fn shared(&self) -> Self {
         let usual = match self {
             Migration::ColdSwap { .. } => Migration::cold_swap(),
@@ -101,14 +102,14 @@ impl Migration {
 }
 
 impl Synchronization {
-    /// A node's `sync_interval` outlasts a change of the strategy.
+    /// Keeps the `sync_interval` of `before`, because the interval is local and survives a change of strategy.
     fn keep_interval(&mut self, before: &Self) {
         if let Synchronization::PubSub { sync_interval } | Synchronization::Gossip { sync_interval, .. } = self {
             *sync_interval = before.sync_interval();
         }
     }
 
-    /// A node compares, and tells others, as often and as widely as it likes.
+    /// The anti-entropy interval and the number of gossip recipients are local to each node.
     fn shared(&self) -> Self {
         match self {
             Synchronization::PubSub { .. } => Synchronization::default(),
@@ -119,7 +120,7 @@ impl Synchronization {
 }
 
 impl Partition {
-    /// Nodes send the age of a loss, so each can forget it after its own time.
+    /// `threshold_time` is local: nodes send the age of each loss, so every node can expire losses by its own setting.
     fn shared(&self) -> Self {
         match self {
             Partition::DynamicQuorum { quorum_size, .. } => {
@@ -133,15 +134,15 @@ impl Partition {
 /// The values of the settings that nodes must agree on, as text. Cheap to clone and to compare.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Shared {
-    /// Of all fields, and of those that decide who serves in a partition. They come first, so that unequal settings
-    /// differ at once.
+    /// A hash of all fields, and a hash of the fields that decide which side serves in a partition. Declared first, so
+    /// that the derived comparison of unequal settings ends early.
     digests: (u64, u64),
     fields: Arc<[Field]>,
 }
 
 type Field = (SmolStr, SmolStr);
 
-/// The times that are shared under leases.
+/// The timing fields that are shared only under a quorum with leases.
 const TIMES: [&str; 4] = ["lease", "stop_timeout", "pause_bound", "clock_drift_ppm"];
 
 impl Shared {
@@ -149,7 +150,8 @@ impl Shared {
         Self::from_fields(config.shared_fields()).unwrap_or_default()
     }
 
-    /// `None` without any field. Of a hostile list it takes only what a later release may plausibly have.
+    /// Returns `None` for an empty list. Takes at most 64 fields, which bounds hostile input but leaves room for later
+    /// releases.
     pub(crate) fn from_fields(fields: impl IntoIterator<Item = Field>) -> Option<Self> {
         let fields: Arc<[Field]> = fields.into_iter().take(64).collect();
         let digest = |counts: fn(&str) -> bool| {
@@ -177,18 +179,18 @@ impl Shared {
         self.digests.1 == other.digests.1
     }
 
-    /// The custom strategies. They are code, so no node can read one from its name.
+    /// The fields that name custom strategies. These are code, so a node cannot construct one from its name.
     pub(crate) fn custom(&self) -> impl Iterator<Item = &Field> {
         self.fields.iter().filter(|(_, value)| value.starts_with("custom "))
     }
 
-    /// The fields that `theirs` has with another value: name, this one, that one. A field that only one side has depends
-    /// on another field, which differs itself.
+    /// The fields whose values differ, as (name, value in `self`, value in `theirs`). Fields that only one side has are
+    /// skipped: each depends on another field, which then differs too.
     pub(crate) fn differences(&self, theirs: &Self) -> Vec<Difference> {
         theirs.differences_from(&self.fields)
     }
 
-    /// The same for any list of fields: name, its value there, its value here.
+    /// The fields whose values differ from `before`, as (name, value in `before`, value in `self`).
     pub(crate) fn differences_from(&self, before: &[Field]) -> Vec<Difference> {
         let differing = |(name, value): &Field| {
             let before = value_of(before, name).filter(|before| *before != value)?;
@@ -197,13 +199,14 @@ impl Shared {
         self.fields.iter().filter_map(differing).collect()
     }
 
-    /// What these settings change of a configuration: name, its value there, its value here.
+    /// The fields that these settings would change in `config`, as (name, value in `config`, value in `self`).
     pub(crate) fn changes_since(&self, config: &HubConfig) -> Vec<Difference> {
         self.differences_from(&[config.shared_fields(), config.fields()].concat())
     }
 
-    /// A node's configuration under these settings. All that need not be shared is as in its `wish`; a strategy that it
-    /// does not wish for keeps its options, or its code, from `present`. `None` if the node lacks a strategy.
+    /// The node's effective configuration under these shared settings. Local fields come from `wish`, the node's
+    /// desired configuration. A strategy that differs from `wish` but is already in effect keeps its options or custom
+    /// code from `present`. Returns `None` if the node lacks a required strategy.
     pub(crate) fn applied_to(&self, wish: &HubConfig, present: &HubConfig) -> Option<HubConfig> {
         let mut config = wish.clone();
         let (wished, effective) = (wish.shared_fields(), present.shared_fields());

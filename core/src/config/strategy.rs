@@ -17,8 +17,8 @@ pub enum Distribution {
     /// The caller of a start names the nodes of each child. A child runs there or nowhere: it waits for its node and
     /// comes back with it.
     Guided,
-    /// The longest-lived member scores the load of all and assigns each child when it is declared, and again when it
-    /// has lost its node.
+    /// The most senior member scores the load of all members. It assigns each child when the child is declared, and
+    /// again when the child loses its node.
     CentralizedLoadBalancer(LoadBalancer),
     /// A custom strategy.
     Custom(Arc<dyn Distribute>),
@@ -63,14 +63,14 @@ impl Distribution {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Redundancy {
-    /// One.
+    /// One copy.
     #[default]
     Singularity,
-    /// Several, on as many nodes.
+    /// Several copies, each on a different node.
     Replication {
-        /// How many. Default 2.
+        /// The number of copies. Default 2.
         factor: Factor,
-        /// Which of them serve. Default all.
+        /// Which copies serve. Default all.
         model: Model,
         /// Which copies are notified of their role when they start. Default none. Role changes are always reported.
         signal: Signal,
@@ -91,24 +91,24 @@ pub enum Factor {
 /// Which copies serve.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Model {
-    /// All of them.
+    /// All copies serve.
     #[default]
     ActiveActive,
-    /// One; the others stand by, and one of them takes over when it is lost.
+    /// One copy serves. The others stand by, and one of them takes over if the active copy is lost.
     ActivePassive,
 }
 
 /// Which copies are notified of their role when they start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Signal {
-    /// None.
+    /// No copies.
     #[default]
     None,
-    /// The active ones.
+    /// Only active copies.
     Active,
-    /// The passive ones.
+    /// Only passive copies.
     Passive,
-    /// All.
+    /// All copies.
     All,
 }
 
@@ -218,17 +218,17 @@ pub enum Migration {
     Custom(Arc<dyn Migrate>),
 }
 
-/// What a migration comes to for one child.
+/// The resolved migration settings for one child.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Way {
     /// The new copy is up before the old one stops.
     pub(crate) hot: bool,
     pub(crate) hands_over: bool,
-    /// How long a copy has to give its state, or to take one.
+    /// How long a copy may take to provide a snapshot, or to accept one.
     pub(crate) query_timeout: Duration,
     /// How long a move may take until it is committed.
     pub(crate) limit: Option<Duration>,
-    /// How long an old copy whose successor's fate is unknown keeps its messages.
+    /// How long the old copy buffers messages while the outcome of its move is unknown.
     pub(crate) retention: Option<Duration>,
     /// How long the state of an ended copy is kept.
     pub(crate) kept_for: Duration,
@@ -294,7 +294,7 @@ impl Migration {
         }
     }
 
-    /// What this comes to for a child, where `child` says which one that is.
+    /// Resolves the migration settings for one child. Only a custom strategy calls `child` to get the spec.
     pub(crate) fn way<'a>(&self, child: impl FnOnce() -> Option<&'a ChildSpec>) -> Way {
         let Migration::Custom(own) = self else { return self.for_all() };
         match child().map(|child| own.way(child)) {
@@ -322,7 +322,7 @@ impl Migration {
     }
 }
 
-/// The least time that a way of one's own may allow for anything.
+/// The lower bound for every timeout that a custom migration strategy returns.
 const SOME: Duration = Duration::from_millis(1);
 
 /// Cold swap without handover.
@@ -353,13 +353,13 @@ impl Way {
 pub enum Synchronization {
     /// Every change is broadcast. Periodic anti-entropy repairs losses.
     PubSub {
-        /// How often. Default 15 s.
+        /// The interval of anti-entropy. Default 15 s.
         sync_interval: Duration,
     },
     /// A change goes to some members, which forward it. Each member periodically compares with some others and repairs
     /// losses.
     Gossip {
-        /// How often. Default 15 s.
+        /// The interval of anti-entropy. Default 15 s.
         sync_interval: Duration,
         /// To how many members each member sends a change. Default 3.
         recipients: u32,
@@ -381,8 +381,8 @@ impl Synchronization {
         Synchronization::Gossip { sync_interval: Duration::from_secs(15), recipients: 3 }
     }
 
-    /// With how many members each member shares changes and compares. `None` for [`Synchronization::PubSub`] and custom
-    /// strategies.
+    /// The gossip fan-out: how many members each member sends changes to and compares with. `None` for
+    /// [`Synchronization::PubSub`] and custom strategies.
     #[must_use]
     pub fn recipients(&self) -> Option<usize> {
         match self {
@@ -417,32 +417,33 @@ impl Synchronization {
     }
 }
 
-/// What a hub does during a partition.
+/// The behaviour of a hub during a network partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Partition {
-    /// Each part serves by itself.
+    /// Each side of a partition keeps serving independently.
     #[default]
     Divergence,
-    /// A part with fewer members than this serves nothing.
+    /// A side with fewer than `quorum_size` members stops serving.
     StaticQuorum {
         /// How many members a part needs. Safe only for clusters of up to `2 * quorum_size - 1` names: further ones are
         /// not admitted.
         quorum_size: u32,
-        /// Whether the quorum is needed from the start. If not, a node that has never seen it serves. Default false.
+        /// Whether the quorum is required from startup. If false, a node serves even before it has first seen a quorum.
+        /// Default false.
         startup_confirm: bool,
     },
-    /// A part that has lost more than a share of its members within a time serves nothing. Not safe against split
-    /// brain: a loss that is slow enough looks like a smaller cluster.
+    /// A side stops serving if it loses too many of its members within `threshold_time`. Not safe against split brain:
+    /// a slow enough loss looks like a smaller cluster.
     DynamicQuorum {
         /// The share of members, in percent, that must be connected.
         quorum_size: u32,
         /// How long a lost member counts as lost. Default 30 s.
         threshold_time: Duration,
     },
-    /// A part without the majority of the largest cluster ever seen serves nothing.
+    /// A side stops serving unless it has a majority of the largest cluster size ever seen.
     MajorityQuorum {
-        /// The least size that the cluster is taken to have. Safe only if it is the true one. Default 1.
+        /// The minimum assumed cluster size. Safe only if it is the true size. Default 1.
         initial_cluster_size: u32,
         /// Whether the size grows with the cluster. If not, further members are not admitted. Default true.
         track_max_size: bool,
@@ -452,10 +453,10 @@ pub enum Partition {
 }
 
 impl Partition {
-    /// For how long a lost member counts as lost under [`Partition::DynamicQuorum`], unless it is said.
+    /// The default `threshold_time` of [`Partition::DynamicQuorum`].
     pub(super) const THRESHOLD_TIME: Duration = Duration::from_secs(30);
 
-    /// Whether it has leases, so that one side alone serves.
+    /// Whether this strategy uses leases to ensure that only one side of a partition serves.
     #[must_use]
     pub fn is_leased(&self) -> bool {
         matches!(self, Partition::StaticQuorum { .. } | Partition::MajorityQuorum { .. })

@@ -1,6 +1,6 @@
 //! Strategies and hub options as text, for command lines and files: `name`, `name:argument`, `name:option=value:...`.
 //!
-//! What is left out keeps its default. Whatever is printed is read back as the same value.
+//! Omitted options keep their defaults. Printed text parses back to the same value.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -18,25 +18,25 @@ use super::{
 
 /// A strategy that is read from, and printed as, its name and options.
 trait Text: Sized {
-    /// The axis, as the configuration names it.
+    /// The name of the `HubConfig` field that holds this strategy.
     const FIELD: &'static str;
-    /// The names there are.
+    /// The valid strategy names, for error messages.
     const NAMES: &'static [&'static str];
 
     /// The strategy of this name with its defaults.
     fn named(name: &str) -> Option<Self>;
 
-    /// The option that an argument without a name stands for, and its value.
+    /// Maps a positional argument, such as the `3` in `static:3`, to an option name and value.
     fn argument(&self, _word: &str) -> Option<(&'static str, SmolStr)> {
         None
     }
 
-    /// The options it has.
+    /// The names of this strategy's options.
     fn options(&self) -> &'static [&'static str] {
         &[]
     }
 
-    /// Sets one of them; what is wrong with the value, if something is.
+    /// Sets one option. The error describes why the value is invalid.
     fn set(&mut self, _option: &str, _value: &str) -> Result<(), String> {
         Ok(())
     }
@@ -293,7 +293,7 @@ impl Text for Synchronization {
             (Synchronization::PubSub { sync_interval } | Synchronization::Gossip { sync_interval, .. }, _) => {
                 *sync_interval = span(value)?;
             }
-            // It has no text that could be read.
+            // A custom strategy cannot be parsed from text, so it has no options to set.
             (Synchronization::Custom(_), _) => {}
         }
         Ok(())
@@ -394,7 +394,7 @@ macro_rules! from_text {
         impl FromStr for $strategy {
             type Err = ConfigError;
 
-            /// Reads its name and options; their ranges are [`HubConfig::check`]'s affair.
+            /// Parses the strategy's name and options. [`HubConfig::check`] validates their ranges.
             fn from_str(text: &str) -> Result<Self, ConfigError> {
                 read(text)
             }
@@ -488,7 +488,7 @@ impl MembershipConfig {
     }
 }
 
-/// An option where it has not its default.
+/// Writes `:name=value` unless `value` equals the default, `usual`.
 fn unless<T: fmt::Display + PartialEq>(f: &mut fmt::Formatter<'_>, name: &str, value: &T, usual: &T) -> fmt::Result {
     if value == usual { Ok(()) } else { write!(f, ":{name}={value}") }
 }
@@ -508,7 +508,7 @@ fn one_of<T: Copy>(text: &str, known: &[(&str, T)]) -> Result<T, String> {
     })
 }
 
-/// Units of time and what they are in nanoseconds, largest first.
+/// Units of time and their lengths in nanoseconds, largest first.
 const UNITS: &[(&str, u64)] = &[
     ("h", 3_600_000_000_000),
     ("m", 60_000_000_000),
@@ -518,7 +518,7 @@ const UNITS: &[(&str, u64)] = &[
     ("ns", 1),
 ];
 
-/// Reads a span of time: a number and its unit. It takes all that `Debug` writes, as nodes exchange it.
+/// Parses a duration: a number and a unit. Accepts all `Debug` output of `Duration`, because nodes exchange that form.
 fn span(text: &str) -> Result<Duration, String> {
     let (count, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
     let (whole, fraction) = count.split_once('.').unwrap_or((count, ""));
@@ -532,7 +532,7 @@ fn span(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| format!("`{text}` is not a duration: write it as 10s, 500ms, 2m or 1h"))
 }
 
-/// A span of time as it is read.
+/// Displays a duration in a form that `span` can parse.
 #[derive(PartialEq)]
 struct Span(Duration);
 
