@@ -19,8 +19,8 @@ use crate::spec::{ChildSpec, Role};
 
 /// An action for the driver.
 ///
-/// A driver may ignore a variant that it does not know. A new effect that needs an answer is emitted only after an input
-/// has asked for it, as [`Effect::Alter`] is.
+/// A driver may ignore a variant that it does not know. A new effect that needs an answer is emitted only after an
+/// input has asked for it, as [`Effect::Alter`] is.
 #[derive(Clone, Debug, PartialEq, Hash)]
 #[non_exhaustive]
 pub enum Effect {
@@ -42,10 +42,11 @@ pub enum Effect {
     Hangup {
         /// The peer.
         member: Member,
-        /// For the log of both ends.
+        /// The reason, for the logs of both ends.
         reason: SmolStr,
     },
-    /// Run an instance. Answered by [`crate::driver::ChildEvent::Started`] or [`crate::driver::ChildEvent::StartFailed`].
+    /// Run an instance. Answered by [`crate::driver::ChildEvent::Started`] or
+    /// [`crate::driver::ChildEvent::StartFailed`].
     Start {
         /// Its hub.
         hub: HubId,
@@ -73,7 +74,7 @@ pub enum Effect {
         id: ChildId,
         /// Its sequence.
         sequence: u64,
-        /// To be repeated in the answer.
+        /// The attempt number, which the driver echoes in its answer.
         attempt: u32,
         /// How long the core waits for the answer before it resumes the instance.
         deadline: Duration,
@@ -106,8 +107,8 @@ pub enum Effect {
         token: Token,
     },
     /// Run the user's alter handlers on the spec of a new instance. Emitted only while such handlers exist
-    /// ([`crate::driver::Input::Altering`]). Answered by [`crate::driver::ChildEvent::Altered`]. After a timeout the instance starts
-    /// with its declared spec, and a late answer is ignored.
+    /// ([`crate::driver::Input::Altering`]). Answered by [`crate::driver::ChildEvent::Altered`]. After a timeout the
+    /// instance starts with its declared spec, and a late answer is ignored.
     Alter {
         /// Its hub.
         hub: HubId,
@@ -116,9 +117,9 @@ pub enum Effect {
         /// The spec as it was declared.
         spec: Arc<ChildSpec>,
     },
-    /// Stop an instance, even one that is still starting. Answer within `deadline` with [`crate::driver::ChildEvent::Exited`],
-    /// or with `StartFailed` if it never came up. Abandon an instance that misses the deadline and report it as
-    /// `Killed`.
+    /// Stop an instance, even one that is still starting. Answer within `deadline` with
+    /// [`crate::driver::ChildEvent::Exited`], or with `StartFailed` if it never came up. Abandon an instance that
+    /// misses the deadline and report it as `Killed`.
     Stop {
         /// Its hub.
         hub: HubId,
@@ -128,7 +129,7 @@ pub enum Effect {
         sequence: u64,
         /// Why, for the child and the log.
         why: StopReason,
-        /// How long it may take.
+        /// How long the instance may take to stop.
         deadline: Duration,
     },
     /// Notify an instance of its initial or changed role.
@@ -183,8 +184,8 @@ pub enum Effect {
         /// The hub.
         hub: HubId,
     },
-    /// Measure this node's load. Answered by [`crate::driver::Input::Load`]. Without an answer the load balancer assumes half
-    /// load.
+    /// Measure this node's load. Answered by [`crate::driver::Input::Load`]. Without an answer the load balancer
+    /// assumes half load.
     SampleLoad {
         /// The requesting hub.
         hub: HubId,
@@ -192,7 +193,7 @@ pub enum Effect {
     /// The node's `members()`, or a hub's view or `steering()`, has changed. A mirror must stop serving rows of members
     /// that have left the view.
     ViewChanged {
-        /// In which hub; `None` for the node's own list of members.
+        /// The hub whose view changed; `None` for the node's own list of members.
         hub: Option<HubId>,
     },
 }
@@ -200,7 +201,7 @@ pub enum Effect {
 /// Which queue of a link a message goes to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Lane {
-    /// Probes, keep-alives and leases: small, and never behind the others.
+    /// Probes, keep-alives and leases. These are small and never wait behind bulk messages.
     Probe,
     /// Everything else, in order.
     Bulk,
@@ -209,9 +210,9 @@ pub enum Lane {
 /// Why an instance is stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 pub enum StopReason {
-    /// The child was stopped by a user (or is a temporary or transient one that is done).
+    /// A user stopped the child, or a temporary or transient child has finished.
     Stopped,
-    /// It belongs to another node now.
+    /// The child belongs to another node now.
     Moved,
     /// Another copy of the child replaces it.
     Superseded,
@@ -221,7 +222,7 @@ pub enum StopReason {
     Locked,
     /// The node is leaving, and no other node can take the child.
     Leaving,
-    /// It was a standby for a copy that keeps serving.
+    /// The instance was a standby, and the copy that it would have replaced keeps serving.
     NotNeeded,
 }
 
@@ -241,12 +242,12 @@ impl Effects {
         self.0.push(effect);
     }
 
-    /// Those from the place `begin` on, to be changed.
+    /// Iterates mutably over the effects from index `begin` on.
     pub(crate) fn since(&mut self, begin: usize) -> impl Iterator<Item = &mut Effect> {
         self.0.iter_mut().skip(begin)
     }
 
-    /// One more, in front of those from `at` on.
+    /// Inserts an effect at index `at`, or at the end if `at` is out of range.
     pub(crate) fn insert(&mut self, at: usize, effect: Effect) {
         self.0.insert(at.min(self.0.len()), effect);
     }
@@ -261,13 +262,13 @@ impl Effects {
         self.0.iter()
     }
 
-    /// Whether there are none.
+    /// Whether there are no effects.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// How many there are.
+    /// The number of effects.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()

@@ -14,7 +14,7 @@ use crate::id::{Addr, Boot, ChildId, HubId, Member, NodeId, RequestId};
 use crate::spec::ChildSpec;
 use crate::wire::bounded;
 
-/// One thing that happened.
+/// An event that the driver passes to the node.
 // Flight records hold these types, so new variants go at the end.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -38,7 +38,7 @@ pub enum Input {
     },
     /// A link opened, closed or failed to open.
     Link(LinkEvent),
-    /// A caller asks for something.
+    /// A request from a caller on this node.
     Request {
         /// The request's id.
         id: RequestId,
@@ -58,7 +58,7 @@ pub enum Input {
     Altering {
         /// The hub.
         hub: HubId,
-        /// Whether there are any.
+        /// True if at least one alter handler is registered.
         wanted: bool,
     },
     /// How busy this node is: the answer to an [`crate::driver::Effect::SampleLoad`].
@@ -68,9 +68,9 @@ pub enum Input {
         /// The measurement.
         sample: LoadSample,
     },
-    /// This node cannot read the spec of a declared child, so it gets the child only if no other node can have it. Send
-    /// this right after the [`Effect::RegistryChanged`](super::Effect::RegistryChanged) that shows the spec. It holds
-    /// for that start, until this node restarts.
+    /// This node cannot read the spec of a declared child, so the child is placed here only as a last resort. Send this
+    /// right after the [`Effect::RegistryChanged`](super::Effect::RegistryChanged) that shows the spec. The report
+    /// applies to that start of the child, until this node restarts.
     Unreadable {
         /// The hub.
         hub: HubId,
@@ -94,17 +94,17 @@ pub enum Input {
 /// How busy a node is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LoadSample {
-    /// The share of the processors' time in use since the last sample, in thousandths of all of it.
+    /// CPU use since the last sample, in thousandths of the capacity of all processors.
     pub cpu_permille: u32,
-    /// Tasks that are ready to run and wait.
+    /// The number of tasks that are waiting to run.
     pub run_queue: u32,
-    /// Instances of children on the node, of all its hubs.
+    /// The number of child instances on the node, across all hubs.
     pub children: u32,
     /// Memory in use by the process, in bytes.
     pub memory_bytes: u64,
 }
 
-/// What can happen to the links of a node.
+/// An event on one of the node's links.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum LinkEvent {
@@ -113,20 +113,20 @@ pub enum LinkEvent {
     Up {
         /// The peer.
         member: Member,
-        /// Where it listens.
+        /// The address at which the peer listens.
         addr: Addr,
-        /// The address whose dial gave this link; `None` when the member dialled. It may be another name for `addr`.
+        /// The address that this node dialled, which may be an alias of `addr`; `None` if the peer dialled.
         dialled: Option<Addr>,
-        /// The highest boot it knows of *our* name, from its hello: a restarted node whose clock stepped back raises
-        /// its own above this.
+        /// The highest boot of *this* node's name that the peer knows, from its hello. A restarted node whose clock
+        /// stepped back raises its own boot above this value.
         known: Option<Boot>,
     },
-    /// The open link to `member` is lost; frames on their way may be lost with it.
+    /// The open link to `member` was lost. Frames in flight may be lost too.
     Down {
         /// The peer.
         member: Member,
     },
-    /// A dial that [`crate::driver::Effect::Dial`] asked for gave no link.
+    /// A dial requested by [`crate::driver::Effect::Dial`] failed.
     Failed {
         /// The address.
         addr: Addr,
@@ -150,12 +150,12 @@ pub enum LinkEvent {
     },
 }
 
-/// Why a dial gave no link.
+/// Why a dial failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum DialFailure {
     /// The host refused the connection: it is up, but the process is gone.
     Refused,
-    /// No answer in time, or none possible.
+    /// The host did not answer in time, or cannot be reached.
     Unreachable,
     /// The handshake failed: another cluster, cookie or protocol.
     Rejected,
@@ -165,38 +165,39 @@ pub enum DialFailure {
     Duplicate,
 }
 
-/// What can happen to an instance.
+/// An event of a child's instance.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ChildEvent {
-    /// Its start succeeded: it serves, or stands by.
+    /// The instance has started, and now serves or stands by.
     Started,
-    /// Its start failed: there is no instance.
+    /// The start failed, so there is no instance.
     StartFailed {
         /// The child's error message.
         reason: SmolStr,
     },
-    /// It ended, by itself or because it was stopped. Exactly one such event follows each `Started`.
+    /// The instance has exited, on its own or because it was stopped. Exactly one such event follows each `Started`.
     Exited {
         /// The reason.
         reason: ExitReason,
     },
-    /// Its answer to the call `call` of an [`crate::driver::Effect::Deliver`].
+    /// The instance's reply to a call from [`crate::driver::Effect::Deliver`].
     Replied {
-        /// The value from the effect.
+        /// The call's key, copied from the effect.
         call: CallKey,
-        /// What it answered, or why it could not.
+        /// The reply, or the reason why the instance could not reply.
         #[serde(deserialize_with = "bounded::any_or_words")]
         reply: Result<Bytes, SmolStr>,
     },
-    /// The answer to [`crate::driver::Effect::Alter`]. The core ignores a spec that has another id or exceeds the limits.
+    /// The answer to [`crate::driver::Effect::Alter`]. The core ignores a spec that has another id or exceeds the
+    /// limits.
     Altered {
         /// The spec for this instance only. The declared spec does not change.
         spec: Arc<ChildSpec>,
     },
-    /// It is frozen, in answer to an [`crate::driver::Effect::TakeState`].
+    /// The answer to [`crate::driver::Effect::TakeState`]: the instance is frozen.
     State {
-        /// The value from the effect.
+        /// The attempt number, copied from the effect.
         attempt: u32,
         /// Its state, at most [`crate::config::limits::STATE`] bytes. After an error the instance resumes, and the move
         /// is retried later.
@@ -212,7 +213,7 @@ pub enum ChildEvent {
     },
     /// The mailbox is full: the call of an [`crate::driver::Effect::Deliver`] was dropped unhandled.
     Refused {
-        /// The value from the effect.
+        /// The call's key, copied from the effect.
         call: CallKey,
     },
 }
@@ -230,11 +231,11 @@ pub struct Queued {
 /// How an instance ended.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ExitReason {
-    /// It was done.
+    /// The instance finished its work.
     Normal,
     /// The node stopped it.
     Shutdown,
-    /// It failed or panicked; the text says how.
+    /// The instance failed or panicked. The text has the error.
     Error(SmolStr),
     /// It did not end within the stop time limit and was abandoned or killed.
     Killed,
@@ -245,6 +246,6 @@ pub enum ExitReason {
 pub struct CallKey {
     /// The node where the caller is.
     pub caller: Member,
-    /// Its number there; never used twice in that incarnation.
+    /// The call's number on that node; never reused within an incarnation.
     pub number: u64,
 }

@@ -1,7 +1,7 @@
 //! The interface between a [`Node`](crate::Node) and its driver: inputs in, effects out.
 //!
-//! This interface can grow without breaking a driver. Its enums are non-exhaustive, messages are opaque [`Packet`]s, and
-//! new settings go into [`HubOptions`](crate::config::HubOptions). The [crate's page](crate) shows the loop.
+//! This interface can grow without breaking a driver. Its enums are non-exhaustive, messages are opaque [`Packet`]s,
+//! and new settings go into [`HubOptions`](crate::config::HubOptions). The [crate's page](crate) shows the loop.
 
 mod effect;
 mod input;

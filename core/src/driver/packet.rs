@@ -20,7 +20,7 @@ pub struct Packet(#[cfg(feature = "internals")] pub Message, #[cfg(not(feature =
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum Contents<'a> {
-    /// It only keeps the link from being idle.
+    /// A message that only keeps the link from being idle.
     Keepalive,
     /// A datagram of the membership protocol, with its length in bytes.
     Datagram(usize),
@@ -46,8 +46,8 @@ impl Packet {
         codec::decode(bytes).map(Self)
     }
 
-    /// Appends the message to `out` in the version of a link, [`Peer::version`](crate::wire::Peer::version). Fields that
-    /// this version lacks are left out.
+    /// Appends the message to `out` in the version of a link, [`Peer::version`](crate::wire::Peer::version). Fields
+    /// that this version lacks are left out.
     ///
     /// # Errors
     /// When the message does not fit into a frame, or the version has no such message. `out` is then unchanged.

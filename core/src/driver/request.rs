@@ -42,9 +42,9 @@ pub enum Request {
         /// The options.
         options: StopOptions,
     },
-    /// Hand a message to a child and wait for its reply. At most once: after an error other than [`CallError::NotFound`],
-    /// [`CallError::UnknownHub`], [`CallError::Locked`], [`CallError::Overloaded`] and [`CallError::TooLarge`] the child may have
-    /// handled it.
+    /// Hand a message to a child and wait for its reply. At most once: after an error other than
+    /// [`CallError::NotFound`], [`CallError::UnknownHub`], [`CallError::Locked`], [`CallError::Overloaded`] and
+    /// [`CallError::TooLarge`] the child may have handled it.
     Call {
         /// The hub.
         hub: HubId,
@@ -53,10 +53,11 @@ pub enum Request {
         /// The message, opaque to the core.
         #[serde(deserialize_with = "bounded::any")]
         payload: Bytes,
-        /// How long to wait in all, moves and retries included.
+        /// The total time to wait, including moves and retries.
         timeout: Duration,
     },
-    /// Hand a message to a child and wait for nothing. At most once. Answered as soon as it was sent or dropped.
+    /// Send a message to a child without waiting for a reply. Delivery is at most once. Answered as soon as the message
+    /// is sent or dropped.
     Cast {
         /// The hub.
         hub: HubId,
@@ -72,7 +73,7 @@ pub enum Request {
     ResetClusterSize {
         /// The hub.
         hub: HubId,
-        /// How many nodes it has.
+        /// The new number of nodes in the cluster.
         size: u32,
     },
     /// Merge saved declarations into the hub. Children that any member knows to be stopped stay stopped. Answered by
@@ -80,15 +81,16 @@ pub enum Request {
     Restore {
         /// The hub.
         hub: HubId,
-        /// One part. Restore all parts in the order in which they were saved. Until the last one, hold back all messages that are
-        /// not [urgent](super::Packet::is_urgent): they may declare what the saved data knows to be stopped.
+        /// One saved part. Restore all parts in the order in which they were saved. Until the last part, hold back all
+        /// messages that are not [urgent](super::Packet::is_urgent): they may declare children that the snapshot
+        /// records as stopped.
         part: Box<SavedPart>,
     },
     /// Steer where children run. Answered by [`Reply::Steered`].
     Steer {
         /// The hub.
         hub: HubId,
-        /// What to do.
+        /// The operator's command.
         act: Steer,
     },
     /// Explain a child's placement. Answered by [`Reply::Explained`]; nothing changes.
@@ -126,7 +128,7 @@ pub enum Request {
         hub: HubId,
         /// The spec to start it from. An existing child must have the same kind.
         spec: ChildSpec,
-        /// How long to wait in all.
+        /// The total time to wait.
         timeout: Duration,
     },
 }

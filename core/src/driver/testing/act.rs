@@ -1,4 +1,4 @@
-//! One drawn event of a node's life.
+//! Applies one random event, drawn from a fuzzer's bytes, to a host.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -8,9 +8,9 @@ use crate::Time;
 use crate::driver::{ChildEvent, DialFailure, ExitReason, Input, LinkEvent, Reply};
 use crate::id::Member;
 
-/// The most events of one run: the host's bounds are those of a small world.
+/// The maximum number of events in one run. The bounds that the host checks assume a short run.
 const MOST: usize = 250;
-/// No clock of a machine gets there; beyond, times are all the same.
+/// The cap on simulated time. No real clock gets this far, and much later times saturate to the same value.
 const LAST: Time = Time(1 << 62);
 
 impl Draw<'_> {
@@ -99,7 +99,7 @@ fn act<T: TryFrom<Traffic>, R: TryFrom<Reply>>(draw: &mut Draw<'_>, host: &mut H
             host.end(draw.byte(), draw.one(&reasons));
         }
         _ if draw.coin() => host.step(Input::Altering { hub: hub(), wanted: draw.coin() }),
-        // Of an instance that there never was.
+        // An event for an instance that never existed.
         _ => {
             let sequence = 1_000 + u64::from(draw.byte());
             let events = [ChildEvent::Started, ChildEvent::Exited { reason: ExitReason::Normal }];
@@ -108,7 +108,8 @@ fn act<T: TryFrom<Traffic>, R: TryFrom<Reply>>(draw: &mut Draw<'_>, host: &mut H
     }
 }
 
-/// A member that is known, or anybody; not of its own name, which no handshake lets in.
+/// Draws a peer: usually a known member, sometimes an arbitrary one. Never the host's own name, which the handshake
+/// would reject.
 fn someone<T, R>(draw: &mut Draw<'_>, host: &HostOf<T, R>) -> Member {
     let known = host.node.members().into_iter().map(|info| info.member);
     let mut those: Vec<Member> = known.filter(|member| member.node != host.node.member().node).collect();

@@ -1,5 +1,5 @@
-//! Values drawn from a fuzzer's bytes. Names come from a small world, so that a drawn one often exists; numbers are small,
-//! extreme, or those that the node has used.
+//! Values drawn from a fuzzer's bytes. Names come from a small set, so that a drawn name often exists. Numbers are
+//! small, extreme, or values that the node has used.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -10,30 +10,30 @@ use crate::config::{
 use crate::id::{Boot, ChildId, HubId, Kind, Member, NodeId};
 use crate::spec::{ChildSpec, Labels, Restart, Role};
 
-/// The bytes of one run, and the numbers that were seen in it.
+/// A source of random values: the fuzzer's bytes for one run, and the numbers that the node has used in that run.
 #[derive(Debug)]
 pub struct Draw<'a> {
     bytes: &'a [u8],
     pub(super) acts: usize,
     shown: Vec<u64>,
-    /// Boots that are drawn.
+    /// The values from which boots are drawn.
     boots: &'static [u64],
 }
 
-/// Numbers at which something may overflow or be taken for a mark.
+/// Boundary values that may overflow or be mistaken for a sentinel.
 const EDGES: [u64; 8] =
     [u64::MAX, u64::MAX - 1, i64::MAX as u64, 1 << 62, 1 << 48, (1 << 48) - 1, u32::MAX as u64, (u32::MAX as u64) + 1];
 
-/// Boots of nodes, the last ones last.
+/// The boots to draw from. `Boot::MAX` must stay last, because `with_room_for_boots` cuts it off.
 const BOOTS: [u64; 11] = [1, 1, 1, 1, 2, 3, 0, 1 << 40, 1 << 62, u64::MAX, (1 << 62) - 1];
 
 impl<'a> Draw<'a> {
-    /// Draws from these bytes, and zeros after them.
+    /// Draws from `bytes`. Once they are used up, every further byte is zero.
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { bytes, acts: 0, shown: Vec::new(), boots: &BOOTS }
     }
 
-    /// The same without the highest boot of all, above which its name cannot come.
+    /// Like [`Draw::new`], but never draws [`Boot::MAX`], which no later incarnation could supersede.
     pub fn with_room_for_boots(bytes: &'a [u8]) -> Self {
         Self { boots: &BOOTS[..BOOTS.len() - 1], ..Self::new(bytes) }
     }
@@ -43,7 +43,7 @@ impl<'a> Draw<'a> {
         self.bytes.is_empty()
     }
 
-    /// A number that a node has shown and others may come back to.
+    /// Remembers a number that the node has used, so that [`Draw::number`] can return it later.
     pub fn show(&mut self, number: u64) {
         const MOST: usize = 16;
         if !self.shown.contains(&number) {
@@ -69,7 +69,7 @@ impl<'a> Draw<'a> {
         self.byte() & 1 == 1
     }
 
-    /// One of a list that has some.
+    /// Picks one element of `of`, which must not be empty.
     pub fn one<T: Clone>(&mut self, of: &[T]) -> T {
         of[self.below(of.len())].clone()
     }
@@ -80,13 +80,13 @@ impl<'a> Draw<'a> {
         (0..count).map(|_| one(self)).collect()
     }
 
-    /// Up to so many bytes as they come.
+    /// Takes up to `most` of the fuzzer's bytes unchanged.
     pub fn raw(&mut self, most: usize) -> Vec<u8> {
         let len = self.below(most + 1).min(self.bytes.len());
         self.bytes.split_off(..len).unwrap_or_default().to_vec()
     }
 
-    /// Small, known, at an edge, or any.
+    /// Draws a number that is small, remembered by [`Draw::show`], a boundary value, or arbitrary.
     pub fn number(&mut self) -> u64 {
         match self.byte() {
             small @ 0..=143 => u64::from(small % 6),
@@ -96,12 +96,12 @@ impl<'a> Draw<'a> {
         }
     }
 
-    /// The same for fields of 32 bits.
+    /// Like [`Draw::number`], truncated to 32 bits.
     pub fn short(&mut self) -> u32 {
         u32::try_from(self.number() & u64::from(u32::MAX)).unwrap_or(u32::MAX)
     }
 
-    /// A span that a caller may name, up to ten seconds.
+    /// Draws a request timeout of up to ten seconds.
     pub fn span(&mut self) -> Duration {
         let spans = [0, 1, 50, 500, 2_000, 10_000].map(Duration::from_millis);
         self.one(&spans)
@@ -192,12 +192,12 @@ impl<'a> Draw<'a> {
     }
 }
 
-/// The one hub's name.
+/// The name of the only hub in these tests.
 pub fn hub() -> HubId {
     HubId::new("h").expect("a name")
 }
 
-/// A node's name; only for texts that are one.
+/// Makes a node name from `text`. Panics if it is not a valid name.
 pub fn name(text: &str) -> NodeId {
     NodeId::new(text).expect("a name")
 }

@@ -18,9 +18,9 @@ use bytes::Bytes;
 use super::requests::LONGEST;
 use super::{Draw, Machine, Newest, Traffic, hub, name};
 
-/// More than any step in so small a world may lead to.
+/// An upper bound on the effects of one step in a cluster this small.
 const MOST_EFFECTS: usize = 1_000;
-/// More ticks than there may be work for at one time.
+/// An upper bound on the ticks that the node may request without time advancing.
 const MOST_TICKS: usize = 500;
 
 /// An effect that the node awaits an answer to, by hub and sequence: see [`Host::answer`].
@@ -51,16 +51,16 @@ struct Instance {
     up: bool,
     ending: bool,
     frozen: bool,
-    /// It does not stand by, or not any more.
+    /// False while the instance is a standby.
     serves: bool,
-    /// It was given the state of its predecessor.
+    /// Whether the instance has received its predecessor's state.
     given: bool,
 }
 
-/// One node and a model of its driver. After each step it panics unless:
+/// One node and a model of its driver. The host panics unless all of these invariants hold after each step:
 /// - the effects and queues are bounded (S26), and the node does not ask for ticks without end;
 /// - a child has one instance here (S1), and none starts under a lock (S6) or after its stop (S7);
-/// - the registry never goes back (S9), and shows only what runs here or on members of the view (S10, S11);
+/// - the registry never goes back (S9), and shows only instances that run here or on members of the view (S10, S11);
 /// - each reply answers an open request (S21), and each message that is sent decodes to itself.
 pub type Host = HostOf<Traffic, Reply>;
 
@@ -71,7 +71,7 @@ pub struct HostOf<T, R> {
     pub node: Node,
     /// Its clock.
     pub now: Time,
-    /// Its messages, dials and hang-ups; the test takes them out.
+    /// The node's outgoing messages, dials and hang-ups. The test drains this list.
     pub traffic: Vec<T>,
     /// The replies to its requests.
     pub replies: BTreeMap<RequestId, R>,
@@ -83,7 +83,7 @@ pub struct HostOf<T, R> {
     pub due: VecDeque<Due>,
     /// The states that its instances were given.
     pub states: Vec<Bytes>,
-    /// The hub's settings, for drawn hellos to agree with.
+    /// The hub's configuration, so that drawn hellos can match it.
     pub(super) config: HubConfig,
     fingerprint: Fingerprint,
     instances: BTreeMap<(HubId, u64), Instance>,
@@ -92,17 +92,17 @@ pub struct HostOf<T, R> {
     versions: u64,
     stopped: BTreeSet<u64>,
     boots: BTreeMap<NodeId, Boot>,
-    /// The check of S9. Tell it which members are honest.
+    /// Checks that the registry never goes back (S9). Mark honest members with [`Newest::trust`].
     pub newest: Newest,
 }
 
-/// The version of a spec that a start of [`Host`] brought; others have none.
+/// The unique version that [`Host`] puts in the arguments of each spec that it starts; `None` for other specs.
 fn version(spec: &ChildSpec) -> Option<u64> {
     Some(u64::from_le_bytes(spec.args.as_ref().try_into().ok()?))
 }
 
 impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
-    /// The node `n1`, with drawn labels and peers to look for, in a hub with these settings under the name [`hub`].
+    /// Creates the node `n1`, with drawn labels and join addresses, and opens the hub named [`hub`] with `config`.
     pub fn in_hub(config: HubConfig, draw: &mut Draw<'_>) -> Self {
         let mut node = NodeConfig::new(name("n1"), "n1");
         node.labels = draw.labels();
@@ -143,7 +143,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
             instances: BTreeMap::new(),
             open: BTreeMap::new(),
             requests: 0,
-            // Numbers of its own, whatever the other hosts' are.
+            // Offset by the seed, so that hosts with different seeds never share a version.
             versions: (seed + 1) << 32,
             stopped: BTreeSet::new(),
             boots: BTreeMap::new(),
@@ -183,14 +183,14 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         (up().filter(|instance| !instance.frozen).count(), up().filter(|instance| instance.frozen).count())
     }
 
-    /// One of the instances there are.
+    /// Picks one of the host's instances by the index `which`, wrapping around; `None` if there are none.
     pub fn any_pid(&self, which: u8) -> Option<(ChildId, Pid)> {
         let all = self.instances.len();
         let instance = self.instances.values().nth(usize::from(which) % all.max(1))?;
         Some((instance.id.clone(), instance.pid.clone()))
     }
 
-    /// A caller asks for something. Returns the key of the reply in `replies`.
+    /// Submits a request to the node. Returns the key of the reply in `replies`.
     pub fn ask(&mut self, request: impl Into<Request>) -> RequestId {
         let request = request.into();
         self.requests += 1;
@@ -205,7 +205,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         id
     }
 
-    /// Lets time pass up to then; ticks are as late as asked for.
+    /// Jumps the clock to `until`, then ticks while a timer is due. Timers due before `until` therefore fire late.
     pub fn run_to(&mut self, until: Time) {
         self.now = self.now.max(until);
         let mut ticks = 0;
@@ -325,7 +325,8 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         self.replies.extend(R::try_from(reply).ok().map(|reply| (id, reply)));
     }
 
-    /// The driver's answer to something that is due. `how` 0 is the plain one.
+    /// Answers a pending effect as a driver would. `how` selects the outcome: 0 is success, some other values are
+    /// failures.
     pub fn answer(&mut self, due: Due, how: u8) {
         let (hub, sequence, event) = match due {
             Due::Load(hub) => {
@@ -363,7 +364,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         self.child(hub, sequence, event);
     }
 
-    /// An instance that is up ends by itself.
+    /// Makes a running instance, picked by `which`, exit on its own.
     pub fn end(&mut self, which: u8, reason: ExitReason) {
         let up: Vec<_> =
             self.instances.iter().filter(|(_, instance)| instance.up).map(|(key, _)| key.clone()).collect();
@@ -372,7 +373,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         }
     }
 
-    /// Says what happened to an instance, unless it has ended.
+    /// Reports an instance's event to the node, unless the instance has ended.
     fn child(&mut self, hub: HubId, sequence: u64, event: ChildEvent) {
         let key = (hub, sequence);
         let ends = matches!(event, ChildEvent::Exited { .. } | ChildEvent::StartFailed { .. });
@@ -387,7 +388,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
     }
 
     fn check(&mut self) {
-        // A name that was only heard of may have been heard of wrongly.
+        // Check only members that are up or suspect: the boot of any other may come from false gossip.
         let up = |info: &MemberInfo| matches!(info.state, MemberState::Up | MemberState::Suspect);
         for info in self.node.members().into_iter().filter(up) {
             let before = self.boots.insert(info.member.node.clone(), info.member.boot);
@@ -413,7 +414,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         }
     }
 
-    /// Time passes until no request is open, at most so much; everything is answered as it should be.
+    /// Runs until no request is open, for at most `span`, and answers every effect with success.
     pub fn quiet(&mut self, span: Duration) {
         let end = self.now + span;
         while self.now < end && !self.open.is_empty() {
@@ -447,7 +448,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
     }
 }
 
-/// On a network, the instances do at once what the node asks of them.
+/// On a network, the host answers the node's effects immediately.
 impl Machine for Host {
     fn member(&self) -> &Member {
         self.node.member()

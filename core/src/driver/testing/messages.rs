@@ -20,7 +20,7 @@ use bytes::Bytes;
 use super::draw::{Draw, hub};
 
 impl Draw<'_> {
-    /// Any message; hub messages most of all.
+    /// Draws any message, most often a hub message.
     pub fn packet(&mut self, config: &HubConfig, me: &Member) -> Packet {
         Packet(match self.below(12) {
             0 => Message::Keepalive,
@@ -33,13 +33,13 @@ impl Draw<'_> {
         })
     }
 
-    /// Bytes that were a message once, or never.
+    /// Draws a frame: either arbitrary bytes or a corrupted message.
     pub fn frame(&mut self, config: &HubConfig, me: &Member) -> Vec<u8> {
         if self.coin() {
             return self.raw(64);
         }
         let mut bytes = Vec::new();
-        // What cannot be said cannot be garbled either.
+        // If the message cannot be encoded, continue with an empty buffer.
         let _ = encode(&self.packet(config, me).0, &mut bytes);
         match self.below(3) {
             0 => bytes.truncate(self.byte().into()),
@@ -52,7 +52,7 @@ impl Draw<'_> {
         bytes
     }
 
-    /// A datagram of the membership protocol: from whom, to whom, which, and what it says of others.
+    /// Draws a SWIM datagram: sender, receiver, message type, and updates about other members.
     fn datagram(&mut self, me: &Member) -> Bytes {
         let mut bytes = Vec::new();
         self.identity(None, &mut bytes);

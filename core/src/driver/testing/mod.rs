@@ -1,7 +1,7 @@
 //! A model of a driver, a simulated network, and inputs drawn from a fuzzer's bytes. Needs the feature `testing`.
 //!
-//! A [`Host`] runs one node, and panics when the node breaks an invariant. A [`Draw`] turns bytes into messages, forged or
-//! true, and into requests, link events and timers. This is the whole body of a fuzz target:
+//! A [`Host`] runs one node, and panics when the node breaks an invariant. A [`Draw`] turns bytes into messages, forged
+//! or true, and into requests, link events and timers. This is the whole body of a fuzz target:
 //!
 //! ```
 //! use process_hub_core::driver::testing::{Draw, Host};

@@ -14,19 +14,19 @@ use crate::id::{Addr, Boot, Member, NodeId};
 use crate::protocol::Message;
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a starved machine runs before it stands still again.
+/// How long a starved machine runs between two pauses.
 const MOMENT: Duration = Duration::from_millis(5);
 const RETRANSMISSION: Duration = Duration::from_millis(200);
-/// More events than one instant may lead to.
+/// The limit on events at one instant. Reaching it indicates a livelock.
 const STORM: usize = 20_000;
 
 /// A node, or a part of one, that a [`Network`] can run. [`Host`](super::Host) is one.
 pub trait Machine {
-    /// The member that it claims to be.
+    /// The member that this machine claims to be.
     fn member(&self) -> &Member;
     /// The highest boot that it knows of a node, for the handshake.
     fn known_boot(&self, node: &NodeId) -> Option<Boot>;
-    /// When it needs a tick.
+    /// When the machine needs its next tick.
     fn next_timeout(&self) -> Option<Time>;
     /// Handles a tick, a link event or a message.
     fn handle(&mut self, now: Time, input: Input);
@@ -58,7 +58,7 @@ pub enum Power {
     Silent,
 }
 
-/// The network's side of a machine.
+/// The network's state for one machine.
 #[derive(Debug, Default)]
 struct Site {
     addr: Addr,
@@ -105,14 +105,14 @@ enum Event {
 
 /// Runs machines on virtual time, the same way for the same seed. Methods name a machine by its index in `machines`.
 ///
-/// It panics when one instant has no end.
+/// It panics if events keep coming without time advancing.
 #[derive(Debug)]
 pub struct Network<M> {
     /// The clock of all machines.
     pub now: Time,
     /// The machines. Give them inputs through [`Network::with`].
     pub machines: Vec<M>,
-    /// How long a frame takes, in microseconds; not an empty range. At first it takes no time.
+    /// The range of a frame's latency, in microseconds. Must not be empty. By default frames arrive instantly.
     pub latency: Range<u64>,
     /// How many of 1,000 membership datagrams are lost.
     pub loss: u32,
@@ -123,7 +123,7 @@ pub struct Network<M> {
     queue: BTreeMap<(Time, u64), (usize, Event)>,
     sequence: u64,
     pub(crate) rng: ChaCha8Rng,
-    /// Directions in which nothing passes.
+    /// The (from, to) directions in which no traffic passes.
     cut: BTreeSet<(usize, usize)>,
     /// Directions in which dials are refused.
     refusing: BTreeSet<(usize, usize)>,
@@ -393,7 +393,7 @@ impl<M: Machine> Network<M> {
         self.close(at, link);
     }
 
-    /// `at` has closed its end. The other end notices that, unless the way is cut.
+    /// Machine `at` has closed its end of the link. The other end notices, unless that direction is cut.
     fn close(&mut self, at: usize, link: usize) {
         let End { at: other, process, .. } = *self.links[link].other(at);
         if self.passes(at, other) {
@@ -421,7 +421,7 @@ impl<M: Machine> Network<M> {
         self.push(time, from, Event::Link { process, link: None, event });
     }
 
-    /// Of two links between a pair, the one that the lower index opened stays.
+    /// Whether a dial would duplicate a link. Of two links between a pair, the one opened by the lower index stays.
     fn is_duplicate(&self, from: usize, to: usize) -> bool {
         let Some(link) = self.sites[to].links.get(&from) else { return false };
         self.sites[from].links.get(&to) == Some(link) && (from > to || self.links[*link].0[0].at == from)

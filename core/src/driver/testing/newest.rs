@@ -1,5 +1,5 @@
-//! S9: within one view, what a node shows of a member's row never goes back to an older instance; and how large it takes the
-//! cluster to be shrinks only where somebody says so.
+//! Checks invariant S9: within one view, a member's row in the registry never goes back to an older instance, and the
+//! known cluster size shrinks only because of a message or an operator's request.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -12,14 +12,15 @@ use crate::protocol::{HubMessage, Message};
 /// Checks that a node's registry never goes back to an older instance of an honest member.
 #[derive(Debug, Default)]
 pub struct Newest {
-    /// The nodes that nobody else has spoken for. Whoever lies may take back what he has said of himself.
+    /// The honest nodes for which no message was forged. Only their rows are checked, since a forged message may
+    /// retract a row.
     honest: BTreeSet<NodeId>,
     views: BTreeMap<HubId, u64>,
     rows: BTreeMap<(HubId, ChildId, NodeId), (Boot, u64)>,
     sizes: BTreeMap<HubId, u32>,
 }
 
-/// In whose name a message is, besides that of whoever sends it.
+/// The nodes that a relayed or gossiped message claims as its origin.
 fn speaks_for(message: &Message) -> Vec<&NodeId> {
     let (origin, body) = match message {
         Message::Hub { body, .. } | Message::Relay { body, .. } => (None, body),
@@ -34,19 +35,19 @@ fn speaks_for(message: &Message) -> Vec<&NodeId> {
 }
 
 impl Newest {
-    /// That node says nothing but what is so.
+    /// Marks a node as honest, so that its rows are checked.
     pub fn trust(&mut self, node: &NodeId) {
         self.honest.insert(node.clone());
     }
 
-    /// A member that may lie has sent this message.
+    /// Records a message from an untrusted member: the nodes that it claims as its origin are no longer checked.
     pub fn distrust(&mut self, message: &Packet) {
         for node in speaks_for(&message.0) {
             self.honest.remove(node);
         }
     }
 
-    /// A node has handled an input.
+    /// Checks the invariant after `node` has handled an input. `may_shrink` comes from [`Newest::can_shrink`].
     pub fn look(&mut self, node: &Node, may_shrink: bool) {
         for hub in node.hubs() {
             let (id, view) = (&hub.config().id, hub.view_hash());
@@ -70,7 +71,7 @@ impl Newest {
         }
     }
 
-    /// Whether an input may say that the cluster is smaller than it was.
+    /// Whether this input may legitimately reduce the known cluster size.
     pub fn can_shrink(input: &Input) -> bool {
         match input {
             Input::Message { .. } | Input::Frame { .. } => true,

@@ -12,7 +12,7 @@ use super::draw::{Draw, hub};
 use super::{HostOf, Traffic};
 
 impl Draw<'_> {
-    /// Children to be started; each start has arguments of its own.
+    /// Draws a start of one to three children. Each spec has unique arguments.
     pub fn start_request<T: TryFrom<Traffic>, R: TryFrom<Reply>>(&mut self, host: &mut HostOf<T, R>) -> Request {
         let mut children = vec![];
         for _ in 0..=self.below(3) {
@@ -38,7 +38,7 @@ impl Draw<'_> {
         Request::Stop { hub: hub(), ids, options }
     }
 
-    /// Anything but a start or a stop. That the node leaves is rare: it ends most of what can happen.
+    /// Draws any request but a start or a stop. Leaves are rare, because little can happen after one.
     pub fn any_other_request<T: TryFrom<Traffic>, R: TryFrom<Reply>>(&mut self, host: &HostOf<T, R>) -> Request {
         let (hub, id, payload, timeout) = (hub(), self.child(), self.raw(4).into(), self.span());
         match self.below(12) {
@@ -91,5 +91,5 @@ impl Draw<'_> {
     }
 }
 
-/// The longest that any of these requests may stay open: the longest span there is, and time to look at it.
+/// The longest that a drawn request may stay open: the longest drawn timeout, plus slack to process it.
 pub(super) const LONGEST: Duration = Duration::from_secs(12);
