@@ -10,7 +10,7 @@ use super::{
 use crate::id::Member;
 use crate::wire::bounded;
 
-/// Where a stream's first messages, which list all rows of the sender, begin and end.
+/// A batch's position in the initial listing of a stream, which contains all of the sender's rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Snapshot {
     /// This batch has only changes.
@@ -18,7 +18,7 @@ pub enum Snapshot {
     Not,
     /// Part of the listing; more follows.
     Part,
-    /// The last part: rows of older streams that no part named are gone.
+    /// The last part of the listing. The receiver removes rows from older streams that the listing did not include.
     Last,
 }
 
@@ -42,33 +42,33 @@ pub struct Batch {
     /// The sender's rows that are gone.
     #[serde(with = "bounded::list")]
     pub gone: Vec<WireGone>,
-    /// Starts that the sender could not carry out.
+    /// Starts that failed on the sender.
     #[serde(with = "bounded::list")]
     pub failures: Vec<WireFailure>,
     /// Whether the rows are part of the stream's listing.
     pub snapshot: Snapshot,
     /// The sender's phase, if it has changed.
     pub phase: Option<Phase>,
-    /// "With this, you have all my rows as of this view, which I have installed."
+    /// The sender has installed this view, and all of its rows for that view are in this batch or earlier ones.
     pub installed: Option<Mark>,
-    /// Pins of starts, of this batch or before. They are applied ahead of the starts.
+    /// Pins for starts in this batch or earlier ones. The receiver applies them before the starts.
     #[serde(with = "bounded::list")]
     pub assigns: Vec<WireAssign>,
     /// The sender's attributes, if they have changed.
     pub attributes: Option<Attributes>,
-    /// Under gossip, its place among the sender's changes, from 1, without gaps, the same for all members; in a
-    /// listing, the place up to which changes came before it. Else 0.
+    /// Under gossip, the batch's position in the sender's change log: from 1, without gaps, and the same for all
+    /// receivers. In a listing, the log position that the listing covers. Otherwise 0.
     pub log: u64,
-    /// In a listing's last part, the highest token that the sender knows of: the copy that had it may be gone, and in
-    /// no row. Else 0.
+    /// In a listing's last part, the highest fencing token that the sender knows, because the copy that held it may no
+    /// longer have a row. Otherwise 0.
     pub token: u64,
-    /// The sequences of those of `rows` whose children ended by themselves and run again.
+    /// The sequence numbers of those `rows` that are restarts of a child that exited on its own.
     #[serde(with = "bounded::list")]
     pub restarted: Vec<u64>,
-    /// Whether rebalancing is paused, where that has changed.
+    /// The new pause state of rebalancing, if it has changed.
     #[serde(skip)]
     pub pause: Option<Pause>,
-    /// The sender's grants as the home of children.
+    /// The grants that the sender issues as the home (the deciding member) of children.
     #[serde(skip)]
     pub grants: Vec<WireGrant>,
     /// Starts whose specs the sender cannot read, applied with the failures. Since protocol version 3.
@@ -77,7 +77,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// How many changes of children it carries.
+    /// The number of changes to children in this batch.
     #[must_use]
     pub fn changes(&self) -> usize {
         let declared = self.starts.len() + self.assigns.len() + self.stops.len() + self.failures.len();
@@ -85,8 +85,9 @@ impl Batch {
     }
 }
 
-/// The end of an encoded batch: the fields that serde skips above. Its first two variants have the bytes of an `Option<Pause>`, with which batches end in
-/// flight records from before grants. A new field gets a new variant, so batches without it keep their bytes.
+/// The end of an encoded batch: the fields that serde skips above. The first two variants encode like the
+/// `Option<Pause>` that ends a batch in older flight records. A new field gets a new variant, so batches without it
+/// keep their bytes.
 #[derive(Serialize, Deserialize)]
 enum Tail {
     Empty,

@@ -1,4 +1,4 @@
-//! What the home of a child tells one member to do with it.
+//! Grants: the orders that a child's home, the member that decides its placement, sends to other members.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,24 +12,25 @@ use crate::spec::Role;
 pub struct WireGrant {
     /// The child.
     pub id: ChildId,
-    /// The start that the home takes for the winner.
+    /// The start of the child that the home considers the winner.
     pub dot: WireDot,
-    /// The member that is to obey.
+    /// The member that must carry out the grant.
     pub to: NodeId,
-    /// The hash and the epoch of the view in which it holds.
+    /// The hash and the epoch of the view in which the grant is valid.
     pub view: (u64, u64),
-    /// Grows with each grant of the sender: under gossip a batch can be applied twice.
+    /// Increases with each of the sender's grants. It reveals duplicates, since under gossip a batch can be applied
+    /// twice.
     pub number: u64,
     /// The highest token that the home has seen.
     pub token: u64,
-    /// The member's claim as the home saw it. The grant is over once the claim is another.
+    /// The member's claim as the home saw it. The grant expires when the claim changes.
     pub claim: Option<Stamp>,
-    /// What to do; `None` withdraws the last grant for this child.
+    /// The action to carry out; `None` withdraws the last grant for this child.
     pub act: Option<Act>,
 }
 
 impl WireGrant {
-    /// Bytes of the names of nodes in it.
+    /// The total length of the node names in this grant, in bytes.
     pub(crate) fn names_len(&self) -> usize {
         match &self.act {
             Some(Act::HandOver(node, _) | Act::Merge(node, _)) => self.to.as_str().len() + node.as_str().len(),
@@ -38,45 +39,45 @@ impl WireGrant {
     }
 }
 
-/// A claim at one moment.
+/// The state of a member's claim on a child at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Stamp {
     /// The sequence of its instance.
     pub sequence: u64,
-    /// What the instance is doing.
+    /// The instance's lifecycle state.
     pub state: RowState,
     /// Its role.
     pub role: Role,
 }
 
-/// What a grant asks for.
+/// The action that a grant orders.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Act {
     /// Start an instance that serves, with the state that this member has kept, if any.
     Run,
-    /// Start an instance that serves beside one that ends for it: hot swap without handover.
+    /// Start a serving instance while its predecessor still runs: hot swap without handover.
     Replace,
     /// Start an instance that waits for the state of its predecessor.
     StandBy {
         /// The predecessor has ended, and its node keeps the state.
         inherits: bool,
     },
-    /// Stop waiting: the predecessor is gone.
+    /// Make the standby serve without waiting for a state, because its predecessor is gone.
     Serve,
     /// End the instance, or drop the state that it left.
     End(StopReason),
     /// Take a snapshot, end the instance, and keep the snapshot.
     Keep {
-        /// Another copy serves: this one ends even if it gives no snapshot.
+        /// True if another copy already serves, so this copy ends even if its snapshot fails.
         yields: bool,
     },
     /// Send the state to this standby, named by node and sequence, and let it serve.
     HandOver(NodeId, u64),
-    /// Send the state that is kept to this instance, which serves and merges it.
+    /// Send the kept state to this serving instance, named by node and sequence, which merges it.
     Merge(NodeId, u64),
-    /// Be the active copy.
+    /// Make the local copy active.
     Promote,
-    /// Be a passive copy.
+    /// Make the local copy passive.
     Demote,
 }

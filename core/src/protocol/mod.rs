@@ -1,7 +1,7 @@
 //! All messages between nodes. No type here is recursive, and every list is bounded while it is decoded.
 //!
-//! These types are private, so that they can grow: drivers see a [`Packet`](crate::driver::Packet). `docs/wire.md` explains
-//! how to change one.
+//! These types are private, so that they can grow: drivers see a [`Packet`](crate::driver::Packet). `docs/wire.md`
+//! explains how to change one.
 
 #![cfg_attr(not(feature = "internals"), allow(unreachable_pub, reason = "the feature `internals` exports these types"))]
 
@@ -36,43 +36,43 @@ pub use terms::WireTerms;
 /// A message from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Message {
-    /// Nothing, so that the link is not idle.
+    /// An empty message that keeps the link from being idle.
     Keepalive,
     /// A datagram of the membership protocol.
     Swim(#[serde(deserialize_with = "bounded::bytes")] Bytes),
-    /// "My link to this member closed and its host refuses a new one."
+    /// Reports that the sender's link to `member` closed, and that the member's host refuses new connections.
     Refused {
-        /// Who refuses.
+        /// The member whose host refuses connections.
         member: Member,
     },
-    /// For a hub of the receiver.
+    /// A message for one of the receiver's hubs.
     Hub {
-        /// Which hub.
+        /// The destination hub.
         hub: HubId,
         /// The message.
         body: HubMessage,
     },
-    /// Please pass this on: the sender has no link to `to`.
+    /// Asks the receiver to forward a message, because the sender has no link to `to`.
     Relay {
-        /// For whom it is.
+        /// The final recipient.
         to: Member,
-        /// For which hub there.
+        /// The destination hub on the recipient.
         hub: HubId,
         /// The message.
         body: HubMessage,
     },
-    /// Passed on for a member that has no link to the receiver.
+    /// A message forwarded for a member that has no link to the receiver.
     Relayed {
         /// The original sender.
         origin: Member,
-        /// For which hub.
+        /// The destination hub.
         hub: HubId,
         /// The message.
         body: HubMessage,
     },
-    /// "I have no link to that member either."
+    /// Reports that a `Relay` failed, because the relaying node has no link to the recipient either.
     RelayFailed {
-        /// Whom it was for.
+        /// The recipient that could not be reached.
         to: Member,
     },
 }
@@ -93,20 +93,20 @@ impl Message {
 /// A member's attributes, which all members use for placement.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Attributes {
-    /// How often they have changed in this incarnation; of two the one with the higher number holds.
+    /// Counts changes to the attributes in this incarnation. The higher version wins.
     pub version: u64,
-    /// Its share relative to the others': 1 is normal, 0 owns nothing by consistent hashing.
+    /// The member's relative share under consistent hashing: 1 is normal, 0 owns nothing.
     pub weight: u32,
-    /// What children can ask for.
+    /// The labels that children can require.
     pub labels: Labels,
-    /// Whether it is to be given nothing new.
+    /// Whether the member takes no new children.
     pub cordoned: bool,
-    /// How often it has locked in this incarnation. Each lock so forces a new view.
+    /// How often the member's hub has locked in this incarnation. Counting locks makes each one force a new view.
     pub term: u32,
-    /// Whether it gives its children away and is to be given none.
+    /// Whether the member moves its children away and takes no new ones.
     pub draining: bool,
-    /// One more than the highest that it knew when it became ready, or 0 before. Lower is more senior; no clock is
-    /// involved.
+    /// The member's rank by age: one more than the highest seniority that it knew when it became ready, or 0 before
+    /// then. Lower is more senior. No clock is involved.
     pub seniority: u64,
 }
 
@@ -119,11 +119,11 @@ impl Default for Attributes {
 /// A member's phase in a hub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Phase {
-    /// It has yet to learn what is declared; it owns nothing.
+    /// The member is still learning which children are declared, and owns none.
     Joining,
-    /// It takes part.
+    /// The member is fully active and can own children.
     Ready,
-    /// It hands its children over; it owns nothing.
+    /// The member is handing its children over, and owns none.
     Leaving,
 }
 
@@ -134,96 +134,96 @@ pub enum HubMessage {
     Hello(Hello),
     /// One message of the sender's numbered stream of changes.
     Batch {
-        /// Which stream of the sender's to the receiver: a new one begins from nothing.
+        /// Identifies the sender's stream to the receiver. A new epoch starts the stream from scratch.
         epoch: u32,
-        /// Its place in the stream, from 0, without gaps.
+        /// The batch's position in the stream, from 0, without gaps.
         number: u64,
         /// The changes.
         batch: Arc<Batch>,
     },
-    /// All of the stream up to and including `number` was applied.
+    /// Acknowledges that all batches of a stream up to and including `number` were applied.
     BatchAck {
-        /// Which stream.
+        /// The epoch of the acknowledged stream.
         epoch: u32,
-        /// How far.
+        /// The number of the last applied batch.
         number: u64,
         /// The epoch and next batch number of the sender's own stream to the receiver, or zeros without one. The
         /// acknowledgement counts once the receiver has applied that stream so far.
         told: (u32, u64),
     },
-    /// "I cannot follow your stream: begin a new one, above `epoch`."
+    /// Asks for a new stream with an epoch above `epoch`, because the sender cannot follow the current one.
     Resync {
-        /// The newest stream of the receiver's that the sender has seen.
+        /// The highest epoch of the receiver's stream that the sender has seen.
         epoch: u32,
     },
-    /// "What is declared, in brief?" The receiver answers with [`HubMessage::Digests`], or with
-    /// [`HubMessage::Same`] when `root` is its own.
+    /// Starts an anti-entropy round by asking for a summary of the declared children. The receiver answers with
+    /// [`HubMessage::Same`] if its own digest equals `root`, and otherwise with [`HubMessage::Digests`].
     Pull {
-        /// The asker's round.
+        /// The requester's round number.
         round: u32,
-        /// The digest over all that the asker has declared.
+        /// A digest of all declared children that the requester knows.
         root: u64,
-        /// A digest of the incarnations of all names that the asker knows of.
+        /// A digest of the incarnations of all node names that the requester knows.
         lives: u64,
     },
-    /// "The same as you have." With what the answerer has seen.
+    /// Answers a `Pull`: both members know the same declared children.
     Same {
-        /// The asker's round.
+        /// The requester's round number.
         round: u32,
-        /// The answerer's causal context.
+        /// The responder's causal context.
         context: WireContext,
     },
-    /// What is declared, in brief.
+    /// Answers a `Pull` with a summary of the responder's declared children.
     Digests {
-        /// The asker's round.
+        /// The requester's round number.
         round: u32,
-        /// The answerer's causal context at this moment.
+        /// The responder's current causal context.
         context: WireContext,
-        /// One digest a bucket.
+        /// One digest for each bucket of child hashes.
         #[serde(with = "bounded::list")]
         buckets: Vec<u64>,
     },
-    /// "What is declared there, in full, as far as I have not seen it?"
+    /// Asks for the declared children in a hash range, with full specs for the starts that the requester has not seen.
     PullRange {
-        /// The asker's round.
+        /// The requester's round number.
         round: u32,
         /// The first hash of the range.
         from: u64,
         /// The last hash of the range.
         to: u64,
-        /// The asker's causal context.
+        /// The requester's causal context.
         context: WireContext,
     },
-    /// All that is declared from `from` to `to`, which may lie before the end that was asked for.
+    /// Answers a `PullRange` with all declared children from `from` to `to`. The range may end earlier than requested.
     Listing {
-        /// The asker's round.
+        /// The requester's round number.
         round: u32,
         /// The first hash of the range.
         from: u64,
         /// The last hash of the range that this listing is complete for.
         to: u64,
-        /// The answerer's causal context at this moment.
+        /// The responder's current causal context.
         context: WireContext,
         /// The members that `dots` and `entries` refer to.
         #[serde(with = "bounded::list")]
         origins: Vec<Member>,
-        /// What the asker has seen already.
+        /// The starts that the requester has already seen, by id only.
         #[serde(with = "bounded::list")]
         dots: Vec<WireDot>,
-        /// What it has not.
+        /// The starts that the requester has not seen, with their specs.
         #[serde(with = "bounded::list")]
         entries: Vec<WireEntry>,
-        /// The assignments of both.
+        /// The pins of the starts in `dots` and `entries`.
         #[serde(with = "bounded::list")]
         assigns: Vec<WireAssign>,
     },
-    /// A message to a child there.
+    /// A message to a child on the receiving node.
     Call {
-        /// The caller's number for it; never used twice.
+        /// The caller's number for this call; never reused.
         number: u64,
         /// The child.
         id: ChildId,
-        /// The instance's sequence there.
+        /// The instance's sequence number on the receiving node.
         sequence: u64,
         /// Whether an answer is wanted.
         reply: bool,
@@ -241,36 +241,36 @@ pub enum HubMessage {
     },
     /// One batch of `origin`'s stream, forwarded by gossip.
     Rumor {
-        /// Whose changes. Only its own rows are in them.
+        /// The member that made the changes. The batch contains only that member's rows.
         origin: Member,
         /// The hash of the view that `told` refers to.
         view: u64,
         /// One bit for each member of that view, by name: whether the rumor was sent to it.
         #[serde(deserialize_with = "bounded::bytes")]
         told: Bytes,
-        /// The changes, with their place among the origin's.
+        /// The changes, with their position in the origin's change log.
         batch: Arc<Batch>,
     },
     /// Asks for a lease. Sent to every member of the view, in numbered rounds.
     LeaseAsk {
-        /// The asker's number for the round, in ascending order.
+        /// The requester's round number, which increases with each round.
         round: u64,
-        /// The ballot whose tokens the asker is about to hand out, to be recorded.
+        /// The ballot under which the requester is about to issue fencing tokens. The receiver records it.
         ballot: u64,
-        /// What the asker knows.
+        /// The requester's quorum state.
         known: Known,
     },
     /// The answer to a [`HubMessage::LeaseAsk`].
     LeaseGrant {
-        /// The asker's number.
+        /// The round number of the request.
         round: u64,
-        /// Whether it may, as far as the answerer is concerned.
+        /// Whether the responder grants the lease.
         granted: bool,
-        /// The epoch of the view that the answerer is at and has marked; zero if it has not.
+        /// The epoch of the responder's current view, or zero if it has not marked that view.
         mark: u64,
-        /// Whether the answerer counts towards a quorum.
+        /// Whether the responder counts towards a quorum.
         standing: Standing,
-        /// What the answerer knows.
+        /// The responder's quorum state.
         known: Known,
     },
     /// Releases the leases and promised places of all rounds up to `round`.
@@ -278,7 +278,7 @@ pub enum HubMessage {
         /// The sender's last round.
         round: u64,
     },
-    /// What the sender remembers has changed: names became members.
+    /// The sender's updated quorum memory, sent when new node names have become members.
     Memory(WireMemory),
     /// How busy the sender is.
     Load(LoadSample),
@@ -288,13 +288,13 @@ pub enum HubMessage {
     Handover {
         /// The child.
         id: ChildId,
-        /// The sequence of the instance whose state it is, at its node.
+        /// The sequence number of the source instance, on its node.
         source: u64,
-        /// The sequence of the instance that it is for, at its node.
+        /// The sequence number of the target instance, on its node.
         to: u64,
-        /// The number of the attempt, which tells its messages from those of earlier ones.
+        /// The attempt number, which distinguishes this attempt's messages from those of earlier ones.
         attempt: u32,
-        /// Which step.
+        /// The step of the transfer.
         step: HandoverStep,
     },
     /// An operator has reset the cluster's size at the sender: receivers may recover without reading from a quorum. It
@@ -302,7 +302,7 @@ pub enum HubMessage {
     Reset(WireMemory),
     /// Asks the child's starter to declare it, unless it is declared. A [`HubMessage::CallReply`] brings the decision.
     StartOnce {
-        /// The sender's number for it, from the same sequence as its calls.
+        /// The sender's number for this request, from the same sequence as its calls.
         number: u64,
         /// The child.
         spec: Arc<ChildSpec>,
@@ -312,7 +312,7 @@ pub enum HubMessage {
 }
 
 impl HubMessage {
-    /// Whether it means something only under its sender's partition strategy.
+    /// Whether the message is meaningful only under its sender's partition strategy.
     pub(crate) fn is_about_quorum(&self) -> bool {
         matches!(self, Self::LeaseAsk { .. } | Self::LeaseGrant { .. } | Self::Memory(_) | Self::Reset(_))
     }
@@ -331,108 +331,111 @@ impl HubMessage {
 /// A step in the move of a child's state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum HandoverStep {
-    /// "I have its state for your instance." Answered by `Ack`, or by `Taken` where all of it has come before.
+    /// The source offers a state to the target instance. Answered by `Ack`, or by `Taken` if the whole state has
+    /// already arrived.
     Offer {
-        /// How large it is, in bytes.
+        /// The size of the state, in bytes.
         len: u64,
         /// Its checksum (XXH3, 64 bits).
         checksum: u64,
-        /// What it is for.
+        /// Whether the target adopts or merges the state.
         why: StateUse,
     },
-    /// A part of it.
+    /// A chunk of the state.
     Chunk {
-        /// Where it begins, in bytes.
+        /// The chunk's offset in the state, in bytes.
         offset: u64,
-        /// What it is, at most [`crate::config::limits::CHUNK`].
+        /// The data, at most [`crate::config::limits::CHUNK`] bytes.
         #[serde(with = "bounded::payload")]
         bytes: Bytes,
     },
-    /// "I have all up to there, and room as far as granted."
+    /// The target acknowledges received bytes, and grants the source credit to send more.
     Ack {
-        /// Up to where, in bytes.
+        /// The offset up to which all bytes have arrived.
         upto: u64,
-        /// Up to where more may be sent.
+        /// The offset up to which the source may send.
         granted: u64,
     },
-    /// "My instance has taken it over", or why not.
+    /// The target instance has accepted the state, or the reason why it has not.
     Taken(Result<(), SmolStr>),
-    /// "Mine will not serve any more unless yours is lost: let it serve." Answered by the row of that instance.
+    /// Lets the target instance serve. The source will not serve again unless the target is lost. The target's updated
+    /// row acknowledges this.
     Commit,
-    /// "Mine serves on: end yours."
+    /// Cancels the move: the source keeps serving, and the target instance must end.
     Abort,
 }
 
 /// A member's first message about a hub.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Hello {
-    /// The digest of its configuration of the hub.
+    /// A digest of the sender's hub configuration.
     pub config: u64,
-    /// Its settings, and its highest protocol version.
+    /// The sender's settings and highest protocol version.
     pub terms: WireTerms,
-    /// Its phase.
+    /// The sender's phase.
     pub phase: Phase,
-    /// The boot that its incarnation began with: the one in its pids and starts. (Its member's boot may have been
-    /// raised.)
+    /// The boot that appears in the sender's pids and starts. The sender's current boot may have been raised since.
     pub minted: Boot,
-    /// What it has of the receiver's stream: the epoch, and the number it expects next.
+    /// The sender's position in the receiver's stream: the epoch, and the next batch number that it expects.
     pub position: Option<(u32, u64)>,
-    /// How far the sender's stream to the receiver was by then: its epoch, and the number of its next batch. Nothing
-    /// where there is none.
+    /// The epoch and next batch number of the sender's own stream to the receiver, or zeros if there is no such stream.
     pub told: (u32, u64),
-    /// Whether it wants a hello back.
+    /// Whether the sender wants a hello in return.
     pub answer: bool,
-    /// Its attributes.
+    /// The sender's attributes.
     pub attributes: Attributes,
-    /// What it remembers for the quorum.
+    /// The sender's quorum memory.
     pub memory: WireMemory,
-    /// Set if the receiver is superseded or forgotten, and so ignored: the sender's record of the receiver's name.
+    /// The sender's record of the receiver's name. Set only if the sender ignores the receiver as superseded or
+    /// forgotten.
     pub known: Option<WireLife>,
 }
 
-/// One start: the index of its origin in the message's table, and its number there.
+/// The unique id (dot) of one start of a child: the member that issued the start, and that member's counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct WireDot {
     /// Index into the table of origins.
     pub origin: u16,
-    /// Its number.
+    /// The start's number among those that its origin issued.
     pub counter: u64,
 }
 
-/// One start with what it declared.
+/// One start of a child, with its spec.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WireEntry {
-    /// Which start.
+    /// The id of the start.
     pub dot: WireDot,
-    /// What it declared.
+    /// The spec that the start declared.
     #[serde(with = "bounded::spec")]
     pub spec: Arc<ChildSpec>,
 }
 
-/// Whether rebalancing is paused in the whole hub. Of two, the higher in the order of the fields holds, on every node.
+/// Whether rebalancing is paused in the whole hub. In a conflict, every node keeps the greater value, compared field by
+/// field.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Pause {
-    /// A change takes one more than the one it replaces.
+    /// Each change increments the version of the value that it replaces.
     pub version: u64,
-    /// Who wrote it.
+    /// The node that wrote this value.
     pub by: NodeId,
     /// Whether copies stay where they are although they belong elsewhere.
     pub paused: bool,
 }
 
-/// Which nodes a start was given to, first owner first: by its caller, by the load balancer, or by an operator.
+/// A pin: the nodes to which the caller, the load balancer or an operator has assigned a start, first owner first.
 ///
-/// Of two, the higher in the order of the fields holds, on every node. It is attached to a start and goes with it.
+/// In a conflict, every node keeps the greater value, compared field by field. A pin is removed together with its
+/// start.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Assignment {
-    /// 0 with the start itself; a change takes one more than the one it replaces.
+    /// 0 if the pin was made with the start. Each change increments the version of the pin that it replaces.
     pub version: u64,
-    /// Who wrote it.
+    /// The node that wrote this pin.
     pub by: NodeId,
-    /// The nodes. Those that cannot own anything in a view are passed over in it.
+    /// The assigned nodes. A view skips those that cannot own children in it.
     #[serde(with = "bounded::list")]
     pub nodes: Vec<NodeId>,
-    /// Has no effect. Data files may have it set, and it is a part of their format.
+    /// Has no effect. It remains because it is part of the format of data files, which may have it set.
     pub held: bool,
 }
 
@@ -447,58 +450,57 @@ impl Assignment {
 /// An assignment, with the start that it belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WireAssign {
-    /// Of which child.
+    /// The child.
     pub id: ChildId,
-    /// Which start.
+    /// The id of the start.
     pub dot: WireDot,
-    /// To which nodes.
+    /// The nodes to which the start is pinned.
     pub assignment: Assignment,
 }
 
 /// One stop: the starts it observed and removes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WireStop {
-    /// Of which child.
+    /// The child.
     pub id: ChildId,
-    /// Which starts.
+    /// The ids of the starts to remove.
     #[serde(with = "bounded::list")]
     pub dots: Vec<WireDot>,
 }
 
-/// What the state of another copy is for.
+/// How an instance is to use the state of another copy.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum StateUse {
-    /// The instance is the successor of that copy: it goes on from there.
+    /// The instance succeeds that copy and continues from its state.
     Handover,
-    /// That copy lost to the instance when two parts of the cluster met: it may take into its own state what it can
-    /// use.
+    /// That copy lost to the instance when a partition healed. The instance may merge the state into its own.
     Merge {
-        /// The token of the copy that lost. A state is merged at most once for each.
+        /// The fencing token of the copy that lost. A state is merged at most once per token.
         token: Token,
     },
 }
 
-/// What one instance of the sender is doing.
+/// The lifecycle state of one of the sender's instances.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum RowState {
-    /// It is not up yet. Broadcast only when other members must know of the claim.
+    /// The instance is not up yet. Broadcast only when other members must know of the claim.
     Starting,
-    /// It serves.
+    /// The instance serves.
     Running,
-    /// It was asked to stop.
+    /// The instance was asked to stop.
     Stopping,
-    /// It is up and handles nothing: it waits for the state of the copy that it succeeds.
+    /// The instance is up but handles no messages: it waits for its predecessor's state.
     Standby,
-    /// It has ended, and its state is kept for its successor.
+    /// The instance has ended, and its state is kept for its successor.
     Kept,
 }
 
-/// One row of the sender's placements.
+/// A registry row: one instance of a child on the sender.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WireRow {
     /// The child.
     pub id: ChildId,
-    /// The start that it carries out.
+    /// The id of the start that this instance runs.
     pub dot: WireDot,
     /// The instance's sequence.
     pub sequence: u64,
@@ -508,11 +510,11 @@ pub struct WireRow {
     pub token: u64,
     /// Its role.
     pub role: Role,
-    /// What it is doing.
+    /// The instance's lifecycle state.
     pub state: RowState,
 }
 
-/// A row of the sender's placements that was removed.
+/// A removed registry row: an instance on the sender that no longer exists.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WireGone {
     /// The child.
@@ -521,13 +523,13 @@ pub struct WireGone {
     pub sequence: u64,
 }
 
-/// A start that the sender, its owner, could not carry out.
+/// A start that failed on the sender, which owns the child.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WireFailure {
     /// The child.
     pub id: ChildId,
-    /// Which start.
+    /// The id of the start.
     pub dot: WireDot,
-    /// Why.
+    /// The reason for the failure.
     pub reason: SmolStr,
 }

@@ -12,34 +12,35 @@ use crate::wire::bounded;
 pub struct Mark {
     /// The view's hash.
     pub view: u64,
-    /// The epoch under which it is installed: a view that the members come back to has another.
+    /// The epoch under which the view is installed. If the same members form a view again later, it has a new epoch.
     pub number: u64,
-    /// The highest ballot of tokens that it has recorded.
+    /// The highest ballot of fencing tokens that the member has recorded.
     pub ballot: u64,
 }
 
 /// Whether a member counts towards a quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Standing {
-    /// It counts.
+    /// The member counts.
     Counted,
-    /// It does not: leases that an earlier incarnation granted may still last.
+    /// The member does not count, because leases that its earlier incarnation granted may still be valid.
     Waiting,
-    /// Those leases have expired, but it does not count until it has recovered its memory.
+    /// Leases from its earlier incarnation have expired, but the member counts only once it has recovered its quorum
+    /// memory.
     Waited,
 }
 
-/// What a member knows of the cluster for its quorum. Of two the larger holds, field by field; `size` only within one
-/// epoch.
+/// A member's quorum state. Merging two keeps the larger value of each field, except that `size` is compared only
+/// within one epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Known {
     /// How often an operator has reset the cluster's size.
     pub epoch: u32,
-    /// The size that the cluster is known to have had.
+    /// The largest known cluster size in this epoch.
     pub size: u32,
-    /// The lineage of its tokens.
+    /// The lineage of the hub's fencing tokens.
     pub lineage: u32,
-    /// The highest ballot of tokens.
+    /// The highest known ballot of fencing tokens.
     pub ballot: u64,
 }
 
@@ -52,15 +53,15 @@ pub struct WireLoss {
     pub ago: u64,
 }
 
-/// What a member remembers of the cluster for its quorum.
+/// A member's quorum memory: the cluster's size, member names and recent losses.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WireMemory {
-    /// In brief.
+    /// The cluster size, with its epoch and the state of fencing tokens.
     pub known: Known,
-    /// The names that were members in that epoch.
+    /// The node names that have been members in the epoch of `known`.
     #[serde(with = "bounded::list")]
     pub names: Vec<NodeId>,
-    /// The members that were lost recently, where that counts.
+    /// The members that were lost recently, if the partition strategy tracks losses.
     #[serde(with = "bounded::list")]
     pub losses: Vec<WireLoss>,
 }

@@ -1,4 +1,4 @@
-//! The bytes of a get-or-start between two nodes.
+//! The wire encoding of a get-or-start between two nodes.
 //!
 //! Protocol versions 2 and 3 have no tag for [`HubMessage::StartOnce`]. They encode it as a call to an instance that
 //! cannot exist, and the codec converts between the two.
@@ -16,7 +16,7 @@ use crate::config::limits;
 use crate::spec::ChildSpec;
 use crate::wire::codec::{decode_body, encode_body};
 
-/// The sequence of no instance.
+/// A sequence number that no instance has. It marks a call as a `StartOnce`.
 const STARTER: u64 = u64::MAX;
 
 /// The starter's answer to a [`HubMessage::StartOnce`].
@@ -39,7 +39,7 @@ impl Decision {
 }
 
 impl HubMessage {
-    /// A [`HubMessage::StartOnce`] in the form that the wire has; `None` for any other message.
+    /// Converts a [`HubMessage::StartOnce`] to the call that represents it on the wire; `None` for any other message.
     pub(crate) fn start_as_call(&self) -> Option<Self> {
         let Self::StartOnce { number, spec, timeout } = self else { return None };
         let payload = payload(&(spec, timeout));
@@ -57,7 +57,7 @@ impl HubMessage {
     }
 }
 
-/// Empty if the value is too large, which the limits of specs and reasons rule out.
+/// Encodes `value`. The result is empty if the value is too large, which the limits on specs and reasons rule out.
 fn payload(value: &impl Serialize) -> Bytes {
     let mut bytes = Vec::new();
     encode_body(value, limits::PAYLOAD, &mut bytes).map_or_else(|_| Bytes::new(), |()| bytes.into())

@@ -21,28 +21,29 @@ const SEEN: &str = "settings seen";
 const ORDERED: &str = "settings ordered";
 const PROTOCOL: &str = "protocol";
 
-/// The sender's settings, their rank, and its highest protocol version.
+/// The sender's settings, the counters that rank them against other members' settings, and its highest protocol
+/// version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct WireTerms {
-    /// Its whole effective configuration, so that a mismatch can be named.
+    /// The sender's whole effective configuration, so that the receiver can report which fields differ.
     pub all: Vec<Field>,
     /// The effective settings that members must share.
     pub shared: Vec<Field>,
-    /// The shared settings that it wishes for; empty if they are the effective ones.
+    /// The shared settings that the sender is configured with; empty if they equal the effective ones.
     pub wished: Vec<Field>,
     /// How often the shared settings were changed. `None` in protocol version 2, whose settings are fixed.
     pub generation: Option<u64>,
     /// The most members that have completed a view under these settings.
     pub reach: u32,
-    /// Before any member is ready: how many other nodes wish for these settings.
+    /// Before any member is ready: how many other nodes are configured with these settings.
     pub votes: u32,
-    /// How often its wish or the generation has changed in this incarnation.
+    /// How often the sender's desired settings or the generation have changed in this incarnation.
     pub version: u64,
-    /// The last `version` of the receiver that it has seen.
+    /// The receiver's latest `version` that the sender has seen.
     pub seen: u64,
-    /// The setting that an operator has ordered with this generation.
+    /// The setting that an operator changed in this generation, if any.
     pub ordered: Option<SmolStr>,
-    /// Its highest protocol version. `None` in version 2.
+    /// The sender's highest protocol version. `None` in version 2.
     pub protocol: Option<u16>,
 }
 
