@@ -133,7 +133,7 @@ impl<'de, const MAX: usize> Visitor<'de> for Raw<MAX> {
     }
 }
 
-/// A reply whose bytes are bounded as those of a message are (its sender has seen to that).
+/// A call's reply of at most [`limits::PAYLOAD`] bytes, or its error. The sender enforces the same limit.
 pub(crate) fn reply<'de, D: Deserializer<'de>>(from: D) -> Result<Result<Bytes, CallError>, D::Error> {
     #[derive(serde::Deserialize)]
     struct Answer(#[serde(deserialize_with = "payload::deserialize")] Bytes);

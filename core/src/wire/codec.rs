@@ -18,35 +18,35 @@ use super::version::{self, ENCODING, VERSIONS};
 use crate::config::limits;
 use crate::protocol::Message;
 
-/// A message could not be encoded. The buffer is as it was.
+/// A message could not be encoded. The buffer is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum EncodeError {
-    /// It would not fit into a frame.
+    /// The message would not fit into a frame.
     #[error("the message has more than {limit} bytes, a frame's limit: split it", limit = limits::FRAME)]
     TooLarge,
-    /// A field cannot be expressed.
+    /// A field cannot be encoded.
     #[error("the message cannot be encoded: {0}")]
     Unsupported(String),
-    /// This protocol version has no such message, or this build does not speak it.
+    /// This protocol version has no such message, or this build does not support the version.
     #[error("the message cannot be said in protocol version {0}")]
     Version(u16),
 }
 
-/// Bytes are no message. Nothing was kept of them.
+/// The bytes are not a valid message. No state was changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DecodeError {
-    /// There are more than a frame may hold.
+    /// The input is larger than a frame.
     #[error("a message of {0} bytes is over the limit of {limit}", limit = limits::FRAME)]
     TooLarge(usize),
-    /// Their first byte is that of a protocol version which this build does not speak.
+    /// The first byte names a protocol version that this build does not support.
     #[error("the message has encoding {0}, this node reads {previous} and {ENCODING}", previous = ENCODING - 1)]
     Version(u8),
-    /// They end before the message does.
+    /// The input ends in the middle of the message.
     #[error("the message is cut short")]
     Truncated,
-    /// There are more than the message takes.
+    /// Extra bytes follow the message.
     #[error("{0} bytes follow the message")]
     Trailing(usize),
     /// A tag, text or length is impossible or over its limit.
@@ -57,16 +57,17 @@ pub enum DecodeError {
 /// Appends `message` to `out` in the newest protocol version, at most [`limits::FRAME`] bytes.
 ///
 /// # Errors
-/// When it does not fit into a frame; `out` is then as it was.
+/// When the message does not fit into a frame. `out` is then unchanged.
 #[cfg(any(test, feature = "internals", feature = "testing"))]
 pub fn encode(message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
     encode_in(version::PROTOCOL, message, out)
 }
 
-/// The same in the version of a link, [`Peer::version`](super::Peer::version). Fields that it lacks are left out.
+/// Appends `message` to `out` in a link's version, [`Peer::version`](super::Peer::version). Fields that this version
+/// lacks are left out.
 ///
 /// # Errors
-/// When the message does not fit into a frame, or the version has no such message; `out` is then as it was.
+/// When the message does not fit into a frame, or the version has no such message. `out` is then unchanged.
 pub fn encode_in(version: u16, message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
     let message = message.in_version(version).filter(|_| VERSIONS.contains(&version));
     encode_versioned(version, &*message.ok_or(EncodeError::Version(version))?, out)
@@ -109,10 +110,10 @@ pub(crate) fn framed(
     Ok(())
 }
 
-/// The message that is the whole of `bytes`, in any of [`VERSIONS`].
+/// Decodes one message, in any of [`VERSIONS`], which must take up all of `bytes`.
 ///
 /// # Errors
-/// When they are anything else. Room is made only for what has really arrived.
+/// When `bytes` are not exactly one valid message. A claimed length allocates nothing.
 pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
     if bytes.len() > limits::FRAME {
         return Err(DecodeError::TooLarge(bytes.len()));
@@ -120,16 +121,16 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
     let (&first, body) = bytes.split_first().ok_or(DecodeError::Truncated)?;
     let version = version::of_first_byte(first).ok_or(DecodeError::Version(first))?;
     let message: Message = decode_body(body)?;
-    // A node of that version could not have read it.
+    // Reject content that the claimed version lacks: a node of that version could not have decoded it.
     if !matches!(message.in_version(version), Some(Cow::Borrowed(_))) {
         return Err(DecodeError::Malformed(format!("it has a part that protocol version {version} lacks")));
     }
     Ok(message.restored())
 }
 
-/// The library counts a number's size in memory against its limit, not its size on the wire, where eight bytes may be
-/// one: with a limit of one frame, honest frames of small numbers would be refused. What bounds memory is the frame
-/// itself, and the fields of [`super::bounded`].
+/// The bincode configuration. Bincode counts a number's size in memory against its limit, and eight bytes in memory may
+/// be one on the wire. A limit of one frame would therefore reject valid frames full of small numbers. Memory is
+/// bounded by the frame size and by [`super::bounded`] instead.
 const fn format() -> impl Config {
     config::standard().with_limit::<{ limits::FRAME * 8 }>()
 }
@@ -155,7 +156,7 @@ pub(crate) fn encode_body<T: serde::Serialize>(value: &T, room: usize, out: &mut
     })
 }
 
-/// The value that is the whole of `bytes`.
+/// Decodes one value, which must take up all of `bytes`.
 pub(crate) fn decode_body<'de, T: serde::Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, DecodeError> {
     // Borrow text and bytes, so that a claimed length allocates nothing.
     match bincode::serde::borrow_decode_from_slice(bytes, format()) {

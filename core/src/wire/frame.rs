@@ -6,10 +6,10 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use crate::config::limits;
 
-/// Bytes in front of each payload.
+/// The size of the length prefix in front of each payload, in bytes.
 pub const PREFIX: usize = 4;
 
-/// A stream is no stream of frames: close it. There is no way to find the next frame.
+/// The stream's framing is invalid. Close the stream: there is no way to find the next frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum FrameError {
@@ -21,13 +21,13 @@ pub enum FrameError {
     TooLarge {
         /// Its size in bytes.
         len: usize,
-        /// What was allowed.
+        /// The limit in bytes.
         limit: usize,
     },
 }
 
-/// Finds frames in a stream, however it is cut into pieces. Holds what has arrived and no more: the claimed length of a
-/// frame allocates nothing.
+/// Reassembles frames from a byte stream that arrives in arbitrary pieces. It buffers only bytes that have arrived: the
+/// claimed length of a frame allocates nothing.
 #[derive(Debug)]
 pub struct FrameReader {
     buffer: BytesMut,
@@ -54,13 +54,13 @@ impl FrameReader {
         Self { buffer: BytesMut::new(), limit: limit.min(limits::FRAME), failed: None }
     }
 
-    /// Changes the limit, for frames that were not yet taken out: a stranger may send less than a member.
+    /// Changes the size limit for frames that were not read yet. Unauthenticated peers get a lower limit than members.
     pub fn set_limit(&mut self, limit: usize) {
         self.limit = limit.min(limits::FRAME);
     }
 
-    /// Takes the next piece of the stream, of any size. Take out the frames with [`FrameReader::next`] before the next
-    /// piece: what is held then is less than one frame.
+    /// Appends the next piece of the stream, of any size. Drain the frames with [`FrameReader::next`] before the next
+    /// push, so that less than one frame stays buffered.
     pub fn push(&mut self, piece: &[u8]) {
         if self.failed.is_none() {
             self.buffer.extend_from_slice(piece);
@@ -70,7 +70,7 @@ impl FrameReader {
     /// The payload of the next frame, if it has arrived as a whole.
     ///
     /// # Errors
-    /// When the stream is none of frames; then always, and what arrives later is dropped.
+    /// When the framing is invalid. Every later call returns the same error, and further bytes are dropped.
     #[expect(clippy::should_implement_trait, reason = "a stream that may go on is no iterator")]
     pub fn next(&mut self) -> Result<Option<Bytes>, FrameError> {
         let frame = match self.failed {
@@ -84,14 +84,14 @@ impl FrameReader {
         frame
     }
 
-    /// The same, left where it is.
+    /// The payload of the next frame, if it has fully arrived, without consuming it.
     #[must_use]
     pub fn peek(&self) -> Option<&[u8]> {
         let (prefix, rest) = self.buffer.split_first_chunk::<PREFIX>()?;
         rest.get(..u32::from_be_bytes(*prefix) as usize)
     }
 
-    /// Bytes that have arrived and belong to no frame that was taken out.
+    /// The number of buffered bytes that [`FrameReader::next`] has not consumed.
     #[must_use]
     pub fn buffered(&self) -> usize {
         self.buffer.len()
@@ -112,14 +112,14 @@ impl FrameReader {
 /// Appends a frame with this payload.
 ///
 /// # Errors
-/// When the payload is empty or larger than [`limits::FRAME`]; `out` is then as it was.
+/// When the payload is empty or larger than [`limits::FRAME`]. `out` is then unchanged.
 pub fn write_frame(payload: &[u8], out: &mut Vec<u8>) -> Result<(), FrameError> {
     out.extend_from_slice(&prefix(payload.len())?);
     out.extend_from_slice(payload);
     Ok(())
 }
 
-/// The bytes that go in front of a payload of `len` bytes, for a writer that has it elsewhere.
+/// The length prefix for a payload of `len` bytes, for callers that write the payload separately.
 ///
 /// # Errors
 /// When `len` is 0 or more than [`limits::FRAME`].

@@ -23,13 +23,14 @@ pub use crate::compat::{Entry, Fingerprint};
 /// The version of the encodings that this release writes. A record names it.
 pub const VERSION: u16 = 4;
 
-/// The versions that [`RecordedStep::decode`] reads.
+/// The record versions that [`RecordedStep::decode`] can read.
 pub const READABLE: RangeInclusive<u16> = 3..=VERSION;
 
-/// The byte before an [`Input`]. Version 3 has the frozen input there, whose first byte is lower.
+/// The tag byte before an [`Input`]. Version 3 records have the deprecated input type there, whose first byte is always
+/// lower.
 const INPUT: u8 = 8;
 
-/// The beginning of a node: what [`crate::Node::new`] was given.
+/// The start of a flight record: the arguments of [`crate::Node::new`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Beginning {
     /// Its configuration.
@@ -44,7 +45,7 @@ pub struct Beginning {
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct RecordedStep {
-    /// When.
+    /// The time of the step.
     pub now: Time,
     /// The input.
     pub input: Input,
@@ -82,18 +83,18 @@ pub(crate) fn decode<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<(T, u
 }
 
 impl Beginning {
-    /// Appends it to `out`.
+    /// Appends the encoded arguments to `out`.
     ///
     /// # Errors
-    /// When a field cannot be expressed; `out` is then as it was.
+    /// When a field cannot be encoded. `out` is then unchanged.
     pub fn encode(&self, out: &mut Vec<u8>) -> Result<(), EncodeError> {
         encode(self, out)
     }
 
-    /// The beginning that `bytes` begin with, and its length in bytes.
+    /// Decodes a `Beginning` from the start of `bytes`. Also returns its length in bytes.
     ///
     /// # Errors
-    /// When they are anything else.
+    /// When `bytes` do not start with a valid `Beginning`.
     pub fn decode(bytes: &[u8]) -> Result<(Self, usize), DecodeError> {
         decode(bytes)
     }
@@ -103,28 +104,28 @@ impl RecordedStep {
     /// Appends a step whose effects are not known yet to `out`. [`RecordedStep::close`] completes it.
     ///
     /// # Errors
-    /// When a field cannot be expressed; `out` is then as it was.
+    /// When a field cannot be encoded. `out` is then unchanged.
     pub fn open(now: Time, input: &Input, out: &mut Vec<u8>) -> Result<(), EncodeError> {
         encode(&(now, INPUT, input), out)
     }
 
     /// Completes the step that was opened last.
     pub fn close(effects: u64, out: &mut Vec<u8>) {
-        // The fixed size keeps it out of the way of what may fail.
+        // Written with a fixed size, bypassing the encoder, so that this cannot fail.
         out.extend_from_slice(&effects.to_le_bytes());
     }
 
-    /// Whether the bytes that [`RecordedStep::open`] appended can be decoded. They cannot if a caller's request exceeds a
-    /// limit of the decoder.
+    /// Whether the bytes that [`RecordedStep::open`] appended can be decoded. They cannot if a caller's request exceeds
+    /// a limit of the decoder.
     #[must_use]
     pub fn reads_back(opened: &[u8]) -> bool {
         decode_opened(opened).is_ok_and(|(_, _, used)| used == opened.len())
     }
 
-    /// The step that `bytes` begin with, and its length in bytes.
+    /// Decodes a step from the start of `bytes`. Also returns its length in bytes.
     ///
     /// # Errors
-    /// When they are anything else.
+    /// When `bytes` do not start with a valid step.
     pub fn decode(bytes: &[u8]) -> Result<(Self, usize), DecodeError> {
         let (now, input, used) = decode_opened(bytes)?;
         let effects = bytes[used..].first_chunk().ok_or(DecodeError::Truncated)?;
@@ -132,7 +133,7 @@ impl RecordedStep {
     }
 }
 
-/// The time and the input that `bytes` begin with, and their length in bytes.
+/// Decodes the time and the input from the start of `bytes`. Also returns their length in bytes.
 fn decode_opened(bytes: &[u8]) -> Result<(Time, Input, usize), DecodeError> {
     let (now, at) = decode(bytes)?;
     let (input, used) = match &bytes[at..] {

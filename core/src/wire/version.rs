@@ -1,8 +1,8 @@
-//! The protocol version, and how a message of the newest one is said in the one before.
+//! The protocol version, and the conversion of messages to the previous version.
 //!
-//! One number covers everything that is said on a link: bytes and meaning, membership datagrams included. The types in
-//! `protocol` are those of the newest version. This file holds all that the previous one lacks.
-//! `docs/wire.md` says how to change a message.
+//! One version number covers all traffic on a link, both encoding and meaning, including membership datagrams. The
+//! types in `protocol` are those of the newest version. This file lists everything that the previous version lacks.
+//! `docs/wire.md` explains how to change a message.
 
 use alloc::borrow::Cow;
 use alloc::format;
@@ -16,7 +16,7 @@ use crate::protocol::{Batch, HubMessage, Message};
 /// The newest protocol version that this build speaks.
 pub const PROTOCOL: u16 = 3;
 
-/// The oldest one.
+/// The oldest protocol version that this build speaks.
 pub(crate) const PREVIOUS: u16 = PROTOCOL - 1;
 
 /// The protocol versions that this build speaks: its own and the previous one. A link uses the highest that both ends
@@ -26,7 +26,7 @@ pub const VERSIONS: RangeInclusive<u16> = PREVIOUS..=PROTOCOL;
 /// The first byte of a message in version [`PROTOCOL`]. Each version has its own, so a frame needs no context.
 pub const ENCODING: u8 = first_byte(PROTOCOL);
 
-/// Two encodings came before the first version that has a byte of its own.
+/// The first byte of a message in `version`. The offset of 2 skips the bytes of two older encodings.
 pub(super) const fn first_byte(version: u16) -> u8 {
     version.to_be_bytes()[1].wrapping_add(2)
 }
@@ -36,7 +36,8 @@ pub(crate) fn of_first_byte(byte: u8) -> Option<u16> {
     VERSIONS.into_iter().find(|version| first_byte(*version) == byte)
 }
 
-/// The versions of a node that speaks none above `max_protocol`, for [`HandshakeConfig::versions`](super::HandshakeConfig::versions).
+/// The versions of a node that speaks none above `max_protocol`, for
+/// [`HandshakeConfig::versions`](super::HandshakeConfig::versions).
 ///
 /// # Errors
 /// When `max_protocol` is not among [`VERSIONS`].
@@ -107,7 +108,8 @@ impl Message {
         }
     }
 
-    /// This message as a node of `version` knows it: borrowed if nothing is left out, `None` if that version lacks it.
+    /// Converts this message for a node that speaks `version`. Borrowed if it is unchanged; `None` if that version
+    /// lacks the message.
     pub(super) fn in_version(&self, version: u16) -> Option<Cow<'_, Message>> {
         if self.since() > version {
             return None;
@@ -126,7 +128,7 @@ impl Message {
         Some(Cow::Owned(message))
     }
 
-    /// This message as it was decoded, in the types of the newest version.
+    /// Converts a decoded message from its wire form back to the newest types: a special call becomes a `StartOnce`.
     pub(crate) fn restored(mut self) -> Self {
         if let Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. } = &mut self {
             body.restore_start();

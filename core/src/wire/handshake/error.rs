@@ -6,7 +6,7 @@ use smol_str::SmolStr;
 
 use crate::id::{Addr, Boot, Member, NodeId};
 
-/// Why there is no authenticated link. The handshake is over: send [`refusal`](super::Handshake::refusal), close.
+/// Why a handshake failed. Send the [`refusal`](super::Handshake::refusal), if there is one, and close the stream.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum HandshakeError {
@@ -24,32 +24,32 @@ pub enum HandshakeError {
         /// The versions of the other side.
         theirs: RangeInclusive<u16>,
     },
-    /// It belongs to another cluster.
+    /// The peer belongs to another cluster.
     #[error("node `{node}` belongs to cluster `{theirs}`, this node to `{ours}`: give both the same cluster name")]
     Cluster {
-        /// The other node, as it calls itself.
+        /// The name that the peer claims.
         node: NodeId,
         /// The cluster of this node.
         ours: SmolStr,
         /// The cluster of the other side.
         theirs: SmolStr,
     },
-    /// It was built with other limits, and would refuse what this node sends, or the reverse.
+    /// The peer was built with different size limits, so one node would reject the other's messages.
     #[error("node `{node}` was built with other size limits: run the same build on both")]
     Limits {
-        /// The other node, as it calls itself.
+        /// The name that the peer claims.
         node: NodeId,
     },
     /// The peer has none of this node's cookies, or the handshake was altered in transit.
     #[error("node `{node}` does not know this cluster's cookie: give both nodes the same one")]
     Cookie {
-        /// The other node, as it calls itself.
+        /// The name that the peer claims.
         node: NodeId,
     },
     /// The peer's certificate does not cover its name.
     #[error("node `{node}` has a certificate for another name or cluster: have one made for it")]
     Certificate {
-        /// The other node, as it calls itself.
+        /// The name that the peer claims.
         node: NodeId,
     },
     /// The other side is this very node, in this incarnation.
@@ -60,7 +60,7 @@ pub enum HandshakeError {
     SameName {
         /// The name.
         node: NodeId,
-        /// The other's incarnation.
+        /// The other process's incarnation.
         boot: Boot,
     },
     /// An authenticated member reports that an older process holds this node's name.
@@ -71,7 +71,7 @@ pub enum HandshakeError {
     NameTaken {
         /// The other process.
         holder: Member,
-        /// Where it is reached.
+        /// The other process's address.
         addr: Addr,
         /// The reporting member, which may be the holder.
         by: Member,
@@ -79,7 +79,7 @@ pub enum HandshakeError {
     /// This node's own message was reflected.
     #[error("the other side echoes this node's handshake: check the address and any proxy in between")]
     Reflected,
-    /// The other side refused, and says why in its own log only.
+    /// The peer rejected the handshake. The reason is only in the peer's log.
     #[error(
         "the other side refused this node: the cluster name, the cookie or the certificate is not the right one, its log says which"
     )]

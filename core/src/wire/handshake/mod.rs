@@ -8,11 +8,12 @@
 //!           <------------------------------------- proof   the same, and over the first proof
 //! ```
 //!
-//! The responder proves last, so that a stranger who connects gets nothing to try guesses on. Either side refuses its
-//! own nonce. Strangers are told one thing only, that they are refused; the reason is in the local error.
+//! The responder sends its proof last, so an unauthenticated client gets nothing to test cookie guesses against. Each
+//! side rejects its own nonce. A rejected peer learns only that it was rejected; the reason is in the local error.
 //!
-//! Two processes of one name prove themselves, too: of them the one that has gone by it for longer keeps it, and the other is told so. So is a
-//! process whose name another one has, as a third node knows: see [`Handshake::name_taken`].
+//! Two processes with the same name also authenticate. The one that has held the name longer keeps it, and the other
+//! receives a rejection. A third node that knows the name's holder rejects the newcomer likewise: see
+//! [`Handshake::name_taken`].
 
 mod error;
 mod said;
@@ -55,10 +56,11 @@ pub struct HandshakeConfig {
 }
 
 impl HandshakeConfig {
-    /// For `member`, reached at `addr`, of the cluster `cluster`, over a channel without TLS.
+    /// Creates the configuration for `member`, which listens at `addr` in the cluster `cluster`, for a channel without
+    /// TLS.
     ///
     /// # Errors
-    /// When the cluster's name is not of 1 to 128 bytes, or the address not of 1 to 256.
+    /// When the cluster name is not 1 to 128 bytes long, or the address is not 1 to 256 bytes long.
     pub fn new(
         member: Member,
         addr: impl AsRef<str>,
@@ -120,7 +122,7 @@ impl HandshakeConfig {
         self
     }
 
-    /// The same for the incarnation that the node has now.
+    /// A copy of this configuration for the node's current incarnation.
     pub(crate) fn for_member(&self, member: &Member) -> Self {
         Self { member: member.clone(), ..self.clone() }
     }
@@ -149,18 +151,18 @@ pub struct Peer {
     pub member: Member,
     /// Where it can be reached.
     pub addr: Addr,
-    /// The highest boot it knows of this node's name.
+    /// The highest boot of this node's name that the peer knows.
     pub known: Option<Boot>,
     /// The version of the protocol to speak.
     pub version: u16,
 }
 
-/// What to do next.
+/// The caller's next action in a handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Send this and wait for the answer.
     Send(Vec<u8>),
-    /// Send this, if there is anything; the link is open.
+    /// The handshake has succeeded. Send the last message, if there is one; the link is then open.
     Done {
         /// The last message for the peer.
         send: Option<Vec<u8>>,
@@ -169,7 +171,7 @@ pub enum Step {
     },
 }
 
-/// One side of one handshake. Each piece of bytes is one frame's payload.
+/// One side of a handshake. Each message that it takes or returns is the payload of one frame.
 #[derive(Debug)]
 pub struct Handshake {
     config: HandshakeConfig,
@@ -179,24 +181,24 @@ pub struct Handshake {
     agreed: Option<Agreed>,
 }
 
-/// What both sides know once they have proved themselves.
+/// The state that both sides share once they are authenticated.
 #[derive(Debug)]
 struct Agreed {
     key: Key,
     transcript: [u8; HASH],
-    /// Which side this one is.
+    /// This node's role in the handshake.
     prover: Prover,
 }
 
 #[derive(Debug)]
 enum State {
-    /// The responder has heard nothing yet.
+    /// The responder waits for the initiator's hello.
     Listening,
-    /// The initiator has said this hello.
+    /// The initiator has sent this hello and waits for the responder's.
     Called { hello: Vec<u8> },
     /// The responder waits for the proof.
     Challenged { peer: Peer, transcript: [u8; HASH] },
-    /// The initiator has given its proof and waits for the other.
+    /// The initiator has sent its proof and waits for the responder's.
     Proved { peer: Peer, transcript: [u8; HASH] },
     /// The responder is done; the initiator may yet refuse it.
     Open { peer: Member, transcript: [u8; HASH] },
@@ -205,11 +207,11 @@ enum State {
 }
 
 impl Handshake {
-    /// The side that opened the stream, and the first thing to send. The nonce must be fresh from a source of
-    /// randomness that cannot be guessed.
+    /// Starts the handshake on the side that opened the stream, and returns the first message to send. The nonce must
+    /// be fresh and unpredictable.
     ///
     /// # Errors
-    /// Never with a configuration of the sizes that [`HandshakeConfig::new`] takes.
+    /// Never for a configuration that [`HandshakeConfig::new`] has accepted.
     pub fn initiator(config: HandshakeConfig, nonce: Nonce) -> Result<(Self, Vec<u8>), HandshakeError> {
         let hello = config.hello(nonce, None)?;
         let state = State::Called { hello: hello.clone() };
@@ -289,7 +291,7 @@ impl Handshake {
                 let proof: Proof = said::read(body)?;
                 let beside = beside(said, None);
                 let claim = self.claim(Prover::Responder, &transcript, &beside);
-                // One proof for one cookie: the responder's was chosen by what matched.
+                // The responder must send exactly one proof, for the cookie that matched.
                 let key = self.matching(&claim, &proof.macs).filter(|_| proof.macs.len() == 1 && proof.known.is_none());
                 let Some(key) = key.cloned() else { return Err(HandshakeError::Cookie { node: peer.member.node }) };
                 if self.is_namesake(&peer) {
@@ -309,7 +311,7 @@ impl Handshake {
         }
     }
 
-    /// Checks a hello: who says it, and what it knows of this node's name.
+    /// Validates the peer's hello. Returns the peer, and the highest boot that it knows for this node's name.
     fn greet(&self, version: u16, body: &[u8]) -> Result<(Peer, Option<Boot>), HandshakeError> {
         let Hello { cluster, member, addr, limits, nonce, known } = said::read(body)?;
         if cluster != self.config.cluster {
@@ -338,12 +340,14 @@ impl Handshake {
         peer.member.node == self.config.member.node
     }
 
-    /// In milliseconds, where a boot has its place otherwise.
+    /// How long this process has held its name, in milliseconds. It is a `Boot` because it travels in the proof's
+    /// `known` field.
     fn age(&self) -> Boot {
         Boot(u64::try_from(self.config.age.as_millis()).unwrap_or(u64::MAX))
     }
 
-    /// The initiator has this node's name, and has gone by it for `age`. Both sides go by what the two have said of themselves.
+    /// Resolves a conflict with an initiator that has held this node's name for `age`. The older process keeps the
+    /// name; on a tie, the lower boot does.
     fn settle_name(&mut self, peer: Peer, age: Boot) -> HandshakeError {
         let (own, addr) = (self.config.member.clone(), self.config.addr.clone());
         let keeps = (self.age(), Reverse(own.boot)) > (age, Reverse(peer.member.boot));
@@ -355,7 +359,7 @@ impl Handshake {
         self.is_taken(holder, addr, peer.member)
     }
 
-    /// The other side says, or agrees, whose this name is.
+    /// The error for a name conflict that `holder` wins: `SameName` if this node is the holder, otherwise `NameTaken`.
     fn is_taken(&self, holder: Member, addr: Addr, by: Member) -> HandshakeError {
         if holder == self.config.member {
             return HandshakeError::SameName { node: by.node, boot: by.boot };
@@ -390,7 +394,7 @@ impl Handshake {
         said::write(&self.config.versions, Sort::Proof, &Proof { known, macs })
     }
 
-    /// The responder's verdict on the initiator's proof, and its own proof under the cookie that matched.
+    /// Verifies the initiator's proof, and builds the responder's proof with the cookie that matched.
     fn answer(
         &mut self,
         peer: Peer,
@@ -423,7 +427,7 @@ impl Handshake {
         Claim { prover, exporter: &self.config.exporter, transcript, beside }
     }
 
-    /// The key under which one of `proofs` holds. All keys are tried, whichever matches.
+    /// The key that verifies one of `proofs`. All keys are tried, even after a match.
     fn matching(&self, claim: &Claim<'_>, proofs: &[[u8; HASH]]) -> Option<&Key> {
         self.config.keys.iter().fold(None, |found, key| match key.verifies(claim, proofs) {
             true => found.or(Some(key)),
@@ -434,16 +438,17 @@ impl Handshake {
     fn refuse(&mut self, error: &HandshakeError) {
         self.refusal = match error {
             HandshakeError::Stranger | HandshakeError::Refused | HandshakeError::Over => None,
-            // Said by the side that has found it out.
+            // Keep the refusal that `settle_name` has stored, if this side detected the conflict.
             HandshakeError::SameName { .. } | HandshakeError::NameTaken { .. } => return,
-            // Its hello is nothing a stranger would not get, and lets a node that dialled itself see that it did.
+            // Reply with a hello, so that a node that dialled itself notices. Any unauthenticated client would get the
+            // same hello.
             HandshakeError::Myself => self.config.hello(self.nonce, None).ok(),
             _ => Some(said::head(&self.config.versions, Sort::Refusal)),
         };
     }
 }
 
-/// What a refusal of a name says, for its proof to cover.
+/// The bytes of a `Taken` message that its proof covers: the header, and the holder's name, address and boot.
 fn holding(said: &[u8], holder: &Member, addr: &Addr) -> Vec<u8> {
     let mut bytes = said[..said.len().min(said::HEAD)].to_vec();
     bytes.extend_from_slice(&secret::transcript(holder.node.as_str().as_bytes(), addr.as_bytes()));
@@ -451,7 +456,7 @@ fn holding(said: &[u8], holder: &Member, addr: &Addr) -> Vec<u8> {
     bytes
 }
 
-/// All that goes beside a proof, for the proof to cover: the head, and the boot that is known.
+/// The other bytes of a `Proof` message, which the proof also covers: the header and the `known` boot.
 fn beside(said: &[u8], known: Option<Boot>) -> Vec<u8> {
     let mut bytes = said[..said.len().min(said::HEAD)].to_vec();
     bytes.push(u8::from(known.is_some()));

@@ -17,10 +17,10 @@ use crate::wire::{bounded, codec};
 pub const HANDSHAKE_LIMIT: usize = 4 << 10;
 
 const MAGIC: [u8; 4] = *b"PHUB";
-/// The size of the head, in bytes.
+/// The size of the header, in bytes.
 pub(super) const HEAD: usize = MAGIC.len() + 5;
 
-/// What sort of thing is said.
+/// The type of a handshake message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Sort {
@@ -30,7 +30,7 @@ pub(super) enum Sort {
     Refusal = 255,
 }
 
-/// What a node says of itself before anything is proved.
+/// A node's introduction, sent before either side is authenticated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Hello {
     pub(super) cluster: SmolStr,
@@ -38,21 +38,23 @@ pub(super) struct Hello {
     pub(super) addr: Addr,
     pub(super) limits: u64,
     pub(super) nonce: [u8; HASH],
-    /// The highest boot the speaker knows of the listener's name, once it knows that name.
+    /// The highest boot that the sender knows for the receiver's name. `None` in the initiator's hello, which is sent
+    /// before the receiver's name is known.
     pub(super) known: Option<Boot>,
 }
 
-/// That a node holds a cookie.
+/// Proves that the sender holds the cluster's cookie.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Proof {
-    /// As in [`Hello`]; between two of one name, for how many milliseconds the initiator has gone by it.
+    /// As in [`Hello`]. If both nodes have the same name, it is instead how long the initiator has held that name, in
+    /// milliseconds.
     pub(super) known: Option<Boot>,
-    /// One for each cookie of the initiator's; the responder's one is for the cookie that matched.
+    /// The initiator sends one MAC for each of its cookies. The responder sends one, for the cookie that matched.
     #[serde(with = "bounded::list")]
     pub(super) macs: Vec<[u8; HASH]>,
 }
 
-/// That the listener's name is another process's. Said to nobody who has not proved itself.
+/// Reports which process holds the receiver's name. Sent only to authenticated peers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Taken {
     pub(super) holder: Member,
@@ -67,7 +69,7 @@ pub(super) fn limits_digest() -> u64 {
     stable_hash(&bytes)
 }
 
-/// The bytes of a thing said.
+/// Encodes a handshake message: the header, then `body`.
 pub(super) fn write<T: Serialize>(
     versions: &RangeInclusive<u16>,
     sort: Sort,
@@ -79,7 +81,7 @@ pub(super) fn write<T: Serialize>(
     Ok(bytes)
 }
 
-/// The bytes of a refusal: the same for every reason.
+/// Encodes a message header. A refusal is only a header, so it looks the same for every reason.
 pub(super) fn head(versions: &RangeInclusive<u16>, sort: Sort) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(HEAD + 192);
     bytes.extend_from_slice(&MAGIC);
@@ -89,7 +91,7 @@ pub(super) fn head(versions: &RangeInclusive<u16>, sort: Sort) -> Vec<u8> {
     bytes
 }
 
-/// The version to speak, the sort, and the body's bytes.
+/// Parses the header. Returns the negotiated protocol version, the message type, and the body's bytes.
 pub(super) fn read_head<'a>(
     ours: &RangeInclusive<u16>,
     bytes: &'a [u8],
@@ -119,7 +121,7 @@ pub(super) fn read_head<'a>(
     Ok((version, sort, body))
 }
 
-/// The body that is the whole of `bytes`.
+/// Decodes a message body, which must take up all of `bytes`.
 pub(super) fn read<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, HandshakeError> {
     codec::decode_body(bytes).map_err(|_| HandshakeError::Malformed("the body does not decode"))
 }

@@ -1,4 +1,4 @@
-//! The cookie, the keys made of it, and the proofs made with them.
+//! The cookie, the keys derived from it, and the proofs made with those keys.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -27,7 +27,7 @@ pub struct CookieError {
 }
 
 impl Cookie {
-    /// The fewest bytes that are accepted.
+    /// The minimum length of a cookie, in bytes.
     pub const MIN_LEN: usize = 8;
     /// Fewer bytes than this are [weak](Cookie::is_weak).
     pub const STRONG_LEN: usize = 32;
@@ -64,7 +64,7 @@ impl fmt::Debug for Cookie {
     }
 }
 
-/// Who gives a proof: part of it, so that one side's is worth nothing from the other.
+/// The role of the side that makes a proof. The proof covers the role, so it cannot be reflected back to its sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Prover {
@@ -72,13 +72,13 @@ pub(super) enum Prover {
     Responder = b'r',
 }
 
-/// What a proof is about: all that was said, on which channel.
+/// The data that a proof authenticates: the prover's role, the TLS channel, and the handshake so far.
 #[derive(Clone, Debug)]
 pub(super) struct Claim<'a> {
     pub(super) prover: Prover,
     pub(super) exporter: &'a [u8; HASH],
     pub(super) transcript: &'a [u8; HASH],
-    /// What the prover says beside the proof.
+    /// The other fields of the message that carries the proof.
     pub(super) beside: &'a [u8],
 }
 
@@ -106,14 +106,14 @@ impl Key {
             .into()
     }
 
-    /// Whether one of `proofs` proves the claim; takes as long whether or not.
+    /// Whether one of `proofs` is valid for the claim. The comparison takes constant time.
     pub(super) fn verifies(&self, claim: &Claim<'_>, proofs: &[[u8; HASH]]) -> bool {
         let expected = self.prove(claim);
         proofs.iter().fold(subtle::Choice::from(0), |found, proof| found | expected.ct_eq(proof)).into()
     }
 }
 
-/// The hash of two things that were said, each with its length, so that no two pairs are alike.
+/// Hashes two byte strings. Each is prefixed with its length, so that different pairs never give the same input.
 pub(super) fn transcript(first: &[u8], second: &[u8]) -> [u8; HASH] {
     let mut hash = Sha256::new();
     for part in [first, second] {
