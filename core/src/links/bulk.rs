@@ -1,6 +1,6 @@
-//! The bulk lane of a link: in order, except that small calls and replies overtake whatever else waits.
+//! The bulk lane of a link: first in, first out, except that small calls and replies overtake other messages.
 //!
-//! A call never overtakes one to the same child, and nothing overtakes a small call or reply.
+//! A call never overtakes an earlier call to the same child, and no message overtakes a small call or reply.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -9,9 +9,10 @@ use crate::driver::Packet;
 use crate::id::ChildId;
 use crate::protocol::{HubMessage, Message};
 
-/// The most bytes that a message may weigh and still overtake.
+/// The maximum size in bytes of a message that may overtake others.
 const SMALL: usize = 8 << 10;
-/// By how many places a message can be overtaken. A receiver takes a call for a duplicate if it comes behind 4,096 later ones.
+/// The maximum number of places by which a message can be overtaken. A receiver treats a call as a duplicate if it
+/// arrives after 4,096 later ones.
 const LEAD: u64 = 2_048;
 
 #[derive(Debug, Default)]
@@ -32,7 +33,7 @@ struct Entry {
 }
 
 impl Bulk {
-    /// The weight of all that waits.
+    /// The estimated size of all queued messages, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -55,7 +56,8 @@ impl Bulk {
         queue.push_back(Entry { place: self.pushed, weight, message });
     }
 
-    /// Moves about `room` bytes of small calls and replies to `into`, and as many of the rest, so that neither starves the other.
+    /// Moves about `room` bytes of small calls and replies to `into`, and as many of the rest, so that neither starves
+    /// the other.
     pub(super) fn take(&mut self, room: usize, into: &mut Vec<Packet>) {
         let last = self.rest.front().map_or(u64::MAX, |first| first.place + LEAD);
         self.bytes -= take(&mut self.express, last, room, into);
@@ -74,7 +76,7 @@ impl Bulk {
     }
 }
 
-/// Takes entries up to the place `last`, and returns their weight.
+/// Moves about `room` bytes of entries whose `place` is at most `last` to `into`. Returns their estimated size.
 fn take(queue: &mut VecDeque<Entry>, last: u64, room: usize, into: &mut Vec<Packet>) -> usize {
     let mut taken = 0;
     while let Some(entry) = queue.pop_front_if(|entry| taken < room && entry.place <= last) {

@@ -1,7 +1,7 @@
 //! A node's links without sockets: handshakes, frames, duplicate links, lanes and congestion.
 //!
-//! [`Links`] turns streams of bytes into [`Input`]s, and the network's [`Effect`]s into bytes. The driver only connects,
-//! reads, writes and closes. `examples/embed.rs` is such a driver.
+//! [`Links`] turns streams of bytes into [`Input`]s, and the network's [`Effect`]s into bytes. The driver only
+//! connects, reads, writes and closes. `examples/embed.rs` is such a driver.
 //!
 //! A driver that runs each link in its own task, as `process-hub` does, uses the three parts of `Links` directly:
 //! [`Opening`], [`Table`] and [`SendQueue`].
@@ -30,9 +30,9 @@ use crate::wire::{HandshakeConfig, HandshakeError, Nonce, Peer};
 use crate::{Node, Time};
 use stream::{Stage, Stream};
 
-/// Bytes that may wait for one peer.
+/// The limit on queued outgoing bytes for one peer.
 const OUTBOUND_BYTES: usize = 8 << 20;
-/// Accepted connections that may be in their handshake at one time.
+/// The limit on accepted connections that have not finished their handshake.
 const STRANGERS: usize = 128;
 
 /// The driver's next job on its sockets.
@@ -47,7 +47,8 @@ pub enum Socket {
 /// All links of one node.
 ///
 /// In each turn of its loop, the driver:
-/// 1. reports its sockets' events: [`accepted`](Self::accepted), [`received`](Self::received), [`closed`](Self::closed);
+/// 1. reports its sockets' events: [`accepted`](Self::accepted), [`received`](Self::received),
+///    [`closed`](Self::closed);
 /// 2. passes each [`next_input`](Self::next_input) to the node, and each effect to [`apply`](Self::apply);
 /// 3. calls [`write`](Self::write), and does each [`socket`](Self::socket) job;
 /// 4. waits for an event, or the earlier of its own and the node's [`next_timeout`](Self::next_timeout).
@@ -61,11 +62,12 @@ pub struct Links {
     jobs: VecDeque<Socket>,
 }
 
-/// The table changes only as the node learns of these, so that both always agree on which link is open.
+/// A pending link event. The table changes only when the event is passed to the node, so both always agree on which
+/// link is open.
 #[derive(Debug)]
 enum Event {
     Proved(LinkId, Peer, Option<Addr>),
-    /// Dropped if that link to that member is not the open one.
+    /// An input from a link. It is dropped if that link is no longer the open link to the member.
     OnLink(LinkId, Member, Input),
     Lost(LinkId, Member),
     Input(Input),
@@ -87,7 +89,8 @@ impl Links {
         }
     }
 
-    /// The listener has accepted a connection. `None` if too many others are in their handshake: close it.
+    /// Registers an accepted connection. Returns `None` if too many handshakes are in progress; the driver must then
+    /// close it.
     pub fn accepted(&mut self, now: Time, node: &Node) -> Option<LinkId> {
         let is_stranger = |stream: &&Stream| stream.dialled.is_none() && matches!(stream.stage, Stage::Opening(_));
         if self.streams.values().filter(is_stranger).count() >= STRANGERS {
@@ -178,8 +181,8 @@ impl Links {
         None
     }
 
-    /// Offers the waiting bytes of each connection to `socket`, which returns how many it has taken: 0 while the
-    /// connection is full or not established yet. Also ends the connections whose time is up.
+    /// Passes each connection's pending bytes to `socket`, which returns how many it wrote: 0 while the connection is
+    /// full or not established yet. Also closes connections that have timed out.
     pub fn write(&mut self, now: Time, mut socket: impl FnMut(LinkId, &[u8]) -> usize) {
         let mut ended = Vec::new();
         for (link, stream) in &mut self.streams {
@@ -199,14 +202,15 @@ impl Links {
         self.jobs.pop_front()
     }
 
-    /// When the next turn is due without an event; a time that has passed means at once.
+    /// When the driver must run its loop again even without an event. A time in the past means at once.
     #[must_use]
     pub fn next_timeout(&self) -> Option<Time> {
         let at_once = (!self.events.is_empty() || !self.jobs.is_empty()).then_some(Time::ZERO);
         at_once.or_else(|| self.streams.values().filter_map(Stream::deadline).min())
     }
 
-    /// The driver's clock starts with its process, so `now` is the age of the node's name.
+    /// The configuration and a fresh nonce for one handshake. The driver's clock starts with its process, so `now` is
+    /// how long this process has held its name.
     fn credentials(&mut self, now: Time, node: &Node) -> (HandshakeConfig, Nonce) {
         let mut nonce = Nonce::default();
         self.nonces.fill_bytes(&mut nonce);
@@ -230,7 +234,7 @@ impl Links {
             });
         };
         replaced.into_iter().for_each(|old| self.close_when_written(old.id));
-        // The first frame tells the other end that the link was kept.
+        // The first frame confirms to the peer that this node kept the link.
         self.send(member.clone(), Lane::Probe, Packet::KEEPALIVE);
         Some(LinkEvent::Up { member, addr, dialled, known })
     }
@@ -274,7 +278,7 @@ impl Links {
     }
 }
 
-/// Without the generator of nonces, which is a secret.
+/// Omits the nonce generator, whose state is secret.
 impl fmt::Debug for Links {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Links")

@@ -1,4 +1,4 @@
-//! The opening of a link, from its first bytes until both ends have proved themselves.
+//! The opening of a link, from its first bytes until both ends are authenticated.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -25,23 +25,23 @@ pub struct Opening {
 pub struct Proved {
     /// The other end.
     pub peer: Peer,
-    /// The bytes that have arrived beyond the handshake. Push all further ones into it.
+    /// A reader holding any bytes that arrived after the handshake. Push all further bytes into it.
     pub frames: FrameReader,
 }
 
-/// A stream gives no link: send the output that there is, then close it.
+/// Opening a link failed. Send any pending output, then close the stream.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
     /// The handshake failed.
     #[error(transparent)]
     Handshake(#[from] HandshakeError),
-    /// The bytes are no frames.
+    /// The bytes are not valid frames.
     #[error(
         "the peer did not speak this protocol ({0}): another service listens there, or speaks TLS where this node does not"
     )]
     Frame(#[from] FrameError),
-    /// The peer has proved itself, but its name is taken. The output tells it so.
+    /// The peer is authenticated, but another process holds its name. The output contains the rejection for the peer.
     #[error(
         "the node at {addr} calls itself `{node}`, as another process does, which is up at {first}: give each node of a cluster a name of its own"
     )]
@@ -50,7 +50,7 @@ pub enum OpenError {
         node: NodeId,
         /// Where the peer listens.
         addr: Addr,
-        /// Where the other process does.
+        /// Where the process that holds the name listens.
         first: Addr,
     },
 }
@@ -78,7 +78,8 @@ impl Opening {
 
     /// Takes the next bytes of the stream, and appends the answer to `out`. `members` are [`crate::Node::members`].
     ///
-    /// An accepted stream is proved only with its first frame after the handshake: see [`super::Table::offer`].
+    /// An accepted stream yields [`Proved`] only once its first frame after the handshake arrives: see
+    /// [`super::Table::offer`].
     ///
     /// # Errors
     /// See [`OpenError`].
@@ -108,7 +109,7 @@ impl Opening {
         Ok(self.peer.take().map(|peer| Proved { peer, frames: mem::take(&mut self.frames) }))
     }
 
-    /// Whether the peer has proved itself. If it closes the stream now, it keeps another link.
+    /// Whether the peer is authenticated. If such a peer closes the stream, it has chosen to keep another link.
     #[must_use]
     pub fn is_authenticated(&self) -> bool {
         self.peer.is_some()
@@ -138,8 +139,8 @@ impl Opening {
     }
 }
 
-/// The other process that keeps the name of `member`, which listens at `addr`: one that is up and not suspect. A port
-/// has one owner, so at the same address `member` is the next incarnation of that process.
+/// Finds another process that holds the name of `member` and is up, not suspect. `addr` is where `member` listens. Two
+/// processes cannot share an address, so a match at `addr` is an earlier incarnation and does not count.
 #[must_use]
 pub fn holder<'a>(members: &'a [MemberInfo], member: &Member, addr: &Addr) -> Option<&'a MemberInfo> {
     let other = members.iter().find(|info| info.member.node == member.node && info.member.boot != member.boot)?;

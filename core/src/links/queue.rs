@@ -7,7 +7,7 @@ use super::bulk::Bulk;
 use super::weight::weight;
 use crate::driver::{Lane, Packet};
 
-/// Bytes of probes that may wait: they are tiny, and stale ones are worthless.
+/// The limit on queued probe bytes. Probes are tiny, and stale ones are worthless.
 const PROBE_BYTES: usize = 256 << 10;
 
 /// The result of [`SendQueue::enqueue`].
@@ -15,9 +15,10 @@ const PROBE_BYTES: usize = 256 << 10;
 pub enum Pushed {
     /// The message waits to be written.
     Queued,
-    /// It was dropped, and the queue has just become congested: report [`Congested`](crate::driver::LinkEvent::Congested).
+    /// The message was dropped, and the queue has just become congested: report
+    /// [`Congested`](crate::driver::LinkEvent::Congested).
     Overflowed,
-    /// It was dropped: its lane was full already.
+    /// The message was dropped because its lane was already full.
     Dropped,
 }
 
@@ -32,7 +33,7 @@ pub struct SendQueue {
 }
 
 impl SendQueue {
-    /// A queue that is congested from when more than `high` bytes would wait until a quarter of that is left.
+    /// Creates a queue that becomes congested above `high` bytes, and recovers when it drains to a quarter of that.
     #[must_use]
     pub fn new(high: usize) -> Self {
         Self { high, probes: VecDeque::new(), probe_bytes: 0, bulk: Bulk::default(), congested: false }
@@ -71,7 +72,7 @@ impl SendQueue {
         drained
     }
 
-    /// About how many bytes wait.
+    /// The estimated size of all queued messages, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.probe_bytes + self.bulk.bytes()

@@ -11,18 +11,18 @@ use crate::wire::{FrameReader, Peer};
 
 /// How long connecting and the handshake may take together.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the peer may read nothing while bytes wait for it.
+/// How long the socket may accept no bytes while output is pending.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Bytes encoded at a time, unless one message is larger: a probe never waits behind more.
+/// How many bytes are encoded at a time, unless a single message is larger. This bounds how long a probe waits.
 const CHUNK: usize = 64 << 10;
 
 #[derive(Debug)]
 pub(super) struct Stream {
     pub(super) stage: Stage,
-    /// The address of a dial that the node still awaits an answer to.
+    /// The dialled address, until the dial's outcome is queued for the node.
     pub(super) dialled: Option<Addr>,
     pub(super) out: Vec<u8>,
-    /// Whether to close it once all is written.
+    /// Whether to close the connection once all output is written.
     pub(super) closing: bool,
     began: Time,
     /// Since when the socket has taken no bytes of `out`.

@@ -1,15 +1,15 @@
-//! The open links of a node, at most one for each name, and which of two stays.
+//! The open links of a node, at most one per peer name, and the rule that resolves duplicates.
 
 use alloc::collections::BTreeMap;
 use core::cmp::Ordering;
 
 use crate::id::{Member, NodeId};
 
-/// Names one connection of a node. No two have the same.
+/// Identifies one connection of a node. Ids are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId(pub u64);
 
-/// The open links by the name at their other end, each with a `T` of the driver's.
+/// The open links, keyed by the peer's name. Each carries driver data of type `T`.
 #[derive(Debug)]
 pub struct Table<T> {
     local: NodeId,
@@ -38,8 +38,8 @@ impl<T> Table<T> {
     /// Offers an authenticated link, which this node has `dialled` or accepted. Returns the link that it replaces.
     ///
     /// Both ends must keep the same link. The dialling end decides first, and sends a frame if it keeps the link; the
-    /// other end decides only after that frame. So of two links that one end dialled, that end's choice counts. Of two
-    /// that both dialled, the one of the smaller name stays.
+    /// accepting end decides only after that frame. So if one node dialled both links, that node chooses. If each node
+    /// dialled one, the link dialled by the node with the smaller name stays.
     ///
     /// # Errors
     /// Hands `data` back if the older link stays: close the new one.
@@ -66,7 +66,7 @@ impl<T> Table<T> {
         self.open.get_mut(&member.node).filter(|link| link.member.boot == member.boot)
     }
 
-    /// Whether `id` is the link to `member`. Drop the frames of a link that is not.
+    /// Whether `id` is the open link to `member`. Drop frames that arrive on any other link.
     #[must_use]
     pub fn is_open(&self, id: LinkId, member: &Member) -> bool {
         self.named(&member.node).is_some_and(|link| link.id == id)
@@ -95,7 +95,7 @@ mod tests {
         Member { node: NodeId::new(name).unwrap(), boot: Boot(boot) }
     }
 
-    /// Offers links (peer's name, its boot, opened by us) to node `m` and says which were kept.
+    /// Offers links, as (peer's name, peer's boot, dialled by us), to node `m`. Returns whether each was accepted.
     fn offered(links: &[(&str, u64, bool)]) -> Vec<bool> {
         let mut table = Table::new(NodeId::new("m").unwrap());
         let offer = |(at, (name, boot, ours)): (usize, &(&str, u64, bool))| {

@@ -2,15 +2,15 @@
 
 use crate::protocol::{Assignment, Batch, HandoverStep, Hello, HubMessage, Message, WireContext, WireMemory};
 
-/// Bytes of a frame beyond what its message carries, as an estimate.
+/// The estimated fixed overhead of a frame, in bytes.
 pub(super) const OVERHEAD: usize = 64;
-/// Bytes of an entry in a batch or listing beyond its names and arguments, as an estimate. Not more than the core's own,
-/// by which it holds itself back.
+/// The estimated overhead of an entry in a batch or listing, in bytes. It must not exceed the estimate that the core
+/// uses for its flow control.
 const ENTRY: usize = 16;
-/// The same of a row that is gone.
+/// The estimated overhead of a removed row, in bytes.
 const GONE: usize = 12;
 
-/// About how many bytes a message holds here and takes on the wire.
+/// Estimates a message's size in memory and on the wire, in bytes.
 pub(super) fn weight(message: &Message) -> usize {
     let carried = match message {
         Message::Swim(bytes) => bytes.len(),
@@ -38,7 +38,7 @@ fn body_weight(body: &HubMessage) -> usize {
         HubMessage::Handover { step: HandoverStep::Taken(Err(reason)), .. } => reason.len(),
         HubMessage::Hello(hello) => hello_weight(hello),
         HubMessage::Memory(memory) | HubMessage::Reset(memory) => memory_weight(memory),
-        // Small, whatever is in them.
+        // These messages are always small, so `OVERHEAD` covers them.
         HubMessage::BatchAck { .. }
         | HubMessage::Resync { .. }
         | HubMessage::Pull { .. }
