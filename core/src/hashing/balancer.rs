@@ -1,4 +1,5 @@
-//! The load balancer's arithmetic: samples to scores, scores to shares. In integers, so that it is the same everywhere.
+//! The load balancer's arithmetic: samples to scores, scores to shares. It uses integers, so that every platform gets
+//! the same results.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -10,15 +11,16 @@ use crate::id::NodeId;
 /// A score in millionths: 0 is idle, 1,000,000 is full.
 pub type Score = u32;
 
-/// The whole of a score.
+/// The score of a fully loaded node.
 const FULL: u64 = 1_000_000;
-/// What a node without a sample is taken to have: half.
+/// The score assumed for a node without samples: half load.
 const UNKNOWN: Score = 500_000;
-/// No node's share falls below a tenth of an idle one's.
+/// The minimum share of a node: a tenth of an idle node's share.
 const LEAST: i64 = 100_000;
 
 impl LoadSample {
-    /// Its score: processor 0.4, run queue (of 100) 0.3, children (of 10,000) 0.2, memory (of 1 GiB) 0.1.
+    /// The sample's load score, a weighted sum: CPU 0.4, run queue 0.3 (full at 100), children 0.2 (full at 10,000),
+    /// memory 0.1 (full at 1 GiB).
     #[must_use]
     pub fn score(&self) -> Score {
         let part = |value: u64, full: u64, weight: u64| value.min(full) * weight / full;
@@ -40,7 +42,7 @@ pub(crate) struct Balancer {
 }
 
 impl Balancer {
-    /// Takes a sample of a node.
+    /// Records a load sample of a node.
     pub(crate) fn sample(&mut self, node: &NodeId, sample: &LoadSample, options: &LoadBalancer) {
         let history = self.history.entry(node.clone()).or_default();
         history.push_front(sample.score());
@@ -70,8 +72,9 @@ impl Balancer {
         nodes.iter().map(|node| (node.clone(), self.score(node, options))).collect()
     }
 
-    /// Chooses one of `nodes`, so that over any run of choices each gets its share: what it has free, of all that is
-    /// free. (Smooth weighted round-robin: within one of the exact quota at every moment, whatever the batches.)
+    /// Chooses one of `nodes`, so that over time each is chosen in proportion to its free capacity. This is smooth
+    /// weighted round-robin, which keeps each node within one choice of its exact quota, however the choices are
+    /// batched.
     pub(crate) fn choose(&mut self, nodes: &[&NodeId], options: &LoadBalancer) -> Option<NodeId> {
         let full = i64::try_from(FULL).unwrap_or(i64::MAX);
         let mut total = 0;
@@ -80,11 +83,11 @@ impl Balancer {
             total += share;
             *self.owed.entry((*node).clone()).or_default() += share;
         }
-        // Of equals the first by name.
+        // Ties go to the first node by name.
         let owed = |node: &NodeId| self.owed.get(node).copied().unwrap_or(0);
         let chosen = nodes.iter().copied().reduce(|best, node| if owed(node) > owed(best) { node } else { best })?;
         *self.owed.entry(chosen.clone()).or_default() -= total;
-        // Clamp the credits, so that those earned among other candidates fade.
+        // Clamp the credits, so that credit earned against a different set of candidates does not persist.
         for owed in self.owed.values_mut() {
             *owed = (*owed).clamp(-total, total);
         }
@@ -126,7 +129,7 @@ mod tests {
         // Weights 1 and 0.5: a third of 0.4.
         assert_eq!(balancer.score(&node("a"), &options), 133_333);
         balancer.sample(&node("a"), &sample(0), &options);
-        assert_eq!(balancer.score(&node("a"), &options), 0, "only so many are remembered");
+        assert_eq!(balancer.score(&node("a"), &options), 0, "the history keeps only two samples");
     }
 
     #[test]
@@ -142,7 +145,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever the scores, over any number of choices each node is within one of its quota per other node.
+        /// For any scores and any number of choices, each node is chosen within two of its quota.
         #[test]
         fn every_node_gets_its_share(loads in prop::collection::vec(0..2_600_u32, 1..12), choices in 1..600_i64) {
             let options = LoadBalancer::default();

@@ -1,4 +1,4 @@
-//! What a change of the ring moves.
+//! Finds the hash ranges whose owners differ between two rings.
 
 use alloc::vec::Vec;
 
@@ -13,14 +13,15 @@ pub struct MovedRange {
     pub from: u64,
     /// The last hash.
     pub to: u64,
-    /// Who owned it: an index into the old ring's nodes.
+    /// The previous owner, as an index into the old ring's nodes.
     pub old: Option<usize>,
-    /// Who owns it now: an index into the new ring's nodes.
+    /// The new owner, as an index into the new ring's nodes.
     pub new: Option<usize>,
 }
 
-/// The ranges whose owner differs between two rings: ascending, none touching another with the same old and new owner,
-/// all there are. A range around the end of the hash space comes as two. Linear in the number of points.
+/// All ranges whose owner differs between two rings, in ascending order. Adjacent ranges with the same old and new
+/// owner are merged. A range that wraps around the end of the hash space is split in two. Linear in the number of
+/// points.
 #[must_use]
 pub fn moved(old: &Ring, new: &Ring) -> Vec<MovedRange> {
     if old == new {
@@ -54,13 +55,13 @@ pub fn moved(old: &Ring, new: &Ring) -> Vec<MovedRange> {
     }
 }
 
-/// Owners a child beyond which [`moved_owners`] compares rings as wholes: looking at so many for every point would cost
-/// more than looking at every child.
+/// Above this many owners per child, [`moved_owners`] reports the whole hash space: comparing so many owners at every
+/// point would cost more than checking every child.
 const MANY_OWNERS: usize = 8;
 
-/// The ranges in which the first `was` owners by the old ring are not, name by name and in this order, the first `is`
-/// by the new one: ascending, none touching another. With one owner a child these are the ranges of [`moved`]; with
-/// more than a few, or with as many as there are nodes with a weight, it is all or nothing.
+/// The ranges in which the first `was` owners on the old ring differ, in names or order, from the first `is` owners on
+/// the new ring. The ranges are ascending and not adjacent. With one owner per child they are the ranges of [`moved`].
+/// With many owners, or as many as there are weighted nodes, any change yields the whole hash space.
 #[must_use]
 pub fn moved_owners(old: &Ring, was: usize, new: &Ring, is: usize) -> Vec<(u64, u64)> {
     if old == new && was == is {
@@ -93,7 +94,7 @@ fn of_all(old: &Ring, new: &Ring) -> Vec<(u64, u64)> {
     join(moved(old, new).into_iter().map(|range| (range.from, range.to)))
 }
 
-/// Nodes that come and go, up to which [`of_few`] looks at them one by one.
+/// The most joining or leaving nodes that [`of_few`] handles.
 const FEW: usize = 4;
 
 /// A faster [`of_all`] for when few nodes join or leave and no weight changes: only their arcs change owners.
@@ -125,7 +126,7 @@ fn join(ranges: impl IntoIterator<Item = (u64, u64)>) -> Vec<(u64, u64)> {
     joined
 }
 
-/// A place on a ring, going upwards from hash 0: a point, and with it all that follow.
+/// A cursor over a ring's points, moving upwards from hash 0.
 struct Walk<'a> {
     points: &'a [u64],
     at: usize,
@@ -136,19 +137,19 @@ impl<'a> Walk<'a> {
         Walk { points: ring.points(), at: 0 }
     }
 
-    /// The last hash that this place is for.
+    /// The last hash that the current point owns.
     fn to(&self) -> u64 {
         self.points.get(self.at).map_or(u64::MAX, |point| last_hash(*point))
     }
 
-    /// Goes on to the place that the hash after `hash` is at.
+    /// Advances to the point that owns the hash after `hash`.
     fn pass(&mut self, hash: u64) {
         while self.points.get(self.at).is_some_and(|point| last_hash(*point) <= hash) {
             self.at += 1;
         }
     }
 
-    /// The first `most` distinct nodes from here on, beyond the last point from the first on.
+    /// The first `most` distinct nodes from the current point on, wrapping around at the end of the ring.
     fn first(&self, most: usize) -> SmallVec<[usize; MANY_OWNERS]> {
         let mut nodes = SmallVec::new();
         let (before, after) = self.points.split_at(self.at);
@@ -169,7 +170,7 @@ fn renamed(old: &Ring, new: &Ring) -> Vec<Option<usize>> {
     old.nodes().iter().map(|node| new.nodes().binary_search(node).ok()).collect()
 }
 
-/// The arcs of a ring from hash 0 upwards: the present one's owner and last hash, and what follows.
+/// A cursor over a ring's arcs from hash 0 upwards: the current arc's owner and last hash, and the remaining points.
 struct Arcs<'a> {
     owner: Option<usize>,
     to: u64,
@@ -185,9 +186,9 @@ impl<'a> Arcs<'a> {
         arcs
     }
 
-    /// Goes on to the arc after the hash `at`.
+    /// Advances to the arc that contains the hash after `at`.
     fn pass(&mut self, at: u64) {
-        // Of points at one place the first owns the arc, and the others own nothing.
+        // If several points share a position, the first owns the arc. Skip the others.
         while self.to <= at {
             self.take();
         }

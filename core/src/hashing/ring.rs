@@ -1,9 +1,9 @@
 //! The ring of consistent hashing: a pure function of a set of weighted nodes.
 //!
-//! The hash space is cut into [`STRATA`] equal strata, and a node of weight *w* has *w* points in each of them, at
-//! places that only its name decides. So points need no sorting beyond their stratum, the points of a stratum are found
-//! by multiplication, and a lookup searches among as many points as there are nodes. A hash belongs to the node of the
-//! first point at or after it, beyond the last to that of the first.
+//! The hash space is cut into [`STRATA`] equal strata. A node of weight *w* has *w* points in each stratum, at
+//! positions that depend only on its name. So points are sorted only within their stratum, a stratum's offset is a
+//! multiplication, and a lookup searches only one stratum. A hash belongs to the node of the first point at or after
+//! it, wrapping around at the end.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -19,24 +19,24 @@ use crate::id::NodeId;
 /// The most points a node can have in a stratum; a greater weight counts as this.
 pub const MAX_WEIGHT: u32 = 64;
 
-/// Points of a node of weight 1. Fewer make shares less even: the evenness test states what these achieve.
+/// The number of strata, and so of points for a node of weight 1. Fewer make shares less even; see the evenness test.
 const STRATA: usize = 1 << STRATA_BITS;
 const STRATA_BITS: u32 = 12;
 
-/// A point is one word: the upper 48 bits of a hash, then the index of its node. The index follows the order of the
-/// names, so that words sort as points do and two points at one place are ordered by the names of their nodes.
+/// A point is one `u64`: the upper 48 bits of a hash, then its node's index in these lower bits. Indexes follow the
+/// order of node names, so points sort by position, and by node name on a tie.
 const INDEX_BITS: u32 = 16;
 const INDEX_MASK: u64 = (1 << INDEX_BITS) - 1;
 
-/// Who owns which part of the hash space.
+/// A consistent-hashing ring: maps each hash to the node that owns it.
 ///
-/// Equal, and hashed equal, exactly if built from the same nodes with the same weights. Cloning is cheap.
+/// Two rings compare and hash equal exactly if they have the same nodes with the same weights. Cloning is cheap.
 #[derive(Clone, Default)]
 pub struct Ring {
     nodes: Arc<Vec<NodeId>>,
     weights: Arc<Vec<u32>>,
     points: Arc<Vec<u64>>,
-    /// How many of the nodes own something.
+    /// The number of nodes with a weight above 0.
     owning: usize,
 }
 
@@ -68,8 +68,8 @@ impl Ring {
         Ring { nodes: Arc::new(nodes), weights: Arc::new(weights), points: Arc::new(points), owning }
     }
 
-    /// The ring with one more node, or with this weight for a node that it has: equal to the one built again, in time
-    /// linear in the number of points.
+    /// Returns the ring with `node` added, or with its weight changed. The result equals a ring built from scratch, and
+    /// takes time linear in the number of points.
     #[must_use]
     pub fn with(&self, node: &NodeId, weight: u32) -> Ring {
         let weight = weight.min(MAX_WEIGHT);
@@ -79,7 +79,7 @@ impl Ring {
             Err(at) => at,
         };
         if self.nodes.len() >= 1 << INDEX_BITS {
-            // Which names stay is decided on the whole set.
+            // The ring is full: rebuild it, so that `Ring::new` decides which name to drop.
             let known = self.nodes.iter().cloned().zip(self.weights.iter().copied());
             return Ring::new(known.chain([(node.clone(), weight)]));
         }
@@ -91,7 +91,8 @@ impl Ring {
         Ring::of(nodes, weights, points)
     }
 
-    /// The ring without a node: equal to the one built again, in time linear in the number of points.
+    /// Returns the ring without `node`. The result equals a ring built from scratch, and takes time linear in the
+    /// number of points.
     #[must_use]
     pub fn without(&self, node: &NodeId) -> Ring {
         let Ok(at) = self.nodes.binary_search(node) else { return self.clone() };
@@ -106,7 +107,7 @@ impl Ring {
         Ring::of(nodes, weights, points)
     }
 
-    /// Its nodes, sorted by name, also those of weight 0.
+    /// The ring's nodes, sorted by name, including those of weight 0.
     #[must_use]
     pub fn nodes(&self) -> &[NodeId] {
         &self.nodes
@@ -118,7 +119,7 @@ impl Ring {
         self.nodes.binary_search(node).ok().map(|at| self.weights[at])
     }
 
-    /// How many of its nodes own something: those with a weight.
+    /// The number of nodes that own part of the ring: those with a weight above 0.
     #[must_use]
     pub fn owning(&self) -> usize {
         self.owning
@@ -136,7 +137,7 @@ impl Ring {
         self.owner_index(hash).map(|at| &self.nodes[at])
     }
 
-    /// The same as an index into [`Ring::nodes`].
+    /// Like [`Ring::owner`], but returns an index into [`Ring::nodes`].
     #[must_use]
     pub fn owner_index(&self, hash: u64) -> Option<usize> {
         (!self.is_empty()).then(|| index_of(self.points[self.first_point(hash)]))
@@ -159,7 +160,7 @@ impl Ring {
         let mut arcs: Vec<(u64, u64)> = Vec::new();
         let mut from = 0;
         for &point in self.points.iter() {
-            // Of two points at one place the first owns what lies before them.
+            // If two points share a position, the first owns the arc before them.
             if index_of(point) == index && from <= last_hash(point) {
                 match arcs.last_mut() {
                     Some(last) if from > 0 && last.1 == from - 1 => last.1 = last_hash(point),
@@ -168,7 +169,7 @@ impl Ring {
             }
             from = last_hash(point).saturating_add(1);
         }
-        // Beyond the last point, the hash space goes on at the first.
+        // The hashes after the last point wrap around to the first point.
         if self.points.first().is_some_and(|first| index_of(*first) == index) && from > 0 {
             match arcs.last_mut() {
                 Some(last) if last.1 == from - 1 => last.1 = u64::MAX,
@@ -178,12 +179,12 @@ impl Ring {
         arcs
     }
 
-    /// Its points: the place in the upper 48 bits, the node's index in the lower 16, ascending.
+    /// The ring's points in ascending order: the position in the upper 48 bits, the node's index in the lower 16.
     pub(super) fn points(&self) -> &[u64] {
         &self.points
     }
 
-    /// Where in `points` the point lies that owns a hash. There must be points.
+    /// The index in `points` of the point that owns `hash`. The ring must not be empty.
     fn first_point(&self, hash: u64) -> usize {
         let width = self.points.len() / STRATA;
         let stratum = (hash >> (64 - STRATA_BITS)) as usize;
@@ -234,7 +235,7 @@ const FEW: usize = 16;
 /// The stratum size above which insertion uses binary search.
 const MANY: usize = 256;
 
-/// Merges the points of one more node into `old`, raising the indexes from its own upwards.
+/// Merges a new node's points into `old`. Node indexes at or above the new node's index shift up by one.
 fn insert(old: &[u64], maker: &Maker) -> Vec<u64> {
     let raised = |point: u64| point + u64::from(point & INDEX_MASK >= maker.index);
     let (width, weight) = (old.len() / STRATA, maker.weight as usize);
@@ -249,7 +250,7 @@ fn insert(old: &[u64], maker: &Maker) -> Vec<u64> {
         own.sort_unstable();
         let mut others = &old[stratum * width..(stratum + 1) * width];
         if let ([point], true) = (&own[..], width <= FEW) {
-            // So few are quicker to look at one by one, without a branch for each.
+            // For a small stratum, a branchless linear scan is fastest.
             let mut before = 0;
             for (at, other) in others.iter().enumerate() {
                 let other = raised(*other);
@@ -261,8 +262,8 @@ fn insert(old: &[u64], maker: &Maker) -> Vec<u64> {
             continue;
         }
         for point in &own {
-            // A stratum has as many points as there are nodes, unless these are heavy: counting them all is quicker
-            // than to stop at the right one.
+            // Unless weights are high, a stratum has only one point per node. Counting them all is then faster than a
+            // binary search.
             let before = if others.len() <= MANY {
                 others.iter().filter(|other| raised(**other) < *point).count()
             } else {

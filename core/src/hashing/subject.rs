@@ -1,16 +1,16 @@
-//! What, beside the view, decides where a declared child belongs.
+//! The properties of a child that, together with the view, determine its owners.
 
 use alloc::sync::Arc;
 
 use crate::protocol::Assignment;
 use crate::spec::{ChildSpec, Labels};
 
-/// A child, as far as its owners depend on it.
+/// The properties of a child that determine its owners.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Subject<'a> {
-    /// Of its id.
+    /// The hash of the child's id.
     pub(crate) hash: u64,
-    /// Its spec, where it is declared.
+    /// The child's spec, if it is declared.
     pub(crate) spec: Option<&'a Arc<ChildSpec>>,
     /// Its pin, which overrides the distribution.
     pub(crate) assigned: Option<&'a Assignment>,
