@@ -1,4 +1,5 @@
-//! Pure reads: operators' settings, why a child is where it is, and what a change would move.
+//! Read-only queries: operators' settings, the reasons for a child's placement, and the moves that a change would
+//! cause.
 
 use alloc::vec::Vec;
 
@@ -101,11 +102,11 @@ impl Hub {
         obstacles
     }
 
-    /// What a change of the members would move, as this node sees it. Changes nothing. Its cost grows with what would
-    /// move, or with the number of children where their owners are more than a matter of the ring.
+    /// Lists the moves that a membership change would cause, as this node sees it. Changes nothing. The cost grows with
+    /// the number of moves, or with the number of all children if owners depend on more than the ring.
     ///
     /// # Errors
-    /// [`SteerError::NotAMember`] when the change is about a node that is not in the view (or, for a join, is).
+    /// [`SteerError::NotAMember`] when the change names a node that is not in the view, or joins one that already is.
     pub fn plan(&self, change: &Change) -> Result<Plan, SteerError> {
         let mut after = self.view.clone();
         after.install(self.changed_members(change)?, Time::ZERO);

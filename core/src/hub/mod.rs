@@ -36,12 +36,12 @@ use crate::time::Time;
 use crate::view::View;
 pub(crate) use step::{Delivery, Step, bounded};
 
-/// What can happen to a hub.
+/// An input to a hub's state machine.
 #[derive(Clone, Debug, PartialEq)]
 pub enum HubInput {
-    /// The time that [`Hub::next_timeout`] named has come.
+    /// The deadline from [`Hub::next_timeout`] has passed.
     Tick,
-    /// A member of the cluster is up; whether it runs this hub is to be found out.
+    /// A member of the cluster is up. The hub does not know yet whether that member runs it too.
     MemberUp(Member),
     /// A member is down, or has been superseded by a later incarnation.
     MemberDown(Member),
@@ -51,7 +51,7 @@ pub enum HubInput {
     Reachable(Member),
     /// This node's own boot was raised.
     Raised(Member),
-    /// A message of a member came, over a link to it.
+    /// A message arrived over a direct link to its sender.
     Message {
         /// The sender.
         from: Member,
@@ -65,11 +65,11 @@ pub enum HubInput {
         /// The message.
         body: HubMessage,
     },
-    /// A caller asks for something of this hub.
+    /// A request to this hub from a caller on this node.
     Request {
         /// The caller's id for the request.
         id: RequestId,
-        /// What it asks.
+        /// The request.
         request: Request,
     },
     /// Something happened to an instance.
@@ -81,7 +81,7 @@ pub enum HubInput {
     },
     /// How busy this node is.
     Load(LoadSample),
-    /// This node is to leave: hand over its children.
+    /// Begins to leave the hub: this node hands its children over to other members.
     Leave,
     /// Closes the hub on this node: it answers all waiting callers and sends `Bye` to the other members.
     Close,
@@ -120,7 +120,7 @@ pub struct Hub {
     pub(crate) me: Member,
     pub(crate) phase: Phase,
     pub(crate) attributes: Attributes,
-    // The topics. Each has its state beside its flows.
+    // The state of each topic. A topic's module holds both its state and the `Hub` methods that use it.
     pub(crate) part: Participation,
     pub(crate) settings: Settings,
     pub(crate) peers: BTreeMap<NodeId, Peer>,
@@ -134,7 +134,7 @@ pub struct Hub {
     pub(crate) requests: Requests,
     pub(crate) calls: Calls,
     pub(crate) getters: Getters,
-    // What a step leaves for later:
+    // Work deferred to later steps:
     pub(crate) outbox: Outbox,
     pub(crate) work: Work,
     #[cfg(feature = "sabotage")]
@@ -142,7 +142,7 @@ pub struct Hub {
 }
 
 impl Hub {
-    /// Opens a hub on the member `me`. With `alone` it looks for no other node and is ready at once.
+    /// Opens a hub on the member `me`. If `alone` is true, the hub does not wait for other nodes and is ready at once.
     ///
     /// # Errors
     /// When `config` has a field out of its range.
@@ -246,8 +246,8 @@ impl Hub {
             && self.placement.grants.is_empty()
     }
 
-    /// Moves of children that are under way here or wait to be: copies that stand by, copies that migrate away, and
-    /// states of copies that have ended.
+    /// The number of moves in progress or queued on this node: standbys, copies that are migrating away, and kept
+    /// states of ended copies.
     #[must_use]
     pub fn migrations(&self) -> usize {
         self.migrations.len()
@@ -260,8 +260,8 @@ impl Hub {
         self.quorum.size()
     }
 
-    /// Whether it is locked: its part of the cluster has no quorum, so that nothing runs here and starts and stops are
-    /// refused. What the registry answers may be out of date meanwhile. Never under `Divergence`.
+    /// Whether the hub is locked because this side of a partition has no quorum. A locked hub runs no children and
+    /// rejects starts and stops, and its registry may be stale. Always false under `Divergence`.
     #[must_use]
     pub fn is_locked(&self) -> bool {
         self.quorum.locked
@@ -287,8 +287,8 @@ impl Hub {
         self.owners(id).first().copied()
     }
 
-    /// The nodes that a child of this name belongs to in the installed view, the first owner first: as many as copies
-    /// of it are to run, fewer if there are no more that can own it.
+    /// The nodes on which a child with this id should run in the installed view, first owner first. There is one per
+    /// copy, or fewer if too few members can own the child.
     #[must_use]
     pub fn owners(&self, id: &ChildId) -> Vec<&NodeId> {
         let key = Key::new(id);
@@ -296,8 +296,8 @@ impl Hub {
         self.view.owners(&declared.unwrap_or(Subject::undeclared(key.hash))).into_vec()
     }
 
-    /// How many copies of each child run in the installed view, if there are as many members that can own it: what a
-    /// mapping under [`Distribution::Guided`](crate::config::Distribution::Guided) must name, for each child.
+    /// How many copies of each child run in the installed view, given enough eligible members. A mapping under
+    /// [`Distribution::Guided`](crate::config::Distribution::Guided) must name this many nodes for each child.
     #[must_use]
     pub fn copies(&self) -> usize {
         self.view.copies()
@@ -321,13 +321,13 @@ impl Hub {
         self.supervisor.len()
     }
 
-    /// How many of these are not up yet.
+    /// How many of this node's instances are not up yet.
     #[must_use]
     pub fn starting_len(&self) -> usize {
         self.supervisor.starting_len()
     }
 
-    /// Children that wait until this node may start or move them again: they failed, or a move of theirs did.
+    /// The number of children that are backing off on this node after a failure or a failed move.
     #[must_use]
     pub fn held_len(&self) -> usize {
         self.supervisor.waiting()
@@ -339,7 +339,7 @@ impl Hub {
         self.supervisor.get(sequence).filter(|local| local.stop.is_none() && !local.reserved).map(|local| &local.key.id)
     }
 
-    /// Requests and calls of this node's callers that are open.
+    /// The number of open requests and calls from this node's callers.
     #[must_use]
     pub fn open_requests(&self) -> usize {
         self.requests.len() + self.calls.len() + self.placement.moves.len()
@@ -355,7 +355,8 @@ impl Hub {
         (unacknowledged.max().unwrap_or(0), self.calls.most_waiting())
     }
 
-    /// How many records and instances it has looked at since it was opened: what a step costs is the difference.
+    /// The total number of records and instances visited since the hub was opened. The increase during a step measures
+    /// its cost.
     #[cfg(feature = "buggify")]
     #[must_use]
     pub fn looked(&self) -> usize {

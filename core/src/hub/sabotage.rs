@@ -1,4 +1,4 @@
-//! What the larger of the deliberate defects do.
+//! Implementations of the deliberate defects that need more than a line or two.
 
 use alloc::collections::BTreeMap;
 use core::sync::atomic::{AtomicU64, Ordering};
@@ -13,15 +13,15 @@ use crate::protocol::{HubMessage, WireContext};
 use crate::quorum::Spans;
 use crate::registry::{Dot, Key};
 
-/// What some of the defects remember.
+/// State that some of the deliberate defects need.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Defects {
-    /// How far the streams of lost members had come.
+    /// The positions that the streams of lost members had reached.
     pub(crate) retracted: BTreeMap<Member, crate::replication::stream::Inbound>,
     /// The last rows of each member.
     late: BTreeMap<crate::id::NodeId, (crate::id::Boot, alloc::sync::Arc<crate::protocol::Batch>)>,
     pub(super) hoard: alloc::vec::Vec<HubMessage>,
-    /// Comparisons since the view last changed.
+    /// Consecutive anti-entropy rounds during which the hub was settled.
     rests: u32,
 }
 
@@ -45,7 +45,7 @@ impl Node {
 }
 
 impl Hub {
-    /// A copy was started.
+    /// Injects `StartTwice` or `AnswerEarly` after a copy was started.
     pub(crate) fn start_wrongly(&mut self, step: &mut Step<'_>, key: &Key) {
         if self.is_sabotaged(Sabotage::StartTwice)
             && let Some(Effect::Start { hub, spec, pid, token, role, standby }) = step.starting.last().cloned()
@@ -84,7 +84,7 @@ impl Hub {
         false
     }
 
-    /// A start is about to be removed.
+    /// Injects `StopUnseen`: when the start `dot` is removed, also removes the child's other starts.
     pub(crate) fn remove_unseen(&mut self, key: &Key, dot: Dot) {
         if !self.is_sabotaged(Sabotage::StopUnseen) {
             return;
@@ -96,7 +96,7 @@ impl Hub {
         }
     }
 
-    /// A part is saved, with what had been seen as the first was made.
+    /// Injects `ClaimLater`: replaces the context from the beginning of a save with the current one.
     pub(crate) fn claim_later(&self, context: WireContext) -> WireContext {
         match self.whole_context().pop_back().filter(|_| self.is_sabotaged(Sabotage::ClaimLater)) {
             Some(now) => WireContext { seen: now.seen, ..context },
@@ -104,7 +104,7 @@ impl Hub {
         }
     }
 
-    /// A member is lost.
+    /// Injects `CountBrokenOff`: merges a lost member's context from an unfinished anti-entropy round.
     pub(crate) fn count_broken_off(&mut self, node: &NodeId) {
         let round = self.replication.pulls.of(node).filter(|_| self.is_sabotaged(Sabotage::CountBrokenOff));
         if let Some(seen) = round.and_then(|round| round.context.clone()) {
@@ -112,7 +112,7 @@ impl Hub {
         }
     }
 
-    /// A tick.
+    /// Injects `Chatter`, `LookAround` or `Shout` on each tick.
     pub(crate) fn talk_too_much(&mut self, step: &mut Step<'_>) {
         if self.is_sabotaged(Sabotage::Chatter) {
             let memory = HubMessage::Memory(self.wire_memory(step.now));
@@ -128,7 +128,7 @@ impl Hub {
         }
     }
 
-    /// The time to compare with others has come. Says how much later the next time is.
+    /// Injects `OutsideState` or `Unrest` when anti-entropy is due. Returns the extra delay before the next round.
     pub(crate) fn compare_wrongly(&mut self, step: &mut Step<'_>) -> Duration {
         if self.is_sabotaged(Sabotage::OutsideState) {
             static COMPARISONS: AtomicU64 = AtomicU64::new(0);

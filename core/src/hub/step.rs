@@ -1,7 +1,7 @@
 //! One step of a hub: it takes an input, does a slice of the backlog, and emits the effects of both.
 //!
-//! Flows, the methods of [`Hub`], lie with their topics. A flow changes tables and names the children that this
-//! concerns; `placement/reconcile.rs` decides about those afterwards.
+//! The methods of [`Hub`], called flows, are in the modules of their topics. A flow changes tables and records the
+//! affected children. `placement/reconcile.rs` then decides how to act on each of them.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -17,7 +17,7 @@ use crate::registry::Key;
 use crate::requests::Caller;
 use crate::time::Time;
 
-/// How a message came.
+/// How a message reached this node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Delivery {
     /// Over a link to its sender.
@@ -26,7 +26,7 @@ pub(crate) enum Delivery {
     Relayed,
 }
 
-/// One step of a hub: when it is, and what it leads to.
+/// The context of one step of a hub: the current time, and the effects and events collected so far.
 pub(crate) struct Step<'a> {
     pub(crate) now: Time,
     pub(crate) fx: &'a mut Effects,
@@ -34,26 +34,26 @@ pub(crate) struct Step<'a> {
     pub(crate) starting: Vec<Effect>,
     /// Children of this node that have ended so that another node can start them.
     pub(crate) moved: Vec<(NodeId, ChildId)>,
-    /// Children that this step stops for a move. `moving_at` is where their hooks go among the effects, and the change
-    /// of topology that these report.
+    /// Children that this step stops for a move. `moving_at` holds the index among the effects at which their hooks are
+    /// inserted, and the topology change that those hooks report.
     pub(crate) moving: Vec<(NodeId, ChildId)>,
     pub(crate) moving_at: (usize, Option<TopologyChange>),
     /// Children whose state the copies on other nodes have taken over.
     pub(crate) delivered: Vec<(NodeId, ChildId)>,
-    /// Children that were to be started here and belong to another node before they were up.
+    /// Children that were due to start here but got another owner before they were up.
     pub(crate) forwarded: Vec<(NodeId, ChildId)>,
-    /// A view was installed.
+    /// Whether this step has installed a view.
     pub(crate) installed: bool,
     /// Decisions about starts, each with the number of the get-or-start that waits for it.
     pub(crate) decided: Vec<(u64, Decision)>,
     /// Children that have changed while a get-or-start waits for them.
     pub(crate) awaited: Vec<ChildId>,
-    /// Children that something has happened to.
+    /// Children affected by this step that have yet to be reconciled.
     named: VecDeque<Key>,
 }
 
 impl Step<'_> {
-    /// Has a child reconciled later in this step.
+    /// Queues a child for reconciliation later in this step.
     pub(crate) fn look_at(&mut self, key: &Key) {
         if self.named.back() != Some(key) {
             self.named.push_back(key.clone());
@@ -84,8 +84,8 @@ impl Hub {
         self.step_all(now, [input], effects);
     }
 
-    /// Handles several inputs in one step. If two members go down together, the hub so starts nothing for the first
-    /// loss that the second forbids.
+    /// Handles several inputs in one step. If two members go down together, this keeps the hub from reacting to the
+    /// first loss with a start that the second loss forbids.
     #[cfg_attr(not(feature = "internals"), doc(hidden))]
     pub fn step_all(&mut self, now: Time, inputs: impl IntoIterator<Item = HubInput>, effects: &mut Effects) {
         let step = &mut Step {
@@ -151,12 +151,12 @@ impl Hub {
                 let restored = self.restore(step, *part);
                 step.fx.push(Effect::Reply { id, reply: Reply::Restored(restored) });
             }
-            // The node handles these itself, and passes its hubs other inputs.
+            // `Node` handles these requests itself and never forwards them to a hub.
             Request::OpenHub(..) | Request::LeaveHub { .. } | Request::Leave { .. } => {}
         }
     }
 
-    /// Ends a step: does a slice of the backlog, and all that the step has made ready.
+    /// Ends a step: processes a slice of the backlog, and all work that this step has unblocked.
     ///
     /// Only ticks broadcast changes. So a driver that handles many inputs before it ticks sends one batch for all.
     pub(crate) fn finish(&mut self, step: &mut Step<'_>, tick: bool, only_ticks: bool) {
@@ -176,7 +176,7 @@ impl Hub {
         self.release_lease(step);
         self.answer_requests(step);
         self.advance_moves(step, only_ticks);
-        // A roll-back removes starts, and its answer may wait for no more than their claims to go.
+        // A rollback removes starts, and reconciling those children may be all that its reply still waits for.
         while !step.named.is_empty() {
             self.reconcile_named(step);
             self.answer_requests(step);
@@ -193,7 +193,7 @@ impl Hub {
         self.migrations.count();
     }
 
-    /// Whether the next slice can be taken at once.
+    /// Whether the backlog has work that the next step can do right away.
     pub(crate) fn has_work(&self) -> bool {
         #[cfg(feature = "sabotage")]
         if self.is_sabotaged(crate::config::Sabotage::NeverRest) {

@@ -1,49 +1,50 @@
-//! The timers of a hub in one table: why each exists, when it is due, and what happens then.
+//! The timers of a hub in one table: the purpose, deadline and expiry action of each.
 
 use crate::hub::{Hub, Step};
 use crate::peers::peer::Peer;
 use crate::protocol::Phase;
 use crate::time::{Time, earlier};
 
-/// A reason to want a tick.
+/// A reason why the hub needs a tick.
 #[derive(Clone, Copy, Debug)]
 enum Timer {
-    /// A lease has to be renewed or runs out, a fence or a restarted node's wait is over, or a loss is forgotten.
+    /// A lease needs renewal or expires, a wait for old leases ends, or a lost member stops counting as lost.
     Quorum,
-    /// Members that have not marked the view are left out of it.
+    /// Members that have not confirmed (marked) the new view in time are removed from it.
     Barrier,
-    /// Anti-entropy, once in each `sync_interval`; what is remembered of the past is pruned with it.
+    /// Runs anti-entropy and prunes old history, once per `sync_interval`.
     Sync,
-    /// The load balancer wants this node's load.
+    /// The next load sample for the load balancer is due.
     Load,
-    /// A question of a comparison has no answer.
+    /// An anti-entropy request is unanswered and must be resent.
     Comparison,
     /// A member has not acknowledged a batch, or not answered a hello.
     Retransmit,
     /// The user's handlers have not answered an `Alter`.
     Alter,
-    /// A snapshot, a transfer or a state that is kept has taken too long.
+    /// A snapshot, a state transfer or a kept state times out.
     Handover,
     /// The deadline of a start or a stop.
     Request,
     /// The deadline of a call.
     Call,
-    /// A get-or-start has backed off, and looks at its child again.
+    /// A get-or-start ends its back-off and checks its child again.
     GetOrStart,
     /// A child that failed, or failed to move, may be tried again.
     BackOff,
-    /// A busy instance has put its move off for as long as it may.
+    /// A busy instance reaches the limit for deferring its move.
     Deferral,
     /// A joining node stops looking for others.
     Join,
     /// The deadline of an operator's move or drain.
     Steering,
-    /// Changes have waited for the pace of broadcasts.
+    /// The rate limit on broadcasts allows pending changes to be sent.
     Broadcast,
 }
 
 impl Timer {
-    /// In the order in which they expire within one tick: nothing starts before the quorum is checked.
+    /// All timers, in the order in which one tick handles them. `Quorum` is first, so nothing starts before the quorum
+    /// is checked.
     const ALL: [Self; 16] = [
         Self::Quorum,
         Self::Barrier,
@@ -74,7 +75,7 @@ impl Hub {
         Timer::ALL.iter().fold(None, |next, timer| earlier(next, self.due_at(*timer)))
     }
 
-    /// Each timer does a bounded amount of work. One that has more left is due again at once.
+    /// Handles all due timers. Each does a bounded amount of work, and is due again at once if work remains.
     pub(super) fn tick(&mut self, step: &mut Step<'_>) {
         #[cfg(feature = "sabotage")]
         self.talk_too_much(step);
@@ -137,7 +138,7 @@ impl Hub {
                 }
             }
             Timer::Deferral => self.expire_deferrals(step),
-            // Other inputs may end these waits, too, so the end of each step looks at them.
+            // Other inputs can end these waits too, so `finish` checks them at the end of every step.
             Timer::Join | Timer::Steering | Timer::Broadcast => {}
         }
     }

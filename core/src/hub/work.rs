@@ -13,29 +13,29 @@ pub(crate) struct Pass {
     pub(crate) job: Job,
 }
 
-/// What to do with each child of a range.
+/// The action to apply to each child in a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Job {
-    /// Compare what should run here with what does.
+    /// Start or stop local instances so that they match the child's placement.
     Reconcile,
     /// Sweep out rows of this retired host (and any other retired one).
     Sweep(HostIx),
 }
 
-/// The queue. Level-triggered: a child or range that is looked at once too often does no harm.
+/// The hub's work queue. It is level-triggered, so processing a child or range twice is harmless.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Work {
     passes: VecDeque<Pass>,
-    /// Children that were looked at while the view was not complete and have to be looked at again once it is.
+    /// Children that must be reconciled again once the view is complete.
     waiting: BTreeSet<Key>,
     /// `waiting` has overflowed, so all children are reconciled.
     many_wait: bool,
-    /// Children whose copies stay where they are until the view is another one, though they belong elsewhere.
+    /// Children whose misplaced copies stay where they are until the view changes.
     staying: BTreeSet<Key>,
     many_stay: bool,
 }
 
-/// Children that are remembered one by one while a view is not complete; beyond, all are looked at.
+/// The most children tracked individually in `waiting` or `staying`. After an overflow, all children are reconciled.
 const MAX_WAITING: usize = 4_096;
 
 fn ranges(keys: &mut BTreeSet<Key>, many: &mut bool) -> Vec<(u64, u64)> {
@@ -51,7 +51,7 @@ impl Work {
         self.passes.is_empty()
     }
 
-    /// A child waits for the view to be complete.
+    /// Records that a child must be reconciled once the view is complete.
     pub(crate) fn wait(&mut self, key: &Key) {
         if self.waiting.len() < MAX_WAITING {
             self.waiting.insert(key.clone());
@@ -60,7 +60,7 @@ impl Work {
         }
     }
 
-    /// A copy stays where it is until the next view is complete.
+    /// Records that a child's copy stays in place until the next view is complete.
     pub(crate) fn stay(&mut self, key: &Key) {
         if self.staying.len() < MAX_WAITING {
             self.staying.insert(key.clone());
@@ -69,12 +69,12 @@ impl Work {
         }
     }
 
-    /// Takes the ranges of the children that wait.
+    /// Takes the hash ranges of the children that wait for a complete view.
     pub(crate) fn take_waiting(&mut self) -> Vec<(u64, u64)> {
         ranges(&mut self.waiting, &mut self.many_wait)
     }
 
-    /// A view is complete: takes the ranges of the children whose copies have stayed where they were.
+    /// Takes the hash ranges of the children whose copies stayed in place. Called when a view is complete.
     pub(crate) fn take_staying(&mut self) -> Vec<(u64, u64)> {
         ranges(&mut self.staying, &mut self.many_stay)
     }
@@ -87,12 +87,12 @@ impl Work {
         self.passes.pop_front()
     }
 
-    /// Goes on with a pass behind `key` before any other.
+    /// Requeues an unfinished pass at the front, to continue after `key`.
     pub(crate) fn resume(&mut self, pass: Pass, key: Key) {
         self.passes.push_front(Pass { from: RangeStart::After(key), ..pass });
     }
 
-    /// Drops what is left of the sweep for a host.
+    /// Drops the remaining sweep passes for a host.
     pub(crate) fn swept(&mut self, host: HostIx) {
         self.passes.retain(|pass| pass.job != Job::Sweep(host));
     }
