@@ -23,7 +23,7 @@ use crate::wire::version;
 pub enum MemberState {
     /// It answers.
     Up,
-    /// It did not answer lately and has yet to refute that it is down.
+    /// The member missed recent probes and has not yet refuted the suspicion.
     Suspect,
     /// It is considered dead. The node keeps dialling it.
     Down,
@@ -31,7 +31,7 @@ pub enum MemberState {
     Left,
 }
 
-/// What this node knows of a member.
+/// This node's information about a member.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct MemberInfo {
     /// The member.
@@ -47,14 +47,14 @@ pub struct MemberInfo {
 pub struct Node {
     membership: Membership,
     hubs: BTreeMap<HubId, Hub>,
-    /// What it says of itself in the hubs that it enters.
+    /// The attributes that this node announces in the hubs that it opens.
     attributes: Attributes,
-    /// Whether others may know it, or be found: it does not take itself for the first before it has waited for them.
+    /// Whether any join address is configured. If so, the node waits for peers before it assumes that it is the first.
     waits: bool,
-    /// Whether it looks for others.
+    /// Whether the join addresses include another node's, which this node dials.
     seeks: bool,
     leaving: Option<Leaving>,
-    /// Hubs that are being left, and those that were: this incarnation takes no part in them again.
+    /// Hubs that this node is leaving (`closing`) or has left (`closed`). This incarnation cannot rejoin them.
     closing: BTreeMap<HubId, Leaving>,
     closed: BTreeSet<HubId>,
     /// A cap on [`HubOptions::max_protocol`], which only drivers of the frozen interface lower.
@@ -63,7 +63,7 @@ pub struct Node {
     now: Time,
 }
 
-/// A leave under way, or over.
+/// A leave that is in progress or finished.
 #[derive(Debug)]
 struct Leaving {
     callers: Vec<RequestId>,
@@ -72,8 +72,9 @@ struct Leaving {
 }
 
 impl Node {
-    /// A node in the incarnation `boot`, which must be higher than that of any earlier incarnation of its name as far as the
-    /// embedder can tell (wall-clock milliseconds and random bits will do). `seed` feeds its random decisions.
+    /// Creates a node in the incarnation `boot`. The caller must choose a boot above that of any earlier incarnation of
+    /// this name, as best it can: wall-clock milliseconds and random bits will do. `seed` feeds the node's random
+    /// decisions.
     ///
     /// # Errors
     /// When `config` has a field out of its range.
@@ -165,9 +166,9 @@ impl Node {
             }
             Message::Hub { hub, body } => self.hub_message(hub, HubInput::Message { from, body }, effects),
             Message::Relay { to, hub, body } => self.relay(from, to, hub, body, effects),
-            // One hop only, and only through a member: further origins cannot be told from forgeries. Whoever has a link
-            // to this node says himself that he leaves, since that is never taken back. All else may have been on its way
-            // when the link came up, and is waited for.
+            // Accept only one hop, through a live member: longer paths are indistinguishable from forgeries. A leave is
+            // irreversible, so an origin with a direct link must announce it over that link. Other relayed messages are
+            // accepted: they may have been in flight when the link came up, and the hub waits for them.
             Message::Relayed { origin, hub, body }
                 if self.membership.is_up(&from)
                     && origin != *self.member()
@@ -185,7 +186,7 @@ impl Node {
         }
     }
 
-    /// Passes a message on between two members that have no link to each other.
+    /// Forwards a message between two members that have no link to each other.
     fn relay(&mut self, from: Member, to: Member, hub: HubId, body: HubMessage, effects: &mut Effects) {
         if to == *self.member() {
             return self.hub_message(hub, HubInput::Message { from, body }, effects);
@@ -201,8 +202,8 @@ impl Node {
         effects.push(Effect::Send { to, lane: Lane::Bulk, message: Packet(message) });
     }
 
-    /// Hub messages to members without a link go through another member. A relay decodes what it forwards, so it must
-    /// speak a version that has the message.
+    /// Routes hub messages for members without a link through a relay. A relay decodes each message that it forwards,
+    /// so it must speak a version that has the message.
     fn route(&self, effects: &mut Effects, begin: usize) {
         for effect in effects.since(begin) {
             let Effect::Send { to, message: Packet(message), .. } = effect else { continue };
@@ -275,7 +276,7 @@ impl Node {
             .map(|info| info.member)
             .filter(|member| *member != me && self.membership.is_up(member))
             .collect();
-        // Whoever is new to the hub is known by nobody.
+        // On a first start no peer knows this node, so it need not wait to be found.
         let waits = self.seeks || (self.waits && !config.first_start);
         let alone = others.is_empty() && !waits;
         let mut hub = Hub::with_attributes(config, me, self.attributes.clone(), alone, self.now)?;
@@ -304,7 +305,7 @@ impl Node {
         self.hub_input(&hub, HubInput::Leave, effects);
     }
 
-    /// Once a hub that is being left has nothing left here, or its deadline has passed, it is no more.
+    /// Closes each hub that this node is leaving, once the hub has finished leaving or its deadline has passed.
     fn check_hubs_left(&mut self, effects: &mut Effects) {
         while let Some(hub) = self.next_closed() {
             let (Some(closing), Some(mut closed)) = (self.closing.remove(&hub), self.hubs.remove(&hub)) else {
@@ -327,7 +328,7 @@ impl Node {
         self.closing.iter().find(over).map(|(hub, _)| hub.clone())
     }
 
-    /// Whoever takes this node to be in a hub that it has left is told that it is not.
+    /// Replies with `Bye` to a member that sends a message to a hub that this node has left.
     fn tell_closed(&self, hub: HubId, from: Member, body: &HubMessage, effects: &mut Effects) {
         if self.closed.contains(&hub) && *body != HubMessage::Bye {
             let message = Message::Hub { hub, body: HubMessage::Bye };
@@ -335,7 +336,7 @@ impl Node {
         }
     }
 
-    /// Once no hub has anything left here, or the deadline has passed, the others are told goodbye.
+    /// Finishes a leave once all hubs have left or the deadline has passed: answers the callers and sends the goodbye.
     fn check_left(&mut self, effects: &mut Effects) {
         let Some(leaving) = &mut self.leaving else { return };
         if leaving.over && leaving.callers.is_empty() {
@@ -357,7 +358,7 @@ impl Node {
                     Effect::Send { lane, .. } if !in_time => Some(lane),
                     _ => None,
                 });
-                // The goodbye comes behind what was undone just now.
+                // Use the bulk lane, so that the goodbye does not overtake the messages from closing the hubs.
                 sends.for_each(|lane| *lane = Lane::Bulk);
             }
         }
@@ -395,7 +396,7 @@ impl Node {
         }
     }
 
-    /// What follows from a fact of membership, and what its hubs are to know of it.
+    /// Turns a membership fact into an effect, or returns the input that it implies for the hubs.
     fn membership_fact(&self, fact: Fact, effects: &mut Effects) -> Option<HubInput> {
         let effect = match fact {
             Fact::Up(member) => return Some(HubInput::MemberUp(member)),
@@ -404,7 +405,7 @@ impl Node {
             Fact::Raised(_) => return Some(HubInput::Raised(self.member().clone())),
             Fact::LinkUp(member) => return Some(HubInput::Reachable(member)),
             Fact::Congested(member) => return Some(HubInput::Congested(member)),
-            // Where the link is gone, there may be another way.
+            // A lost link also ends its congestion, since a relay may offer another route.
             Fact::Drained(member) | Fact::LinkDown(member) => return Some(HubInput::Drained(member)),
             Fact::Send { to, message } => Effect::Send { to, lane: Lane::Probe, message: Packet(message) },
             Fact::Dial { addr } => Effect::Dial { addr },
@@ -436,21 +437,21 @@ impl Node {
         self.membership.members()
     }
 
-    /// The highest boot it knows of a name: goes into the hello of a link to that name.
+    /// The highest boot that this node knows for a name. The handshake sends it in the hello to that node.
     #[must_use]
     pub fn known_boot(&self, node: &NodeId) -> Option<Boot> {
         self.membership.known_boot(node)
     }
 
-    /// The instances whose end the driver has not reported within twice the deadline of their [`Effect::Stop`]. Their
-    /// children cannot start again until it does. It lists up to 256, and logs each once, at WARN.
+    /// The instances whose exit the driver has not reported within twice the deadline of their [`Effect::Stop`]. Their
+    /// children cannot start again until the driver reports it. The node lists up to 256, and logs each once, at WARN.
     #[must_use]
     pub fn overdue_stops(&self) -> &[OverdueStop] {
         self.stops.overdue()
     }
 
-    /// How many times longer than usual this node waits before it takes another for dead: 1 on a calm machine, more where its own
-    /// timers fire late or answers to its probes come late.
+    /// The factor by which this node stretches its failure detection timeouts. It is 1 normally, and higher while the
+    /// node's timers fire late or replies to its probes arrive late.
     #[must_use]
     pub fn timeout_factor(&self) -> u32 {
         self.membership.timeout_factor()

@@ -1,4 +1,5 @@
-//! Notices a driver that does not answer an [`Effect::Stop`]. Nothing else would: the child just never starts again.
+//! Detects a driver that does not answer an [`Effect::Stop`]. Without this check, the child would silently never
+//! restart.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -8,7 +9,7 @@ use crate::hub::Hub;
 use crate::id::{ChildId, HubId};
 use crate::time::Time;
 
-/// The most old stops that one step checks, beyond as many as it adds; also the most overdue ones that are listed.
+/// How many earlier stops one step checks, plus one for each new stop. Also the limit on listed overdue stops.
 const SLICE: usize = 256;
 
 /// An instance that should have ended: see [`Node::overdue_stops`](crate::Node::overdue_stops).
@@ -36,7 +37,7 @@ impl Stops {
         &self.overdue
     }
 
-    /// Runs after each step, on its effects.
+    /// Records the stops among a step's effects, and checks earlier stops for being overdue. Runs after each step.
     pub(crate) fn watch<'a>(
         &mut self,
         now: Time,
