@@ -1,4 +1,4 @@
-//! The bytes of a membership datagram. Everything is checked in place before room is made for anything.
+//! The encoding of membership datagrams. A datagram is validated in place before anything is allocated for it.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -11,7 +11,7 @@ use smol_str::SmolStr;
 use super::identity::Id;
 use crate::id::{Boot, NodeId};
 
-/// The largest datagram that is made or taken, in bytes.
+/// The largest datagram that a node sends or accepts, in bytes.
 pub(super) const LARGEST: usize = 60_000;
 
 const ADDR: usize = 256;
@@ -21,7 +21,7 @@ const ACK: u8 = 1;
 /// The tag of the message that ends an indirect probe.
 const FORWARDED_ACK: u8 = 5;
 
-/// The bytes are no datagram, or there is no room for it.
+/// The bytes are not a valid datagram, or the output buffer is too small.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Malformed;
 
@@ -33,7 +33,7 @@ impl fmt::Display for Malformed {
 
 impl core::error::Error for Malformed {}
 
-/// An identity as it lies in a datagram.
+/// An identity that borrows from the bytes of a datagram.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RawId<'a> {
     pub(super) node: &'a str,
@@ -49,7 +49,7 @@ impl RawId<'_> {
     }
 }
 
-/// What a datagram says of a member.
+/// A datagram's update on the state of one member.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RawUpdate<'a> {
     pub(super) id: RawId<'a>,
@@ -57,22 +57,22 @@ pub(super) struct RawUpdate<'a> {
     pub(super) state: State,
 }
 
-/// A datagram whose sender and updates can be looked at before it is applied.
+/// A validated datagram. The node inspects its sender and updates before applying it.
 #[derive(Debug)]
 pub(super) struct Datagram<'a> {
     bytes: &'a [u8],
     pub(super) sender: RawId<'a>,
-    /// Whom the sender has just probed for the receiver, with success.
+    /// The member that the sender has just probed successfully on the receiver's behalf.
     pub(super) vouched: Option<RawId<'a>>,
     tag: u8,
     number: u8,
-    /// Where the count of updates lies.
+    /// The offset of the update count in `bytes`.
     body: usize,
     count: u16,
 }
 
 impl<'a> Datagram<'a> {
-    /// Checks all of `bytes`.
+    /// Validates all of `bytes` and reads the header.
     pub(super) fn parse(bytes: &'a [u8]) -> Result<Self, Malformed> {
         if bytes.len() > LARGEST {
             return Err(Malformed);
@@ -92,17 +92,17 @@ impl<'a> Datagram<'a> {
         Ok(Self { bytes, sender: header.sender, vouched, tag, number, body, count })
     }
 
-    /// The number of the probe that it is.
+    /// The probe number, if this datagram is a ping.
     pub(super) fn probes(&self) -> Option<u8> {
         (self.tag == PING).then_some(self.number)
     }
 
-    /// The number of the receiver's probe that it answers.
+    /// The number of the acknowledged probe, if this datagram is an ack.
     pub(super) fn acknowledges(&self) -> Option<u8> {
         (self.tag == ACK).then_some(self.number)
     }
 
-    /// Its updates, each with the bytes it takes.
+    /// The datagram's updates, each with its byte range.
     pub(super) fn updates(&self) -> impl Iterator<Item = (Range<usize>, RawUpdate<'a>)> + use<'a> {
         let bytes = self.bytes;
         let mut reader = Reader(bytes.get(self.body + 2..).unwrap_or_default());
@@ -129,7 +129,7 @@ impl<'a> Datagram<'a> {
     }
 }
 
-/// A datagram made here rather than by the protocol: `message` from `sender` to `to`, with at most one update.
+/// Encodes `message` from `sender` to `to` with at most one update, for datagrams that foca does not produce itself.
 pub(super) fn make(sender: &Id, to: &Id, message: Message<Id>, update: Option<foca::Member<Id>>) -> Vec<u8> {
     let header = Header { src: sender.clone(), src_incarnation: 0, dst: to.clone(), message };
     let mut bytes = Vec::new();
@@ -141,7 +141,7 @@ pub(super) fn make(sender: &Id, to: &Id, message: Message<Id>, update: Option<fo
     bytes
 }
 
-/// How the protocol's library reads and writes.
+/// The wire encoding, as a codec for foca, the SWIM library.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Codec;
 
@@ -196,7 +196,7 @@ fn id_len(id: &Id) -> usize {
 }
 
 fn put_id(id: &Id, buf: &mut impl BufMut) {
-    // A name is at most 128 bytes long, and an address was checked when it came in.
+    // The lengths fit: a name is at most 128 bytes long, and an address was validated on arrival.
     let node = id.node.as_str().as_bytes();
     buf.put_u8(u8::try_from(node.len()).unwrap_or(u8::MAX));
     buf.put_slice(node);
@@ -261,7 +261,7 @@ struct RawHeader<'a> {
     message: RawMessage<'a>,
 }
 
-/// Its tag, its third party if it has one, and its number.
+/// A message's tag, the third party of an indirect probe if any, and the probe number.
 struct RawMessage<'a>(u8, Option<RawId<'a>>, u8);
 
 impl<'a> RawMessage<'a> {

@@ -1,4 +1,4 @@
-//! Which addresses are dialled, and when: at most one dial at a time each, and ever more slowly where none succeeds.
+//! Schedules dials: at most one in flight for each address, with exponential back-off after failures.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -18,14 +18,14 @@ const LIMIT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Default)]
 struct Dial {
-    /// Named by the configuration: never forgotten.
+    /// The configuration lists this address, so it is never forgotten.
     seed: bool,
-    /// It turned out to be this very node.
+    /// A dial of this address reached this node itself.
     myself: bool,
     in_flight: bool,
     failures: u32,
     ticket: Option<Ticket>,
-    /// The node that last answered there, if it advertises another address.
+    /// The node that last answered at this address, if that node advertises a different one.
     answered: Option<NodeId>,
 }
 
@@ -47,13 +47,13 @@ impl Dials {
         }
     }
 
-    /// Has `addr` dialled for ever.
+    /// Adds a seed address, which is never forgotten, and schedules its first dial at once.
     pub(super) fn add_seed(&mut self, addr: &Addr, queue: &mut Queue<Due>) {
         self.dials.entry(addr.clone()).or_default().seed = true;
         self.at(addr, Time::ZERO, queue);
     }
 
-    /// How often it was dialled in vain since a link lasted.
+    /// The failure count of `addr`, which determines its back-off. A long-lived link resets it.
     pub(super) fn failures(&self, addr: &Addr) -> u32 {
         self.dials.get(addr).map_or(0, |dial| dial.failures)
     }
@@ -62,7 +62,7 @@ impl Dials {
         self.dials.get(addr).is_some_and(|dial| dial.seed)
     }
 
-    /// Has `addr` dialled at `at`, unless it is to be dialled before or is being dialled.
+    /// Schedules a dial of `addr` at `at`, unless one is scheduled earlier or is in flight.
     pub(super) fn at(&mut self, addr: &Addr, at: Time, queue: &mut Queue<Due>) {
         let dial = self.dials.entry(addr.clone()).or_default();
         if dial.myself || dial.in_flight {
@@ -103,7 +103,7 @@ impl Dials {
         true
     }
 
-    /// A dial gave no link; the next is due after a wait, or after `wait` if given.
+    /// Records a failed dial and schedules the next: after `wait` if given, otherwise after the back-off.
     pub(super) fn failed(&mut self, addr: &Addr, wait: Option<Duration>, now: Time, queue: &mut Queue<Due>) {
         let dial = self.dials.entry(addr.clone()).or_default();
         dial.in_flight = false;
@@ -116,7 +116,7 @@ impl Dials {
         self.at(addr, now + wait, queue);
     }
 
-    /// It is this very node that listens there.
+    /// Records that this node itself listens at `addr`, and stops dialling it.
     pub(super) fn is_myself(&mut self, addr: &Addr, queue: &mut Queue<Due>) {
         let dial = self.dials.entry(addr.clone()).or_default();
         dial.myself = true;
@@ -126,11 +126,11 @@ impl Dials {
         }
     }
 
-    /// A link to this address is open.
+    /// Records that a link to `addr` is open, and cancels its next dial.
     pub(super) fn linked(&mut self, addr: &Addr, queue: &mut Queue<Due>) {
         if let Some(dial) = self.dials.get_mut(addr) {
             dial.in_flight = false;
-            // Not forgotten altogether: a link that keeps closing must not be reopened in a tight loop.
+            // Keep some failures: a link that keeps closing must not be reopened in a tight loop.
             dial.failures = dial.failures.min(2);
             if let Some(ticket) = dial.ticket.take() {
                 queue.cancel(ticket);
@@ -138,25 +138,26 @@ impl Dials {
         }
     }
 
-    /// A member answered there that says it listens elsewhere.
+    /// Records that `node` answered at `addr`, although it advertises a different address.
     pub(super) fn answered(&mut self, addr: &Addr, node: &NodeId) {
         if let Some(dial) = self.dials.get_mut(addr) {
             dial.answered = Some(node.clone());
         }
     }
 
-    /// The node that last answered there, if it advertises another address.
+    /// The node that last answered at `addr`, if that node advertises a different address.
     pub(super) fn last_answerer(&self, addr: &Addr) -> Option<&NodeId> {
         self.dials.get(addr)?.answered.as_ref()
     }
 
-    /// Where `node` answered, besides where it says that it listens.
+    /// The addresses at which `node` answered, other than the one that it advertises.
     pub(super) fn aliases_of(&self, node: &NodeId) -> Vec<Addr> {
         let aliases = self.dials.iter().filter(|(_, dial)| dial.answered.as_ref() == Some(node));
         aliases.map(|(addr, _)| addr.clone()).collect()
     }
 
-    /// The link to this address closed after `life`. Redials at once, or with back-off if links keep closing early.
+    /// Handles the close of a link to `addr` that lasted for the given time. Redials at once, or with back-off if links
+    /// keep closing early.
     pub(super) fn unlinked(&mut self, addr: &Addr, life: Duration, now: Time, queue: &mut Queue<Due>) {
         let lasted = life >= self.longest;
         let dial = self.dials.entry(addr.clone()).or_default();
@@ -168,7 +169,8 @@ impl Dials {
         }
     }
 
-    /// The node at this address has left. Only a seed is still dialled: its next incarnation may dial no node itself.
+    /// Stops dialling the address of a node that has left. A seed is still dialled, because its next incarnation may
+    /// not dial any node itself.
     pub(super) fn rest(&mut self, addr: &Addr, now: Time, queue: &mut Queue<Due>) {
         if self.is_seed(addr) {
             return self.at(addr, now + self.longest, queue);
@@ -179,7 +181,7 @@ impl Dials {
         }
     }
 
-    /// No link is left: dials each seed within the longest back-off.
+    /// Schedules a dial of each seed within the longest back-off. Called when the last link has closed.
     pub(super) fn hurry_seeds(&mut self, now: Time, queue: &mut Queue<Due>) {
         let at = now + self.longest;
         let Self { dials, .. } = self;
@@ -193,14 +195,14 @@ impl Dials {
         }
     }
 
-    /// The queue has moved an entry.
+    /// Updates the ticket of a dial after the queue has postponed it.
     pub(super) fn moved(&mut self, addr: &Addr, ticket: Ticket) {
         if let Some(dial) = self.dials.get_mut(addr) {
             dial.ticket = Some(ticket);
         }
     }
 
-    /// Between half and all of a wait that doubles with each failure.
+    /// A random back-off between half and all of a limit that doubles with each failure.
     fn wait(&mut self, failures: u32) -> Duration {
         let doubled = self.shortest.saturating_mul(1 << failures.saturating_sub(1).min(20));
         let most = u64::try_from(doubled.min(self.longest).as_micros()).unwrap_or(u64::MAX).max(2);

@@ -1,26 +1,26 @@
-//! How far this node can trust its own clockwork: on a busy machine its timers fire late, and answers that have arrived
-//! wait to be read.
+//! Measures how overloaded this node is. On a busy machine timers fire late and received answers wait unread, so the
+//! node stretches its timeouts.
 //!
 //! The idea is Lifeguard's local health multiplier (Dadgar, Phillips, Currey: "Lifeguard: SWIM-ing with Situational
-//! Awareness", 2017). That one counts probes that failed, too. Here only delays count that were measured: a member that
-//! does not answer at all may be dead, and is to be noticed as fast as ever.
+//! Awareness", 2017). Lifeguard also counts failed probes. This module counts only measured delays: a member that does
+//! not answer at all may be dead, and its detection must not slow down.
 
 use core::time::Duration;
 
 use crate::time::Time;
 
-/// The most by which timeouts are stretched.
+/// The largest factor by which timeouts are stretched.
 pub(super) const MOST: u32 = 8;
 
 /// The factor falls by one after this long without a delay.
 const CALM: Duration = Duration::from_secs(1);
 
-/// The delays of this node, as a factor by which it gives others more time.
+/// Turns this node's recent delays into a factor by which it stretches its timeouts.
 #[derive(Debug)]
 pub(super) struct Health {
-    /// Shorter delays are normal.
+    /// Delays shorter than this are normal. Each multiple of it adds one to the factor.
     usual: Duration,
-    /// The factor as of `since`, less one.
+    /// The factor at the time `since`, minus one.
     delayed: u32,
     since: Time,
 }
@@ -30,7 +30,7 @@ impl Health {
         Self { usual, delayed: 0, since: Time::ZERO }
     }
 
-    /// By how much timeouts are stretched at present: 1 is not at all.
+    /// The factor by which timeouts are stretched at `now`; 1 leaves them unchanged.
     pub(super) fn factor(&self, now: Time) -> u32 {
         let calm = now.since(self.since).as_micros() / CALM.as_micros();
         1 + self.delayed.saturating_sub(u32::try_from(calm).unwrap_or(u32::MAX))

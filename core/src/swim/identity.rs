@@ -1,9 +1,9 @@
-//! A member's identity in SWIM: its incarnation, and how often that had to rejoin.
+//! A member's identity in SWIM: its incarnation, and a generation that counts how often it had to rejoin.
 
 use crate::id::{Addr, Boot, Member, NodeId};
 
-/// The generation of an incarnation that said goodbye. It wins over all others of that incarnation, so nothing revives
-/// it.
+/// The generation of an incarnation that has left. It outranks all other generations, so no update can revive that
+/// incarnation.
 const LEFT: u32 = u32::MAX;
 
 /// No honest node reaches this generation.
@@ -17,19 +17,19 @@ pub(super) fn is_invented(generation: u32, is_down: bool) -> bool {
     generation >= NEVER && !(is_farewell(generation) && is_down)
 }
 
-/// Whether this is the generation of an incarnation that said goodbye.
+/// Whether this generation marks an incarnation that has left.
 pub(super) fn is_farewell(generation: u32) -> bool {
     generation == LEFT
 }
 
-/// An identity of the membership protocol. Generations are invisible outside: what others see is the [`Member`].
+/// A member's identity in SWIM. Generations stay inside this module: the rest of the node sees only the [`Member`].
 #[derive(Clone, Debug)]
 pub(super) struct Id {
     pub(super) node: NodeId,
     pub(super) boot: Boot,
     /// Raised by an incarnation that was declared down and comes back.
     pub(super) generation: u32,
-    /// Not part of who it is.
+    /// The advertised address. Comparisons of identities ignore it.
     pub(super) addr: Addr,
 }
 
@@ -42,7 +42,7 @@ impl Id {
         Member { node: self.node.clone(), boot: self.boot }
     }
 
-    /// The same incarnation, gone for good.
+    /// The identity with which this incarnation announces that it has left.
     pub(super) fn departed(&self) -> Self {
         Self { generation: LEFT, ..self.clone() }
     }

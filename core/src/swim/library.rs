@@ -1,4 +1,4 @@
-//! The membership protocol itself: the library, its settings, and what it wants done.
+//! A wrapper around foca, the SWIM library: its configuration, and an outbox for its output.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -15,17 +15,17 @@ use super::identity::Id;
 use crate::config::MembershipConfig;
 use crate::id::NodeId;
 
-/// What the protocol found out.
+/// A membership change that foca reports.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Event {
     Up(Id),
     Down(Id),
     Renamed(Id, Id),
-    /// It had been declared down itself and is back with a new generation.
+    /// This node was declared down, and has rejoined with a new generation.
     Rejoined,
 }
 
-/// What the protocol wants done, in three lists that keep their room between calls.
+/// Foca's pending output. The three lists keep their capacity between calls.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     pub(super) sends: Vec<(Id, Bytes)>,
@@ -46,7 +46,7 @@ impl foca::Runtime<Id> for Outbox {
             Notification::MemberDown(id) => Event::Down(id.clone()),
             Notification::Rename(old, new) => Event::Renamed(old.clone(), new.clone()),
             Notification::Rejoin(_) => Event::Rejoined,
-            // Joining and being alone need nothing here: the dials and the beat go on in any case.
+            // Joining or being alone needs no action: dials and keep-alives continue in any case.
             Notification::Active | Notification::Idle | Notification::Defunct => return,
         });
     }
@@ -64,7 +64,7 @@ impl foca::Runtime<Id> for Outbox {
 pub(super) struct Swim {
     foca: Foca<Id, Codec, ChaCha8Rng, NoCustomBroadcast>,
     pub(super) outbox: Outbox,
-    /// Errors of the library. It stays usable after each.
+    /// The number of errors that foca has returned. It stays usable after an error.
     errors: u64,
 }
 
@@ -89,12 +89,12 @@ fn settings(config: &MembershipConfig) -> Config {
         num_indirect_probes: count(3),
         max_transmissions: NonZeroU8::new(10).unwrap_or(NonZeroU8::MIN),
         suspect_to_down_after: config.suspicion,
-        // Never by time: forgetting is a matter of room, decided here.
+        // Down members never expire: `Membership::learn` evicts them when the table of names is full.
         remove_down_after: None,
         max_packet_size: count(LARGEST),
         notify_down_members: true,
         periodic_announce: Some(PeriodicParams { frequency: config.suspicion * 5, num_members: count(1) }),
-        // Members that are down are dialled, and announced to when a link to them is open: see the beat.
+        // `Membership` dials down members itself, and `beat` announces this node to those with an open link.
         periodic_announce_to_down_members: None,
         periodic_gossip: Some(PeriodicParams { frequency: config.probe_period / 3, num_members: count(3) }),
     }
@@ -137,13 +137,13 @@ impl Swim {
         self.note(result);
     }
 
-    /// Goes on under another identity.
+    /// Changes this node's identity to `id`.
     pub(super) fn become_id(&mut self, id: Id) {
         let result = self.foca.change_identity(id, &mut self.outbox);
         self.note(result);
     }
 
-    /// What an active member is taken to be.
+    /// Foca's record of `node`, if it is alive or suspect.
     pub(super) fn active(&self, node: &NodeId) -> Option<&foca::Member<Id>> {
         self.foca.iter_members().find(|member| member.id().node == *node)
     }
@@ -152,7 +152,7 @@ impl Swim {
         self.foca.iter_members().filter(|member| member.state() == State::Suspect).map(|member| &member.id().node)
     }
 
-    /// Drops what is remembered of a name that is not active.
+    /// Removes foca's record of a node that is down.
     pub(super) fn forget(&mut self, node: &NodeId) {
         let known = self.foca.iter_membership_state().find(|member| member.id().node == *node);
         if let Some(id) = known.map(|member| member.id().clone()) {

@@ -1,4 +1,4 @@
-//! Links: opened, watched, and opened again.
+//! Opens links to other members, detects silent ones, and reopens them.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -27,7 +27,7 @@ const SILENT: &str = "silent for three keep-alive periods";
 pub(super) const OUTLIVED: &str = "a later life of this name is known";
 
 impl Membership {
-    /// A link came, went, or could not be made.
+    /// Handles a link event from the driver, such as an opened or closed link or a failed dial.
     pub(crate) fn link(&mut self, now: Time, event: LinkEvent, facts: &mut Vec<Fact>) {
         self.advance_clock(now);
         if self.left {
@@ -59,7 +59,7 @@ impl Membership {
         self.report_change(facts);
     }
 
-    /// A frame arrived on the link to `from`.
+    /// Records that a frame arrived on the link to `from`.
     pub(crate) fn frame_received(&mut self, now: Time, from: &Member) {
         self.advance_clock(now);
         let link = self.names.get_mut(&from.node).and_then(|name| name.link.as_mut());
@@ -91,7 +91,8 @@ impl Membership {
             self.dials.answered(&alias, &member.node);
         }
         if self.names.get(&member.node).is_some_and(|name| name.id.boot > member.boot) {
-            // The handshake has shown it the later incarnation, so it comes back with a higher boot.
+            // The handshake has shown the peer that a later incarnation is known, so it will reconnect with a higher
+            // boot.
             let reason = SmolStr::new_static(OUTLIVED);
             facts.push(Fact::Hangup { member, reason });
             self.dials.failed(&addr, None, self.now, &mut self.queue);
@@ -144,7 +145,7 @@ impl Membership {
         None
     }
 
-    /// Makes sure that a name is known, forgetting another where there is no room. Returns whether it is.
+    /// Adds a name if it is new, and evicts another if the table is full. Returns whether the name is now known.
     pub(super) fn learn(&mut self, id: &Id) -> bool {
         if self.names.get(&id.node).is_some() {
             return true;
@@ -159,8 +160,8 @@ impl Membership {
         true
     }
 
-    /// A peer already knows this boot. It may have learned it from a node whose link is not reported here yet. If no
-    /// such link appears, an earlier incarnation used the same boot.
+    /// Starts a timer because a peer already knows this node's boot. The peer may have learned it from a node whose
+    /// link the driver has not reported yet. If no such link appears, an earlier incarnation used the same boot.
     fn doubt(&mut self) {
         if !self.introduced && !self.doubtful {
             self.doubtful = true;
@@ -168,7 +169,7 @@ impl Membership {
         }
     }
 
-    /// The doubt has lasted long enough.
+    /// Handles the timer of `doubt`: raises the boot unless a new link has explained why a peer knew it.
     pub(super) fn resolve_doubt(&mut self, facts: &mut Vec<Fact>) {
         self.doubtful = false;
         if !self.introduced {
@@ -198,7 +199,7 @@ impl Membership {
         })
     }
 
-    /// Forgets the link to `node`, if there is one, and says so.
+    /// Removes the link to `node`, if any, and reports `LinkDown`. Returns the peer's address and the link's age.
     fn drop_link(&mut self, node: &NodeId, facts: &mut Vec<Fact>) -> Option<(Addr, Duration)> {
         let name = self.names.get_mut(node)?;
         let link = name.link.take()?;
@@ -206,7 +207,7 @@ impl Membership {
         Some((name.id.addr.clone(), self.now.since(link.since)))
     }
 
-    /// The link to `node` is no more: another is wanted.
+    /// Removes the link to `node` and schedules a redial, unless the node has left.
     fn unlink(&mut self, node: &NodeId, facts: &mut Vec<Fact>) {
         let Some((addr, life)) = self.drop_link(node, facts) else { return };
         if self.names.get(node).is_some_and(|name| !name.id.has_left()) {
@@ -223,7 +224,7 @@ impl Membership {
         }
     }
 
-    /// Closes a link, to open another.
+    /// Closes the link to `member` and schedules a redial.
     pub(super) fn hang_up(&mut self, member: &Member, reason: &'static str, facts: &mut Vec<Fact>) {
         facts.push(Fact::Hangup { member: member.clone(), reason: SmolStr::new_static(reason) });
         self.unlink(&member.node, facts);
@@ -243,7 +244,7 @@ impl Membership {
         }
     }
 
-    /// Whether a node without a link may listen at this address.
+    /// Whether to dial `addr`: it belongs to a known node without a link, or is a seed that leads to no linked node.
     fn is_wanted(&self, addr: &Addr) -> bool {
         if *addr == self.addr {
             return false;
@@ -286,8 +287,8 @@ impl Membership {
         self.dials.failed(addr, alias.then_some(ALIAS), self.now, &mut self.queue);
     }
 
-    /// Keeps every link busy, and closes those on which nothing arrives: a link works in both directions or not at
-    /// all.
+    /// Sends keep-alives on idle links, and closes links on which nothing arrives. So a link works in both directions
+    /// or not at all.
     pub(super) fn beat(&mut self, facts: &mut Vec<Fact>) {
         let silence = self.config.keepalive * 3 * self.timeout_factor();
         let Self { names, swim, config, now, .. } = self;

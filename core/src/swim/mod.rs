@@ -1,6 +1,7 @@
-//! Who is up, suspect, down or gone, and how to reach whom: SWIM over one link a pair of members.
+//! Cluster membership: which nodes are up, suspect, down or gone, and how to reach them. It runs SWIM over one link for
+//! each pair of members.
 //!
-//! A state module: every call appends the facts that follow from it, in order, and does nothing else.
+//! This module emits no effects. Each call updates the state and appends the resulting [`Fact`]s in order.
 
 mod datagram;
 mod dials;
@@ -37,65 +38,65 @@ use crate::time::Time;
 
 /// How long the node with the larger name waits to be dialled before it dials.
 const GRACE: Duration = Duration::from_millis(300);
-/// The least time between two announcements to everyone.
+/// The minimum interval between two announcements on all links.
 const ANNOUNCE: Duration = Duration::from_millis(50);
 
-/// Something that membership found out or wants done.
+/// An output of membership: a change that it has detected, or an action for the node to perform.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Fact {
     /// A member is up. For each incarnation, `Up` and `Down` or `Left` alternate.
     Up(Member),
-    /// A member that was up is taken to be dead, or a later incarnation of its name is about to be up.
+    /// A member that was up is considered dead, or a later incarnation of its name is about to be up.
     Down(Member),
-    /// A member that was up said goodbye.
+    /// A member that was up has announced that it leaves.
     Left(Member),
-    /// Send on the open link to `to`, in the lane of probes.
+    /// Send `message` on the open link to `to`, using the queue for probes.
     Send { to: Member, message: Message },
     /// Try once to open a link.
     Dial { addr: Addr },
     /// Close the link to `member`.
     Hangup { member: Member, reason: SmolStr },
-    /// This node's own boot is now this one: a later incarnation of its name was known already.
+    /// This node has raised its boot to this value, because a later incarnation of its name was already known.
     Raised(Boot),
-    /// A link to a member is open; it may be one that is not up (yet).
+    /// A link to a member is open. The member need not be up yet.
     LinkUp(Member),
-    /// The link to a member is closed; what was sent on it last may be lost.
+    /// The link to a member has closed. The last messages sent on it may be lost.
     LinkDown(Member),
-    /// What is sent on the link to a member is dropped for now.
+    /// The link to a member is congested and drops outgoing messages for now.
     Congested(Member),
-    /// It is not dropped any more.
+    /// The link to a member is no longer congested.
     Drained(Member),
-    /// What [`Membership::members`] answers has changed.
+    /// The result of [`Membership::members`] has changed.
     Changed,
 }
 
 /// How a message reaches a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Route {
-    /// On the link to it.
+    /// Over the direct link to the member.
     Direct,
-    /// Through this member, which may have a link to it.
+    /// Through this relay, which may have a link to the member.
     Via(Member),
-    /// Not at present.
+    /// The member is unreachable at present.
     Nowhere,
 }
 
-/// A timer that is so many keep-alive periods late means that the process stalled. By then the health factor allows a
-/// link four times as much silence.
+/// A timer that is this many keep-alive periods late means that the process stalled. At such a delay the health factor
+/// already lets a link stay silent four times as long.
 const PAUSE: u32 = 6;
 
-/// What is due at a time.
+/// The action to take when a timer expires.
 #[derive(Debug)]
 enum Due {
-    /// A timer of the protocol.
+    /// Pass a timer back to foca.
     Swim(Timer<Id>),
-    /// An address is to be dialled, or its dial was not answered.
+    /// Dial an address, or time out the dial that is in flight.
     Dial(Addr),
-    /// The links are to be looked after.
+    /// Send keep-alives and close silent links.
     Beat,
     /// This node announces its identity on all links.
     Announce,
-    /// Whether our boot was used before must be decided.
+    /// Decide whether an earlier incarnation used this node's boot.
     Doubt,
     /// The suspicion timeout has passed `times` times without a refutation.
     Unrefuted { id: Id, incarnation: u16, times: u32 },
@@ -103,7 +104,7 @@ enum Due {
     LastCall(LastCall),
 }
 
-/// The time a suspect is given before it is declared down: others are asked to probe it, so many times.
+/// The last check before a suspect is declared down: other members are asked to probe it, for `rounds` more rounds.
 #[derive(Debug)]
 struct LastCall {
     id: Id,
@@ -113,7 +114,7 @@ struct LastCall {
     every: Duration,
 }
 
-/// Whether a datagram is its sender's goodbye.
+/// Whether a datagram announces that its sender leaves.
 pub(crate) fn is_goodbye(bytes: &[u8]) -> bool {
     Datagram::parse(bytes).is_ok_and(|datagram| identity::is_farewell(datagram.sender.generation))
 }
@@ -121,7 +122,7 @@ pub(crate) fn is_goodbye(bytes: &[u8]) -> bool {
 /// The bound on the stride by which a boot is raised.
 const STRIDES: u64 = 1 << 20;
 
-/// Membership, as one node knows it.
+/// One node's state of the cluster membership.
 #[derive(Debug)]
 pub(crate) struct Membership {
     config: MembershipConfig,
@@ -135,27 +136,27 @@ pub(crate) struct Membership {
     names: Names,
     dials: Dials,
     queue: Queue<Due>,
-    /// Sorted.
+    /// The nodes that are currently suspect, sorted by name.
     suspects: Vec<NodeId>,
-    /// Whether the clock has been read yet.
+    /// Whether the first tick has happened. Timers that are overdue before it do not count as delays.
     started: bool,
-    /// Whether a beat is due.
+    /// Whether a [`Due::Beat`] is scheduled.
     beating: bool,
     /// Whether this incarnation has linked to a node that did not know its boot. From then on gossip may spread it.
     introduced: bool,
-    /// Whether its boot may have been used before.
+    /// Whether a [`Due::Doubt`] is scheduled, because an earlier incarnation may have used this boot.
     doubtful: bool,
-    /// Whether an announcement to everyone is due.
+    /// Whether a [`Due::Announce`] is scheduled.
     announcing: bool,
     announced: Time,
     left: bool,
     changed: bool,
-    /// Datagrams that were refused.
+    /// The number of rejected datagrams.
     refused: u64,
 }
 
 impl Membership {
-    /// Knows of itself alone.
+    /// Creates a membership that knows only this node, and schedules dials of the seeds.
     pub(crate) fn new(config: &NodeConfig, boot: Boot, seed: u64) -> Self {
         let me = Member { node: config.name.clone(), boot };
         let mut queue = Queue::new();
@@ -187,18 +188,17 @@ impl Membership {
         }
     }
 
-    /// Itself, in its present incarnation.
+    /// This node, in its current incarnation.
     pub(crate) fn me(&self) -> &Member {
         &self.me
     }
 
-    /// How many datagrams were refused as malformed, or as not from whom they claim.
+    /// How many datagrams were rejected because they were malformed or named a wrong sender.
     pub(crate) fn refused_datagrams(&self) -> u64 {
         self.refused
     }
 
-    /// How many times longer than usual others are given before they are taken for dead, since this node is slow
-    /// itself.
+    /// The factor by which this node stretches its failure detection timeouts because it is slow itself.
     pub(crate) fn timeout_factor(&self) -> u32 {
         self.health.factor(self.now)
     }
@@ -217,11 +217,11 @@ impl Membership {
             return Some(self.me.boot);
         }
         let id = &self.names.get(node)?.id;
-        // An incarnation that said goodbye cannot be taken up again: the next is the least that will do.
+        // The boot of an incarnation that has left cannot be reused, so the minimum is the next one.
         Some(if id.has_left() { Boot(id.boot.0.saturating_add(1)) } else { id.boot })
     }
 
-    /// Every member it knows of, itself included, sorted by name.
+    /// All known members, including this node, sorted by name.
     pub(crate) fn members(&self) -> Vec<MemberInfo> {
         let state = if self.left { MemberState::Left } else { MemberState::Up };
         let me = MemberInfo { member: self.me.clone(), addr: self.addr.clone(), state };
@@ -244,20 +244,20 @@ impl Membership {
         members
     }
 
-    /// When [`Membership::tick`] is wanted next.
+    /// When to call [`Membership::tick`] next.
     pub(crate) fn next_timeout(&self) -> Option<Time> {
         self.queue.next()
     }
 
-    /// A datagram arrived on the link to `from`.
+    /// Handles a datagram that arrived on the link to `from`.
     pub(crate) fn swim(&mut self, now: Time, from: &Member, bytes: &[u8], facts: &mut Vec<Fact>) {
         self.advance_clock(now);
         if self.left || !self.names.has_link(from) {
             return;
         }
         if self.names.get(&from.node).is_some_and(|name| name.id.boot > from.boot) {
-            // A later incarnation is known, against which the sender would use up its generations. A new handshake
-            // makes it raise its boot instead.
+            // A later incarnation is known, and the sender would exhaust its generations trying to outrank it. A new
+            // handshake makes the sender raise its boot instead.
             return self.hang_up(from, links::OUTLIVED, facts);
         }
         // Datagrams are never forwarded, so the sender must be the link's peer.
@@ -268,11 +268,12 @@ impl Membership {
         };
         let has_left = self.names.get(&from.node).is_some_and(|name| name.id.boot == from.boot && name.id.has_left());
         if has_left && datagram.sender.generation != u32::MAX {
-            // A goodbye was forged in its name. It has to raise its boot too.
+            // The sender is recorded as having left but still runs, so its goodbye was forged. It must raise its boot
+            // too.
             return self.hang_up(from, links::OUTLIVED, facts);
         }
         if datagram.sender.boot > from.boot {
-            // It was raised while this link was being made.
+            // The sender raised its boot while this link was being opened.
             return self.hang_up(from, links::RAISED, facts);
         }
         if let Some(id) = &datagram.vouched {
@@ -307,7 +308,7 @@ impl Membership {
         self.report_change(facts);
     }
 
-    /// Time has passed.
+    /// Handles all timers that are due at `now`.
     pub(crate) fn tick(&mut self, now: Time, facts: &mut Vec<Fact>) {
         self.advance_clock(now);
         self.started = true;
@@ -326,7 +327,7 @@ impl Membership {
         self.report_change(facts);
     }
 
-    /// Says goodbye on every link, and takes no part from here on. The links stay open.
+    /// Announces on every link that this node leaves, and ignores all later input. The links stay open.
     pub(crate) fn leave(&mut self, now: Time, facts: &mut Vec<Fact>) {
         self.advance_clock(now);
         if self.left {
@@ -364,7 +365,7 @@ impl Membership {
         }
     }
 
-    /// Turns what the protocol wants into deadlines and facts. Afterwards its outbox is empty.
+    /// Drains foca's outbox into timers and facts.
     fn settle(&mut self, facts: &mut Vec<Fact>) {
         if self.swim.outbox.is_empty() {
             return;
@@ -401,7 +402,7 @@ impl Membership {
         self.swim.outbox = outbox;
     }
 
-    /// `next` is the event after this one.
+    /// Applies one event from foca. `next` is the following event in the outbox, if any.
     fn event(&mut self, event: &Event, next: Option<&Event>, facts: &mut Vec<Fact>) {
         match event {
             Event::Renamed(old, new) => {
@@ -412,7 +413,7 @@ impl Membership {
                 }
                 name.fell(self.now);
                 facts.push(Fact::Down(old.member()));
-                // One that is down already gets no `Up`, and so no second `Down`.
+                // If the new incarnation is down already, report no `Up` for it, and so no second `Down`.
                 if !matches!(next, Some(Event::Down(id)) if id == new) {
                     self.came_up(new, facts);
                 }
@@ -435,7 +436,7 @@ impl Membership {
             facts.push(Fact::Up(id.member()));
         }
         if name.link.is_none() {
-            // The smaller name dials; the other one only if that comes to nothing.
+            // The node with the smaller name dials at once. The other dials only if no link appears within `GRACE`.
             let wait = if self.me.node < id.node { Duration::ZERO } else { GRACE };
             self.dials.at(&id.addr, self.now + wait, &mut self.queue);
         }

@@ -1,4 +1,4 @@
-//! What is known of each other name. Bounded: where there is no room, what was down longest is forgotten first.
+//! The bounded table of other nodes, by name. When it is full, a node that is down is evicted.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -17,43 +17,43 @@ pub(super) struct Link {
     /// The incarnation at the other end.
     pub(super) boot: Boot,
     pub(super) since: Time,
-    /// When something last arrived.
+    /// When the last frame arrived on this link.
     pub(super) received: Time,
-    /// When membership last sent something.
+    /// When membership last sent a message on this link.
     pub(super) sent: Time,
 }
 
-/// Probes of one member whose answers may yet come.
+/// The most unanswered probes that are tracked for one member.
 const PROBES: usize = 4;
 
-/// What is known of a name.
+/// This node's record of another node.
 #[derive(Debug)]
 pub(super) struct Name {
     pub(super) id: Id,
     /// The incarnation that is up.
     pub(super) up: Option<Boot>,
-    /// Since when it is up, or not.
+    /// When the node last came up or went down, or was first recorded.
     since: Time,
     pub(super) link: Option<Link>,
-    /// Whether it ever had a link.
+    /// Whether this node ever had a link to the node.
     met: bool,
-    /// Whether its last link was closed here because nothing came.
+    /// Whether this node closed the last link because nothing arrived on it.
     pub(super) fell_silent: bool,
-    /// The last probes of it that it has not answered, and when they were sent.
+    /// The latest unanswered probes of the node: their numbers and send times.
     probes: Vec<(u8, Time)>,
-    /// When its host last refused us.
+    /// When the node's host last refused a dial from this node.
     pub(super) refused: Option<Time>,
-    /// The members whose dials it has refused since its last link to this node, and when.
+    /// The members that have reported a refused dial of the node since its last link opened, and when.
     pub(super) reports: BTreeMap<NodeId, Time>,
-    /// Whether the loss of its link has led to suspicion already, or there was none to lose.
+    /// Whether the loss of the last link has already caused a suspicion. Also true if there never was a link.
     pub(super) suspected: bool,
-    /// Who last probed it for us with success, and when.
+    /// The member that last probed the node successfully on this node's behalf, and when.
     pub(super) vouched: Option<(NodeId, Time)>,
-    /// Whether the last call for it is out.
+    /// Whether a `LastCall`, the final series of indirect probes, is running for the node.
     pub(super) called: bool,
-    /// When its death was last contested.
+    /// When this node last disputed a report that the node is down or up. Limits the rate of such messages.
     pub(super) contested: Option<Time>,
-    /// The relays that failed to reach it, and when.
+    /// The relays that failed to reach the node, and when.
     pub(super) dead_ends: BTreeMap<NodeId, Time>,
     pub(super) hash: u64,
 }
@@ -102,14 +102,14 @@ impl Name {
         self.dead_ends.clear();
     }
 
-    /// It answers a probe: when that was sent. Earlier ones are not waited for any more.
+    /// Records the answer to probe `number` and returns when the probe was sent. Earlier probes are discarded.
     pub(super) fn answered(&mut self, number: u8) -> Option<Time> {
         let at = self.probes.iter().position(|(probe, _)| *probe == number)?;
         self.probes.drain(..=at).next_back().map(|(_, sent)| sent)
     }
 }
 
-/// All names but one's own.
+/// The records of all other nodes, by name.
 #[derive(Debug)]
 pub(super) struct Names {
     names: BTreeMap<NodeId, Name>,
@@ -155,7 +155,7 @@ impl Names {
         }
     }
 
-    /// Notes that something is sent; says whether there is a link to send it on.
+    /// Records a send on the link to this incarnation of `node`. Returns false if there is no such link.
     pub(super) fn sent(&mut self, node: &NodeId, boot: Boot, now: Time) -> bool {
         match self.names.get_mut(node).and_then(|name| name.link.as_mut()) {
             Some(link) if link.boot == boot => {
@@ -166,7 +166,7 @@ impl Names {
         }
     }
 
-    /// Notes that `bytes` are sent to `node`, which probe it.
+    /// Records the send time of `bytes` if they are a probe of `node`.
     pub(super) fn probed(&mut self, node: &NodeId, bytes: &[u8], now: Time) {
         let number = Datagram::parse(bytes).ok().and_then(|datagram| datagram.probes());
         let (Some(number), Some(name)) = (number, self.names.get_mut(node)) else { return };
@@ -176,7 +176,7 @@ impl Names {
         name.probes.push((number, now));
     }
 
-    /// Whether there is room for one more, itself counted.
+    /// Whether another name fits. This node's own name counts towards the limit.
     pub(super) fn has_room(&self) -> bool {
         self.names.len() + 1 < limits::MEMBERS
     }
@@ -192,12 +192,12 @@ impl Names {
         self.names.remove(node);
     }
 
-    /// Takes a name in, as down. It must be a new one.
+    /// Adds a node, initially down. Its name must not be in the table yet.
     pub(super) fn learn(&mut self, id: Id, now: Time) {
         self.names.insert(id.node.clone(), Name::new(id, now));
     }
 
-    /// Its identity is another now.
+    /// Replaces the identity of a known node, and returns its record.
     pub(super) fn rename(&mut self, id: &Id) -> Option<&mut Name> {
         let name = self.names.get_mut(&id.node)?;
         name.id = id.clone();

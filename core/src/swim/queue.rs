@@ -1,14 +1,14 @@
-//! What is due when: one queue for all of membership, in a fixed order.
+//! The timer queue of membership. Its order is deterministic.
 
 use alloc::collections::BTreeMap;
 use core::time::Duration;
 
 use crate::time::Time;
 
-/// The name of an entry, to take it back.
+/// Identifies an entry, so that it can be cancelled.
 pub(super) type Ticket = (Time, u64);
 
-/// Things due at a time; those due at the same time come in the order in which they were put in.
+/// Entries ordered by deadline. Entries with the same deadline keep their insertion order.
 #[derive(Debug)]
 pub(super) struct Queue<T> {
     due: BTreeMap<Ticket, T>,
@@ -31,7 +31,7 @@ impl<T> Queue<T> {
         self.due.remove(&ticket);
     }
 
-    /// The next that is due at `now`.
+    /// Removes and returns the first entry, if it is due at `now`.
     pub(super) fn pop(&mut self, now: Time) -> Option<T> {
         let first = self.due.first_entry()?;
         (first.key().0 <= now).then(|| first.remove())

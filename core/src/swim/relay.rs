@@ -16,7 +16,7 @@ impl Membership {
         self.route_among(to, |_| true)
     }
 
-    /// The same, with only those members as relays that `may_relay` accepts.
+    /// Like [`Membership::route`], but considers only the relays that `may_relay` accepts.
     pub(crate) fn route_among(&self, to: &Member, may_relay: impl Fn(&NodeId) -> bool) -> Route {
         if self.names.has_link(to) {
             return Route::Direct;
@@ -43,7 +43,7 @@ impl Membership {
         relay.map_or(Route::Nowhere, |(_, name)| Route::Via(name.id.member()))
     }
 
-    /// `via` says that it has no link to `to` either.
+    /// Records that the relay `via` has no link to `to` either.
     pub(crate) fn relay_failed(&mut self, now: Time, via: &Member, to: &Member) {
         self.advance_clock(now);
         if self.names.get(&via.node).is_none() {

@@ -15,35 +15,35 @@ use crate::id::{Boot, Member, NodeId};
 use crate::protocol::Message;
 use crate::time::Time;
 
-/// How many are asked, in each round of a last call, to probe a suspect.
+/// How many members are asked to probe a suspect in each round of a [`LastCall`].
 const HELPERS: usize = 8;
 
-/// What a look at a datagram found before it was applied.
+/// The result of inspecting a datagram before foca applies it.
 #[derive(Debug, Default)]
 pub(super) struct Sifted {
-    /// The updates that are not to be applied.
+    /// The byte ranges of the updates to discard.
     pub(super) dropped: Vec<Range<usize>>,
     /// Members that are reported down, but are alive on their links to this node.
     pub(super) contested: Vec<Id>,
     /// Members that are reported up, but are down here.
     pub(super) risen: Vec<NodeId>,
-    /// The identity to go on with, where others know of a higher generation of this incarnation.
+    /// The identity that this node must switch to, because others know a higher generation of its incarnation.
     pub(super) outgrown: Option<Id>,
-    /// Others know of this incarnation in a generation that it cannot have been in.
+    /// Others know this incarnation under an impossibly high generation, so the node must raise its boot.
     pub(super) outlived: bool,
     /// Whether an update reports a member as suspect or down.
     pub(super) suspicion: bool,
 }
 
-/// Whether the link is open, to this incarnation, and something arrived on it lately. That it could be opened is not
-/// enough: a process that is stuck may still shake hands.
+/// Whether a link to this incarnation is open and has received a frame within `lately`. An open link alone is not
+/// enough: a stuck process may still complete a handshake.
 fn is_alive(name: &Name, boot: Boot, lately: Duration, now: Time) -> bool {
     let link = name.link.as_ref().filter(|link| link.boot == boot && link.received > link.since);
     link.is_some_and(|link| now.since(link.received) < lately)
 }
 
 impl Membership {
-    /// Looks at the updates of a datagram.
+    /// Inspects a datagram's updates to find those that must be discarded or disputed, and records new names.
     pub(super) fn sift(&mut self, datagram: &Datagram<'_>) -> Sifted {
         let mut sifted = Sifted::default();
         for (range, update) in datagram.updates() {
@@ -78,12 +78,12 @@ impl Membership {
         sifted
     }
 
-    /// A name is mentioned for the first time. Returns whether there is room for it.
+    /// Records a name that an update mentions for the first time. Returns whether the table had room for it.
     fn learn_from(&mut self, update: &RawUpdate<'_>) -> bool {
         let Ok(id) = update.id.id() else { return false };
         let room = self.learn(&id);
         if room && !id.has_left() {
-            // A guess for one that is down; one that is up is dialled sooner.
+            // The long delay suits a node that is down. If the node comes up, `came_up` dials it sooner.
             self.dials.at(&id.addr, self.now + self.config.redial_max, &mut self.queue);
         }
         room
@@ -102,7 +102,7 @@ impl Membership {
         }
     }
 
-    /// `via` has relayed a message of a member that is down here.
+    /// Handles a message that `via` has relayed from `origin`, a member that this node considers down.
     pub(crate) fn relayed_from_down(&mut self, now: Time, via: &Member, origin: &Member, facts: &mut Vec<Fact>) {
         self.advance_clock(now);
         let Some(name) = self.names.get(&origin.node) else { return };
@@ -173,14 +173,14 @@ impl Membership {
         self.watch_suspects();
     }
 
-    /// Makes the last call for a suspect, unless one is out.
+    /// Starts the final indirect probes of a suspect, unless they are running already.
     fn call(&mut self, id: Id, incarnation: u16, rounds: u32, every: Duration) {
         let Some(name) = self.names.get_mut(&id.node).filter(|name| !name.called) else { return };
         name.called = true;
         self.queue.push(self.now, Due::LastCall(LastCall { id, incarnation, since: self.now, rounds, every }));
     }
 
-    /// One round of a last call, or its end.
+    /// Runs one round of the final indirect probes of a suspect, or declares it down if no rounds are left.
     pub(super) fn last_call(&mut self, call: LastCall, facts: &mut Vec<Fact>) {
         let suspect = self.is_suspect(&call.id, call.incarnation);
         let factor = self.timeout_factor();
@@ -193,7 +193,8 @@ impl Membership {
             return self.remind(&call.id, call.incarnation, facts);
         }
         if let Some((by, _)) = name.vouched.clone().filter(|(_, at)| *at >= call.since) {
-            // Its refutation was lost. The voucher's answer to an announcement contains it.
+            // Another member reached the suspect, so its refutation was lost. That member's answer to an announcement
+            // contains the refutation.
             return self.greet(&by);
         }
         if call.rounds == 0 {
@@ -206,7 +207,7 @@ impl Membership {
         self.queue.push(self.now + next.every * factor, Due::LastCall(next));
     }
 
-    /// Asks some of those with a link to probe a suspect.
+    /// Asks up to [`HELPERS`] linked members to probe a suspect. Each round picks the next ones.
     fn ask_about(&mut self, call: &LastCall, facts: &mut Vec<Fact>) {
         let me = self.swim.id().clone();
         let linked: Vec<Id> = self.names.linked().map(|(_, name)| name.id.clone()).collect();
@@ -240,7 +241,7 @@ impl Membership {
         self.count_refusals(node);
     }
 
-    /// `from` says that the host of `member` refuses it.
+    /// Handles a report by `from` that the host of `member` refuses its dials.
     pub(crate) fn refused(&mut self, now: Time, from: &Member, member: &Member, facts: &mut Vec<Fact>) {
         self.advance_clock(now);
         if self.left || !self.is_up(from) || !self.is_up(member) || *member == self.me {
@@ -254,7 +255,7 @@ impl Membership {
         self.report_change(facts);
     }
 
-    /// Declares a member down when everyone who could know finds its process gone.
+    /// Declares a member down if its host has recently refused all other members, except those that are gone too.
     fn count_refusals(&mut self, node: &NodeId) {
         let Some(name) = self.names.get(node).filter(|name| name.up.is_some() && name.link.is_none()) else { return };
         let recent = |at: &Time| self.now.since(*at) < self.refusal_holds();
@@ -265,7 +266,7 @@ impl Membership {
                 witnesses += 1;
                 name.reports.get(other).is_some_and(recent) || gone(witness)
             });
-        // Alone with it, or where all witnesses are gone too, only what was seen here counts.
+        // Without other members, or if they are all gone too, this node must have been refused itself.
         let witnessed = gone(name) || (witnesses > 0 && name.reports.values().any(recent));
         if !unanimous || !witnessed {
             return;

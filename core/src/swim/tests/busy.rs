@@ -1,4 +1,5 @@
-//! A busy machine is not a dead one: nodes whose inputs are late give others more time, and no more than that.
+//! Failure detection on a busy machine: a node whose inputs are late stretches its timeouts, but still detects
+//! failures.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -22,7 +23,7 @@ fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
 }
 
-/// Five that have run for a while, each of which stands still again and again.
+/// A cluster of five nodes that have each stalled repeatedly for a minute.
 fn starved(seed: u64) -> Cluster {
     let mut cluster = Cluster::formed(5, seed);
     (0..5).for_each(|at| cluster.starve(at, Some(Duration::from_millis(1_500))));
@@ -73,7 +74,7 @@ fn alone_with(node: usize) -> Membership {
     membership
 }
 
-/// What follows by itself up to a time, on a machine that is on time.
+/// Fires all timers on time up to `end` milliseconds, and returns the facts.
 fn pass(membership: &mut Membership, end: u64) -> Vec<Fact> {
     let mut facts = Vec::new();
     while let Some(now) = membership.next_timeout().filter(|now| *now <= at(end)) {
@@ -102,7 +103,7 @@ fn late_answers_stretch_the_timeouts() {
     }
 }
 
-/// Linux reports what a firewall rejects like a port at which nobody listens.
+/// Linux reports a firewall's rejection in the same way as a closed port.
 #[test]
 fn a_refusal_proves_a_death_only_where_the_link_was_closed_by_its_end() {
     for (closed, at_once) in [(true, true), (false, false)] {
@@ -119,6 +120,6 @@ fn a_refusal_proves_a_death_only_where_the_link_was_closed_by_its_end() {
         membership.link(now, LinkEvent::Failed { addr, reason: DialFailure::Refused, node: None }, &mut facts);
         assert_eq!(facts.contains(&Fact::Down(member(2))), at_once);
         let later = pass(&mut membership, 5_000);
-        assert!(at_once || later.contains(&Fact::Down(member(2))), "it cannot be reached, whatever the reason");
+        assert!(at_once || later.contains(&Fact::Down(member(2))), "an unreachable member ends up down");
     }
 }

@@ -8,7 +8,8 @@ use super::std;
 use crate::driver::testing::Power;
 use crate::swim::Route;
 
-/// One random fault after another, then none: all that run agree soon, stay agreed, and are linked to each other.
+/// Injects random faults and then heals them. The running nodes must soon agree on the members, keep agreeing, and have
+/// direct links. Returns the time until they agree.
 fn chaos(seed: u64) -> Duration {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let count = rng.random_range(2..8);
@@ -39,7 +40,7 @@ fn chaos(seed: u64) -> Duration {
     }
     cluster.heal();
     cluster.loss = 0;
-    // One that was let run on somewhere else under the same name must not be.
+    // Make sure that the seed node runs, so that the others can find each other.
     if cluster.running().count() == 0 {
         cluster.restart(0, boot + 1);
     }
@@ -62,7 +63,7 @@ fn chaos(seed: u64) -> Duration {
     took
 }
 
-/// `MEMBERSHIP_SEEDS` makes it more than 100.
+/// Runs 100 seeds, or as many as `MEMBERSHIP_SEEDS` specifies.
 #[test]
 fn after_any_faults_all_agree_and_stay_agreed() {
     let seeds = std::env::var("MEMBERSHIP_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(100);

@@ -1,4 +1,4 @@
-//! Memberships without hubs, as machines of the test network.
+//! Runs `Membership` without hubs on the simulated network.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -19,17 +19,17 @@ use crate::time::Time;
 
 pub(super) type Cluster = Network<Detector>;
 
-/// A membership, and the checks that all its facts must pass.
+/// A `Membership`, with the state needed to check every fact that it reports.
 pub(super) struct Detector {
     pub(super) membership: Membership,
     up: BTreeMap<NodeId, Boot>,
     linked: BTreeSet<Member>,
     dialling: BTreeSet<Addr>,
     traffic: Vec<Traffic>,
-    /// `Up`, `Down` and `Left`, in order.
+    /// The reported `Up`, `Down` and `Left` facts, in order.
     pub(super) history: Vec<(Time, Fact)>,
     pub(super) raised: usize,
-    /// A hash of all its facts, once a test has set it.
+    /// A running hash of all reported facts. A test enables it by setting `Some`.
     pub(super) trace: Option<u64>,
 }
 
@@ -42,7 +42,7 @@ fn addr(index: usize) -> Addr {
 }
 
 impl Detector {
-    /// Joins by the first machine.
+    /// Creates node number `at`, with the first node as its seed.
     fn new(at: usize, boot: u64, seed: u64) -> Self {
         let mut config = NodeConfig::new(name(at), addr(at));
         config.join = alloc::vec![addr(0)];
@@ -186,7 +186,7 @@ impl Cluster {
         self.machines[at].membership.is_up(&self.member(other))
     }
 
-    /// Whether every machine that runs has exactly those that run as up.
+    /// Whether every running node considers exactly the running nodes up.
     pub(super) fn agree(&self) -> bool {
         let running: Vec<usize> = self.running().collect();
         running.iter().all(|at| self.sees_exactly(*at, &running))
@@ -201,7 +201,7 @@ impl Cluster {
         histories.flatten().filter(|(_, fact)| matches!(fact, Fact::Down(_))).count()
     }
 
-    /// How long it took until `done`.
+    /// Runs until `done` holds and returns the elapsed time. Panics after `most`.
     pub(super) fn run_until(&mut self, most: Duration, what: &str, done: impl Fn(&Self) -> bool) -> Duration {
         let begin = self.now;
         while !done(self) {

@@ -54,7 +54,7 @@ fn damaged_datagrams_are_refused_or_harmless() {
             now += Duration::from_millis(1);
             let mut facts = Vec::new();
             if membership.route(&from) != Route::Direct {
-                // A boot that was raised: the link was hung up.
+                // A corrupted datagram raised a boot, which closed the link. Reopen it.
                 membership.link(now, up(&from), &mut facts);
             }
             membership.frame_received(now, &from);
@@ -76,7 +76,7 @@ fn a_datagram_speaks_for_its_link_alone() {
     }
     assert_eq!(membership.refused_datagrams(), 2);
     assert_eq!(membership.members().len(), 2);
-    // Only a later life of the same name is possible: it was raised while the link was made.
+    // A higher boot of the same name is plausible: the peer raised it while the link was being opened.
     let bytes = datagram::make(&id("n001", 6, 0), &id("n000", 1, 0), Message::Announce, None);
     let mut facts = Vec::new();
     membership.swim(Time::ZERO, &from, &bytes, &mut facts);
@@ -102,7 +102,7 @@ fn boots_that_nobody_can_have_are_refused() {
         membership.link(Time::ZERO, LinkEvent::Up { member: member.clone(), addr, dialled: None, known }, &mut facts);
         assert!(matches!(&facts[..], [Fact::Hangup { member: whose, .. }] if *whose == member), "{facts:?}");
     }
-    // In a datagram: as a sender, as the one that is spoken to, as one that is spoken of.
+    // Datagrams with such a boot are rejected too, whether it is in an update or in the header.
     let me = id("n000", 1, 0);
     let other = id("n001", 5, 0);
     for of in ["n000", "n002"] {
@@ -115,14 +115,14 @@ fn boots_that_nobody_can_have_are_refused() {
     assert_eq!(membership.refused_datagrams(), 3);
     assert_eq!((membership.members().len(), membership.me().boot), (2, Boot(1)), "nothing was learned of them");
 
-    // One that could be had is as good as any: this one's name cannot come above it, and does not try.
+    // The highest boot is valid. The node cannot raise its own boot above it, so it does not try.
     let mut facts = Vec::new();
     membership.outlived(Time::ZERO, highest, &mut facts);
     assert_eq!((membership.me().boot, facts), (Boot(1), Vec::new()));
 }
 
-/// Nobody waits for the end of a dial at whose other end there is somebody who cannot be a member, nor dials without end
-/// who knows of a life that this node cannot come above.
+/// A dial that reaches an unacceptable peer counts as failed, so the node neither waits for its timeout nor redials in
+/// a tight loop. Here the peer has the node's own name, or knows a boot that the node cannot exceed.
 #[test]
 fn a_rejected_address_is_redialled_after_a_back_off() {
     for (member, known) in [(0, None), (9, Some(Boot::MAX))] {
@@ -182,7 +182,7 @@ fn a_former_incarnation_is_corrected_over_a_new_link() {
     membership.swim(Time::ZERO, &from, &bytes, &mut facts);
     assert!(matches!(&facts[0], Fact::Hangup { member, .. } if *member == from), "{facts:?}");
     assert!(!facts.iter().any(|fact| matches!(fact, Fact::Send { .. })), "{facts:?}");
-    assert_eq!(membership.known_boot(&name(1)), Some(Boot(9)), "which its next hello is answered with");
+    assert_eq!(membership.known_boot(&name(1)), Some(Boot(9)), "the next handshake reports this boot");
 }
 /// A suspicion is reported as one change of the members.
 #[test]
@@ -212,7 +212,8 @@ fn time_in_which_nobody_looked_does_not_count() {
     }
 }
 
-/// The addresses that are dialled, and when, in the first ten minutes; each dial ends as `answer` says.
+/// The times and addresses of all dials in the first ten minutes. `answer` gives each dial's failure, or `None` for no
+/// result.
 fn dials(join: &[&str], answer: impl Fn(&str) -> Option<DialFailure>) -> Vec<(Time, Addr)> {
     let mut config = NodeConfig::new(name(0), "host0:7400");
     config.join = join.iter().map(Addr::new).collect();
@@ -239,13 +240,13 @@ fn seeds_are_dialled_for_ever_at_a_bounded_rate() {
     assert!(refused[1].0.since(refused[0].0) <= Duration::from_millis(50));
     // A transport that never answers is not asked again at once.
     assert_eq!(dials(&["a:1"], |_| None).len(), 40);
-    // Another name for a member that has a link.
+    // The seed is an alias of a member that is linked already.
     assert_eq!(dials(&["a:1"], |_| Some(DialFailure::Duplicate)).len(), 20);
-    // Oneself, by one's own name, and by another one, which may be that of others, too.
+    // The node never dials its own address. It retries an alias of itself, which may resolve to other nodes too.
     assert_eq!(dials(&["host0:7400"], |_| Some(DialFailure::Myself)).len(), 0);
     let alias = dials(&["a:1"], |_| Some(DialFailure::Myself));
     assert!((20..40).contains(&alias.len()), "{}", alias.len());
-    assert!(alias[4].0 < Time::from_millis(3_000), "before a node takes itself to be alone");
+    assert!(alias[4].0 < Time::from_millis(3_000), "retried before the node assumes it is alone");
 }
 
 #[test]
@@ -286,7 +287,7 @@ fn another_name_for_a_linked_member_is_not_dialled_until_it_is_lost() {
                 }
             }
         }
-        assert!(dialled.contains(&Addr::new("alias:1")), "it is the way back to a member that is lost");
+        assert!(dialled.contains(&Addr::new("alias:1")), "the alias may lead to the lost member");
     }
 }
 
@@ -321,11 +322,11 @@ fn all_members_that_are_heard_of_at_once_come_up_though_there_is_no_room_left() 
         }
         membership.swim(Time::from_millis(millis), &from, &bytes, &mut facts);
     };
-    // It is up, though its link is lost for the moment.
+    // This member is up, though its link is lost for the moment, so it must not be evicted.
     let early = Member { node: name(2), boot: Boot(1) };
     membership.link(Time::ZERO, up(&early), &mut others);
     membership.link(Time::ZERO, LinkEvent::Down { member: early.clone() }, &mut others);
-    // All of them were members once.
+    // Fill the table with nodes that once had a link and are now down.
     for number in 0..1_100 {
         let (now, node) = (Time::from_millis(number), format!("phantom{number}"));
         let member = Member { node: NodeId::new(&node).unwrap(), boot: Boot(1) };
@@ -341,7 +342,7 @@ fn all_members_that_are_heard_of_at_once_come_up_though_there_is_no_room_left() 
     assert_eq!(membership.members().len(), limits::MEMBERS);
 }
 
-/// The library must not keep names that were reported up after their goodbye, and evicted here.
+/// Otherwise foca would keep such a name even after the table of names has evicted it.
 #[test]
 fn a_member_reported_up_after_its_goodbye_is_ignored() {
     let (mut membership, from) = linked();
@@ -352,7 +353,7 @@ fn a_member_reported_up_after_its_goodbye_is_ignored() {
     assert!(membership.swim.active(&NodeId::new("phantom").unwrap()).is_none());
 }
 
-/// The last generation is that of a life that has said goodbye.
+/// Forged updates with very high generations must do no lasting harm. `u32::MAX` marks an incarnation that has left.
 #[test]
 fn a_cluster_survives_talk_of_generations_to_come() {
     let ahead = [u32::MAX - 2, u32::MAX - 1, u32::MAX].map(|generation| (generation, State::Alive));
@@ -378,7 +379,7 @@ fn a_cluster_survives_talk_of_generations_to_come() {
         }
         cluster.run(Duration::from_secs(10));
         assert!(cluster.agree(), "{generation}: {}", cluster.report());
-        // Nor does it stand in the way when that one comes back.
+        // The forged generation must not keep the victim from rejoining after a partition either.
         [0, 1, 3].iter().for_each(|other| cluster.cut(2, *other));
         cluster.run(Duration::from_secs(10));
         cluster.heal();

@@ -1,4 +1,4 @@
-//! The aims of membership, on a simulated network.
+//! Tests of membership, on single nodes and on a simulated network.
 
 extern crate std;
 

@@ -61,7 +61,7 @@ fn a_silent_machine_is_known_everywhere_in_three_seconds() {
         cluster.silence(seed as usize % 10);
         cluster.run_until(secs(10), "the silence to be known", |cluster| cluster.agree())
     });
-    // Silent for three and a half keep-alive periods, then suspect for half the usual time.
+    // The bound: 3.5 keep-alive periods of silence, then half the usual suspicion timeout.
     assert!(worst <= millis(2_800), "{worst:?}");
 }
 
@@ -80,7 +80,7 @@ fn a_partition_is_seen_by_both_sides_and_heals_in_five_seconds() {
             cluster.heal();
             let took = cluster.run_until(secs(20), "the heal", |cluster| cluster.agree());
             cluster.run(secs(10));
-            assert_eq!(cluster.deaths(), before, "a heal kills nobody");
+            assert_eq!(cluster.deaths(), before, "healing declares no member down");
             took
         });
         assert!(worst <= secs(5), "after {lost:?}: {worst:?}");
@@ -163,7 +163,7 @@ fn a_cut_link_kills_nobody_and_is_relayed_around() {
         let Route::Via(second) = route(&cluster, 1, 3) else { panic!("no second relay") };
         assert_ne!(first, second);
         cluster.run(secs(2));
-        assert_eq!(route(&cluster, 1, 3), Route::Via(second.clone()), "what is given to a dead end is lost");
+        assert_eq!(route(&cluster, 1, 3), Route::Via(second.clone()), "a relay that failed is still avoided");
         cluster.machines[1].membership.relay_failed(cluster.now, &second, &to);
         cluster.run(secs(2));
         assert!(matches!(route(&cluster, 1, 3), Route::Via(third) if third != second), "others are tried in turn");
@@ -204,7 +204,7 @@ fn refusals_by_some_kill_nobody_whom_others_reach() {
 
 #[test]
 fn a_suspicion_that_was_refuted_kills_nobody() {
-    // With so few links, all that most know of each other comes by indirect probes, of which many are lost.
+    // With so few links, most nodes reach each other only by indirect probes, and many of those are lost.
     for seed in 0..3 {
         let mut cluster = Cluster::formed(8, seed);
         for one in 2..8 {
@@ -249,7 +249,7 @@ fn a_mute_member_is_declared_down_and_rejoins() {
 fn a_goodbye_is_known_at_once_and_is_no_death() {
     for seed in 0..SEEDS {
         let mut cluster = Cluster::formed(10, seed);
-        // One of them hears of it only from the others.
+        // Node 6 learns of the leave only by gossip.
         cluster.cut(4, 6);
         cluster.run(secs(5));
         cluster.leave(4);
@@ -265,7 +265,7 @@ fn a_goodbye_is_known_at_once_and_is_no_death() {
             let members = cluster.machines[at].membership.members();
             assert_eq!(members[4].state, MemberState::Left);
         }
-        // Even with the boot it left with.
+        // The node can rejoin even if it restarts with the boot that it left with.
         cluster.restart(4, 1_004);
         cluster.run_until(secs(5), "the return", |cluster| cluster.agree());
     }
@@ -308,7 +308,7 @@ fn a_seed_that_comes_late_is_found() {
     assert!(took <= secs(5), "{took:?}");
 }
 
-/// L1: a seed that is replaced in a rolling restart dials no node itself.
+/// A seed that is replaced in a rolling restart dials no node itself, so the others must dial it.
 #[test]
 fn a_seed_that_has_left_is_found_when_it_is_back() {
     let mut cluster = Cluster::formed(3, 6);
@@ -351,7 +351,8 @@ fn lost_datagrams_kill_nobody() {
     }
 }
 
-/// Five minutes (a day with `MEMBERSHIP_HOURS=24`) of ten nodes at 5 % loss, once of datagrams, once of everything.
+/// Runs ten nodes for five minutes (a day with `MEMBERSHIP_HOURS=24`) at 5 % loss: first of datagrams only, then of all
+/// messages.
 #[test]
 fn hours_of_loss_kill_hardly_anybody() {
     let hours = std::env::var("MEMBERSHIP_HOURS").ok().and_then(|hours| hours.parse().ok()).unwrap_or(0);
@@ -370,7 +371,7 @@ fn hours_of_loss_kill_hardly_anybody() {
     }
 }
 
-/// Each new deployment has other names and other addresses, for years.
+/// Deployments may use new names and addresses each time, so old addresses must not accumulate.
 #[test]
 fn addresses_of_departed_members_are_forgotten() {
     let mut cluster = Cluster::formed(3, 1);

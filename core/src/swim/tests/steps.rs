@@ -1,4 +1,4 @@
-//! One membership, input by input, where whole clusters leave a line free.
+//! Tests of a single `Membership`, input by input, for details that the cluster tests do not check.
 
 use alloc::string::String;
 use alloc::vec;
@@ -24,7 +24,7 @@ pub(super) fn at(millis: u64) -> Time {
     Time::from_millis(millis)
 }
 
-/// What the member with a link says of another.
+/// Delivers gossip from the linked member `n002` that `about` is in `state`, and returns the facts.
 pub(super) fn says(membership: &mut Membership, about: Id, incarnation: u16, state: State) -> Vec<Fact> {
     let update = foca::Member::new(about, incarnation, state);
     let me = Id::new(membership.me(), &Addr::new("host:1"));
@@ -34,20 +34,20 @@ pub(super) fn says(membership: &mut Membership, about: Id, incarnation: u16, sta
     facts
 }
 
-/// The second of its cluster, with a link to the third.
+/// The membership of node `n001`, with a link to `n002`.
 pub(super) fn second() -> Membership {
     let mut membership = Membership::new(&NodeConfig::new(name(1), "host1:7400"), Boot(1), 1);
     membership.link(Time::ZERO, knows(2, 5, "host2:7400", None), &mut Vec::new());
     membership
 }
 
-/// A link to a member that knows of such a life of this node's name.
+/// The event for a new link to a member. `known` is the boot that the member knows for this node's name.
 pub(super) fn knows(node: usize, boot: u64, addr: &str, known: Option<u64>) -> LinkEvent {
     let member = Member { node: name(node), boot: Boot(boot) };
     LinkEvent::Up { member, addr: Addr::new(addr), dialled: None, known: known.map(Boot) }
 }
 
-/// What follows by itself up to a time.
+/// Fires all timers up to `end` milliseconds, and returns the facts with their times.
 fn pass(membership: &mut Membership, end: u64) -> Vec<(Time, Fact)> {
     let mut told = Vec::new();
     while let Some(now) = membership.next_timeout().filter(|now| *now <= at(end)) {
@@ -79,7 +79,7 @@ fn members_are_shown_as_they_are_taken_to_be() {
     assert!(membership.is_up(&me) && !membership.is_up(&Member { node: name(9), boot: Boot(1) }));
     membership.leave(Time::ZERO, &mut Vec::new());
     assert!(!membership.is_up(&me) && states(&membership)[1] == Left && membership.next_timeout().is_none());
-    assert!(says(&mut membership, id("n006", 1, 0), 0, State::Alive).is_empty(), "it takes no part any more");
+    assert!(says(&mut membership, id("n006", 1, 0), 0, State::Alive).is_empty(), "input is ignored after leaving");
 }
 
 #[test]
@@ -186,7 +186,7 @@ fn nothing_is_sent_to_those_without_a_link_and_a_relay_that_failed_rests_for_a_s
     }
 }
 
-/// What was due after a pause is as far from it as it was from the moment in which the pause began.
+/// A stall of the process postpones all timers by its length.
 #[test]
 fn a_pause_puts_off_what_was_due_after_it() {
     let mut membership = second();
@@ -197,7 +197,7 @@ fn a_pause_puts_off_what_was_due_after_it() {
     assert!(!facts.iter().any(|fact| matches!(fact, Fact::Dial { .. })));
     facts.extend(pass(&mut membership, 10_400).into_iter().map(|(_, fact)| fact));
     assert!(facts.iter().any(|fact| matches!(fact, Fact::Dial { .. })));
-    assert!(!facts.iter().any(|fact| matches!(fact, Fact::Hangup { .. })), "nobody was silent for so long");
+    assert!(!facts.iter().any(|fact| matches!(fact, Fact::Hangup { .. })), "a stall does not count as silence");
 }
 
 #[test]
@@ -278,8 +278,8 @@ fn a_link_on_which_nothing_arrives_is_closed_after_three_periods() {
     assert_eq!(closed.map(|(now, _)| now), Some(at(1_500)));
 }
 
-/// A busy machine looks at its clock late, again and again. That is no pause, which would not count: it has others given more time, here four
-/// times as much.
+/// On a busy machine timers fire late repeatedly. That is not a stall, which would shift the deadlines. It only
+/// stretches the timeouts, here fourfold, so a silent link is still closed.
 #[test]
 fn a_link_is_silent_though_its_clock_is_looked_at_a_little_late() {
     let (mut membership, mut facts) = (second(), Vec::new());
@@ -312,7 +312,7 @@ fn a_life_rises_above_any_other_of_its_name_that_somebody_knows() {
     }
 }
 
-/// That somebody knows of this very boot may be hearsay of this very life.
+/// A peer may know this boot from gossip about this very incarnation, but only if the node has linked to another peer.
 #[test]
 fn a_boot_that_was_known_before_anybody_was_met_was_used_before() {
     for (others, rises) in [(false, true), (true, false)] {
@@ -340,9 +340,9 @@ fn a_member_is_down_once_its_host_has_recently_refused_all_others() {
             membership.refused(at(now), &from, member, &mut facts);
             facts.contains(&Fact::Down(gone.clone()))
         };
-        assert!(!told(0, (2, 5), &gone), "one of two");
-        assert!(!told(0, (3, 9), &gone), "no such life is up");
-        assert!(!told(0, (3, 1), &Member { boot: Boot(9), ..gone.clone() }), "of another life");
+        assert!(!told(0, (2, 5), &gone), "only one of two witnesses");
+        assert!(!told(0, (3, 9), &gone), "the reporter's incarnation is not up");
+        assert!(!told(0, (3, 1), &Member { boot: Boot(9), ..gone.clone() }), "about another incarnation");
         assert_eq!(told(later, (3, 1), &gone), down);
     }
 }
@@ -480,13 +480,13 @@ fn all_that_the_protocol_says_is_read_back_and_takes_the_room_it_needs() {
     }
 }
 
-/// A datagram of exactly this size.
+/// A gossip datagram of exactly `len` bytes.
 fn talk(len: usize) -> Vec<u8> {
     let mut bytes = datagram::make(&id("a", 1, 0), &id("b", 2, 0), Message::Gossip, None);
     let (body, mut count) = (bytes.len(), 0_u16);
     bytes.extend([0, 0]);
     while bytes.len() < len {
-        // An update of this member takes 19 bytes and those of its address, of which there are up to 256.
+        // An update of this member takes 19 bytes plus its address, which has up to 256.
         let size = match len - bytes.len() {
             left @ ..=275 => left,
             ..=295 => 100,

@@ -1,4 +1,4 @@
-//! Who is believed about whose death, input by input.
+//! Tests of when a node declares a member down or believes a report of that, input by input.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -28,7 +28,7 @@ fn link(membership: &mut Membership, event: LinkEvent) -> Vec<Fact> {
     facts
 }
 
-/// A link to the first life of a member.
+/// The event for a new link to a member with boot 1.
 fn up(node: usize) -> LinkEvent {
     knows(node, 1, &alloc::format!("host{node}:7400"), None)
 }
@@ -37,14 +37,15 @@ fn failed(node: usize, reason: DialFailure) -> LinkEvent {
     LinkEvent::Failed { addr: Addr::new(alloc::format!("host{node}:7400")), reason, node: None }
 }
 
-/// The link to a member is lost, and its host does not answer.
+/// Opens and loses a link to a member, and fails the redial as unreachable.
 fn lose(membership: &mut Membership, node: usize) {
     for event in [up(node), LinkEvent::Down { member: member(node, 1) }, failed(node, DialFailure::Unreachable)] {
         link(membership, event);
     }
 }
 
-/// What follows by itself up to a time, while all with a link are heard.
+/// Fires all timers up to `end` milliseconds while frames keep arriving on all links. Returns the facts with their
+/// times.
 fn pass(membership: &mut Membership, end: u64) -> Vec<(Time, Fact)> {
     let mut told = Vec::new();
     while let Some(now) = membership.next_timeout().filter(|now| *now <= at(end)) {
@@ -59,13 +60,13 @@ fn pass(membership: &mut Membership, end: u64) -> Vec<(Time, Fact)> {
     told
 }
 
-/// What is sent in the protocol, and to whom.
+/// The receiver, message and bytes of a SWIM datagram, if `fact` sends one.
 fn sent(fact: &Fact) -> Option<(&Member, Message<Id>, &[u8])> {
     let Fact::Send { to, message: protocol::Message::Swim(bytes) } = fact else { return None };
     Some((to, Codec.decode_header(&bytes[..]).unwrap().message, bytes))
 }
 
-/// When somebody is asked to probe a suspect for the last time, and who.
+/// The times and receivers of the requests for final indirect probes of a suspect.
 fn asked(told: &[(Time, Fact)]) -> Vec<(Time, Member)> {
     let asks = |(now, fact): &(Time, Fact)| match sent(fact)? {
         (to, Message::PingReq { probe_number: 0, .. }, _) => Some((*now, to.clone())),
@@ -78,12 +79,12 @@ fn died(told: &[(Time, Fact)]) -> Vec<Time> {
     told.iter().filter(|(_, fact)| matches!(fact, Fact::Down(_))).map(|(now, _)| *now).collect()
 }
 
-/// Whether a member is told that others have declared it down.
+/// Whether the facts notify `whose` that others have declared it down.
 fn is_contested(facts: &[Fact], whose: &Member) -> bool {
     facts.iter().filter_map(sent).any(|(to, message, _)| to == whose && message == Message::TurnUndead)
 }
 
-/// Whether the second member is told that the third is down.
+/// Whether the facts gossip to `n002` that `n003` is down.
 fn is_denied(facts: &[Fact]) -> bool {
     let says = |bytes| {
         Datagram::parse(bytes).unwrap().updates().any(|(_, of)| (of.id.node, of.state) == ("n003", State::Down))
@@ -147,13 +148,13 @@ fn a_relay_for_a_down_member_is_notified_once_a_period() {
     };
     let mut down = gone(State::Down);
     assert_eq!([1, 500, 501].map(|now| told(&mut down, now, 1)), [true, false, true]);
-    assert!(!told(&mut down, 2_000, 9), "of another life");
+    assert!(!told(&mut down, 2_000, 9), "from another incarnation");
     says(&mut down, id("n003", 1, u32::MAX), 0, State::Down);
-    assert!(!told(&mut down, 3_000, 1), "it said goodbye");
+    assert!(!told(&mut down, 3_000, 1), "the member has left");
     assert!(!told(&mut gone(State::Alive), 1, 1), "it is up");
     let mut left = gone(State::Down);
     left.leave(Time::ZERO, &mut Vec::new());
-    assert!(!told(&mut left, 1, 1), "nothing is said after one's own goodbye");
+    assert!(!told(&mut left, 1, 1), "a node that has left sends nothing");
 }
 
 #[test]
@@ -203,7 +204,7 @@ fn a_suspect_of_whom_a_helper_has_heard_is_given_the_usual_time() {
     }
 }
 
-/// The first last call is for the first suspicion alone.
+/// The indirect probes begun for the first suspicion must not end the second one early.
 #[test]
 fn a_refuted_suspicion_does_not_shorten_the_next() {
     let mut membership = second();
