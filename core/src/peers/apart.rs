@@ -1,4 +1,4 @@
-//! Members that do not share a hub with this node, or take none of its children: what would end if this node left.
+//! Finds the members that cannot take over this node's children, and the children that would end if this node left.
 
 use alloc::format;
 use alloc::string::String;
@@ -19,7 +19,7 @@ use crate::settings::Difference;
 pub struct Mismatch {
     /// The member.
     pub member: Member,
-    /// What differs.
+    /// The settings that differ.
     pub fields: Vec<Difference>,
 }
 
@@ -40,11 +40,11 @@ fn words(fields: &[Difference]) -> String {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct LastCopies {
-    /// Of which hub.
+    /// The hub that the children belong to.
     pub hub: HubId,
-    /// How many run on this node alone.
+    /// The number of children that run only on this node.
     pub children: u64,
-    /// The nodes that stay, and why they would not take them.
+    /// The nodes that stay, each with the reason why it would not take the children.
     pub others: Vec<(NodeId, NotTaking)>,
 }
 
@@ -52,19 +52,19 @@ pub struct LastCopies {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum NotTaking {
-    /// It does not run the hub, or has yet to join it.
+    /// The node does not run the hub, or has yet to join it.
     NotInHub,
-    /// It runs the hub with other settings.
+    /// The node runs the hub with other settings.
     OtherSettings(Vec<Difference>),
-    /// It is cordoned.
+    /// The node is cordoned.
     Cordoned,
-    /// It is draining.
+    /// The node is draining.
     Draining,
-    /// Its weight is 0.
+    /// The node's weight is 0.
     NoShare,
 }
 
-/// What a member would do with the children of a node that leaves.
+/// Whether a member would take over the children of a leaving node.
 enum Stance {
     Takes,
     Leaves,
@@ -94,7 +94,7 @@ impl Hub {
             _ if peer.attributes.draining => NotTaking::Draining,
             _ if peer.attributes.cordoned => NotTaking::Cordoned,
             _ if by_weight && peer.attributes.weight == 0 => NotTaking::NoShare,
-            // One that joins is waited for.
+            // A joining member counts too: the leaving node waits for it.
             _ => return Stance::Takes,
         })
     }
@@ -113,8 +113,8 @@ impl Hub {
 }
 
 impl Node {
-    /// The nodes that are up, stay, and would take none of this node's children of a hub, with the reasons. Empty where
-    /// any node would take some, and where no other stays at all.
+    /// The nodes that are up and stay, but would take none of this node's children in `hub`, with the reasons. Empty if
+    /// any node would take some, or if no other node stays.
     #[must_use]
     pub fn non_takers(&self, hub: &HubId) -> Vec<(NodeId, NotTaking)> {
         let Some(hub) = self.hub(hub) else { return Vec::new() };

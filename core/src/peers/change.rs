@@ -14,7 +14,7 @@ use crate::request::CallError;
 use crate::time::Time;
 
 impl Hub {
-    /// A member is up: a hello finds out whether it runs this hub.
+    /// Handles a member that came up: sends it a hello to find out whether it runs this hub.
     pub(crate) fn member_up(&mut self, step: &mut Step<'_>, member: Member) {
         if member.node == self.me.node {
             return;
@@ -55,12 +55,12 @@ impl Hub {
         }
     }
 
-    /// Treats a member as having left in order, even if its `Leaving` phase reached only other nodes.
+    /// Treats a member as having left gracefully, even if its `Leaving` phase reached only other nodes.
     pub(crate) fn member_left(&mut self, step: &mut Step<'_>, member: &Member) {
         if let Some(peer) = self.peers.get_mut(&member.node).filter(|peer| peer.member == *member) {
             peer.phase = Some(Phase::Leaving);
         }
-        // This incarnation no longer needs the place that it was promised.
+        // This incarnation no longer needs the place that it was promised among the quorum's names.
         self.quorum.memory.return_place(member, u64::MAX);
         self.member_down(step, member);
     }
@@ -97,7 +97,8 @@ impl Hub {
         self.forget_rows(&rows, &member);
     }
 
-    /// Hides a member's rows and queues their sweep. A long sweep begins with its arcs, which hold most of them.
+    /// Hides a member's rows and queues their removal. In a large registry the sweep begins with the member's arcs of
+    /// the ring, which hold most of its rows.
     pub(crate) fn forget_rows(&mut self, inbound: &Inbound, member: &Member) {
         for host in inbound.all_rows() {
             self.retire(host, member);
@@ -124,7 +125,7 @@ impl Hub {
         }
     }
 
-    /// Sends again what members have not answered in time.
+    /// Repeats the hellos and stream messages that peers have not answered in time.
     pub(crate) fn expire_peers(&mut self, step: &mut Step<'_>) {
         let is_due = |deadline: Option<Time>| deadline.is_some_and(|deadline| deadline <= step.now);
         let due = self.peers.values().filter(|peer| is_due(peer.deadline()));
@@ -150,7 +151,7 @@ impl Hub {
             self.replication.pulls.again(&member.node);
             self.migrations.repeat_to(member, step.now);
             if self.quorum.needed().is_some() {
-                // New names are sent only once, outside the stream.
+                // The quorum's new names are sent only once and outside the stream, so they may have been lost too.
                 self.send_first(step, member, HubMessage::Memory(self.wire_memory(step.now)));
             }
         }

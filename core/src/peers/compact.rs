@@ -20,8 +20,8 @@ use crate::steering::SteerError;
 const MANY: usize = 20_000;
 
 impl Hub {
-    /// Merges another member's list of incarnations. The list cannot retire a member that is up here, which is for
-    /// membership to decide, nor change the boot that an accepted third member mints with.
+    /// Merges another member's list of incarnations. The list cannot retire a member that is up here: only membership
+    /// decides that. Nor can it change the boot in the starts of an accepted member other than the sender.
     pub(crate) fn merge_incarnations(&mut self, from: &NodeId, received: &[WireLife]) {
         for WireLife { member: Member { node, boot }, mints, forgotten } in received {
             if *node == self.me.node || (*boot).max(*mints) > Boot::MAX {
@@ -39,8 +39,8 @@ impl Hub {
         }
     }
 
-    /// The names with incarnations to close, sparing the last `past_lives`: each with the last boot to close, and a
-    /// digest of the dots seen.
+    /// The names that have past incarnations to close, except for the latest `past_lives` of each. Each name comes with
+    /// the last boot to close and a digest of the dots seen.
     fn past(&self) -> Vec<(NodeId, Boot, u64)> {
         let is_past = |member: &Member| {
             self.part.incarnations.get(&member.node).is_some_and(|incarnation| incarnation.is_past(member.boot))
@@ -112,12 +112,13 @@ impl Hub {
         }
     }
 
-    /// Another node has closed the boot that this node mints with, so this node's clock was set back. Renames its
-    /// starts to a higher boot; otherwise they would count as removed.
+    /// Moves this node's starts to a boot above `closed`; otherwise they would count as removed. Needed when another
+    /// node has closed the boot that these starts carry, which means that this node's clock was set back.
     pub(crate) fn mint_above(&mut self, closed: Boot) {
         let member = |boot| Member { node: self.me.node.clone(), boot };
         let former = member(self.part.mints);
-        // The stride depends on the incarnation: the next may begin with the same disk and a clock as wrong.
+        // The stride depends on the incarnation, because the next one may begin with the same disk and an equally wrong
+        // clock.
         let stride = 1 + (self.me.boot.0 & 0xf_ffff);
         let new = member(Boot(closed.0.max(self.me.boot.0).saturating_add(stride)));
         self.part.mints = new.boot;
@@ -158,8 +159,9 @@ impl Hub {
         }
     }
 
-    /// A member rejects this incarnation. If it knows a later one, this node raises its boot. It does so too if a
-    /// minority has forgotten it, since views could never agree. If a majority has, only a restart helps.
+    /// Handles a member's rejection of this incarnation. This node raises its boot if the member knows a later
+    /// incarnation, or if a minority has forgotten this one, since views could never agree. If a majority has forgotten
+    /// it, the node withdraws and only a restart helps.
     pub(crate) fn handle_rejection(&mut self, step: &mut Step<'_>, from: &NodeId, known: &WireLife) {
         if known.member.node != self.me.node || known.member.boot < self.me.boot || known.member.boot > Boot::MAX {
             return;
@@ -198,7 +200,7 @@ impl Hub {
         self.leave(step);
     }
 
-    /// An operator declares that a name's last incarnation will never return.
+    /// Records an operator's declaration that the last incarnation of `node` will never return.
     pub(crate) fn forget_name(&mut self, node: &NodeId) -> Result<(), SteerError> {
         if *node == self.me.node || self.peers.contains_key(node) {
             return Err(SteerError::StillHere(node.clone()));

@@ -89,7 +89,7 @@ impl Hub {
         } else {
             self.begin_epoch(step, from, hello.position.map_or(0, |(epoch, _)| epoch));
         }
-        // The peer has dropped any question that came before it accepted this node.
+        // The peer has dropped any pull request that arrived before it accepted this node, so ask again.
         self.replication.pulls.again(from);
         self.replication.pulls.want(from);
         if self.peers.get(from).is_some_and(|peer| self.has_my_rule(peer)) {

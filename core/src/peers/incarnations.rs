@@ -8,25 +8,25 @@ use crate::hashing::stable_hash;
 use crate::id::{Boot, Member, NodeId};
 use crate::protocol::WireLife;
 
-/// What is known of one name.
+/// The newest known incarnation of one node name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Incarnation {
     /// The boot of its newest incarnation.
     pub(crate) boot: Boot,
-    /// The boot in the starts that this incarnation mints.
+    /// The boot in the starts that this incarnation declares.
     pub(crate) mints: Boot,
     /// An operator has declared that this incarnation will never return.
     pub(crate) forgotten: bool,
 }
 
 impl Incarnation {
-    /// Whether an incarnation that mints with `boot` is over.
+    /// Whether the incarnation whose starts carry `boot` is superseded or forgotten.
     pub(crate) fn is_past(&self, boot: Boot) -> bool {
         if self.forgotten { boot <= self.mints.max(self.boot) } else { boot < self.mints }
     }
 }
 
-/// Acknowledgements of what was seen of the gone incarnations of one name.
+/// The members that have seen the same dots of one name's past incarnations as this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Acks {
     /// The digests that were acknowledged: of all incarnations, and of this name's past dots.
@@ -34,7 +34,7 @@ struct Acks {
     by: BTreeSet<NodeId>,
 }
 
-/// The names, and the acknowledgements under way.
+/// The newest incarnation of each name, and the acknowledgements collected so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Incarnations {
     names: BTreeMap<NodeId, Incarnation>,
@@ -42,7 +42,7 @@ pub(crate) struct Incarnations {
     acks: BTreeMap<NodeId, Acks>,
 }
 
-/// Names that are remembered at most; beyond, nothing is compacted.
+/// The most names that are remembered. Once the table is full, no incarnation is closed any more.
 const MAX_NAMES: usize = 4_096;
 
 fn print(node: &NodeId, incarnation: &Incarnation) -> u64 {
@@ -97,7 +97,7 @@ impl Incarnations {
         })
     }
 
-    /// What is known of the name of a member whose incarnation is over.
+    /// The newest incarnation of `member`'s name, if `member` is superseded or forgotten.
     pub(crate) fn past(&self, member: &Member) -> Option<WireLife> {
         let incarnation = self.names.get(&member.node).filter(|_| self.is_past(member))?;
         Some(to_wire((&member.node, incarnation)))
@@ -109,13 +109,13 @@ impl Incarnations {
         if self.names.len() < MAX_NAMES { self.print } else { 0 }
     }
 
-    /// All of them, for another node.
+    /// All incarnations in wire format.
     pub(crate) fn to_wire(&self) -> Vec<WireLife> {
         self.names.iter().map(to_wire).collect()
     }
 
-    /// A member has seen the same (`seen`) of the gone incarnations of `node` as this node, and knows of the same
-    /// incarnations.
+    /// Records that `by` knows the same incarnations as this node, and has the same digest `seen` for the past dots of
+    /// `node`.
     pub(crate) fn acknowledge(&mut self, node: &NodeId, seen: u64, by: &NodeId) {
         let of = (self.print, seen);
         let acks = self.acks.entry(node.clone()).or_default();
@@ -125,14 +125,14 @@ impl Incarnations {
         acks.by.insert(by.clone());
     }
 
-    /// Whether every other name that is not forgotten has acknowledged that.
+    /// Whether all other names, except forgotten ones, have acknowledged the digest `seen` for `node`.
     pub(crate) fn is_acknowledged(&self, me: &NodeId, node: &NodeId, seen: u64) -> bool {
         let acks = self.acks.get(node).filter(|acks| acks.of == (self.print, seen));
         let mut others = self.names.iter().filter(|(name, incarnation)| *name != me && !incarnation.forgotten);
         self.names.len() < MAX_NAMES && others.all(|(name, _)| acks.is_some_and(|acks| acks.by.contains(name)))
     }
 
-    /// The gone incarnations of `node` need no acknowledgement any more.
+    /// Discards the acknowledgements for `node`, once its past incarnations are closed.
     pub(crate) fn settled(&mut self, node: &NodeId) {
         self.acks.remove(node);
     }
@@ -196,11 +196,11 @@ mod tests {
         assert!(!all_have(&mut incarnations, 8, "c"), "b has acknowledged something else");
         assert!(all_have(&mut incarnations, 8, "b"));
         incarnations.meet(&node("c"), incarnation(2, 2));
-        assert!(!all_have(&mut incarnations, 8, "c"), "b did not know of the new life of c");
+        assert!(!all_have(&mut incarnations, 8, "c"), "b did not know c's new incarnation");
         assert!(incarnations.forget(&node("b")).is_some());
         assert!(all_have(&mut incarnations, 8, "c"), "b need not acknowledge any more");
     }
-    /// Who is not remembered may have seen more, and is not waited for.
+    /// A node that did not fit into the table may have seen more dots, and its acknowledgement would not be awaited.
     #[test]
     fn nothing_is_acknowledged_by_all_where_not_all_are_remembered() {
         let mut incarnations = Incarnations::default();
@@ -211,6 +211,6 @@ mod tests {
             incarnations.forget(&name);
         }
         incarnations.meet(&node("new"), incarnation(1, 1));
-        assert!(!incarnations.is_acknowledged(&node("me"), &node("n1"), 7), "by the new one");
+        assert!(!incarnations.is_acknowledged(&node("me"), &node("n1"), 7), "the new name is missing");
     }
 }

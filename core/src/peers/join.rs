@@ -1,4 +1,4 @@
-//! This node joins a hub: it takes part once it knows what is declared, or that no member can send it that.
+//! Joining a hub. A node becomes ready once it has the declared children, or knows that no member can send them.
 
 use core::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::hub::{Hub, Step};
 use crate::protocol::{Phase, Standing};
 use crate::time::Time;
 
-/// How often a node that has restored children looks whether the members with other settings are gone.
+/// How often a node that has restored children checks whether the members with other settings are gone.
 const APART: Duration = Duration::from_secs(1);
 
 impl Hub {
@@ -25,7 +25,7 @@ impl Hub {
         let informed = if knowing {
             accepted().any(|peer| peer.compared && peer.has_declared_set())
         } else {
-            // All are joining, and none may have found an established member yet.
+            // All peers are joining too, and may not have found an established member yet, so wait out the search.
             waited && accepted().count() > 0 && accepted().all(|peer| peer.compared)
         };
         // If members with other settings outnumber the accepted peers, they probably run the restored children.
@@ -33,7 +33,8 @@ impl Hub {
         if self.part.grace.is_some() && apart > accepted().count() {
             self.part.grace = self.part.grace.max(Some(step.now + APART));
         }
-        // Without an established member the grace goes on: more nodes may be back soon, with their children.
+        // The grace period continues until an established member appears: more nodes may be back soon with their
+        // children.
         self.part.grace = self.part.grace.filter(|until| *until > step.now && !knowing);
         let alone = waited && accepted().count() == 0;
         if self.part.grace.is_none() && (informed || alone) {
@@ -53,8 +54,9 @@ impl Hub {
         }
     }
 
-    /// Whether a joiner may have become ready with this node, so that both would start the same children. Its
-    /// acknowledgement of this node's phase comes behind its own.
+    /// Whether a joiner may have become ready at the same time as this node, so that both would start the same
+    /// children. A joiner sends its own phase change before it acknowledges this node's, so the acknowledgement settles
+    /// that.
     pub(crate) fn may_have_cofounder(&self) -> bool {
         let unaware = |peer: &Peer| peer.phase == Some(Phase::Joining) && peer.acked_op() < self.part.ready_op;
         self.part.founds && self.peers.values().any(unaware)
@@ -78,11 +80,11 @@ impl Hub {
         self.part.searches_until.into_iter().chain(grace).min().filter(|_| self.quorum.standing == Standing::Counted)
     }
 
-    /// Children were restored from a disk: the nodes that went down with this one may be back soon.
+    /// Begins the grace period after a restore from disk: the nodes that went down with this one may be back soon.
     pub(crate) fn await_recovery(&mut self, step: &mut Step<'_>) {
         self.part.grace = Some(step.now + self.config.recovery_grace);
         if self.phase == Phase::Ready && self.peers.is_empty() && self.registry.is_empty() {
-            // It looks for no other node and takes part already, but others may look for it.
+            // A node without seeds is ready at once, but others may still dial it. Go back to joining.
             self.phase = Phase::Joining;
             (self.part.acts_since, self.part.ready_op) = (None, u64::MAX);
             self.part.was_ready = WasReady::default();
@@ -90,7 +92,7 @@ impl Hub {
         }
     }
 
-    /// Notes from when on this node may have started something.
+    /// Records the time from which this node may have started children.
     pub(crate) fn note_acting(&mut self, now: Time) {
         let acts = self.view.is_complete() || self.config.migration == Migration::Autonomous;
         if self.part.acts_since.is_none() && self.phase != Phase::Joining && acts {

@@ -1,4 +1,4 @@
-//! This node goes away, or leaves one hub: it owns nothing any more, and its children end once the others know.
+//! Leaving a hub. A leaving node owns no children, and its instances end once the other members know that.
 
 use alloc::vec::Vec;
 
@@ -11,7 +11,7 @@ use crate::peers::peer::Peer;
 use crate::protocol::{HubMessage, Phase};
 use crate::time::Time;
 
-/// No deadline is later.
+/// A time at which every deadline has passed.
 const END_OF_TIME: Time = Time(u64::MAX);
 
 impl Hub {
@@ -74,8 +74,8 @@ impl Hub {
         }
     }
 
-    /// Begins the second round of the goodbye. The first has shown that all calls to this node have arrived; the
-    /// acknowledgement of the second shows that their answers have.
+    /// Begins the second round of the goodbye by broadcasting `Leaving` again. The first round's acknowledgements show
+    /// that all calls to this node have arrived; the second's show that its answers have.
     pub(crate) fn send_goodbye(&mut self) {
         if self.phase == Phase::Leaving && !self.part.parted && self.is_empty_for_all() {
             self.part.parted = true;
@@ -105,7 +105,7 @@ impl Hub {
         !self.part.lost_peer_while_leaving && self.partners().all(|peer| peer.phase == Some(Phase::Leaving))
     }
 
-    /// Whether nothing runs on this node, which leaves, nor will, and nobody waits for a state that it keeps.
+    /// Whether this leaving node runs no instance and will start none, and no member waits for a state that it keeps.
     pub(crate) fn has_ended(&self) -> bool {
         let ended = self.view.is_complete() && self.work.is_empty() && self.supervisor.is_empty();
         ended || (self.supervisor.runs_none() && self.nobody_stays())

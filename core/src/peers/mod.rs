@@ -18,44 +18,45 @@ use crate::id::{Boot, Member, NodeId};
 use crate::time::Time;
 use incarnations::{Incarnation, Incarnations};
 
-/// How long a joining node looks for a member that knows what is declared, and a forgotten node for one that has not
-/// forgotten it.
+/// How long a joining node looks for a member that has the declared children. A forgotten node looks equally long for a
+/// member that has not forgotten it.
 const SEARCH: Duration = Duration::from_secs(3);
 
-/// This node's part in a hub, from joining to leaving.
+/// The state of this node's participation in a hub, from joining to leaving.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Participation {
     minted: Boot,
     mints: Boot,
     incarnations: Incarnations,
-    /// A later incarnation of this node's name, of which another member or a disk knew.
+    /// A later boot of this node's name, known to another member or a disk. The node must raise its boot above it.
     outlived: Option<Boot>,
-    /// The members that say that an operator has forgotten this incarnation, and since when one does.
+    /// The members that report this incarnation as forgotten by an operator. `forgotten_at` is the time of the first
+    /// report.
     forgotten_by: BTreeSet<NodeId>,
     forgotten_at: Time,
     /// Most members have forgotten this incarnation, so it has withdrawn.
     has_withdrawn: bool,
-    /// It was asked to leave, and a joiner still needs it.
+    /// The node was asked to leave, but defers that while a joiner needs it.
     is_to_leave: bool,
-    /// It leaves, runs nothing, and has begun the second round of its goodbye.
+    /// The node is leaving, runs nothing, and has begun the second round of its goodbye.
     parted: bool,
-    /// A member that was to stay was lost since this node began to leave, and may be back.
+    /// A member that was not leaving was lost after this node began to leave. It may come back.
     lost_peer_while_leaving: bool,
-    /// Until when it looks for a member that knows more, while joining.
+    /// While joining: when the node stops looking for an established member.
     searches_until: Option<Time>,
-    /// Until when it waits for others after a restore, unless one takes part already.
+    /// After a restore: when the node stops waiting for others. An established member ends the wait early.
     grace: Option<Time>,
-    /// The change by which others learn that this node takes part.
+    /// The number of the change that announces this node as ready; `u64::MAX` until then.
     ready_op: u64,
-    /// It became ready among joiners only, which may have done so at the same time.
+    /// The node became ready when all its peers were joining, so they may have become ready at the same time.
     founds: bool,
-    /// Since when it may have started something.
+    /// The time from which the node may have started children.
     acts_since: Option<Time>,
     was_ready: readiness::WasReady,
 }
 
 impl Participation {
-    /// With `alone` it looks for no other node; with `is_ready` it takes part from the beginning.
+    /// Creates the initial state. With `alone` the node does not search for others; with `is_ready` it skips joining.
     pub(crate) fn new(me: &Member, alone: bool, is_ready: bool, now: Time) -> Self {
         let mut incarnations = Incarnations::default();
         incarnations.meet(&me.node, Incarnation { boot: me.boot, mints: me.boot, forgotten: false });
@@ -84,7 +85,8 @@ impl Participation {
         self.minted
     }
 
-    /// The boot in the starts that it mints: another one if the first had been used up before.
+    /// The boot in the starts that this node declares. It differs from the boot in its pids if other nodes had already
+    /// closed that one.
     pub(crate) fn mints(&self) -> Boot {
         self.mints
     }
@@ -94,7 +96,7 @@ impl Participation {
         &self.incarnations
     }
 
-    /// The node has to rise above this boot.
+    /// Records that the node must raise its boot above `boot`.
     pub(crate) fn outlive(&mut self, boot: Option<Boot>) {
         self.outlived = self.outlived.max(boot);
     }
@@ -103,7 +105,8 @@ impl Participation {
         self.outlived.take()
     }
 
-    /// Whether a member knows that this node takes part: from its first hello, or since it has acknowledged that.
+    /// Whether `peer` knows that this node takes part, either from this node's first hello or because it has
+    /// acknowledged the change to `Ready`.
     pub(crate) fn is_known_to(&self, peer: &peer::Peer) -> bool {
         self.acts_since.is_some_and(|since| peer.since > since) || peer.acked_op() >= self.ready_op
     }

@@ -1,4 +1,4 @@
-//! What a hub knows of another member that may share it.
+//! A hub's record of another cluster member, which may or may not run the hub.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -13,57 +13,57 @@ use crate::view::View;
 
 /// The first wait before a hello without an answer is repeated; doubles up to [`HELLO_MAX`].
 const HELLO_MIN: Duration = Duration::from_millis(500);
-/// The longest such wait: a node that does not run the hub is asked that often.
+/// The longest wait between hellos. A node that does not run the hub gets one at this interval.
 const HELLO_MAX: Duration = Duration::from_secs(15);
 
-/// How long new work waits for a member whose window stays half full.
+/// How long new work waits for a peer whose send window stays half full.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Another member, in one incarnation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Peer {
     pub(crate) member: Member,
-    /// When it came up, or was last reset.
+    /// When the peer came up, or was last reset.
     pub(crate) since: Time,
-    /// Its phase; `None` until its hello is accepted.
+    /// The peer's phase; `None` until its hello is accepted.
     pub(crate) phase: Option<Phase>,
-    /// Its weight, labels and other attributes.
+    /// The peer's weight, labels and other attributes.
     pub(crate) attributes: Attributes,
-    /// The boot in its pids.
+    /// The boot in the peer's pids.
     pub(crate) minted: Boot,
     /// The peer's settings, according to its last hello.
     pub(crate) terms: Option<Terms>,
-    /// It has yet to acknowledge this node's settings, so hellos are repeated.
+    /// The peer has yet to acknowledge this node's settings, so hellos are repeated.
     pub(crate) is_untold: bool,
-    /// The settings that keep it from sharing the hub, once the hook has reported them.
+    /// The settings that keep the peer from sharing the hub, once `ConfigMismatch` has reported them.
     pub(crate) mismatch: Option<Vec<Difference>>,
-    /// It has finished joining a hub with incompatible settings.
+    /// The peer has finished joining a hub with incompatible settings.
     pub(crate) has_other_settings: bool,
-    /// The hook has reported that it was not admitted.
+    /// A `JoinerRefused` event has reported that the quorum has no place for the peer.
     pub(crate) refused: bool,
-    /// This node has dropped batches of it while it was not admitted.
+    /// This node has dropped batches from the peer while the peer was not admitted.
     pub(crate) missed: bool,
-    /// Its declared set was compared with ours at least once.
+    /// The peer's declared set was compared with this node's since the peer entered its current phase.
     pub(crate) compared: bool,
-    /// The same in any of its phases: later starts of its own come in its stream.
+    /// Like `compared`, but not reset by a phase change: the peer's own later starts arrive in its stream.
     pub(crate) ever_compared: bool,
-    /// A comparison has found that it has the same declared as this node.
+    /// A comparison has found that the peer has the same declared set as this node.
     pub(crate) was_in_sync: bool,
-    /// It took part before it knew that this node does: it may have acted in views without it.
+    /// The peer took part before it knew that this node does, so it may have acted in views without this node.
     pub(crate) has_acted: bool,
-    /// When a child came up there last.
+    /// When a child last came up on the peer.
     pub(crate) busy_at: Time,
     pub(crate) out: Option<Outbound>,
     pub(crate) inb: Inbound,
-    /// What is to be acknowledged at the end of this step.
+    /// The stream position to acknowledge at the end of this step.
     pub(crate) ack: Option<(u32, u64)>,
-    /// Its link drops messages, so the stream to it is paused.
+    /// The link to the peer drops messages, so the stream to it is paused.
     pub(crate) congested: bool,
-    /// The position of its listing at the last check.
+    /// How far the peer's listing of its rows had arrived at the last progress check.
     listed: Option<(u32, u64)>,
-    /// It was behind for too long: nothing waits for it until it has caught up.
+    /// The peer has lagged for too long, so new work does not wait for it until it has caught up.
     pub(crate) slow: bool,
-    /// The highest protocol version that it speaks, by its hello.
+    /// The highest protocol version that the peer speaks, according to its hello.
     pub(crate) protocol: u16,
     hello_at: Time,
     hello_wait: Duration,
@@ -104,7 +104,7 @@ impl Peer {
         self.phase.is_some()
     }
 
-    /// Takes its attributes unless they are stale. Returns whether they changed.
+    /// Stores the peer's attributes unless they are stale. Returns whether they changed.
     pub(crate) fn update_attributes(&mut self, attributes: Attributes) -> bool {
         let news = attributes.version >= self.attributes.version && attributes != self.attributes;
         if news {
@@ -113,14 +113,14 @@ impl Peer {
         news
     }
 
-    /// Whether it has the declared set: it is ready, or was before it began to leave.
+    /// Whether the peer has the declared set: it is ready, or was before it began to leave.
     pub(crate) fn has_declared_set(&self) -> bool {
         self.phase == Some(Phase::Ready) || (self.phase == Some(Phase::Leaving) && self.attributes.seniority > 0)
     }
 
-    /// Advances its phase, which is monotonic within an incarnation. Returns whether it changed. Earlier comparisons
-    /// then no longer count, since a joiner may lack starts. With `before_it_knew` it may have acted in views without
-    /// this node.
+    /// Advances the peer's phase, which is monotonic within an incarnation. Returns whether it changed. Earlier
+    /// comparisons then no longer count, since a joiner may lack starts. `before_it_knew` means that the peer may have
+    /// reached this phase, and acted, before it knew of this node.
     pub(crate) fn advance_phase(&mut self, phase: Phase, before_it_knew: bool) -> bool {
         let advanced = Some(phase) > self.phase;
         if advanced {
@@ -131,17 +131,17 @@ impl Peer {
         advanced
     }
 
-    /// Its mark for this view, if all its rows are known as of it.
+    /// The peer's mark for `view`, if all rows that precede the mark have arrived.
     pub(crate) fn mark_of(&self, view: &View) -> Option<Mark> {
         self.inb.mark().filter(|mark| view.is_marked_by(*mark))
     }
 
-    /// Whether it is to be in the view.
+    /// Whether the peer belongs in the view: it has finished joining.
     pub(crate) fn takes_part(&self) -> bool {
         matches!(self.phase, Some(Phase::Ready | Phase::Leaving))
     }
 
-    /// Which changes of this node it has acknowledged: all up to this one.
+    /// The number of the last change of this node that the peer has acknowledged. Acknowledgements are cumulative.
     pub(crate) fn acked_op(&self) -> u64 {
         self.out.as_ref().map_or(0, Outbound::acked_op)
     }
@@ -151,7 +151,7 @@ impl Peer {
         self.phase = None;
         self.has_acted = false;
         self.since = now;
-        // It misses all changes from here on, so the stream cannot be resumed.
+        // The peer misses all changes from here on, so the stream cannot be resumed.
         self.out = None;
         self.ack = None;
         self.hello_at = now + HELLO_MIN;
@@ -159,24 +159,25 @@ impl Peer {
         core::mem::take(&mut self.inb)
     }
 
-    /// Whether its listing has advanced since the last call: then it is slow, not silent.
+    /// Whether more of the peer's listing has arrived since the last call. If so, the peer is slow, not silent.
     pub(crate) fn listing_advanced(&mut self) -> bool {
         let now = self.inb.listing();
         let before = core::mem::replace(&mut self.listed, now);
         now.is_some_and(|now| before.is_none_or(|before| now.0 == before.0 && now.1 > before.1))
     }
 
-    /// The position of the stream to it.
+    /// The position of the outbound stream to the peer.
     pub(crate) fn position(&self) -> (u32, u64) {
         self.out.as_ref().map(Outbound::position).unwrap_or_default()
     }
 
-    /// That position after `batches` more batches.
+    /// The position that the outbound stream will have after `batches` more batches.
     pub(crate) fn position_after(&self, batches: u64) -> (u32, u64) {
         self.out.as_ref().map(|out| out.position_after(batches)).unwrap_or_default()
     }
 
-    /// Counts the acknowledgements that its own stream has caught up with. Returns whether `acked_op` grew.
+    /// Applies the peer's acknowledgements that were waiting for its inbound stream to catch up. Returns whether
+    /// `acked_op` grew.
     pub(crate) fn settle_acks(&mut self) -> bool {
         self.out.as_mut().is_some_and(|out| out.settle_acks(&self.inb))
     }
@@ -186,7 +187,7 @@ impl Peer {
         (!self.is_accepted() || self.is_untold).then_some(self.hello_at)
     }
 
-    /// This node has news for a hello: the next one is due at once.
+    /// Makes the next hello due at once and resets its back-off, because the hello's content has changed.
     pub(crate) fn greet_at(&mut self, now: Time) {
         (self.hello_at, self.hello_wait) = (now, HELLO_MIN);
     }
@@ -200,13 +201,13 @@ impl Peer {
         earlier(earlier(self.resend_deadline(), self.backlog_deadline()), self.hello_deadline())
     }
 
-    /// When to send again what it has not acknowledged.
+    /// When to retransmit the batches that the peer has not acknowledged.
     pub(crate) fn resend_deadline(&self) -> Option<Time> {
         let speaking = self.is_accepted() && !self.congested;
         self.out.as_ref().filter(|_| speaking).and_then(Outbound::deadline)
     }
 
-    /// Until when new work waits for it, if it does.
+    /// When new work stops waiting for the peer's backlog; `None` if no work waits for it.
     pub(crate) fn backlog_deadline(&self) -> Option<Time> {
         let out = self.out.as_ref().filter(|_| self.is_accepted() && !self.slow)?;
         out.full_since().map(|since| since + BACKLOG_TIMEOUT)

@@ -1,7 +1,7 @@
 //! The protocol version of a hub: the highest that all members of the view speak.
 //!
-//! Each member names its highest in its hellos, which also reach members that it has no link to. So the version rises
-//! with the first view that lacks the last older node, and falls with the first view that has one again.
+//! Each member announces its highest version in its hellos, which also reach members that it has no link to. So the
+//! hub's version rises with the first view without an older node, and falls with the first view that has one again.
 
 use alloc::collections::BTreeMap;
 
@@ -16,7 +16,8 @@ pub(super) fn announced(hello: &Hello) -> u16 {
 }
 
 impl Hub {
-    /// Makes a new hub use no protocol version above this one, which is clamped to [`VERSIONS`](crate::wire::VERSIONS).
+    /// Limits a new hub to protocol versions up to `max_protocol`, which is clamped to
+    /// [`VERSIONS`](crate::wire::VERSIONS).
     #[must_use]
     pub fn with_max_protocol(mut self, max_protocol: u16) -> Hub {
         self.options.max_protocol = max_protocol.clamp(PREVIOUS, PROTOCOL);
@@ -42,7 +43,7 @@ impl Hub {
         nodes.map(|node| (node.clone(), self.protocol_of(node))).collect()
     }
 
-    /// The highest version that a node is known to speak: the oldest until its hello has come.
+    /// The highest version that a node is known to speak. Until its hello arrives, the oldest version is assumed.
     pub(crate) fn protocol_of(&self, node: &NodeId) -> u16 {
         if *node == self.me.node {
             return self.max_protocol();
@@ -50,7 +51,7 @@ impl Hub {
         self.peers.get(node).map_or(PREVIOUS, |peer| peer.protocol)
     }
 
-    /// This node's highest version, for a hello. Version 2 does not name it.
+    /// The version to announce in a hello; `None` for version 2, whose hellos carry none.
     pub(super) fn protocol_for_hello(&self) -> Option<u16> {
         Some(self.max_protocol()).filter(|version| *version > 2)
     }

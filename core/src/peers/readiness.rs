@@ -13,15 +13,15 @@ use crate::protocol::{Phase, Standing};
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum NotReady {
-    /// It looks for the other nodes of the hub.
+    /// The node is looking for the other nodes of the hub.
     Joining,
-    /// It has found them, and is fetching the registry.
+    /// The node has found the others, and is fetching the registry.
     Comparing,
     /// Other nodes run the hub with shared settings that this node cannot follow.
     ConfigMismatch,
     /// Too few nodes are up for the hub's quorum, or it was lost.
     Locked,
-    /// It leaves, or has left.
+    /// The node is leaving, or has left.
     Leaving,
 }
 
@@ -53,8 +53,7 @@ impl fmt::Display for NotReady {
 
 impl core::error::Error for NotReady {}
 
-/// Whether a node was ready at some time: no part of the hub's state, since nothing that the hub does depends on it.
-/// Two states that differ in it are equal.
+/// Whether the node has ever been ready. The hub's behaviour does not depend on it, so equality and hashing ignore it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct WasReady(bool);
 
@@ -75,7 +74,7 @@ impl Hub {
     /// requests, and another node can be restarted. A ready node stays ready until it loses its quorum or leaves.
     ///
     /// # Errors
-    /// The reason why not.
+    /// The reason why the node is not ready.
     pub fn readiness(&self) -> Result<(), NotReady> {
         if self.phase == Phase::Leaving || self.part.is_to_leave || self.part.has_withdrawn {
             return Err(NotReady::Leaving);
@@ -105,7 +104,7 @@ impl Hub {
         }
     }
 
-    /// Notes whether this node has become ready.
+    /// Records whether this node has become ready.
     pub(crate) fn note_readiness(&mut self) {
         let serves = self.phase == Phase::Ready && self.view.is_complete() && !self.quorum.locked;
         // Readiness latches: a later node with other settings is the one that is not ready.
