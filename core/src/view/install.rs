@@ -19,14 +19,15 @@ impl Hub {
         while self.install_view(step) && self.apply_verdict(step) {}
     }
 
-    /// Asks for the quorum's verdict: before a step does anything else, and whenever what it depends on has changed.
+    /// Re-evaluates the quorum, and refreshes the view if the hub locks or unlocks. Called first in each step, and
+    /// whenever an input of the verdict has changed.
     pub(crate) fn review(&mut self, step: &mut Step<'_>) {
         if self.apply_verdict(step) {
             self.refresh_view(step);
         }
     }
 
-    /// Returns whether the members or the pause have changed.
+    /// Installs a new view if the members or the pause have changed. Returns whether it did.
     fn install_view(&mut self, step: &mut Step<'_>) -> bool {
         let mut members = Members::new();
         let mut new = 0;
@@ -78,7 +79,8 @@ impl Hub {
         }
         step.installed = true;
         self.note_members(step, &lost);
-        // The quorum has given their places to others. Their batches are dropped, so their rows would stay for ever.
+        // The quorum has given these members' places to others. Their batches are now dropped, so their rows would stay
+        // for ever without a reset.
         unseated.iter().for_each(|node| self.reset_peer(step.now, node));
         self.view.came.extend(came);
         self.view.went.extend(went);
@@ -89,7 +91,7 @@ impl Hub {
         true
     }
 
-    /// A member may have installed the same set under a higher epoch.
+    /// Adopts a higher epoch if a member has marked the same set of members under one.
     pub(crate) fn follow_epoch(&mut self, step: &mut Step<'_>) {
         let epoch = self.marked().this.min(LAST_EPOCH);
         if epoch > self.view.epoch() {
@@ -103,7 +105,7 @@ impl Hub {
         self.begin_to_mark(step);
     }
 
-    /// Has the view completed once more. Members get the whole barrier timeout for that.
+    /// Makes the view incomplete again. Members get the whole barrier timeout to complete it.
     pub(crate) fn reopen_view(&mut self, step: &Step<'_>) {
         self.view.reopen(step.now + self.barrier());
     }
@@ -141,13 +143,14 @@ impl Hub {
         }
     }
 
-    /// How long a member may keep a view from completing: under leases it may have to wait before it can mark it.
+    /// How long a member may take to mark a view. With leases this includes the fence that it may have to wait out
+    /// first.
     fn barrier(&self) -> core::time::Duration {
         let fence = self.quorum.needed().map_or(core::time::Duration::ZERO, |_| self.quorum.lease.spans().fence);
         self.config.barrier_timeout + fence
     }
 
-    /// The members of the installed view that are not among these, and had not said that they leave.
+    /// The members of the installed view that are missing from `members` and were not leaving.
     fn lost_without(&self, members: &Members) -> Vec<Member> {
         let view = self.view.members().iter();
         let lost = view.filter(|(node, seat)| !members.contains_key(*node) && seat.phase != Phase::Leaving);
@@ -198,7 +201,7 @@ impl Hub {
         }
     }
 
-    /// Every member has installed this view: what it moves can be moved.
+    /// Completes the view once every member has marked it, and queues the children that it may move.
     pub(crate) fn complete_view(&mut self, step: &mut Step<'_>) {
         let all_have = || self.view.claiming.is_none() && self.silent().next().is_none();
         if !self.view.is_complete() && all_have() && !self.may_have_cofounder() && self.confirms_view(step) {
@@ -220,7 +223,7 @@ impl Hub {
         }
     }
 
-    /// Which way the owners have changed, while children are redistributed for that.
+    /// Whether owners have joined or left; `None` unless a redistribution is in progress.
     pub(crate) fn topology_change(&self) -> Option<TopologyChange> {
         let change = if self.view.came.is_empty() { TopologyChange::NodeDown } else { TopologyChange::NodeUp };
         self.is_redistributing().then_some(change)
@@ -261,7 +264,8 @@ impl Hub {
         self.view.members().keys().filter(move |node| **node != self.me.node && !installed(node))
     }
 
-    /// Members that keep the view from being completed leave it until they say hello again.
+    /// Handles the barrier timeout: members that have not marked the view are dropped from it until their next hello
+    /// (V4).
     pub(crate) fn expire_view(&mut self, step: &mut Step<'_>) {
         if self.phase == Phase::Joining || self.view.deadline().is_none_or(|deadline| deadline > step.now) {
             return;

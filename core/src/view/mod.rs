@@ -21,9 +21,9 @@ use crate::time::Time;
 /// The epochs that other members have marked.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Marked {
-    /// The highest for one set of members.
+    /// The highest epoch marked for the installed set of members.
     pub(crate) this: u64,
-    /// The highest for any.
+    /// The highest epoch marked for any set of members.
     pub(crate) any: u64,
 }
 
@@ -33,7 +33,7 @@ pub(crate) const LAST_EPOCH: u64 = u64::MAX / 2;
 /// The members of a view: each in one incarnation.
 pub(crate) type Members = BTreeMap<NodeId, Seat>;
 
-/// What a view knows of one member.
+/// One member's entry in a view.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Seat {
     pub(crate) boot: Boot,
@@ -42,23 +42,23 @@ pub(crate) struct Seat {
 }
 
 impl Seat {
-    /// Whether children can belong to it.
+    /// Whether the member can own children.
     pub(crate) fn owns(&self) -> bool {
         self.phase == Phase::Ready && !self.attributes.draining
     }
 
-    /// Whether it counts for a quorum: it takes part, or did before it began to leave.
+    /// Whether the member counts towards a quorum: it is ready, or was before it began to leave.
     pub(crate) fn counts(&self) -> bool {
         self.phase == Phase::Ready || (self.phase == Phase::Leaving && self.attributes.seniority > 0)
     }
 }
 
-/// The children that a change of the members may move.
+/// A summary of the hub's children, which selects how to find those that a view change may move.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Children {
-    /// Some have pins or require labels, so the ring alone does not give their owners.
+    /// Some children have pins or require labels, so the ring alone does not determine their owners.
     Exceptions,
-    /// So few, by their hashes, that to look at each costs less than to compare two rings.
+    /// The hashes of all children, which are so few that checking each is cheaper than comparing two rings.
     Few(Vec<u64>),
     Many,
 }
@@ -68,8 +68,8 @@ pub(crate) type Owners<'a> = SmallVec<[&'a NodeId; 4]>;
 
 /// The installed view and the right to act on it.
 ///
-/// Homes decide once every member has marked the same view, behind all its claims: the view is then *complete* here.
-/// Before that a node starts only what it has been the home of since the last complete view.
+/// Homes decide once every member has published all its claims and then marked the same view: the view is then
+/// *complete* here. Until then a node starts only the children whose home it has been since the last complete view.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct View {
     me: NodeId,
@@ -79,14 +79,14 @@ pub(crate) struct View {
     /// The members that can own children, for a custom distribution; else empty.
     candidates: Vec<Candidate>,
     hash: u64,
-    /// The last pause or resume. Each makes another view, and so ends all grants at once.
+    /// The last pause or resume of rebalancing. Each creates a new view, and so ends all grants at once.
     pause: Option<Pause>,
     /// Grows with each installed view. Members agree on one for the same set, so that marks of an earlier view of that
     /// set never count again.
     epoch: u64,
-    /// The members that can own children; their shares only where these decide who owns what.
+    /// The members that can own children. They have points on the ring only under consistent hashing.
     ring: Ring,
-    /// This node's place among the ring's, if it owns anything.
+    /// This node's index among the ring's nodes, if it can own children.
     mine: Option<usize>,
     complete: bool,
     /// The ring of the last complete view, then that of each view installed since, the present one included.
@@ -98,18 +98,18 @@ pub(crate) struct View {
     /// Children that may run without a visible row until the view is complete.
     left_behind: BTreeSet<Key>,
     deadline: Time,
-    /// The instances behind this one that were starting as the view was installed have yet to be published.
+    /// While claims are published ahead of the mark: the sequence after which starting instances are still unpublished.
     claiming: Option<u64>,
-    /// The owners that came and went since the last redistribution was over.
+    /// The owners that have joined since the last redistribution ended. `went` has those that have left.
     came: Vec<Member>,
     went: Vec<Member>,
-    /// A deliberate defect: owners by the order in which members were met.
+    /// A deliberate defect: owners depend on the order in which members joined.
     #[cfg(feature = "sabotage")]
     pub(crate) in_join_order: bool,
-    /// A deliberate defect: the nodes that were named for a child do not matter.
+    /// A deliberate defect: a child's pinned nodes are ignored.
     #[cfg(feature = "sabotage")]
     unmapped: bool,
-    /// A deliberate defect: nobody leads once the leader is gone, until the next change of the members.
+    /// A deliberate defect: a lost leader has no successor until the members change again.
     #[cfg(feature = "sabotage")]
     misses_leader: bool,
     #[cfg(feature = "sabotage")]
@@ -118,7 +118,7 @@ pub(crate) struct View {
     met: Vec<NodeId>,
 }
 
-/// Views between two complete ones that are remembered; beyond, everything waits for the next complete one.
+/// The most rings that `since` keeps. Beyond that, continuity ends and all starts wait for a complete view.
 const MAX_SINCE: usize = 8;
 
 impl View {
@@ -157,7 +157,8 @@ impl View {
         }
     }
 
-    /// Other strategies from now on. The caller installs a view next, whose completion reconciles every child.
+    /// Switches to the strategies of `config`. The caller then installs a view, whose completion reconciles every
+    /// child.
     pub(crate) fn switch(&mut self, config: &HubConfig) {
         (self.distribution, self.redundancy) = (config.distribution.clone(), config.redundancy.clone());
         self.candidates.clear();
@@ -172,7 +173,7 @@ impl View {
         self.hash
     }
 
-    /// Hash and epoch: what a grant names its view by.
+    /// The hash and epoch, by which a grant identifies its view.
     pub(crate) fn name(&self) -> (u64, u64) {
         (self.hash, self.epoch)
     }
@@ -196,12 +197,12 @@ impl View {
         self.deadline = deadline;
     }
 
-    /// Whether a member has marked this very view.
+    /// Whether `mark` is for this view's members and epoch.
     pub(crate) fn is_marked_by(&self, mark: Mark) -> bool {
         (mark.view, mark.number) == (self.hash, self.epoch)
     }
 
-    /// The view has to be completed once more, by `deadline`. An open view keeps the deadline that it has.
+    /// Makes the view incomplete, with a new `deadline`. A view that is incomplete already keeps its deadline.
     pub(crate) fn reopen(&mut self, deadline: Time) {
         if core::mem::take(&mut self.complete) {
             self.deadline = deadline;
@@ -219,7 +220,8 @@ impl View {
         self.doubted
     }
 
-    /// A lost member claimed this child, or a grant to start it was pending as the view changed.
+    /// Excludes a child from continuity (H4) until the view is complete. Called if a lost member claimed the child, or
+    /// a grant to start it was pending as the view changed.
     pub(crate) fn leave_behind(&mut self, key: &Key) {
         if !self.complete {
             self.left_behind.insert(key.clone());
@@ -249,7 +251,7 @@ impl View {
         self.complete
     }
 
-    /// When a member that has not installed this view by then is to be left out.
+    /// When members that have not marked this view are dropped; `None` once it is complete.
     pub(crate) fn deadline(&self) -> Option<Time> {
         (!self.complete).then_some(self.deadline)
     }
@@ -302,7 +304,7 @@ impl View {
         &self.ring
     }
 
-    /// The hash ranges whose owners may be others than by an earlier ring, as for [`View::completed`].
+    /// The hash ranges whose owners may differ between `before` and the installed ring.
     pub(crate) fn moved_since(&self, before: &Ring, children: &Children) -> Vec<(u64, u64)> {
         let (was, is) = (self.copies_on(before), self.copies());
         match children {
@@ -317,8 +319,8 @@ impl View {
         }
     }
 
-    /// Every member has installed the view. Returns the hash ranges of children whose owners may have changed since the
-    /// last complete one.
+    /// Completes the view. Returns the hash ranges of children whose owners may have changed since the last complete
+    /// view.
     pub(crate) fn completed(&mut self, children: &Children) -> Vec<(u64, u64)> {
         self.complete = true;
         self.doubted = false;
@@ -333,7 +335,7 @@ impl View {
         ranges
     }
 
-    /// How many copies of a child run, if there are as many members that can own it.
+    /// How many copies of a child should run, provided that enough members can own it.
     pub(crate) fn copies(&self) -> usize {
         self.copies_on(&self.ring)
     }
@@ -375,12 +377,12 @@ impl View {
                 let nodes = subject.spec.map(|spec| strategy.owners(spec, &self.candidates, copies));
                 self.among(&nodes.unwrap_or_default(), subject.requires(), copies)
             }
-            // These place by pins alone.
+            // These distributions place children only by pins.
             Distribution::Guided | Distribution::CentralizedLoadBalancer(_) => Owners::new(),
         }
     }
 
-    /// Those of `nodes` that can own a child, each once.
+    /// The first `copies` distinct entries of `nodes` that can own a child and have the required labels.
     fn among(&self, nodes: &[NodeId], requires: Option<&Labels>, copies: usize) -> Owners<'_> {
         let mut owners = Owners::new();
         for node in nodes {
@@ -409,7 +411,7 @@ impl View {
         self.owners(subject).first().copied()
     }
 
-    /// The members that a child can be given to, those that the ring prefers first.
+    /// The members that can accept this child and are not cordoned, in the ring's order of preference.
     pub(crate) fn takers(&self, subject: &Subject<'_>) -> Owners<'_> {
         let takes = |node: &&NodeId| {
             let fits = |labels| self.members[*node].attributes.labels.cover(labels);
@@ -422,12 +424,12 @@ impl View {
         }
     }
 
-    /// Whether a child can be given to a node by name.
+    /// Whether `node` could own this child if the child were pinned to it.
     pub(crate) fn can_own(&self, node: &NodeId, subject: &Subject<'_>) -> bool {
         !self.among(core::slice::from_ref(node), subject.requires(), 1).is_empty()
     }
 
-    /// Of the members that children can belong to, the one that has been here for longest.
+    /// The most senior of the members that can own children.
     pub(crate) fn leader(&self) -> Option<&NodeId> {
         #[cfg(feature = "sabotage")]
         if self.leaderless {
@@ -437,7 +439,7 @@ impl View {
         owning.min_by_key(|(node, seat)| (seat.attributes.seniority, *node)).map(|(node, _)| node)
     }
 
-    /// Whether a child's owners are a matter of the ring alone.
+    /// Whether the ring alone determines a child's owners.
     fn is_by_ring(&self, subject: &Subject<'_>) -> bool {
         self.distribution == Distribution::ConsistentHashing
             && subject.assigned.is_none()
@@ -460,11 +462,11 @@ impl View {
         }
     }
 
-    /// H1: the member that decides about a child. On the ring that is its first owner, which so needs no message to
-    /// start it.
+    /// The member that decides where a child runs (H1). On the ring that is the child's first owner, which can
+    /// therefore start it without a message.
     pub(crate) fn home(&self, hash: u64) -> Option<&NodeId> {
         let first = match self.distribution {
-            // One scoreboard needs one reader.
+            // The leader places all children, so that a single node weighs the members' loads.
             Distribution::CentralizedLoadBalancer(_) => self.leader(),
             _ => self.ring.owner(hash),
         };
@@ -501,7 +503,7 @@ pub(crate) fn candidate((node, seat): (&NodeId, &Seat)) -> Candidate {
     Candidate { node: node.clone(), weight: *weight, labels: labels.clone() }
 }
 
-/// Equal for equal sets of members, and for no others in practice.
+/// A hash of the members and the pause, which identifies a view. Collisions are negligible.
 fn hash_of(members: &Members, pause: Option<&Pause>) -> u64 {
     let mut text = String::new();
     for (node, seat) in members {

@@ -1,4 +1,4 @@
-//! What belongs to whom by a view, and what a node may start of it.
+//! Tests of a view's owners, homes and epochs, and of which children a node may start before the view is complete.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
@@ -20,7 +20,7 @@ fn copies(factor: Factor) -> HubConfig {
     HubConfig { redundancy, ..config() }
 }
 
-/// A member that takes part, and what is special about it.
+/// A ready member with default attributes, modified by `special`.
 fn seat(special: impl FnOnce(&mut Seat)) -> Seat {
     let mut seat = Seat { boot: Boot(1), phase: Phase::Ready, attributes: Attributes::default() };
     special(&mut seat);
@@ -42,7 +42,7 @@ fn child(hash: u64) -> Subject<'static> {
     Subject::undeclared(hash)
 }
 
-/// A child that belongs to this node.
+/// A child that the ring assigns to `node`.
 fn child_of(view: &View, node: &str) -> Subject<'static> {
     let mut hashes = (0..u64::MAX).map(|at| stable_hash(&at.to_le_bytes()));
     child(hashes.find(|hash| view.ring().owner(*hash) == Some(&name(node))).unwrap())
@@ -59,7 +59,7 @@ fn given(by: &str, nodes: &[&str], held: bool) -> Assignment {
 #[test]
 fn only_what_was_owned_in_every_view_since_a_complete_one_is_started_before_the_next() {
     let mut view = view(&config(), plain(&["a"]));
-    assert!(view.is_owner(&child(1)) && !view.was_home_all_along(1), "nobody has confirmed any view");
+    assert!(view.is_owner(&child(1)) && !view.was_home_all_along(1), "no view is complete yet");
     assert_eq!(view.deadline(), Some(Time::from_millis(5)));
     assert_eq!(view.completed(&Children::Many), [(0, u64::MAX)]);
     assert!(view.was_home_all_along(1) && view.deadline().is_none());
@@ -72,9 +72,9 @@ fn only_what_was_owned_in_every_view_since_a_complete_one_is_started_before_the_
     let few = view.clone().completed(&Children::Few(alloc::vec![mine.hash, theirs.hash]));
     assert_eq!(few, [(theirs.hash, theirs.hash)]);
     let moved = view.completed(&Children::Many);
-    assert!(moved != [(0, u64::MAX)] && moved == view.arcs_of(&name("b")), "what b took");
+    assert!(moved != [(0, u64::MAX)] && moved == view.arcs_of(&name("b")), "only b's arcs have moved");
 
-    // What is b's for a moment may have been started there.
+    // A child that briefly belonged to b may have been started there.
     view.install(plain(&["a"]), Time::from_millis(7));
     assert!(!view.was_home_all_along(theirs.hash) && view.was_home_all_along(mine.hash));
     view.doubt(Time::from_millis(8));
@@ -169,7 +169,7 @@ fn a_child_belongs_to_the_nodes_it_was_given_to_and_to_others_for_those_that_are
     let mut members = plain(&["a", "b", "c"]);
     members.insert(name("d"), seat(|seat| seat.attributes.draining = true));
     members.insert(name("e"), seat(|seat| seat.phase = Phase::Leaving));
-    // Who was chosen, the owner of one copy, and those of two.
+    // Each case: the pinned nodes, the owners with one copy, and the owners with two copies.
     type Nodes = &'static [&'static str];
     let cases: [(Nodes, Nodes, Nodes); 4] = [
         (&["c", "b"], &["c"], &["c", "b"]),
@@ -182,7 +182,7 @@ fn a_child_belongs_to_the_nodes_it_was_given_to_and_to_others_for_those_that_are
         for (config, owners) in [(config(), one), (copies(Factor::Copies(2)), two)] {
             let view = view(&config, members.clone());
             let subject = Subject { assigned: Some(&assigned), ..child(1) };
-            // What the ring says beside those that were chosen.
+            // Each `*` stands for the next node on the ring that is not pinned.
             let by_ring = view.ring().owners(1, 9).map(NodeId::as_str).filter(|node| !owners.contains(node));
             let mut by_ring = by_ring.collect::<Vec<_>>().into_iter();
             let wanted = owners.iter().map(|node| if *node == "*" { by_ring.next().unwrap() } else { *node });
@@ -228,7 +228,7 @@ fn a_child_goes_to_nodes_that_have_what_it_requires_and_takes_new_ones() {
     assert!(["c", "d"].contains(&by_ring.owner(&picky).unwrap().as_str()));
     assert!(by_ring.is_owner(&child_of(&by_ring, "a")) && !by_ring.is_owner(&picky));
     let guided = view(&HubConfig { distribution: Distribution::Guided, ..config() }, members);
-    assert!(guided.owners(&child(1)).is_empty(), "nobody has chosen yet");
+    assert!(guided.owners(&child(1)).is_empty(), "the child has no pin yet");
 }
 
 #[test]
@@ -273,7 +273,8 @@ fn a_leaving_member_counts_if_it_has_taken_part() {
     assert!(counts(Phase::Ready, 0) && !counts(Phase::Joining, 1));
 }
 
-/// Members that come to the same set in different orders agree on an epoch, and a mark for an earlier view of that set counts no more.
+/// Members that reach the same set in different orders agree on an epoch, and a mark for an earlier view of that set no
+/// longer counts.
 #[test]
 fn members_meet_at_one_epoch_above_all_that_were_used() {
     let mut view = view(&config(), plain(&["a"]));
@@ -288,7 +289,7 @@ fn members_meet_at_one_epoch_above_all_that_were_used() {
     view.install(plain(&["a"]), Time::ZERO);
     view.install(plain(&["a", "b"]), Time::ZERO);
     view.meet(Marked { this: 8, any: 9 });
-    assert_eq!(view.epoch(), 10, "what was marked for the set before it was left");
+    assert_eq!(view.epoch(), 10, "an earlier mark of this set is not reused");
     view.completed(&Children::Many);
     view.follow(12, Time::ZERO);
     assert_eq!((view.epoch(), view.is_complete()), (12, false));
