@@ -14,15 +14,15 @@ use crate::peers::peer::Peer;
 use crate::protocol::{Hello, Phase, WireMemory};
 use crate::steering::{Hindrance, SteerError};
 
-/// The shortest lease that an operator may order. One that runs out within a round locks the hub, which then takes no
-/// further order.
+/// The shortest lease that an operator may set. A lease that expires within a round locks the hub, and a locked hub
+/// rejects further changes of settings.
 const SHORTEST_LEASE: Duration = Duration::from_millis(500);
 
 impl Hub {
-    /// Takes in what a hello says of its sender's settings, and adopts them if they outrank this node's.
+    /// Records the settings in a peer's hello, and adopts them if they outrank this node's.
     ///
     /// # Errors
-    /// The differences, if the node that would have to yield cannot.
+    /// The differences, if the node with the lower rank cannot adopt the other's settings.
     pub(crate) fn meet_settings(
         &mut self,
         step: &mut Step<'_>,
@@ -42,7 +42,8 @@ impl Hub {
             return peer.mismatch.clone().map_or(Ok(()), Err);
         }
         let had_my_rule = self.has_my_rule(peer);
-        // An order is for the members of its time. A node that was started since keeps the wish that it was started with.
+        // An operator's order changes only the wishes of current members. A node that started later keeps its
+        // configured wish.
         let obeys = self.phase != Phase::Joining && self.view.has(&peer.member);
         self.note_terms(from, terms.clone());
         self.count_votes(step);
@@ -65,7 +66,8 @@ impl Hub {
             if obeys && is_next {
                 self.settings.wish_as_ordered(&theirs, &config);
             }
-            // A ready member outside the view was apart: this node fills in for nodes that are well, and must not pin their children.
+            // A ready member outside the view was partitioned from this node. This node then stands in for owners that
+            // are still running, and must not pin their children.
             if is_next && (obeys || hello.phase == Phase::Joining) {
                 self.pin_fallbacks(step, &config);
             }
@@ -101,7 +103,8 @@ impl Hub {
         let votes = u32::try_from(wishes().filter(|wish| *wish == wished).count()).unwrap_or(u32::MAX);
         let proposal = Agreement { generation: 0, reach: 0, votes, ordered: None, shared: wished.clone() };
         if proposal.outranks(agreed) {
-            // Without a new epoch of the quorum's memory, which would reset that of a cluster that this node meets later.
+            // Pass an empty memory, so that the quorum's memory keeps its epoch. A new epoch would reset the memory of
+            // a cluster that this node meets later.
             self.switch(step, proposal, self.settings.wish.clone(), Some(&WireMemory::default()));
         }
     }
@@ -116,7 +119,7 @@ impl Hub {
         if shared.is_empty() { terms.effective.differences_from(&self.settings.all.0) } else { shared }
     }
 
-    /// Has hellos repeated to a peer until it has seen this node's settings.
+    /// Updates whether `node` has yet to see this node's settings. Hellos to it are repeated until it has.
     pub(super) fn note_untold(&mut self, node: &NodeId) {
         let (version, agreed) = (self.settings.version, &self.settings.agreed.shared);
         let Some(peer) = self.peers.get_mut(node) else { return };
@@ -135,12 +138,12 @@ impl Hub {
         peer.terms.as_ref().is_some_and(|terms| terms.effective.has_rule_of(&self.settings.agreed.shared))
     }
 
-    /// In a complete view: makes the wish of all members effective.
+    /// Once the view is complete and all members wish for the same new settings, makes those effective.
     pub(crate) fn follow_wishes(&mut self, step: &mut Step<'_>) {
         if !self.view.is_complete() {
             return;
         }
-        // A node that was refused is not ready. It stays without reach, so that it never outranks the hub that refused it.
+        // A rejected node is not ready. Its reach stays 0, so that it never outranks the hub that rejected it.
         let members = if self.readiness().is_ok() { self.quorum.connected } else { 0 };
         let settings = &mut self.settings;
         settings.agreed.reach = settings.agreed.reach.max(members);
@@ -155,12 +158,14 @@ impl Hub {
         if !others.is_empty() {
             return Some(Hindrance::OtherWishes(others));
         }
-        // A node that is cut off must not impose its wish on all others, nor they change what it could not follow.
+        // A node that is cut off must not impose its wish on the majority. Nor may members make a change that a lost
+        // node with fixed settings could not follow.
         let lost: Vec<NodeId> = self.quorum.memory.lost_members().into_iter().map(|member| member.node).collect();
         if lost.len() >= self.view.members().len() || lost.iter().any(|node| self.settings.fixed.contains(node)) {
             return Some(Hindrance::MembersLost(lost));
         }
-        // In a roll-out the wishes first agree while the last node is down.
+        // In a rolling restart the wishes first agree while the last node is down, so a switch to `Guided` waits for
+        // that node.
         let owning = self.view.members().values().filter(|seat| seat.owns()).count();
         let away = self.settings.agreed.reach.saturating_sub(u32::try_from(owning).unwrap_or(u32::MAX));
         if away > 0 && self.becomes_guided(&self.settings.wish) {
@@ -189,7 +194,7 @@ impl Hub {
         peers.map(|peer| peer.member.node.clone()).collect()
     }
 
-    /// An operator's order: one setting changes on all members, whatever they wish.
+    /// Applies an operator's order to change one setting on all members, regardless of their wishes.
     pub(crate) fn order_setting(&mut self, step: &mut Step<'_>, name: &str, value: &str) -> Result<(), SteerError> {
         let config = self.config.with_shared(name, value).map_err(SteerError::BadSetting)?;
         if name == "lease" && config.lease < SHORTEST_LEASE {

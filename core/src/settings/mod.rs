@@ -1,16 +1,16 @@
 //! The settings that the members of a hub must agree on.
 //!
-//! A hub has one set of *effective* settings, and each node has a *wish*: the configuration that it opened the hub with.
-//! The effective ones are a register. Of two [`Agreement`]s the higher holds on every node, so a joiner adopts those of
-//! the hub, and parts of a cluster that meet come to the same ones. A node writes the next generation once all members
-//! wish the same, or on an operator's order.
+//! A hub has one set of *effective* settings, and each node has a *wish*: the configuration that it opened the hub
+//! with. The effective settings are a replicated register in which the higher-ranked [`Agreement`] wins. So a joiner
+//! adopts the hub's settings, and the parts of a healed partition converge. A node writes the next generation once all
+//! members have the same wish, or on an operator's order.
 //!
 //! | file | its job |
 //! |---|---|
-//! | `terms` | what a hello says of all this |
+//! | `terms` | how hellos carry the settings |
 //! | `agree` | when a node adopts or writes a generation |
-//! | `switch` | what each topic does when the effective settings change |
-//! | `report` | what an operator is shown |
+//! | `switch` | how the hub applies new effective settings |
+//! | `report` | the report for operators |
 
 mod agree;
 mod report;
@@ -34,12 +34,12 @@ const LAST_GENERATION: u64 = 1 << 48;
 /// Effective settings, with their rank.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Agreement {
-    /// How often they were changed. All nodes begin with their own wish, as generation 0.
+    /// How often the settings have changed. Each node begins with its own wish as generation 0.
     generation: u64,
-    /// The most members that have completed a view under them. Within a generation, a joiner so yields to any member,
-    /// and a node that began alone to a cluster.
+    /// The largest number of members that have completed a view under these settings. It breaks ties within a
+    /// generation: a joiner yields to any member, and a node that began alone yields to a cluster.
     reach: u32,
-    /// Before any member is ready: how many nodes wish for them beside the one that proposes them. So of nodes that start
+    /// Before any member is ready: how many nodes besides the proposer wish for these settings. So when nodes start
     /// together, one with a wrong flag yields to the others.
     votes: u32,
     /// The setting that an operator has ordered with this generation: it replaces the members' wishes.
@@ -48,7 +48,7 @@ pub(crate) struct Agreement {
 }
 
 impl Agreement {
-    /// A tie goes to leases, which promise more.
+    /// Whether this agreement wins over `other`. On a tie, settings with leases win, because they guarantee more.
     fn outranks(&self, other: &Self) -> bool {
         let rank = |one: &Self| (one.generation, one.reach, one.votes, one.shared.is_leased());
         (rank(self), self.shared.fields()) > (rank(other), other.shared.fields())
@@ -65,7 +65,7 @@ pub(crate) struct Settings {
     version: u64,
     /// The fields of the effective configuration, and their digest, for hellos.
     all: (Vec<(SmolStr, SmolStr)>, u64),
-    /// The peers, present or lost, whose settings are fixed: they could follow no change.
+    /// The peers, present or lost, that cannot change their settings.
     fixed: BTreeSet<NodeId>,
 }
 
@@ -82,14 +82,14 @@ impl Settings {
         }
     }
 
-    /// Takes the setting that an operator has ordered with an agreement, if any, into this node's wish.
+    /// Copies the setting that an operator has ordered with `agreed`, if any, into this node's wish.
     fn wish_as_ordered(&mut self, agreed: &Agreement, effective: &HubConfig) {
         let Some((name, value)) = agreed.ordered.as_ref().and_then(|name| Some((name, agreed.shared.get(name)?)))
         else {
             return;
         };
         if self.wished.get(name).is_some_and(|wished| wished != value) {
-            // The rest of the wish goes only if it contradicts the order.
+            // The rest of the wish is replaced only if it conflicts with the ordered value.
             self.wish = self.wish.with_shared(name, value).unwrap_or_else(|_| effective.clone());
             self.wished = Shared::of(&self.wish);
         }

@@ -14,7 +14,7 @@ impl Hub {
         &self.settings.wish
     }
 
-    /// The effective values of the settings that members must agree on, and the wishes that wait.
+    /// The effective values of the settings that members must agree on, and the wishes that are not in effect yet.
     #[must_use]
     pub fn settings(&self) -> SharedSettings {
         let effective = &self.settings.agreed.shared;

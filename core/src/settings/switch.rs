@@ -1,5 +1,5 @@
-//! What each topic does when the effective settings change. No instance is ended for the change itself: the next
-//! complete view moves only the children that the new settings place elsewhere.
+//! Applies new effective settings to each part of the hub. The change itself ends no instance: the next complete view
+//! moves only the children that the new settings place elsewhere.
 
 use alloc::vec::Vec;
 
@@ -12,8 +12,8 @@ use crate::id::NodeId;
 use crate::protocol::WireMemory;
 
 impl Hub {
-    /// Follows an agreement from now on, with `config` as its configuration here. `theirs` is the quorum's memory at the
-    /// peer that this node has it from, if it has not written the agreement itself.
+    /// Makes `agreed` effective, with `config` as this node's configuration. `theirs` is the quorum memory of the peer
+    /// that sent the agreement, or `None` if this node wrote it.
     pub(super) fn switch(
         &mut self,
         step: &mut Step<'_>,
@@ -46,13 +46,13 @@ impl Hub {
         }
         let fields = self.settings.agreed.shared.changes_since(&before);
         self.hook(step, HookEvent::SettingsChanged { fields });
-        // A new view for all members: each marks it behind what it has done under the old settings.
+        // Force a new view on all members. Each marks it after all its actions under the old settings.
         self.attributes.version += 1;
         self.outbox.attributes(self.attributes.clone());
         self.refresh_view(step);
     }
 
-    /// Has a hello sent to every peer at the next tick.
+    /// Raises the version of the settings, and schedules a hello to every peer for the next tick.
     fn announce_settings(&mut self, step: &Step<'_>) {
         self.settings.version += 1;
         for node in self.peers.keys().cloned().collect::<Vec<NodeId>>() {

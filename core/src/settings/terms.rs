@@ -11,7 +11,7 @@ use crate::protocol::{Hello, WireTerms};
 pub(crate) struct Terms {
     pub(super) effective: Shared,
     pub(super) wished: Shared,
-    /// It runs a release that adopts no settings of others.
+    /// The peer runs an older release that cannot adopt other nodes' settings.
     pub(super) is_fixed: bool,
     /// The peer's [`Settings::version`], and the last one of this node's that it has seen.
     pub(super) version: u64,
@@ -48,7 +48,7 @@ impl Settings {
         let effective = match shared(&terms.shared) {
             _ if hello.config == self.all.1 => self.agreed.shared.clone(),
             Some(shared) => shared,
-            // The sender requires all fields to be equal, and they are not.
+            // The hello lists no shared settings: its sender requires all fields to be equal, and the digests differ.
             None => shared(&terms.all).unwrap_or_default(),
         };
         let agreed = Agreement {
