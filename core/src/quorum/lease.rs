@@ -11,20 +11,20 @@ use crate::protocol::Standing;
 use crate::replication::stream::RETRANSMIT;
 use crate::time::Time;
 
-/// The spans of leases.
+/// The durations that govern leases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Spans {
     /// How long a node may serve after it has asked.
     pub(crate) lease: Duration,
-    /// How often it asks.
+    /// How often a node asks for a new lease.
     pub(crate) every: Duration,
     /// How long after a grant all instances that relied on it have ended.
     pub(crate) fence: Duration,
 }
 
 impl Spans {
-    /// Of a lease of this length, where an instance takes up to `stop` to end, a node stands still for up to `pause`,
-    /// and no clock is off by more than `drift` millionths.
+    /// Computes the durations for a lease of length `lease`. An instance takes up to `stop` to end, a node stalls for
+    /// up to `pause`, and clocks drift by at most `drift` parts per million.
     pub(crate) fn new(lease: Duration, stop: Duration, pause: Duration, drift: u32) -> Self {
         let span = (lease + stop + pause).as_micros();
         let (drift, million) = (u128::from(drift.min(500_000)), 1_000_000);
@@ -33,26 +33,26 @@ impl Spans {
     }
 }
 
-/// What a round confirms: all members are in this node's view, and have recorded its ballot. The round must begin after
-/// all marks have arrived; otherwise they need not have been in the view at one instant.
+/// The view that a round confirms: all members are in this node's view, and have recorded its ballot. The round must
+/// begin after all marks have arrived; otherwise the members need not have been in the view at the same instant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Confirm {
     /// The epoch of the view.
     pub(crate) epoch: u64,
-    /// The ballot that the marks come to.
+    /// The view's ballot, computed from the members' marks.
     pub(crate) ballot: u64,
-    /// The lineage that the ballot is of.
+    /// The lineage that the ballot belongs to.
     pub(crate) lineage: u32,
 }
 
-/// What a member has answered in a round.
+/// A member's answer in a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Answer {
-    /// It lets this node serve.
+    /// Whether the member grants this node a lease.
     pub(crate) granted: bool,
-    /// The epoch of the view that it is at and has marked; zero while it has not.
+    /// The epoch of the member's installed view, or zero if it has not marked that view yet.
     pub(crate) mark: u64,
-    /// Whether it counts towards a quorum.
+    /// Whether the member counts towards a quorum.
     pub(crate) standing: Standing,
 }
 
@@ -60,7 +60,7 @@ pub(crate) struct Answer {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Lease {
     spans: Spans,
-    /// When each member was last granted anything.
+    /// The time and round of this node's last grant to each member.
     given: BTreeMap<Member, (Time, u64)>,
     round: u64,
     asked: Option<Time>,
@@ -93,7 +93,7 @@ impl Lease {
         self.spans
     }
 
-    /// Begins a round, whose number is returned; answers to former ones count no more.
+    /// Begins a round and returns its number. Answers to earlier rounds no longer count.
     pub(crate) fn ask(&mut self, now: Time, confirm: Option<Confirm>) -> u64 {
         self.round += 1;
         self.asked = Some(now);
@@ -103,12 +103,12 @@ impl Lease {
         self.round
     }
 
-    /// The last round has confirmed the view.
+    /// Records that the last round has confirmed the view.
     pub(crate) fn confirmed(&mut self) {
         self.unconfirmed = false;
     }
 
-    /// The last round.
+    /// The number of the last round.
     pub(crate) fn round(&self) -> u64 {
         self.round
     }
@@ -118,7 +118,7 @@ impl Lease {
         if self.unconfirmed { self.spans.every.min(RETRANSMIT) } else { self.spans.every }
     }
 
-    /// What the round under way asks to be confirmed.
+    /// The view that the current round is to confirm, if any.
     pub(crate) fn confirm(&self) -> Option<Confirm> {
         self.confirm
     }
@@ -128,7 +128,7 @@ impl Lease {
         self.asked.is_none_or(|asked| now >= asked + self.every())
     }
 
-    /// An answer; false if it is to no present round.
+    /// Records a member's answer. Returns false, and ignores the answer, if it is not for the current round.
     pub(crate) fn answered(&mut self, node: &NodeId, round: u64, answer: Answer) -> bool {
         let present = round == self.round && self.asked.is_some();
         if present {
@@ -137,13 +137,13 @@ impl Lease {
         present
     }
 
-    /// What members have answered in the present round.
+    /// The members' answers in the current round.
     pub(crate) fn answers(&self) -> &BTreeMap<NodeId, Answer> {
         &self.answers
     }
 
-    /// Takes the lease again if the present round has as many grants as are needed, of members that count, this node's
-    /// own included.
+    /// Renews the lease if the current round has `needed` grants: this node's own, plus those of members that `counts`
+    /// accepts.
     pub(crate) fn renew(&mut self, needed: u32, counts: impl Fn(&NodeId) -> bool) {
         let granted = 1 + self.answers.iter().filter(|(node, answer)| answer.granted && counts(node)).count();
         if let Some(asked) = self.asked
@@ -163,14 +163,14 @@ impl Lease {
         self.until.is_some_and(|until| now < until)
     }
 
-    /// Forgets a lease that is over.
+    /// Discards the lease if it has expired.
     pub(crate) fn expire(&mut self, now: Time) {
         if !self.is_held(now) {
             self.until = None;
         }
     }
 
-    /// Gives the lease up, and the round under way.
+    /// Gives up the lease and abandons the current round.
     pub(crate) fn clear(&mut self) {
         self.until = None;
         self.asked = None;
@@ -179,7 +179,8 @@ impl Lease {
         self.answers.clear();
     }
 
-    /// Other spans from now on. The lease lasts no longer than they allow, and no grant is fenced sooner than before.
+    /// Switches to new durations. The current lease is capped at the new length, and no grant's fence ends earlier than
+    /// before.
     pub(crate) fn switch(&mut self, spans: Spans, now: Time) {
         let (until, sooner) = (self.until, self.spans.fence.saturating_sub(spans.fence));
         self.clear();
@@ -188,18 +189,18 @@ impl Lease {
         self.spans = spans;
     }
 
-    /// A lease that no quorum has granted, for a node that served without one until now.
+    /// Takes a lease without asking a quorum. For a node that has served under a rule without leases until now.
     pub(crate) fn take_unasked(&mut self, now: Time) {
         self.until = Some(now + self.spans.lease);
     }
 
-    /// The hub needs no leases any more.
+    /// Drops the lease and all grants, because the hub no longer uses leases.
     pub(crate) fn end_all(&mut self) {
         self.clear();
         self.given.clear();
     }
 
-    /// This node serves nothing any more, for good. Returns its last round.
+    /// Releases the lease for good, once this node serves nothing. Returns the number of its last round.
     pub(crate) fn release(&mut self) -> u64 {
         self.clear();
         self.released = true;
@@ -211,13 +212,13 @@ impl Lease {
         self.released
     }
 
-    /// Lets a member serve, from its asking in this round on.
+    /// Records that this node has granted `to` a lease in `round`.
     pub(crate) fn give(&mut self, to: &Member, round: u64, now: Time) {
         let last = self.given.entry(to.clone()).or_insert((now, round));
         *last = (now.max(last.0), round.max(last.1));
     }
 
-    /// A member has released the leases of all rounds up to this one.
+    /// Forgets the grant to `by`, which has released its leases up to `round`, unless the grant is from a later round.
     pub(crate) fn released(&mut self, by: &Member, round: u64) {
         if self.given.get(by).is_some_and(|(_, last)| *last <= round) {
             self.given.remove(by);
@@ -231,7 +232,7 @@ impl Lease {
         self.given.iter().filter(|(member, _)| !members(member)).map(|(_, (given, _))| *given + fence).max()
     }
 
-    /// When something is to be done: the next round, if this node asks at all, or the end of the lease.
+    /// The next deadline: the end of the lease or, if this node `asks` for leases, the next round.
     pub(crate) fn deadline(&self, asks: bool) -> Option<Time> {
         let round = asks.then(|| self.asked.map_or(Time::ZERO, |asked| asked + self.every()));
         [round, self.until].into_iter().flatten().min()
@@ -277,7 +278,7 @@ mod tests {
         assert!(!lease.is_due(at(999)) && lease.is_due(at(1_000)));
     }
 
-    /// S3: a lost answer must not delay a view by a third of a lease.
+    /// A lost answer must not delay a view by a third of a lease.
     #[test]
     fn a_round_is_soon_followed_by_the_next_while_it_has_yet_to_confirm_something() {
         let mut lease = Lease::new(Spans::new(Duration::from_secs(30), Duration::ZERO, Duration::ZERO, 0));
@@ -308,7 +309,7 @@ mod tests {
         assert!(!lease.is_held(at(1_000)) && !lease.answered(&node("d"), second, yes()));
     }
 
-    /// Such a member does not enlarge the quorum.
+    /// A member that never took part is not counted in the quorum's size, so its grant must not count either.
     #[test]
     fn grants_of_a_member_that_never_took_part_do_not_count() {
         let mut lease = lease();

@@ -1,4 +1,4 @@
-//! What a hub remembers of its cluster for its quorum, and how nodes join what each of them remembers.
+//! The cluster history that a quorum depends on (size, names, losses and ballots), and how nodes merge it.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -8,18 +8,18 @@ use crate::id::{Boot, Member, NodeId};
 use crate::protocol::Known;
 use crate::time::Time;
 
-/// What is remembered. Two nodes' memories are joined by the maximum; only a new *epoch* makes anything
-/// smaller: an operator's reset, or another partition strategy.
+/// One node's record of the cluster's history. Merging two memories takes the maximum of each value. Values shrink only
+/// in a new *epoch*, which begins with an operator's reset or a change of the partition strategy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Memory {
     known: Known,
     /// Every name that was ever a member, in this epoch.
     names: BTreeSet<NodeId>,
-    /// Newcomers that this node has promised a place, each with its boot and last round.
+    /// Newcomers that this node has promised one of the limited places for names, each with its boot and last round.
     promised: BTreeMap<NodeId, (Boot, u64)>,
     /// Lost names, and when each loss expires. The time of the loss may lie before this node's clock began.
     lost: BTreeMap<NodeId, Time>,
-    /// The incarnations in which they were lost.
+    /// The boot that each lost member had when it was lost.
     lost_boots: BTreeMap<NodeId, Boot>,
 }
 
@@ -36,7 +36,7 @@ impl Memory {
         &self.names
     }
 
-    /// Takes over what another node knows. True if anything of it was new.
+    /// Merges another node's epoch, size, lineage and ballot. Returns whether anything changed.
     pub(crate) fn join(&mut self, theirs: Known) -> bool {
         let before = self.known;
         if theirs.epoch > before.epoch {
@@ -49,7 +49,7 @@ impl Memory {
         self.known != before
     }
 
-    /// Takes over the names that another node knows from this epoch, as long as there is room for them.
+    /// Adds another node's names if they are from the current epoch, up to a total of `most`.
     pub(crate) fn join_names<'a>(&mut self, epoch: u32, names: impl IntoIterator<Item = &'a NodeId>, most: usize) {
         for name in names {
             if epoch == self.known.epoch && self.names.len() < most {
@@ -69,7 +69,7 @@ impl Memory {
         }
     }
 
-    /// A name became a member.
+    /// Records that `name` is a member, and clears any promise or loss for it.
     pub(crate) fn admit(&mut self, name: &NodeId) {
         self.names.insert(name.clone());
         self.promised.remove(name);
@@ -77,7 +77,8 @@ impl Memory {
         self.lost_boots.remove(name);
     }
 
-    /// Whether a node has one of `most` places, or is promised one now. `behind` other newcomers have priority.
+    /// Whether `to` has one of the `most` places for names, or is promised one by this call. `behind` is the number of
+    /// other newcomers that have priority.
     pub(crate) fn gives_place(&mut self, to: &Member, round: u64, most: usize, behind: usize) -> bool {
         if self.names.contains(&to.node) {
             return true;
@@ -90,14 +91,14 @@ impl Memory {
         gives
     }
 
-    /// A newcomer returns the promises of all rounds up to this one.
+    /// Cancels the place promised to `from`, unless it has asked again after `round`.
     pub(crate) fn return_place(&mut self, from: &Member, round: u64) {
         if self.promised.get(&from.node).is_some_and(|(boot, last)| *boot == from.boot && *last <= round) {
             self.promised.remove(&from.node);
         }
     }
 
-    /// Whether a name is a member, or is to become one.
+    /// Whether a name is a member, or was promised a place.
     pub(crate) fn has_place(&self, name: &NodeId) -> bool {
         self.names.contains(name) || self.promised.contains_key(name)
     }
@@ -112,12 +113,12 @@ impl Memory {
         self.names.len() + self.promised.len()
     }
 
-    /// The cluster is known to be this large at least.
+    /// Raises the known cluster size to at least `size`.
     pub(crate) fn grow(&mut self, size: u32) {
         self.known.size = self.known.size.max(size);
     }
 
-    /// A ballot is in use from here on.
+    /// Raises the highest known ballot to at least `ballot`.
     pub(crate) fn record(&mut self, ballot: u64) {
         self.known.ballot = self.known.ballot.max(ballot.min(super::tokens::MOST));
     }
@@ -127,7 +128,7 @@ impl Memory {
         self.known.lineage = self.known.lineage.saturating_add(1);
     }
 
-    /// An earlier incarnation of this node, or of all, knew of this lineage.
+    /// Raises the lineage to at least `lineage`, which an earlier incarnation knew.
     pub(crate) fn continue_lineage(&mut self, lineage: u32) {
         self.known.lineage = self.known.lineage.max(lineage);
     }
@@ -138,7 +139,7 @@ impl Memory {
         self.begin_lineage();
     }
 
-    /// Forgets all names and losses.
+    /// Begins a new epoch with the given cluster size, and forgets all names and losses.
     pub(crate) fn begin_epoch(&mut self, epoch: u32, size: u32) {
         (self.known.epoch, self.known.size) = (epoch, size);
         self.names.clear();
@@ -147,13 +148,13 @@ impl Memory {
         self.lost_boots.clear();
     }
 
-    /// A member was lost, which counts until then.
+    /// Records the loss of a member, which counts against a dynamic quorum until `until`.
     pub(crate) fn lose(&mut self, name: &NodeId, until: Time) {
         let last = self.lost.entry(name.clone()).or_insert(until);
         *last = until.max(*last);
     }
 
-    /// The incarnation in which a member was lost.
+    /// Records which incarnation of a member was lost.
     pub(crate) fn lose_incarnation(&mut self, member: &Member) {
         self.lost_boots.insert(member.node.clone(), member.boot);
     }
@@ -163,7 +164,7 @@ impl Memory {
         self.lost_boots.iter().map(|(node, boot)| Member { node: node.clone(), boot: *boot }).collect()
     }
 
-    /// How many lost names count.
+    /// The number of losses that have not expired at `now`.
     pub(crate) fn lost(&self, now: Time) -> u32 {
         u32::try_from(self.lost.values().filter(|until| **until > now).count()).unwrap_or(u32::MAX)
     }
@@ -178,7 +179,7 @@ impl Memory {
         self.lost.values().min().copied()
     }
 
-    /// The losses, with how long ago each was, where they count for this long.
+    /// The lost names, each with the age of its loss. `count_for` is the time after which a loss expires.
     pub(crate) fn losses(&self, now: Time, count_for: Duration) -> impl Iterator<Item = (&NodeId, Duration)> {
         self.lost.iter().map(move |(name, until)| (name, count_for.saturating_sub(until.since(now))))
     }
@@ -201,7 +202,7 @@ mod tests {
         one.admit(&node("a"));
         one.reset(2);
         assert_eq!((one.known().size, one.known().epoch, one.known().lineage), (2, 1, 1));
-        assert!(!one.join(other.known()), "what was known before the reset counts no more");
+        assert!(!one.join(other.known()), "an earlier epoch is ignored");
         assert!(other.join(one.known()));
         assert_eq!(other.known().size, 2);
         assert!(one.names().is_empty());
@@ -259,7 +260,7 @@ mod tests {
         assert!(gives(&mut memory, "d", 0) && !gives(&mut memory, "c", 0));
         memory.return_place(&life("d"), 7);
         assert!(gives(&mut memory, "c", 0));
-        // A member was admitted by more of the others than can have promised theirs to c.
+        // A quorum of other members has admitted d, which overrides this node's promise to c.
         memory.admit(&node("d"));
         assert!(!gives(&mut memory, "c", 0));
         memory.reset(3);

@@ -1,5 +1,5 @@
-//! Partition tolerance: whether this part of the cluster may serve. Rules, what they remember, the lease that makes a
-//! verdict safe between parts that see each other differently, and the tokens that come of it.
+//! Partition tolerance: whether this part of the cluster may serve. This module has the quorum rules and their memory
+//! of the cluster, the leases that keep a verdict safe when nodes' views differ, and the fencing tokens.
 
 mod lease;
 mod memory;
@@ -25,30 +25,30 @@ pub(crate) struct Quorum {
     partition: Partition,
     pub(crate) memory: Memory,
     pub(crate) lease: Lease,
-    /// How many members of the view count, this node included where it does.
+    /// How many members of the view count towards the quorum, including this node if it counts.
     pub(crate) connected: u32,
     /// The custom rule's verdict on the installed view.
     pub(crate) custom: Verdict,
-    /// Nothing may run here.
+    /// The hub is locked: no child may run on this node.
     pub(crate) locked: bool,
     /// While the hub locks: the sequence after which instances have yet to be stopped.
     locking: Option<u64>,
     token: u64,
-    /// A quorum was held at some time in this incarnation.
+    /// This incarnation has held a quorum at some time.
     pub(crate) seen: bool,
     /// Some view of this incarnation had enough members for a quorum.
     met: bool,
     /// Whether this node counts towards a quorum. After a restart it first waits out its forgotten grants.
     pub(crate) standing: Standing,
-    /// When that wait ends.
+    /// When the wait after a restart ends.
     pub(crate) waits_until: Time,
-    /// The mark that was given for the installed view.
+    /// This node's mark for the installed view, once it is sent.
     pub(crate) marked: Option<Mark>,
-    /// When the mark for the installed view can be given.
+    /// When this node may mark the installed view, if it must first wait for the fence of a grant.
     pub(crate) mark_at: Option<Time>,
     /// The ballot of the tokens that this node hands out.
     pub(crate) ballot: u64,
-    /// Their lineage.
+    /// The lineage of the tokens that this node hands out.
     pub(crate) lineage: u32,
     /// An operator's reset has arrived, so this node may recover without reading from a quorum.
     pub(crate) reset_by_operator: bool,
@@ -120,8 +120,8 @@ impl Quorum {
         grants(&self.partition, self.size())
     }
 
-    /// Whether leases count: under a rule that has them, once a quorum was held, or from the beginning if it is to be
-    /// confirmed.
+    /// Whether this node needs a lease to serve. A static quorum without `startup_confirm` needs one only after the
+    /// quorum was first held; the other rules with leases need one from the start.
     pub(crate) fn is_leased(&self) -> bool {
         self.needed().is_some() && (!self.admits_unasked() || self.seen)
     }
@@ -159,7 +159,7 @@ impl Quorum {
                 && (!self.is_leased() || (self.standing == Standing::Counted && self.lease.is_held(now))))
     }
 
-    /// Whether a name may be a member, when so many new ones become members beside it.
+    /// Whether `name` may be a member, if `beside` other new names are admitted together with it.
     pub(crate) fn has_room_for(&self, name: &NodeId, beside: usize) -> bool {
         if self.memory.names().contains(name) {
             return true;
@@ -181,12 +181,12 @@ impl Quorum {
         }
     }
 
-    /// Whether all places are taken.
+    /// Whether the number of names is limited, and all places are taken or promised.
     pub(crate) fn is_full(&self) -> bool {
         !self.grows() && self.most_names().is_some_and(|most| self.memory.taken() >= most)
     }
 
-    /// Whether so many nodes are all that there can be.
+    /// Whether `nodes` is at least the number of names that the rule allows. True if the rule has no limit.
     pub(crate) fn is_whole(&self, nodes: usize) -> bool {
         self.most_names().is_none_or(|most| nodes >= most)
     }
@@ -195,7 +195,7 @@ impl Quorum {
         most_names(&self.partition, self.memory.known().size).map(|most| most as usize)
     }
 
-    /// The most names whose memory is taken over from others.
+    /// The most names that this node accepts from other nodes' memories.
     pub(crate) fn names_to_learn(&self) -> usize {
         match &self.partition {
             Partition::MajorityQuorum { track_max_size: true, .. } => crate::config::limits::MEMBERS,
@@ -203,13 +203,13 @@ impl Quorum {
         }
     }
 
-    /// The view has so many members that count.
+    /// Records how many members of the view count towards the quorum.
     pub(crate) fn count(&mut self, connected: u32) {
         self.connected = connected;
         self.met |= self.needed().is_some_and(|needed| connected >= needed);
     }
 
-    /// A member has entered the view.
+    /// Records a member that has entered the view, and grows the cluster size if the rule tracks it.
     pub(crate) fn admit(&mut self, name: &NodeId) {
         self.memory.admit(name);
         if self.grows() {
@@ -232,9 +232,9 @@ impl Quorum {
         is_full && !self.grows() && !self.memory.names().contains(me)
     }
 
-    /// How a node that has waited may count again, if it may: a quorum has answered, or all possible names have waited.
-    /// A newcomer replaces no remembered name, which may be part of a quorum elsewhere. `before_me` are the peers whose
-    /// names sort first.
+    /// Whether, and how, a restarted node that has finished waiting may count again: a quorum has answered, or all
+    /// possible names have waited. A newcomer replaces no remembered name, which may be part of a quorum elsewhere.
+    /// `before_me` are the peers whose names sort before this node's.
     pub(crate) fn recovers(&self, me: &NodeId, before_me: &[&NodeId]) -> Option<Recovery> {
         let count = |standing| self.lease.answers().values().filter(|answer| answer.standing == standing).count();
         let (counted, waited) = (count(Standing::Counted), count(Standing::Waited));
@@ -259,7 +259,8 @@ impl Quorum {
         (all && has_place).then_some(Recovery::AllThere)
     }
 
-    /// Whether this node asks for leases, or reads what it has forgotten, given whether it takes part in the hub.
+    /// Whether this node runs rounds: to get a lease if it `takes_part` in the hub, or to recover its memory after a
+    /// restart.
     pub(crate) fn asks(&self, takes_part: bool) -> bool {
         let may_ask = match self.standing {
             Standing::Counted => takes_part,
@@ -269,7 +270,7 @@ impl Quorum {
         may_ask && self.needed().is_some() && !self.lease.is_released()
     }
 
-    /// When something is to be done for the quorum.
+    /// The next deadline: the end of the restart wait, a loss's expiry, a lease timer or a delayed mark.
     pub(crate) fn deadline(&self, takes_part: bool) -> Option<Time> {
         let waits = (self.standing == Standing::Waiting).then_some(self.waits_until);
         let ages = self.memory.ages_at().filter(|_| !self.losses_count_for().is_zero());
@@ -281,7 +282,7 @@ impl Quorum {
 /// How a restarted node came to count again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Recovery {
-    /// It has read its memory back from a quorum.
+    /// The node has recovered its memory from a quorum.
     FromQuorum,
     /// All possible names are present, and their old grants have expired. The last tokens may be unknown.
     AllThere,

@@ -1,4 +1,5 @@
-//! Whether this part of the cluster may serve: the verdict comes first in every step, and all else follows from it.
+//! The hub's side of the quorum: locking and unlocking, lease rounds, and the exchange of memories. Every step
+//! evaluates the verdict first.
 
 use alloc::vec::Vec;
 
@@ -22,8 +23,8 @@ impl Hub {
         self.quorum.lease.until()
     }
 
-    /// Locks or unlocks the hub by what is known now. Returns whether it did: either changes the view, since a hub that
-    /// locks becomes another member, and one that unlocks admits new ones.
+    /// Locks or unlocks the hub according to the current verdict. Returns whether it did. Both change the view: locking
+    /// raises this node's term, and unlocking may admit new members.
     pub(crate) fn apply_verdict(&mut self, step: &mut Step<'_>) -> bool {
         if self.config.partition == Partition::Divergence && !self.quorum.locked {
             return false;
@@ -161,7 +162,7 @@ impl Hub {
                 let members = self.view.members();
                 self.quorum.lease.renew(needed, |node| members.get(node).is_some_and(Seat::counts));
                 if self.quorum.lease.is_held(step.now) && !core::mem::replace(&mut self.quorum.seen, true) {
-                    // Until now nothing had to be confirmed.
+                    // This is the first lease. The view completed without a confirming round, and now needs one.
                     self.reopen_view(step);
                 }
             }
@@ -180,7 +181,8 @@ impl Hub {
         self.quorum.lease.clear();
     }
 
-    /// What a round must ask to be confirmed so that the installed view is: nothing before all have marked it.
+    /// The confirmation that a round must obtain for the installed view. `None` if the view is complete, or until all
+    /// members have marked it.
     fn wanted_confirm(&self) -> Option<Confirm> {
         if self.view.is_complete() {
             return None;
@@ -227,7 +229,7 @@ impl Hub {
         confirmed
     }
 
-    /// Whether this node asks the others for a lease, or for what it has forgotten.
+    /// Whether this node runs rounds, either for a lease or to recover its memory after a restart.
     pub(crate) fn asks_leases(&self) -> bool {
         self.quorum.asks(self.phase != Phase::Joining)
     }
@@ -323,12 +325,13 @@ impl Hub {
                 self.ask_rule();
             }
             self.review(step);
-            // There may be room for names that there was none for.
+            // The new memory may have room for names that were rejected before.
             self.refresh_view(step);
         }
     }
 
-    /// The members of the view are names that count. A quorum may be another number by now.
+    /// Adds the view's counting members to the quorum's names. That may change the quorum's size, so open requests are
+    /// recounted.
     fn admit_members(&mut self) {
         self.requests.recount();
         let members = self.view.members().iter().filter(|(_, seat)| seat.counts());
@@ -337,7 +340,7 @@ impl Hub {
         }
     }
 
-    /// What this node remembers, for another one.
+    /// This node's quorum memory in wire format.
     pub(crate) fn wire_memory(&self, now: crate::time::Time) -> WireMemory {
         let memory = &self.quorum.memory;
         if self.config.partition == Partition::Divergence {
@@ -353,11 +356,12 @@ impl Hub {
         }
     }
 
-    /// Takes over what another member remembers.
+    /// Merges another member's quorum memory, including its names and losses.
     pub(crate) fn remember(&mut self, step: &mut Step<'_>, from: &NodeId, theirs: &WireMemory) {
         self.learn(step, theirs.known, &theirs.names);
         let most = self.quorum.names_to_learn();
-        // Trust only members, since an outsider may take itself for one. Absent names need no settling.
+        // Trust only members' lists, since an outsider may wrongly consider itself a member. Names of absent nodes are
+        // skipped.
         if self.quorum.admits_unasked() && theirs.names.len() >= most && self.quorum.memory.names().contains(from) {
             let here = theirs.names.iter().filter(|name| **name == self.me.node || self.peers.contains_key(*name));
             self.quorum.memory.settle_names(theirs.known.epoch, here, most);
@@ -442,7 +446,7 @@ impl Hub {
         self.refresh_view(step);
     }
 
-    /// Time has passed.
+    /// Handles the quorum's timers: expired losses, the wait after a restart, a delayed mark and the next round.
     pub(crate) fn expire_quorum(&mut self, step: &mut Step<'_>) {
         if matches!(self.config.partition, Partition::DynamicQuorum { .. }) {
             self.quorum.memory.age(step.now);

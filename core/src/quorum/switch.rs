@@ -1,8 +1,8 @@
-//! The partition strategy, or the times of its leases, change in a running hub.
+//! Changes the partition strategy, or the durations of its leases, in a running hub.
 //!
-//! From one rule with leases to another, one side alone serves throughout: the names stay, both quorums are majorities of
-//! them, and a member grants leases only under the rule that it has itself. From a rule without leases, that holds once
-//! all members have confirmed a view under the new one.
+//! In a switch between two rules with leases, only one side of a partition serves at any time: the names are kept, both
+//! quorums are majorities of them, and a member grants leases only under its own rule. In a switch from a rule without
+//! leases, that holds once all members have confirmed a view under the new rule.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -46,7 +46,8 @@ impl Hub {
         (!holds).then(|| Hindrance::NoQuorum { members, needed: grants(partition, size) })
     }
 
-    /// The names that count under the next rule. With leases an absent one may be part of a quorum under this rule.
+    /// The names to carry over to the next rule. With leases these include absent nodes, which may be part of a quorum
+    /// under the current rule.
     fn names_that_stay(&self) -> BTreeSet<NodeId> {
         if self.quorum.needed().is_some() {
             return self.quorum.memory.places().cloned().collect();
@@ -54,8 +55,8 @@ impl Hub {
         self.view.members().iter().filter(|(_, seat)| seat.counts()).map(|(node, _)| node.clone()).collect()
     }
 
-    /// Follows the rule of the hub's configuration from now on. The node that writes the change begins a new epoch of the
-    /// memory, which outdates the sizes of the old rule; the others take `theirs` over from it.
+    /// Switches to the rule in the hub's configuration. The node that writes the change begins a new epoch of the
+    /// memory, which discards the old rule's sizes. The other nodes adopt the epoch and names from `theirs`.
     pub(crate) fn switch_rule(&mut self, now: Time, theirs: Option<&WireMemory>) {
         let (epoch, names) = match theirs {
             Some(theirs) => (theirs.known.epoch, theirs.names.iter().cloned().collect()),
@@ -82,7 +83,8 @@ impl Quorum {
         (self.partition, self.custom) = (fresh.partition, fresh.custom);
         self.lease.switch(fresh.lease.spans(), now);
         if !takes_part {
-            // It runs nothing, and an earlier incarnation may have granted leases: as if it had begun under this rule.
+            // The node runs nothing, and an earlier incarnation may have granted leases. Treat it as newly started
+            // under this rule.
             (self.standing, self.waits_until, self.locked) = (fresh.standing, fresh.waits_until, fresh.locked);
             (self.seen, self.met) = (false, false);
         }
@@ -96,8 +98,8 @@ impl Quorum {
         }
     }
 
-    /// A member of the view has this node's rule from now on. Its first lease under it may be one that it took unasked,
-    /// so it counts as granted here.
+    /// Records a grant to a member of the view that has switched to this node's rule. The member may have taken its
+    /// first lease without asking, and this node must wait that lease out like any other.
     pub(crate) fn has_switched(&mut self, member: &Member, now: Time) {
         if self.needed().is_some() {
             self.lease.give(member, 0, now);
@@ -105,7 +107,7 @@ impl Quorum {
     }
 }
 
-/// The size that a cluster is taken to have before any member was met.
+/// The cluster size that a node assumes before it has met any member.
 pub(super) fn first_size(partition: &Partition) -> u32 {
     match partition {
         Partition::MajorityQuorum { initial_cluster_size, .. } => *initial_cluster_size,

@@ -1,4 +1,4 @@
-//! What a hub makes of its quorum, rule by rule.
+//! Tests of the quorum's state under each partition strategy.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
@@ -20,14 +20,14 @@ fn dynamic() -> Partition {
     Partition::DynamicQuorum { quorum_size: 50, threshold_time: Duration::from_secs(30) }
 }
 
-/// Of a node that begins at this time.
+/// The quorum state of a node that starts at `at`.
 fn begun(partition: Partition, first_start: bool, at: Time) -> Quorum {
     let mut config = HubConfig::new(HubId::new("h").unwrap());
     (config.partition, config.first_start) = (partition, first_start);
     Quorum::new(&config, at)
 }
 
-/// Of a node that was never here before.
+/// The quorum state of a node that starts for the first time.
 fn quorum(partition: Partition) -> Quorum {
     begun(partition, true, Time::ZERO)
 }
@@ -36,7 +36,7 @@ fn name(text: &str) -> NodeId {
     NodeId::new(text).unwrap()
 }
 
-/// Others answer in a round that begins now.
+/// Begins a round at `now`, and records one granting answer for each of `standings`.
 fn answers(quorum: &mut Quorum, now: Time, standings: &[Standing]) {
     let round = quorum.lease.ask(now, None);
     for (at, standing) in standings.iter().enumerate() {
@@ -66,7 +66,7 @@ fn without_confirmation_a_node_serves_until_it_has_met_enough_and_then_needs_the
     let (now, mut quorum) = (Time::from_millis(1), quorum(fixed(2, false)));
     assert!(quorum.may_serve(now) && !quorum.is_leased());
     quorum.count(1);
-    assert!(quorum.may_serve(now), "it has met nobody yet");
+    assert!(quorum.may_serve(now), "it has met no peer yet");
     quorum.count(2);
     assert!(quorum.may_serve(now), "no lease was granted yet");
     quorum.count(1);
@@ -89,12 +89,12 @@ fn a_confirmed_quorum_takes_enough_members_a_lease_and_a_node_that_counts() {
         quorum.lease.renew(2, |_| true);
         assert!(quorum.may_serve(now));
         quorum.standing = Standing::Waited;
-        assert!(!quorum.may_serve(now), "an earlier life may have granted something that it has forgotten");
+        assert!(!quorum.may_serve(now), "an earlier incarnation's grants are unknown");
         quorum.standing = Standing::Counted;
         quorum.count(1);
         assert!(!quorum.may_serve(now), "there are too few");
         quorum.lease.release();
-        assert!(quorum.may_serve(now), "whoever leaves ends what it has by and by");
+        assert!(quorum.may_serve(now), "releasing the lease does not lock the hub");
     }
 }
 
@@ -138,7 +138,7 @@ fn the_cluster_is_as_large_as_it_is_known_to_be_or_as_its_names_are_many() {
     for quorum in [&mut grows, &mut stays] {
         assert_eq!(quorum.needed(), Some(1));
         ["a", "b", "c", "d"].iter().for_each(|member| quorum.admit(&name(member)));
-        assert_eq!(quorum.needed(), Some(3), "an operator may have said a size too early");
+        assert_eq!(quorum.needed(), Some(3), "the names outnumber the configured size");
     }
     assert_eq!((grows.memory.known().size, stays.memory.known().size), (4, 1));
     assert_eq!(quorum(largest(7, true)).needed(), Some(4));
@@ -146,14 +146,14 @@ fn the_cluster_is_as_large_as_it_is_known_to_be_or_as_its_names_are_many() {
 
 #[test]
 fn new_names_are_members_as_far_as_two_quorums_cannot_miss_each_other() {
-    // Three names are the most for quorums of two.
+    // A quorum of two allows at most three names.
     let mut quorum = quorum(fixed(2, true));
     quorum.admit(&name("a"));
     assert!(quorum.has_room_for(&name("b"), 1) && !quorum.has_room_for(&name("b"), 2));
     assert!(quorum.has_room_for(&name("a"), 2), "it is one of them");
     let mut growing = self::quorum(largest(1, true));
     growing.admit(&name("a"));
-    assert!(!growing.has_room_for(&name("b"), 0), "what is locked does not grow");
+    assert!(!growing.has_room_for(&name("b"), 0), "a locked hub does not grow");
     growing.locked = false;
     assert!(growing.has_room_for(&name("b"), 0));
     let mut fixed_size = self::quorum(largest(1, false));
@@ -201,10 +201,12 @@ fn no_more_names_are_learnt_than_can_be_members() {
     }
 }
 
-/// Who has forgotten what it granted counts again once a quorum has told it, or once nobody is left who could know.
+/// A restarted node has forgotten its grants. It counts again once a quorum has answered it, or once all possible names
+/// have waited.
 #[test]
 fn a_node_that_has_waited_recovers_by_a_quorum_or_by_all_names() {
-    // Quorums of three, of five names.
+    // The quorum is three of five names. Each case: peers that count, peers that have waited, whether an operator has
+    // reset, and the expected recovery.
     let cases = [
         (3, 0, false, Some(Recovery::FromQuorum)),
         (3, 1, true, Some(Recovery::FromQuorum)),
@@ -221,7 +223,8 @@ fn a_node_that_has_waited_recovers_by_a_quorum_or_by_all_names() {
         let mut quorum = quorum(fixed(3, true));
         quorum.reset_by_operator = reset_by_operator;
         let standings = [alloc::vec![Standing::Counted; counted], alloc::vec![Standing::Waited; waited]].concat();
-        // One more that waits: with it there are more than there can be, and some may have given this node's place to it.
+        // Add a peer that answers `Waiting`. Then there may be too many nodes, and another may have been promised this
+        // node's place.
         answers(&mut quorum, Time::ZERO, &[standings.clone(), alloc::vec![Standing::Waiting]].concat());
         let told = recovery.filter(|recovery| *recovery == Recovery::FromQuorum || reset_by_operator);
         assert_eq!(
@@ -231,7 +234,7 @@ fn a_node_that_has_waited_recovers_by_a_quorum_or_by_all_names() {
         );
         answers(&mut quorum, Time::ZERO, &standings);
         assert_eq!(quorum.recovers(&name("me"), &others[..4]), recovery, "{counted} count, {waited} have waited");
-        // Whoever is not there may be part of a quorum elsewhere.
+        // An absent name may be part of a quorum elsewhere, so it prevents recovery by all names.
         quorum.memory.admit(&name("me"));
         assert_eq!(quorum.recovers(&name("me"), &others[..4]), recovery);
         let told = recovery.filter(|recovery| *recovery == Recovery::FromQuorum || reset_by_operator);
@@ -277,7 +280,7 @@ fn the_next_thing_to_do_is_the_first_of_all() {
     assert_eq!(self::quorum(Partition::Divergence).deadline(true), None);
 }
 
-/// What was granted to a node that is gone is over on its clock and on this one, however they run.
+/// After the fence, a lost node's lease must be over on both nodes' clocks, however they drift.
 #[test]
 fn a_fence_outlasts_lease_stop_and_pause_by_what_two_clocks_can_differ() {
     let [lease, stop, pause] = [3, 5, 1].map(Duration::from_secs);

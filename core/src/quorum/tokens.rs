@@ -1,10 +1,11 @@
-//! Ownership tokens under a quorum: a ballot, which a quorum has recorded before it is used, and a number within it.
+//! Fencing tokens under a quorum. A token consists of a ballot, which a quorum has recorded before its use, and a
+//! counter within that ballot.
 //!
-//! The members of a confirmed view compute its ballot from the marks they have from each other: one more than the
-//! highest any of them has recorded. Each has recorded it before anybody hands out a token of it, and a later confirmed
-//! view has a member in common with this one; so its ballot is higher, and with it every token.
+//! The members of a confirmed view compute its ballot from each other's marks: one more than the highest that any of
+//! them has recorded. Each member records the ballot before any token of it is handed out. A later confirmed view
+//! shares a member with this one, so its ballot and all its tokens are higher.
 
-/// Numbers within one ballot, in bits: as many starts a node and view.
+/// The width of the counter within a ballot, in bits. It limits the number of starts by one node in one view.
 const BITS: u32 = 32;
 
 /// The highest ballot there can be.
@@ -20,8 +21,8 @@ pub(crate) const fn ballot(token: u64) -> u64 {
     token >> BITS
 }
 
-/// The token to hand out next, when `seen` is the highest anybody is known to have handed out; `None` when that one is
-/// of a later ballot, so that this node's is out of date, or when the ballot is used up.
+/// The next token in this node's ballot `own`, where `seen` is the highest token known to be in use. `None` if `seen`
+/// is from a later ballot, or if the ballot is used up.
 pub(crate) fn next(own: u64, seen: u64) -> Option<u64> {
     let token = (seen + 1).max(first(own));
     (ballot(token) == own.min(MOST)).then_some(token)

@@ -1,34 +1,34 @@
-//! The rules by which a part of a cluster may serve: integers in, a verdict out.
+//! The quorum rules, as pure functions from member counts to a verdict.
 
 use crate::config::Partition;
 
 /// Whether a part of the cluster may serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Verdict {
-    /// It may.
+    /// This part holds the quorum and may serve.
     Held,
-    /// It may not: another part may be serving.
+    /// This part must not serve, because another part may be serving.
     Lost,
 }
 
-/// What a verdict is reached from.
+/// The member counts on which a verdict is based.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Count {
     /// Members of the view, this node included.
     pub connected: u32,
-    /// Names that were lost, and not so long ago that they are forgotten. Counts for a dynamic quorum.
+    /// The number of members that were lost recently. Only a dynamic quorum uses it.
     pub lost: u32,
-    /// The largest size that the cluster is known to have had. Counts for a majority quorum.
+    /// The largest size that the cluster is known to have had. Only a majority quorum uses it.
     pub size: u32,
 }
 
-/// More than half.
+/// The smallest number that is more than half of `size`.
 #[must_use]
 pub const fn majority(size: u32) -> u32 {
     size / 2 + 1
 }
 
-/// Whether a part with this count may serve. A custom rule is not asked here.
+/// Whether a part with this count may serve. A custom rule is not evaluated here, and always gives `Held`.
 #[must_use]
 pub fn verdict(partition: &Partition, count: Count) -> Verdict {
     let held = match partition {
@@ -43,8 +43,8 @@ pub fn verdict(partition: &Partition, count: Count) -> Verdict {
     if held { Verdict::Held } else { Verdict::Lost }
 }
 
-/// How many members' grants make a lease; `None` under a rule whose parts may overlap, so that a lease would say
-/// nothing.
+/// How many members' grants make a lease. `None` under a rule that lets several parts serve at once, since a lease
+/// would guarantee nothing there.
 #[must_use]
 pub fn grants(partition: &Partition, size: u32) -> Option<u32> {
     match partition {
@@ -82,13 +82,13 @@ mod tests {
         Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true }
     }
 
-    /// The rules once more, in other words.
+    /// An independent formulation of the rules, to compare `verdict` with.
     fn reference(partition: &Partition, count: Count) -> bool {
         let Count { connected, lost, size } = count;
         match partition {
             Partition::Divergence | Partition::Custom(_) => true,
             Partition::StaticQuorum { quorum_size, .. } => (0..*quorum_size).all(|fewer| connected != fewer),
-            // At most the rest of the hundred is lost.
+            // At most `100 - quorum_size` percent of the members are lost.
             Partition::DynamicQuorum { quorum_size, .. } => lost * 100 <= (100 - quorum_size) * (connected + lost),
             Partition::MajorityQuorum { .. } => connected + connected > size,
         }
@@ -115,7 +115,7 @@ mod tests {
         assert_eq!(checked, rules.len() * 10 * 45);
     }
 
-    /// Every way of cutting up to nine members in two: two sides never both hold a quorum that is safe.
+    /// Checks every split of up to nine members into two sides: under a safe rule, at most one side holds the quorum.
     #[test]
     fn two_sides_never_both_hold_a_majority() {
         for size in 1..=9_u32 {
@@ -133,7 +133,7 @@ mod tests {
     #[test]
     fn boundaries() {
         let ten = |lost| Count { connected: 10 - lost, lost, size: 10 };
-        // Ten nodes, half: losing five keeps both halves alive, which is why a half is no safe share; losing six locks.
+        // At 50 % both halves of ten nodes keep serving, so that share is unsafe. Losing six locks the hub.
         assert_eq!(verdict(&dynamic(50), ten(5)), Verdict::Held);
         assert_eq!(verdict(&dynamic(50), ten(6)), Verdict::Lost);
         assert_eq!(verdict(&dynamic(80), ten(2)), Verdict::Held);
