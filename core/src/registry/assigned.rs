@@ -1,7 +1,7 @@
-//! Assignments: which nodes a start was given to, where that is no pure function of its id.
+//! Assignments (pins): the nodes chosen for a start whose owners do not follow from its id alone.
 //!
-//! A register attached to a start's dot: it is written by many, the highest wins, and it dies with its dot, so that no
-//! assignment can bring back a child that was stopped.
+//! An assignment is a register attached to a start's dot. Any member may write it, and the highest value wins. It is
+//! removed with its start, so it can never bring back a stopped child.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -15,21 +15,21 @@ use crate::protocol::Assignment;
 /// The result of applying an assignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Assigned {
-    /// It holds now.
+    /// The assignment is now in effect.
     Taken,
-    /// One that was known outranks it, or it is known already.
+    /// An equal or higher assignment is already known.
     Outranked,
-    /// Its start has yet to arrive: it is kept until then.
+    /// The start has not arrived yet, so the assignment is buffered.
     Early,
-    /// Its start was removed.
+    /// The start was removed, so the assignment is dropped.
     Gone,
 }
 
-/// Assignments of starts that have not arrived yet: what comes by way of one member can be ahead of what comes by way
-/// of another. Beyond so many they are dropped; a comparison brings them later.
+/// The maximum number of buffered assignments. An assignment can overtake its start if the two come from different
+/// members. Further ones are dropped, and anti-entropy fetches them later.
 const MAX_EARLY: usize = 4_096;
 
-/// Assignments that are ahead of their starts.
+/// Assignments that arrived before their starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Early {
     given: BTreeMap<Dot, Given>,
@@ -59,7 +59,7 @@ impl Early {
         }
     }
 
-    /// Takes out the one of a start of this child.
+    /// Removes and returns the buffered assignment for this start of this child.
     pub(super) fn take(&mut self, key: &Key, dot: Dot) -> Option<Assignment> {
         if self.given.is_empty() {
             return None;
@@ -72,12 +72,12 @@ impl Early {
         self.given.retain(|dot, _| is_kept(*dot));
     }
 
-    /// Drops those of starts of this origin.
+    /// Drops the buffered assignments for starts of this origin.
     pub(super) fn forget(&mut self, origin: u16) {
         self.retain(|dot| dot.origin() != origin);
     }
 
-    /// Drops those of starts that are known to have been removed.
+    /// Drops the buffered assignments for starts that are known to have been removed.
     pub(super) fn prune(&mut self, seen: &Context) {
         self.retain(|dot| !seen.covers(dot));
     }
@@ -89,7 +89,7 @@ impl Registry {
         self.records.get(key)?.starts.iter().find(|start| start.dot == dot)?.assigned.as_deref()
     }
 
-    /// Takes an assignment, in whatever order and how often they come.
+    /// Applies an assignment. The resulting state does not depend on arrival order or duplicates.
     pub(crate) fn assign(&mut self, key: &Key, dot: Dot, assignment: Assignment) -> Assigned {
         let Some(start) = self.records.get(key).and_then(|record| record.starts.iter().find(|start| start.dot == dot))
         else {
@@ -113,7 +113,7 @@ impl Registry {
         Assigned::Taken
     }
 
-    /// What an assignment adds to the digest of its start; nothing where there is none.
+    /// The assignment's contribution to the digest of its start, or 0 if the start has no assignment.
     pub(super) fn assigned_print(&self, key: &Key, dot: Dot) -> u64 {
         self.assignment(key, dot).map_or(0, print)
     }

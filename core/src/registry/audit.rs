@@ -13,7 +13,7 @@ fn same<T: PartialEq + Debug>(what: &str, kept: T, found: T) -> Result<(), Strin
 }
 
 impl Registry {
-    /// Compares every derived number with what it stands for.
+    /// Recomputes every cached counter and digest, and compares it with the stored value.
     ///
     /// # Errors
     /// Describes the first inconsistency.
@@ -66,7 +66,7 @@ mod tests {
     use crate::id::{Boot, ChildId, Kind, Member, NodeId};
     use crate::spec::ChildSpec;
 
-    /// One child of two starts, of which one is carried out here.
+    /// A registry with one child that has two concurrent starts, one of which has a local instance.
     fn registry() -> (Registry, Key, Dot) {
         let [me, other] = ["a", "b"].map(|node| Member { node: NodeId::new(node).unwrap(), boot: Boot(1) });
         let mut registry = Registry::new(me.clone(), Boot(1));

@@ -1,5 +1,5 @@
-//! The causal context: every dot seen, as one counter for each incarnation and the few dots beyond a gap. Closed
-//! incarnations take one entry for each name.
+//! The causal context: the set of all dots (start ids) that a node has seen. Each incarnation takes one counter, plus
+//! the few dots beyond a gap. The closed incarnations of a node, whose starts all count as seen, share one entry.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -9,14 +9,14 @@ use super::declared::mix;
 use super::key::Dot;
 use crate::id::{Boot, NodeId};
 
-/// What stands for all starts of an incarnation.
+/// The counter value that covers all starts of an incarnation.
 pub(crate) const ALL: u64 = u64::MAX;
 
 /// A causal context over interned origins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Context {
     seen: Vec<Seen>,
-    /// Of these names, all starts of incarnations up to and including this one.
+    /// For each node name, the last closed boot: all starts of incarnations up to and including it count as seen.
     closed: BTreeMap<NodeId, Boot>,
 }
 
@@ -89,18 +89,18 @@ impl Context {
         self.closed.get(node).copied()
     }
 
-    /// All such names.
+    /// Every node name that has closed incarnations, with its last closed boot.
     pub(crate) fn all_closed(&self) -> impl Iterator<Item = (&NodeId, Boot)> {
         self.closed.iter().map(|(node, boot)| (node, *boot))
     }
 
-    /// Closes a name up to a boot. The caller raises the origins that this covers.
+    /// Closes a node's incarnations up to boot `upto`. The caller must raise their origins to [`ALL`].
     pub(crate) fn close(&mut self, node: &NodeId, upto: Boot) {
         let closed = self.closed.entry(node.clone()).or_insert(upto);
         *closed = upto.max(*closed);
     }
 
-    /// An origin's index is given to another.
+    /// Resets an origin's entry, so that its index can be reused for another incarnation.
     pub(crate) fn clear(&mut self, origin: u16) {
         *self.slot(origin) = Seen::default();
     }
@@ -118,7 +118,7 @@ impl Context {
         }
     }
 
-    /// A digest of all that was seen, by this node's indices.
+    /// A digest of the context. It depends on this node's origin indices, so nodes cannot compare it.
     pub(crate) fn print(&self) -> u64 {
         let closed = self.closed.values().fold(0, |print, boot| mix(print ^ boot.0));
         let seen = |print, (origin, upto, beyond): (u16, u64, &Counters)| {
@@ -127,7 +127,7 @@ impl Context {
         self.iter().fold(closed, seen)
     }
 
-    /// What was seen of each origin that is not closed: its index, the contiguous part, and what lies beyond.
+    /// For each origin that is not closed: its index, the highest contiguous counter, and the counters beyond a gap.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u16, u64, &Counters)> {
         (0u16..)
             .zip(&self.seen)
@@ -135,7 +135,7 @@ impl Context {
             .map(|(origin, seen)| (origin, seen.upto, &seen.beyond))
     }
 
-    /// The contiguous part and what lies beyond of one origin.
+    /// One origin's highest contiguous counter, and its counters beyond a gap.
     pub(crate) fn of(&self, origin: u16) -> Option<(u64, &Counters)> {
         self.seen.get(usize::from(origin)).map(|seen| (seen.upto, &seen.beyond))
     }

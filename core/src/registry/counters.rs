@@ -1,9 +1,9 @@
-//! A set of counters as a sparse bitmap. A joiner receives starts in the order of their hashes, so until the last one nearly all lie
-//! beyond a gap: a million of them must still fit the processor's cache.
+//! A set of counters as a sparse bitmap. A joining node receives starts in hash order, so nearly all counters lie
+//! beyond a gap until the last start arrives. A million of them must still fit the processor's cache.
 
 use alloc::collections::BTreeMap;
 
-/// One word for each 64 counters of which any is in the set.
+/// Maps `counter / 64` to a 64-bit mask. Empty masks are not stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Counters(BTreeMap<u64, u64>);
 
@@ -28,12 +28,12 @@ impl Counters {
         *self.0.entry(counter / 64).or_default() |= bit(counter);
     }
 
-    /// Says whether it was there.
+    /// Removes a counter. Returns whether it was in the set.
     pub(super) fn remove(&mut self, counter: u64) -> bool {
         self.clear(counter / 64, bit(counter))
     }
 
-    /// Removes all up to and including `last`.
+    /// Removes all counters up to and including `last`.
     pub(super) fn remove_upto(&mut self, last: u64) {
         self.0 = self.0.split_off(&(last / 64));
         self.clear(last / 64, bit(last) | (bit(last) - 1));
@@ -48,7 +48,7 @@ impl Counters {
         true
     }
 
-    /// In ascending order.
+    /// Iterates over the counters in ascending order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = u64> {
         self.0.iter().flat_map(|(at, word)| {
             let rests = core::iter::successors(Some(*word), |rest| Some(rest & (rest - 1)).filter(|rest| *rest != 0));

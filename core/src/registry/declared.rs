@@ -1,4 +1,4 @@
-//! The declared set: starts, stops, and what two replicas must exchange to agree.
+//! The declared set: applies starts and stops, and computes the digests and listings that anti-entropy exchanges.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -10,28 +10,28 @@ use crate::id::{ChildId, Member};
 use crate::protocol::Assignment;
 use crate::spec::ChildSpec;
 
-/// The most concurrent starts of one child, which must fit into one message. Every node keeps the lowest by rank,
-/// whatever their order of arrival.
+/// The maximum number of concurrent starts of one child: all must fit into one message. Every node keeps those with the
+/// lowest rank, regardless of arrival order.
 pub(crate) const MAX_STARTS: usize = 1_024;
 
 /// The result of applying a start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Declared {
-    /// It is new.
+    /// The start is new.
     Added,
-    /// It was seen before, and is declared still or was removed since.
+    /// The start was seen before. It is either still declared or has been removed.
     Known,
 }
 
-/// A part of the declared set: all that lies up to `to`.
+/// The declared starts in a hash range that ends at `to`.
 #[derive(Debug)]
 pub(crate) struct ListingPart {
     pub(crate) to: u64,
-    /// What the asker has seen.
+    /// The starts that the requesting node has already seen.
     pub(crate) seen: Vec<Dot>,
-    /// What it has not.
+    /// The starts that the requesting node has not seen, with their specs.
     pub(crate) unseen: Vec<(Dot, Arc<ChildSpec>)>,
-    /// The assignments of all of these.
+    /// The assignments of the starts in `seen` and `unseen`.
     pub(crate) assigned: Vec<(ChildId, Dot, Assignment)>,
 }
 
@@ -40,7 +40,7 @@ impl Registry {
         &self.seen
     }
 
-    /// Takes a start. Returns whether it was new.
+    /// Applies a start, and returns whether it was new.
     pub(crate) fn declare(&mut self, key: &Key, dot: Dot, spec: Arc<ChildSpec>) -> Declared {
         if self.seen.covers(dot) && !self.is_forgotten(key, dot) {
             return Declared::Known;
@@ -66,7 +66,7 @@ impl Registry {
         Declared::Added
     }
 
-    /// Whether a start that was seen and removed is to be taken for new: never, but for a deliberate defect.
+    /// Whether to treat a removed start as new. Always false, except under the `sabotage` feature's deliberate defect.
     fn is_forgotten(&self, key: &Key, dot: Dot) -> bool {
         #[cfg(feature = "sabotage")]
         return self.forgetful && !self.records.get(key).is_some_and(|record| record.has(dot));
@@ -77,7 +77,7 @@ impl Registry {
         }
     }
 
-    /// Takes the removal of one start, also of one that has yet to arrive. Returns it if it was declared.
+    /// Removes a start, even one that has not arrived yet. Returns the start if it was declared.
     pub(crate) fn remove(&mut self, key: &Key, dot: Dot) -> Option<Start> {
         self.seen.insert(dot);
         self.early.take(key, dot);
@@ -88,7 +88,7 @@ impl Registry {
         if !self.records.get(key).is_some_and(|record| record.has(dot)) {
             return None;
         }
-        // The digest covers the assignment, which goes with the start.
+        // Update the digest first: it covers the assignment, which is removed with the start.
         self.toggle(key, dot, false);
         let (removed, left) = self.edit(key, |record| {
             let removed = record.starts.take(|start| start.dot == dot);
@@ -104,7 +104,7 @@ impl Registry {
         removed
     }
 
-    /// A digest of the whole declared set: a sum over its buckets, kept as they change.
+    /// The digest of the whole declared set: a sum over its buckets, updated incrementally.
     pub(crate) fn root(&self) -> u64 {
         self.root
     }
@@ -120,9 +120,8 @@ impl Registry {
         (from, from + (width - 1))
     }
 
-    /// All that is declared from `from` to `to`, or to an earlier end once `budget` bytes or `most` entries are
-    /// reached, or as many children were looked at: a node that joins knows where many run before it knows what is
-    /// declared.
+    /// Lists the declared starts with hashes from `from` to `to`. Ends early after `budget` bytes, `most` entries, or
+    /// `most` visited children. The last limit matters on a joining node, which has many rows but few starts.
     pub(crate) fn listing(&self, from: u64, to: u64, asker: &Context, budget: usize, most: usize) -> ListingPart {
         let mut part = ListingPart { to, seen: Vec::new(), unseen: Vec::new(), assigned: Vec::new() };
         let (mut bytes, mut last) = (0, from);
@@ -151,8 +150,8 @@ impl Registry {
         part
     }
 
-    /// The starts declared here from `from` to `to` that a peer's listing of that range lacks although the peer had
-    /// seen them: it knows of their removal. After `most` children it ends earlier, and says where.
+    /// The local starts with hashes from `from` to `to` that a peer has removed: its context covers them, but its
+    /// listing lacks them. Visits about `most` children, and also returns the hash at which it stopped.
     pub(crate) fn removed_at(
         &self,
         from: u64,
@@ -174,7 +173,7 @@ impl Registry {
         (removed, to)
     }
 
-    /// The order of concurrent starts: a pure function of them, the same on every node.
+    /// The sort key of concurrent starts. It is the same on every node.
     pub(super) fn rank(&self, dot: Dot) -> (u64, &Member) {
         (dot.counter(), self.origin_of(dot))
     }

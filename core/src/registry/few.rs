@@ -1,12 +1,12 @@
-//! A list that nearly always has one element, kept in the room of that one.
+//! A list that nearly always has one element, which it stores inline.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::mem;
 use core::ops::{Deref, DerefMut};
 
-/// None, one, or (boxed twice, since it is rare) more. A hub holds two of these a child: of two variants only, so that
-/// an element with one pointer needs no word beside it to tell them apart.
+/// One element inline, or zero or several behind a box. A hub holds two of these for each child, so size matters: with
+/// only two variants, an element that contains a pointer needs no extra word for the discriminant.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Few<T> {
     One(T),
@@ -33,7 +33,7 @@ impl<T> Few<T> {
         self.insert(self.len(), element);
     }
 
-    /// Takes out the first element that is asked for.
+    /// Removes and returns the first element that matches `which`.
     pub(crate) fn take(&mut self, which: impl FnMut(&T) -> bool) -> Option<T> {
         let at = self.iter().position(which)?;
         match mem::take(self) {

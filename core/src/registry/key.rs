@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 use crate::hashing::stable_hash;
 use crate::id::ChildId;
 
-/// A child's place in the hash space: the order of the registry, so that an arc of the ring and a bucket of the digest
-/// are both one contiguous range of it.
+/// A child's id with its hash. The registry is sorted by key, so an arc of the hash ring and a bucket of the digest are
+/// each one contiguous range.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct Key {
     pub(crate) hash: u64,
@@ -19,16 +19,16 @@ impl Key {
     }
 }
 
-/// One user's start: which incarnation of which node took it (an index into the registry's origins), and its number
-/// there. In one word, since there are two a child: 16 bits and 48.
+/// The unique id of a start: the incarnation that accepted it (a 16-bit index into the registry's origins), and a
+/// 48-bit counter. Packed into one word, since each child stores two dots.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Dot(u64);
 
 impl Dot {
-    /// Numbers of starts are below this.
+    /// The exclusive upper bound of a dot's counter.
     pub(crate) const END: u64 = 1 << 48;
 
-    /// The start of this number; a number beyond all that can be is taken for the last.
+    /// Creates a dot. A counter that is too large is clamped to the maximum.
     pub(crate) fn new(origin: u16, counter: u64) -> Self {
         Dot(u64::from(origin) << 48 | counter.min(Dot::END - 1))
     }

@@ -1,9 +1,9 @@
-//! What should exist (the declared set) and what runs where (the placements): two tables with different rules, kept in
-//! one ordered map because every question is about a child or a range of children.
+//! The registry: which children should exist (the declared set), and where they run (the placements). The two tables
+//! have different rules, but share one ordered map because every query is about a child or a range of children.
 //!
 //! The declared set is a delta observed-remove map (Almeida, Shoker, Baquero: "Delta state replicated data types",
-//! 2018): only a user's start mints a dot, a stop removes the dots it observed, and a causal context remembers, in one
-//! number for each incarnation of a node, every dot ever seen. Placements have one writer each, their host.
+//! 2018). Only a user's start creates a dot (a unique id), and a stop removes the dots that it observed. A causal
+//! context records every dot ever seen, in one number for each incarnation. A placement has one writer: its host.
 
 mod assigned;
 #[cfg(feature = "buggify")]
@@ -44,23 +44,23 @@ pub(crate) use placements::{Host, HostIx, ME, Row};
 /// How many buckets the digest of the declared set has.
 pub(crate) const BUCKETS: usize = 1_024;
 
-/// What is known of one child.
+/// The registry's entry for one child.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Lookup {
-    /// Its spec. `None` where it is no longer declared and a copy still ends.
+    /// The child's spec. `None` if the child is no longer declared, but a copy is still running.
     pub spec: Option<Arc<ChildSpec>>,
-    /// Its running copies on members of the view, the active one first.
+    /// The child's running copies on members of the view, the active copy first.
     pub placements: Vec<Placement>,
 }
 
 /// One running copy of a child.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Placement {
-    /// The instance, and with it the node.
+    /// The instance's id, which also names its node.
     pub pid: Pid,
-    /// Its role.
+    /// The copy's role.
     pub role: Role,
-    /// Its ownership token.
+    /// The copy's fencing token.
     pub token: Token,
 }
 
@@ -69,7 +69,7 @@ pub struct Placement {
 pub(crate) struct Start {
     pub(crate) dot: Dot,
     pub(crate) spec: Arc<ChildSpec>,
-    /// Which nodes it was given to, where that is no function of its id.
+    /// The nodes that the start is pinned to, if any.
     pub(crate) assigned: Option<Box<Assignment>>,
 }
 
@@ -80,22 +80,22 @@ impl Start {
     }
 }
 
-/// All that is known of one child.
+/// The declared starts and the rows of one child.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Record {
     /// Concurrent starts, the winner first.
     starts: Few<Start>,
-    /// Claims of hosts, retired ones included until they are swept.
+    /// The hosts' claims on the child. Includes those of retired hosts until they are swept.
     rows: Few<Row>,
 }
 
 impl Record {
-    /// The start that is to be carried out.
+    /// The winning start, from which instances are started.
     pub(crate) fn winner(&self) -> Option<&Start> {
         self.starts.first()
     }
 
-    /// What decides where the child belongs, if it is declared.
+    /// The inputs that determine the child's owners. `None` if the child is not declared.
     pub(crate) fn subject<'a>(&'a self, key: &Key) -> Option<Subject<'a>> {
         let start = self.winner()?;
         Some(Subject { hash: key.hash, spec: Some(&start.spec), assigned: start.assigned.as_deref() })
@@ -136,7 +136,7 @@ pub struct Registry {
     /// How many starts have a pin or require labels.
     exceptions: usize,
     hosts: Vec<Host>,
-    /// Records that were looked at.
+    /// Counts visited records, so that simulations can bound the work of a step.
     pub(crate) looks: Looks,
     /// A deliberate defect: removals are forgotten.
     #[cfg(feature = "sabotage")]
@@ -144,7 +144,7 @@ pub struct Registry {
     /// A deliberate defect: rows of members that are gone are shown.
     #[cfg(feature = "sabotage")]
     pub(crate) shows_gone: bool,
-    /// A deliberate defect: what is swept goes on counting.
+    /// A deliberate defect: swept rows still count as references to their origins.
     #[cfg(feature = "sabotage")]
     pub(crate) miscounts: bool,
 }
@@ -171,7 +171,7 @@ impl Registry {
         }
     }
 
-    /// What is known of a child; `None` when it is neither declared nor running.
+    /// Looks up a child. Returns `None` if it is neither declared nor running.
     #[must_use]
     pub fn lookup(&self, id: &ChildId) -> Option<Lookup> {
         let record = self.record(&Key::new(id))?;
@@ -179,8 +179,8 @@ impl Registry {
         (lookup.spec.is_some() || !lookup.placements.is_empty()).then_some(lookup)
     }
 
-    /// The specs of all starts that are declared under a name: first that which is carried out, then those of other
-    /// sides of a partition, which wait for a stop.
+    /// The specs of all declared starts of a child, the winner first. The others are concurrent starts, such as those
+    /// from another side of a partition, and stay dormant until a stop removes them.
     pub fn declared(&self, id: &ChildId) -> impl Iterator<Item = &Arc<ChildSpec>> {
         let starts = self.record(&Key::new(id)).map_or(&[][..], Record::starts);
         starts.iter().map(|start| &start.spec)
@@ -207,7 +207,7 @@ impl Registry {
         self.declared == 0
     }
 
-    /// A digest of all that is declared: equal on two nodes that agree.
+    /// A digest of the declared set. It is equal on two nodes that agree.
     #[must_use]
     pub fn declared_digest(&self) -> u64 {
         self.root()
@@ -218,7 +218,8 @@ impl Registry {
         self.exceptions > 0
     }
 
-    /// All children that there are records of, one by one where there are at most `few`.
+    /// Summarizes the children that have records. Lists their hashes if there are at most `few`, and none has a pin or
+    /// requires labels.
     pub(crate) fn children(&self, few: usize) -> Children {
         if self.has_exceptions() {
             Children::Exceptions
@@ -252,7 +253,7 @@ impl Registry {
         Lookup { spec: record.winner().map(|start| start.spec.clone()), placements }
     }
 
-    /// Runs `change` on the record of `key`, made if need be and forgotten if nothing is left in it.
+    /// Runs `change` on the record of `key`. Creates the record if it is missing, and removes it if it ends up empty.
     fn edit<R>(&mut self, key: &Key, change: impl FnOnce(&mut Record) -> R) -> R {
         self.looks.add(1);
         if let Some(record) = self.records.get_mut(key) {
@@ -276,7 +277,7 @@ impl Registry {
 pub(crate) enum RangeStart {
     /// At the first child with this hash or a higher one.
     Hash(u64),
-    /// Behind this child.
+    /// Just after this child.
     After(Key),
 }
 
@@ -289,7 +290,7 @@ impl RangeStart {
     }
 }
 
-/// An id that no id is before (a space is the lowest character an id may have).
+/// The smallest possible child id: a space is the lowest character allowed.
 fn lowest() -> ChildId {
     #[expect(clippy::expect_used, reason = "a constant that passes the check")]
     ChildId::new(" ").expect("a valid id")

@@ -8,18 +8,18 @@ use super::{Context, Dot, Key, Registry};
 use crate::hashing::stable_hash;
 use crate::id::{Boot, Member, NodeId};
 
-/// Incarnations of nodes that a registry remembers at most; beyond, messages that name new ones are refused.
+/// The maximum number of incarnations in a registry. Beyond it, starts and rows of new incarnations are rejected.
 const MAX_ORIGINS: usize = 60_000;
 
 /// One incarnation of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Origin {
     member: Member,
-    /// How many starts and rows carry it.
+    /// How many starts and rows refer to this incarnation.
     carried: u32,
 }
 
-/// All that are known, and the indices that are free.
+/// The table of known incarnations, with a free list of indices.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Origins {
     slots: Vec<Origin>,
@@ -45,7 +45,7 @@ impl Origins {
         Some(at)
     }
 
-    /// The incarnations of a name from one to another, both included.
+    /// The boots and indices of a node's incarnations from `from` to `to`, inclusive.
     fn of(&self, node: &NodeId, from: Boot, to: Boot) -> impl Iterator<Item = (Boot, u16)> {
         let member = |boot| Member { node: node.clone(), boot };
         self.index.range(member(from)..=member(to)).map(|(member, at)| (member.boot, *at))
@@ -61,13 +61,13 @@ impl Origins {
         *carried = carried.saturating_sub(1);
     }
 
-    /// How many starts and rows are said to carry each.
+    /// The stored reference count of each origin.
     #[cfg(feature = "buggify")]
     pub(super) fn carried(&self) -> Vec<u32> {
         self.slots.iter().map(|origin| origin.carried).collect()
     }
 
-    /// Whether each index is an incarnation's, or free, once.
+    /// Whether every index is either in use or free, exactly once.
     #[cfg(feature = "buggify")]
     pub(super) fn is_whole(&self) -> bool {
         let mut used: Vec<u16> = self.index.values().chain(&self.free).copied().collect();
@@ -76,7 +76,7 @@ impl Origins {
     }
 }
 
-/// A digest of what was seen of an incarnation.
+/// A digest of the dots seen from one incarnation.
 pub(crate) fn digest_of_seen(boot: Boot, upto: u64, beyond: impl IntoIterator<Item = u64>) -> u64 {
     let mut text = Vec::with_capacity(24);
     for word in [boot.0, upto].into_iter().chain(beyond) {
@@ -86,7 +86,7 @@ pub(crate) fn digest_of_seen(boot: Boot, upto: u64, beyond: impl IntoIterator<It
 }
 
 impl Registry {
-    /// The index of an incarnation of a node; `None` when there are too many already.
+    /// Returns an incarnation's index, and allocates one if needed. `None` if the table is full.
     pub(crate) fn origin(&mut self, member: &Member) -> Option<u16> {
         if let Some(&at) = self.origins.index.get(member) {
             return Some(at);
@@ -107,7 +107,7 @@ impl Registry {
         &self.origins.slots[usize::from(origin)].member
     }
 
-    /// Whether a start that is declared, or a row, is of this incarnation.
+    /// Whether any declared start or row refers to this origin.
     pub(crate) fn carries(&self, origin: u16) -> bool {
         self.origins.slots[usize::from(origin)].carried > 0
     }
@@ -118,7 +118,8 @@ impl Registry {
         self.origins.index.len()
     }
 
-    /// Adds a peer's context: only after all that the peer had declared then was compared with ours.
+    /// Merges a peer's context into this node's. Call it only after a full comparison with that peer: otherwise starts
+    /// that this node has not received would count as removed.
     pub(crate) fn join_context(&mut self, peer: &Context) {
         self.seen.join(peer);
         for (node, upto) in peer.all_closed() {
@@ -127,7 +128,7 @@ impl Registry {
         self.early.prune(&self.seen);
     }
 
-    /// From now on all starts of these incarnations of a name count as seen. Those that are declared stay so.
+    /// Closes a node's incarnations up to boot `upto`: all their starts now count as seen. Declared starts remain.
     pub(crate) fn close(&mut self, node: &NodeId, upto: Boot) {
         self.seen.close(node, upto);
         for (_, at) in self.origins.of(node, Boot(0), upto) {
@@ -136,7 +137,7 @@ impl Registry {
         self.early.prune(&self.seen);
     }
 
-    /// Closes a name's incarnations up to a boot in another node's context.
+    /// Closes a node's incarnations up to boot `upto` in `context`, which came from another node.
     pub(crate) fn close_in(&self, context: &mut Context, node: &NodeId, upto: Boot) {
         context.close(node, upto);
         for (_, at) in self.origins.of(node, Boot(0), upto) {
@@ -144,8 +145,8 @@ impl Registry {
         }
     }
 
-    /// The names with open incarnations that are past, leaving out the last `spared` of each: with the last such boot,
-    /// and a digest of the dots seen.
+    /// Finds incarnations that could be closed: those that satisfy `is_past`, except the last `spared` of each node.
+    /// Returns each node's name, its last such boot, and a digest of the dots seen from those incarnations.
     pub(crate) fn past(
         &self,
         spared: impl Fn(&NodeId) -> usize,
@@ -170,14 +171,14 @@ impl Registry {
         past
     }
 
-    /// Whether all starts of the incarnation that minted this one count as seen.
+    /// Whether the incarnation that created this dot is closed, so that all its starts count as seen.
     pub(crate) fn is_closed(&self, dot: Dot) -> bool {
         let member = self.origin_of(dot);
         self.seen.closed(&member.node).is_some_and(|closed| member.boot <= closed)
     }
 
-    /// Frees the indices of closed incarnations that no start or row carries. `named` must cover every origin of which
-    /// a dot is held outside the registry.
+    /// Frees the indices of closed incarnations that no start or row refers to. `named` must return true for every
+    /// origin whose dots are held outside the registry.
     pub(crate) fn reclaim(&mut self, named: impl Fn(u16) -> bool) {
         let closed = |member: &Member| self.seen.closed(&member.node).is_some_and(|closed| member.boot <= closed);
         let idle = |at: u16| self.origins.slots[usize::from(at)].carried == 0;
@@ -218,7 +219,7 @@ impl Registry {
         Some((live, known_as))
     }
 
-    /// Puts one of several concurrent starts where it belongs in their order, which has changed.
+    /// Moves a start to its sorted position among the child's concurrent starts, after its rank has changed.
     fn rank_again(&mut self, key: &Key, dot: Dot) {
         let Some(record) = self.records.get_mut(key).filter(|record| record.starts.len() > 1) else { return };
         let Some(start) = record.starts.take(|start| start.dot == dot) else { return };
@@ -281,10 +282,10 @@ mod tests {
         let root = registry.root();
         registry.close(&member(0).node, Boot(198));
         registry.reclaim(|_| false);
-        assert_eq!(registry.lives(), 2, "one is alive and one carries a start");
+        assert_eq!(registry.lives(), 2, "one incarnation is open, and a start refers to another");
         assert_eq!((registry.len(), registry.root()), (1, root));
-        assert_eq!(registry.past(|_| 0, |_| true).len(), 1, "the life that goes on still counts one by one");
-        // What comes late of any of them is not new.
+        assert_eq!(registry.past(|_| 0, |_| true).len(), 1, "the open incarnation is still tracked individually");
+        // A late start from a closed incarnation is not treated as new.
         let (late, _) = declare(&mut registry, &member(150), 7, "c");
         assert!(registry.record(&late).is_none());
         registry.remove(&key, dot);
@@ -304,8 +305,8 @@ mod tests {
         assert!(
             registry.context().covers(Dot::new(former, 3)) && !registry.record(&key).unwrap().has(Dot::new(former, 3))
         );
-        assert_eq!(registry.record(&key).unwrap().winner().unwrap().dot, rival, "in the order of their new names");
-        // As if it had been declared so.
+        assert_eq!(registry.record(&key).unwrap().winner().unwrap().dot, rival, "ranked by their new origins");
+        // The digest equals that of a registry in which the new incarnation declared the start.
         let mut straight = self::registry();
         declare(&mut straight, &member(9), 3, "a");
         declare(&mut straight, &member(7), 3, "a");

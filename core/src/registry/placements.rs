@@ -1,4 +1,4 @@
-//! Placements: who runs what, each row written by its host alone and filtered by readers.
+//! Placements: which member runs which child. Only its host writes a row, and readers skip the rows of retired hosts.
 
 use alloc::vec::Vec;
 use core::ops::Bound;
@@ -9,22 +9,23 @@ use crate::id::{Boot, ChildId, Member, NodeId, Pid, Token};
 use crate::protocol::{RowState, Stamp};
 use crate::spec::Role;
 
-/// The index of a host: one stream of rows of one member. A member that comes back gets a new one.
+/// The index of a host, that is, of one member's stream of rows. A member that reconnects with a new stream gets a new
+/// index.
 pub(crate) type HostIx = u32;
 
-/// This node's own rows.
+/// The host index of this node's own rows.
 pub(crate) const ME: HostIx = 0;
 
-/// One stream of rows.
+/// One member's stream of rows.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Host {
-    /// Whose rows.
+    /// The member that writes these rows.
     pub(crate) member: Member,
-    /// The boot in that host's pids: the one its incarnation began with.
+    /// The boot in this host's pids. It is the incarnation's first boot, even if the boot was raised later.
     minted: Boot,
-    /// Whether readers see its rows.
+    /// Whether readers see this host's rows.
     visible: bool,
-    /// How many rows there are, to know when a sweep is done.
+    /// The number of this host's rows. A sweep is done when it reaches zero.
     rows: usize,
 }
 
@@ -34,7 +35,7 @@ impl Host {
     }
 }
 
-/// One host's claim to run a child. Its fields are in an order that leaves no holes: there is one a child.
+/// One host's claim to run a child. There is a row for each child, so the fields are ordered to avoid padding.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Row {
     pub(crate) sequence: u64,
@@ -44,12 +45,12 @@ pub(crate) struct Row {
     pub(crate) lineage: u32,
     pub(crate) role: Role,
     pub(crate) state: RowState,
-    /// Whether it was broadcast (own rows only).
+    /// Whether the row has been broadcast. Used only for this node's rows.
     pub(crate) published: bool,
 }
 
 impl Row {
-    /// In place of a token, which an instance gets when it is started. Tokens count from 1.
+    /// The token of an instance that has not been started yet. Real tokens count from 1.
     pub(crate) const NO_TOKEN: u64 = 0;
 
     /// A new, unpublished claim.
@@ -64,7 +65,7 @@ impl Row {
             || (self.sequence == other.sequence && self.lineage == other.lineage && self.token > other.token)
     }
 
-    /// Whether its instance waits for the end of a back-off.
+    /// Whether the row's instance is waiting for its restart back-off to end.
     pub(crate) fn is_waiting(&self) -> bool {
         self.state == RowState::Starting && self.token == Self::NO_TOKEN
     }
@@ -73,17 +74,17 @@ impl Row {
         Stamp { sequence: self.sequence, state: self.state, role: self.role }
     }
 
-    /// The start that it carries out.
+    /// The start that this row's instance belongs to.
     pub(crate) fn dot(&self) -> Dot {
         self.dot
     }
 }
 
 impl Registry {
-    /// Room for the rows of a member's new stream.
+    /// Allocates a host index for the rows of a member's new stream.
     pub(crate) fn add_host(&mut self, member: Member, minted: Boot) -> HostIx {
         let host = Host::new(member, minted);
-        // A retired host whose rows are all swept leaves its index to the next.
+        // Reuse the index of a retired host whose rows have all been swept.
         let free = (1..self.hosts.len()).find(|&at| !self.hosts[at].visible && self.hosts[at].rows == 0);
         let at = free.unwrap_or(self.hosts.len());
         if at == self.hosts.len() {
@@ -94,7 +95,7 @@ impl Registry {
         HostIx::try_from(at).unwrap_or(HostIx::MAX)
     }
 
-    /// This node has another boot from now on; its pids keep the one they were minted in.
+    /// Records that this node's boot was raised. Its pids keep the original boot.
     pub(crate) fn rename_me(&mut self, me: Member) {
         self.hosts[ME as usize].member = me;
     }
@@ -104,14 +105,14 @@ impl Registry {
         self.hosts[host as usize].visible = false;
     }
 
-    /// The incarnations, as pids name them, whose instances [`Registry::lookup`] can answer with.
+    /// The incarnations whose instances [`Registry::lookup`] can return, with the boots that appear in their pids.
     pub fn shown(&self) -> impl Iterator<Item = Member> {
         let shown = self.hosts.iter().filter(|host| host.visible);
         shown.map(|host| Member { node: host.member.node.clone(), boot: host.minted })
     }
 
-    /// How many instances each member has, those that are starting or ending included, as this node knows. Costs
-    /// nothing that grows with their number.
+    /// How many instances each member has, including those that are starting or stopping. The cost does not depend on
+    /// the number of instances.
     pub fn instances(&self) -> impl Iterator<Item = (&NodeId, usize)> {
         self.hosts.iter().filter(|host| host.visible).map(|host| (&host.member.node, host.rows))
     }
@@ -133,20 +134,20 @@ impl Registry {
         self.hosts[host as usize].rows
     }
 
-    /// Whether a host's row fits its quota or replaces one. Hosts keep to [`limits::ROWS`]; the slack is there because
-    /// a batch adds rows before it removes any.
+    /// Whether a host's row fits its quota or replaces an existing row. Hosts stay within [`limits::ROWS`], but the
+    /// quota has some slack because a batch adds rows before it removes any.
     pub(crate) fn has_room_for_row(&self, host: HostIx, id: &ChildId) -> bool {
         self.rows_of(host) < limits::ROWS + limits::BATCH
             || self.record(&Key::new(id)).is_some_and(|record| record.rows().iter().any(|row| row.host == host))
     }
 
-    /// As if that host had so many rows.
+    /// Overrides a host's row count.
     #[cfg(test)]
     pub(crate) fn pretend_rows(&mut self, host: HostIx, rows: usize) {
         self.hosts[host as usize].rows = rows;
     }
 
-    /// Puts a row in place of what its host claimed for that child before, and returns what that was.
+    /// Inserts a row. Returns the row that it replaces: the same host's previous claim on the child.
     pub(crate) fn put_row(&mut self, key: &Key, row: Row) -> Option<Row> {
         let host = row.host as usize;
         self.origins.carry(row.dot);
@@ -164,7 +165,7 @@ impl Registry {
         before
     }
 
-    /// Removes a host's row for a child, if it is for that instance (or any, when none is named).
+    /// Removes a host's row for a child. If `sequence` is given, only the row of that instance is removed.
     pub(crate) fn take_row(&mut self, key: &Key, host: HostIx, sequence: Option<u64>) -> Option<Row> {
         let wanted = |row: &Row| row.host == host && sequence.is_none_or(|sequence| sequence == row.sequence);
         let taken = self.edit(key, |record| record.rows.take(wanted));
@@ -175,7 +176,7 @@ impl Registry {
         taken
     }
 
-    /// Removes a hidden row that has the pids of `host`, from before that member's boot was raised.
+    /// Removes a hidden row that the member of `host` wrote before its boot was raised. Its pids are the same as now.
     pub(crate) fn take_row_from_before_raise(&mut self, key: &Key, host: HostIx) -> Option<Row> {
         let now = self.host(host);
         if now.member.boot == now.minted {
@@ -195,8 +196,8 @@ impl Registry {
         Some(row)
     }
 
-    /// Takes the rows of retired hosts out of up to `most` records from `from` to the hash `to`. Returns them, how many
-    /// records it has looked at, and where to go on (`None` at the end of the range).
+    /// Removes the rows of retired hosts from up to `most` records between `from` and the hash `to`. Returns the
+    /// removed rows, the number of records visited, and the key to resume after (`None` at the end of the range).
     pub(crate) fn sweep(&mut self, from: &RangeStart, to: u64, most: usize) -> (Vec<(Key, Row)>, usize, Option<Key>) {
         let (mut taken, mut resume, mut empty) = (Vec::new(), None, Vec::new());
         let mut looked = 0;
@@ -228,7 +229,7 @@ impl Registry {
         (taken, looked, resume)
     }
 
-    /// Whose row it is.
+    /// The node that wrote a row.
     pub(crate) fn node_of(&self, row: &Row) -> &NodeId {
         &self.host(row.host).member.node
     }
@@ -249,7 +250,7 @@ impl Registry {
 }
 
 impl Record {
-    /// The claims of other hosts that readers see.
+    /// The visible claims of other hosts.
     pub(crate) fn theirs<'a>(&'a self, registry: &'a Registry) -> impl Iterator<Item = &'a Row> {
         self.rows.iter().filter(|row| row.host != ME && registry.is_visible(row.host))
     }

@@ -36,7 +36,7 @@ fn given(version: u64, node: &str) -> Assignment {
     Assignment { version, by: name("n"), nodes: alloc::vec![name(node)], held: true }
 }
 
-/// Nodes of different builds compare these numbers: if one changes, they take everything to differ, for ever.
+/// Nodes of different releases compare these digests. If one changes, their comparisons never find agreement.
 #[test]
 fn digests_are_what_they_always_were() {
     let mut registry = registry();
@@ -95,7 +95,7 @@ fn assignments_ahead_of_their_starts_wait_for_them() {
     let mut peer = Context::default();
     peer.insert(gone);
     registry.join_context(&peer);
-    assert_eq!(registry.early.len(), 0, "its start was removed, as a peer knows");
+    assert_eq!(registry.early.len(), 0, "the peer's context shows that the start was removed");
     assert_eq!(registry.assign(&key("a"), gone, given(2, "m")), Assigned::Gone);
 }
 
@@ -147,7 +147,7 @@ fn a_running_copy_is_shown_after_its_start_is_removed() {
     assert_eq!(registry.shown().collect::<Vec<_>>(), [member("me", 1), member("n", 7)]);
     registry.put_row(&a, Row::new(host, start, 3, 0, 1));
     let placements = |registry: &Registry| registry.lookup(&a.id).map(|found| found.placements.len());
-    assert_eq!(placements(&registry), Some(0), "it has yet to come up");
+    assert_eq!(placements(&registry), Some(0), "the instance is not up yet");
     let mut running = Row::new(host, start, 3, 0, 1);
     running.state = RowState::Running;
     assert!(registry.put_row(&a, running).is_some() && registry.rows_of(host) == 1);
@@ -160,7 +160,7 @@ fn a_running_copy_is_shown_after_its_start_is_removed() {
     assert_eq!((placements(&registry), registry.iter().count()), (None, 0));
     assert_eq!(registry.record(&a).unwrap().theirs(&registry).count(), 0);
     assert!(registry.take_row(&a, host, Some(4)).is_none() && registry.take_row(&a, host, Some(3)).is_some());
-    assert!(registry.record(&a).is_none() && registry.rows_of(host) == 0, "nothing is left of it");
+    assert!(registry.record(&a).is_none() && registry.rows_of(host) == 0, "the record is removed");
 }
 
 #[test]
@@ -185,7 +185,7 @@ fn rows_of_a_host_that_is_gone_are_swept_by_and_by_and_its_index_goes_to_another
         registry.put_row(key, Row::new(gone, start, 1, 0, 1));
     }
     registry.retire(gone);
-    assert_eq!(registry.add_host(member("p", 1), Boot(1)), 3, "the rows of the first are there still");
+    assert_eq!(registry.add_host(member("p", 1), Boot(1)), 3, "the retired host still has rows");
     let sweep = |registry: &mut Registry, from: &RangeStart, to, most| {
         let (taken, _, resume) = registry.sweep(from, to, most);
         (taken.into_iter().map(|(key, ..)| key).collect::<Vec<_>>(), resume)
@@ -209,7 +209,7 @@ fn an_index_that_a_closed_life_had_knows_nothing_of_its_next_owner() {
     registry.close(&member("n", 1).node, Boot(1));
     assert!(registry.is_closed(start));
     registry.reclaim(|_| false);
-    assert_eq!(registry.lives(), 1, "a start carries it");
+    assert_eq!(registry.lives(), 1, "a start refers to the incarnation");
     registry.remove(&a, start);
     registry.reclaim(|_| false);
     assert_eq!(registry.lives(), 0);
@@ -219,11 +219,11 @@ fn an_index_that_a_closed_life_had_knows_nothing_of_its_next_owner() {
     registry.close_in(&mut others, &member("o", 1).node, Boot(0));
     assert!(!others.covers(next));
     registry.close_in(&mut others, &member("o", 1).node, Boot(1));
-    assert!(others.covers(next) && !registry.is_closed(next), "another may know it to be over before this one does");
+    assert!(others.covers(next) && !registry.is_closed(next), "closing in a peer's context is not a local close");
     let (_, later) = declare(&mut registry, &member("n", 2), 1, "c");
     assert!(
         !registry.is_closed(later) && registry.rank(later) < registry.rank(next),
-        "of two first starts the one of n"
+        "equal counters are ranked by node name"
     );
 }
 
@@ -233,7 +233,7 @@ fn only_lives_of_which_something_was_seen_are_past() {
     registry.origin(&member("n", 1)).unwrap();
     assert!(registry.past(|_| 0, |_| true).is_empty());
     declare(&mut registry, &member("n", 1), 5, "a");
-    assert_eq!(registry.past(|_| 0, |_| true).len(), 1, "though the starts before that one have yet to come");
+    assert_eq!(registry.past(|_| 0, |_| true).len(), 1, "a dot beyond a gap counts as seen");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The laws of the declared set, against a reference of three lines: a start is alive exactly if no stop observed it.
+//! Property tests of the declared set against a simple model: a start is alive if and only if no stop observed it.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
@@ -15,13 +15,14 @@ use crate::id::{Kind, NodeId};
 enum Op {
     /// A user's start at a replica.
     Start(usize, u8),
-    /// A user's stop at a replica: removes what it observes there.
+    /// A user's stop at a replica. It removes the starts that the replica knows.
     Stop(usize, u8),
-    /// Somebody gives the start that is carried out at a replica to nodes, over what is known there.
+    /// A replica pins a child's winning start to a node, with a version above the one that it knows.
     Assign(usize, u8, u8),
-    /// One change made so far reaches a replica (again, late, or never).
+    /// Delivers an earlier change to a replica. A change may be delivered late, twice or never.
     Deliver(usize, prop::sample::Index),
-    /// One replica compares with another; the number is how many ranges it gets to before the exchange breaks off.
+    /// One replica compares with another. The last number is how many ranges are compared before the exchange breaks
+    /// off.
     Compare(usize, usize, usize),
 }
 
@@ -38,7 +39,7 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// A start as all replicas can name it.
+/// A start's id without a replica's local indices: its origin and counter.
 type Name = (Member, u64);
 
 #[derive(Clone)]
@@ -124,7 +125,7 @@ impl World {
         self.changes.push(change);
     }
 
-    /// What a replica knows of who was given what.
+    /// The assignments that a replica knows, by start.
     fn assignments(&mut self, at: usize) -> BTreeMap<Name, Assignment> {
         let declared = self.declared(at);
         let known = declared.into_iter().filter_map(|(id, name)| {
@@ -162,7 +163,7 @@ impl World {
         }
     }
 
-    /// What `replication/compare.rs` does, without the wire: `a` asks `b`, and gets to `most` listings.
+    /// Mimics `replication/compare.rs` without messages: `a` fetches at most `most` listings from `b`.
     fn compare(&mut self, a: usize, b: usize, most: usize) {
         let opening = self.context(b, a);
         let theirs = self.replicas[b].buckets().to_vec();
@@ -203,7 +204,7 @@ impl World {
         self.replicas[a].join_context(&opening);
     }
 
-    /// The context of replica `of` in the indices of replica `at`.
+    /// The context of replica `of`, translated to the origin indices of replica `at`.
     fn context(&mut self, of: usize, at: usize) -> Context {
         let seen: Vec<(Member, u64, BTreeSet<u64>)> = self.replicas[of]
             .context()
@@ -232,16 +233,16 @@ impl World {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 512, ..ProptestConfig::default() })]
 
-    /// Any subset of changes, in any order, repeated, mixed with comparisons that break off anywhere: never is a
-    /// stopped start alive where its stop is known, and a round of whole comparisons makes all agree on exactly the
-    /// starts that no stop has observed.
+    /// Changes may be lost, reordered or repeated, and comparisons may break off anywhere. A replica that knows of a
+    /// stop never revives the start. After complete comparisons, all replicas hold exactly the starts that no stop
+    /// observed.
     #[test]
     fn replicas_agree_on_what_no_stop_observed(ops in prop::collection::vec(op(), 1..60)) {
         let mut world = World::new();
         for op in ops {
             world.run(op);
             for at in 0..REPLICAS {
-                // A replica knows of a stop once it covers a start that it does not declare: it never comes back.
+                // A start that is covered but not declared counts as stopped for good, so a stop must have observed it.
                 for (name, id) in world.started.clone() {
                     let dot = world.dot(at, &name);
                     let declared = world.names(at, &id).contains(&name);
@@ -262,7 +263,7 @@ proptest! {
         for at in 0..REPLICAS {
             prop_assert_eq!(&world.declared(at), &alive);
             prop_assert_eq!(world.replicas[at].root(), world.replicas[0].root());
-            // Of each start that is left the highest assignment holds, and none of a start that is gone is kept.
+            // Each remaining start has its highest assignment, and removed starts have none.
             let mut assigned = world.assigned.clone();
             assigned.retain(|name, _| alive.iter().any(|(_, alive)| alive == name));
             prop_assert_eq!(world.assignments(at), assigned);
@@ -271,7 +272,7 @@ proptest! {
         }
     }
 
-    /// The order of arrival decides nothing, the winner among siblings included.
+    /// The result does not depend on arrival order. Neither does the winner among concurrent starts.
     #[test]
     fn merging_commutes_and_repeats(ops in prop::collection::vec(op(), 1..40), order in any::<u64>()) {
         let mut world = World::new();
@@ -296,7 +297,7 @@ proptest! {
     }
 }
 
-/// A node that joins hears where children run before it has heard what is declared: it is asked meanwhile, and answers in slices.
+/// A joining node receives rows before starts. A listing requested meanwhile must still visit few records.
 #[test]
 fn a_listing_looks_at_no_more_than_it_may_where_little_is_declared() {
     let member = |name| Member { node: NodeId::new(name).unwrap(), boot: Boot(1) };
