@@ -21,7 +21,7 @@ impl Hub {
         let origins = self.origins(&batch.origins);
         let stops = batch.stops.iter().filter(|_| !batch.starts.is_empty()).flat_map(|stop| &stop.dots);
         let stopped: BTreeSet<Dot> = stops.filter_map(|dot| resolve(&origins, *dot)).collect();
-        // Skip starts that the same batch stops: no other start may lose to them.
+        // Skip starts that the same batch stops, so that they cannot supersede another start.
         let is_over = |start: &&WireEntry| resolve(&origins, start.dot).is_some_and(|dot| stopped.contains(&dot));
         self.apply_starts(step, &origins, batch.starts.iter().filter(|start| !is_over(start)), &batch.assigns);
         for stop in &batch.stops {
@@ -85,7 +85,7 @@ impl Hub {
         }
     }
 
-    /// The instance of a job that runs on a node, as far as is known here.
+    /// The sequence of a job's running instance on `node`, if this node knows of one.
     fn job_at(&self, node: &NodeId, key: &Key, dot: Dot) -> Option<u64> {
         let record = self.registry.record(key)?;
         record.starts().iter().find(|start| start.dot == dot && start.spec.restart != Restart::Permanent)?;
@@ -94,7 +94,7 @@ impl Hub {
         record.theirs(&self.registry).find(runs).map(|row| row.sequence)
     }
 
-    /// Assignments first, so that a start that comes with one is never seen without it.
+    /// Applies assignments before starts, so that a pinned start is never visible without its pin.
     pub(crate) fn apply_starts<'a>(
         &mut self,
         step: &mut Step<'_>,
@@ -109,12 +109,12 @@ impl Hub {
             }
         }
         if early {
-            // The buffer of early assignments may have overflowed.
+            // Apply the assignments again, since the buffer of early ones may have overflowed.
             self.apply_assigns(step, origins, assigns);
         }
     }
 
-    /// Returns whether some were ahead of their starts.
+    /// Applies assignments. Returns whether any arrived before its start.
     fn apply_assigns(&mut self, step: &mut Step<'_>, origins: &[Option<u16>], assigns: &[WireAssign]) -> bool {
         let mut early = false;
         for assign in assigns.iter().filter(|assign| assign.assignment.version < 1 << 48) {
@@ -136,8 +136,8 @@ impl Hub {
             peer.inb.installed = batch.installed;
         }
         let described = batch.attributes.as_ref().is_some_and(|attributes| peer.update_attributes(attributes.clone()));
-        // Phases only advance, since a stream's opening may be older than a rumor. A member that is ready in its
-        // opening became so before it knew this node.
+        // Phases only advance, since a stream's opening may be older than a rumor. A member that is already ready in
+        // its opening became ready before it knew of this node.
         let knew = batch.snapshot == Snapshot::Not && self.part.is_known_to(peer);
         let advanced = batch.phase.is_some_and(|phase| peer.advance_phase(phase, !knew));
         if advanced && self.phase == Phase::Joining {
@@ -151,18 +151,18 @@ impl Hub {
         }
     }
 
-    /// The registry's indices of a message's table of origins.
+    /// Translates a message's table of origins to the registry's indices.
     pub(crate) fn origins(&mut self, members: &[Member]) -> Vec<Option<u16>> {
         members.iter().map(|member| self.registry.origin(member)).collect()
     }
 
-    /// Applies a start, of a local caller or from another member.
+    /// Applies a start from a local caller or from another member.
     pub(crate) fn declare(&mut self, step: &mut Step<'_>, key: &Key, dot: Dot, spec: Arc<ChildSpec>) {
         if self.registry.declare(key, dot, spec) == Declared::Known {
             return;
         }
         if self.is_mine(dot) {
-            // A start of ours that we forgot (no disk, and a boot given twice): never mint it again.
+            // This node may have forgotten the start (no disk, and a reused boot). Never reuse its counter.
             self.replication.counter = self.replication.counter.max(dot.counter());
         }
         let losers: Vec<Dot> = match self.registry.record(key) {
@@ -187,7 +187,7 @@ impl Hub {
         if removed == 0 {
             return;
         }
-        // A new start, which may be in the same batch, does not inherit their back-off.
+        // A new start, possibly in the same batch, must not inherit the back-off of the removed starts.
         self.supervisor.removed(key, dots);
         if !self.registry.record(key).is_some_and(|record| record.is_declared()) {
             self.supervisor.forget(key);
@@ -200,7 +200,7 @@ impl Hub {
         step.look_at(key);
     }
 
-    /// Whether the start was declared here.
+    /// Removes one start. Returns whether it was declared here.
     fn remove_start(&mut self, now: Time, key: &Key, dot: Dot) -> bool {
         #[cfg(feature = "sabotage")]
         self.remove_unseen(key, dot);
@@ -217,7 +217,7 @@ impl Hub {
         removed.is_some()
     }
 
-    /// Resolves the request that waits for a start of this node. Returns whether one did.
+    /// Resolves the request that waits for a start made by this node. Returns whether a request was waiting.
     pub(crate) fn resolve(&mut self, dot: Dot, outcome: impl FnOnce() -> Outcome) -> bool {
         self.is_mine(dot)
             && self.requests.is_awaited(dot.counter())
@@ -254,7 +254,7 @@ impl Hub {
         if self.quorum.needed().is_none() {
             self.quorum.memory.continue_lineage(row.lineage);
         }
-        // Its pid must be unregistered before it is registered again.
+        // Remove rows from before the member's boot was raised: a pid must be unregistered before it registers again.
         while let Some(former) = self.registry.take_row_from_before_raise(&key, host) {
             self.row_swept(step, &key, &former);
         }
@@ -274,9 +274,9 @@ impl Hub {
         let was_up = before.as_ref().is_some_and(|before| before.state == RowState::Running);
         let same = before.as_ref().is_some_and(|before| before.sequence == row.sequence);
         let before_role = before.as_ref().map(|before| before.role);
-        // The copy was resumed, or promoted and demoted between two rows.
+        // A changed token means that the copy resumed, or was promoted and demoted between the two rows.
         let renewed = before.as_ref().is_some_and(|before| (before.lineage, before.token) != (row.lineage, row.token));
-        // A listing does not say which rows are of restarted children: a new instance of the same start there is one.
+        // A listing does not flag restarts, so a new instance of the same start on that host counts as a restart.
         let replaced = before.as_ref().is_some_and(|before| {
             (before.sequence != row.sequence || before.is_waiting()) && before.dot() == row.dot()
         });
@@ -285,7 +285,7 @@ impl Hub {
         } else if was_up && row.state == RowState::Running {
             if hidden || renewed {
                 self.changed(step, &key.id);
-                // A call that it did not handle before may go to it again.
+                // Calls that the copy returned unhandled may now be sent to it again.
                 self.retry_waiting(step, &key);
             }
             if before_role != Some(row.role) {
@@ -320,8 +320,8 @@ impl Hub {
         }
     }
 
-    /// Another row of the same member for a child: of the listing that the present one replaces, or of one that was cut
-    /// off.
+    /// Finds the host index of an older row of the same member for this child: one from the listing that is being
+    /// replaced, or from an interrupted listing.
     fn older_row(&self, from: &NodeId, key: &Key, host: HostIx) -> Option<HostIx> {
         let member = &self.peers.get(from)?.member;
         let rows = self.registry.record(key)?.rows().iter();
@@ -329,7 +329,7 @@ impl Hub {
         older.find(|row| self.registry.host(row.host).member == *member).map(|row| row.host)
     }
 
-    /// Carries the known row over to the new listing, in place of the stale one in a batch that is behind.
+    /// Carries the known row over to the new listing. Used when a batch is outdated, so that its own row is stale.
     fn keep_row(&mut self, from: &NodeId, host: HostIx, key: &Key) {
         let older = self.older_row(from, key, host);
         if let Some(mut row) = older.and_then(|older| self.registry.take_row(key, older, None)) {
@@ -338,7 +338,7 @@ impl Hub {
         }
     }
 
-    /// A remote copy has changed its role.
+    /// Handles the role change of a remote copy.
     fn role_changed(&mut self, step: &mut Step<'_>, key: &Key, row: &Row) {
         self.changed(step, &key.id);
         if row.role == Role::Active {
@@ -346,7 +346,7 @@ impl Hub {
         }
     }
 
-    /// A copy serves, here or there.
+    /// Handles a local or remote copy that has begun to serve.
     pub(crate) fn child_is_up(&mut self, step: &mut Step<'_>, key: &Key, row: &Row) {
         let pid = self.registry.pid(row);
         self.supervisor.failing.is_up(key, &pid.node);
@@ -373,7 +373,7 @@ impl Hub {
         step.look_at(key);
     }
 
-    /// Another member's claim is gone: the member removed it (`confirmed`), or was lost.
+    /// Handles the end of another member's claim: the member removed it (`confirmed`), or the member was lost.
     pub(crate) fn claim_gone(&mut self, step: &mut Step<'_>, key: &Key, row: &Row, confirmed: bool) {
         self.unregister(step, key, row, confirmed);
         if confirmed {
@@ -400,9 +400,9 @@ impl Hub {
     }
 }
 
-/// A dot of a message in the registry's terms; `None` for one that names no origin of its table.
+/// Translates a message's dot to the registry's indices. `None` if its origin or counter is invalid.
 pub(crate) fn resolve(origins: &[Option<u16>], dot: WireDot) -> Option<Dot> {
-    // Counters begin at 1, and one beyond any that can have been minted is a forgery.
+    // Counters begin at 1, and no honest node reaches `Dot::END`.
     let plausible = dot.counter > 0 && dot.counter < Dot::END;
     let origin = *origins.get(usize::from(dot.origin))?;
     plausible.then_some(Dot::new(origin?, dot.counter))

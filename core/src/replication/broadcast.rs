@@ -1,4 +1,4 @@
-//! Changes go out to the other members, and their acknowledgements come in.
+//! Sends this node's changes to the other members, and handles their batches and acknowledgements.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -14,8 +14,8 @@ use crate::requests::{Number, Open};
 use crate::time::Time;
 
 impl Hub {
-    /// Broadcasts the outbox, continues listings, then sends acknowledgements. In this order no acknowledgement
-    /// overtakes the consequences of the batch that it is for.
+    /// Broadcasts the outbox, continues listings, then sends acknowledgements. This order ensures that an
+    /// acknowledgement never overtakes the changes that the acknowledged batch caused here.
     pub(crate) fn flush(&mut self, step: &mut Step<'_>) {
         if self.has_changes_to_send() && step.now >= self.replication.pace.next() {
             self.replication.pace.record(step.now);
@@ -33,7 +33,7 @@ impl Hub {
         }
     }
 
-    /// When the changes that wait are broadcast.
+    /// When the pending changes are due for broadcast, if there are any.
     pub(crate) fn broadcast_at(&self) -> Option<Time> {
         self.has_changes_to_send().then(|| self.replication.pace.next())
     }
@@ -62,7 +62,7 @@ impl Hub {
         self.peers.iter().filter(|(_, peer)| peer.is_accepted() && peer.out.is_some()).map(|(node, _)| node)
     }
 
-    /// Whether a listing can go on at once.
+    /// Whether any listing of this node's rows can continue right now.
     pub(crate) fn has_rows_to_list(&self) -> bool {
         let out = |node: &NodeId| self.peers.get(node).filter(|peer| peer.is_accepted())?.out.as_ref();
         self.replication.listing.iter().any(|node| out(node).is_some_and(|out| out.listing_from().is_some()))
@@ -81,8 +81,8 @@ impl Hub {
         self.send(step, &to, HubMessage::Batch { epoch, number, batch: batch.clone() });
     }
 
-    /// Begins a new stream to a member: all of this node's rows, and whatever open requests wait to be acknowledged.
-    /// What else is declared the member asks for.
+    /// Begins a new stream to a member. It opens with the unacknowledged changes of open requests and all of this
+    /// node's rows. The member fetches the rest of the declared set by anti-entropy.
     pub(crate) fn begin_epoch(&mut self, step: &mut Step<'_>, node: &NodeId, above: u32) {
         let Some(peer) = self.peers.get_mut(node) else { return };
         // Cap a forged epoch, which would leave no room for later ones.
@@ -104,8 +104,8 @@ impl Hub {
         self.end_grants_with(step, node);
     }
 
-    /// H3: a new stream ends the grants of its two ends. The old one may have lost a grant, or the claim that came of
-    /// one; the new one may repeat an older claim.
+    /// Renews the view if grants have passed between this node and `node` (rule H3 in `docs/placement.md`). The old
+    /// stream may have lost a grant or the resulting claim, and the new stream may repeat an older claim.
     fn end_grants_with(&mut self, step: &mut Step<'_>, node: &NodeId) {
         if self.placement.grants.involve(node) {
             self.renew_view(step, self.view.epoch() + 1);
@@ -137,7 +137,7 @@ impl Hub {
         }
     }
 
-    /// The changes that requests wait to have acknowledged, a slice of them. Gives the place of the next one.
+    /// Adds a slice of the open requests' changes to `opening`. Returns the position at which to continue, if any.
     fn restate(&self, opening: &mut Outbox, (mut number, mut at): (Number, usize)) -> Option<(Number, usize)> {
         let mut left = self.config.slice();
         while let Some((open, request)) = self.requests.from(number) {
@@ -182,7 +182,7 @@ impl Hub {
         opening.start(&self.registry, start.dot, start.spec.clone());
     }
 
-    /// The next part of the listing of this node's rows that opens a stream.
+    /// Sends the next part of the listing of this node's rows, with which a stream opens.
     fn list_rows(&mut self, step: &mut Step<'_>, node: &NodeId) {
         self.open(step, node);
         let out = self.peers.get(node).and_then(|peer| peer.out.as_ref()).filter(|out| !out.is_opening());
@@ -264,7 +264,7 @@ impl Hub {
             peer.ack = Some((epoch, number));
             self.replication.acks.push(from.clone());
             self.apply(step, from, &batch);
-            // Applying may have dropped the member, or begun with another incarnation of it.
+            // Look the peer up again: applying the batch may have dropped it, or replaced it with a new incarnation.
             next = self.peers.get_mut(from).and_then(|peer| peer.inb.next_held());
         }
         self.settle_acks(from);
@@ -320,7 +320,7 @@ impl Hub {
         }
     }
 
-    /// Sends again all that a member has not acknowledged.
+    /// Retransmits all batches that a member has not acknowledged.
     pub(crate) fn resend(&mut self, step: &mut Step<'_>, node: &NodeId) {
         let Some(out) = self.peers.get_mut(node).and_then(|peer| peer.out.as_mut()) else { return };
         let batches = out.resend(step.now);
@@ -335,7 +335,7 @@ impl Hub {
         }
     }
 
-    /// A member has not acknowledged anything for a while, or has been far behind for long.
+    /// Handles a stream's timeout: the member has acknowledged nothing for a while, or has had a backlog for too long.
     pub(crate) fn expire_stream(&mut self, step: &mut Step<'_>, node: &NodeId) {
         let Some(peer) = self.peers.get_mut(node) else { return };
         let due = |deadline: Option<Time>| deadline.is_some_and(|deadline| deadline <= step.now);
@@ -345,7 +345,7 @@ impl Hub {
         }
     }
 
-    /// Sends again the oldest of what a member has not acknowledged, or begins again where that cannot help any more.
+    /// Retransmits a member's oldest unacknowledged batches, or begins a new epoch if the stream is stuck.
     pub(crate) fn retry(&mut self, step: &mut Step<'_>, node: &NodeId) {
         let Some(out) = self.peers.get_mut(node).and_then(|peer| peer.out.as_mut()) else { return };
         if out.is_stuck() {
@@ -355,7 +355,7 @@ impl Hub {
         self.repeat(step, node, batches);
     }
 
-    /// Whether new work should wait: the outbox is full, or the window of a member that is not known to be slow.
+    /// Whether new work should wait, because the outbox or a member's window is full. Slow members are ignored.
     pub(crate) fn is_congested(&self) -> bool {
         let waited_for = self.peers.values().filter(|peer| !peer.slow);
         self.outbox.is_full() || waited_for.filter_map(|peer| peer.out.as_ref()).any(Outbound::is_full)

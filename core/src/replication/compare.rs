@@ -1,5 +1,5 @@
-//! Anti-entropy: two members compare what they have declared, and one takes over what it lacks and drops what the
-//! other knows to be removed. The asker drives, the answerer keeps no state.
+//! Anti-entropy: two members compare their declared sets. The asker adds the starts that it lacks, and drops those that
+//! the answerer has removed. The asker drives the exchange, and the answerer keeps no state.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -19,7 +19,7 @@ use crate::replication::recipients::choose;
 /// Bytes of a listing after which it is cut (one more entry may add [`limits::SPEC`]).
 pub(crate) const LISTING_BYTES: usize = 192 << 10;
 
-/// Bytes of a causal context in a message: beside it there is room for a listing, or for the incarnations of all names.
+/// The maximum size of a causal context in a message. It leaves room for a listing, or for all nodes' incarnations.
 const CONTEXT_BYTES: usize = 320 << 10;
 
 /// The most dots beyond a gap that one entry of a context carries.
@@ -30,7 +30,7 @@ fn size(seen: &WireSeen) -> usize {
     seen.origin.node.as_str().len() + 24 + 9 * seen.beyond.len()
 }
 
-/// A listing as it arrived.
+/// A received listing: a peer's declared starts in one hash range.
 pub(crate) struct Listing {
     pub(crate) range: (u64, u64),
     pub(crate) context: WireContext,
@@ -40,18 +40,18 @@ pub(crate) struct Listing {
     pub(crate) assigns: Vec<WireAssign>,
 }
 
-/// What has come of a listing.
+/// The result of applying a listing.
 pub(crate) struct Taken {
-    /// Up to which hash it was gone through.
+    /// The last hash that was processed.
     pub(crate) to: u64,
-    /// How many of the starts that are listed had not been seen here.
+    /// How many of the listed starts this node had not seen before.
     before: usize,
-    /// How many of them still have not: they were only named.
+    /// How many listed starts are still unseen, because the listing had their dots but not their specs.
     lacking: usize,
 }
 
 impl Hub {
-    /// Once an interval, what was declared is compared with every member, or under gossip with some.
+    /// Runs once per sync interval: queues a comparison with every member, or with a few under gossip.
     pub(crate) fn sync(&mut self, step: &mut Step<'_>) {
         // A custom strategy may return zero after it was validated.
         let sync_interval = self.config.synchronization.sync_interval().max(core::time::Duration::from_millis(1));
@@ -73,15 +73,14 @@ impl Hub {
         self.supervisor.prune(step.now, self.config.restart_window);
     }
 
-    /// Begins the next comparison that is wanted.
+    /// Begins the next queued comparison.
     pub(crate) fn begin_pull(&mut self, step: &mut Step<'_>) {
         if let Some(peer) = self.replication.pulls.begin(step.now) {
             self.ask(step, &peer);
         }
     }
 
-    /// Asks a peer what comes next in the comparison with it: whether there is a difference, then for each range that
-    /// differs.
+    /// Sends the next request of the comparison with a peer: first for its digests, then for each range that differs.
     pub(crate) fn ask(&mut self, step: &mut Step<'_>, peer: &NodeId) {
         let to = self.peers.get(peer).filter(|peer| peer.is_accepted()).map(|peer| peer.member.clone());
         let (Some(to), Some(round)) = (to, self.replication.pulls.of(peer)) else {
@@ -159,7 +158,7 @@ impl Hub {
         }
     }
 
-    /// Asks for the next range that differs; after the last, all that the other had seen has been compared.
+    /// Requests the next differing range. After the last range, merges the peer's context and ends the comparison.
     fn next_range(&mut self, step: &mut Step<'_>, from: &Member) {
         let Some(round) = self.replication.pulls.take(&from.node) else { return };
         if round.ranges.is_empty() {
@@ -189,8 +188,8 @@ impl Hub {
         }
         let asker = self.context(asker);
         let mut part = self.registry.listing(range.0, range.1, &asker, LISTING_BYTES, self.config.slice().div_ceil(2));
-        // Partitions can leave one child with many starts. Those that do not fit go as bare dots, and the asker
-        // requests them again.
+        // Partitions can leave one child with many starts. Those that do not fit are sent as dots without specs, and
+        // the asker requests them again.
         let mut bytes = 0;
         let fits = part.unseen.iter().take_while(|(_, spec)| {
             bytes += spec.size();
@@ -202,7 +201,7 @@ impl Hub {
         let dots = part.seen.iter().map(|dot| table.dot(&self.registry, *dot)).collect();
         let entries = part.unseen.into_iter().map(|start| table.entry(&self.registry, start)).collect();
         let assigns = part.assigned.into_iter().map(|assigned| table.assign(&self.registry, assigned)).collect();
-        // If the context is cut, prefer the origins in the asker's: they include those of its declared starts.
+        // If the context must be truncated, prefer origins that the asker listed: they cover its declared starts.
         let context = self.wire_context(round, |life| asker.knows(life));
         let origins = table.into_members();
         let body = HubMessage::Listing { round, from: range.0, to: part.to, context, origins, dots, entries, assigns };
@@ -223,20 +222,20 @@ impl Hub {
             asked.ranges.push_front((last + 1, end));
         }
         if lacking > 0 {
-            // Those that are only named are the last ones.
+            // The starts that came without specs are the last ones, so request the end of the range again.
             let from = listing.entries.iter().map(|entry| Key::new(&entry.spec.id).hash).max();
             let first = from.unwrap_or(first).clamp(first, last);
             asked.ranges.push_front((first, last));
             if lacking == before {
-                // No progress: the timer repeats the question.
+                // No progress: leave it to the timer to repeat the request.
                 return;
             }
         }
         self.next_range(step, from);
     }
 
-    /// Broadcasts again the removal of starts that a member still offers. It might never learn of it otherwise, since
-    /// contexts are cut to fit a frame.
+    /// Broadcasts again the removal of starts that a member still lists. The member might otherwise never learn of the
+    /// removal, since contexts are truncated to fit a frame.
     fn repeat_removals(&mut self, listing: &Listing) {
         let origins = self.origins(&listing.origins);
         for entry in &listing.entries {
@@ -249,7 +248,7 @@ impl Hub {
         }
     }
 
-    /// Takes over what another member has declared in a range, and has removed.
+    /// Applies a listing: adds the peer's starts in the range, and drops the starts that the peer has removed.
     pub(crate) fn take_listing(&mut self, step: &mut Step<'_>, first: u64, last: u64, listing: &Listing) -> Taken {
         let origins = self.origins(&listing.origins);
         let theirs = self.context(&listing.context);
@@ -266,8 +265,9 @@ impl Hub {
         Taken { to, before, lacking: lacking(self) }
     }
 
-    /// This node's context, cut to fit a message. To claim less is safe, but repairs less: so `wanted` origins come
-    /// first, and the rest are shuffled in each round. Entries are grouped by name, which closing needs.
+    /// This node's context, truncated to fit a message. Truncation is safe but repairs less, so `wanted` origins come
+    /// first and the rest are shuffled in each round. Entries are grouped by node name, as closing incarnations
+    /// requires.
     pub(crate) fn wire_context(&self, round: u32, wanted: impl Fn(u16) -> bool) -> WireContext {
         let tagged = |(life, seen): (Option<u16>, WireSeen)| (life.is_some_and(&wanted), seen);
         let mut seen: Vec<(bool, WireSeen)> = self.seen(MOST_BEYOND).map(tagged).collect();
@@ -287,8 +287,7 @@ impl Hub {
         WireContext { seen, lives: self.part.incarnations().print(), names: Vec::new() }
     }
 
-    /// All that this node has seen, in parts of which each fits into a message; the first has the incarnations of all
-    /// names.
+    /// This node's whole context, in parts that each fit a message. The first part also lists all nodes' incarnations.
     pub(crate) fn whole_context(&self) -> VecDeque<WireContext> {
         let mut parts = VecDeque::new();
         let mut part = WireContext {
@@ -331,8 +330,8 @@ impl Hub {
         closed.chain(seen)
     }
 
-    /// Adds the declared starts at this hash to a context that may be cut. If a child has more starts than fit a
-    /// message, the answerer sends the next ones only when the context covers the first.
+    /// Adds the declared starts at this hash to a possibly truncated context. If a child has more starts than fit a
+    /// message, the answerer sends the remaining ones only once the context covers those already sent.
     fn claim_starts_at(&self, context: &mut WireContext, hash: u64) {
         for (_, record) in self.registry.range(&RangeStart::Hash(hash), hash) {
             for dot in record.starts().iter().map(|start| start.dot) {
@@ -361,7 +360,7 @@ impl Hub {
         self.context(wire)
     }
 
-    /// What another member has seen.
+    /// Translates another member's context to this node's origin indices.
     pub(crate) fn context(&mut self, wire: &WireContext) -> Context {
         let mut context = Context::default();
         for seen in &wire.seen {
@@ -380,7 +379,7 @@ impl Hub {
                 context.insert(Dot::new(origin, counter));
             }
             if seen.origin.node == self.me.node && seen.origin.boot == self.part.mints() {
-                // Starts of ours that we forgot (no disk, and a boot given twice): never mint their numbers again.
+                // This node may have forgotten its own starts (no disk, and a reused boot). Never reuse their counters.
                 let last = seen.beyond.last().copied().unwrap_or(0).max(seen.upto);
                 self.replication.counter = self.replication.counter.max(last.min(Dot::END - 1));
             }
@@ -401,13 +400,13 @@ mod tests {
     use crate::protocol::{Attributes, Batch, Hello, Message, Phase, Snapshot, WireMemory};
     use crate::time::Time;
 
-    /// S14: the other node may have started a copy in between.
+    /// A new stream needs a new comparison, since the peer may have started a copy in between (oracle S14).
     #[test]
     fn a_comparison_from_before_a_new_stream_does_not_count() {
         let member = |name| Member { node: NodeId::new(name).unwrap(), boot: Boot(2) };
         let mut hub = Hub::new(HubConfig::new(HubId::new("h").unwrap()), member("n1"), false, Time::ZERO).unwrap();
         let mut now = Time::ZERO;
-        // The number of the comparison that it asks for.
+        // Feeds one input to the hub. Returns the round number of the comparison that the hub requests, if any.
         let mut hear = |hub: &mut Hub, input| {
             let mut effects = Effects::new();
             now += core::time::Duration::from_millis(1);

@@ -20,25 +20,25 @@ use crate::id::NodeId;
 use crate::protocol::WireSeen;
 use crate::time::Time;
 
-/// How far this node is with sending its changes to the other members, and with repairing what it has missed.
+/// This node's progress in sending its changes to other members, and in repairing the changes that it has missed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Replication {
     pub(crate) pulls: pulls::Pulls,
     pub(crate) tombstones: tombstones::Tombstones,
-    /// The number of the last start that this node has minted.
+    /// The counter of the last start that this node created.
     counter: u64,
     op: u64,
-    /// The highest epoch of a stream of this node's.
+    /// The highest epoch of any outgoing stream.
     epoch: u32,
-    /// The place of this node's last batch, which under gossip is the same for all members.
+    /// The log position of this node's last batch. Under gossip it is the same in all members' streams.
     log: u64,
     pace: outbox::Pace,
-    /// Members that are sent an acknowledgement at the end of this step.
+    /// The members to acknowledge at the end of this step.
     acks: Vec<NodeId>,
-    /// Members that have yet to be listed some of this node's rows.
+    /// The members that have not yet been sent the whole listing of this node's rows.
     listing: BTreeSet<NodeId>,
     sync_at: Time,
-    /// The hash at which the next part to be restored begins, and what the parts before it had seen.
+    /// While restoring: the hash at which the next saved part begins, and the context of the parts so far.
     restored_to: u64,
     restored_context: Vec<WireSeen>,
 }
@@ -46,22 +46,22 @@ pub(crate) struct Replication {
 impl Replication {
     pub(crate) fn new(config: &HubConfig, me: &NodeId, now: Time) -> Self {
         let interval = config.synchronization.sync_interval();
-        // Members spread their repairs over the interval.
+        // Offset by node name, so that members do not all run anti-entropy at the same time.
         let share = u32::try_from(stable_hash(me.as_str().as_bytes()) % 1_000).unwrap_or(0);
         Self { sync_at: now + interval * share / 1_000 + interval / 10, ..Self::default() }
     }
 
-    /// The number of this node's last change whose acknowledgement may be waited for.
+    /// The number of this node's latest operation: a change whose acknowledgement a request or grant can wait for.
     pub(crate) fn op(&self) -> u64 {
         self.op
     }
 
-    /// Counts such a change. The caller puts it into the outbox.
+    /// Advances the operation number. The caller puts the change into the outbox.
     pub(crate) fn count_op(&mut self) {
         self.op += 1;
     }
 
-    /// The number of a new start.
+    /// Allocates the counter for a new start.
     pub(crate) fn mint(&mut self) -> u64 {
         self.counter += 1;
         self.counter
@@ -75,12 +75,12 @@ impl Replication {
         !self.acks.is_empty()
     }
 
-    /// The next broadcast does not wait, however many there were recently.
+    /// Resets the rate limit, so that the next broadcast is sent at once.
     pub(crate) fn hurry(&mut self) {
         self.pace = outbox::Pace::default();
     }
 
-    /// A member is gone.
+    /// Drops the comparisons and the listing for a member that is gone.
     pub(crate) fn forget(&mut self, node: &NodeId) {
         self.pulls.forget(node);
         self.listing.remove(node);

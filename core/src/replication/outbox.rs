@@ -1,4 +1,4 @@
-//! The changes of one step, on their way to the other members: gathered, then sent to all as few batches as fit.
+//! Collects this node's changes, and packs them into as few batches as possible for broadcast.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -18,11 +18,11 @@ use crate::registry::{Dot, MAX_STARTS, Registry, Row};
 use crate::spec::ChildSpec;
 use crate::time::Time;
 
-/// A batch is closed once it has this part of the window: a few of them in flight keep a link busy, and one never nears
-/// a frame's limit (an entry may add [`limits::SPEC`] to it).
+/// A batch is closed at `window / BATCHES` bytes. A few such batches in flight keep a link busy, and each stays far
+/// below the frame limit, even though its last entry may add [`limits::SPEC`].
 const BATCHES: usize = 32;
 
-/// A table of the members that a message's dots refer to, built as they come.
+/// The table of the members that a message's dots refer to, built as dots are added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Table {
     members: Vec<Member>,
@@ -39,12 +39,12 @@ impl Table {
         WireDot { origin, counter: dot.counter() }
     }
 
-    /// A start, in the terms of a message.
+    /// Converts a start to its wire form.
     pub(crate) fn entry(&mut self, registry: &Registry, (dot, spec): (Dot, Arc<ChildSpec>)) -> WireEntry {
         WireEntry { dot: self.dot(registry, dot), spec }
     }
 
-    /// An assignment, in the terms of a message.
+    /// Converts an assignment to its wire form.
     pub(crate) fn assign(
         &mut self,
         registry: &Registry,
@@ -57,7 +57,7 @@ impl Table {
         self.members
     }
 
-    /// Whether there may be no room for what one entry refers to: a stop names all starts of a child.
+    /// Whether the next entry might overflow the table. One stop can name up to [`MAX_STARTS`] origins.
     fn is_full(&self) -> bool {
         self.members.len() + MAX_STARTS > limits::BATCH
     }
@@ -65,23 +65,22 @@ impl Table {
 
 /// Batches under construction.
 ///
-/// Within a batch, assignments are applied before starts, starts before stops, and rows before those that are gone. No
-/// order is lost by that: a stop names the starts it removes and a row that is gone names its instance, so neither
-/// touches a successor.
+/// Within a batch, assignments are applied before starts, starts before stops, and rows before row removals. This
+/// reordering is safe: a stop names its starts and a removal names its instance, so neither affects a successor.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Outbox {
     done: Vec<(Batch, usize)>,
     open: Batch,
     table: Table,
     bytes: usize,
-    /// Bytes of those that are done.
+    /// The total size of the batches in `done`, in bytes.
     waiting: usize,
-    /// What a member can be sent at one time, in bytes.
+    /// The send window of a stream, in bytes.
     window: usize,
 }
 
 impl Outbox {
-    /// An empty one of a hub's.
+    /// An empty outbox for a hub with this configuration.
     pub(crate) fn of(config: &HubConfig) -> Self {
         Self {
             done: Vec::new(),
@@ -99,14 +98,14 @@ impl Outbox {
         self.open.starts.push(WireEntry { dot, spec });
     }
 
-    /// A start was given to nodes.
+    /// Adds an assignment, which pins a start to nodes.
     pub(crate) fn assign(&mut self, registry: &Registry, id: &ChildId, dot: Dot, assignment: Assignment) {
         self.room(id.as_str().len() + assignment.size() + 12, self.open.assigns.len());
         let dot = self.table.dot(registry, dot);
         self.open.assigns.push(WireAssign { id: id.clone(), dot, assignment });
     }
 
-    /// A grant, made from its start as the batch names it.
+    /// Adds a grant. The closure builds it from the start's dot in this batch's wire form.
     pub(crate) fn grant(
         &mut self,
         registry: &Registry,
@@ -178,7 +177,7 @@ impl Outbox {
         self.open.attributes = Some(attributes);
     }
 
-    /// Adds the mark of a view, behind all rows so far.
+    /// Adds the mark of a view. It follows all rows added so far.
     pub(crate) fn installed(&mut self, mark: Mark) {
         self.open.installed = Some(mark);
         self.bytes += 8;
@@ -188,17 +187,17 @@ impl Outbox {
         self.bytes == 0 && self.done.is_empty()
     }
 
-    /// How many batches there will be at the least.
+    /// The number of batches so far, including the open one.
     pub(crate) fn batches(&self) -> u64 {
         self.done.len() as u64 + u64::from(self.bytes > 0)
     }
 
-    /// Whether more would come near to what a member can be sent at one time.
+    /// Whether the closed batches fill more than half of the send window.
     pub(crate) fn is_full(&self) -> bool {
         self.waiting > self.window / 2
     }
 
-    /// Takes what was gathered: batches with their approximate sizes.
+    /// Takes all batches, with their approximate sizes in bytes.
     pub(crate) fn take(&mut self) -> Vec<(Batch, usize)> {
         self.close();
         self.waiting = 0;
@@ -229,8 +228,8 @@ impl Outbox {
     }
 }
 
-/// The rate limit of broadcasts: one in each [`GAP`], since in a burst a batch for each change costs more than the
-/// changes. The few that a single start needs do not wait (a leaky bucket: ITU-T I.371, GCRA).
+/// Limits broadcasts to one per [`GAP`], since under load one batch per change costs more than the changes themselves.
+/// The few broadcasts of a single start are not delayed (a leaky bucket: ITU-T I.371, GCRA).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Pace(Time);
 

@@ -1,5 +1,5 @@
-//! Anti-entropy of the declared set: which peers to compare with, and how far the present comparisons are. One at a
-//! time, but a peer that keeps silent does not hold up the others.
+//! Schedules anti-entropy: which peers to compare with, and the progress of the current comparisons. They run one at a
+//! time, except that a silent peer does not block the others.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -9,13 +9,13 @@ use crate::id::NodeId;
 use crate::registry::Context;
 use crate::time::Time;
 
-/// An unanswered question is repeated after this long. It keeps its number, so a late answer still counts.
+/// An unanswered request is repeated after this long. It keeps its number, so a late answer still counts.
 const REPEAT_AFTER: Duration = Duration::from_secs(2);
 
 /// If a peer does not answer for this long, the next comparison begins in parallel.
 const SILENCE: Duration = Duration::from_millis(200);
 
-/// The same once a peer has answered. It is longer, so that this node does not fetch one listing from several peers.
+/// Replaces [`SILENCE`] once a peer has answered. It is longer, to avoid fetching one listing from several peers.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// A comparison under way.
@@ -23,18 +23,18 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub(crate) struct Round {
     pub(crate) peer: NodeId,
     pub(crate) number: u32,
-    /// What the peer had seen when it gave its digests: joined into one's own once every range was compared.
+    /// The context that the peer sent with its digests. It is merged into this node's once all ranges are compared.
     pub(crate) context: Option<Context>,
     /// The ranges that differ and were not compared yet.
     pub(crate) ranges: VecDeque<(u64, u64)>,
-    /// When the peer was asked last.
+    /// When the last request was sent.
     asked: Time,
-    /// Whether it was asked the same before.
+    /// Whether the last request was a retransmission.
     again: bool,
 }
 
 impl Round {
-    /// From when on it holds up no others.
+    /// The time from which this comparison no longer blocks others.
     fn is_silent_at(&self) -> Time {
         match &self.context {
             _ if self.again => self.asked,
@@ -52,7 +52,7 @@ impl Round {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Pulls {
     queue: VecDeque<NodeId>,
-    /// At most one with each peer.
+    /// The comparisons under way, at most one with each peer.
     rounds: Vec<Round>,
     number: u32,
 }
@@ -78,7 +78,7 @@ impl Pulls {
         self.take(peer);
     }
 
-    /// Begins the next comparison, if one is wanted and no peer is expected to answer any moment.
+    /// Begins the next queued comparison, unless this node still expects a prompt answer in another.
     pub(crate) fn begin(&mut self, now: Time) -> Option<NodeId> {
         if self.rounds.iter().any(|round| round.is_silent_at() > now) {
             return None;
@@ -91,7 +91,7 @@ impl Pulls {
         Some(peer)
     }
 
-    /// The first that is wanted and not under way.
+    /// The queue position of the first peer that has no comparison under way.
     fn next(&self) -> Option<usize> {
         self.queue.iter().position(|peer| self.rounds.iter().all(|round| round.peer != *peer))
     }
@@ -101,7 +101,7 @@ impl Pulls {
         self.rounds.iter_mut().find(|round| round.peer == *peer && round.number == number)
     }
 
-    /// The same, if the peer has yet to say whether there is a difference.
+    /// Like [`Pulls::round`], but only if the peer has not answered the first request yet.
     pub(crate) fn unanswered(&mut self, peer: &NodeId, number: u32) -> Option<&mut Round> {
         self.round(peer, number).filter(|round| round.context.is_none())
     }
@@ -117,12 +117,12 @@ impl Pulls {
         Some(self.rounds.remove(at))
     }
 
-    /// Goes on with a comparison that was taken out: its peer is asked for more.
+    /// Puts back a comparison that [`Pulls::take`] removed, and restarts its timer for the next request.
     pub(crate) fn go_on(&mut self, round: Round, now: Time) {
         self.rounds.push(Round { asked: now, again: false, ..round });
     }
 
-    /// The peers that are to be asked the same again: they have yet to answer.
+    /// Returns the peers whose answers are overdue, and restarts their timers. The caller repeats the requests.
     pub(crate) fn repeat(&mut self, now: Time) -> Vec<NodeId> {
         let overdue = self.rounds.iter_mut().filter(|round| round.is_overdue_at() <= now);
         let repeated = overdue.map(|round| {
@@ -132,7 +132,7 @@ impl Pulls {
         repeated.collect()
     }
 
-    /// Whether what a peer had seen is kept for the end of a comparison.
+    /// Whether any comparison under way holds a peer's context.
     pub(crate) fn keeps_context(&self) -> bool {
         self.rounds.iter().any(|round| round.context.is_some())
     }

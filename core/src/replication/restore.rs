@@ -1,4 +1,4 @@
-//! What is declared, saved and restored: see [`crate::saved`].
+//! Saves and restores the declared set: see [`crate::saved`].
 
 use alloc::vec::Vec;
 
@@ -9,7 +9,7 @@ use crate::replication::compare::{LISTING_BYTES, Listing};
 use crate::replication::outbox::Table;
 use crate::saved::{RestoreError, SavedPart, Saving};
 
-/// Tokens that may have been handed out after the last saving.
+/// A restore skips this many tokens, since they may have been issued after the last save.
 const TOKENS: u64 = 1 << 20;
 
 impl Hub {
@@ -49,7 +49,7 @@ impl Hub {
         })
     }
 
-    /// A digest of all that would be saved, single tokens aside.
+    /// A digest of the state that a save would write, except for the token counter.
     #[must_use]
     pub fn saved_print(&self) -> u64 {
         let lineage = u64::from(self.quorum.memory.known().lineage).wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -65,8 +65,8 @@ impl Hub {
             return Err(RestoreError::OutOfOrder { begins: from, expected: self.replication.restored_to });
         }
         self.replication.restored_to = to.wrapping_add(1);
-        // A saved boot of this name that is not below the present one means that the clock was set back. Check the list
-        // of names too: the boot may have been raised above the one in `by`.
+        // If a saved boot of this node is not below the current boot, the clock was set back. Check the list of
+        // incarnations too: the boot may have been raised above the one in `by`.
         let went_by = part.context.names.iter().map(|life| &life.member).chain([&part.by]);
         let earlier = went_by.filter(|by| by.node == self.me.node && by.boot <= Boot::MAX).map(|by| by.boot).max();
         self.part.outlive(earlier.filter(|boot| *boot >= self.me.boot));
@@ -138,7 +138,7 @@ mod tests {
         }
     }
 
-    /// What a hub with one child saves, through its bytes.
+    /// Saves a hub with one child, and checks that the part survives encoding and decoding.
     fn saved() -> SavedPart {
         let mut hub = hub("demo", 7);
         let spec = ChildSpec::new(ChildId::new("c").unwrap(), Kind::new("k").unwrap(), Vec::new());
@@ -169,7 +169,7 @@ mod tests {
         assert_eq!((later.registry().len(), later.saved_print()), (1, print));
     }
 
-    /// S5: a node must not return to a lineage that an operator's reset has ended.
+    /// A node must not return to a token lineage that an operator's reset has ended (oracle S5).
     #[test]
     fn tokens_before_the_first_lease_have_the_saved_lineage() {
         let partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: false };
@@ -197,13 +197,13 @@ mod tests {
             assert!(matches!(refused, Err(RestoreError::OutOfOrder { .. })), "{range:?}: {refused:?}");
         }
         assert_eq!((other.registry().len(), later.registry().len()), (0, 0));
-        // A boot that is none has no effect, and the starts are taken all the same.
+        // An invalid boot is ignored, and the starts are still restored.
         let by = Member { boot: Boot(u64::MAX), ..part.by.clone() };
         assert_eq!(restore(&mut later, &SavedPart { by, ..part }), Ok(()));
         assert_eq!((later.registry().len(), later.part.clone().take_outlived()), (1, None));
     }
 
-    /// This includes those beyond the slice that one step removes.
+    /// Restoring must also apply removals beyond the slice that one step handles.
     #[test]
     fn any_number_of_stopped_children_stay_stopped() {
         let mut hub = hub("demo", 7);
@@ -253,8 +253,9 @@ mod tests {
         assert_eq!(later.replication.restored_context, []);
     }
 
-    /// The hub goes on between two parts: what is stopped then is not restored, what is started is in a later part or unknown,
-    /// and who saves stays the same although it mints anew.
+    /// The hub keeps running between two parts. A child stopped meanwhile is restored only if an earlier part has it,
+    /// and a new child only if a later part has it. All parts name the same author, even if its boot for new starts is
+    /// raised.
     #[test]
     fn a_child_changed_between_two_parts_is_saved_old_or_new() {
         let mut hub = hub("demo", 7);
@@ -289,7 +290,7 @@ mod tests {
             parts[1..].iter().flat_map(|part| part.children()).filter(|spec| !ids.contains(&spec.id)).count();
         assert_eq!(others, listed);
     }
-    /// With equal dots each would take the other's starts for removed.
+    /// If two incarnations created equal dots, each would treat the other's starts as removed.
     #[test]
     fn two_lives_with_one_disk_and_a_clock_that_is_behind_mint_apart() {
         let by = Member { node: NodeId::new("n1").unwrap(), boot: Boot(50) };

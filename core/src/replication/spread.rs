@@ -18,8 +18,8 @@ use crate::replication::stream::{Arrival, Outbound};
 use crate::view::candidate;
 
 impl Hub {
-    /// Appends a batch to all streams, and sends it to some members. Those whose listing is incomplete get it directly,
-    /// since they cannot place a rumor yet.
+    /// Appends a batch to all streams, and sends it to some members. Members whose listing is incomplete get it
+    /// directly, since they cannot map a rumor to a stream position yet.
     pub(crate) fn spread(&mut self, step: &mut Step<'_>, nodes: &[NodeId], batch: &Arc<Batch>, bytes: usize, op: u64) {
         let synchronization = &self.config.synchronization;
         let most = if synchronization.passes_on() { synchronization.recipients().unwrap_or(0) } else { usize::MAX };
@@ -46,8 +46,8 @@ impl Hub {
         self.forward(step, &me, reached, batch, &me.node);
     }
 
-    /// The hub begins to gossip. The log has stood still, so the offsets of all streams are wrong: they begin again. The
-    /// leap keeps a rumor out of an old stream, in which it would lie too far ahead to be buffered.
+    /// Restarts all streams as the hub switches to gossip: the log did not advance without gossip, so their offsets are
+    /// wrong. The jump in the log keeps rumors out of old streams, where they are too far ahead to be buffered.
     pub(crate) fn begin_gossip(&mut self, step: &mut Step<'_>) {
         self.replication.log += 1 << 32;
         for node in self.listeners().cloned().collect::<Vec<_>>() {
@@ -55,7 +55,7 @@ impl Hub {
         }
     }
 
-    /// A change of `origin`'s has come through `from`.
+    /// Handles a batch of `origin` that `from` has sent or forwarded as a rumor.
     pub(crate) fn rumor(
         &mut self,
         step: &mut Step<'_>,
@@ -75,7 +75,7 @@ impl Hub {
         let Some((epoch, number)) = peer.inb.place_of(batch.log) else { return };
         let news = match peer.inb.arrival(epoch, number) {
             Arrival::Next => true,
-            // Forward only a batch that is buffered: any other would look new each time it comes back.
+            // Forward an early batch only if it will be buffered. Otherwise it would look new each time it returns.
             Arrival::Gap => peer.inb.would_hold(number),
             _ => false,
         };

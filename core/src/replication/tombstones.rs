@@ -1,5 +1,5 @@
-//! The starts of jobs that were removed a moment ago. A node that starts such a job again broadcasts their removal with
-//! it.
+//! Tombstones: the recently removed starts of jobs. A node that starts such a job again broadcasts those removals along
+//! with the new start.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -8,9 +8,9 @@ use core::time::Duration;
 use crate::registry::{Dot, Key};
 use crate::time::Time;
 
-/// By then a member that has not received the removal is no member any more.
+/// How long a tombstone is kept. By then, any member that has missed the removal has been dropped from the hub.
 const KEPT_FOR: Duration = Duration::from_secs(60);
-/// Tombstones that are kept at most.
+/// The maximum number of tombstones.
 const MOST: usize = 4_096;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -33,7 +33,7 @@ impl Tombstones {
         self.starts.get(key).into_iter().flatten().map(|(_, dot)| *dot)
     }
 
-    /// Drops starts whose origins may be given to other incarnations.
+    /// Drops the tombstones that `is_kept` rejects, so that their origin indices can be reused.
     pub(crate) fn retain(&mut self, is_kept: impl Fn(Dot) -> bool) {
         self.starts.retain(|_, removed| {
             removed.retain(|(_, dot)| is_kept(*dot));

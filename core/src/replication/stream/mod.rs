@@ -1,5 +1,5 @@
-//! The numbered stream of changes from one member to another within a hub: in order, without gaps, resumed where a link
-//! broke off, begun again (an *epoch*) where it cannot be.
+//! The numbered stream of changes from one member to another within a hub. Batches are applied in order and without
+//! gaps. After a broken link the stream resumes, or, if that is impossible, restarts as a new *epoch*.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
@@ -13,7 +13,7 @@ use crate::time::Time;
 /// Unacknowledged batches are sent again after this long without progress, then after twice as long, and so on.
 pub(crate) const RETRANSMIT: Duration = Duration::from_millis(500);
 
-/// Doublings of that wait.
+/// How many times the retransmission timeout doubles at most.
 const DOUBLINGS: u32 = 3;
 
 /// The most batches in one retransmission. An open link loses nothing, so the peer is probably just slow. After a
@@ -23,13 +23,13 @@ const PROBES: usize = 4;
 /// How long gossip may take before the origin sends a batch directly.
 const PASSED_ON: Duration = Duration::from_millis(100);
 
-/// Batches that are kept while something before them is missing.
+/// How many batches are buffered behind a gap.
 const BUFFERED: usize = 16;
 
-/// How many batches follow an acknowledged retransmission: the peer had a gap, and has dropped those behind it.
+/// How many batches to resend after an acknowledged retransmission: the peer has dropped those behind its gap.
 const BURST: usize = 16;
 
-/// The most pending acknowledgements. Beyond it, a new one replaces the last.
+/// The maximum number of pending acknowledgements. Beyond it, a new one replaces the last.
 const PENDING_ACKS: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -38,7 +38,7 @@ struct Sent {
     batch: Arc<Batch>,
     bytes: usize,
     op: u64,
-    /// Whether it was sent to the peer, or is left to others to be passed on.
+    /// Whether the batch was sent directly to the peer, rather than left to gossip.
     is_sent: bool,
 }
 
@@ -49,26 +49,27 @@ pub(crate) struct Outbound {
     next: u64,
     unacked: VecDeque<Sent>,
     bytes: usize,
-    /// In bytes: new work waits at half of it, and the epoch is given up at twice as much.
+    /// The send window in bytes. New work waits once half of it is unacknowledged, and the epoch is abandoned at
+    /// double.
     window: usize,
     acked_op: u64,
-    /// Acknowledged operations, oldest first, each with the position of the peer's own stream. One counts once this
-    /// node has applied that stream so far, so it never overtakes the claims that came of it.
+    /// Acknowledged operations, oldest first, each with the position of the peer's own stream. An acknowledgement
+    /// counts only once this node has applied that stream up to there, so it never overtakes the claims that it caused.
     pending_acks: VecDeque<(u64, (u32, u64))>,
     /// Changes of open requests that wait for room in the window. They precede the listing.
     opening: VecDeque<(Arc<Batch>, usize)>,
     /// The request and the child at which `opening` is refilled; `None` when all are queued.
     restating: Option<(u64, usize)>,
-    /// The sequence of this node's instances up to which the opening listing has come; `None` once it is complete.
+    /// The sequence of the last local instance in the opening listing so far; `None` once the listing is complete.
     listed: Option<u64>,
     /// Since when more than half of the window is unacknowledged.
     full_since: Option<Time>,
-    /// Too much was unacknowledged: nothing more is sent in this epoch.
+    /// The window has overflowed, so nothing more is sent in this epoch.
     lagging: bool,
     progress: Time,
     /// Retransmissions since the last acknowledgement.
     tries: u32,
-    /// While what was dropped behind a gap is repeated: the number up to which it has been, and the one to stop at.
+    /// While resending after a gap: the number of the last batch resent, and the number to stop before.
     repeated: Option<(u64, u64)>,
 }
 
@@ -116,7 +117,7 @@ impl Outbound {
         !self.lagging && self.unacked.is_empty() && self.is_listed()
     }
 
-    /// From where the opening listing goes on, if there is room for more of it.
+    /// The sequence after which the opening listing continues, if it is incomplete and the window has room.
     pub(crate) fn listing_from(&self) -> Option<u64> {
         if self.lagging || self.is_full() { None } else { self.listed }
     }
@@ -157,8 +158,8 @@ impl Outbound {
         self.listed = sequence;
     }
 
-    /// Takes a batch that makes the peer hold everything up to operation `op`, and gives its number; `None` if the
-    /// peer lags too far behind to be sent anything.
+    /// Appends a batch that completes all operations up to `op`, and returns its number. `None` if the window has
+    /// overflowed.
     pub(crate) fn push(&mut self, batch: &Arc<Batch>, bytes: usize, op: u64, now: Time) -> Option<u64> {
         let number = self.push_unsent(batch, bytes, op, now)?;
         if let Some(sent) = self.unacked.back_mut() {
@@ -167,7 +168,7 @@ impl Outbound {
         Some(number)
     }
 
-    /// The same for a batch that others pass on to the peer: it is sent to it only if that takes too long.
+    /// Like [`Outbound::push`], for a batch that gossip delivers. It is sent directly only after a timeout.
     pub(crate) fn push_unsent(&mut self, batch: &Arc<Batch>, bytes: usize, op: u64, now: Time) -> Option<u64> {
         if self.lagging {
             return None;
@@ -207,8 +208,8 @@ impl Outbound {
         (epoch, if self.lagging { next } else { next + batches })
     }
 
-    /// The peer has applied all batches through `number`, with its own stream at `position`. Returns whether that is
-    /// new.
+    /// Records that the peer has applied all batches through `number`, with its own stream at `position`. Returns
+    /// whether this acknowledges any new batch.
     pub(crate) fn ack(&mut self, epoch: u32, number: u64, position: (u32, u64), now: Time) -> bool {
         if epoch != self.epoch || number >= self.next {
             return false;
@@ -240,7 +241,7 @@ impl Outbound {
         self.acked_op > before
     }
 
-    /// Resumes at the peer's position. False if the batches that it lacks are gone.
+    /// Resumes at the peer's position. Returns false if the batches that the peer lacks are no longer kept.
     pub(crate) fn resume(&mut self, epoch: u32, expected: u64, position: (u32, u64), now: Time) -> bool {
         if epoch != self.epoch || expected > self.next || self.lagging {
             return false;
@@ -251,7 +252,7 @@ impl Outbound {
         self.unacked.front().is_none_or(|sent| sent.number == expected)
     }
 
-    /// All that was not acknowledged, oldest first: a way to the peer is open again.
+    /// All unacknowledged batches, oldest first, for a retransmission after a reconnect.
     pub(crate) fn resend(&mut self, now: Time) -> Vec<(u64, Arc<Batch>)> {
         self.progress = now;
         self.oldest(usize::MAX)
@@ -271,7 +272,7 @@ impl Outbound {
         repeated
     }
 
-    /// What to send again because the peer has acknowledged a repetition up to and including `number`.
+    /// The next batches to resend, now that the peer has acknowledged a retransmission through `number`.
     pub(crate) fn go_on(&mut self, number: u64) -> Vec<(u64, Arc<Batch>)> {
         let Some((repeated, end)) = self.repeated else { return Vec::new() };
         if number < repeated {
@@ -291,12 +292,12 @@ impl Outbound {
         self.unacked.iter_mut().take(most).map(send).collect()
     }
 
-    /// Whether the peer is silent although a good deal waits to be acknowledged: waiting for it holds all others up.
+    /// Whether to abandon the epoch: the window has overflowed, or a silent peer's backlog is blocking new work.
     pub(crate) fn is_stuck(&self) -> bool {
         self.lagging || (self.tries > DOUBLINGS && self.is_full())
     }
 
-    /// When to send again, or to begin again.
+    /// When to retransmit, or to begin a new epoch.
     pub(crate) fn deadline(&self) -> Option<Time> {
         let wait = if self.next_is_unsent() { PASSED_ON } else { RETRANSMIT * (1 << self.tries.min(DOUBLINGS)) };
         (self.lagging || !self.unacked.is_empty()).then(|| self.progress + wait)
@@ -313,24 +314,24 @@ impl Outbound {
     }
 }
 
-/// What to do with an arriving batch.
+/// How to handle an arriving batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Arrival {
-    /// It is the first of a new epoch: make room for a new listing, then apply it.
+    /// The first batch of a new epoch: prepare for a new listing, then apply the batch.
     Begin,
-    /// It is the next: apply it.
+    /// The expected batch: apply it.
     Next,
-    /// It was applied before: acknowledge again.
+    /// A duplicate: acknowledge again, up to this number.
     Again(u64),
-    /// Something before it is missing: drop it, it will be sent again.
+    /// An earlier batch is missing: buffer this one if possible, or else wait for its retransmission.
     Gap,
-    /// Its epoch cannot be followed from here: ask for a new one.
+    /// This node has missed the beginning of the stream: ask for a new epoch.
     Lost,
-    /// It is of an older epoch: drop it.
+    /// A batch of an older epoch: drop it.
     Old,
 }
 
-/// Listings that were cut off and of which rows are kept: a peer begins again once or twice as its link is renewed.
+/// How many interrupted listings keep their rows. A peer may begin a new epoch once or twice during a reconnect.
 const CUT_OFF: usize = 8;
 
 /// The receiving end.
@@ -338,20 +339,20 @@ const CUT_OFF: usize = 8;
 pub(crate) struct Inbound {
     epoch: Option<u32>,
     expected: u64,
-    /// The rows that the last complete listing and the changes since have made.
+    /// The host index of the rows from the last complete listing and all later changes.
     pub(crate) rows: Option<HostIx>,
-    /// The rows of a listing under way.
+    /// The host index of the rows of the listing under way.
     pub(crate) staged: Option<HostIx>,
     /// The rows of listings that a new epoch has interrupted. Like `rows`, they stay until a listing completes.
     cut_off: Vec<HostIx>,
     /// The peer's last mark in this epoch.
     pub(crate) installed: Option<Mark>,
     asked: Option<Time>,
-    /// What to add to a batch's place among the peer's changes for its place in this stream, once that is known.
+    /// The offset from a batch's position in the peer's log to its number in this stream, once known.
     offset: Option<u64>,
-    /// The place among the peer's changes up to which `rows` shows them, under gossip.
+    /// Under gossip, the position in the peer's log up to which `rows` is current.
     shown: u64,
-    /// Batches that came while something before them was missing.
+    /// Batches that arrived ahead of a gap, by number.
     buffered: BTreeMap<u64, Arc<Batch>>,
 }
 
@@ -365,7 +366,7 @@ impl Inbound {
                 core::cmp::Ordering::Greater => Arrival::Gap,
             },
             _ if number == 0 => Arrival::Begin,
-            // The opening of a newer epoch may still be on its way; if it is not, it will be sent again.
+            // The first batch of the newer epoch is either still in flight or will be retransmitted.
             Some(_) => Arrival::Gap,
             None => Arrival::Lost,
         }
@@ -388,7 +389,7 @@ impl Inbound {
         gone
     }
 
-    /// A batch is applied: it was the one that was expected.
+    /// Advances the stream past the expected batch.
     pub(crate) fn applied(&mut self, batch: &Batch) {
         if batch.snapshot == Snapshot::Last {
             self.offset = Some(self.expected.wrapping_sub(batch.log));
@@ -396,12 +397,12 @@ impl Inbound {
         self.expected += 1;
     }
 
-    /// The epoch and the place in it of a change, by its place among all changes of the peer.
+    /// Maps a position in the peer's log to this stream's epoch and batch number.
     pub(crate) fn place_of(&self, log: u64) -> Option<(u32, u64)> {
         Some((self.epoch?, log.wrapping_add(self.offset?)))
     }
 
-    /// Keeps a batch of this epoch until what is before it has come, if there is room.
+    /// Buffers an early batch of this epoch until the gap before it is filled, if there is room.
     pub(crate) fn hold(&mut self, epoch: u32, number: u64, batch: &Arc<Batch>) {
         if self.epoch == Some(epoch) && self.has_room(number) {
             self.buffered.insert(number, batch.clone());
@@ -412,18 +413,18 @@ impl Inbound {
         number - self.expected.min(number) <= BUFFERED as u64
     }
 
-    /// Whether a batch that came before its turn is kept, and was not before.
+    /// Whether an early batch fits the buffer and is not in it yet.
     pub(crate) fn would_hold(&self, number: u64) -> bool {
         self.has_room(number) && !self.buffered.contains_key(&number)
     }
 
-    /// How many changes wait for others that are before them.
+    /// The number of changes in the buffered batches.
     #[cfg(feature = "buggify")]
     pub(crate) fn held_changes(&self) -> usize {
         self.buffered.values().map(|batch| batch.changes()).sum()
     }
 
-    /// Takes the batch that is expected now, if it came before.
+    /// Takes the next expected batch from the buffer, if it is there.
     pub(crate) fn next_held(&mut self) -> Option<(u64, Arc<Batch>)> {
         self.buffered = self.buffered.split_off(&self.expected);
         let batch = self.buffered.remove(&self.expected)?;
@@ -435,7 +436,7 @@ impl Inbound {
         batch.log < self.shown
     }
 
-    /// Once the listing is complete, and not behind, its rows take the place of the older ones, which are returned.
+    /// Once the listing is complete and up to date, it replaces the older rows. Returns their host indices.
     pub(crate) fn listed(&mut self, batch: &Batch) -> Vec<HostIx> {
         if self.offset.is_none() || self.is_behind(batch) {
             return Vec::new();
@@ -447,22 +448,22 @@ impl Inbound {
         older
     }
 
-    /// All rows of the peer, wherever they are.
+    /// The host indices of all the peer's rows: staged, current, and from interrupted listings.
     pub(crate) fn all_rows(&self) -> impl Iterator<Item = HostIx> {
         self.staged.into_iter().chain(self.rows).chain(self.cut_off.iter().copied())
     }
 
-    /// Where arriving rows go.
+    /// The host index under which arriving rows are stored.
     pub(crate) fn host(&self) -> Option<HostIx> {
         self.staged.or(self.rows)
     }
 
-    /// The peer's last mark, if all its rows are known as of it.
+    /// The peer's last mark, provided that its listing of rows is complete.
     pub(crate) fn mark(&self) -> Option<Mark> {
         self.installed.filter(|_| self.has_listed())
     }
 
-    /// Whether all rows of the peer are known, as of some time.
+    /// Whether a complete listing of the peer's rows has arrived, and no newer one is under way.
     pub(crate) fn has_listed(&self) -> bool {
         self.staged.is_none() && self.rows.is_some()
     }
@@ -477,7 +478,7 @@ impl Inbound {
         self.epoch.map(|epoch| (epoch, self.expected))
     }
 
-    /// How far the listing is that a new epoch begins with, if it is not over.
+    /// The stream's position, if the listing that opens its epoch is still under way.
     pub(crate) fn listing(&self) -> Option<(u32, u64)> {
         self.staged.and(self.position())
     }
@@ -486,7 +487,7 @@ impl Inbound {
         self.epoch.unwrap_or(0)
     }
 
-    /// Whether to ask for a new epoch now: not more often than batches are sent again.
+    /// Whether to ask for a new epoch now. Requests are limited to one per half retransmission timeout.
     pub(crate) fn may_ask(&mut self, now: Time) -> bool {
         let may = self.asked.is_none_or(|asked| now >= asked + RETRANSMIT / 2);
         if may {

@@ -11,7 +11,7 @@ fn numbers(batches: &[(u64, Arc<Batch>)]) -> Vec<u64> {
     batches.iter().map(|(number, _)| *number).collect()
 }
 
-/// A stream on which so many batches of ten bytes were sent at once, with operations from 1.
+/// A stream that has sent `count` batches of ten bytes at time zero, with operations numbered from 1.
 fn sent(count: u64) -> Outbound {
     let mut out = Outbound::new(3, limits::WINDOW, at(0));
     for op in 1..=count {
@@ -20,7 +20,7 @@ fn sent(count: u64) -> Outbound {
     out
 }
 
-/// A peer's stream of which so much has come.
+/// A peer's stream that has been applied up to this position.
 fn come(epoch: u32, expected: u64) -> Inbound {
     Inbound { epoch: Some(epoch), expected, ..Inbound::default() }
 }
@@ -29,15 +29,15 @@ fn come(epoch: u32, expected: u64) -> Inbound {
 fn an_ack_counts_once_the_peers_stream_has_caught_up() {
     let mut out = sent(3);
     assert_eq!((out.bytes(), out.in_flight(), out.position()), (30, 3, (3, 3)));
-    assert!(!out.ack(2, 0, (0, 0), at(1)) && !out.ack(3, 3, (0, 0), at(1)), "of another stream, or yet to be sent");
+    assert!(!out.ack(2, 0, (0, 0), at(1)) && !out.ack(3, 3, (0, 0), at(1)), "wrong epoch, or an unsent batch");
     assert!(out.ack(3, 0, (1, 4), at(1)) && out.ack(3, 1, (1, 6), at(1)));
-    assert!(!out.ack(3, 1, (1, 6), at(2)), "that is no news");
+    assert!(!out.ack(3, 1, (1, 6), at(2)), "a duplicate acknowledgement");
     assert_eq!((out.bytes(), out.in_flight(), out.acked_op()), (10, 1, 0));
     assert!(!out.settle_acks(&come(1, 3)));
     assert!(!out.settle_acks(&Inbound { staged: Some(1), ..come(1, 4) }), "its listing is under way");
     assert!(out.settle_acks(&come(1, 4)) && !out.settle_acks(&come(1, 5)));
     assert_eq!(out.acked_op(), 1);
-    assert!(out.settle_acks(&come(2, 0)), "a later stream is past all of the former");
+    assert!(out.settle_acks(&come(2, 0)), "a later epoch is past every earlier position");
     assert_eq!(out.acked_op(), 2);
 }
 
@@ -64,7 +64,7 @@ fn a_peer_that_is_behind_is_waited_for_and_one_that_lags_is_sent_nothing() {
     assert_eq!((out.bytes(), out.in_flight()), (limits::WINDOW * 2, 3));
     assert_eq!(out.position(), (1, 3));
     assert_eq!(out.push(&Arc::default(), 1, 4, at(0)), None);
-    assert_eq!(out.position(), (2, 0), "what was dropped comes with the next epoch alone");
+    assert_eq!(out.position(), (2, 0), "only the next epoch resends dropped batches");
     assert!(out.is_stuck() && !out.is_full() && out.listing_from().is_none());
     assert_eq!((out.bytes(), out.in_flight(), out.deadline()), (0, 0, Some(at(500))));
     assert_eq!(out.push(&Arc::default(), 1, 5, at(0)), None);
@@ -88,10 +88,10 @@ fn a_peer_is_behind_from_the_first_too_much_until_it_is_less_and_has_caught_up_o
     out.ack(1, 2, (0, 0), at(5));
     assert!(out.has_caught_up());
     out.listed_to(Some(7));
-    assert!(!out.has_caught_up(), "the listing goes on");
+    assert!(!out.has_caught_up(), "the listing is incomplete");
     out.listed_to(None);
     out.push(&Arc::default(), limits::WINDOW * 2 + 1, 4, at(6));
-    assert!(!out.has_caught_up(), "it was not sent what there was");
+    assert!(!out.has_caught_up(), "the window has overflowed");
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn an_ack_amid_the_opening_does_not_cover_its_rest() {
     out.open_with([(Arc::default(), 10), (Arc::default(), 20)], Some((3, 4)));
     for (number, opening, acked) in [(0, (10, false), 0), (1, (20, false), 0), (2, (30, true), 7)] {
         assert!(out.is_opening());
-        // More is to be gathered once all of that is said.
+        // The opening is refilled only after its queued batches are sent.
         assert_eq!(out.restating_from(), (number == 2).then_some((3, 4)));
         if number == 2 {
             out.open_with([(Arc::default(), 30)], None);
@@ -125,7 +125,7 @@ fn a_stream_goes_on_where_the_peer_is_if_what_it_lacks_is_there() {
     }
     let mut out = sent(3);
     out.ack(3, 1, (0, 0), at(1));
-    assert!(!out.resume(3, 1, (0, 0), at(1)), "the peer has lost what it had acknowledged");
+    assert!(!out.resume(3, 1, (0, 0), at(1)), "the peer has lost acknowledged batches");
     assert_eq!(numbers(&out.resend(at(2))), [2]);
 }
 
@@ -133,7 +133,7 @@ fn a_stream_goes_on_where_the_peer_is_if_what_it_lacks_is_there() {
 fn retransmissions_are_small_and_back_off() {
     let mut out = Outbound::new(3, limits::WINDOW, at(0));
     out.push(&Arc::default(), 10, 1, at(1_000));
-    assert_eq!(out.deadline(), Some(at(1_500)), "from the first that waits");
+    assert_eq!(out.deadline(), Some(at(1_500)), "counted from the oldest unacknowledged batch");
     (2..=30).for_each(|op| assert!(out.push(&Arc::default(), 10, op, at(1_200)).is_some()));
     out.push(&Arc::default(), limits::WINDOW, 31, at(1_200));
     assert_eq!(out.deadline(), Some(at(1_500)));
@@ -145,7 +145,7 @@ fn retransmissions_are_small_and_back_off() {
     assert_eq!((out.deadline(), out.is_stuck()), (Some(at(3_500)), false));
     let mut little = sent(3);
     (0..9).for_each(|_| drop(little.retry(at(0))));
-    assert!(!little.is_stuck(), "so little holds nobody up");
+    assert!(!little.is_stuck(), "a small backlog blocks no work");
 }
 
 #[test]
@@ -155,11 +155,11 @@ fn a_peer_that_answers_a_repetition_is_given_what_came_behind_it() {
     out.retry(at(500));
     out.push(&Arc::default(), 10, 31, at(500));
     out.ack(3, 2, (0, 0), at(501));
-    assert_eq!(numbers(&out.go_on(2)), [0; 0], "more of it is on its way");
+    assert_eq!(numbers(&out.go_on(2)), [0; 0], "more retransmitted batches are in flight");
     out.ack(3, 3, (0, 0), at(502));
     assert_eq!(numbers(&out.go_on(3)), (4..20).collect::<Vec<_>>());
     out.ack(3, 19, (0, 0), at(503));
-    assert_eq!(numbers(&out.go_on(19)), (20..30).collect::<Vec<_>>(), "what was sent since has not been dropped");
+    assert_eq!(numbers(&out.go_on(19)), (20..30).collect::<Vec<_>>(), "batches sent after the retry are not resent");
     out.ack(3, 29, (0, 0), at(504));
     assert_eq!(numbers(&out.go_on(29)), [0; 0]);
 }
@@ -170,7 +170,7 @@ fn a_batch_is_sent_directly_if_gossip_takes_too_long() {
     (1..=20).for_each(|op| assert!(out.push_unsent(&Arc::default(), 10, op, at(0)).is_some()));
     assert_eq!(out.deadline(), Some(at(100)));
     assert_eq!(out.retry(at(100)).len(), BURST);
-    assert_eq!(out.deadline(), Some(at(600)), "it was told for the first time, which is no failure");
+    assert_eq!(out.deadline(), Some(at(600)), "the first direct send causes no back-off");
     assert_eq!(out.retry(at(600)).len(), PROBES);
     assert_eq!(out.deadline(), Some(at(1_600)));
 }
@@ -223,7 +223,7 @@ fn a_listing_takes_the_place_of_older_rows_once_it_is_complete() {
     assert_eq!((inbound.begin(2, 2, |_| false), inbound.begin(3, 3, |_| false)), (none(), none()));
     inbound.installed = Some(mark);
     assert!(inbound.mark().is_none(), "rows of the new listing are missing");
-    assert_eq!((inbound.host(), inbound.listed(&last)), (Some(3), none()), "it is not complete");
+    assert_eq!((inbound.host(), inbound.listed(&last)), (Some(3), none()), "listing incomplete");
     inbound.applied(&last);
     assert_eq!((inbound.host(), inbound.listed(&last), inbound.host()), (Some(3), Vec::from([2, 1]), Some(3)));
 }
@@ -255,8 +255,8 @@ fn a_new_epoch_is_asked_for_no_more_than_so_often() {
     assert_eq!(asked, [0, 250, 500]);
 }
 
-/// A rumor that was passed on and not kept was passed on again each time it came back: among members with different
-/// views, for ever.
+/// A rumor that is forwarded but not buffered would be forwarded again each time it returns. Among members with
+/// different views it would circulate for ever.
 #[test]
 fn a_batch_too_early_to_buffer_is_not_new() {
     let mut inbound = Inbound { epoch: Some(1), expected: 5, ..Inbound::default() };
