@@ -1,4 +1,4 @@
-//! A start or a stop is answered once: when it has what it waits for, or at its deadline.
+//! Answers each start or stop request exactly once: when it completes, or at its deadline.
 
 use alloc::vec::Vec;
 
@@ -13,7 +13,7 @@ use crate::request::{OnFailure, StartError, StartOutcome, StartResult, StopError
 use crate::requests::{Caller, Number, Open, StopRequest, StopSlot};
 
 impl Hub {
-    /// Answers every request that has what it waits for.
+    /// Answers every request that has completed.
     pub(crate) fn answer_requests(&mut self, step: &mut Step<'_>) {
         while let Some(number) = self.requests.next_touched() {
             match self.requests.get(number) {
@@ -38,8 +38,8 @@ impl Hub {
         }
     }
 
-    /// Whether a change of this node's survives its loss: some other member of the view, if there is one, has it;
-    /// under a quorum with leases, a quorum.
+    /// Whether operation `op` would survive the loss of this node. Another member, if there is one, must have
+    /// acknowledged it. With leases, a quorum must have it.
     fn is_recorded(&self, op: u64) -> bool {
         #[cfg(feature = "sabotage")]
         if self.is_sabotaged(crate::config::Sabotage::AnswerAlone) {
@@ -50,14 +50,14 @@ impl Hub {
             let have = others.filter(|peer| peer.acked_op() >= op).count();
             return have + 1 >= needed as usize;
         }
-        // A change that only leaving members have may vanish with them.
+        // Prefer ready members: a change that only leaving members hold may vanish with them.
         let stays = |peer: &&Peer| peer.phase == Some(Phase::Ready);
         let some_stay = self.partners().any(|peer| stays(&peer));
         let mut others = self.partners().filter(|peer| !some_stay || stays(peer)).peekable();
         others.peek().is_none() || others.any(|peer| peer.acked_op() >= op)
     }
 
-    /// Whether every other member of the view has a change of this node's.
+    /// Whether every other member of the view has acknowledged operation `op`.
     pub(crate) fn is_confirmed(&self, op: u64) -> bool {
         self.partners().all(|peer| peer.acked_op() >= op)
     }
@@ -79,14 +79,14 @@ impl Hub {
         }
     }
 
-    /// A start has failed in part and is undone in whole, in slices like any stop. Answered when none of it runs any
-    /// more.
+    /// Undoes a whole start request that has partly failed, in slices like any stop. The caller is answered once none
+    /// of its children runs.
     fn roll_back(&mut self, step: &mut Step<'_>, number: Number) {
         let Some(Open::Start(mut start)) = self.requests.remove(number) else { return };
         if !start.has_failed() && !self.is_recorded(start.op) {
             start.unrecorded();
         }
-        // One deadline for the whole request: what is not known to have ended by then is stopped all the same.
+        // The rollback shares the request's deadline. Children that have not ended by then are still stopped.
         let deadline = start.deadline.max(step.now);
         let undo = self.requests.insert_first(Open::Stop(StopRequest::undoing(start, deadline)));
         if self.requests.is_undoing(undo) {
@@ -102,7 +102,7 @@ impl Hub {
         self.requests.await_key(key, number, at);
     }
 
-    /// Fails a request of which nothing was done, because this node is joining, locked, leaving or congested.
+    /// Fails a request that was never begun, because this node is joining, locked, leaving or congested.
     pub(crate) fn expire_untouched(&mut self, step: &mut Step<'_>, number: Number) {
         let (hub, open) = (self.config.id.clone(), self.open_requests());
         let (id, reply) = match self.requests.remove(number) {
@@ -131,8 +131,8 @@ impl Hub {
         }
     }
 
-    /// Queues the unprocessed rest of an expired request, unless this node leaves or is locked: after a lock a stop
-    /// could hit a newer start. A rollback names its starts, so it always continues.
+    /// Queues the unprocessed rest of an expired request, unless this node is leaving or locked: after a lock, a stop
+    /// could hit a newer start. A rollback names the exact starts to remove, so it always continues.
     fn leave_rest(&mut self, number: Number) {
         if self.requests.is_undoing(number) || (self.phase != Phase::Leaving && !self.quorum.locked) {
             self.requests.leave_rest(number);
@@ -143,7 +143,7 @@ impl Hub {
         for _ in 0..self.config.slice() {
             let Some(number) = self.requests.next_expired(step.now) else { break };
             if self.requests.is_rest(number) && (!self.quorum.locked || self.requests.is_undoing(number)) {
-                // Its caller was answered, and the rest is done without a deadline.
+                // The caller already has its answer, so keep extending the deadline until the rest is done.
                 self.requests.put_off(number, step.now + core::time::Duration::from_secs(1));
             } else {
                 self.expire_request(step, number);
@@ -151,13 +151,13 @@ impl Hub {
         }
     }
 
-    /// A request's time is over: answered as it stands.
+    /// Answers a request with its current result, because its deadline has passed.
     pub(crate) fn expire_request(&mut self, step: &mut Step<'_>, number: Number) {
         match self.requests.get(number) {
             Some(open) if open.is_untouched() => self.expire_untouched(step, number),
             Some(Open::Start(start)) if start.checked.is_none() && start.on_failure == OnFailure::Rollback => {
                 if start.is_resolved() && !start.has_failed() && self.is_recorded(start.op) {
-                    // All that it waited for has come in this very step.
+                    // The request completed in the same step in which it expired.
                     self.answer_start(step, number);
                 } else {
                     self.roll_back(step, number);
@@ -176,7 +176,7 @@ impl Hub {
             Some(Open::Stop(stop)) => {
                 let confirmed = self.is_confirmed(stop.op);
                 self.leave_rest(number);
-                // A claim may have come up after the last one had gone.
+                // A new claim may have appeared after the last known one ended.
                 self.recheck_stop(number);
                 self.answer_stop(step, number, confirmed);
             }

@@ -1,4 +1,4 @@
-//! Messages to children, by name or by instance, from any node: at most once.
+//! Delivers messages to children from any node, at most once. A message addresses a child id or a specific instance.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -71,7 +71,7 @@ impl Hub {
         self.peers.get(&to.node).is_some_and(|peer| peer.member == *to && !peer.congested)
     }
 
-    /// Drivers of the frozen interface can call each other.
+    /// Sends a call to another node's driver, which a reserved pid addresses. This needs no new kind of message.
     fn call_driver(&mut self, step: &mut Step<'_>, to: &Member, number: u64) {
         let Some(call) = self.calls.get_mut(number) else { return };
         let Some(sequence) = call.pid.as_ref().map(|pid| pid.sequence) else { return };
@@ -80,7 +80,7 @@ impl Hub {
         self.send(step, to, HubMessage::Call { number, id, sequence, reply: true, payload });
     }
 
-    /// Hands a message to the copy that serves, or lets it wait for one.
+    /// Sends a message to a serving copy, or queues it until there is one.
     fn dispatch(&mut self, step: &mut Step<'_>, number: u64) {
         let Some(call) = self.calls.get(number) else { return };
         let key = call.key.clone();
@@ -152,8 +152,8 @@ impl Hub {
         }
     }
 
-    /// A copy is up: dispatches the waiting messages in order. They get new numbers, since the host may take old ones
-    /// for duplicates.
+    /// Dispatches a child's queued messages in order, now that a copy is up. They get new numbers, since the host may
+    /// treat the old numbers as duplicates.
     pub(crate) fn retry_waiting(&mut self, step: &mut Step<'_>, key: &Key) {
         #[cfg(feature = "sabotage")]
         if self.is_sabotaged(crate::config::Sabotage::KeepWaiting) {
@@ -275,8 +275,8 @@ impl Hub {
         reply: Result<Bytes, CallError>,
     ) {
         let Some(call) = self.calls.get(number).filter(|call| call.asks(from)) else { return };
-        // "Not here" means unhandled, so the call may go to the next copy. It needs a new number: the child may move
-        // back to a host that has seen the old one.
+        // `NotFound` means that the call was not handled, so it may go to the next copy. It needs a new number: the
+        // child may move back to a host that has seen the old number.
         if matches!(reply, Err(CallError::NotFound(_))) && call.pid.is_none() {
             if let Some(number) = self.calls.renumber(number) {
                 self.dispatch(step, number);
@@ -311,7 +311,7 @@ impl Hub {
         self.route_reply(step, &call, reply);
     }
 
-    /// An instance has no room for a message.
+    /// Fails a call with `Overloaded`, because the instance has no room for it.
     pub(crate) fn child_refused(&mut self, step: &mut Step<'_>, sequence: u64, call: &CallKey) {
         if self.calls.answered(sequence, call)
             && let Some(id) = self.supervisor.get(sequence).map(|local| local.key.id.clone())
@@ -320,7 +320,7 @@ impl Hub {
         }
     }
 
-    /// An instance has ended with calls unanswered: whether it handled them is unknown.
+    /// Fails the calls that an ended instance left unanswered. It may or may not have handled them.
     pub(crate) fn answer_orphans(&mut self, step: &mut Step<'_>, sequence: u64, key: &Key) {
         while let Some(call) = self.calls.orphan(sequence) {
             self.route_reply(step, &call, Err(CallError::Gone(key.id.clone())));

@@ -1,4 +1,4 @@
-//! Messages to children: on their way from callers of this node, and delivered to instances of this node.
+//! Tracks messages to children: those that local callers have sent, and those delivered to local instances.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -12,33 +12,33 @@ use crate::registry::Key;
 use crate::requests::Caller;
 use crate::time::Time;
 
-/// A message of a caller of this node that has no answer yet.
+/// A local caller's message that has no answer yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Call {
     /// The caller's request; `None` for a bounced cast that this node forwards.
     pub(super) caller: Option<Caller>,
     pub(crate) key: Key,
-    /// Only this instance will do.
+    /// If set, only this instance may receive the message.
     pub(super) pid: Option<Pid>,
     pub(super) payload: Bytes,
-    /// Whether it is a call; a cast is answered when it is sent.
+    /// True for a call. False for a cast, which is answered as soon as it is sent.
     pub(super) reply: bool,
     pub(super) deadline: Time,
-    /// The copies that it was sent to, one for each member, the latest last.
+    /// The copies that the message was sent to, at most one for each member, the latest last.
     pub(super) sent: SmallVec<[Sent; 1]>,
 }
 
-/// The copy that a message was sent to: as long as it holds that token, it is not tried again.
+/// A copy that a message was sent to. The message is not sent there again unless the copy's token changes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Sent {
     pub(super) to: Member,
     pub(super) sequence: u64,
-    /// The counter of its token.
+    /// The counter of the copy's token.
     pub(super) token: u64,
 }
 
 impl Call {
-    /// Whether an answer is to come from this member.
+    /// Whether the message was last sent to `member`, which therefore owes the answer.
     pub(crate) fn asks(&self, member: &Member) -> bool {
         self.sent.last().is_some_and(|sent| sent.to == *member)
     }
@@ -49,7 +49,7 @@ impl Call {
     }
 }
 
-/// Numbers of a caller's messages that came lately, so that one that comes twice is delivered once.
+/// The numbers of a caller's recent messages, used to drop duplicates.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Recent {
     boot: Boot,
@@ -63,10 +63,10 @@ impl Recent {
     }
 }
 
-/// Numbers remembered a caller. An older one that comes later than so many newer ones is taken for a repetition.
+/// How many message numbers are remembered for each caller. A message overtaken by more is treated as a duplicate.
 const REMEMBERED: usize = 4_096;
 
-/// All messages under way here.
+/// All messages in flight on this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Calls {
     next: u64,
@@ -74,7 +74,7 @@ pub(crate) struct Calls {
     deadlines: BTreeSet<(Time, u64)>,
     waiting: BTreeMap<Key, VecDeque<u64>>,
     delivered: BTreeSet<(u64, CallKey)>,
-    /// By the caller's name: of its last incarnation that called.
+    /// Recent message numbers by calling node, for its latest incarnation that has called.
     recent: BTreeMap<NodeId, Recent>,
 }
 
@@ -93,7 +93,7 @@ impl Calls {
         self.open.insert(number, call);
     }
 
-    /// Opens a call for a start that a getter forwards to `starter`, and returns its number.
+    /// Opens a call for a start that `get_or_start` forwards to `starter`, and returns the call's number.
     pub(super) fn await_decision(&mut self, getter: u64, key: Key, starter: &Member, deadline: Time) -> u64 {
         // With a pid the call is never sent again to another member.
         let pid = Some(Pid { node: starter.node.clone(), boot: starter.boot, sequence: 0 });
@@ -123,7 +123,7 @@ impl Calls {
         Some(call)
     }
 
-    /// Gives a message a number that it was never sent under.
+    /// Gives a message a fresh number, and returns it.
     pub(crate) fn renumber(&mut self, number: u64) -> Option<u64> {
         let call = self.remove(number)?;
         let number = self.number();
@@ -131,7 +131,7 @@ impl Calls {
         Some(number)
     }
 
-    /// Lets a message wait for the child's next instance. False if too many do.
+    /// Queues a message for the child's next instance. Returns false if the queue is full.
     pub(crate) fn wait(&mut self, key: &Key, number: u64) -> bool {
         let waiting = self.waiting.entry(key.clone()).or_default();
         if waiting.len() >= limits::WAITING_MESSAGES {
@@ -178,7 +178,7 @@ impl Calls {
         self.waiting.get(key).is_some_and(|waiting| waiting.contains(&number))
     }
 
-    /// Whether a caller's message comes for the first time.
+    /// Records a caller's message number. Returns false if the message is a duplicate.
     pub(crate) fn is_first(&mut self, caller: &Member, number: u64) -> bool {
         if self.recent.get(&caller.node).is_none_or(|recent| recent.boot != caller.boot) {
             self.recent.insert(caller.node.clone(), Recent::new(caller.boot));
@@ -193,8 +193,8 @@ impl Calls {
         true
     }
 
-    /// A caller is down. It may come back, and a relay may repeat its frames, so all numbers up to its highest count as
-    /// seen.
+    /// Compacts the record of a caller that is down: all numbers up to its highest now count as seen. The record stays,
+    /// since the caller may come back and a relay may repeat its frames.
     pub(crate) fn caller_is_gone(&mut self, caller: &Member) {
         if self.recent.len() > REMEMBERED {
             // Evict the callers that went down earlier.
@@ -209,17 +209,17 @@ impl Calls {
         }
     }
 
-    /// A call was given to an instance of this node.
+    /// Records that a call was delivered to a local instance.
     pub(crate) fn delivered(&mut self, sequence: u64, call: CallKey) {
         self.delivered.insert((sequence, call));
     }
 
-    /// An instance has answered. False if that call was not open.
+    /// Records that an instance has answered a call. Returns false if the call was not open.
     pub(crate) fn answered(&mut self, sequence: u64, call: &CallKey) -> bool {
         self.delivered.remove(&(sequence, call.clone()))
     }
 
-    /// Takes one call that an instance, which has ended, left without an answer.
+    /// Takes one of the calls that an ended instance left unanswered.
     pub(crate) fn orphan(&mut self, sequence: u64) -> Option<CallKey> {
         let first = (sequence, CallKey { caller: lowest(), number: 0 });
         let found = self.delivered.range(first..).next().filter(|(of, _)| *of == sequence).cloned()?;
@@ -228,7 +228,7 @@ impl Calls {
     }
 }
 
-/// A member that no member is before.
+/// The smallest possible member, as the lower bound of a range.
 fn lowest() -> Member {
     #[expect(clippy::expect_used, reason = "a constant that passes the check")]
     let node = NodeId::new(" ").expect("a valid name");

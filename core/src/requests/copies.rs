@@ -1,4 +1,4 @@
-//! A start of several copies is over when each of them is up or has failed.
+//! Resolves the start of a replicated child once each of its copies is up or has failed.
 
 use smallvec::SmallVec;
 
@@ -12,7 +12,7 @@ use crate::requests::Outcome;
 use crate::view::Owners;
 
 impl Hub {
-    /// A copy is up: resolves the request for its start, unless that waits for more copies.
+    /// Resolves the start request for a copy that has come up, unless the request waits for more copies.
     pub(crate) fn copy_is_up(&mut self, step: &mut Step<'_>, key: &Key, row: &Row) {
         self.is_decided(row.dot());
         if !self.config.redundancy.is_several() {
@@ -23,8 +23,8 @@ impl Hub {
         }
     }
 
-    /// The owner `node` could not start a copy. If a request waits and no copy comes up, this node removes the start.
-    /// Returns whether it did.
+    /// Handles the failure of owner `node` to start a copy. If a request is waiting and no copy comes up, this node
+    /// removes the start. Returns whether it removed the start.
     pub(crate) fn copy_failed(
         &mut self,
         step: &mut Step<'_>,
@@ -34,8 +34,8 @@ impl Hub {
         why: ChildFailure,
     ) -> bool {
         if !self.awaits(dot) {
-            // The caller of a superseded start already has an error. If that start fails too, only this node removes
-            // it.
+            // The caller of a superseded start has already received an error. If that start later fails as well, this
+            // node must remove it, since no other node will.
             let rows = self.registry.record(key).map_or(&[][..], Record::rows);
             let is_up = rows.iter().any(|row| row.dot() == dot && row.state == RowState::Running);
             let is_undone = self.is_decided(dot) && !is_up;
@@ -53,18 +53,18 @@ impl Hub {
         true
     }
 
-    /// A start has come up, or never will. Returns whether it was one of this node's that had lost to another before
-    /// that.
+    /// Records that a start has come up or never will. Returns whether it was a start of this node that had been
+    /// answered with `Superseded`.
     pub(crate) fn is_decided(&mut self, dot: Dot) -> bool {
         self.is_mine(dot) && self.requests.superseded.remove(&dot.counter())
     }
 
-    /// Whether a request of this node's waits for a start.
+    /// Whether a local request waits for this start.
     pub(crate) fn awaits(&self, dot: Dot) -> bool {
         self.is_mine(dot) && self.requests.is_awaited(dot.counter())
     }
 
-    /// Whether a request of this node's waits for the start that a child's owners carry out.
+    /// Whether a local request waits for the child's winning start.
     pub(crate) fn awaits_winner(&self, record: &Record) -> bool {
         record.winner().is_some_and(|start| self.awaits(start.dot))
     }
@@ -77,7 +77,7 @@ impl Hub {
         }
     }
 
-    /// Resolves a start once each owner's copy is up or has failed. Returns true if none is up, and it was removed.
+    /// Resolves a start once each owner's copy is up or has failed. If none is up, removes the start and returns true.
     pub(crate) fn settle_start(&mut self, step: &mut Step<'_>, key: &Key, dot: Dot) -> bool {
         let Some(up) = self.registry.record(key).and_then(|record| self.copies_up(record, key, dot)) else {
             return false;
@@ -99,15 +99,15 @@ impl Hub {
         self.is_barred(node, subject) && self.view.takers(subject).iter().all(|taker| owners.contains(taker))
     }
 
-    /// The copies of a start that are up, in the order of the owners; `None` while some owner that is to have one has
-    /// neither its copy up nor failed to start it, or there is no such owner.
+    /// The running copies of a start, in owner order. `None` while an owner's copy is still pending, or if no copy has
+    /// either come up or failed.
     fn copies_up(&self, record: &Record, key: &Key, dot: Dot) -> Option<SmallVec<[Pid; 1]>> {
         record.winner().filter(|start| start.dot == dot)?;
         let owners = self.view.owners(&record.subject(key)?);
         let is_up =
             |row: &&Row| row.state == RowState::Running && row.dot() == dot && self.registry.is_visible(row.host);
         if self.is_paused() {
-            // In a pause a new owner starts no copy while enough run.
+            // While rebalancing is paused, a new owner starts no copy if enough copies already run.
             let up: SmallVec<[Pid; 1]> = record.rows().iter().filter(is_up).map(|row| self.registry.pid(row)).collect();
             if up.len() >= self.view.copies() {
                 return Some(up);

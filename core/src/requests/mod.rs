@@ -1,4 +1,4 @@
-//! Starts and stops that wait for their outcome: one deadline each, exactly one answer.
+//! Open start and stop requests. Each has one deadline and gets exactly one answer.
 
 mod answer;
 mod call;
@@ -32,7 +32,7 @@ pub(crate) enum Caller {
     GetOrStart(u64),
 }
 
-/// How far a start is with one of its children.
+/// The progress of one child of a start request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Outcome {
     Pending,
@@ -41,14 +41,14 @@ pub(crate) enum Outcome {
     Failed(Option<NodeId>, ChildFailure),
 }
 
-/// A start under way.
+/// An open start request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct StartRequest {
     reply: Option<Caller>,
-    /// Whether the reply is for the outcome, or only for the batch being accepted.
+    /// Whether to reply with the outcome, rather than as soon as the batch is accepted.
     wait: bool,
     todo: VecDeque<ChildSpec>,
-    /// The nodes that the caller has chosen for those of `todo`.
+    /// The nodes that the caller has chosen for the children in `todo`.
     mapping: ChildMapping,
     /// How many of `todo` were checked against the registry; `None` once the check is over (or not wanted).
     checked: Option<usize>,
@@ -86,7 +86,7 @@ impl StartRequest {
         }
     }
 
-    /// One more child that was declared; gives its place.
+    /// Adds a child that was declared, and returns the index of its slot.
     pub(crate) fn minted(&mut self, id: ChildId, dot: Dot, op: u64) -> usize {
         self.op = op;
         self.pending += 1;
@@ -94,7 +94,7 @@ impl StartRequest {
         self.slots.len() - 1
     }
 
-    /// One more child that was not.
+    /// Adds a child that was rejected.
     pub(crate) fn refused(&mut self, id: ChildId, why: ChildFailure) {
         self.slots.push((id, None, Outcome::Failed(None, why)));
     }
@@ -107,17 +107,17 @@ impl StartRequest {
         !self.failed.is_empty() || self.slots.iter().any(|(_, _, outcome)| matches!(outcome, Outcome::Failed(..)))
     }
 
-    /// The starts that were minted.
+    /// The starts that this request has declared.
     pub(crate) fn dots(&self) -> impl Iterator<Item = (&ChildId, Dot)> {
         self.slots.iter().filter_map(|(id, dot, _)| Some((id, (*dot)?)))
     }
 
-    /// The next of its children from a place on, those that were declared with their starts.
+    /// The children from slot `at` on, each with its start if it was declared.
     pub(crate) fn children_from(&self, at: usize) -> impl ExactSizeIterator<Item = (&ChildId, Option<Dot>)> {
         self.slots[at.min(self.slots.len())..].iter().map(|(id, dot, _)| (id, *dot))
     }
 
-    /// Those that have no outcome yet.
+    /// The declared starts that have no outcome yet.
     pub(crate) fn unresolved(&self) -> impl Iterator<Item = (&ChildId, Dot)> {
         self.slots
             .iter()
@@ -142,7 +142,7 @@ impl StartRequest {
         }
     }
 
-    /// The result as it stands; what is pending timed out.
+    /// The current result. Children that are still pending count as timed out.
     pub(crate) fn result(mut self, rollback: bool) -> StartResult {
         let (mut started, mut errors) = (Vec::new(), Vec::new());
         let unminted = self.todo.into_iter().map(|spec| (spec.id, None, Outcome::Pending));
@@ -153,7 +153,7 @@ impl StartRequest {
             errors.extend(failed.into_iter().map(failure));
             match outcome {
                 Outcome::Started(pids) => started.push((id, pids.into_vec())),
-                // Each copy has its own line.
+                // The failure of each copy was already reported above.
                 Outcome::Failed(..) if several => {}
                 Outcome::Failed(node, reason) => errors.push(Failure { id, node, reason }),
                 Outcome::Pending => errors.push(Failure { id, node: None, reason: ChildFailure::Timeout }),
@@ -169,17 +169,17 @@ impl StartRequest {
 pub(crate) struct StopSlot {
     pub(crate) id: ChildId,
     pub(crate) dots: SmallVec<[Dot; 1]>,
-    /// The nodes that ran it.
+    /// The nodes that ran the child.
     nodes: Vec<NodeId>,
     failure: Option<(Option<NodeId>, ChildFailure)>,
     pending: bool,
 }
 
-/// A stop under way.
+/// An open stop request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct StopRequest {
     reply: Option<Caller>,
-    /// Whether the reply is for the outcome, or only for the children being declared no more.
+    /// Whether to reply with the outcome, rather than as soon as the starts are removed.
     wait: bool,
     /// The children left to process. A rollback names the one start that it removes.
     todo: VecDeque<(ChildId, Option<Dot>)>,
@@ -187,9 +187,9 @@ pub(crate) struct StopRequest {
     pending: usize,
     op: u64,
     deadline: Time,
-    /// It undoes a start.
+    /// Whether this stop is the rollback of a start request.
     undoes: bool,
-    /// The answer for the caller of that start.
+    /// For a rollback, the result to return to the start request's caller.
     rollback: Option<StartResult>,
 }
 
@@ -208,7 +208,7 @@ impl StopRequest {
         }
     }
 
-    /// One that undoes a start. Its own deadline is that of the whole request.
+    /// A stop that rolls back `start`, and takes over its caller.
     pub(crate) fn undoing(mut start: StartRequest, deadline: Time) -> Self {
         let todo = start.dots().map(|(id, dot)| (id.clone(), Some(dot))).collect();
         let undo = Self::new(start.reply.take(), Vec::new(), deadline);
@@ -225,7 +225,7 @@ impl StopRequest {
         self.todo.is_empty() && self.pending == 0
     }
 
-    /// The result as it stands; unless all of it is confirmed, what has no failure of its own timed out.
+    /// The current result. A child without a failure times out if it is pending or the stop is not `confirmed`.
     pub(crate) fn result(self, confirmed: bool) -> StopResult {
         let (mut stopped, mut errors) = (Vec::new(), Vec::new());
         for slot in self.slots {
@@ -243,7 +243,7 @@ impl StopRequest {
     }
 }
 
-/// A request under way.
+/// An open request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Open {
     Start(StartRequest),
@@ -273,7 +273,7 @@ impl Open {
         }
     }
 
-    /// Whether none of its children was looked at.
+    /// Whether none of the request's children has been processed yet.
     pub(crate) fn is_untouched(&self) -> bool {
         self.has_work()
             && match self {
@@ -302,23 +302,23 @@ impl Open {
     }
 }
 
-/// All requests under way.
+/// All open start and stop requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Requests {
     next: Number,
     open: BTreeMap<Number, Open>,
     deadlines: BTreeSet<(Time, Number)>,
-    /// Those with children not looked at yet, in the order in which they came.
+    /// The requests with unprocessed children, in arrival order.
     busy: VecDeque<Number>,
-    /// Which child of which start waits for a dot of this node's.
+    /// The start request and slot that wait for each local start, by its dot's counter.
     by_dot: BTreeMap<u64, (Number, usize)>,
     /// Starts that were answered with `Superseded`, while they are declared and have not come up.
     pub(crate) superseded: BTreeSet<u64>,
-    /// Which child of which stop waits for a child's rows to go.
+    /// The stop requests and slots that wait for each child's rows to be removed.
     by_key: BTreeMap<Key, SmallVec<[(Number, usize); 1]>>,
-    /// Those that something happened to.
+    /// The requests that have changed, and may be ready for an answer.
     touched: BTreeSet<Number>,
-    /// Those that only wait for acknowledgements, by the change that these are to be of.
+    /// The requests that wait only for acknowledgements, by the operation to be acknowledged.
     unacked: BTreeSet<(u64, Number)>,
 }
 
@@ -346,7 +346,7 @@ impl Requests {
         self.deadlines.first().filter(|(at, _)| *at <= now).map(|(_, number)| *number)
     }
 
-    /// Whether it is the rest of an expired request, which continues without a caller.
+    /// Whether this is the rest of an expired request, which continues without a caller.
     pub(crate) fn is_rest(&self, number: Number) -> bool {
         self.open.get(&number).is_some_and(|open| match open {
             Open::Start(start) => start.reply.is_none() && start.on_failure == OnFailure::Continue && open.has_work(),
@@ -361,7 +361,7 @@ impl Requests {
         }
     }
 
-    /// The same as [`Requests::insert`], for one that goes before all others.
+    /// Like [`Requests::insert`], but the request is processed before all others.
     pub(crate) fn insert_first(&mut self, open: Open) -> Number {
         let number = self.insert(open);
         if self.busy.back() == Some(&number) {
@@ -371,7 +371,7 @@ impl Requests {
         number
     }
 
-    /// Whether it has yet to undo a part of a start.
+    /// Whether this request is a rollback that still has starts to remove.
     pub(crate) fn is_undoing(&self, number: Number) -> bool {
         self.open.get(&number).is_some_and(|open| matches!(open, Open::Stop(stop) if stop.undoes) && open.has_work())
     }
@@ -413,12 +413,12 @@ impl Requests {
         })
     }
 
-    /// The first open request from a number on.
+    /// The first open request whose number is at least `number`.
     pub(crate) fn from(&self, number: Number) -> Option<(Number, &Open)> {
         self.open.range(number..).next().map(|(number, open)| (*number, open))
     }
 
-    /// A busy request has had all its children looked at.
+    /// Records that all children of a request have been processed.
     pub(crate) fn is_looked_through(&mut self, number: Number) {
         self.no_longer_busy(number);
         self.touched.insert(number);
@@ -456,7 +456,7 @@ impl Requests {
         true
     }
 
-    /// One copy of a start of this node's could not be started.
+    /// Records that `node` failed to start its copy of a local start.
     pub(crate) fn copy_failed(&mut self, counter: u64, node: NodeId, why: ChildFailure) {
         let Some((at, start)) = self.start_of(counter) else { return };
         let failed = start.failed.entry(at).or_default();
@@ -466,7 +466,7 @@ impl Requests {
         }
     }
 
-    /// The copies of a start of this node's that could not be started.
+    /// The nodes that failed to start their copies of a local start, with the reasons.
     pub(crate) fn failed_copies(&self, counter: u64) -> &[(NodeId, ChildFailure)] {
         let failed = || match self.by_dot.get(&counter).and_then(|(number, at)| Some((self.open.get(number)?, at)))? {
             (Open::Start(start), at) => start.failed.get(at),
@@ -475,7 +475,7 @@ impl Requests {
         failed().map_or(&[], Vec::as_slice)
     }
 
-    /// Copies that had failed are up after all.
+    /// Clears the recorded failures of copies that have since come up.
     pub(crate) fn forgive(&mut self, counter: u64, up: &[Pid]) {
         let Some((at, start)) = self.start_of(counter) else { return };
         if let Some(failed) = start.failed.get_mut(&at) {
@@ -494,7 +494,7 @@ impl Requests {
         }
     }
 
-    /// Changes every open request; which of them wait for acknowledgements stays.
+    /// Applies `change` to every open request, and reindexes those that wait for acknowledgements.
     pub(crate) fn restate(&mut self, change: impl FnMut(&mut Open)) {
         self.open.values_mut().for_each(change);
         let open = &self.open;
@@ -502,7 +502,7 @@ impl Requests {
         self.unacked = unacked.filter_map(|(_, number)| Some((open.get(&number)?.op(), number))).collect();
     }
 
-    /// Whether a start is under way that is undone in whole if any of it fails.
+    /// Whether any open request is a rollback, or a start that is rolled back on failure.
     pub(crate) fn may_undo(&self) -> bool {
         self.open.values().any(|open| match open {
             Open::Start(start) => start.on_failure == OnFailure::Rollback,
@@ -515,7 +515,7 @@ impl Requests {
         !self.by_dot.is_empty()
     }
 
-    /// The stops that wait for a child's rows: their numbers, places, and the dots they removed.
+    /// The stop requests that wait for a child's rows to be removed, each with its slot index.
     pub(crate) fn stops_of(&self, key: &Key) -> SmallVec<[(Number, usize); 1]> {
         self.by_key.get(key).cloned().unwrap_or_default()
     }
@@ -527,7 +527,7 @@ impl Requests {
         }
     }
 
-    /// No claim is left. One that comes up until the answer is noted all the same when it goes.
+    /// Marks a child of a stop as having no claims left. The slot still records claims that end before the answer.
     pub(crate) fn resolve_stop(&mut self, number: Number, at: usize) {
         if let Some(Open::Stop(stop)) = self.open.get_mut(&number)
             && let Some(slot) = stop.slots.get_mut(at).filter(|slot| slot.pending)
@@ -540,12 +540,12 @@ impl Requests {
         }
     }
 
-    /// Takes a request that something has happened to since it was last looked at.
+    /// Takes the next request that has changed since it was last checked.
     pub(crate) fn next_touched(&mut self) -> Option<Number> {
         self.touched.pop_first()
     }
 
-    /// It lacks nothing but acknowledgements.
+    /// Records that a request now waits only for acknowledgements.
     pub(crate) fn awaits_ack(&mut self, number: Number) {
         if let Some(open) = self.open.get(&number) {
             self.unacked.insert((open.op(), number));
@@ -562,12 +562,12 @@ impl Requests {
         }
     }
 
-    /// Members came or went: look again at all that waits for acknowledgements.
+    /// Wakes all requests that wait for acknowledgements, since the members may have changed.
     pub(crate) fn recount(&mut self) {
         self.touched.extend(core::mem::take(&mut self.unacked).into_iter().map(|(_, number)| number));
     }
 
-    /// Takes a request out for its answer.
+    /// Removes a request from all tables, so that it can be answered.
     pub(crate) fn remove(&mut self, number: Number) -> Option<Open> {
         let open = self.open.remove(&number)?;
         self.deadlines.remove(&(open.deadline(), number));

@@ -1,4 +1,4 @@
-//! Start requests: this node checks, mints and broadcasts the starts, then waits until the children are up.
+//! Start requests: this node validates, declares and broadcasts the starts, then waits until the children are up.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -90,7 +90,7 @@ impl Hub {
         self.phase != Phase::Joining && self.requests.next_busy().is_some_and(may)
     }
 
-    /// Looks at a bounded number of the children of requests, and at none while some member cannot keep up.
+    /// Processes a bounded number of the open requests' children. Pauses while a member cannot keep up.
     pub(crate) fn request_slice(&mut self, step: &mut Step<'_>) {
         let mut left = self.config.slice();
         while left > 0 && self.has_requests_to_look_at() {
@@ -108,7 +108,7 @@ impl Hub {
         }
     }
 
-    /// Whether any of a batch exists already: then all of it is refused.
+    /// Checks up to `most` children of a batch. If any child of the batch exists already, the whole batch is rejected.
     fn check_slice(&mut self, step: &mut Step<'_>, number: Number, most: usize) -> usize {
         let Some(Open::Start(start)) = self.requests.get_mut(number) else { return 0 };
         let from = start.checked.unwrap_or(0);
@@ -194,8 +194,8 @@ impl Hub {
         self.declare(step, &key, dot, spec);
     }
 
-    /// The removed starts of a child that some node may still run. A node that missed their stop would take a new start
-    /// for concurrent, and remove it when the old job finishes. Tombstones cover jobs that left no row here.
+    /// The removed starts of a child that some node may still run. A node that missed their stop would treat a new
+    /// start as concurrent, and remove it when the old job finishes. Tombstones cover jobs that left no row here.
     pub(crate) fn recently_removed(&self, key: &Key) -> SmallVec<[Dot; 1]> {
         let record = self.registry.record(key);
         let run = record.map_or(&[][..], |record| record.rows()).iter().map(Row::dot);

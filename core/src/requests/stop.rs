@@ -64,7 +64,7 @@ impl Hub {
         count
     }
 
-    /// These starts, and removed ones that still have copies: the caller expects that no copy runs afterwards.
+    /// Returns `dots` plus the removed starts that still have copies: the caller expects no copy to run after the stop.
     fn with_removed(&self, key: &Key, dots: &[Dot]) -> SmallVec<[Dot; 1]> {
         let rows = self.registry.record(key).map_or(&[][..], |record| record.rows()).iter().map(Row::dot);
         let removed = rows.filter(|dot| !dots.contains(dot) && self.registry.context().covers(*dot));
@@ -79,7 +79,7 @@ impl Hub {
         }
     }
 
-    /// This node removes starts of a child, for a user or because the child is done.
+    /// Removes starts of a child and broadcasts the removal, on a user's request or because the child has finished.
     pub(crate) fn retract(&mut self, step: &mut Step<'_>, key: &Key, dots: &[Dot]) {
         self.replication.count_op();
         self.outbox.stop(&self.registry, &key.id, dots);
@@ -92,7 +92,7 @@ impl Hub {
         rows.iter().any(|row| dots.contains(&row.dot()))
     }
 
-    /// An instance is gone: updates the stops that wait for it.
+    /// Updates the stop requests that wait for an instance which is now gone.
     pub(crate) fn note_stopped(&mut self, key: &Key, row: &Row, confirmed: bool) {
         #[cfg(feature = "sabotage")]
         if self.is_sabotaged(crate::config::Sabotage::KeepStopsOpen) {
@@ -115,7 +115,8 @@ impl Hub {
         }
     }
 
-    /// A member is lost. Stops after `acked` report `NodeDown` for it, since it may have restarted their children.
+    /// Makes the stops after operation `acked` report `NodeDown` for a lost member, which may have missed them and
+    /// restarted their children.
     pub(crate) fn doubt_stops(&mut self, node: &NodeId, acked: u64) {
         self.requests.restate(|open| {
             let Open::Stop(stop) = open else { return };
@@ -126,8 +127,8 @@ impl Hub {
         });
     }
 
-    /// Once every member knows of a stop, no claim can come up any more; one that did before is waited for. True if
-    /// there is one.
+    /// Reopens the slots of a stop whose children have new claims, and returns whether there were any. New claims can
+    /// appear until every member knows of the stop.
     pub(crate) fn recheck_stop(&mut self, number: Number) -> bool {
         let Some(Open::Stop(stop)) = self.requests.get(number) else { return false };
         let ended = |slot: &StopSlot| !slot.pending && slot.failure.is_none();
