@@ -29,7 +29,7 @@ impl Hub {
         }
     }
 
-    /// Handlers that take too long are not waited for.
+    /// Starts instances with their declared specs if the handlers have timed out.
     pub(crate) fn expire_alters(&mut self, step: &mut Step<'_>) {
         while let Some(sequence) = self.supervisor.alters.expired(step.now) {
             if self.may_still_start(step, sequence)
@@ -37,13 +37,13 @@ impl Hub {
             {
                 self.start_altered(step, sequence, spec);
             }
-            // Whatever became of it, it waits no longer.
+            // End the wait in every case, so that the loop advances.
             self.supervisor.alters.forget(sequence);
         }
     }
 
-    /// Whether an instance may still start after its wait for handlers, in which the view may have changed. If not,
-    /// gives up its claim, and the child is reconciled again.
+    /// Whether an instance may still start after waiting for the handlers, during which the view may have changed. If
+    /// not, this node gives up the claim and reconciles the child again.
     fn may_still_start(&mut self, step: &mut Step<'_>, sequence: u64) -> bool {
         if !self.supervisor.alters.is_asked(sequence) {
             return false;

@@ -8,10 +8,10 @@ use crate::config::limits;
 use crate::spec::ChildSpec;
 use crate::time::Time;
 
-/// How long the user's handlers may take over one child; then it is started as it was declared.
+/// How long the user's handlers may take for one child. After that, the child starts with its declared spec.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What was asked for one instance.
+/// A pending request to alter one instance's spec.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Asked {
     spec: Arc<ChildSpec>,
@@ -38,7 +38,8 @@ impl Alters {
         self.asked.insert(sequence, Asked { spec, until: now + TIMEOUT });
     }
 
-    /// An answer came: what the instance is to be started with. `None` if it does not wait (any more).
+    /// Ends an instance's wait, and returns the spec to start it with: `answer` if that is valid, else the declared
+    /// spec. `None` if the instance is not waiting.
     pub(crate) fn answered(&mut self, sequence: u64, answer: Arc<ChildSpec>) -> Option<Arc<ChildSpec>> {
         let declared = self.asked.remove(&sequence)?.spec;
         let fits =
@@ -46,7 +47,7 @@ impl Alters {
         Some(if fits { answer } else { declared })
     }
 
-    /// The longest-waiting instance, if its time is over.
+    /// The longest-waiting instance, if its deadline has passed.
     pub(crate) fn expired(&self, now: Time) -> Option<u64> {
         self.asked.first_key_value().filter(|(_, asked)| asked.until <= now).map(|(sequence, _)| *sequence)
     }
@@ -60,7 +61,7 @@ impl Alters {
         self.asked.contains_key(&sequence)
     }
 
-    /// An instance is not to be started after all; whether it waited.
+    /// Cancels an instance's wait. Returns whether it was waiting.
     pub(crate) fn forget(&mut self, sequence: u64) -> bool {
         self.asked.remove(&sequence).is_some()
     }

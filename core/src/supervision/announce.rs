@@ -1,4 +1,4 @@
-//! The hooks around starts, ends and moves. Those of one step are gathered into batches.
+//! Emits the hooks for starts, stops and moves. The hooks of one step are batched.
 
 use alloc::vec::Vec;
 
@@ -19,7 +19,7 @@ impl Hub {
         step.moving.push((owner, key.id.clone()));
     }
 
-    /// A row is gone, here or elsewhere.
+    /// Reports the removal of a local or remote row to hooks and to waiting stop requests.
     pub(crate) fn unregister(&mut self, step: &mut Step<'_>, key: &Key, row: &Row, confirmed: bool) {
         if row.state == RowState::Running {
             let pid = self.registry.pid(row);
@@ -29,7 +29,7 @@ impl Hub {
         self.note_stopped(key, row, confirmed);
     }
 
-    /// An instance of this node serves no longer, although it has yet to end.
+    /// Reports that a local instance no longer serves, although it may not have ended yet.
     pub(crate) fn child_is_hidden(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let pid = Pid { node: self.me.node.clone(), boot: self.part.minted(), sequence };
         self.changed(step, &key.id);
@@ -44,7 +44,7 @@ impl Hub {
         self.hook(step, HookEvent::ChildSuperseded { id: key.id.clone(), pid, winner });
     }
 
-    /// Gives out the starts of this step as one batch.
+    /// Emits the starts of this step as one batch, after their `PreChildrenStart` hook.
     pub(crate) fn announce_starts(&mut self, step: &mut Step<'_>) {
         if step.starting.is_empty() {
             return;

@@ -1,4 +1,4 @@
-//! An instance of this node has come up, failed to, ended, or answered.
+//! Handles events of local instances: started, failed to start, exited, replied.
 
 use smallvec::SmallVec;
 use smol_str::SmolStr;
@@ -16,7 +16,7 @@ use crate::spec::{Restart, Role};
 impl Hub {
     pub(crate) fn child(&mut self, step: &mut Step<'_>, sequence: u64, event: ChildEvent) {
         if self.supervisor.get(sequence).is_some_and(|local| local.reserved) {
-            // The driver was never asked to start it.
+            // Ignore the event: the driver was never asked to start this instance.
             return;
         }
         match event {
@@ -48,7 +48,7 @@ impl Hub {
             return self.standby_started(step, &key, sequence);
         }
         self.registry.edit_mine(&key, |row| row.state = RowState::Running);
-        // A first owner that is the home, too, is never seen to be passive.
+        // A first owner that is also the home promotes its copy before publishing it, so it never appears passive.
         let changed = self.promotes_itself(&key) && self.take_role(step, &key, Role::Active);
         let Some(row) = self.publish(&key) else { return };
         step.look_at(&key);
@@ -97,10 +97,10 @@ impl Hub {
         let failure = ChildFailure::StartFailed(reason.clone());
         self.hook(step, HookEvent::ChildStartFailed { id: key.id.clone(), reason: failure.clone() });
         self.plan_restart(step, &key, Some(dot));
-        // A home that grants an unreadable child has missed the announcement, perhaps because it came before the start.
+        // If the spec is unreadable here, the home has missed the announcement, which may have overtaken the start.
         self.announce_unreadable(&key);
         if stood_by {
-            // The child still runs, or its state is kept, so the start has not failed.
+            // Only a standby failed. The child still runs or its state is kept, so the start has not failed.
             return;
         }
         let node = self.me.node.clone();
@@ -122,7 +122,7 @@ impl Hub {
         };
         let by_itself = match reason {
             ExitReason::Normal => true,
-            // What is wrong with a copy that is not needed any more does not concern the others.
+            // An error in a copy that is no longer needed must not end the child's other copies.
             ExitReason::Error(_) => local.stop != Some(StopReason::Locked) && !serves_elsewhere(),
             _ => false,
         };
@@ -148,7 +148,7 @@ impl Hub {
         // The exit of a standby or of a frozen copy does not end the child.
         if is_over && !given {
             if row.state == RowState::Running {
-                // Other copies may have yet to come up, and never will.
+                // Resolve the start now: copies that are still pending will never come up.
                 let pid = self.registry.pid(&row);
                 self.resolve(row.dot(), || Outcome::Started(smallvec::smallvec![pid]));
             }
@@ -159,7 +159,7 @@ impl Hub {
         }
     }
 
-    /// Whether an instance that ended by itself ends its child with it.
+    /// Whether this exit ends the child for good, according to its restart rule.
     fn is_over(&self, key: &Key, dot: Dot, reason: &ExitReason) -> bool {
         let starts = self.registry.record(key).map_or(&[][..], |record| record.starts());
         let Some(start) = starts.iter().find(|start| start.dot == dot) else { return false };
@@ -183,7 +183,7 @@ impl Hub {
     }
 }
 
-/// How an instance ended by itself, for an operator.
+/// Describes an exit reason for operators.
 fn words(reason: &ExitReason) -> SmolStr {
     match reason {
         ExitReason::Error(why) => crate::hub::bounded(why.clone()),

@@ -1,4 +1,4 @@
-//! Why children have failed recently: kept for operators who ask, and part of no decision.
+//! Recent failure reasons of children. They are kept only for operators, and affect no decision.
 
 use alloc::collections::BTreeMap;
 
@@ -7,15 +7,15 @@ use smol_str::SmolStr;
 use crate::id::NodeId;
 use crate::registry::Key;
 
-/// Children whose last failure is remembered; each with a reason of up to a kibibyte.
+/// The maximum number of remembered failures. Each reason takes up to 1 KiB.
 const MOST: usize = 1_024;
 
-/// The last failure of each child that has not come up since. Two hubs that differ in it alone are equal.
+/// The last failure of each child that has not come up since. Equality and hashing ignore the contents.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Failing(BTreeMap<Key, (NodeId, SmolStr)>);
 
 impl Failing {
-    /// A child has failed on a node. Where too many have, another one is forgotten: it is remembered again at its next
+    /// Records a child's failure on a node. A full table evicts another child, which is recorded again at its next
     /// failure.
     pub(crate) fn note(&mut self, key: &Key, node: &NodeId, reason: SmolStr) {
         if self.0.len() >= MOST && !self.0.contains_key(key) {
@@ -24,14 +24,14 @@ impl Failing {
         self.0.insert(key.clone(), (node.clone(), reason));
     }
 
-    /// A copy of a child serves on a node: what failed there before is over.
+    /// Clears a child's failure if it happened on `node`, where a copy now serves.
     pub(crate) fn is_up(&mut self, key: &Key, node: &NodeId) {
         if self.of(key).is_some_and(|(failed, _)| failed == node) {
             self.0.remove(key);
         }
     }
 
-    /// A child is declared no more.
+    /// Clears the failure of a child that is no longer declared.
     pub(crate) fn forget(&mut self, key: &Key) {
         self.0.remove(key);
     }
@@ -71,7 +71,7 @@ mod tests {
         }
         assert_eq!(failing.0.len(), MOST);
         failing.is_up(&key(2 * MOST - 1), &NodeId::new("n2").unwrap());
-        assert!(failing.of(&key(2 * MOST - 1)).is_some(), "it serves elsewhere, and still fails here");
+        assert!(failing.of(&key(2 * MOST - 1)).is_some(), "a copy on another node does not clear it");
         failing.is_up(&key(2 * MOST - 1), &node);
         assert!(failing.of(&key(2 * MOST - 1)).is_none());
     }

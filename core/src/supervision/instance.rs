@@ -1,4 +1,4 @@
-//! An instance of this node is started, asked to stop, and removed; its row is its claim.
+//! Starts, stops and removes local instances. An instance's row in the registry is this node's claim on the child.
 
 use smol_str::SmolStr;
 
@@ -12,14 +12,14 @@ use crate::registry::{Key, ME, Record, Row};
 use crate::supervision::Local;
 
 impl Hub {
-    /// Starts a copy of the winning start, as `act` says, and returns its sequence. Other members learn of it when it
-    /// is up, or ahead of the next mark.
+    /// Starts a copy of the winning start according to `act`, and returns its sequence. Its row is broadcast when it is
+    /// up, or ahead of the next mark.
     pub(crate) fn start_instance(&mut self, step: &mut Step<'_>, key: &Key, act: &Act) -> Option<u64> {
         let record = self.registry.record(key)?;
         let (dot, spec) = record.winner().map(|start| (start.dot, start.spec.clone()))?;
         let reserved = record.mine().map(|row| row.sequence);
         let token = self.take_token(step, key)?;
-        // A restart that the view held up counts from now, not from when it was planned.
+        // A restart that a view change delayed counts from now, not from its planned time.
         self.supervisor.began(key, step.now);
         let sequence = match reserved {
             Some(sequence) => self.supervisor.launch(sequence),
@@ -60,7 +60,7 @@ impl Hub {
             return Some(self.quorum.token());
         }
         if !self.quorum.is_leased() {
-            // No confirmed view sets the lineage, and a reset or an earlier strategy may have raised it.
+            // Without leases no confirmed view sets the lineage, yet a reset or an earlier strategy may have raised it.
             self.quorum.lineage = self.quorum.lineage.max(self.quorum.memory.known().lineage);
         }
         let token = self.next_token();
@@ -82,7 +82,7 @@ impl Hub {
         true
     }
 
-    /// The next token, if this node may hand one out.
+    /// The next token, if this node may issue one.
     pub(crate) fn next_token(&self) -> Option<u64> {
         if !self.quorum.is_leased() {
             return Some(self.quorum.token() + 1);
@@ -99,7 +99,7 @@ impl Hub {
         if !self.supervisor.stop(sequence, why) {
             return;
         }
-        // The start must come before the stop, should both fall into one step.
+        // Emit pending starts first, in case this instance starts and stops in the same step.
         self.announce_starts(step);
         let (hub, id, deadline) = (self.config.id.clone(), key.id.clone(), self.config.stop_timeout);
         let was_up = self
@@ -115,8 +115,8 @@ impl Hub {
         // Set first, so that bounced messages are not dispatched to this instance again.
         self.registry.edit_mine(key, |row| row.state = RowState::Stopping);
         self.leave_source(step, key, sequence);
-        // A later home must not take it for the copy that goes on, and end the other one. Stops and plain cold moves
-        // have no other.
+        // Publish `Stopping`, or a later home might pick this copy as the survivor and end the other one. Stops and
+        // plain cold moves have no other copy, so they can skip the update.
         let is_plain = |way: Way| !way.hot && !way.hands_over;
         if why == StopReason::Stopped || why == StopReason::Moved && is_plain(self.way(key)) {
             self.publish_once(key);
@@ -132,13 +132,13 @@ impl Hub {
         step.fx.push(Effect::Stop { hub, id, sequence, why, deadline });
     }
 
-    /// Gives up a claim without an instance: a state that was kept, or a restart.
+    /// Gives up a claim that has no running instance: a kept state, or a pending restart.
     pub(crate) fn drop_claim(&mut self, step: &mut Step<'_>, sequence: u64) {
         self.migrations.end_source(sequence);
         self.end_instance(step, sequence);
     }
 
-    /// Takes an instance that has ended out of all tables, and gives up its claim.
+    /// Removes an ended instance from all tables, and broadcasts the end of its claim.
     pub(crate) fn end_instance(&mut self, step: &mut Step<'_>, sequence: u64) -> Option<(Local, Row)> {
         let (local, row) = self.remove_instance(step, sequence)?;
         #[cfg(feature = "sabotage")]
@@ -149,13 +149,13 @@ impl Hub {
         Some((local, row))
     }
 
-    /// The same, but other members keep the row until the caller publishes that of the next instance.
+    /// Like `end_instance`, but other members keep the row until the caller publishes the next instance's row.
     pub(crate) fn remove_instance(&mut self, step: &mut Step<'_>, sequence: u64) -> Option<(Local, Row)> {
         let key = self.supervisor.get(sequence)?.key.clone();
         self.leave_source(step, &key, sequence);
         self.migrations.end_source(sequence);
         if self.migrations.had_long_freeze(sequence) {
-            // The wait between two failed moves was for that copy alone.
+            // The back-off after a failed move applied only to this copy.
             self.supervisor.release(&key);
         }
         self.migrations.forget(sequence);
@@ -164,7 +164,7 @@ impl Hub {
         self.answer_orphans(step, sequence, &key);
         let row = self.registry.take_row(&key, ME, Some(sequence))?;
         if !row.published {
-            // The home waits for a claim to come of its grant, and the next copy needs a higher token.
+            // Publish the row anyway: the home expects a claim for its grant, and the next copy needs a higher token.
             self.outbox.row(&self.registry, &key.id, &row);
         }
         step.look_at(&key);
@@ -183,7 +183,7 @@ impl Hub {
         Some(row)
     }
 
-    /// The same, unless other members know of the instance.
+    /// Broadcasts this node's claim on a child, unless it has been broadcast before.
     pub(crate) fn publish_once(&mut self, key: &Key) {
         if self.registry.record(key).and_then(Record::mine).is_some_and(|row| !row.published) {
             self.publish(key);

@@ -1,10 +1,10 @@
-//! How much a step looks at, in what grows with the number of children: records of the registry, and instances. Counted
-//! in simulations, which hold it against a bound (S27); elsewhere there is nothing to count with.
+//! Counts the registry records and instances that a step visits. Simulations check the count against a bound (oracle
+//! S27). Without the `buggify` feature the counter is compiled out.
 
 #[cfg(feature = "buggify")]
 use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// A count that is no part of the state it is kept in: two states that differ in it are equal.
+/// A counter that equality and hashing ignore, so that it does not affect comparisons of the surrounding state.
 #[derive(Default)]
 pub(crate) struct Looks {
     #[cfg(feature = "buggify")]
@@ -12,7 +12,7 @@ pub(crate) struct Looks {
 }
 
 impl Looks {
-    /// So many more were looked at.
+    /// Counts `more` visits.
     #[inline]
     pub(crate) fn add(&self, more: usize) {
         #[cfg(feature = "buggify")]
@@ -22,7 +22,7 @@ impl Looks {
         let _ = more;
     }
 
-    /// How many there were in all.
+    /// The total number of visits.
     #[cfg(feature = "buggify")]
     pub(crate) fn count(&self) -> usize {
         self.count.load(Relaxed)

@@ -1,4 +1,4 @@
-//! The instances of this node, and the rules by which one that ended is started again.
+//! This node's instances, and the rules for restarting them.
 
 mod alter;
 pub(crate) mod alters;
@@ -24,16 +24,16 @@ use crate::time::Time;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Local {
     pub(crate) key: Key,
-    /// Set once it was asked to stop.
+    /// The stop reason, once the instance has been asked to stop.
     pub(crate) stop: Option<StopReason>,
-    /// It has ended; what is left of it is a state for its successor.
+    /// The instance has ended, and only its state is kept for a successor.
     pub(crate) kept: bool,
-    /// It has yet to be started: it waits for the end of a back-off.
+    /// The instance has not started yet, because it waits for a back-off to end.
     pub(crate) reserved: bool,
 }
 
 impl Local {
-    /// Whether it is a claim for which the driver runs nothing.
+    /// Whether this is only a claim, for which the driver runs nothing.
     pub(crate) fn is_idle(&self) -> bool {
         self.kept || self.reserved
     }
@@ -43,7 +43,7 @@ impl Local {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
     at: Time,
-    /// Its restart intensity is reached: it waits until the window has room.
+    /// The child has reached its restart limit, and waits until an earlier restart leaves the window.
     intense: bool,
 }
 
@@ -52,7 +52,7 @@ pub(crate) struct Plan {
 struct Restarts {
     /// The starts whose instances failed.
     of: SmallVec<[Dot; 1]>,
-    /// When each restart recently was planned for.
+    /// The planned times of recent restarts.
     times: VecDeque<Time>,
 }
 
@@ -61,21 +61,21 @@ struct Restarts {
 pub(crate) struct Supervisor {
     sequence: u64,
     instances: BTreeMap<u64, Local>,
-    /// Those that are not up yet.
+    /// The instances that are not up yet.
     starting: BTreeSet<u64>,
-    /// For how many the driver runs nothing.
+    /// How many entries of `instances` are only claims, for which the driver runs nothing.
     idle: usize,
     restarts: BTreeMap<Key, Restarts>,
     held: BTreeMap<Key, Time>,
     due: BTreeSet<(Time, Key)>,
     pub(crate) failing: failing::Failing,
     pub(crate) alters: alters::Alters,
-    /// Instances that were looked at among others.
+    /// Counts visited instances, so that simulations can bound the work of a step.
     pub(crate) looks: Looks,
 }
 
 impl Supervisor {
-    /// A new instance; its sequence was never given before.
+    /// Adds a starting instance, and returns its new, unique sequence.
     pub(crate) fn add(&mut self, key: Key) -> u64 {
         self.sequence += 1;
         self.instances.insert(self.sequence, Local { key, stop: None, kept: false, reserved: false });
@@ -83,7 +83,7 @@ impl Supervisor {
         self.sequence
     }
 
-    /// The same for an instance that is started later.
+    /// Like [`Supervisor::add`], for an instance that starts later.
     pub(crate) fn reserve(&mut self, key: Key) -> u64 {
         self.sequence += 1;
         self.instances.insert(self.sequence, Local { key, stop: None, kept: false, reserved: true });
@@ -91,7 +91,7 @@ impl Supervisor {
         self.sequence
     }
 
-    /// An instance that was reserved is started.
+    /// Marks a reserved instance as starting.
     pub(crate) fn launch(&mut self, sequence: u64) -> u64 {
         if self.instances.get_mut(&sequence).is_some_and(|local| core::mem::take(&mut local.reserved)) {
             self.idle -= 1;
@@ -104,7 +104,7 @@ impl Supervisor {
         self.instances.get(&sequence)
     }
 
-    /// Marks an instance as asked to stop. False if it was before, or is not there.
+    /// Marks an instance as asked to stop. Returns false if it is unknown or already marked.
     pub(crate) fn stop(&mut self, sequence: u64, why: StopReason) -> bool {
         match self.instances.get_mut(&sequence) {
             Some(local) if local.stop.is_none() => {
@@ -115,7 +115,7 @@ impl Supervisor {
         }
     }
 
-    /// An instance has ended, and its state is kept.
+    /// Records that an instance has ended and that its state is kept.
     pub(crate) fn keep(&mut self, sequence: u64) {
         self.starting.remove(&sequence);
         if let Some(local) = self.instances.get_mut(&sequence)
@@ -125,7 +125,7 @@ impl Supervisor {
         }
     }
 
-    /// An instance is up.
+    /// Records that an instance is up.
     pub(crate) fn started(&mut self, sequence: u64) {
         self.starting.remove(&sequence);
     }
@@ -134,12 +134,12 @@ impl Supervisor {
         self.starting.contains(&sequence)
     }
 
-    /// How many are not up yet.
+    /// How many instances are not up yet.
     pub(crate) fn starting_len(&self) -> usize {
         self.starting.len()
     }
 
-    /// The instances behind `sequence` that are not up yet, oldest first.
+    /// The instances after `sequence` that are not up yet, oldest first.
     pub(crate) fn starting_after(&self, sequence: u64) -> impl Iterator<Item = (u64, &Key)> {
         let from = (core::ops::Bound::Excluded(sequence), core::ops::Bound::Unbounded);
         let starting = self.starting.range(from).inspect(|_| self.looks.add(1));
@@ -153,17 +153,17 @@ impl Supervisor {
         Some(local)
     }
 
-    /// Whether there is no instance, and no state of one that has ended.
+    /// Whether this node has no instance, reservation or kept state.
     pub(crate) fn is_empty(&self) -> bool {
         self.instances.is_empty()
     }
 
-    /// Whether there is no instance, but for states of some that have ended.
+    /// Whether this node runs no instance. Reservations and kept states do not count.
     pub(crate) fn runs_none(&self) -> bool {
         self.instances.len() == self.idle
     }
 
-    /// How many instances there are.
+    /// The number of instances, without reservations and kept states.
     pub(crate) fn len(&self) -> usize {
         self.instances.len() - self.idle
     }
@@ -172,13 +172,13 @@ impl Supervisor {
         self.instances.iter().inspect(|_| self.looks.add(1)).map(|(sequence, local)| (*sequence, local))
     }
 
-    /// The instances behind `sequence`, oldest first.
+    /// The instances after `sequence`, oldest first.
     pub(crate) fn after(&self, sequence: u64) -> impl Iterator<Item = (u64, &Local)> {
         let from = (core::ops::Bound::Excluded(sequence), core::ops::Bound::Unbounded);
         self.instances.range(from).inspect(|_| self.looks.add(1)).map(|(sequence, local)| (*sequence, local))
     }
 
-    /// An instance of this start has failed.
+    /// Records that an instance of this start has failed.
     pub(crate) fn failed(&mut self, key: &Key, dot: Dot) {
         let of = &mut self.restarts.entry(key.clone()).or_default().of;
         if !of.contains(&dot) {
@@ -214,7 +214,7 @@ impl Supervisor {
         Plan { at, intense }
     }
 
-    /// A restart that was due earlier begins only now: its window counts from here.
+    /// Moves a delayed restart to `now` in the history, so that it counts against the window from its actual time.
     pub(crate) fn began(&mut self, key: &Key, now: Time) {
         if let Some(planned) = self.restarts.get_mut(key).and_then(|restarts| restarts.times.back_mut()) {
             *planned = now.max(*planned);
@@ -247,7 +247,7 @@ impl Supervisor {
         self.release(key);
     }
 
-    /// These starts are removed. If no other start of the child has failed, its restart history goes too.
+    /// Handles the removal of starts. Drops the child's restart history unless another of its starts has failed.
     pub(crate) fn removed(&mut self, key: &Key, dots: &[Dot]) {
         let Some(restarts) = self.restarts.get_mut(key) else { return };
         restarts.of.retain(|dot| !dots.contains(dot));
@@ -256,14 +256,14 @@ impl Supervisor {
         }
     }
 
-    /// A child does not wait any more.
+    /// Cancels a child's back-off.
     pub(crate) fn release(&mut self, key: &Key) {
         if let Some(until) = self.held.remove(key) {
             self.due.remove(&(until, key.clone()));
         }
     }
 
-    /// Lets go of a child whose wait is over.
+    /// Releases and returns the next child whose back-off has ended.
     pub(crate) fn next_due(&mut self, now: Time) -> Option<Key> {
         let (at, _) = self.due.first()?;
         if *at > now {
@@ -271,7 +271,7 @@ impl Supervisor {
         }
         let (_, key) = self.due.pop_first()?;
         self.held.remove(&key);
-        // It is started now, not when it was planned: a node that was paused must not make up for lost time.
+        // Count the restart from now, so that a node that was suspended does not catch up with a burst of restarts.
         self.began(&key, now);
         Some(key)
     }
@@ -280,7 +280,7 @@ impl Supervisor {
         self.due.first().map(|(at, _)| *at)
     }
 
-    /// Forgets failures that no window reaches any more.
+    /// Drops the restart histories that lie entirely outside the window.
     pub(crate) fn prune(&mut self, now: Time, window: Duration) {
         let held = &self.held;
         self.restarts.retain(|key, restarts| {
@@ -311,7 +311,7 @@ mod tests {
         assert_eq!(plan(1), Plan { at: Time::from_millis(11), intense: false });
         assert_eq!(plan(12), Plan { at: Time::from_millis(32), intense: false });
         assert_eq!(plan(33), Plan { at: Time::from_millis(73), intense: false });
-        // The fifth has to wait until the first is out of the window.
+        // The fifth restart waits until the first has left the window.
         assert_eq!(plan(80), Plan { at: Time::from_millis(4_000), intense: true });
         assert_eq!(plan(4_001), Plan { at: Time::from_millis(4_011), intense: true });
     }

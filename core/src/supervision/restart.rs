@@ -1,4 +1,5 @@
-//! A claim lasts through the back-off of a child that failed, so a restart needs no grant (M2).
+//! Restarts of failed instances. The claim lasts through the back-off, so a restart needs no grant (rule M2 in
+//! `docs/placement.md`).
 
 use crate::config::{Migration, limits};
 use crate::driver::StopReason;
@@ -7,8 +8,8 @@ use crate::protocol::Act;
 use crate::registry::{Dot, Key, ME, Row};
 
 impl Hub {
-    /// Takes a failed instance out of all tables. Its claim passes to the next one, unless the child belongs elsewhere
-    /// by now.
+    /// Removes a failed instance from all tables. Its claim passes to the next instance, unless the child now belongs
+    /// elsewhere.
     pub(super) fn end_failed(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         if !self.may_keep_claim(key) || self.registry.rows_of(ME) > limits::ROWS {
             self.end_instance(step, sequence);
@@ -35,7 +36,8 @@ impl Hub {
         }
     }
 
-    /// To give a claim up doubles nothing. The home grants the child again, if a node may take a new copy.
+    /// Whether this node may keep its claim for a restart. Giving it up is always safe: the home grants the child again
+    /// if a node may take a new copy.
     fn may_keep_claim(&self, key: &Key) -> bool {
         !self.quorum.locked
             && self.owns(key)
@@ -44,7 +46,8 @@ impl Hub {
             && !self.is_passed_over(key)
     }
 
-    /// Whether a home may be starting a second copy that serves, where leases promise that the later copy has the higher token.
+    /// Whether a local restart could race with the home's start of a second serving copy. With leases, the later copy
+    /// must have the higher token.
     fn may_race_for_token(&self, key: &Key) -> bool {
         let way = self.way(key);
         let overlaps = way.hot && !way.hands_over || self.config.migration == Migration::Autonomous;
@@ -61,8 +64,8 @@ impl Hub {
         others >= self.view.copies() && self.config.migration != Migration::Autonomous
     }
 
-    /// Whether a copy may run that no visible row shows: by a grant that was pending as the view changed, or on a lost
-    /// member whose lease lasts. Neither outlives the next complete view.
+    /// Whether a copy may be running without a visible row: through a grant that was pending when the view changed, or
+    /// on a lost member whose lease has not expired. A complete view rules out both.
     pub(crate) fn may_run_unseen(&self, key: &Key) -> bool {
         let is_hidden = |row: &Row| !self.registry.is_visible(row.host);
         let has_hidden = || self.registry.record(key).is_some_and(|record| record.rows().iter().any(is_hidden));

@@ -1,4 +1,4 @@
-//! A copy of this node becomes active or passive, as its home has granted.
+//! Makes a local copy active or passive, as granted by the child's home.
 
 use crate::driver::Effect;
 use crate::hook::HookEvent;
@@ -30,7 +30,7 @@ impl Hub {
         may && self.registry.edit_mine(key, |row| row.role = role).is_some()
     }
 
-    /// Tells an instance of this node which part it plays.
+    /// Emits `SetRole`, which notifies a local instance of its role and token.
     pub(crate) fn emit_role(&self, step: &mut Step<'_>, key: &Key, row: &Row) {
         step.fx.push(Effect::SetRole {
             hub: self.config.id.clone(),
