@@ -18,11 +18,11 @@ impl Hub {
         }
     }
 
-    /// Once an interval, this node's load is asked for.
+    /// Asks the driver for this node's load, once per interval.
     pub(crate) fn ask_for_load(&mut self, step: &mut Step<'_>) {
         let Some(at) = self.placement.load_at.filter(|at| *at <= step.now) else { return };
         if let Some(options) = self.balancing() {
-            // A node that was stopped for long does not make up for what it missed.
+            // After a long stall, skip the missed samples instead of catching up.
             self.placement.load_at = Some((at + options.push_interval).max(step.now));
             step.fx.push(Effect::SampleLoad { hub: self.config.id.clone() });
         }
@@ -40,7 +40,7 @@ impl Hub {
         self.record_load(step, &me, &sample);
     }
 
-    /// The load of a node.
+    /// Records a node's load sample. The leader also emits the updated scoreboard.
     pub(crate) fn record_load(&mut self, step: &mut Step<'_>, node: &NodeId, sample: &LoadSample) {
         let Some(options) = self.balancing() else { return };
         self.placement.balancer.sample(node, sample, &options);
@@ -73,8 +73,8 @@ impl Hub {
             && self.registry.record(key).and_then(|record| record.subject(key)).is_some_and(lacks)
     }
 
-    /// The owners of a child and as many more nodes as it lacks: those that run it already, then by the scoreboard.
-    /// `None` if no further node can take it.
+    /// The child's owners, filled up to the number of copies: first with nodes that already run it, then by the
+    /// scoreboard. `None` if no node could be added.
     pub(super) fn balance(&mut self, key: &Key) -> Option<Vec<NodeId>> {
         let options = self.balancing().filter(|_| self.leads())?;
         let record = self.registry.record(key)?;
@@ -90,7 +90,7 @@ impl Hub {
             }
         }
         let mut candidates = self.view.takers(&subject);
-        // A locked leader chooses no node, but leaves the copies of members that serve where they are.
+        // A locked leader chooses no new node. It only pins existing copies where they are.
         while nodes.len() < self.view.copies() && !self.quorum.locked {
             candidates.retain(|candidate| !nodes.contains(candidate));
             let Some(chosen) = self.placement.balancer.choose(&candidates, &options) else { break };

@@ -1,7 +1,7 @@
-//! What the home of a child grants: a pure function of all members' claims and of where the copies belong.
+//! Computes the grants of a child's home, as a pure function of all members' claims and of the target nodes.
 //!
-//! The grants of one decision may be carried out in any order, and any of them never. Each changes a claim, and the
-//! home decides again.
+//! Members may carry out the grants of one decision in any order, or not at all. Each executed grant changes a claim,
+//! and the home then decides again.
 
 use core::cmp::Reverse;
 
@@ -13,7 +13,7 @@ use crate::protocol::RowState::{self, Kept, Running, Standby, Starting, Stopping
 use crate::protocol::{Act, Stamp};
 use crate::spec::Role;
 
-/// As many as a child has copies.
+/// A short list, typically with one element for each copy of a child.
 pub(super) type Several<T> = SmallVec<[T; 3]>;
 
 /// A member's claim of a child: it has an instance, is about to, or keeps the state of one.
@@ -21,11 +21,12 @@ pub(super) type Several<T> = SmallVec<[T; 3]>;
 pub(super) struct Claim<'a> {
     pub(super) node: &'a NodeId,
     pub(super) stamp: Stamp,
-    /// Lineage and counter.
+    /// The fencing token, as lineage and counter.
     pub(super) token: (u32, u64),
-    /// Its last instance failed, and the next one is not up.
+    /// The member's last instance failed, and its restart is waiting for a back-off.
     pub(super) backs_off: bool,
-    /// It is of another start than the winner. Its member ends it unasked; until then it takes a place.
+    /// The claim is for a start other than the winner. Its member ends it without a grant; until then it counts as a
+    /// copy.
     pub(super) outdated: bool,
 }
 
@@ -33,11 +34,11 @@ pub(super) struct Claim<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(not(any(test, feature = "buggify")), expect(unreachable_pub, reason = "only simulations see it"))]
 pub struct Grant {
-    /// The member that is to obey.
+    /// The member that receives the grant.
     pub to: NodeId,
-    /// Its claim as the home saw it.
+    /// The member's claim, as the home saw it.
     pub claim: Option<Stamp>,
-    /// What it is to do.
+    /// The action that the member must carry out.
     pub act: Act,
 }
 
@@ -48,17 +49,17 @@ pub(super) struct How {
     pub(super) hot: bool,
     /// The state moves with the child, which has one copy.
     pub(super) hands_over: bool,
-    /// The state of a copy that is one too many goes to the one that stays.
+    /// The state of a surplus copy is merged into the copy that stays.
     pub(super) merges: bool,
     /// One copy is active, the others are passive.
     pub(super) one_active: bool,
-    /// A new copy waits for no other to end.
+    /// A new copy starts without waiting for the old one to end.
     pub(super) autonomous: bool,
-    /// Each instance is to have a higher token than those before it.
+    /// Leases are in use, so each instance must have a higher token than its predecessors.
     pub(super) leased: bool,
 }
 
-/// The next grants for a declared child, at most one a member; none once all is as wanted.
+/// The next grants for a declared child, at most one for each member. Empty once the child is placed as wanted.
 pub(super) fn decide(claims: &[Claim<'_>], targets: &[&NodeId], how: How) -> Several<Grant> {
     let mut child = Child { claims, targets, how, grants: Several::new() };
     if how.hands_over {
@@ -78,7 +79,7 @@ pub(super) fn decide(claims: &[Claim<'_>], targets: &[&NodeId], how: How) -> Sev
     child.grants
 }
 
-/// A decision in the making.
+/// The inputs for one child's decision, and the grants collected so far.
 struct Child<'a> {
     claims: &'a [Claim<'a>],
     targets: &'a [&'a NodeId],
@@ -87,7 +88,7 @@ struct Child<'a> {
 }
 
 impl<'a> Child<'a> {
-    /// Without handover: misplaced copies end, and free targets start theirs as places become free.
+    /// Places a child without handover: ends misplaced copies, and starts new ones at targets as the copy count allows.
     fn place(&mut self) {
         let wanted = self.targets.len();
         let serving = self.all(Running);
@@ -100,7 +101,8 @@ impl<'a> Child<'a> {
 
         let taken = match (self.how.autonomous, self.how.leased) {
             (false, _) => self.claims.len() - replaced,
-            // A copy that is starting may have yet to be handed its token. No copy overlaps with more than one before it.
+            // A starting copy may not have its token yet, so it counts. No copy overlaps with more than one
+            // predecessor.
             (true, true) => {
                 let starting = self.claims.iter().filter(|claim| claim.stamp.state == Starting).count();
                 (placed + starting).max(self.claims.len().saturating_sub(wanted))
@@ -113,16 +115,16 @@ impl<'a> Child<'a> {
         }
     }
 
-    /// With handover: one thing at a time, so that every state has one next place.
+    /// Places a child with handover. Takes one step at a time, so that every state has exactly one destination.
     fn place_with_state(&mut self) {
-        // A copy that is ending may leave a state.
+        // Wait for ending copies, since they may leave a state.
         if self.claims.iter().any(|claim| claim.outdated || claim.is(Stopping)) {
             return;
         }
         let mut serving = self.all(Running);
         if self.how.hot && !self.how.merges {
-            // At the end of a hot move both rows say that they serve, and only the later copy has the state. It stays,
-            // even if the child is wanted back by now.
+            // At the end of a hot move both rows are `Running`, but only the later copy has the state. That copy stays,
+            // even if the target has since changed back.
             serving.sort_by_key(|claim| Reverse(claim.rank()));
         }
         let mut kept = self.all(Kept);
@@ -139,15 +141,15 @@ impl<'a> Child<'a> {
         }
     }
 
-    /// A partition has made several copies.
+    /// Ends the surplus copies that a partition has left, and any standbys.
     fn end_surplus(&mut self, surplus: &[&Claim<'_>]) {
         let act = if self.how.merges { Act::Keep { yields: true } } else { Act::End(StopReason::Superseded) };
         surplus.iter().for_each(|claim| self.grant(claim.node, act.clone()));
-        // A copy that has committed to a standby obeys nothing until that one serves or is gone.
+        // A copy that has committed to a standby ignores grants until that standby serves or is gone.
         self.end(self.all(Standby), StopReason::NotNeeded);
     }
 
-    /// No copy serves, and no state is kept. A standby may have received one.
+    /// Handles a child with no serving copy and no kept state. A standby may already have received a state.
     fn start_afresh(&mut self) {
         match (&self.all(Standby)[..], self.all(Starting).is_empty()) {
             ([], _) => self.free().into_iter().for_each(|node| self.grant(node, Act::Run)),
@@ -156,7 +158,8 @@ impl<'a> Child<'a> {
         }
     }
 
-    /// No copy serves: the next one begins with a state that was kept. The other states are merged into it later.
+    /// Handles a child with kept states but no serving copy. The next copy gets the latest; the others are merged later
+    /// or dropped.
     fn pass_on(&mut self, latest: &Claim<'_>, older: &[&'a Claim<'a>]) {
         if !self.how.merges && !older.is_empty() {
             return self.end_surplus(older);
@@ -164,7 +167,7 @@ impl<'a> Child<'a> {
         self.hand_over(latest);
     }
 
-    /// One copy serves.
+    /// Handles a child with one serving copy, which moves if it is misplaced.
     fn move_serving(&mut self, one: &Claim<'_>) {
         if self.targets.is_empty() {
             self.grant(one.node, Act::End(StopReason::Leaving));
@@ -176,7 +179,7 @@ impl<'a> Child<'a> {
         self.end(self.all(Standby), StopReason::NotNeeded);
     }
 
-    /// The next step of a state towards the target.
+    /// Grants the next step in moving the state of `from` to the target.
     fn hand_over(&mut self, from: &Claim<'_>) {
         self.end(self.misplaced(Standby), StopReason::NotNeeded);
         let Some(&target) = self.targets.first().filter(|_| self.grants.is_empty()) else { return };
@@ -190,8 +193,8 @@ impl<'a> Child<'a> {
         }
     }
 
-    /// One copy serves, and others have left states. A misplaced copy yields to a later state; it moves only after the
-    /// states are gone.
+    /// Handles a child with one serving copy and kept states elsewhere. A misplaced copy yields to a later state, and
+    /// moves only after the kept states are gone.
     fn absorb(&mut self, one: &Claim<'_>, kept: &[&'a Claim<'a>]) {
         self.end(self.all(Standby), StopReason::NotNeeded);
         if !self.is_placed(one) && kept.iter().any(|claim| claim.rank() > one.rank()) {
@@ -203,7 +206,8 @@ impl<'a> Child<'a> {
         }
     }
 
-    /// The active copy stays active wherever it is. Without one, the first target leads that is not failing.
+    /// Keeps exactly one copy active. An active copy stays active; without one, the first target that is not failing is
+    /// promoted.
     fn cast_roles(&mut self) {
         let is_active = |claim: &Claim<'_>| claim.stamp.role == Role::Active;
         for claim in self.all(Running).into_iter().filter(|claim| is_active(claim)).skip(1) {
@@ -211,7 +215,7 @@ impl<'a> Child<'a> {
         }
         let mut candidates = self.targets.iter().map(|node| self.claim(node));
         let first = candidates.find(|claim| claim.is_none_or(|claim| !claim.backs_off)).flatten();
-        // A replacement is not waited for: it may never come up.
+        // During a move, promote a serving copy without waiting for the replacement, which may never come up.
         let serving = self.all(Running);
         let first = if serving.iter().any(|claim| !self.is_placed(claim)) { serving.first().copied() } else { first };
         if let Some(first) = first.filter(|claim| claim.is(Running) && !self.claims.iter().any(is_active)) {
@@ -219,7 +223,7 @@ impl<'a> Child<'a> {
         }
     }
 
-    /// Copies may be passive from an earlier redundancy. They become active as far as places are free.
+    /// Promotes copies left passive by an earlier redundancy setting, up to the wanted number of copies.
     fn activate(&mut self) {
         let is_passive = |claim: &&Claim<'_>| claim.stamp.role == Role::Passive;
         let passive = self.claims.iter().filter(is_passive);
@@ -229,7 +233,7 @@ impl<'a> Child<'a> {
         placed.into_iter().for_each(|claim| self.grant(claim.node, Act::Promote));
     }
 
-    /// Why a misplaced copy ends.
+    /// The stop reason for a misplaced copy.
     fn why(&self) -> StopReason {
         match (self.targets.is_empty(), self.free().is_empty()) {
             (true, _) => StopReason::Leaving,
@@ -238,7 +242,7 @@ impl<'a> Child<'a> {
         }
     }
 
-    /// The claims in one state: those at targets in the order of these, then the others by rank.
+    /// The claims in `state`: first those at targets, in target order, then the others by descending rank.
     fn all(&self, state: RowState) -> Several<&'a Claim<'a>> {
         let mut claims: Several<_> = self.claims.iter().filter(|claim| claim.is(state)).collect();
         let place = |claim: &Claim<'_>| self.targets.iter().position(|node| *node == claim.node).unwrap_or(usize::MAX);
@@ -267,7 +271,7 @@ impl<'a> Child<'a> {
         claims.into_iter().for_each(|claim| self.grant(claim.node, Act::End(why)));
     }
 
-    /// Of two grants to one member the first counts.
+    /// Adds a grant, unless the member already has one in this decision.
     fn grant(&mut self, to: &NodeId, act: Act) {
         if self.grants.iter().all(|grant| grant.to != *to) {
             self.grants.push(Grant { to: to.clone(), claim: self.claim(to).map(|claim| claim.stamp), act });
@@ -276,12 +280,12 @@ impl<'a> Child<'a> {
 }
 
 impl<'a> Claim<'a> {
-    /// Whether it is of the winning start, and in this state.
+    /// Whether the claim is for the winning start, and in this state.
     pub(super) fn is(&self, state: RowState) -> bool {
         !self.outdated && self.stamp.state == state
     }
 
-    /// Of two claims that are equally well placed the one with the higher rank stays.
+    /// The tie-breaker between equally well placed claims: the higher rank stays.
     pub(super) fn rank(&self) -> (bool, (u32, u64), &'a NodeId) {
         (self.stamp.role == Role::Active, self.token, self.node)
     }

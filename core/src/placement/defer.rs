@@ -1,4 +1,5 @@
-//! A busy instance puts its move off, up to a limit. The grant stands meanwhile, as it does while a move waits for room (M4).
+//! Lets a busy instance defer its move, up to a limit. The grant stays valid meanwhile, as it does while a move waits
+//! for its budget (rule M4 in `docs/placement.md`).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
@@ -14,7 +15,7 @@ use crate::registry::Key;
 use crate::spec::Role;
 use crate::time::Time;
 
-/// The instances that have asked to put their moves off, by sequence.
+/// The instances that have asked to defer their moves, by sequence.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Deferrals {
     asked: BTreeMap<u64, Deferral>,
@@ -24,7 +25,7 @@ pub(crate) struct Deferrals {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct Deferral {
     limit: Duration,
-    /// When the move was first put off. A new limit counts from there too, so no instance stays for ever by asking again.
+    /// When the move was first deferred. A new limit also counts from then, so asking again cannot defer it for ever.
     since: Option<Time>,
 }
 
@@ -72,12 +73,12 @@ impl Hub {
         }
     }
 
-    /// Whether `act` is a move that a running instance puts off.
+    /// Whether `act` is a move that the running instance defers.
     pub(super) fn defers(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, act: Option<&Act>) -> bool {
         let Some(&Deferral { limit, since }) = self.placement.deferrals.asked.get(&sequence) else { return false };
         let moves = match act {
             Some(Act::Keep { yields: false } | Act::HandOver(..)) => true,
-            // Otherwise the successor or another copy serves already, and to stay would mean two copies.
+            // Only a plain cold move may wait here. In the other cases another copy already serves.
             Some(Act::End(StopReason::Moved)) => {
                 !self.way(key).hot && self.config.migration != Migration::Autonomous && !self.is_doubled(key)
             }
@@ -85,7 +86,7 @@ impl Hub {
         };
         if !moves {
             if since.is_some() && self.view.is_complete() && self.decision(key).is_at_rest() {
-                // The move is called off: the next one gets the whole limit.
+                // The move was cancelled, so the next move gets the whole limit again.
                 self.placement.deferrals.set(sequence, Deferral { limit, since: None });
             }
             return false;

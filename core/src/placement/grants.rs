@@ -1,4 +1,4 @@
-//! The grants that stand in the installed view: those that this node has sent as a home, and those that it has yet to
+//! The pending grants of the installed view: those that this node has sent as a home, and those that it has yet to
 //! carry out.
 //!
 //! Both ends drop a grant by the same rule: when the claim that it names changes, when it is withdrawn, or with the
@@ -15,16 +15,16 @@ use crate::id::NodeId;
 use crate::protocol::{Act, Stamp};
 use crate::registry::{Dot, Key};
 
-/// A grant that its member may still carry out, or may have without the home's knowing yet.
+/// A sent grant. Its member may still carry it out, or may have done so without the home knowing yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Pending {
     start: Dot,
     grant: Grant,
-    /// The number of its withdrawal.
+    /// The operation number of the grant's withdrawal, if it was withdrawn.
     withdrawn: Option<u64>,
 }
 
-/// A grant as its member keeps it.
+/// A grant as stored by the member that received it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Received {
     pub(super) start: Dot,
@@ -35,9 +35,9 @@ pub(super) struct Received {
 /// A member that this node has sent a grant to, or received one from.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Party {
-    /// The number of its last grant.
+    /// The number of the last grant received from this member.
     last: u64,
-    /// Withdrawals that it has not acknowledged, the oldest first.
+    /// The withdrawals that this member has not acknowledged, oldest first.
     withdrawals: VecDeque<(u64, Key)>,
 }
 
@@ -46,7 +46,7 @@ pub(crate) struct Grants {
     pending: BTreeMap<Key, SmallVec<[Pending; 1]>>,
     received: BTreeMap<Key, Received>,
     parties: BTreeMap<NodeId, Party>,
-    /// Children of this node that the view moves, and whose homes have yet to say so.
+    /// Local children that must move in this view, but whose homes have not sent the grants yet.
     expected: BTreeSet<Key>,
 }
 
@@ -66,8 +66,8 @@ impl Grants {
         pending.chain(self.received.values().map(|received| received.start))
     }
 
-    /// The view is over. Returns the children with pending grants, and whether one of these may have led to a new
-    /// claim.
+    /// Drops all grants as the view ends. Returns the children with pending grants, each with whether a grant may have
+    /// led to a new claim.
     pub(crate) fn end(&mut self) -> impl Iterator<Item = (Key, bool)> + use<> {
         let pending = core::mem::take(self).pending.into_iter();
         pending.map(|(key, grants)| (key, grants.iter().any(|pending| pending.grant.claim.is_none())))
@@ -75,7 +75,7 @@ impl Grants {
 
     // ---- as a home
 
-    /// Records a grant. False if it stands already.
+    /// Records a grant. Returns false if the member already has a pending grant for this child.
     pub(super) fn issue(&mut self, key: &Key, start: Dot, grant: &Grant) -> bool {
         let pending = self.pending.entry(key.clone()).or_default();
         if pending.iter().any(|pending| pending.grant.to == grant.to) {
@@ -86,7 +86,7 @@ impl Grants {
         true
     }
 
-    /// The pending grants that are no part of a decision: member, start, and whether each was withdrawn.
+    /// The pending grants that `decision` does not contain: member, start, and whether the grant is already withdrawn.
     pub(super) fn against(&self, key: &Key, start: Option<Dot>, decision: &[Grant]) -> Several<(NodeId, Dot, bool)> {
         let stands =
             |one: &Pending| one.withdrawn.is_none() && Some(one.start) == start && decision.contains(&one.grant);
@@ -94,7 +94,7 @@ impl Grants {
         others.map(|one| (one.grant.to.clone(), one.start, one.withdrawn.is_some())).collect()
     }
 
-    /// A grant stays pending until its member acknowledges the withdrawal of this number.
+    /// Marks a grant as withdrawn. It stays pending until its member acknowledges operation `number`.
     pub(super) fn withdraw(&mut self, key: &Key, from: &NodeId, number: u64) {
         for pending in self.pending.get_mut(key).into_iter().flatten().filter(|pending| pending.grant.to == *from) {
             pending.withdrawn = Some(number);
@@ -115,19 +115,19 @@ impl Grants {
         keys
     }
 
-    /// A member's claim is this one now: a grant for another is over.
+    /// Handles a member's new claim: drops a pending grant that names a different claim.
     pub(crate) fn claimed(&mut self, key: &Key, by: &NodeId, claim: Stamp) {
         self.drop_pending(key, |pending| pending.grant.to == *by && pending.grant.claim != Some(claim));
     }
 
-    /// A member's claim is gone, and with it a grant for that claim.
+    /// Handles the end of a member's claim: drops the pending grant that names it.
     pub(crate) fn unclaimed(&mut self, key: &Key, by: &NodeId, sequence: u64) {
         let its = |grant: &Grant| grant.to == *by && grant.claim.is_some_and(|claim| claim.sequence == sequence);
         self.drop_pending(key, |pending| its(&pending.grant));
     }
 
-    /// A start has kept its dot here under a new name. Its grants went out under the `former` name, so they are withdrawn
-    /// like those of any removed start.
+    /// Handles a start that was moved to a new origin but keeps its local dot. Its grants were sent under the `former`
+    /// origin, so they are withdrawn like those of any removed start.
     pub(crate) fn rename(&mut self, key: &Key, start: Dot, former: Dot) {
         for pending in self.pending.get_mut(key).into_iter().flatten().filter(|pending| pending.start == start) {
             pending.start = former;
@@ -146,14 +146,14 @@ impl Grants {
 
     // ---- as a member
 
-    /// Takes a grant, or with `None` its withdrawal. False for one that came before.
+    /// Stores a received grant, or removes it if `grant` is `None`. Returns false for a duplicate.
     pub(super) fn receive(&mut self, key: &Key, home: &NodeId, number: u64, grant: Option<Received>) -> bool {
         let party = self.parties.entry(home.clone()).or_default();
         if number <= party.last {
             return false;
         }
         party.last = number;
-        // Honest homes ask for no more than to end all that a node may run, and to start as much.
+        // Bound the memory: honest homes at most end every local instance and start as many new ones.
         match grant.filter(|_| self.received.len() < 2 * limits::ROWS) {
             Some(grant) => self.received.insert(key.clone(), grant),
             None => self.received.remove(key),
@@ -165,7 +165,7 @@ impl Grants {
         self.received.get(key)
     }
 
-    /// The grant for a child is over: this node's claim has changed.
+    /// Drops the received grant for a child, because this node's claim has changed.
     pub(crate) fn done(&mut self, key: &Key) {
         self.received.remove(key);
     }
@@ -178,7 +178,7 @@ impl Grants {
         }
     }
 
-    /// Whether homes have yet to tell this node what the view moves away from it.
+    /// Whether this node still expects grants for local children that must move in this view.
     pub(crate) fn are_expected(&self) -> bool {
         !self.expected.is_empty()
     }

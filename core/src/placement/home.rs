@@ -1,4 +1,5 @@
-//! This node as the home of a child: it decides on the claims of all members, and sends its grants (H1 to H4).
+//! This node as the home of a child: it decides from all members' claims, and sends grants (rules H1 to H4 in
+//! `docs/placement.md`).
 
 use super::decide::{Claim, Grant, How, Several, decide};
 use super::targets::{Wanted, targets};
@@ -9,13 +10,13 @@ use crate::id::NodeId;
 use crate::protocol::{Act, Stamp, WireGrant};
 use crate::registry::{Dot, Key, Record, Row};
 
-/// What a home comes to for one child.
+/// A home's decision for one child.
 #[derive(Debug, Default)]
 pub(super) struct Decision {
-    /// The start that it is for; `None` if the child is not declared.
+    /// The winning start, or `None` if the child is not declared.
     start: Option<Dot>,
     grants: Several<Grant>,
-    /// The targets are not the owners, or too few: a pin may mend that, and so may a view with the same ring.
+    /// The targets differ from the owners, or are too few. A pin may fix that, as may a later view with the same ring.
     is_makeshift: bool,
     /// A member that runs a start which this node has not seen.
     knows_more: Option<NodeId>,
@@ -32,11 +33,11 @@ impl Decision {
 }
 
 impl Hub {
-    /// Decides about a child of which this node is the home. Sends the grants to others, and returns that to itself.
+    /// Decides for a child whose home is this node. Sends other members their grants, and returns this node's own.
     pub(super) fn direct(&mut self, step: &mut Step<'_>, key: &Key) -> Option<Act> {
         let mut decision = self.decision(key);
         if self.acts_alone() {
-            // Members start and end their copies unasked.
+            // Members start and end their copies without grants, so only role changes are granted.
             decision.grants.retain(|grant| matches!(grant.act, Act::Promote | Act::Demote));
         } else if let Some(node) = decision.knows_more.as_ref().filter(|_| self.view.is_complete()) {
             self.replication.pulls.want(node);
@@ -63,8 +64,8 @@ impl Hub {
         own
     }
 
-    /// Withdraws the pending grants that are no part of a decision. True if there are none: only then does the decision
-    /// hold.
+    /// Withdraws the pending grants that `decision` does not contain. Returns true if there are none: only then may the
+    /// decision's grants be issued.
     fn withdraw_others(&mut self, key: &Key, decision: &Decision) -> bool {
         let others = self.placement.grants.against(key, decision.start, &decision.grants);
         for (member, start, _) in others.iter().filter(|(.., withdrawn)| !withdrawn) {
@@ -81,7 +82,7 @@ impl Hub {
         self.outbox.grant(&self.registry, &key.id, start, grant);
     }
 
-    /// H4: no other member can have been granted the child, although the view is not complete.
+    /// Whether no other member can have been granted the child, even in an incomplete view (H4 in `docs/placement.md`).
     pub(crate) fn has_continuity(&self, key: &Key) -> bool {
         self.view.was_home_all_along(key.hash) && !self.may_run_unseen(key)
     }
@@ -100,8 +101,8 @@ impl Hub {
         self.view.is_complete() && self.view.is_home(key.hash) && !self.quorum.locked
     }
 
-    /// What this node grants for a child as its home: nothing where all is at rest. `None` if another node decides, or
-    /// the view is not complete. Changes nothing.
+    /// The grants that this node decides on as a child's home, empty if nothing needs to change. `None` if another node
+    /// decides, or the view is not complete. Changes no state.
     #[cfg(any(test, feature = "buggify"))]
     #[must_use]
     pub fn decides(&self, id: &crate::id::ChildId) -> Option<alloc::vec::Vec<Grant>> {
@@ -109,7 +110,7 @@ impl Hub {
         self.may_decide(&key).then(|| self.decision(&key).grants.into_vec())
     }
 
-    /// What the home decides, if it knows what this node knows.
+    /// Computes the home's decision from this node's registry and view.
     pub(super) fn decision(&self, key: &Key) -> Decision {
         let Some(record) = self.registry.record(key) else { return Decision::default() };
         let is_unknown = |row: &&Row| !record.has(row.dot()) && !self.registry.context().covers(row.dot());

@@ -2,13 +2,13 @@
 //!
 //! | file | its job |
 //! |---|---|
-//! | `reconcile` | looks at each child that something has happened to: first as its home, then as a member |
+//! | `reconcile` | handles each child that has changed: first as its home, then as a member |
 //! | `targets`, `decide` | pure functions: where the copies belong, and which grants bring them there |
 //! | `home` | gathers the claims, sends and withdraws grants |
 //! | `obey` | receives grants, and carries them out |
-//! | `defer` | lets a busy instance put its move off |
-//! | `grants` | the grants that stand in the installed view |
-//! | `pins`, `balance` | preferences beside the ring: of operators, for cordons, of the load balancer |
+//! | `defer` | lets a busy instance defer its move |
+//! | `grants` | the pending grants of the installed view |
+//! | `pins`, `balance` | overrides of the hash ring, for operators, cordons and the load balancer |
 //! | `unreadable` | the members that cannot read a child's spec |
 //! | `steer`, `moves` | operators' requests |
 //!
@@ -38,7 +38,7 @@ use crate::id::NodeId;
 use crate::protocol::Pause;
 use crate::time::Time;
 
-/// What decides where children run, beside the view and the registry.
+/// The placement state that is in neither the view nor the registry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Placement {
     pub(crate) grants: grants::Grants,
@@ -57,7 +57,7 @@ impl Placement {
         placement
     }
 
-    /// Begins or ends the sampling of loads, as the distribution needs it.
+    /// Starts or stops load sampling, depending on whether the distribution needs it.
     pub(crate) fn switch(&mut self, config: &HubConfig, now: Time) {
         let balances = matches!(config.distribution, Distribution::CentralizedLoadBalancer(_));
         if balances != self.load_at.is_some() {
@@ -75,7 +75,7 @@ impl Placement {
         &self.pause
     }
 
-    /// A member is gone.
+    /// Drops the load samples of a member that is gone.
     pub(crate) fn forget(&mut self, node: &NodeId) {
         self.balancer.forget(node);
     }

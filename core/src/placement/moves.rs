@@ -1,4 +1,4 @@
-//! Steering under way: children that operators move, and this node's drain.
+//! Operator requests in progress: moves of children, and this node's drain.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -9,10 +9,11 @@ use crate::protocol::Assignment;
 use crate::registry::{Dot, Key};
 use crate::time::Time;
 
-/// How far the move of a child is.
+/// The progress of an operator's move.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Stage {
-    /// All members have to acknowledge this change first: no child is ended for a node that is lost, or whose home is.
+    /// Waiting for all members to acknowledge this operation, so that no child is ended while its target or home is
+    /// lost.
     Probing(u64),
     /// This node has written this pin.
     Pinned(Assignment),
@@ -29,7 +30,7 @@ pub(crate) struct Moving {
     pub(super) deadline: Time,
 }
 
-/// Children that operators move from here, by their starts: looked at in turn, a few in each step.
+/// The moves that operators have requested on this node, by start. Each step checks a few, round-robin.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct OnTheWay {
     moving: BTreeMap<Dot, Moving>,
@@ -57,17 +58,17 @@ impl OnTheWay {
         Some(moving)
     }
 
-    /// Something happened that any of them may have waited for.
+    /// Schedules all moves for a check, since an input may have unblocked any of them.
     pub(crate) fn look_at_all(&mut self) {
         self.left = self.moving.len();
     }
 
-    /// Whether some have yet to be looked at since.
+    /// Whether any move is still scheduled for a check.
     pub(crate) fn has_more_to_look_at(&self) -> bool {
         self.left > 0
     }
 
-    /// The next ones to be looked at.
+    /// The next moves to check, at most `most`.
     pub(crate) fn next(&mut self, most: usize) -> Vec<Dot> {
         if self.left == 0 {
             return Vec::new();
@@ -81,7 +82,7 @@ impl OnTheWay {
         next
     }
 
-    /// The starts that are moved.
+    /// The starts that are being moved.
     pub(crate) fn dots(&self) -> impl Iterator<Item = Dot> {
         self.moving.keys().copied()
     }
@@ -96,7 +97,7 @@ impl OnTheWay {
     }
 }
 
-/// Steering under way on this node.
+/// The operator requests in progress on this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Moves {
     pub(crate) on_the_way: OnTheWay,

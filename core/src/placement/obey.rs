@@ -1,4 +1,5 @@
-//! This node as a member: it receives the grants of homes, and carries each out when it can (M1 to M4).
+//! This node as a member: it receives grants from homes, and carries each out when it can (rules M1 to M4 in
+//! `docs/placement.md`).
 
 use super::grants::Received;
 use super::targets::targets;
@@ -12,11 +13,11 @@ use crate::registry::{Dot, Key, Record, Row};
 use crate::spec::Role;
 
 impl Hub {
-    /// A grant to this node, or a withdrawal, has come in a member's stream.
+    /// Handles a grant or a withdrawal that arrived for this node in a member's stream.
     pub(crate) fn receive_grant(&mut self, step: &mut Step<'_>, from: &NodeId, start: Dot, grant: &WireGrant) {
         let key = Key::new(&grant.id);
-        // The acknowledgement of a withdrawal tells the home that it has seen all that came of the grant, whatever the
-        // view is here.
+        // Publish the row even if the view differs here: once a withdrawal is acknowledged, the home assumes that it
+        // has seen every effect of the grant.
         let is_news = |row: &Row| !row.published || row.state == RowState::Stopping;
         if grant.act.is_none() && self.registry.record(&key).and_then(Record::mine).is_some_and(is_news) {
             self.publish(&key);
@@ -28,8 +29,8 @@ impl Hub {
         }
     }
 
-    /// What the home has granted, once this node may do it: it has the rows and tokens of the view, and knows the
-    /// start.
+    /// The action that the home has granted, once this node may carry it out: the view is complete, and the grant's
+    /// start is the winner here.
     pub(super) fn granted(&mut self, key: &Key, winner: Option<Dot>, mine: Option<&Row>) -> Option<Act> {
         let grant = self.placement.grants.received(key)?;
         if grant.claim != mine.map(Row::stamp) {
@@ -39,13 +40,13 @@ impl Hub {
         (self.view.is_complete() && Some(grant.start) == winner).then(|| grant.act.clone())
     }
 
-    /// Under `Autonomous` a node starts and ends its copies by its own view. With leases it does not: tokens grow only if one home
-    /// orders the starts.
+    /// Whether this node starts and ends its copies without grants, as under `Autonomous`. Never with leases: tokens
+    /// grow only if one home orders the starts.
     pub(crate) fn acts_alone(&self) -> bool {
         self.config.migration == Migration::Autonomous && !self.config.partition.is_leased()
     }
 
-    /// What a node that acts alone does about a child.
+    /// The action that this node chooses for a child when it acts without grants.
     pub(super) fn unasked(&mut self, key: &Key) -> Option<Act> {
         let owns = self.owns(key);
         let mine = self.registry.record(key)?.mine().is_some();
@@ -57,11 +58,11 @@ impl Hub {
             return None;
         }
         match self.decision(key).act_of(&self.me.node) {
-            // What stays for a pause is known only with the rows of all.
+            // During a pause, only a complete view shows which copies stay where they are.
             Some(Act::Run) if !self.is_paused() || self.view.is_complete() => Some(Act::Run),
             Some(Act::End(why)) if !self.awaits_balancer(key) && self.in_place(key).is_none() => Some(Act::End(why)),
             _ => {
-                // No grant would show that the home has missed this.
+                // Announce again: without grants, this node cannot notice that the home missed the announcement.
                 self.announce_unreadable(key);
                 self.work.stay(key);
                 None
@@ -69,7 +70,7 @@ impl Hub {
         }
     }
 
-    /// Does what is due for this node's claim of a child: what is granted, and what needs no grant.
+    /// Advances this node's claim on a child: carries out the granted action, or a step that needs no grant.
     pub(super) fn obey(&mut self, step: &mut Step<'_>, key: &Key, winner: Option<Dot>, mine: &Row, act: Option<Act>) {
         let sequence = mine.sequence;
         #[cfg(feature = "sabotage")]
@@ -104,8 +105,8 @@ impl Hub {
         }
     }
 
-    /// Whether a grant ends a serving copy in favour of one that does not go on. The home withdraws it when it sees
-    /// that one end.
+    /// Whether a grant would end a serving copy in favour of another that is itself ending. The home withdraws such a
+    /// grant when it sees the other copy end.
     fn would_yield_in_vain(&self, key: &Key, mine: &Row, act: &Act) -> bool {
         matches!(act, Act::Keep { yields: true } | Act::End(StopReason::Superseded))
             && mine.state == RowState::Running
@@ -113,7 +114,7 @@ impl Hub {
             && !self.has_rival(key, mine.sequence)
     }
 
-    /// Starts a copy that was granted, unless it has to wait for a back-off or for room. The grant stands meanwhile.
+    /// Starts a granted copy, unless it must wait for a back-off or a move budget. The grant stays valid meanwhile.
     pub(super) fn run(&mut self, step: &mut Step<'_>, key: &Key, act: &Act) {
         let room = match act {
             Act::Run => None,
@@ -142,8 +143,8 @@ impl Hub {
         self.stop_instance(step, key, mine.sequence, why);
     }
 
-    /// A child that has left this node counts as on its way until its next copy serves. If it has enough without one,
-    /// that is now.
+    /// Frees the move budget of a child that has left this node, if enough copies serve already. Otherwise the child
+    /// counts against the budget until its next copy serves.
     pub(super) fn free_room(&mut self, key: &Key) {
         if !self.migrations.has_left(key) {
             return;

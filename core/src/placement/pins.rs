@@ -1,8 +1,8 @@
-//! Pins: the nodes that a start is assigned to, by its caller, an operator, the load balancer, or to spare a cordoned
-//! node.
+//! Pins: the nodes that a start is assigned to. They come from the caller, an operator or the load balancer, or from a
+//! home that avoids a cordoned node.
 //!
-//! A pin is a preference, which any member may write. A home that has yet to receive it moves the child once more; no
-//! copy is doubled.
+//! A pin is a preference, which any member may write. A home that has not received it yet may cause an extra move, but
+//! never a duplicate copy.
 
 use alloc::vec::Vec;
 
@@ -37,7 +37,7 @@ impl Hub {
         Some(assignment)
     }
 
-    /// As the home, finds nodes for the copies that have none. Returns whether it has found any.
+    /// As the home, pins nodes for the copies that have no target. Returns whether it wrote a pin.
     pub(super) fn pin(&mut self, step: &mut Step<'_>, key: &Key) -> bool {
         let nodes = match self.config.distribution {
             Distribution::ConsistentHashing => self.past_cordons(key),
@@ -52,9 +52,9 @@ impl Hub {
         next.distribution == Distribution::Guided && self.config.distribution != Distribution::Guided
     }
 
-    /// Before the hub follows `next`: if that makes it guided, pins the children for which this node fills in for a
-    /// pinned node, since a guided hub has no fallback. The pins precede this node's next mark, so every home has them
-    /// before it decides. That is why the scan is not cut into slices.
+    /// Prepares a switch to the guided distribution, which has no fallback: pins the children for which this node
+    /// stands in for a pinned node. The pins must precede this node's next mark, so that every home has them before it
+    /// decides. The scan is therefore not split into slices.
     pub(crate) fn pin_fallbacks(&mut self, step: &mut Step<'_>, next: &HubConfig) {
         if !self.becomes_guided(next) || self.quorum.locked || !self.registry.has_exceptions() {
             return;
@@ -72,8 +72,8 @@ impl Hub {
         }
     }
 
-    /// The mapping of a child without a pin, from before its hub became guided: the nodes that run it, then further
-    /// ones by its hash.
+    /// Chooses nodes for an unpinned child from before the hub became guided: first the nodes that run it, then others
+    /// by its hash.
     pub(super) fn in_place(&self, key: &Key) -> Option<Vec<NodeId>> {
         let record = self.registry.record(key).filter(|_| self.config.distribution == Distribution::Guided)?;
         let subject = record.subject(key).filter(|subject| subject.assigned.is_none())?;
@@ -90,8 +90,8 @@ impl Hub {
         (!nodes.is_empty()).then_some(nodes)
     }
 
-    /// The owners of a child with others in place of cordoned ones: nodes that run it already, then the next on the
-    /// ring.
+    /// The child's owners, with cordoned ones replaced: first by nodes that already run it, then by the next nodes on
+    /// the ring.
     fn past_cordons(&self, key: &Key) -> Option<Vec<NodeId>> {
         let record = self.registry.record(key)?;
         let (subject, claims) = (record.subject(key)?, self.claims(record));
@@ -100,7 +100,7 @@ impl Hub {
         others.retain(|node| !wanted.owners.contains(node) && self.unreadable_on(node, key).is_none());
         others.sort_by_key(|node| claims.iter().all(|claim| claim.node != *node));
         others.truncate(wanted.cordoned.len());
-        // Without a pin the child moves to its owner as soon as that runs a release which can read it.
+        // Write no pin for an unreadable spec alone, so that the child moves to its owner once the owner can read it.
         let serves = |node: &&NodeId| claims.iter().any(|claim| claim.node == *node && claim.is(RowState::Running));
         if others.iter().all(serves) && !wanted.cordoned.iter().any(|node| self.is_barred(node, &subject)) {
             return None;

@@ -1,5 +1,5 @@
-//! Looks at the children that something has happened to. Other flows only name them, by [`Step::look_at`] or as ranges
-//! of work, so nothing that is called from here calls back.
+//! Reconciles the children that have changed. Other flows only queue them, with [`Step::look_at`] or as ranges of work,
+//! so reconciliation is never re-entered.
 
 use alloc::vec::Vec;
 
@@ -10,20 +10,20 @@ use crate::hub::{Hub, Step};
 use crate::registry::{HostIx, Key, Record, Row};
 
 impl Hub {
-    /// Looks at all children that this step has named so far.
+    /// Reconciles all children that this step has queued so far.
     pub(crate) fn reconcile_named(&mut self, step: &mut Step<'_>) {
         while let Some(key) = step.next_named() {
             self.reconcile(step, &key);
         }
     }
 
-    /// Decides about a child if this node is its home, and does what is this node's to do.
+    /// Decides for a child if this node is its home, then carries out this node's own action.
     fn reconcile(&mut self, step: &mut Step<'_>, key: &Key) {
         let record = self.registry.record(key);
         let winner = record.and_then(Record::winner).map(|start| start.dot);
         let mine = record.and_then(Record::mine).cloned();
         if !self.view.is_complete() && record.is_some_and(|record| self.is_concerned(key, record)) {
-            // The next complete view may have the ring of the last one, and then no range leads here.
+            // Queue the child explicitly: if the next complete view has the same ring, no changed range will cover it.
             self.work.wait(key);
         }
 
@@ -32,7 +32,7 @@ impl Hub {
         if self.acts_alone() {
             act = self.unasked(key).or(act);
         } else if !is_home && self.is_redistributing() {
-            // The hooks that end a redistribution come after those of the children that it moves.
+            // Track expected grants, so that the hooks that end a redistribution follow those of the moved children.
             let is_expected = mine.is_some() && act.is_none() && self.decision(key).act_of(&self.me.node).is_some();
             self.placement.grants.set_expected(key, is_expected);
         }
@@ -52,7 +52,7 @@ impl Hub {
             || self.acts_alone()
     }
 
-    /// Looks at children that have waited for room to move.
+    /// Reconciles children that were waiting for a move budget which now has room.
     pub(crate) fn reconcile_queued(&mut self, step: &mut Step<'_>) {
         if !Room::ALL.into_iter().any(|room| self.migrations.has_waiting_for(room)) {
             return;
@@ -69,14 +69,14 @@ impl Hub {
         }
     }
 
-    /// Looks at a bounded number of the children that wait to be looked at.
+    /// Processes a bounded slice of the queued ranges of children.
     pub(crate) fn work_slice(&mut self, step: &mut Step<'_>) {
-        // To install a view is as much work as a slice.
+        // Installing a view has already used up this step's share of work.
         if self.work.is_empty() || self.is_congested() || step.installed {
             return;
         }
         let mut left = self.config.pass();
-        // There may be thousands of ranges with nothing in them.
+        // Bound the number of ranges too, since thousands may be empty.
         for _ in 0..limits::PASS {
             let Some(pass) = self.work.next_pass() else { return };
             left = left.saturating_sub(match pass.job {
@@ -107,7 +107,7 @@ impl Hub {
         looked
     }
 
-    /// Takes the rows of hosts that are gone out of a range.
+    /// Removes the rows of retired hosts from a range.
     fn sweep_pass(&mut self, step: &mut Step<'_>, pass: Pass, host: HostIx, most: usize) -> usize {
         if self.registry.is_visible(host) || self.registry.rows_of(host) == 0 {
             self.work.swept(host);
@@ -121,9 +121,9 @@ impl Hub {
         looked
     }
 
-    /// A hidden row was taken out of the registry.
+    /// Handles a hidden row that was removed from the registry.
     pub(crate) fn row_swept(&mut self, step: &mut Step<'_>, key: &Key, row: &Row) {
-        // A member that is still here has left the row out of a newer listing.
+        // If the member is still in the view, its newer listing omitted the row, which confirms the claim's end.
         let member = &self.registry.host(row.host).member;
         let confirmed = self.view.has(member);
         let has_ended = confirmed && self.peers.get(&member.node).is_some_and(|peer| peer.inb.has_listed());

@@ -10,7 +10,7 @@ use crate::spec::Role;
 use crate::view::Owners;
 
 impl Hub {
-    /// What a home with a defect decides.
+    /// The grants of a home with a deliberate defect. `None` if no such defect is configured.
     pub(super) fn decide_wrongly<'a>(
         &self,
         claims: &[Claim<'a>],
@@ -42,7 +42,7 @@ impl Hub {
         })
     }
 
-    /// Whether a member with a defect leaves its copy as it is.
+    /// Whether a deliberate defect makes this member keep a copy that it should end.
     pub(super) fn disobeys(&self, winner: Option<Dot>, act: Option<&Act>) -> bool {
         let yields = matches!(act, Some(Act::End(_) | Act::Keep { .. } | Act::HandOver(..)));
         winner.is_none() && self.is_sabotaged(Sabotage::NeverStop) || yields && self.is_sabotaged(Sabotage::NeverYield)

@@ -1,4 +1,4 @@
-//! An operator steers: gives a child to a node, spares or empties this node, pauses rebalancing.
+//! Operator requests: move a child, cordon or drain this node, pause rebalancing.
 
 use alloc::vec::Vec;
 
@@ -26,7 +26,7 @@ impl Hub {
             Steer::Migrate { .. } | Steer::Drain { .. } if self.quorum.locked => {
                 Err(SteerError::Locked(self.config.id.clone()))
             }
-            // A joiner does not know the current pause yet, whose version would outrank its own.
+            // A joining node does not know the current pause yet, so its own version could be outranked.
             Steer::Migrate { .. } | Steer::Pause | Steer::Resume | Steer::Set { .. }
                 if self.phase == Phase::Joining =>
             {
@@ -117,10 +117,10 @@ impl Hub {
         Ok(())
     }
 
-    // ---- giving a child to a node
+    // ---- moving a child to a node
 
-    /// Pins a child to a node, once all members are seen to answer. Its home moves it, and the caller is answered when
-    /// it serves there.
+    /// Pins a child to a node once all members have acknowledged a probe. The home then moves the child, and the caller
+    /// is answered when it serves there.
     fn migrate(
         &mut self,
         step: &mut Step<'_>,
@@ -139,7 +139,7 @@ impl Hub {
         if let Some(reason) = self.unreadable_on(&to, &key) {
             return Err(SteerError::Unreadable { id: child.clone(), node: to, reason: reason.clone() });
         }
-        // A cordoned owner starts a copy only for a pin.
+        // A cordoned owner starts a copy only if a pin names it.
         let needs_pin = self.is_barred(&to, &subject) && self.claims(record).iter().all(|claim| *claim.node != to);
         if self.view.owner(&subject) == Some(&to) && !needs_pin {
             return Err(SteerError::SameNode { id: child.clone(), node: to });
@@ -156,8 +156,8 @@ impl Hub {
         Ok(())
     }
 
-    /// Advances a few moves, and answers those that are over. Any input may unblock any move, so it restarts the pass;
-    /// a tick only continues a pass that is under way.
+    /// Advances a few moves, and answers those that have finished. Any input may unblock any move, so an input restarts
+    /// the pass. A tick only continues a pass that is under way.
     pub(crate) fn advance_moves(&mut self, step: &mut Step<'_>, is_only_a_tick: bool) {
         if !is_only_a_tick || !self.placement.moves.on_the_way.has_more_to_look_at() {
             self.placement.moves.on_the_way.look_at_all();
@@ -189,8 +189,7 @@ impl Hub {
                 Err(SteerError::Unanswered(moving.key.id.clone()))
             };
         }
-        // Pinned nodes that are away keep their places, as far as there are any: in a guided hub no other node takes
-        // them.
+        // Absent pinned nodes stay in the pin as far as there is room: in a guided hub no other node replaces them.
         let pinned = subject.assigned.map_or(&[][..], |assigned| &assigned.nodes);
         let mut nodes = Vec::from([moving.to.clone()]);
         for node in self.view.owners(&subject).into_iter().chain(pinned) {
@@ -202,7 +201,7 @@ impl Hub {
         Ok(())
     }
 
-    /// The answer to an operator's move, once there is one.
+    /// Advances an operator's move, and returns its answer once it has finished.
     fn move_on(&mut self, step: &mut Step<'_>, moving: &mut Moving) -> Option<Result<Steered, SteerError>> {
         if let Stage::Probing(probe) = moving.stage
             && let Err(error) = self.pin_when_probed(step, moving, probe)
@@ -225,7 +224,7 @@ impl Hub {
         }
     }
 
-    /// The hub closes: fails the waiting callers. Moves whose pins were broadcast continue without this node.
+    /// Fails the waiting callers as the hub closes. Moves whose pins were broadcast continue without this node.
     pub(crate) fn abandon_moves(&mut self, step: &mut Step<'_>) {
         let moving = core::mem::take(&mut self.placement.moves.on_the_way).into_callers();
         let draining = core::mem::take(&mut self.placement.moves.draining).into_iter().map(|(caller, _)| caller);
@@ -249,7 +248,7 @@ impl Hub {
 
     // ---- pauses
 
-    /// Whether copies stay where they are although they belong elsewhere.
+    /// Whether rebalancing is paused, so that misplaced copies stay where they are.
     pub(crate) fn is_paused(&self) -> bool {
         self.placement.pause.as_ref().is_some_and(|pause| pause.paused)
     }

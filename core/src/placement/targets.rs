@@ -15,19 +15,19 @@ use crate::id::NodeId;
 use crate::protocol::{Phase, RowState};
 use crate::view::{Members, Owners, Seat};
 
-/// What decides where the copies of a child belong, beside its claims.
+/// The inputs, apart from the claims, that determine a child's targets.
 #[derive(Clone, Debug)]
 pub(super) struct Wanted<'a> {
     pub(super) members: &'a Members,
-    /// By pins and distribution, the first owner first.
+    /// The owners according to pins and distribution, in order of preference.
     pub(super) owners: Owners<'a>,
-    /// The owners that a cordon, or a spec that they cannot read, keeps from starting a copy.
+    /// The owners that may not start a copy, because they are cordoned or cannot read the spec.
     pub(super) cordoned: Owners<'a>,
     pub(super) copies: usize,
     pub(super) paused: bool,
 }
 
-/// The nodes that are to have a copy, at most as many as are wanted. Where one copy is active, the first is preferred.
+/// The nodes that should have a copy, at most `wanted.copies`. If only one copy is active, the first node is preferred.
 pub(super) fn targets<'a>(wanted: &Wanted<'a>, claims: &[Claim<'a>]) -> Owners<'a> {
     let mut targets: Owners<'a> =
         wanted.owners.iter().copied().filter(|node| !wanted.cordoned.contains(node)).collect();
@@ -36,7 +36,7 @@ pub(super) fn targets<'a>(wanted: &Wanted<'a>, claims: &[Claim<'a>]) -> Owners<'
         return targets;
     }
 
-    // A copy that is still starting may be a standby: it goes behind all that serve.
+    // A starting copy may be a standby, so it ranks behind all serving copies.
     let runs = |claim: &&Claim<'a>| claim.is(RowState::Running) || claim.is(RowState::Starting);
     let mut running: Several<&Claim<'a>> = claims.iter().filter(runs).collect();
     running.sort_by_key(|claim| Reverse(claim.rank()));
@@ -50,14 +50,14 @@ pub(super) fn targets<'a>(wanted: &Wanted<'a>, claims: &[Claim<'a>]) -> Owners<'
         }
     }
     if targets.is_empty() {
-        // The taker was lost in the middle of a move: the child goes on where its state is.
+        // The target was lost in the middle of a move, so the child restarts where its state is kept.
         let kept =
             claims.iter().filter(|claim| claim.is(RowState::Kept) && wanted.members.get(claim.node).is_some_and(keeps));
         targets.extend(kept.max_by_key(|claim| claim.rank()).map(|claim| claim.node));
     }
     if wanted.paused && targets.len() > wanted.copies {
         let claim = |node: &NodeId| running.iter().find(|claim| claim.node == node);
-        // A draining node keeps a copy only in place of a cordoned owner, never of one that could start it.
+        // A draining node keeps a copy only in place of a cordoned owner, never of an owner that could start one.
         let drains = |node: &NodeId| !wanted.members.get(node).is_some_and(Seat::owns);
         targets.sort_by_key(|node| (drains(node), Reverse(claim(node).map(|claim| claim.is(RowState::Running)))));
     }

@@ -1,7 +1,7 @@
 //! Members that cannot read a child's spec: their release lacks its kind, or has other types for its arguments.
 //!
-//! Each member announces those children ahead of every mark. A home then passes over such an owner like over a cordoned
-//! one, provided that the child has another place. Without one the owner tries, so that the start fails aloud.
+//! Each member announces those children ahead of every mark. A home then skips such an owner as if it were cordoned,
+//! provided that another node can run the child. Otherwise the owner tries, so that the start fails visibly.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -23,19 +23,19 @@ use crate::view::Owners;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Unreadable {
     mine: BTreeMap<Key, (Dot, SmolStr)>,
-    /// At most one entry for each name.
+    /// Other members' reports for each child, at most one for each node.
     theirs: BTreeMap<Key, Vec<(Member, Dot, SmolStr)>>,
-    /// From where on `mine` has yet to be announced in this view.
+    /// The start of the part of `mine` that has not been announced in this view yet.
     unannounced: Option<Bound<Key>>,
 }
 
 impl Unreadable {
-    /// A view is installed, perhaps with members that have missed earlier announcements.
+    /// Restarts the announcements for a new view, whose members may have missed earlier ones.
     pub(crate) fn announce_again(&mut self) {
         self.unannounced = (!self.mine.is_empty()).then_some(Bound::Unbounded);
     }
 
-    /// A child is declared no more.
+    /// Drops the entries of a child that is no longer declared.
     pub(crate) fn forget(&mut self, key: &Key) {
         self.mine.remove(key);
         self.theirs.remove(key);
@@ -47,7 +47,7 @@ impl Unreadable {
 }
 
 impl Hub {
-    /// The driver cannot read the spec of a child's winning start.
+    /// Records and announces that the driver cannot read the spec of a child's winning start.
     pub(super) fn cannot_read(&mut self, step: &mut Step<'_>, id: &ChildId, reason: SmolStr) -> Result<(), SteerError> {
         let key = Key::new(id);
         let dot = self.winner_of(&key).ok_or_else(|| SteerError::NotFound(id.clone()))?;
@@ -59,14 +59,14 @@ impl Hub {
         Ok(())
     }
 
-    /// The driver's report. It has no effect on a node that leaves, or on a child that is no longer declared.
+    /// Handles the driver's report of an unreadable spec, unless this node is leaving or the child is not declared.
     pub(crate) fn report_unreadable(&mut self, step: &mut Step<'_>, id: &ChildId, reason: SmolStr) {
         if self.phase != Phase::Leaving {
             let _ = self.cannot_read(step, id, reason);
         }
     }
 
-    /// Announces a slice of what this node cannot read. Returns whether more is left.
+    /// Announces a slice of the starts that this node cannot read. Returns whether more may be left.
     pub(crate) fn announce_unreadable_slice(&mut self) -> bool {
         let Some(from) = self.placement.unreadable.unannounced.take() else { return false };
         let slice = self.placement.unreadable.mine.range((from, Bound::Unbounded)).take(self.config.slice());
@@ -77,7 +77,8 @@ impl Hub {
         is_full
     }
 
-    /// Nothing is said of a child that labels keep from this node anyway.
+    /// Announces that this node cannot read a child's spec, if so. Skipped if this node lacks the required labels
+    /// anyway.
     pub(crate) fn announce_unreadable(&mut self, key: &Key) {
         let Some(start) = self.registry.record(key).and_then(Record::winner) else { return };
         let is_due =
@@ -87,7 +88,7 @@ impl Hub {
         }
     }
 
-    /// Another member cannot read a start.
+    /// Records another member's announcement that it cannot read a start's spec.
     pub(crate) fn unreadable_there(&mut self, step: &mut Step<'_>, from: &NodeId, key: Key, dot: Dot, reason: SmolStr) {
         let is_declared = self.registry.record(&key).is_some_and(|record| record.has(dot));
         let Some(peer) = self.peers.get(from).filter(|_| is_declared) else { return };
@@ -97,7 +98,7 @@ impl Hub {
         members.push((peer.member.clone(), dot, bounded(reason)));
     }
 
-    /// Why a member of the view cannot read the winning start of a child, if it has said so.
+    /// Why a member of the view cannot read the winning start of a child, if it has announced that.
     pub(crate) fn unreadable_on(&self, node: &NodeId, key: &Key) -> Option<&SmolStr> {
         let (dot, reason) = if *node == self.me.node {
             self.placement.unreadable.mine.get(key).map(|(dot, reason)| (dot, reason))?
@@ -109,7 +110,7 @@ impl Hub {
         (self.winner_of(key) == Some(*dot)).then_some(reason)
     }
 
-    /// The owners that are passed over: they cannot read the child, and it runs or can be pinned elsewhere.
+    /// The owners to skip because they cannot read the spec. Empty unless the child runs or can be pinned elsewhere.
     pub(super) fn passed_over<'a>(
         &self,
         subject: &Subject<'_>,
@@ -136,7 +137,7 @@ impl Hub {
         unable
     }
 
-    /// Whether this node is an owner that is passed over.
+    /// Whether this node is an owner that is skipped because it cannot read the spec.
     pub(crate) fn is_passed_over(&self, key: &Key) -> bool {
         let record = self.unreadable_on(&self.me.node, key).and_then(|_| self.registry.record(key));
         let Some((record, subject)) = record.and_then(|record| Some((record, record.subject(key)?))) else {

@@ -1,4 +1,4 @@
-//! `decide` and `targets` as tables, and what holds for every set of claims on three nodes.
+//! Table tests of `decide` and `targets`, and invariants over every combination of claims on three nodes.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
@@ -30,7 +30,7 @@ impl Nodes {
         names.bytes().map(|name| &self.0[usize::from(name - b'a')]).collect()
     }
 
-    /// Claims such as `a:serves b:kept`; a later one has the higher token.
+    /// Parses claims such as `a:serves b:kept`. A later claim has the higher token.
     fn claims(&self, text: &str) -> Vec<Claim<'_>> {
         let claim = |(word, token): (&str, u64)| {
             let (node, does) = word.split_once(':').unwrap();
@@ -54,7 +54,7 @@ impl Nodes {
     }
 }
 
-/// Rows of claims, targets, and the grants that are expected.
+/// Checks `decide` against a table whose rows are claims, targets and expected grants.
 fn check(how: How, table: &[(&str, &str, &str)]) {
     let nodes = Nodes::new();
     for (claims, targets, expected) in table {
@@ -64,7 +64,7 @@ fn check(how: How, table: &[(&str, &str, &str)]) {
             act => format!("{to} {act:?}"),
         };
         let mut parsed = nodes.claims(claims);
-        // Without roles every copy is active, unless it is left from another redundancy.
+        // Without roles every copy is active, except those left passive by an earlier redundancy setting.
         for (claim, _) in parsed
             .iter_mut()
             .zip(claims.split_whitespace())
@@ -249,7 +249,7 @@ fn copies_stay_in_a_pause_and_where_no_node_takes_them() {
     let seat =
         |phase, draining| Seat { boot: Boot(1), phase, attributes: Attributes { draining, ..Attributes::default() } };
     let (ready, drains, leaves) = (seat(Phase::Ready, false), seat(Phase::Ready, true), seat(Phase::Leaving, false));
-    // The seat of a, which runs the child; owners; those of them that are cordoned; whether the hub is paused; the targets.
+    // Columns: the seat of node a (which runs the child), owners, cordoned owners, paused, expected targets.
     for (of_a, owners, cordoned, paused, expected) in [
         (&ready, "b", "", false, "b"),
         (&ready, "b", "", true, "a"),
