@@ -20,21 +20,22 @@ use crate::time::Time;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Pending,
-    /// It serves, or has served.
+    /// The receiver serves, or has served.
     Served,
-    /// It was given up, or its node is gone.
+    /// The receiver was aborted, or its node is gone.
     Gone,
 }
 
 impl Hub {
-    /// Asks a copy for its snapshot, and buffers its messages from now on. With `yields` it has lost to another copy.
+    /// Asks a copy for its snapshot, and buffers its messages from now on. `yields` is set if it has lost to another
+    /// copy.
     pub(crate) fn freeze(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, yields: bool) {
         // A merge in progress would be missing from the snapshot, so the snapshot waits for it.
         if self.supervisor.is_held(key) && !yields || self.migrations.taker(sequence).is_some() {
             return;
         }
-        // A node that does not know yet that its state was merged here would offer it to the next copy too, whose state
-        // already includes it.
+        // Wait until the nodes whose states were merged here have dropped them. They would otherwise offer them to the
+        // next copy, whose state already includes them.
         let merged = |row: &Row| {
             row.state == RowState::Kept && self.migrations.has_merged(sequence, &self.as_minted(&self.target(row)))
         };
@@ -60,8 +61,8 @@ impl Hub {
         }
     }
 
-    /// The standby that a grant names, if it can be sent a state. This node aborts it if it may have an older state of
-    /// this copy, or took its token before this copy resumed with a new one.
+    /// The standby that a grant names, if it may receive a state. Aborts a standby that may hold an older state of this
+    /// copy, or whose token predates the one with which this copy resumed.
     fn standby(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, named: (&NodeId, u64)) -> Option<Target> {
         let to = self.named(key, named, RowState::Standby)?;
         let record = self.registry.record(key)?;
@@ -80,7 +81,7 @@ impl Hub {
         None
     }
 
-    /// A copy has returned its snapshot, or an error.
+    /// Handles the snapshot, or the error, that a copy has returned.
     pub(crate) fn child_state(
         &mut self,
         step: &mut Step<'_>,
@@ -139,7 +140,7 @@ impl Hub {
         let is_contested = self.way(key).hot && self.serves_elsewhere(key);
         let Some(source) = self.migrations.source_mut(sequence) else { return };
         if let Some(sending) = source.sending.clone() {
-            // A transfer outlasts its grant. A home calls it off by ending the receiver.
+            // A transfer outlasts its grant. The home cancels it by ending the receiver.
             return self.follow_sending(step, key, sequence, &sending);
         }
         match (source.stage, act) {
@@ -164,7 +165,7 @@ impl Hub {
                     None => {}
                 }
             }
-            // The home is about to decide which of the two stays. The hot move's timeout bounds the wait.
+            // Another copy serves too, so wait for the home to choose. The hot move's timeout bounds the wait.
             (Stage::Frozen, _) if is_contested => source.yields = false,
             (Stage::Frozen, _) => self.thaw(step, key, sequence, false),
             (Stage::Kept, Some(Act::Merge(node, to))) => {
@@ -188,7 +189,7 @@ impl Hub {
         match self.fate(key, sending) {
             // The outcome may depend on a view that this node has not installed yet.
             Fate::Pending => self.work.wait(key),
-            // The receiver of a merge serves throughout the transfer.
+            // The receiver of a merge serves throughout the transfer, so a running row is no sign of completion.
             Fate::Served
                 if !handover && self.named(key, (&sending.to.0.node, sending.to.1), RowState::Running).is_some() => {}
             Fate::Served if sending.committed => self.handed_over(step, key, sequence, &sending.to.0.node),
@@ -213,7 +214,7 @@ impl Hub {
         let Some(record) = self.registry.record(key) else { return Fate::Gone };
         let its = |row: &&Row| row.sequence == *sequence && self.registry.host(row.host).member == *member;
         let start = record.mine().map(Row::dot);
-        // A descendant of the receiver: the same start, and a later token.
+        // Matches a successor of the receiver: a row of the same start with a later token.
         let after = |row: &Row| {
             matches!(row.state, RowState::Running | RowState::Kept)
                 && Some(row.dot()) == start
@@ -228,7 +229,7 @@ impl Hub {
             // With leases only a complete view proves that the lost member's instance has ended.
             None if !self.view.has(member) && self.quorum.is_leased() && !self.view.is_complete() => Fate::Pending,
             None if !self.view.has(member) => Fate::Gone,
-            // Its node's rows as of this view are not here yet.
+            // The receiver's node has not sent its rows for this view yet.
             None if !self.has_marked_view(&member.node) => Fate::Pending,
             None if sending.served == Some(false) => Fate::Gone,
             None if sending.committed && record.theirs(&self.registry).any(after) => Fate::Served,
@@ -248,7 +249,7 @@ impl Hub {
         }
     }
 
-    /// A member has removed an instance's row. Its stream is ordered, so it has shown whether that one served.
+    /// Handles a member's removal of a row. Streams are ordered, so it is now known whether that instance ever served.
     pub(crate) fn receiver_gone(&mut self, key: &Key, from: &Member, row: &Row) {
         let mine = self.registry.record(key).and_then(Record::mine).map(|row| row.sequence);
         mine.into_iter().for_each(|sequence| self.migrations.forget_abandoned(sequence, &(from.clone(), row.sequence)));
@@ -260,12 +261,12 @@ impl Hub {
         }
     }
 
-    /// Whether all rows of a member as of the installed view are here.
+    /// Whether a member has marked the installed view, so that this node has all its rows.
     fn has_marked_view(&self, node: &NodeId) -> bool {
         self.peers.get(node).is_some_and(|peer| peer.mark_of(&self.view).is_some())
     }
 
-    /// The successor serves: this node's copy ends, or what is left of it goes.
+    /// Completes a handover whose successor serves: ends this node's copy, or drops its kept state.
     fn handed_over(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, to: &NodeId) {
         step.delivered.push((to.clone(), key.id.clone()));
         self.stop_instance(step, key, sequence, StopReason::Moved);
@@ -300,7 +301,7 @@ impl Hub {
         }
     }
 
-    /// The committed successor is lost: this node's copy resumes, under a new token.
+    /// Resumes this node's copy under a new token, because the successor was lost after `Commit`.
     fn resume(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, lost: Target) {
         if !self.renew_token(step, key) {
             return;
@@ -328,7 +329,7 @@ impl Hub {
         step.look_at(key);
     }
 
-    /// Returns the buffered messages of a copy that ends. If it ends to hand its state over, the snapshot stays.
+    /// Bounces the buffered messages of a copy that ends. Keeps the snapshot if the copy ends to hand its state over.
     pub(crate) fn leave_source(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let Some(source) = self.migrations.source_mut(sequence) else { return };
         let messages = source.take_buffer(true);
@@ -381,7 +382,7 @@ impl Hub {
         let its = |row: &&Row| row.sequence == to.1 && self.registry.host(row.host).member == to.0;
         let token = rows.iter().find(its).map_or((0, 0), |row| (row.lineage, row.token));
         if source.stage == Stage::Kept && !core::mem::replace(&mut source.tried, true) {
-            // Restart the timeout: the state may have waited long for its successor's node to have room.
+            // Restart the timeout: the state may have waited a long time for budget on the successor's node.
             source.until = Some(step.now + kept_for);
         }
         source.sending = Some(Sending::new(to, token, why, step.now));
@@ -477,7 +478,8 @@ impl Hub {
                 self.hook(step, HookEvent::MigrationFailed { id, node, reason: crate::hub::bounded(reason) });
                 match self.migrations.source_mut(sequence) {
                     Some(source) if source.stage == Stage::Frozen => self.give_up(step, &key, sequence),
-                    // The owner starts another copy, which may take it; after a while one begins without.
+                    // The owner starts another copy, which may accept the state. After a timeout, a copy starts without
+                    // it.
                     Some(source) if handover => source.sending = None,
                     _ => self.drop_claim(step, sequence),
                 }
@@ -485,7 +487,7 @@ impl Hub {
         }
     }
 
-    /// A source's stage has timed out, or its transfer is due for a retransmission.
+    /// Handles a source's deadline: its stage has timed out, or its transfer is due for a retransmission.
     pub(crate) fn expire_source(&mut self, step: &mut Step<'_>, sequence: u64) {
         let now = step.now;
         let Some(source) = self.migrations.source_mut(sequence) else { return };
@@ -505,7 +507,8 @@ impl Hub {
                 self.give_up(step, &key, sequence);
             }
             Stage::Frozen if committed => {
-                // No timeout decides after `Commit`, so the freeze may last: return the buffered messages.
+                // After `Commit` no timeout may abort the move, so the freeze can be long. Bounce the buffered
+                // messages.
                 let messages = source.take_buffer(true);
                 messages.into_iter().for_each(|message| self.bounce(step, &key, sequence, message));
             }

@@ -34,7 +34,7 @@ impl Hub {
         true
     }
 
-    /// A copy has ended and its state is kept for its next owner.
+    /// Keeps the state of an ended copy for the child's next owner, and publishes the row as `Kept`.
     pub(crate) fn keep(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let span = self.way(key).kept_for;
         let token = self.registry.record(key).and_then(Record::mine).map(|row| self.registry.token(row));
@@ -76,7 +76,7 @@ impl Hub {
         self.publish(key);
     }
 
-    /// A copy that is about to be started here has the state of one that has ended here.
+    /// Passes the kept state of an ended local copy to a new local copy, as a transfer that has already arrived.
     fn inherit(&mut self, now: Time, sequence: u64, from: Target, left: Source) {
         let Some((taker, state)) = self.migrations.taker_mut(sequence).zip(left.state()) else { return };
         let checksum = crate::hashing::stable_hash(state);
@@ -85,7 +85,8 @@ impl Hub {
         (taker.transfer, taker.inherited) = (Some(transfer), Some(left));
     }
 
-    /// A copy has ended before it served: its inherited state becomes a kept state again. Returns whether it is kept.
+    /// Turns the inherited state of a copy that ended before serving back into a kept state. Returns whether it is
+    /// kept.
     pub(crate) fn leaves_inherited(&mut self, key: &Key, sequence: u64) -> bool {
         let inherited = self.migrations.taker_mut(sequence).and_then(|taker| taker.inherited.take());
         let Some(mut left) = inherited else { return false };
@@ -100,8 +101,8 @@ impl Hub {
         kept
     }
 
-    /// A copy that is up is given the state that this node had kept, and then serves. Beside one that a partition has
-    /// made, and that may have merged the state, it is kept again.
+    /// Gives a started copy the state that this node had kept, then lets it serve. If a partition has left another
+    /// serving copy, which may have merged the state, the new copy is aborted and the state is kept again.
     pub(crate) fn serve_inherited(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let taker = self.migrations.taker(sequence).filter(|taker| taker.inherited.is_some());
         let Some(transfer) = taker.and_then(|taker| taker.transfer.as_ref()) else { return };

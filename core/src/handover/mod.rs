@@ -27,19 +27,19 @@ pub(crate) use source::{Sending, Source, Stage};
 use sources::{Sources, Tally};
 pub(crate) use taker::{Offer, Taker, Transfer, TransferStage};
 
-/// How long a child waits after a move that failed before the next is tried.
+/// The back-off after a failed move.
 pub(crate) const RETRY: Duration = Duration::from_secs(1);
 
 /// How long a transfer may make no progress before the source retransmits.
 pub(crate) const REPEAT: Duration = Duration::from_millis(500);
 
-/// The retransmission interval grows by [`REPEAT`] for each so many sources.
+/// The retransmission interval grows by [`REPEAT`] for each multiple of this many sources.
 const OFFERED: usize = 512;
 
-/// Bytes of a state that a receiver grants beyond those it has.
+/// The receive window of a transfer, in bytes.
 pub(crate) const WINDOW: usize = 1 << 20;
 
-/// The budget for states in bytes: beyond it this node takes and receives no further one.
+/// The memory budget for states, in bytes. Beyond it, this node neither takes snapshots nor receives more states.
 const ROOM: usize = 4 << 20;
 
 /// How many snapshots are requested at once while their usual size is unknown.
@@ -51,26 +51,27 @@ const TAKEN: usize = 64;
 /// How many offers may queue for one copy while it merges another state.
 const OFFERS: usize = 64;
 
-/// An instance elsewhere.
+/// A party to a handover: a member, and the sequence of its instance.
 pub(crate) type Target = (Member, u64);
 
 /// Identifies a state by its instance and its checksum: the instance may have resumed and changed it since.
 type StateId = (Target, u64);
 
-/// A state that a copy here was given, and whether it has taken it.
+/// A state that was given to a local copy, and whether the copy accepted it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Given {
     whose: StateId,
-    /// The token of the copy that gave it. It names a kept state whose row has passed to another instance.
+    /// The token of the copy that produced the state. It identifies a kept state whose row has passed to another
+    /// instance.
     token: Option<Token>,
     result: Result<(), SmolStr>,
     /// True for a merge. False for a handover, whose source may have resumed since.
     merged: bool,
-    /// After `Commit`, the token that the copy had as a standby; else 0. A source that resumes takes a higher one.
+    /// After `Commit`, the receiver's token as a standby; otherwise 0. A source that resumes takes a higher token.
     frozen_below: u64,
 }
 
-/// The budgets for concurrent moves. With a single one, two nodes could fill theirs and wait for each other.
+/// The separate budgets for concurrent moves. With a single budget, two nodes could fill theirs and deadlock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Room {
     /// Snapshots of copies that move.
@@ -99,7 +100,7 @@ pub(crate) struct Migrations {
     takers: BTreeMap<u64, Taker>,
     /// The children that wait, in one queue for each budget.
     waiting: [Line; Room::ALL.len()],
-    /// Children that were ended here so as to run elsewhere, and until when each counts as on its way.
+    /// Children that were ended here to run elsewhere, and until when each counts against the budget.
     left: BTreeMap<Key, Time>,
     /// Replacements that start here (hot swap without handover), and until when each counts against the budget.
     coming: BTreeMap<u64, Time>,
@@ -109,9 +110,9 @@ pub(crate) struct Migrations {
     abandoned: BTreeMap<u64, BTreeSet<Target>>,
     /// For each local copy, how many moves failed after a long freeze.
     long_freezes: BTreeMap<u64, u32>,
-    /// Whose states a copy here was given, and whether it has taken them.
+    /// For each local copy, the states that it was given, with the results.
     taken: BTreeMap<u64, Vec<Given>>,
-    /// States that were offered to a copy here while it merged that of another, the last at the end.
+    /// For each local copy, the offers that arrived during another merge, the newest last.
     offers: BTreeMap<u64, Vec<Offer>>,
 }
 
@@ -132,7 +133,7 @@ impl Migrations {
 
     pub(crate) fn deadline(&self) -> Option<Time> {
         let mut next = self.takers.values().map(Taker::deadline).fold(self.sources.deadline(), earlier);
-        // Places expire only while a child waits for one.
+        // Budget slots need an expiry timer only while a child waits for one.
         if self.has_waiting_for(Room::Leave) {
             next = earlier(next, self.left.values().copied().min());
         }
@@ -203,7 +204,7 @@ impl Migrations {
         if self.takers.is_empty() { None } else { self.takers.remove(&sequence) }
     }
 
-    /// Whether a copy of this node stands by.
+    /// Whether a local copy is a standby.
     pub(crate) fn stands_by(&self, sequence: u64) -> bool {
         self.taker(sequence).is_some_and(|taker| taker.stands_by)
     }
@@ -247,7 +248,7 @@ impl Migrations {
         self.abandoned.get(&sequence).is_some_and(|abandoned| abandoned.contains(target))
     }
 
-    /// A copy of this node was given the state of another, and has taken it or not.
+    /// Records that a local copy was given a state, and the result.
     pub(crate) fn took(&mut self, sequence: u64, given: Given) {
         let taken = self.taken.entry(sequence).or_default();
         if taken.len() >= TAKEN {
@@ -262,7 +263,7 @@ impl Migrations {
         self.taken.get(&sequence)?.iter().find(same).map(|given| &given.result)
     }
 
-    /// The source of the state that a standby has taken has sent `Commit`. `token` is the standby's.
+    /// Records the `Commit` for the state that a standby took last. `token` is the standby's token.
     pub(crate) fn committed(&mut self, sequence: u64, token: u64) {
         if let Some(given) = self.taken.get_mut(&sequence).and_then(|taken| taken.last_mut()) {
             given.frozen_below = token;
@@ -275,14 +276,14 @@ impl Migrations {
         self.taken.get(&sequence).is_some_and(|taken| taken.iter().any(its))
     }
 
-    /// Whether it has merged the state of that instance.
+    /// Whether a local copy has successfully merged the state of instance `from`.
     pub(crate) fn has_merged(&self, sequence: u64, from: &Target) -> bool {
         let its = |given: &Given| given.merged && given.whose.0 == *from && given.result.is_ok();
         self.taken.get(&sequence).is_some_and(|taken| taken.iter().any(its))
     }
 
-    /// Queues an offer behind the present merge. It replaces an earlier one of its source. A full queue drops it, and
-    /// the source repeats it.
+    /// Queues an offer behind the current merge, replacing any earlier offer of the same source. If the queue is full,
+    /// the offer is dropped, and the source retransmits it.
     pub(crate) fn defer(&mut self, sequence: u64, offer: Offer) {
         let offers = self.offers.entry(sequence).or_default();
         offers.retain(|other| other.from != offer.from);
@@ -310,12 +311,12 @@ impl Migrations {
 
     // ---- the budget
 
-    /// A child waits until there is room for its move.
+    /// Queues a child until this budget has room for its move.
     pub(crate) fn wait(&mut self, room: Room, key: &Key) {
         self.waiting[room as usize].push(key);
     }
 
-    /// Takes the child that has waited for such room for longest.
+    /// Takes the child that has waited longest for this budget.
     pub(crate) fn next_waiting(&mut self, room: Room) -> Option<Key> {
         self.waiting[room as usize].pop()
     }
@@ -360,7 +361,7 @@ impl Migrations {
         self.left.contains_key(key)
     }
 
-    /// A child that was on its way serves somewhere, or is not to run any more.
+    /// Frees a child's slot in [`Room::Leave`]: it serves somewhere, or is no longer meant to run.
     pub(crate) fn arrived(&mut self, key: &Key) {
         if !self.left.is_empty() {
             self.left.remove(key);
@@ -377,21 +378,21 @@ impl Migrations {
         self.coming.insert(sequence, until);
     }
 
-    /// A copy is up, or never will be.
+    /// Frees a replacement's slot in [`Room::Start`]: it is up, or never will be.
     pub(crate) fn came(&mut self, sequence: u64) {
         if !self.coming.is_empty() {
             self.coming.remove(&sequence);
         }
     }
 
-    /// Frees the places of moves that are stuck, so that they do not block the queues.
+    /// Frees the budget slots of moves that are stuck, so that they do not block the queues.
     pub(crate) fn give_up_waiting(&mut self, now: Time) {
         self.left.retain(|_, until| *until > now);
         self.coming.retain(|_, until| *until > now);
         self.takers.values_mut().for_each(|taker| taker.counts_until = taker.counts_until.filter(|until| *until > now));
     }
 
-    /// A copy has given a state of this size.
+    /// Updates the usual snapshot size with a new sample.
     pub(crate) fn note_size(&mut self, len: usize) {
         self.usual = Some(len.max(self.usual.map_or(0, |usual| usual - usual / 8)));
     }

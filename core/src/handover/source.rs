@@ -17,13 +17,13 @@ use crate::time::Time;
 /// The stage of a source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Stage {
-    /// It was asked for its state.
+    /// The copy was asked for its snapshot.
     Freezing,
-    /// Its state is here; it handles nothing, and will again if its successor does not come to serve.
+    /// The snapshot is taken, and the copy handles no messages. It resumes if its successor fails to serve.
     Frozen,
-    /// Its state is here, and it was asked to stop.
+    /// The snapshot is taken, and the copy was asked to stop.
     Ending,
-    /// Its state is here, and it has ended.
+    /// The copy has ended, and only its snapshot remains.
     Kept,
 }
 
@@ -33,24 +33,25 @@ pub(crate) struct Source {
     pub(super) key: Key,
     pub(super) attempt: u32,
     pub(super) stage: Stage,
-    /// When it was asked.
+    /// When the copy was asked for its snapshot.
     pub(super) since: Time,
-    /// When the present stage has lasted too long; `None` where it ends by itself.
+    /// The deadline of the current stage, if it has one.
     pub(super) until: Option<Time>,
-    /// The next owner has started a copy, so its being busy no longer extends the deadline.
+    /// Whether the next owner has started a copy. From then on, a busy owner no longer extends the deadline.
     pub(super) tried: bool,
-    /// It has lost to another copy, which is to merge its state.
+    /// Whether the copy has lost to another copy, which is to merge its state.
     pub(super) yields: bool,
-    /// The epoch of the view in which its home granted that.
+    /// The epoch of the view in which the home granted this move or yield.
     pub(super) granted_in: u64,
     pub(super) sending: Option<Sending>,
-    /// Once it is kept, the token of the copy that gave it. The row bears that of the last copy that was to take it back.
+    /// For a kept state, the token of the copy that produced it. The row may bear a later token, from a local copy that
+    /// was started to take the state back.
     pub(super) token: Option<Token>,
     state: Option<Bytes>,
     checksum: u64,
-    /// Messages that its copy has not handled, oldest first.
+    /// Messages that the copy has not handled, oldest first.
     buffer: VecDeque<Queued>,
-    /// Nothing is buffered any more.
+    /// Whether buffering has ended.
     closed: bool,
 }
 
@@ -86,7 +87,7 @@ impl Source {
         self.state = Some(state);
     }
 
-    /// The state is not held any more.
+    /// Frees the snapshot.
     pub(crate) fn drop_state(&mut self) {
         self.state = None;
     }
@@ -95,24 +96,24 @@ impl Source {
         self.state.as_ref()
     }
 
-    /// Bytes of state that are held.
+    /// The size of the stored snapshot, in bytes.
     pub(crate) fn bytes_held(&self) -> usize {
         self.state.as_ref().map_or(0, Bytes::len)
     }
 
-    /// Whether its successor was sent `Commit`.
+    /// Whether the successor was sent `Commit`.
     pub(crate) fn is_committed(&self) -> bool {
         self.sending.as_ref().is_some_and(|sending| sending.committed)
     }
 
-    // ---- messages meanwhile
+    // ---- buffered messages
 
-    /// Whether messages to the copy are kept here.
+    /// Whether messages to the copy are still buffered.
     pub(crate) fn is_buffering(&self) -> bool {
         !self.closed
     }
 
-    /// Keeps a message. False if too many are kept already.
+    /// Buffers a message. Returns false if the buffer is full.
     pub(crate) fn buffer(&mut self, message: Queued) -> bool {
         if self.buffer.len() >= limits::WAITING_MESSAGES {
             return false;
@@ -126,7 +127,7 @@ impl Source {
         self.buffer.push_front(message);
     }
 
-    /// Takes all that was kept; with `close`, nothing is kept from here on.
+    /// Takes all buffered messages. With `close`, no further messages are buffered.
     pub(crate) fn take_buffer(&mut self, close: bool) -> VecDeque<Queued> {
         self.closed |= close;
         core::mem::take(&mut self.buffer)
@@ -134,7 +135,7 @@ impl Source {
 
     // ---- the transfer
 
-    /// What to send now, as far as it was granted: the offer first.
+    /// The next messages to send: first the offer, then chunks as far as the receiver's window allows.
     pub(crate) fn next_parts(&mut self, now: Time) -> alloc::vec::Vec<HandoverStep> {
         let mut parts = alloc::vec::Vec::new();
         let Some(sending) = &mut self.sending else { return parts };
@@ -172,7 +173,7 @@ impl Source {
         parts
     }
 
-    /// The receiver has all up to `upto`, and room up to `granted`.
+    /// Records that the receiver has all bytes up to `upto`, and has room up to `granted`.
     pub(crate) fn acknowledged(&mut self, now: Time, upto: u64, granted: u64) {
         let len = self.bytes_held();
         let Some(sending) = &mut self.sending else { return };
@@ -187,16 +188,16 @@ impl Source {
     }
 }
 
-/// A state on its way.
+/// The sender's side of a state transfer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Sending {
     pub(super) to: Target,
     pub(super) why: StateUse,
-    /// The receiver's lineage and token when it was chosen. Its descendants have later ones.
+    /// The receiver's lineage and token when it was chosen. Its successors have later tokens.
     pub(super) token: (u32, u64),
     /// `Commit` was sent.
     pub(super) committed: bool,
-    /// Whether the receiver has served, once its rows have shown that it does or that it never will.
+    /// Whether the receiver has served. `None` until its rows show that it serves or never will.
     pub(super) served: Option<bool>,
     offered: bool,
     acked: usize,

@@ -11,9 +11,9 @@ use crate::time::Time;
 pub(super) struct Sources {
     all: BTreeMap<u64, Source>,
     due: BTreeSet<(Time, u64)>,
-    /// Those that are about to end.
+    /// The tally of the sources that are freezing or ending.
     ending: Tally,
-    /// The others that yield to no copy elsewhere.
+    /// The tally of the other sources, except those that yield to a remote copy.
     moving: Tally,
     /// The source that was last lent mutably. It is out of the tallies and of `due` until `count` puts it back.
     changing: Option<u64>,
@@ -23,9 +23,9 @@ pub(super) struct Sources {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Tally {
     pub(super) len: usize,
-    /// How many have yet to give their states.
+    /// How many sources have not returned their snapshots yet.
     pub(super) asked: usize,
-    /// Bytes of the states of the rest.
+    /// The total size of the stored snapshots, in bytes.
     pub(super) bytes_held: usize,
 }
 
@@ -108,7 +108,7 @@ impl Sources {
         self.due.first().map(|(at, _)| *at).into_iter().chain(changing).min()
     }
 
-    /// Those whose time has come, the first `most` of them.
+    /// Up to `most` sources whose deadlines have passed, the earliest first.
     pub(super) fn due(&mut self, now: Time, most: usize) -> Vec<u64> {
         self.count();
         self.due.iter().take_while(|(at, _)| *at <= now).take(most).map(|(_, sequence)| *sequence).collect()

@@ -1,4 +1,4 @@
-//! The target's side of a handover: a local copy stands by for its predecessor, or merges a loser's state.
+//! The receiving side of a handover: a local copy stands by for its predecessor, or merges a superseded copy's state.
 
 use smol_str::SmolStr;
 
@@ -97,12 +97,12 @@ impl Hub {
         let busy = self.is_taking(mark.to);
         let len = usize::try_from(len).unwrap_or(usize::MAX);
         let refused = match () {
-            // The snapshot would miss this merge. The source repeats its offer.
+            // The copy is being moved, and its snapshot would miss this merge. The source will repeat its offer.
             () if merge && self.migrations.source(mark.to).is_some() => return,
             // One merge at a time. Queue the offer, since its repetition may come too late.
             () if merge && (busy || self.is_receiving(mark.to)) => return self.migrations.defer(mark.to, offer),
             () if merge == standby => Some("the instance is not there for that"),
-            // A standby takes only one state: the core cannot undo what the first did to it.
+            // A standby accepts only one state, since the core cannot undo the effects of the first.
             () if busy => Some("the instance was given another state"),
             () if len > limits::STATE => Some("the state is larger than 64 MiB"),
             () => None,
@@ -145,7 +145,7 @@ impl Hub {
         self.migrations.taker(sequence).is_some_and(|taker| taker.transfer.as_ref().is_some_and(given))
     }
 
-    /// Whether parts of a state come to a copy from a member of the view.
+    /// Whether a copy has a transfer from a member of the view.
     fn is_receiving(&self, sequence: u64) -> bool {
         let transfer = self.migrations.taker(sequence).and_then(|taker| taker.transfer.as_ref());
         transfer.is_some_and(|transfer| self.view.has(&transfer.from.0))
@@ -182,7 +182,7 @@ impl Hub {
         self.send(step, from, HubMessage::Handover { id: key.id.clone(), source, to, attempt, step: answer });
     }
 
-    /// A copy of this node has taken a state over, or has not.
+    /// Handles a local copy's report of whether it accepted a state.
     pub(crate) fn child_state_taken(&mut self, step: &mut Step<'_>, sequence: u64, result: Result<(), SmolStr>) {
         let giving = |transfer: &Transfer| matches!(transfer.stage, TransferStage::Giving(_));
         let asked = |taker: &Taker| taker.transfer.as_ref().is_some_and(giving);
@@ -219,20 +219,20 @@ impl Hub {
         }
     }
 
-    /// A member has removed an instance's row: stops waiting for the rest of that instance's state.
+    /// Stops waiting for the rest of a merge whose source's row has been removed.
     pub(crate) fn source_gone(&mut self, step: &mut Step<'_>, key: &Key, from: &Member, row: &Row) {
         let Some(to) = self.registry.record(key).and_then(Record::mine).map(|row| row.sequence) else { return };
         let its = |transfer: &Transfer| {
             transfer.stage == TransferStage::Receiving && transfer.from.0 == *from && transfer.from.1 == row.sequence
         };
-        // The home decides about a standby, when it sees the row go.
+        // Standbys are left to the home, which decides when it sees the row's removal.
         let taker = self.migrations.taker(to).filter(|taker| !taker.stands_by);
         if taker.is_some_and(|taker| taker.transfer.as_ref().is_some_and(its)) {
             self.merge_next(step, key, to);
         }
     }
 
-    /// The source has aborted a merge.
+    /// Handles the source's `Abort` of a merge.
     fn abort_merge(&mut self, step: &mut Step<'_>, key: &Key, mark: Mark<'_>) {
         self.migrations.withdraw(mark.to, &mark.target());
         let receiving = |transfer: &mut Transfer| transfer.stage == TransferStage::Receiving;
@@ -248,7 +248,7 @@ impl Hub {
         step.look_at(key);
     }
 
-    /// Takes queued offers until one begins a transfer.
+    /// Processes queued offers until one of them begins a transfer.
     fn take_next(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         while self.migrations.taker(sequence).is_none() {
             let Some(offer) = self.migrations.next_offer(sequence) else { return };
@@ -256,7 +256,7 @@ impl Hub {
         }
     }
 
-    /// A copy that stands by cannot serve any more: another one is started after a while.
+    /// Stops a standby that can no longer serve. Its replacement waits for a back-off.
     pub(super) fn abort_standby(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         #[cfg(feature = "sabotage")]
         if self.is_sabotaged(crate::config::Sabotage::KeepStandby) {
@@ -291,9 +291,10 @@ impl Hub {
 
     // ---- copies that stand by
 
-    /// A copy that stands by is up.
+    /// Handles a standby that has come up.
     pub(crate) fn standby_started(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        // To its home a copy with a state of this node's is starting until it serves: it needs nothing of others.
+        // A copy that inherits a local state needs nothing from other nodes, so its row stays `Starting` until it
+        // serves.
         let is_sent = self.migrations.taker(sequence).is_some_and(|taker| taker.inherited.is_none());
         if is_sent {
             self.registry.edit_mine(key, |row| row.state = RowState::Standby);
@@ -306,7 +307,7 @@ impl Hub {
         step.look_at(key);
     }
 
-    /// The predecessor of a standby is gone: it serves if the state has come.
+    /// Handles a standby whose predecessor is gone: it serves if it has the state, and is stopped otherwise.
     pub(crate) fn succeed(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let Some(taker) = self.migrations.taker(sequence).filter(|_| !self.quorum.locked) else { return };
         match taker.transfer.as_ref().map(|transfer| &transfer.stage) {
@@ -314,7 +315,7 @@ impl Hub {
             Some(stage) if stage.is_taken() => self.serve(step, key, sequence),
             #[cfg(feature = "sabotage")]
             _ if self.is_sabotaged(crate::config::Sabotage::ServeUnread) => self.serve(step, key, sequence),
-            // It may have read a database that another copy wrote to since. Its home starts the next when it has ended.
+            // The standby may have read a database that another copy has since changed. The home starts a new copy.
             _ => self.stop_instance(step, key, sequence, StopReason::NotNeeded),
         }
     }
@@ -322,7 +323,7 @@ impl Hub {
     /// Handles `Commit`. The standby does not serve beside a third copy, which a partition may have made; the source
     /// repeats `Commit` until that is resolved.
     fn committed(&mut self, step: &mut Step<'_>, key: &Key, mark: Mark<'_>) {
-        // The source's boot was raised since its offer, so no `Commit` will ever match. It resumes once this copy ends.
+        // If the source's boot was raised since its offer, no `Commit` will match. Abort, so that the source resumes.
         let from = self.migrations.taker(mark.to).and_then(|taker| Some(&taker.transfer.as_ref()?.from));
         let is_raised = |(member, source): &Target| {
             member.node == mark.from.node && member.boot < mark.from.boot && *source == mark.source
@@ -341,8 +342,8 @@ impl Hub {
         }
     }
 
-    /// Whether another member has a copy or a state that can go on in place of this one. Its frozen predecessor cannot,
-    /// although that row says that it serves: only this node knows of the `Commit`.
+    /// Whether another member has a copy or a state that could replace this copy. The frozen predecessor does not
+    /// count, although its row is still `Running`: only this node knows of the `Commit`.
     pub(crate) fn has_rival(&self, key: &Key, sequence: u64) -> bool {
         let goes_on = |row: &Row| {
             matches!(row.state, RowState::Running | RowState::Kept)

@@ -12,17 +12,17 @@ use crate::protocol::StateUse;
 use crate::registry::Key;
 use crate::time::Time;
 
-/// How long a receiver waits for a part: it is sent again four times meanwhile.
+/// How long a receiver waits for the next chunk. The source retransmits four times in that period.
 const IDLE: Duration = Duration::from_secs(2);
 
-/// How far a transfer is.
+/// The progress of an incoming transfer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum TransferStage {
-    /// Parts are missing.
+    /// Chunks are still missing.
     Receiving,
-    /// The copy was given the state and has until then to take it.
+    /// The copy was given the state, and must accept it by this deadline.
     Giving(Time),
-    /// The copy has taken it, or has not.
+    /// The copy has accepted the state, or has failed to.
     Taken(Result<(), SmolStr>),
 }
 
@@ -36,7 +36,7 @@ impl TransferStage {
 /// The offer of a state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Offer {
-    /// The source.
+    /// The instance that offers the state.
     pub(super) from: Target,
     pub(super) attempt: u32,
     pub(super) len: u64,
@@ -47,7 +47,7 @@ pub(crate) struct Offer {
 /// A state on its way to a copy of this node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Transfer {
-    /// The source.
+    /// The instance that sends the state.
     pub(super) from: Target,
     pub(super) attempt: u32,
     pub(super) why: StateUse,
@@ -65,13 +65,13 @@ impl Transfer {
         Self { from, attempt, why, stage, idle_at: now + IDLE, len, checksum, got: Vec::new() }
     }
 
-    /// How much has come, and up to where there is room.
+    /// The number of bytes received, and the offset up to which the source may send.
     pub(crate) fn progress(&self) -> (u64, u64) {
         let got = if self.stage == TransferStage::Receiving { self.got.len() } else { self.len };
         (got as u64, got.saturating_add(WINDOW).min(self.len) as u64)
     }
 
-    /// Takes the next part; one that came before, or ahead of others, is dropped.
+    /// Appends the next chunk. Duplicate and out-of-order chunks are dropped.
     pub(crate) fn part(&mut self, offset: u64, bytes: &Bytes, now: Time) {
         self.idle_at = now + IDLE;
         let fits = bytes.len() <= self.len - self.got.len().min(self.len);
@@ -86,7 +86,7 @@ impl Transfer {
         self.got.extend_from_slice(bytes);
     }
 
-    /// The state, once, when all of it has come; or why it cannot be used.
+    /// Once all chunks have arrived, returns the state or a checksum error. Later calls return `None`.
     pub(crate) fn complete(&mut self, until: Time) -> Option<Result<Bytes, SmolStr>> {
         if self.stage != TransferStage::Receiving || self.got.len() < self.len {
             return None;
@@ -102,17 +102,18 @@ impl Transfer {
     }
 }
 
-/// A copy that takes over: it stands by for its predecessor, or serves and merges what a loser has left.
+/// A copy that receives a state: a standby for its predecessor, or a serving copy that merges a superseded copy's
+/// state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Taker {
     pub(super) key: Key,
     pub(super) stands_by: bool,
-    /// Its predecessor had ended when it was started, and had left its state.
+    /// Whether the predecessor had already ended, leaving a kept state, when this copy was started.
     pub(super) inherits: bool,
-    /// The epoch of the view in which its token was issued.
+    /// The epoch of the view in which this copy's token was issued.
     pub(super) view: u64,
     pub(super) transfer: Option<Transfer>,
-    /// Until when it counts against the budget without an offer: its predecessor may never give a snapshot.
+    /// Until when this copy counts against the budget without an offer: its predecessor may never produce a snapshot.
     pub(super) counts_until: Option<Time>,
     /// A state that this node had kept. It stays until this copy serves, in case the copy fails.
     pub(super) inherited: Option<Source>,
@@ -123,7 +124,7 @@ impl Taker {
         Self { key, stands_by, inherits: false, view, transfer: None, counts_until: None, inherited: None }
     }
 
-    /// A copy that stands by, and counts against the budget until then.
+    /// A standby that counts against the budget until `until`, or for as long as it has a transfer.
     pub(crate) fn standby(key: Key, inherits: bool, view: u64, until: Time) -> Self {
         Self { inherits, counts_until: Some(until), ..Self::new(key, true, view) }
     }
@@ -132,18 +133,18 @@ impl Taker {
         let transfer = self.transfer.as_ref()?;
         match transfer.stage {
             TransferStage::Giving(until) => Some(until),
-            // A standby needs no timeout: its home acts when the predecessor's row goes.
+            // A standby needs no timeout: its home acts when the predecessor's row is removed.
             TransferStage::Receiving => (!self.stands_by).then_some(transfer.idle_at),
             TransferStage::Taken(_) => None,
         }
     }
 
-    /// Whether it counts against the budget.
+    /// Whether this copy counts against the budget.
     pub(crate) fn is_under_way(&self) -> bool {
         self.transfer.is_some() || self.counts_until.is_some()
     }
 
-    /// Bytes that are here, on their way, or with the copy that is about to take them.
+    /// The size of the incoming state in bytes, until the copy has accepted or rejected it.
     pub(crate) fn coming(&self) -> usize {
         let under_way = |transfer: &&Transfer| !matches!(transfer.stage, TransferStage::Taken(_));
         self.transfer.as_ref().filter(under_way).map_or(0, |transfer| transfer.len)

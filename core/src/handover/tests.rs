@@ -1,4 +1,4 @@
-//! The parts of a move, one by one: a state on its way, and how many there may be.
+//! Unit tests of state transfers and of the budgets for concurrent moves.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
@@ -29,7 +29,7 @@ fn freezing() -> Source {
     Source::new(key("a"), 1, at(0), Duration::from_secs(60))
 }
 
-/// A copy that has given a state of so many bytes, which is to go elsewhere.
+/// A frozen source that is about to send a state of `len` bytes.
 fn giving(len: usize) -> Source {
     let mut source = freezing();
     source.stage = Stage::Frozen;
@@ -42,7 +42,7 @@ fn receiving(len: usize, checksum: u64) -> Transfer {
     Transfer::new(target(1), 1, StateUse::Handover, len, checksum, at(0))
 }
 
-/// What is said of a state: its size where it is offered, else where parts begin and how long they are.
+/// Summarizes handover messages as (kind, offset, length).
 fn said(steps: &[HandoverStep]) -> Vec<(&'static str, usize, usize)> {
     let short = |step: &HandoverStep| match step {
         HandoverStep::Offer { len, .. } => ("offer", 0, *len as usize),
@@ -62,19 +62,19 @@ fn a_state_goes_as_far_as_it_was_granted_and_again_from_where_it_had_come() {
     assert_eq!(said(&source.next_parts(at(2))), [], "nothing was granted");
     assert_eq!(source.deadline(), Some(at(501)));
     source.acknowledged(at(3), 0, CHUNK as u64);
-    assert_eq!(source.deadline(), Some(at(501)), "nothing of it has come");
+    assert_eq!(source.deadline(), Some(at(501)), "no bytes were acknowledged");
     assert_eq!(said(&source.next_parts(at(4))), [("part", 0, CHUNK)]);
     source.acknowledged(at(5), CHUNK as u64, u64::MAX);
     assert_eq!(source.deadline(), Some(at(505)));
     source.acknowledged(at(6), 9, 9);
-    assert_eq!(source.deadline(), Some(at(505)), "an answer that was late");
+    assert_eq!(source.deadline(), Some(at(505)), "a late acknowledgement changes nothing");
     assert_eq!(said(&source.next_parts(at(7))), [("part", CHUNK, CHUNK), ("part", 2 * CHUNK, 10)]);
-    assert_eq!(said(&source.repeat(at(507), REPEAT)), [("offer", 0, len)], "perhaps it has given up");
+    assert_eq!(said(&source.repeat(at(507), REPEAT)), [("offer", 0, len)], "a retry begins with the offer");
     source.acknowledged(at(508), CHUNK as u64, u64::MAX);
-    assert_eq!(said(&source.next_parts(at(509))), [("part", CHUNK, CHUNK), ("part", 2 * CHUNK, 10)], "it has not");
+    assert_eq!(said(&source.next_parts(at(509))), [("part", CHUNK, CHUNK), ("part", 2 * CHUNK, 10)], "resumed");
     source.acknowledged(at(510), u64::MAX, u64::MAX);
-    assert_eq!(source.deadline(), Some(at(1_009)), "its word that it was taken may be lost by now");
-    assert_eq!(said(&source.repeat(at(1_010), REPEAT)), [("offer", 0, len)], "it has all of it and is silent");
+    assert_eq!(source.deadline(), Some(at(1_009)), "the last `Ack` does not delay the retry");
+    assert_eq!(said(&source.repeat(at(1_010), REPEAT)), [("offer", 0, len)], "no `Taken` has arrived");
     source.sending.as_mut().unwrap().committed = true;
     assert!(source.is_committed());
     assert_eq!(said(&source.repeat(at(1_508), REPEAT)), [("commit", 0, 0)]);
@@ -107,7 +107,7 @@ fn messages_to_a_copy_that_moves_are_kept_in_order_up_to_a_number() {
     assert!(source.is_buffering() && source.take_buffer(true).is_empty());
     assert!(!source.is_buffering());
     source.take_buffer(false);
-    assert!(!source.is_buffering(), "once closed it stays so");
+    assert!(!source.is_buffering(), "a closed buffer stays closed");
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn parts_are_taken_once_in_order_and_only_what_was_announced() {
     transfer.part(8, &state.slice(8..), at(2));
     assert_eq!(transfer.complete(at(9)), Some(Ok(state)));
     assert_eq!(transfer.stage, TransferStage::Giving(at(9)));
-    assert_eq!((transfer.progress(), transfer.complete(at(10))), ((10, 10), None), "it is given once");
+    assert_eq!((transfer.progress(), transfer.complete(at(10))), ((10, 10), None), "returned only once");
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn a_state_that_was_changed_on_its_way_is_not_used() {
     transfer.part(0, &Bytes::from_static(b"x"), at(1));
     assert!(matches!(transfer.complete(at(9)), Some(Err(_))));
     assert!(matches!(transfer.stage, TransferStage::Taken(Err(_))));
-    assert_eq!(receiving(WINDOW + 1, 0).progress(), (0, WINDOW as u64), "room is granted by and by");
+    assert_eq!(receiving(WINDOW + 1, 0).progress(), (0, WINDOW as u64), "at most one window is granted");
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn a_copy_that_merges_gives_up_on_a_silent_sender_and_one_that_stands_by_does_no
 
 #[test]
 fn as_many_states_are_asked_for_as_there_is_likely_to_be_room_for() {
-    // How large states were of late, and for how many there is then room.
+    // Each case lists recent snapshot sizes, and how many snapshots may then be requested at once.
     let mut small_again = vec![4 << 20];
     small_again.extend([0; 5]);
     let smaller = [small_again.clone(), vec![0]].concat();
@@ -215,14 +215,14 @@ fn tallies_equal_the_sums_over_all_sources() {
     }
 }
 
-/// DROP: an offer is lost with its link, and the regular repetition would come too late.
+/// An offer is lost with its link, and the regular retransmission would come too late (oracle `DROP`).
 #[test]
 fn a_transfer_is_repeated_at_once_after_a_broken_link() {
     let mut moves = Migrations::default();
     moves.add_source(1, giving(10));
     assert_eq!(moves.deadline(), Some(at(500)));
     moves.repeat_to(&Member { boot: Boot(2), ..target(1).0 }, at(100));
-    assert_eq!(moves.deadline(), Some(at(500)), "another life");
+    assert_eq!(moves.deadline(), Some(at(500)), "another incarnation");
     moves.repeat_to(&target(1).0, at(100));
     assert_eq!(moves.due(at(100), 9).0, [1]);
 }
@@ -244,7 +244,7 @@ fn no_state_is_taken_while_those_that_are_held_fill_the_room() {
         assert_eq!((moves.may_take_one(2, false), moves.may_take_one(1, false)), (may, false));
     }
     let mut moves = Migrations::default();
-    assert!(moves.may_receive(ROOM + 1), "one that is larger than the room comes alone");
+    assert!(moves.may_receive(ROOM + 1), "a single state may exceed the budget");
     let mut taker = Taker::new(key("a"), true, 1);
     taker.transfer = Some(receiving(ROOM - 9, 0));
     moves.add_taker(1, taker);
@@ -259,8 +259,8 @@ fn a_copy_that_nobody_offers_a_state_holds_up_others_for_so_long() {
     taker.counts_until = Some(at(10));
     moves.add_taker(1, taker);
     assert!(moves.may_stand_by(2, false) && !moves.may_stand_by(1, false));
-    assert_eq!(moves.deadline(), None, "nobody waits for it");
-    assert!(moves.may_stand_by(1, true), "what has ended waits for none that serves");
+    assert_eq!(moves.deadline(), None, "no child waits for the slot");
+    assert!(moves.may_stand_by(1, true), "kept states have a separate budget");
     moves.wait(Room::StandBy, &key("b"));
     assert_eq!(moves.deadline(), Some(at(10)));
     moves.give_up_waiting(at(9));
@@ -270,7 +270,7 @@ fn a_copy_that_nobody_offers_a_state_holds_up_others_for_so_long() {
     assert_eq!(moves.deadline(), None);
 }
 
-/// Whoever is to have a child may wait for a copy that yields, while what is held here waits for that same node.
+/// Avoids a deadlock: a child's owner may wait for a yielding copy, while local moves wait for that same owner.
 #[test]
 fn copies_that_yield_wait_for_no_child_that_moves() {
     for stage in [Stage::Freezing, Stage::Frozen, Stage::Ending, Stage::Kept] {
@@ -292,7 +292,7 @@ fn children_that_left_count_until_they_arrive_or_for_so_long() {
     moves.leaves(&key("a"), at(10));
     moves.leaves(&key("b"), at(20));
     assert!(moves.may_leave(3) && !moves.may_leave(2));
-    assert_eq!(moves.deadline(), None, "nobody waits for them");
+    assert_eq!(moves.deadline(), None, "no child waits for a slot");
     moves.wait(Room::Leave, &key("c"));
     assert_eq!(moves.deadline(), Some(at(10)));
     moves.give_up_waiting(at(9));
@@ -374,7 +374,7 @@ fn taken_states_and_abandoned_standbys_are_remembered_until_the_copy_ends() {
     moves.forget_abandoned(1, &target(6));
     assert!(
         moves.is_abandoned(1, &target(5)) && !moves.is_abandoned(1, &target(6)),
-        "one that is gone need not be told"
+        "a removed standby needs no further abort"
     );
     moves.forget(1);
     assert!(moves.has_taken(1, &(target(1), 7), &token(1)).is_none() && !moves.is_abandoned(1, &target(5)));

@@ -40,7 +40,7 @@ impl Hub {
         (self.registry.host(row.host).member.clone(), row.sequence)
     }
 
-    /// The first owner of a child that has no copy yet.
+    /// The child's first owner for which no remote copy is known.
     pub(crate) fn heir(&self, key: &Key) -> Option<&NodeId> {
         let record = self.registry.record(key)?;
         let owners = self.view.owners(&record.subject(key)?);
