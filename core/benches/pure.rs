@@ -1,4 +1,4 @@
-//! The ring and the codec: what a lookup, a change of the members, a message and a handshake cost.
+//! Benchmarks of ring lookups, ring changes, message encoding and decoding, and the handshake.
 
 #![allow(clippy::unwrap_used, reason = "a benchmark")]
 #![allow(missing_docs, reason = "the macros make public functions")]

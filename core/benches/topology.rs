@@ -1,7 +1,8 @@
-//! What a change of the view costs one node: 100 nodes, 10k to 1M children, a member that goes and one that comes.
+//! Measures the cost of a view change on one node, with 100 nodes and 10k to 1M children: a member fails, then rejoins.
 //!
-//! Prints, for each size, the core's processor time in all and its longest single step. `cargo bench -p process-hub-core --bench
-//! topology`; no argument is taken. Criterion is no help here: a change of the view cannot be repeated on one state.
+//! For each size, prints the core's total processor time and its longest single step. Run it without arguments:
+//! `cargo bench -p process-hub-core --bench topology`. Criterion does not fit here, because a view change cannot be
+//! repeated on the same state.
 
 #![allow(clippy::unwrap_used, reason = "a benchmark")]
 
@@ -76,7 +77,7 @@ impl Bench {
         }
     }
 
-    /// One input, and the ticks that are due at once after it. Instances come up at once.
+    /// Handles one input and any ticks that are due immediately after it. Instances start without delay.
     fn input(&mut self, input: HubInput) {
         let mut inputs = vec![input];
         while let Some(input) = inputs.pop() {

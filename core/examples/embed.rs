@@ -1,7 +1,7 @@
 //! The core in a custom event loop: mio, TCP with the real handshake, and one thread for each node.
 //!
-//! [`Driver`] is all that an embedder writes; a "child" is a row in a table here. The rest is a story: three nodes share
-//! twelve children, one is killed, and the others take over what it ran.
+//! [`Driver`] is all the code that an embedder has to write. A "child" is just a table row here. The rest is a demo:
+//! three nodes share twelve children, one node is killed, and the others take over its children.
 //!
 //! ```sh
 //! cargo run -p process-hub-core --example embed
@@ -37,9 +37,9 @@ struct Driver {
     listener: TcpListener,
     sockets: BTreeMap<LinkId, TcpStream>,
     began: Instant,
-    /// The instances that run here, by their sequence.
+    /// The instances that run on this node, by sequence number.
     running: BTreeMap<u64, ChildId>,
-    /// Requests, and events of children.
+    /// Requests and child events that the node has yet to handle.
     inputs: VecDeque<Input>,
 }
 
@@ -61,7 +61,7 @@ impl Driver {
         Time::ZERO + self.began.elapsed()
     }
 
-    /// One turn of the loop. It waits at most for `most`.
+    /// Runs one iteration of the event loop, blocking for at most `most`.
     fn turn(&mut self, most: Duration) -> Outcome<()> {
         let due = self.node.next_timeout().into_iter().chain(self.links.next_timeout()).min();
         let mut events = Events::with_capacity(64);
@@ -129,7 +129,7 @@ impl Driver {
                 let event = ChildEvent::Exited { reason: ExitReason::Shutdown };
                 self.inputs.push_back(Input::Child { hub, sequence, event });
             }
-            // This story has no calls, hooks or handovers.
+            // This example has no calls, hooks or handovers.
             _ => {}
         }
     }
@@ -137,7 +137,7 @@ impl Driver {
 
 const CHILDREN: usize = 12;
 
-/// Runs a node until it is killed, and reports each change of its status. The `first` one declares the children.
+/// Runs a node until it is killed, and reports each change of its status. The `first` node declares the children.
 fn serve(mut driver: Driver, first: bool, killed: &AtomicBool, report: &Sender<(NodeId, Status)>) -> Outcome<()> {
     let hub = HubId::new("jobs")?;
     let request = Request::open_hub(HubConfig::new(hub.clone()));
@@ -163,18 +163,18 @@ fn serve(mut driver: Driver, first: bool, killed: &AtomicBool, report: &Sender<(
     Ok(())
 }
 
-/// How a node sees itself.
+/// A node's state, as reported by that node.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Status {
     members: usize,
     running: Vec<ChildId>,
-    /// It runs only children that it owns.
+    /// Whether the hub is settled and the node runs only children that it owns.
     settled: bool,
 }
 
 type Statuses = BTreeMap<NodeId, Status>;
 
-/// Waits until the nodes' statuses are `done`.
+/// Collects status reports in `all` until `done` returns true.
 fn until(told: &Receiver<(NodeId, Status)>, all: &mut Statuses, done: impl Fn(&Statuses) -> bool) -> Outcome<()> {
     while !done(all) {
         let (node, status) = told.recv_timeout(Duration::from_secs(30)).map_err(|_| format!("stuck at {all:?}"))?;
@@ -190,7 +190,7 @@ fn show(heading: &str, all: &Statuses) {
     }
 }
 
-/// Three nodes, each a thread that shares only the network with the others.
+/// Runs the demo. Each of the three nodes has its own thread and talks to the others only over TCP.
 pub(crate) fn story() -> Outcome<()> {
     let (tell, told) = mpsc::channel();
     let (killed, cookie) = ([(); 3].map(|()| AtomicBool::new(false)), Cookie::new("the secret of this example")?);

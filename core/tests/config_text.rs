@@ -1,5 +1,5 @@
-//! Strategies and options as text: what is printed is read back, what makes no sense is refused with words, and no
-//! text at all makes the reader panic.
+//! Parsing and printing of strategies and options: printed text parses back, invalid text gets a helpful error, and no
+//! text makes the parser panic.
 
 use std::time::Duration;
 
@@ -171,7 +171,7 @@ fn what_is_wrong_is_said_with_a_way_out() {
         let problem = config().set(field, text).unwrap_err().to_string();
         assert!(problem.contains(words), "{field} = {text} said {problem:?}");
     }
-    // A quorum that was not named is out of its range.
+    // `static` without a quorum size parses, but leaves the size at 0, which the check rejects.
     let mut config = config();
     config.set("partition", "static").unwrap();
     assert!(config.check().unwrap_err().to_string().contains("partition.quorum_size = 0"));

@@ -1,4 +1,4 @@
-//! The tests of the core from outside, as one program: each file by itself would be compiled and linked with all of the core again.
+//! The core's integration tests. They form one binary, so that the core is not linked again for each file.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 

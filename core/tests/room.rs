@@ -1,5 +1,5 @@
-//! What decoding may take: room for a small multiple of what has arrived, whatever the bytes claim. Alone in its
-//! program, since other tests would take room at the same time.
+//! Decoding allocates at most a small multiple of the input size, regardless of the lengths that the input claims. This
+//! test has its own binary, because concurrent tests would distort the measurement.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -17,7 +17,7 @@ use process_hub_core::{Attributes, Phase};
 #[global_allocator]
 static ALLOCATOR: PeakAlloc = PeakAlloc;
 
-/// Bytes of room that `work` takes at its peak.
+/// The peak number of bytes that `work` allocates.
 fn room<T>(work: impl FnOnce() -> T) -> usize {
     ALLOCATOR.reset_peak_usage();
     let before = ALLOCATOR.current_usage();
@@ -37,7 +37,7 @@ fn origin() -> Member {
     Member { node: NodeId::new("n").unwrap(), boot: Boot(1) }
 }
 
-/// The messages that take the most room for their bytes.
+/// The messages that need the most memory per encoded byte.
 fn dearest() -> Vec<(&'static str, Vec<u8>)> {
     let fields = vec![("".into(), "".into()); limits::BATCH / 2 + 1];
     let (attributes, memory) = (Attributes::default(), WireMemory::default());
@@ -69,7 +69,7 @@ fn dearest() -> Vec<(&'static str, Vec<u8>)> {
 
 #[test]
 fn room_is_made_for_what_has_arrived_and_not_for_claims() {
-    // Claims of 2^31 and 2^62, wherever a length can stand in front of nothing.
+    // For every message tag, a length prefix of 2^31 or 2^62 with no data behind it.
     for tag in 0..=u8::MAX {
         for claim in [&[252, 0, 0, 0, 128][..], &[253, 0, 0, 0, 0, 0, 0, 0, 64]] {
             let mut bytes = vec![ENCODING, tag];
@@ -85,7 +85,7 @@ fn room_is_made_for_what_has_arrived_and_not_for_claims() {
         let room = room(|| decode(&bytes));
         println!("{what}: {room} bytes of room for {}, {:.1} each", bytes.len(), room as f64 / bytes.len() as f64);
         assert!(room < bytes.len() * 96, "{what}");
-        // A list that doubles moves once more than it holds in the end.
+        // While a `Vec` doubles, its old and new buffers both count, so the peak exceeds its final size.
         assert!(room < limits::FRAME * 20, "{what}");
     }
     let mut reader = FrameReader::new();

@@ -1,14 +1,14 @@
-//! An allocator of one's own: a fixed arena, given out from its beginning, with a list of free blocks for each size.
+//! A minimal allocator: a bump allocator over a fixed arena, with a free list for each block size.
 
 use core::alloc::{GlobalAlloc, Layout};
 use core::cell::UnsafeCell;
 use core::ptr;
 
-/// Blocks are powers of two, from 16 bytes on.
+/// Block sizes are powers of two. This is the exponent of the smallest size, 16 bytes.
 const SMALLEST: usize = 4;
 const CLASSES: usize = 32;
 
-/// So many bytes, for a program with one thread.
+/// An arena of `BYTES` bytes, for a single-threaded program.
 pub(crate) struct Arena<const BYTES: usize> {
     bytes: UnsafeCell<Bytes<BYTES>>,
     state: UnsafeCell<State>,
@@ -19,7 +19,7 @@ struct Bytes<const BYTES: usize>([u8; BYTES]);
 
 struct State {
     used: usize,
-    /// The first free block of each size; each holds a pointer to the next.
+    /// The head of the free list for each size class. A free block holds a pointer to the next one.
     free: [*mut u8; CLASSES],
 }
 
@@ -35,13 +35,13 @@ impl<const BYTES: usize> Arena<BYTES> {
     }
 }
 
-/// The exponent of the block that such a value is put in: aligned to its own size, so to any alignment up to that.
+/// The size class for `layout`: log2 of the smallest block that satisfies both its size and its alignment.
 fn class(layout: Layout) -> usize {
     let bytes = layout.size().max(layout.align()).max(1 << SMALLEST);
     bytes.next_power_of_two().trailing_zeros() as usize
 }
 
-// SAFETY: each block is given out once until it is given back, lies within the arena, which is never moved, and is
+// SAFETY: a block is not handed out again until it is freed. It lies within the arena, which never moves, and is
 // aligned to its size (up to a page), which is at least the layout's alignment.
 unsafe impl<const BYTES: usize> GlobalAlloc for Arena<BYTES> {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
@@ -49,7 +49,8 @@ unsafe impl<const BYTES: usize> GlobalAlloc for Arena<BYTES> {
         if class >= CLASSES || layout.align() > 4096 {
             return ptr::null_mut();
         }
-        // SAFETY: one thread, and no reference outlives this call; a free block holds the pointer that `dealloc` put there.
+        // SAFETY: there is only one thread, and no reference outlives this call. A free block holds the pointer that
+        // `dealloc` wrote into it.
         unsafe {
             let state = &mut *self.state.get();
             let block = state.free[class];
@@ -67,7 +68,7 @@ unsafe impl<const BYTES: usize> GlobalAlloc for Arena<BYTES> {
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        // SAFETY: as above; the block is of this class and has room for a pointer.
+        // SAFETY: as in `alloc`; the block belongs to this size class and is large enough for a pointer.
         unsafe {
             let state = &mut *self.state.get();
             block.cast::<*mut u8>().write(state.free[class(layout)]);

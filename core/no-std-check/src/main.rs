@@ -1,8 +1,9 @@
-//! Two nodes in a program without std. That this links is the proof that the core needs none: std in any dependency brings a
-//! second panic handler, which the compiler refuses. It then runs a cluster: the nodes meet over a wire of memory, share
-//! children, one leaves, the other takes over; it ends with status 0 if all came out as it should.
+//! Runs two nodes in a `no_std` program. If it links, the core does not need std: std in any dependency would add a
+//! second panic handler, which the compiler rejects. The nodes connect over an in-memory link and share children; then
+//! one leaves and the other takes over. The exit status is 0 on success.
 //!
-//! What an embedder brings is here: an allocator (`arena`), a panic handler, a clock (a number), links and children.
+//! This crate supplies the embedder's part: an allocator (`arena`), a panic handler, a clock (a counter), links and
+//! children.
 
 #![no_std]
 #![no_main]
@@ -24,7 +25,7 @@ use process_hub_core::request::StartOptions;
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{ExitReason, Node, Time};
 
-/// Room for everything that the program ever has at one time.
+/// An 8 MiB heap, enough for the program's peak usage.
 #[global_allocator]
 static ALLOCATOR: arena::Arena<{ 8 << 20 }> = arena::Arena::new();
 
@@ -38,7 +39,7 @@ fn panic(_: &core::panic::PanicInfo<'_>) -> ! {
     abort()
 }
 
-/// The precompiled `alloc` names this function and the next even where panics abort and nothing can call them.
+/// The precompiled `alloc` refers to this function and the next, although panics abort and neither is ever called.
 // SAFETY: no other definition is linked in, since std is not.
 #[unsafe(no_mangle)]
 extern "C" fn rust_eh_personality() {}
@@ -58,7 +59,7 @@ extern "C" fn main(_: c_int, _: *const *const c_char) -> c_int {
 /// How many children there are.
 const CHILDREN: usize = 8;
 
-/// Two nodes, what is to be handed to each next, and which children run there.
+/// Two nodes, their pending inputs, and the children that run on each.
 struct Cluster {
     now: Time,
     nodes: [Node; 2],
@@ -66,7 +67,7 @@ struct Cluster {
     running: [Vec<(u64, ChildId)>; 2],
 }
 
-/// Whether the story comes out as it should; `None` where something that must work did not.
+/// Runs the scenario and returns whether it succeeded, or `None` if the setup failed.
 fn story() -> Option<bool> {
     let hub = HubId::new("jobs").ok()?;
     let mut cluster = Cluster::new(&hub)?;
@@ -106,7 +107,7 @@ impl Cluster {
         })
     }
 
-    /// Lets time pass until `done`, for a minute of it at most.
+    /// Runs the cluster until `done` returns true, for at most a minute of simulated time. Returns whether it is done.
     fn run(&mut self, done: impl Fn(&Cluster) -> bool) -> bool {
         let end = self.now + Duration::from_secs(60);
         while !done(self) && self.now < end {
@@ -129,7 +130,7 @@ impl Cluster {
     fn carry_out(&mut self, at: usize, effect: Effect) {
         let (me, other) = (self.nodes[at].member().clone(), self.nodes[1 - at].member().clone());
         match effect {
-            // The wire is there once somebody wants it.
+            // A dial always succeeds: report the link as up to both nodes.
             Effect::Dial { addr } => {
                 for (to, member, dialled) in [(at, other.clone(), Some(addr)), (1 - at, me.clone(), None)] {
                     let addr = member.node.as_str().into();

@@ -1,4 +1,4 @@
-//! The move of a child that is broken off after each of its steps.
+//! Interrupts the move of a child after each of its steps.
 
 use std::time::Duration;
 
@@ -19,8 +19,8 @@ proptest! {
     }
 }
 
-/// So many steps of a move are done, the two nodes in turns; where nothing is to be done, a moment passes. Says whether
-/// there were as many.
+/// Runs `steps` steps of a move, alternating between the two nodes, and advances time while both are idle. Returns
+/// false if the move has fewer steps.
 fn go(pair: &mut Pair, steps: usize) -> bool {
     const MOMENT: Duration = Duration::from_millis(2);
     let mut idle = 0;
@@ -37,8 +37,8 @@ fn go(pair: &mut Pair, steps: usize) -> bool {
     true
 }
 
-/// After each step of each strategy: the link breaks, or an instance fails; and then one of the two waits for longer than
-/// anything lasts before the other does, or not.
+/// After each step of each strategy, the link breaks or an instance fails. A broken link is also tested with either
+/// node's clock running ahead by more than any timeout.
 #[test]
 fn a_move_can_be_broken_off_after_each_step() {
     let late = Duration::from_secs(40);

@@ -1,4 +1,4 @@
-//! States that are kept for the next owner of their child, when that owner, or the way to it, is lost.
+//! A state is kept for the child's next owner, and then that owner or the link to it is lost.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use process_hub_core::internals::{HandoverStep, HubInput, HubMessage};
 use crate::handover::steps::{Moving, cold};
 use crate::world::{id, node};
 
-/// Waits until something is wanted of the child: after how many milliseconds, and what.
+/// Waits for the next effects on the child. Returns the milliseconds waited and the effects.
 fn wanted_next(moving: &mut Moving) -> (u64, Vec<String>) {
     for after in (0..100_000).step_by(500) {
         let words = moving.wanted();
@@ -38,7 +38,7 @@ fn a_kept_state_comes_back_when_its_taker_leaves_before_it_serves() {
         let (from, to) = (moving.from.clone(), moving.to.clone());
         let (way, sequence) = ((node(&from), node(&to)), moving.world.hubs[&node(&to)].local().next().unwrap().1);
         if lost {
-            // The word to serve is lost on its way.
+            // Drop the message that allows the new copy to serve.
             moving.world.cut.insert(way.clone());
             moving.child(&to, sequence, ChildEvent::StateTaken { result: Ok(()) });
             moving.world.cut.remove(&way);
@@ -51,8 +51,8 @@ fn a_kept_state_comes_back_when_its_taker_leaves_before_it_serves() {
     }
 }
 
-/// A child runs on `from`, and again on a node that was cut off. One of the two has failed so often since that it goes before the
-/// other.
+/// A child runs on `from` and also on a third node that is cut off. One of the two copies has since restarted twice, so
+/// it has the higher token and wins.
 struct Apart {
     moving: Moving,
     third: String,
@@ -77,7 +77,7 @@ impl Apart {
         Self { moving, third }
     }
 
-    /// These see the third node again.
+    /// Reconnects the nodes in `with` to the third node.
     fn heal(&mut self, with: &[String]) {
         let cut_off = self.moving.world.member(&self.third).unwrap();
         self.moving.world.cut.clear();
@@ -101,7 +101,7 @@ fn a_state_that_will_not_come_takes_no_room_from_the_next() {
         moving.run();
         moving.child(&third, 1, state(vec![7; len]));
         moving.child(&third, 1, ENDED);
-        // The first is offered, and lost with its node before it has come.
+        // The first state is offered, but its node is lost before the transfer completes.
         moving.deaf = true;
         let sequence = moving.world.hubs[&node(&to)].local().next().unwrap().1;
         moving.child(&to, sequence, ChildEvent::Started);
@@ -115,7 +115,8 @@ fn a_state_that_will_not_come_takes_no_room_from_the_next() {
     }
 }
 
-/// The owner has kept a state, and a copy that a partition has made, which goes before it, comes home to it.
+/// The owner keeps a state, and a copy that was started during a partition has a higher token. That copy merges the
+/// kept state and then moves back to the owner.
 #[test]
 fn an_owner_with_a_kept_state_takes_that_of_a_copy_that_goes_before_it() {
     let mut apart = Apart::new(false);
@@ -123,14 +124,14 @@ fn an_owner_with_a_kept_state_takes_that_of_a_copy_that_goes_before_it() {
     apart.moving.child(&from, 1, state(b"state".to_vec()));
     apart.moving.child(&from, 1, ENDED);
     apart.moving.wait(5_000);
-    // The taker is lost, and the one that was cut off is back.
+    // The move's target is lost, and the node that was cut off is back.
     apart.heal(std::slice::from_ref(&from));
     let Apart { mut moving, third } = apart;
     let [old, taker] = [&from, &to].map(|name| moving.world.member(name).unwrap());
     moving.part(&[&old], &[&taker]);
     moving.run();
     assert_eq!(moving.wanted().last().unwrap(), "new: give 5 merge");
-    // A refusal of the state as it was offered for a handover is no answer to the offer to merge it.
+    // A late rejection of the earlier handover offer must not count as the answer to the merge offer.
     let step = HandoverStep::Taken(Err("the instance was given another state".into()));
     let body = HubMessage::Handover { id: id("c"), source: 1, to: 3, attempt: 1, step };
     moving.input(&from, HubInput::Message { from: moving.world.member(&third).unwrap(), body });
@@ -143,8 +144,8 @@ fn an_owner_with_a_kept_state_takes_that_of_a_copy_that_goes_before_it() {
     assert_eq!(moving.wanted(), ["new: take", "new: stop Moved", "old: start standby", "old: give 11", "old: serve"]);
 }
 
-/// `from` has merged the state of the copy on `to`, and its answer was lost in a second partition. There `to` has begun a copy to
-/// take the state back.
+/// `from` has merged the state of the copy on `to`, but its acknowledgement was lost in a second partition. So `to` has
+/// started a standby to take the state back.
 fn merged_unheard() -> (Moving, [Member; 2]) {
     let mut moving = Moving::at_rest(&["n1", "n2"], cold());
     let (from, to) = (moving.from.clone(), moving.to.clone());
@@ -185,7 +186,7 @@ fn a_state_is_merged_once_although_a_copy_has_failed_to_take_it_back() {
 fn a_state_is_not_taken_back_beside_a_copy_that_serves() {
     let (mut moving, both) = merged_unheard();
     meet(&mut moving, &both);
-    // The copy comes up once the other node's row is here, and before the home has granted anything.
+    // The standby comes up after the other node's row has arrived, but before the home has granted anything.
     let is_known = |moving: &Moving| {
         moving.world.hubs[&both[1].node].registry().lookup(&id("c")).is_some_and(|found| !found.placements.is_empty())
     };
@@ -204,7 +205,7 @@ fn a_state_is_not_taken_back_beside_a_copy_that_serves() {
     assert_eq!(moving.world.hubs[&both[1].node].migrations(), 0);
 }
 
-/// A copy beyond a partition may have written to the database while it stood by.
+/// The standby must restart: while it waited, a copy across the partition may have written to the child's database.
 #[test]
 fn a_standby_for_a_kept_state_that_never_comes_starts_anew() {
     let mut moving = Moving::new(cold());

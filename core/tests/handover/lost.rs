@@ -1,4 +1,4 @@
-//! Moves in which one side takes the other for lost, or a word between them is.
+//! Moves in which one node considers the other dead, or a message between them is lost.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +15,8 @@ use process_hub_core::{ExitReason, Hub, StateUse, StopReason};
 use crate::handover::steps::{Moving, cold, hot};
 use crate::world::{World, hub_id, id, node, spec};
 
-/// An ending copy answers the repeated offer of a state that it has merged. Otherwise its successor merges it again.
+/// A stopping copy still acknowledges a repeated offer of a state that it has merged. Otherwise its successor would
+/// merge that state again.
 #[test]
 fn a_copy_that_ends_still_says_whose_state_it_has_merged() {
     let mut moving = Moving::new(cold());
@@ -59,7 +60,7 @@ fn a_copy_that_was_taken_for_lost_does_not_stand_by_any_longer() {
     assert_eq!(moving.wanted(), [format!("new: stop {:?}", StopReason::NotNeeded)]);
 }
 
-/// A frozen copy that was presumed dead returns beside one that began without its state. That state must survive.
+/// A frozen copy that was presumed dead returns, and a new copy has started without its state. That state must survive.
 #[test]
 fn the_state_of_a_copy_presumed_dead_is_merged() {
     let mut moving = Moving::new(hot());
@@ -70,7 +71,7 @@ fn the_state_of_a_copy_presumed_dead_is_merged() {
     let old = moving.world.member(&from).unwrap();
     moving.input(&to, HubInput::MemberDown(old.clone()));
     moving.run();
-    // It has yet to be given the state, and may have read too early what the child keeps elsewhere.
+    // The standby is restarted: it never received the state, and may have read the child's external data too early.
     assert_eq!(moving.wanted().last().unwrap(), "new: stop NotNeeded");
     moving.new_copy(ChildEvent::Exited { reason: ExitReason::Shutdown });
     moving.run();
@@ -108,7 +109,7 @@ fn a_cast_to_an_instance_goes_to_no_other() {
     assert_eq!(moving.wanted(), ["new: give 5", "new: serve", "old: stop Moved"]);
 }
 
-/// Has the two nodes lose each other, and meet again.
+/// Partitions the two nodes, calls `meanwhile`, and reconnects them.
 fn apart(moving: &mut Moving, meanwhile: impl FnOnce(&mut Moving)) {
     let [old, new] = [&moving.from, &moving.to].map(|name| moving.world.member(name).unwrap());
     moving.part(&[&old], &[&new]);
@@ -153,7 +154,7 @@ fn a_job_that_is_done_as_it_moves_is_not_started_again() {
     }
 }
 
-/// Of a child that goes on elsewhere nothing has failed.
+/// Once the successor serves, a failure of the old copy must not end the child, even a temporary one.
 #[test]
 fn a_copy_that_fails_when_its_successor_serves_takes_nobody_with_it() {
     let child = ChildSpec { restart: Restart::Temporary, ..spec("c") };
@@ -166,7 +167,7 @@ fn a_copy_that_fails_when_its_successor_serves_takes_nobody_with_it() {
     assert_eq!(moving.wanted(), [""; 0]);
 }
 
-/// The job must not run again on the next node.
+/// A temporary child that fails while it is stopped for a move must not run again on the target.
 #[test]
 fn a_temporary_child_that_fails_as_it_moves_is_over() {
     for restart in [Restart::Temporary, Restart::Transient, Restart::Permanent] {
@@ -252,7 +253,7 @@ fn a_copy_that_was_given_a_state_in_vain_is_ended() {
     assert_eq!(moving.wanted().first().map(String::as_str), Some("new: stop NotNeeded"));
 }
 
-/// A copy can still move after it had no room for an offered state whose source was then lost.
+/// A copy can still move after its node had no room for an offered state, and the sender of that state was lost.
 #[test]
 fn a_copy_moves_although_a_state_that_it_was_offered_never_came() {
     let mut moving = Moving::at_rest(&["n1", "n2", "n3"], cold());
@@ -326,7 +327,7 @@ fn a_merged_state_is_not_merged_into_the_next_copy() {
     world.start("n1", vec![spec(&child)], StartOptions::default()).unwrap();
     world.partition(&["n1"], &["n2", "n3"]);
     world.run_for(2_000);
-    // Of the two the owner's has the later token.
+    // Restart the owner's copy, so that it has the higher token of the two.
     for _ in 0..3 {
         let sequence = world.live.remove(&(id(&child), node("n1"))).unwrap();
         let event = ChildEvent::Exited { reason: ExitReason::Error("again".into()) };
@@ -335,7 +336,7 @@ fn a_merged_state_is_not_merged_into_the_next_copy() {
     }
     assert_eq!(world.live.len(), 2);
     world.states.iter_mut().flat_map(|states| states.values_mut()).for_each(|state| *state = "done".into());
-    // Its last word to whoever has kept the state is lost.
+    // Drop n1's acknowledgement of the merge to n2, which keeps the state.
     world.loses = Some(|from, to, body| {
         let taken = matches!(body, HubMessage::Handover { step: HandoverStep::Taken(_), .. });
         taken && (from.as_str(), to.as_str()) == ("n1", "n2")
@@ -350,10 +351,10 @@ fn a_merged_state_is_not_merged_into_the_next_copy() {
     world.run_for(5_000);
     assert_eq!(world.live.keys().map(|(_, at)| at.as_str()).collect::<Vec<_>>(), ["n3"]);
     let last = world.live.values().next().unwrap();
-    assert_eq!(world.given[&(node("n3"), *last)], 1, "the state of its predecessor, which had all of it");
+    assert_eq!(world.given[&(node("n3"), *last)], 1, "only the predecessor's state, which includes the merge");
 }
 
-/// The answer to a late hello acknowledges a stop. It must not count before the stop's consequences arrive.
+/// The reply to a late hello also acknowledges a stop. That must not complete the stop while the instance still runs.
 #[test]
 fn a_hello_acknowledges_nothing_of_which_the_outcome_is_untold() {
     let mut world = World::new(&["n1", "n2"]);
@@ -364,7 +365,7 @@ fn a_hello_acknowledges_nothing_of_which_the_outcome_is_untold() {
     let options = StartOptions { wait: false, ..StartOptions::default() };
     world.request("n1", Request::Start { hub: hub_id(), children: vec![spec(&child)], options });
     world.run_for(100);
-    // Its hello is on its way still, behind the stop.
+    // Build a hello from n1 that will arrive after the stop.
     let mut hello = None;
     let (n1, n2) = (world.member("n1").unwrap(), world.member("n2").unwrap());
     let mut other = Hub::new(world.config.clone(), n1.clone(), true, world.now).unwrap();

@@ -1,4 +1,4 @@
-//! How a child moves, and its state with it.
+//! Migration of children and handover of their state.
 
 mod broken_off;
 mod kept;

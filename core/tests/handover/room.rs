@@ -9,7 +9,8 @@ use process_hub_core::steering::Steer;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A node that takes five seconds to start a child joins others, two moves at a time. Returns how many it has in the end.
+/// Joins a node that takes five seconds to start a child, with a limit of two concurrent moves. Checks that no state is
+/// lost, and returns the number of children on the new node.
 fn keeps_states_for_a_slow_joiner(names: &[&str], children: usize) -> usize {
     let migration = Migration::cold_swap().with_handover();
     let config = HubConfig { migration, concurrent_moves: 2, ..HubConfig::new(hub_id()) };
@@ -26,21 +27,21 @@ fn keeps_states_for_a_slow_joiner(names: &[&str], children: usize) -> usize {
     world.count("late")
 }
 
-/// Children that take long to come up, few of which move at a time: each state waits for its turn, and not for those of all
-/// whose names come before.
+/// With slow starts and few concurrent moves, kept states are taken over in the order in which they began to wait, not
+/// in the order of their ids.
 #[test]
 fn states_are_taken_over_in_the_order_in_which_they_came_to_wait() {
     assert!(keeps_states_for_a_slow_joiner(&["n1", "n2", "n3"], 300) > 50);
 }
 
-/// Many nodes have children for one that takes long to start each, and few at a time: no copy ends long before there is room for the
-/// next one.
+/// Many nodes move children to one slow node. An old copy must not stop long before the target can start its successor,
+/// or the kept state would expire.
 #[test]
 fn states_for_a_node_that_is_busy_are_not_dropped() {
     assert!(keeps_states_for_a_slow_joiner(&["n1", "n2", "n3", "n4", "n5", "n6", "n7", "n8"], 400) > 20);
 }
 
-/// One child that never gives its state holds up the others that are to move to the same node only for a while.
+/// A child that never provides its state delays other moves to the same node only for a limited time.
 #[test]
 fn children_that_refuse_their_state_do_not_hold_up_all_others() {
     let migration = Migration::hot_swap().with_handover();
@@ -58,7 +59,7 @@ fn children_that_refuse_their_state_do_not_hold_up_all_others() {
     assert!(world.live.contains_key(&(moving[0].clone(), node("n1"))));
 }
 
-/// Both sides of a partition have run the children, and their owner, which is slow to start them, has none.
+/// Both sides of a partition run every child. Duplicates must stop at once, even if their owner is slow to start them.
 #[test]
 fn copies_that_a_partition_has_doubled_do_not_wait_for_room_to_end() {
     let mut world = World::with(&["n1", "n2"], HubConfig { concurrent_moves: 1, ..HubConfig::new(hub_id()) });
@@ -78,7 +79,7 @@ fn copies_that_a_partition_has_doubled_do_not_wait_for_room_to_end() {
     assert_eq!(world.live.keys().filter(|(id, _)| is_on(id, "n1") && is_on(id, "n2")).count(), 0);
 }
 
-/// Two owners are left for three copies, so no start follows the end of the first.
+/// Only two owners remain for three copies, so the first copy that stops is not replaced.
 #[test]
 fn a_copy_that_is_not_replaced_holds_up_no_other_move() {
     let settings = config(&[("redundancy", "replication:3"), ("concurrent_moves", "1")]);

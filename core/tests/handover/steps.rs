@@ -1,4 +1,4 @@
-//! The move of a child between two hubs, step by step: what each is told, and what it wants done.
+//! Moves a child between two hubs step by step, and checks the effects of each input.
 
 use std::time::Duration;
 
@@ -14,21 +14,21 @@ use process_hub_core::{ExitReason, Queued, StateUse, StopReason};
 
 use crate::world::{World, hub_id, id, node, spec};
 
-/// Two hubs and one child whose instances are driven by hand; what the hubs want done with it is written down.
+/// Two hubs and one child. The test plays the child's instances by hand and records the hubs' effects.
 pub(crate) struct Moving {
     pub(crate) world: World,
     /// Effects that concern the child, by node.
     pub(crate) seen: Vec<(String, Effect)>,
-    /// What receivers say of how far they are is lost.
+    /// Whether the receiver's progress reports (`HandoverStep::Ack`) are dropped.
     pub(crate) deaf: bool,
-    /// Receivers have no room for what they are offered.
+    /// Whether receivers answer every offered state as if they had no room for it.
     pub(crate) busy: bool,
     pub(crate) from: String,
     pub(crate) to: String,
 }
 
 impl Moving {
-    /// The child runs on `from`, and an operator has given it to `to`.
+    /// The child runs on `from`, and an operator has just requested its move to `to`.
     pub(crate) fn new(migration: Migration) -> Self {
         Self::among(&["n1", "n2"], migration)
     }
@@ -39,12 +39,12 @@ impl Moving {
         moving
     }
 
-    /// The child runs on `from`, where it belongs.
+    /// The child runs on its owner `from`, and no move has begun.
     pub(crate) fn at_rest(names: &[&str], migration: Migration) -> Self {
         Self::of(names, migration, spec("c"))
     }
 
-    /// The same with this recipe of the child.
+    /// Like `at_rest`, with a custom child spec.
     pub(crate) fn of(names: &[&str], migration: Migration, child: ChildSpec) -> Self {
         let config = HubConfig { migration, ..HubConfig::new(hub_id()) };
         let mut world = World::with(names, config);
@@ -54,7 +54,7 @@ impl Moving {
         Self { world, seen: Vec::new(), deaf: false, busy: false, from, to }
     }
 
-    /// An operator gives the child to `to`.
+    /// Requests the child's move to `to`, as an operator would.
     pub(crate) fn go(&mut self) {
         let act = Steer::Migrate { id: id("c"), to: node(&self.to), timeout: Duration::from_secs(60) };
         self.world.next += 1;
@@ -64,7 +64,7 @@ impl Moving {
         self.run();
     }
 
-    /// Hands a hub an input; messages go on their way, and the rest is written down.
+    /// Passes an input to a hub. Queues the messages that it sends, and records its other effects.
     pub(crate) fn input(&mut self, name: &str, input: HubInput) {
         let mut effects = Effects::new();
         let now = self.world.now;
@@ -85,7 +85,7 @@ impl Moving {
         }
     }
 
-    /// Delivers until nothing moves at this moment.
+    /// Delivers messages and due ticks until the hubs are idle.
     pub(crate) fn run(&mut self) {
         loop {
             if let Some((from, to, body)) = self.world.wires.pop_front() {
@@ -127,7 +127,7 @@ impl Moving {
         }
     }
 
-    /// Cuts members off from each other, and each is told that the other is lost.
+    /// Cuts the links between `some` and `others`, and reports each side as down to the other.
     pub(crate) fn part(&mut self, some: &[&Member], others: &[&Member]) {
         for (one, other) in some.iter().flat_map(|one| others.iter().map(move |other| (*one, *other))) {
             for (at, gone) in [(one, other), (other, one)] {
@@ -149,7 +149,7 @@ impl Moving {
         self.run();
     }
 
-    /// What was wanted of the child since the last look, in words.
+    /// Takes the effects on the child since the last call, as short strings such as `"old: serve"`.
     pub(crate) fn wanted(&mut self) -> Vec<String> {
         let mut words = Vec::new();
         for (name, effect) in self.seen.drain(..) {
@@ -253,7 +253,7 @@ fn cold_swap_ends_the_old_copy_before_the_new_one_starts() {
     assert!(moving.world.hubs.values().all(|hub| hub.migrations() == 0));
 }
 
-/// A state that was left on the node which owns the child again is there until a copy serves with it.
+/// If the child returns to the node that keeps its state, the node keeps that state until a copy serves with it.
 #[test]
 fn a_state_that_a_copy_has_inherited_and_not_served_with_is_given_to_the_next() {
     let mut moving = Moving::new(cold());
@@ -292,7 +292,7 @@ fn a_copy_that_ends_for_a_state_does_not_end_that_state() {
         moving.part(&[&old, &taker], &[&cut_off]);
         moving.run();
         moving.child(third, 1, ChildEvent::Started);
-        // The old copy fails twice: the one after that goes before the copy of the one that was cut off.
+        // The old copy restarts twice, so it has a higher token than the copy on the node that is cut off.
         for sequence in 1..3 {
             moving.child(&from, sequence, ChildEvent::Exited { reason: ExitReason::Error("failed".into()) });
             moving.wait(1_000);
@@ -305,7 +305,7 @@ fn a_copy_that_ends_for_a_state_does_not_end_that_state() {
         moving.child(&from, 3, ChildEvent::Exited { reason: ExitReason::Shutdown });
         moving.wanted();
 
-        // The taker is lost, and the one that was cut off is back.
+        // The move's target is lost, and the node that was cut off is back.
         moving.world.cut.clear();
         if has_begun {
             moving.part(&[&old], &[&taker]);
@@ -327,7 +327,7 @@ fn a_copy_that_ends_for_a_state_does_not_end_that_state() {
     }
 }
 
-/// One that nobody can take is dropped when its time is up, however often it was tried.
+/// A kept state that every new copy rejects is dropped when its TTL expires. Retries do not extend the TTL.
 #[test]
 fn a_state_that_no_copy_takes_is_not_kept_for_ever() {
     let mut moving = Moving::new(cold());
@@ -357,7 +357,8 @@ fn a_state_that_no_copy_takes_is_not_kept_for_ever() {
     panic!("no copy begins without the state");
 }
 
-/// What waited too long for a frozen copy comes back to its caller, who can send it nowhere: not until that copy serves again.
+/// A call that waits too long for a frozen copy is returned to the caller's node, which holds it until that copy serves
+/// again.
 #[test]
 fn a_call_from_elsewhere_goes_to_a_copy_that_was_resumed() {
     let mut moving = Moving::among(&["n1", "n2", "n3"], hot());
@@ -389,7 +390,7 @@ fn a_copy_that_refuses_serves_on_and_is_asked_again() {
     assert_eq!(moving.wanted(), ["old: take"]);
 }
 
-/// An answer that comes after it was called off gives back what it had not handled, and its state is not used.
+/// If a snapshot arrives after its timeout, its queued messages are delivered again and its state is ignored.
 #[test]
 fn a_late_answer_changes_nothing() {
     let mut moving = Moving::new(hot());
@@ -401,9 +402,9 @@ fn a_late_answer_changes_nothing() {
     moving.state(1, b"state", queued);
     assert_eq!(moving.wanted(), ["old: deliver late"]);
     moving.wait(1_100);
-    assert_eq!(moving.wanted(), ["old: take"], "under another mark");
+    assert_eq!(moving.wanted(), ["old: take"], "a second attempt begins");
     moving.state(1, b"state", Vec::new());
-    assert_eq!(moving.wanted(), [""; 0], "an answer to what was called off");
+    assert_eq!(moving.wanted(), [""; 0], "the snapshot of the cancelled attempt is ignored");
     moving.state(2, b"state", Vec::new());
     assert_eq!(moving.wanted(), ["new: give 5"]);
 }
@@ -439,7 +440,7 @@ fn more_messages_than_can_wait_are_refused() {
     assert!(calls[..limits::WAITING_MESSAGES].iter().all(|call| !moving.world.replies.contains_key(call)));
 }
 
-/// Until Commit a timeout has the old copy serve again, and what waited is handed to it.
+/// On a timeout before `Commit`, the old copy resumes and receives the messages that were queued meanwhile.
 #[test]
 fn a_move_that_takes_too_long_is_given_up() {
     let mut moving = Moving::new(hot());
@@ -452,7 +453,7 @@ fn a_move_that_takes_too_long_is_given_up() {
     assert_eq!(moving.wanted(), ["new: stop NotNeeded", "old: serve", "old: deliver x"]);
 }
 
-/// After Commit the old copy waits for what has become of the new one, for as long as that takes.
+/// After `Commit` there is no timeout: the old copy stays frozen until its node learns the new copy's fate.
 #[test]
 fn an_old_copy_is_never_ended_on_an_unknown_outcome() {
     let mut moving = Moving::new(hot());
@@ -471,8 +472,8 @@ fn an_old_copy_is_never_ended_on_an_unknown_outcome() {
     assert_eq!(moving.wanted(), ["old: serve"], "the new copy's node counts as crashed");
 }
 
-/// What is for an old copy whose successor's fate is unknown waits for `retention`; then its caller is told that it was not
-/// handled. (Where it is for whatever copy serves, the caller's hub sends it on.)
+/// While the successor's fate is unknown, a call to the old copy's pid waits for `retention` and then fails as not
+/// handled. (A call to the child's id would be sent again by the caller's hub.)
 #[test]
 fn messages_wait_for_an_unknown_outcome_for_the_retention() {
     let hot = |retention| match hot() {
@@ -553,13 +554,13 @@ fn a_copy_gives_its_state_only_after_what_it_merges() {
     offer(&mut moving, 90);
     assert_eq!(moving.wanted(), ["old: give 4 merge"]);
     moving.new_copy(ChildEvent::Started);
-    assert_eq!(moving.wanted(), [""; 0], "its state would lack what it is given");
+    assert_eq!(moving.wanted(), [""; 0], "a snapshot would lack the pending merge");
     moving.old(ChildEvent::StateTaken { result: Ok(()) });
     assert_eq!(moving.wanted(), ["old: take"]);
     offer(&mut moving, 91);
     moving.state(1, b"state", Vec::new());
     offer(&mut moving, 92);
-    assert_eq!(moving.wanted(), ["new: give 5"], "a loser keeps its state until somebody can take it");
+    assert_eq!(moving.wanted(), ["new: give 5"], "a frozen copy merges no state");
 }
 
 /// Concurrent offers to one copy are queued: a source may drop its state before it would repeat the offer.

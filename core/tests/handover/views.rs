@@ -12,7 +12,7 @@ use process_hub_core::steering::Steer;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The node has to reconcile the child again.
+/// A standby comes up before the view is complete. Its node must reconcile the child again once the view completes.
 #[test]
 fn a_copy_that_stands_by_serves_though_it_was_up_before_all_had_agreed_on_the_view() {
     let mut world = World::with(&["n1", "n2"], handing_over());
@@ -22,7 +22,7 @@ fn a_copy_that_stands_by_serves_though_it_was_up_before_all_had_agreed_on_the_vi
     world.join("n3", 1, false);
     let (new, old): (Vec<_>, Vec<_>) = world.live.clone().into_iter().partition(|((_, at), _)| at.as_str() == "n3");
     assert!(!new.is_empty());
-    // Those that they are to succeed fail meanwhile.
+    // The old copies fail while their successors are still starting.
     for ((child, at), sequence) in old.into_iter().filter(|((child, _), _)| new.iter().any(|((id, _), _)| id == child))
     {
         world.live.remove(&(child, at.clone()));
@@ -39,7 +39,7 @@ fn a_copy_that_stands_by_serves_though_it_was_up_before_all_had_agreed_on_the_vi
     world.assert_converged(60);
 }
 
-/// Two nodes that are cut off from each other, and have both run all children for a while.
+/// Two partitioned nodes that have both been running all children for a while.
 fn two_that_were_apart() -> World {
     let mut world = World::with(&["n1", "n2"], handing_over());
     world.states = Some(BTreeMap::new());
@@ -53,7 +53,7 @@ fn two_that_were_apart() -> World {
 fn a_state_is_merged_once_though_the_boot_of_its_giver_is_raised() {
     let mut world = two_that_were_apart();
     assert_eq!(world.live.len(), 40);
-    // n1 never hears that its states were taken, and offers them again.
+    // The acknowledgements are lost, so n1 offers its states again.
     world.loses = Some(|_, _, body| matches!(body, HubMessage::Handover { step: HandoverStep::Taken(_), .. }));
     world.heal();
     world.run_for(50);
@@ -81,7 +81,7 @@ fn a_state_that_was_refused_is_never_told_to_be_delivered() {
     assert!(told(HookKind::MigrationFailed) > 0);
 }
 
-/// The rows of both copies say that they serve, and the home has forgotten which of them stood by.
+/// Both copies' rows show them as serving, and the home no longer knows which one was the standby.
 #[test]
 fn a_move_that_is_reversed_while_the_home_loses_the_old_node_keeps_the_successor() {
     let quorum = Partition::DynamicQuorum { quorum_size: 50, threshold_time: Duration::from_secs(30) };

@@ -1,4 +1,4 @@
-//! One node that is told anything at all.
+//! Feeds arbitrary inputs to one node.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;

@@ -1,5 +1,5 @@
-//! Whole hubs against each other, without membership and without time: messages arrive in order and at once unless a
-//! test says otherwise. (Faults, delays and oracles are the simulator's job, in `simtests`.)
+//! Clusters of hubs without the membership layer. Messages arrive in order and without delay unless a test changes
+//! that. Random faults, delays and oracles are left to the simulator in `simtests`.
 
 use std::time::Duration;
 
@@ -169,12 +169,11 @@ fn a_large_batch_is_looked_at_in_slices() {
     world.assert_converged(30_000);
     let before = world.messages;
     world.run_for(60_000);
-    assert!(world.messages - before < 200, "idle nodes say little: {}", world.messages - before);
+    assert!(world.messages - before < 200, "idle nodes send few messages: {}", world.messages - before);
 }
 
-/// A child that was declared while its owner was passed over for a moment, and whose owner is the same again in the end,
-/// is in no range that a change of owners names.
-/// A start that takes two batches was answered once the first was acknowledged: whoever was lost then took the rest along.
+/// A start that spans several batches is answered only once all of them are acknowledged. Otherwise the loss of the
+/// declaring node would lose the remaining children.
 #[test]
 fn a_start_is_answered_once_others_have_all_of_it() {
     let mut world = World::new(&["n1", "n2"]);
@@ -204,7 +203,7 @@ fn a_start_is_answered_once_others_have_all_of_it() {
     world.assert_converged(4);
 }
 
-/// What a node says that has just come.
+/// The hello of a ready node that has just connected.
 fn hello(world: &World) -> process_hub_core::internals::Hello {
     process_hub_core::internals::Hello {
         config: world.hubs[&node("n1")].config().digest(),
@@ -224,7 +223,7 @@ fn hello(world: &World) -> process_hub_core::internals::Hello {
 fn a_child_declared_between_two_complete_views_is_started() {
     let mut world = World::new(&["n1", "n2"]);
     let ghost = Member { node: node("n3"), boot: Boot(1) };
-    // n3 comes into n1's view and never says that it has installed it.
+    // n3 enters the view but never marks it, so the view stays incomplete.
     for name in ["n1", "n2"] {
         world.input(name, HubInput::MemberUp(ghost.clone()));
         let body = HubMessage::Hello(hello(&world));
@@ -243,8 +242,8 @@ fn a_child_declared_between_two_complete_views_is_started() {
     world.assert_converged(60);
 }
 
-/// A child's owner is passed over in a view that this node never saw complete, and is its owner again in the next: whoever
-/// was its owner in between may run it. "The owner, as in the last complete view" would start a second copy.
+/// A child's owner changes in a view that n1 never sees complete, and changes back to n1 in the next. The interim owner
+/// may run the child, so n1 must not start it merely because it was the owner in its last complete view.
 #[test]
 fn owner_in_between() {
     let mut world = World::new(&["n1", "n2"]);
@@ -259,15 +258,15 @@ fn owner_in_between() {
         let options = StartOptions { wait: false, ..StartOptions::default() };
         Request::Start { hub: hub_id(), children: vec![spec(child.as_str())], options }
     };
-    // n3 joins; n1 does not hear that n2 has installed the view with it, so that the view is never complete at n1.
+    // n3 joins. n2's mark of the new view does not reach n1, so the view never completes on n1.
     world.cut.insert((node("n2"), node("n1")));
     world.join("n3", 1, false);
     world.run_for(500);
-    // n1 hears no more of n3 either, and n3 starts the child.
+    // n3's messages stop reaching n1 too, and n3 starts the child.
     world.cut.insert((node("n3"), node("n1")));
     world.request("n2", start(&child));
     assert!(world.live.contains_key(&(child.clone(), node("n3"))));
-    // n3 is to leave. Of all it says only its hello comes through, on another way.
+    // n3 begins to leave. Only its hello reaches n1, as if by another route.
     world.input("n3", HubInput::Leave);
     let hub = &world.hubs[&node("n3")];
     let hello = process_hub_core::internals::Hello {
@@ -284,7 +283,7 @@ fn owner_in_between() {
     };
     let from = world.member("n3").unwrap();
     world.input("n1", HubInput::Message { from, body: HubMessage::Hello(hello) });
-    // n1 owns it again, and a user there starts it, too.
+    // n1 owns the child again, and a caller on n1 starts it too.
     assert_eq!(world.hubs[&node("n1")].owner(&child), Some(&node("n1")));
     world.next += 1;
     world.input("n1", HubInput::Request { id: RequestId(world.next), request: start(&child) });
@@ -296,7 +295,7 @@ fn owner_in_between() {
     assert_eq!(world.live.keys().collect::<Vec<_>>(), [&(child, node("n1"))]);
 }
 
-/// Of a copy that is gone no row tells, so that the end of a listing says how high the tokens are.
+/// Stopped copies have no rows, so a joiner must learn the highest token from the end of the listing.
 #[test]
 fn a_joiner_issues_higher_tokens_than_ended_copies_had() {
     let mut world = World::new(&["n1"]);
@@ -311,7 +310,7 @@ fn a_joiner_issues_higher_tokens_than_ended_copies_had() {
     assert!(tokens.len() == 20 && tokens.iter().all(|token| *token > 20), "{tokens:?}");
 }
 
-/// Whoever takes nothing any more, or next to nothing, is waited for, but not for ever: what the others are asked for goes on without it.
+/// A congested member delays new requests for a few seconds only. After that the others proceed without it.
 #[test]
 fn a_member_that_takes_nothing_holds_the_others_up_for_some_seconds_only() {
     let mut world = World::new(&["n1", "n2", "n3"]);
@@ -325,12 +324,12 @@ fn a_member_that_takes_nothing_holds_the_others_up_for_some_seconds_only() {
     let known = |world: &World, name: &str| world.hubs[name].registry().len();
     let before = known(&world, "n2");
     world.request("n1", ask((0..20).map(|at| spec(format!("c{at}"))).collect()));
-    assert_eq!(known(&world, "n2"), before, "there is too much that n3 has yet to take");
+    assert_eq!(known(&world, "n2"), before, "n3's backlog delays the request");
     world.run_for(6_000);
     let after = known(&world, "n2");
     assert!(after >= before + 20, "{before} children were known, and {after} are");
 
-    // Once it takes what there is, it has all of it, and is waited for again.
+    // Once its queue has drained, the slow member catches up.
     world.input("n1", HubInput::Drained(slow));
     world.run_for(6_000);
     world.assert_converged(after);
@@ -358,7 +357,8 @@ fn a_finished_job_ends_all_its_concurrent_starts() {
     assert!(world.hubs.values().all(|hub| hub.registry().lookup(&child).is_none()));
 }
 
-/// Contexts are cut to fit a frame. Stops beyond the cut must still reach the nodes that missed them.
+/// A context (the set of starts that a node has seen) is truncated to fit a frame. Stops in the omitted part must still
+/// reach the nodes that missed them.
 #[test]
 fn stops_spread_however_large_the_context() {
     let mut world = World::new(&["n1"]);
@@ -393,7 +393,7 @@ fn a_member_that_lists_slowly_is_not_silent() {
     assert_eq!(world.live.len(), 24_000);
     world.trickle = Duration::from_millis(600);
     world.heal();
-    // A minute for the rows, and one for the grants that end the surplus.
+    // Allow a minute for the rows, and another for the grants that stop the duplicate copies.
     for _ in 0..120 {
         world.run_for(1_000);
         assert!(world.hubs.values().all(|hub| hub.view().len() == 2), "a slow member was left out");
@@ -447,7 +447,7 @@ fn children_that_a_newcomer_briefly_owned_are_started() {
         world.down(name, &gone);
         (0..20).for_each(|_| world.input(name, HubInput::Tick));
     }
-    // n1 hears that n2 has installed the view without it, and comes to look at a part of what it is to have.
+    // Deliver messages until n1 has n2's mark of the view without n3. n1 then begins to reconcile its new children.
     while let Some((from, to, body)) = world.wires.pop_front() {
         let marks =
             to.node.as_str() == "n1" && matches!(&body, HubMessage::Batch { batch, .. } if batch.installed.is_some());

@@ -1,4 +1,4 @@
-//! One member of a cluster that says anything.
+//! One member of the cluster sends arbitrary or forged messages.
 
 use process_hub_core::config::{HubConfig, NodeConfig, limits};
 use process_hub_core::driver::{Effects, Input, LinkEvent, Packet, Request};
@@ -57,12 +57,12 @@ fn who_has_a_link_is_not_spoken_for() {
     handle(Input::Message { from: honest.clone(), message: said(HubMessage::Hello(hello)) });
     let goodbye = Packet(Message::Relayed { origin: honest.clone(), hub: hub.clone(), body: HubMessage::Bye });
     handle(Input::Message { from: hostile.clone(), message: goodbye.clone() });
-    assert!(node.hub(&hub).unwrap().view().contains(&honest), "it has a link of its own");
+    assert!(node.hub(&hub).unwrap().view().contains(&honest), "a direct link overrides a relayed goodbye");
 
     let mut handle = |input| node.step(Time::from_millis(1), input, &mut Effects::new());
     handle(Input::Link(LinkEvent::Down { member: honest.clone() }));
     handle(Input::Message { from: hostile, message: goodbye });
-    assert!(!node.hub(&hub).unwrap().view().contains(&honest), "who has none is spoken for by others");
+    assert!(!node.hub(&hub).unwrap().view().contains(&honest), "without a direct link, a relayed goodbye counts");
 }
 
 /// A lookup must not show a copy on a member that is not in the view.
@@ -85,7 +85,7 @@ fn rows_of_a_joining_member_are_ignored() {
     assert_eq!(hub.registry().lookup(&id), None);
 }
 
-/// However many a member says that it runs, only so many are taken note of, and none of it takes long.
+/// A node stores only a limited number of rows per member, and each step does bounded work.
 #[test]
 fn a_member_that_tells_of_more_than_a_million_children_is_heard_up_to_a_limit() {
     let config = HubConfig::new(HubId::new("h").unwrap());
@@ -118,7 +118,7 @@ fn a_member_that_tells_of_more_than_a_million_children_is_heard_up_to_a_limit() 
         assert!(effects.len() <= 16 * limits::BATCH, "{} effects", effects.len());
     }
     let runs = |sequence: usize| hub.registry().lookup(&ChildId::new(format!("c{sequence}")).unwrap()).is_some();
-    // A batch tells of new rows before those that are gone.
+    // The limit has one batch of slack, because a batch lists new rows before removed ones.
     let most = limits::ROWS + limits::BATCH;
     assert_eq!([1, most, most + 1, most + limits::BATCH].map(runs), [true, true, false, false]);
 }
@@ -142,11 +142,11 @@ fn a_members_own_attributes_override_relayed_ones() {
     };
     let honest_view = view_after(&[said(of(2, 3))]);
     assert_ne!(view_after(&[relayed(of(u64::MAX, 9))]), honest_view, "nothing else is known of it");
-    assert_eq!(view_after(&[relayed(of(u64::MAX, 9)), said(of(2, 3))]), honest_view, "its own word counts");
-    assert_eq!(view_after(&[said(of(2, 3)), relayed(of(1, 2))]), honest_view, "what is older came later");
+    assert_eq!(view_after(&[relayed(of(u64::MAX, 9)), said(of(2, 3))]), honest_view, "the direct hello wins");
+    assert_eq!(view_after(&[said(of(2, 3)), relayed(of(1, 2))]), honest_view, "an older relayed hello is ignored");
 }
 
-/// A single lying member cannot convince a node that it is forgotten.
+/// A single lying member cannot convince a node that an operator has forgotten (permanently removed) it.
 #[test]
 fn nobody_goes_by_the_word_of_one() {
     hostile_peer::run(include_bytes!("../../../fuzz/seeds/hostile_peer/forgotten"));

@@ -14,7 +14,7 @@ use process_hub_core::{DialFailure, Lane, MemberState, Node, Time};
 
 use crate::world::{hub_id, node};
 
-/// One end of a stream: the address of its process, and its id there.
+/// One end of a stream: the address of its process, and the link id in that process.
 type End = (String, LinkId);
 
 struct Process {
@@ -28,9 +28,9 @@ struct Net {
     now: Time,
     processes: BTreeMap<String, Process>,
     streams: BTreeMap<End, End>,
-    /// Processes whose sockets take no bytes.
+    /// Addresses of the processes whose sockets are full and accept no writes.
     full: BTreeSet<String>,
-    /// The most bytes that a socket takes at a time, if that is few.
+    /// If set, the maximum number of bytes that a socket accepts per write.
     piece: Option<usize>,
     started: u8,
 }
@@ -46,7 +46,7 @@ impl Net {
         self.processes.insert(addr.into(), Process { node, links, events: Vec::new() });
     }
 
-    /// Two nodes that dial each other at once.
+    /// Two nodes that dial each other simultaneously.
     fn pair(piece: Option<usize>) -> Net {
         let mut net = Net { piece, ..Net::default() };
         net.start("a", "a", 5, SECRET, &["b"]);

@@ -1,4 +1,4 @@
-//! The walks of `docs/architecture.md` are true: each function is where it is said to be, and leads to the next.
+//! Checks the code walks in `docs/architecture.md`: each function is in the file named there, and calls the next one.
 
 use std::collections::BTreeSet;
 use std::path::Path;

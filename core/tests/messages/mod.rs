@@ -1,4 +1,4 @@
-//! One message of each sort, every field with something in it.
+//! A sample of each message type, with every field populated.
 
 use std::sync::Arc;
 
@@ -82,7 +82,7 @@ fn batch() -> Batch {
     }
 }
 
-/// A grant of each sort.
+/// A batch with one grant of each kind.
 fn grants(unreadable: Vec<WireFailure>) -> Batch {
     use StopReason::{Leaving, Locked, Moved, NotNeeded, RolledBack, Stopped, Superseded};
     let (to, claim) = (member("n2").node, Stamp { sequence: 5, state: RowState::Running, role: Role::Active });
@@ -224,7 +224,7 @@ fn bodies() -> Vec<HubMessage> {
     ]
 }
 
-/// One message of each sort with its name, for golden files.
+/// A named sample of each message type, for the golden files.
 pub(crate) fn one_of_each() -> Vec<(String, Message)> {
     let ack = || HubMessage::BatchAck { epoch: 2, number: 77, told: (3, 8) };
     let mut messages = vec![
@@ -239,7 +239,7 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
     messages.into_iter().map(|message| (name(&message), message)).collect()
 }
 
-/// A new sort of message does not compile here: give it a line above, and write the golden file anew.
+/// The matches are exhaustive on purpose. For a new message type, add a sample above and regenerate the golden file.
 fn name(message: &Message) -> String {
     match message {
         Message::Keepalive => "keepalive".into(),

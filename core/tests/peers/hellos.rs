@@ -40,7 +40,7 @@ fn a_change_after_a_hello_does_not_join_a_batch_that_the_hello_counts() {
     world.release();
     world.run_for(1_000);
 
-    // All within one flush.
+    // Cordon, answer a hello and uncordon, all before n2 flushes its next batch.
     let request = |id, act| HubInput::Request { id: RequestId(id), request: steer(act) };
     world.input("n2", request(101, Steer::Cordon));
     world.input("n2", HubInput::Message { from: n1, body: HubMessage::Hello(Hello { answer: true, ..question }) });

@@ -1,4 +1,4 @@
-//! Lives of names: a clock that was set back, and what others claim of members that are up.
+//! Node incarnations: a clock that was set back, and third-party claims about members that are up.
 
 use process_hub_core::config::HubConfig;
 use process_hub_core::driver::{Effect, Effects, Packet, Request};
@@ -14,7 +14,7 @@ fn member(name: &str, boot: u64) -> Member {
     Member { node: NodeId::new(name).unwrap(), boot: Boot(boot) }
 }
 
-/// What an input leads to be said.
+/// Handles an input and returns the messages that the hub sends.
 fn said(hub: &mut Hub, input: HubInput) -> Vec<HubMessage> {
     let mut effects = Effects::new();
     hub.step(Time::from_millis(1), input, &mut effects);
@@ -52,7 +52,7 @@ fn hello_of(hub: &Hub, minted: Boot) -> HubMessage {
     })
 }
 
-/// The batches among them.
+/// Filters the batches out of a list of messages.
 fn batches(said: &[HubMessage]) -> Vec<&Batch> {
     let mut batches: Vec<&Batch> = Vec::new();
     for body in said {
@@ -77,7 +77,7 @@ fn starts_below_a_closed_boot_are_renamed() {
         HubMessage::Pull { round, .. } => Some(*round),
         _ => None,
     });
-    // Of n1, all up to and with boot 9 is seen there, and nothing of it is left.
+    // n2 reports that it has seen all starts of n1 up to and including boot 9, and that none is still declared.
     let seen = vec![WireSeen { origin: member("n1", 9), upto: u64::MAX, beyond: vec![] }];
     let context = WireContext { seen, ..WireContext::default() };
     let buckets = vec![0; 1_024];
@@ -85,11 +85,11 @@ fn starts_below_a_closed_boot_are_renamed() {
     let Some(&HubMessage::PullRange { round, from, to, .. }) =
         asked.iter().find(|body| matches!(body, HubMessage::PullRange { .. }))
     else {
-        panic!("it asks for what differs: {asked:?}");
+        panic!("the hub pulls the range that differs: {asked:?}");
     };
     let (origins, dots, entries, assigns) = (vec![], vec![], vec![], vec![]);
     hear(&mut hub, HubMessage::Listing { round, from, to, context, origins, dots, entries, assigns });
-    assert_eq!(hub.registry().len(), 1, "it was declared here, whatever is seen there");
+    assert_eq!(hub.registry().len(), 1, "the local start survives n2's context");
     let told = said(&mut hub, HubInput::Tick);
     let changes = batches(&told).into_iter().find(|batch| !batch.stops.is_empty()).unwrap();
     let boot = |origin: u16| changes.origins[usize::from(origin)].boot;
@@ -97,7 +97,7 @@ fn starts_below_a_closed_boot_are_renamed() {
     assert_eq!(changes.stops[0].dots.iter().map(|dot| boot(dot.origin)).collect::<Vec<_>>(), [Boot(5)]);
 }
 
-/// The comparison that n2 is asked for once it has said hello, answered with what it claims of other names.
+/// n2 sends a hello, and answers the resulting comparison with a claim about another node's incarnation.
 fn claim(hub: &mut Hub, told: &WireLife) {
     let hello = hello(hub);
     let asked = hear(hub, hello);
@@ -122,7 +122,7 @@ fn a_third_nodes_list_removes_no_member_that_is_up() {
         let Some(&HubMessage::Pull { round, root, lives }) =
             asked.iter().find(|body| matches!(body, HubMessage::Pull { .. }))
         else {
-            panic!("it compares with whom it meets: {asked:?}");
+            panic!("the hub compares with each new peer: {asked:?}");
         };
         hear_from(&mut hub, met.clone(), HubMessage::Same { round, context: WireContext::default() });
         said(&mut hub, HubInput::MemberUp(member("n2", 3)));
@@ -135,7 +135,7 @@ fn a_third_nodes_list_removes_no_member_that_is_up() {
         });
         assert_eq!(answered, Some(&life(1, 1, false)), "{told:?}: {answer:?}");
 
-        // It is for membership to say that this life is over; then others may know of a later one.
+        // Only the membership layer can declare an incarnation down. After that, n2's claim about it is accepted.
         said(&mut hub, HubInput::MemberDown(met.clone()));
         assert_ne!(hub.view_hash(), view, "{told:?}: it was in the view");
         claim(&mut hub, &told);

@@ -1,4 +1,4 @@
-//! Nodes that have yet to learn what is declared, while others join, leave, or ask.
+//! Joining nodes that do not have the declared children yet, while other nodes join, leave or make requests.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use process_hub_core::{ExitReason, Hub};
 
 use crate::world::{World, hub_id, id, node, spec};
 
-/// The last node that knew what was declared left while a newcomer was comparing, and took all children with it.
+/// The last ready node must not leave while a joiner is still synchronizing, or all children would be lost.
 #[test]
 fn the_last_ready_node_stays_until_a_newcomer_has_the_declared_set() {
     let mut world = World::new(&["n1"]);
@@ -31,7 +31,7 @@ fn the_last_ready_node_stays_until_a_newcomer_has_the_declared_set() {
     world.assert_converged(40);
 }
 
-/// Two nodes that join at once, and meet each other before they have heard what runs.
+/// Two nodes that join simultaneously, and meet each other before they have synchronized with n1.
 struct TwoJoin {
     world: World,
     all: [Member; 3],
@@ -60,7 +60,7 @@ impl TwoJoin {
         self.world.input(other.node.as_str(), HubInput::MemberUp(one));
     }
 
-    /// What was asked of the newcomer is refused, and what runs goes on.
+    /// Checks that the joiner rejects its start of an existing child, and that no running child is superseded.
     fn assert_nothing_is_started_anew(mut self) {
         self.world.run_for(10_000);
         let existing = StartError::AlreadyStarted(vec![id("c4")]);
@@ -70,7 +70,7 @@ impl TwoJoin {
     }
 }
 
-/// A newcomer that had compared only with another one took part as soon as that one did.
+/// A joiner that has synchronized only with another joiner must not become ready when that one does.
 #[test]
 fn comparing_with_another_newcomer_does_not_make_a_node_ready() {
     let mut two = TwoJoin::new();
@@ -81,7 +81,7 @@ fn comparing_with_another_newcomer_does_not_make_a_node_ready() {
     two.assert_nothing_is_started_anew();
 }
 
-/// Two newcomers that had found only each other took part at once.
+/// Two joiners that have found only each other must keep looking for a ready node.
 #[test]
 fn newcomers_that_have_found_only_each_other_look_on() {
     let mut two = TwoJoin::new();
@@ -118,6 +118,6 @@ fn children_are_restarted_while_somebody_joins_that_has_yet_to_meet_all() {
         world.input("n3", HubInput::Child { sequence, event });
     }
     world.run_for(500);
-    // Some are the newcomer's by now, or will be.
+    // Not all of them restart, since some now belong to the joiner or soon will.
     assert!(world.starts - starts > restarted / 2, "{} of {restarted}", world.starts - starts);
 }

@@ -1,4 +1,4 @@
-//! Hubs that are left, or closed, while something is under way.
+//! A node leaves or closes its hub while work is in progress.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use process_hub_core::request::{OnFailure, StartError, StartOptions, StartOutcom
 
 use crate::world::{World, hub_id, id, node, spec};
 
-/// Whoever has yet to hear what is declared cannot tell what a request would do.
+/// A joining node does not know the declared children yet, so it must reject its pending requests when it leaves.
 #[test]
 fn a_node_that_leaves_while_it_joins_carries_nothing_out() {
     let mut world = World::new(&["n1"]);
@@ -33,10 +33,10 @@ fn a_node_that_leaves_while_it_joins_carries_nothing_out() {
     assert_eq!(world.replies.remove(&RequestId(902)), Some(Reply::Stop(Err(StopError::Leaving))));
     world.run();
     world.run_for(12_000);
-    assert_eq!(world.live, before, "what ran goes on");
+    assert_eq!(world.live, before, "running children are untouched");
 }
 
-/// However much a node has told just before, what it undoes as it closes is told, too.
+/// A closing hub broadcasts its rollbacks, however many changes it has broadcast just before.
 #[test]
 fn a_closing_hub_broadcasts_its_rollbacks() {
     for told in [0, 6] {
@@ -60,7 +60,7 @@ fn a_closing_hub_broadcasts_its_rollbacks() {
         world.hubs.remove("n1");
         world.down("n2", &me);
         world.run_for(10_000);
-        assert!(world.hubs["n2"].registry().lookup(&id(&theirs)).is_none(), "after {told} tellings");
+        assert!(world.hubs["n2"].registry().lookup(&id(&theirs)).is_none(), "after {told} broadcasts");
     }
 }
 
@@ -82,10 +82,10 @@ fn a_node_that_leaves_first_undoes_what_it_was_asked_to_start_in_whole() {
     assert!(world.hubs["n1"].has_left());
     assert!(matches!(&world.replies[&asked], Reply::Start(Ok(StartOutcome::Done(result))) if result.rollback));
     assert!(world.hubs["n2"].registry().lookup(&id(&theirs[0])).is_none());
-    assert_eq!(world.live.len(), 1, "what had run before");
+    assert_eq!(world.live.len(), 1, "only the child that ran before is left");
 }
 
-/// The numbers of lives that are over are given back though some call is always open.
+/// The registry releases past incarnations even while a call stays open.
 #[test]
 fn an_open_call_keeps_no_life_that_is_over() {
     use process_hub_core::request::Target;
@@ -113,7 +113,7 @@ fn an_open_call_keeps_no_life_that_is_over() {
     assert!(world.hubs["n1"].registry().lives() < 5, "{}", world.hubs["n1"].registry().lives());
 }
 
-/// However far it had come with that.
+/// A node crashes after each possible step of its leave. The others must take over its children every time.
 #[test]
 fn a_node_that_dies_as_it_leaves_is_succeeded_all_the_same() {
     for migration in [Migration::cold_swap(), Migration::hot_swap(), Migration::hot_swap().with_handover()] {
@@ -159,7 +159,7 @@ fn a_locked_node_leaves_once_one_that_waits_for_a_quorum_has_learnt_all() {
     world.join("n2", 2, false);
     world.input("n1", HubInput::Leave);
     world.run_for(1_000);
-    assert!(!world.hubs["n1"].has_left(), "nobody else knows what is declared");
+    assert!(!world.hubs["n1"].has_left(), "no other node has the declared children");
     world.release();
     world.run_for(2_000);
     assert!(world.hubs["n1"].has_left());

@@ -1,4 +1,4 @@
-//! Whole nodes, membership included, on links that lose nothing: members of one cluster that do not all run the hub.
+//! Complete nodes, including membership, on lossless links. Not all members of the cluster run the hub.
 
 use std::time::Duration;
 
@@ -13,13 +13,13 @@ use process_hub_core::{Node, NotTaking};
 use crate::world::build::{children, config, own_migration, start};
 use crate::world::{hub_id, id, node, spec};
 
-/// A child that never comes up.
+/// The id of a child that never finishes starting.
 const HANGS: &str = "hangs";
 
 struct Net(Network<Host>);
 
 impl Net {
-    /// Nodes that look for each other and run no hub.
+    /// Starts nodes that join each other but have no hub open.
     fn new(names: &[&str]) -> Net {
         let mut network = Network::new(0);
         for (seed, name) in (0..).zip(names) {
@@ -93,7 +93,7 @@ fn d22_a_node_without_the_hub_does_not_count_for_a_copy_on_each_member() {
     let began = net.0.now;
     match net.ask("n1", start(children.clone())) {
         Reply::Start(Ok(StartOutcome::Done(result))) => {
-            assert_eq!(result.errors, [], "nobody waits for a third copy");
+            assert_eq!(result.errors, [], "the start does not wait for a third copy");
             assert!(result.started.iter().all(|(_, pids)| pids.len() == 2), "{result:?}");
         }
         other => panic!("{other:?}"),
@@ -110,7 +110,7 @@ fn d22_a_node_without_the_hub_does_not_count_for_a_copy_on_each_member() {
     assert!(children.iter().all(|child| net.hosts(child.id.as_str()) == ["n1", "n2", "n3"]), "it has the hub now");
     assert_eq!(owners(&net), 3);
 
-    // It leaves the hub and stays in the cluster.
+    // n3 leaves the hub but stays in the cluster.
     let leave = Request::LeaveHub { hub: hub_id(), deadline: Duration::from_secs(5) };
     assert!(matches!(net.ask("n3", leave), Reply::HubLeft(Ok(_))));
     net.0.run(Duration::from_secs(5));
@@ -138,7 +138,7 @@ fn a_node_that_leaves_at_its_deadline_undoes_what_it_was_asked_to_start_in_whole
     assert_eq!((net.0.machines[1].live().count(), net.0.machines[1].killed), (0, 0));
 }
 
-/// What a leave would end, and why nobody else takes it.
+/// `last_copies` reports how many children a leave would stop, and why each other node cannot take them.
 #[test]
 fn last_copies_are_reported_before_a_node_leaves() {
     let mut net = Net::new(&["n1", "n2", "n3"]);
@@ -163,7 +163,7 @@ fn last_copies_are_reported_before_a_node_leaves() {
     let drain = Request::Steer { hub: hub_id(), act: Steer::Drain { deadline: Duration::from_secs(5) } };
     assert!(matches!(net.ask("n3", drain), Reply::Steered(Ok(Steered::Drained(0)))));
     assert_eq!(last(&net), Some((20, vec![differs, NotTaking::Draining])));
-    // The others go as well: nothing is lost by this node's leaving that is not lost anyway.
+    // If all other nodes leave too, the children stop anyway, so nothing is reported.
     for at in ["n2", "n3"] {
         assert!(matches!(net.ask(at, Request::Leave { deadline: Duration::from_secs(5) }), Reply::Left(0)));
     }

@@ -38,7 +38,7 @@ fn a_node_that_finds_nobody_is_ready_after_it_has_looked() {
     assert_eq!(readiness(&world, "n1"), Ok(()));
 }
 
-/// A later newcomer takes nothing away from those that are ready.
+/// Nodes that are ready stay ready when another node joins or crashes.
 #[test]
 fn a_node_stays_ready_while_others_come_and_go() {
     let mut world = World::new(&["n1", "n2"]);
@@ -66,8 +66,8 @@ fn a_node_whose_hub_has_no_quorum_says_so() {
     assert_eq!((readiness(&world, "n1"), readiness(&world, "n2")), (Ok(()), Ok(())));
 }
 
-/// Whoever starts the nodes of a quorum one after the other has to learn that the first ones wait for the others; whoever restarts one
-/// of them must not take it for one that waits in vain.
+/// An operator who starts nodes one by one must see that the first ones wait for a quorum (`Locked`). A node that joins
+/// or restarts into a sufficient cluster must report another reason, since it only needs time.
 #[test]
 fn waiting_for_more_nodes_differs_from_waiting_for_a_place_among_them() {
     let partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true };
@@ -88,7 +88,7 @@ fn waiting_for_more_nodes_differs_from_waiting_for_a_place_among_them() {
     assert!(["n1", "n2", "n3"].iter().all(|name| readiness(&world, name).is_ok()));
 }
 
-/// A roll-out stops at the first node that cannot follow the hub's settings, so no children are lost.
+/// A node that cannot follow the hub's settings is not ready. So a roll-out stops there, and no children are lost.
 #[test]
 fn a_node_without_the_hub_s_custom_strategy_is_not_ready() {
     let mut world = World::with(&["n1", "n2"], HubConfig { migration: own_migration(), ..HubConfig::new(hub_id()) });

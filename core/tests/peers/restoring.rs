@@ -1,4 +1,4 @@
-//! What a node does before it knows what is declared, with and without a disk, and as it leaves.
+//! A node's behaviour before it knows the declared children: with and without saved state, and while leaving.
 
 use crate::world::build::own_migration;
 use crate::world::{World, hub_id, id, node, spec};
@@ -11,7 +11,7 @@ use process_hub_core::request::{CallError, StartError, StartOptions, StopOptions
 use process_hub_core::{Hub, Node, Time};
 use std::time::Duration;
 
-/// A program opens a hub and starts and stops children at once: its node has yet to hear what there is.
+/// A program opens a hub and makes requests immediately, before its node has synchronized the registry.
 #[test]
 fn requests_to_a_joining_node_wait_for_the_declared_set() {
     let mut world = World::new(&["n1"]);
@@ -45,7 +45,7 @@ fn requests_to_a_joining_node_wait_for_the_declared_set() {
     world.assert_converged(4);
 }
 
-/// Two nodes join at once, and hear each other before anybody who runs the children.
+/// Two nodes join simultaneously, and reach each other before they reach the node that runs the children.
 #[test]
 fn a_node_that_has_met_only_another_joiner_starts_nothing() {
     let mut world = World::new(&["n1"]);
@@ -95,7 +95,8 @@ fn restored_children_are_not_started_beside_members_with_other_settings() {
     assert_eq!(world.count("n3"), 30);
 }
 
-/// The first node of a cluster is told of no others, and the others look for it: after a loss of power it waits for them, too.
+/// The first node of a cluster has no join addresses; the others dial it. After a power loss it must still wait for
+/// them, since they may have saved newer state.
 #[test]
 fn a_first_node_that_has_restored_something_waits_for_those_that_died_with_it() {
     for returns in [false, true] {
@@ -123,7 +124,7 @@ fn a_first_node_that_has_restored_something_waits_for_those_that_died_with_it() 
     }
 }
 
-/// A node is told to end while its program still opens hubs.
+/// A node is asked to leave while its program is still opening hubs.
 #[test]
 fn a_hub_that_is_opened_while_the_node_leaves_does_not_hold_it_up() {
     let mut at = Node::new(NodeConfig::new(node("n1"), "n1:1"), Boot(1), 1).unwrap();

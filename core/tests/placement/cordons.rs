@@ -35,7 +35,7 @@ fn a_drain_to_a_node_that_takes_nothing_is_refused() {
     assert_eq!((drained, world.live.len()), (Some(Err(SteerError::NoTargetNodes)), 10));
 }
 
-/// It would wait for its whole time, and be told that the child still moves.
+/// The move must fail at once. Otherwise the operator would wait for the timeout and see the child as still moving.
 #[test]
 fn a_child_is_not_given_to_a_node_that_lacks_what_it_asks_for() {
     let mut world = World::new(&["n1", "n2"]);
@@ -52,7 +52,7 @@ fn copies(model: Model) -> HubConfig {
     HubConfig { redundancy, ..HubConfig::new(hub_id()) }
 }
 
-/// One of two nodes is spared for a while: the other one has a copy of each new child, and no more can run.
+/// With one of two nodes cordoned, a new child can have only one copy. The start must not wait for the second.
 #[test]
 fn a_start_does_not_wait_for_the_copy_of_a_cordoned_node() {
     let mut world = World::with(&["n1", "n2"], copies(Model::ActiveActive));
@@ -85,7 +85,8 @@ fn the_one_copy_there_is_serves_though_the_first_owner_is_cordoned() {
     assert!((0..10).all(|at| active(at) == Role::Active));
 }
 
-/// A copy may take it for its own end that it has given its state: before its successor was given that, or after.
+/// The old copy may exit normally once it has provided its snapshot, before or after the successor takes the state.
+/// That exit must not end the child.
 #[test]
 fn a_copy_that_ends_once_it_has_given_its_state_does_not_end_its_child() {
     for restart in [Restart::Permanent, Restart::Transient, Restart::Temporary] {
@@ -121,7 +122,7 @@ fn a_copy_that_ends_once_it_has_given_its_state_does_not_end_its_child() {
     }
 }
 
-/// The only other node is cordoned while this one drains: what is left here has nowhere to go, and goes on.
+/// The only other node is cordoned during a drain. The remaining children have nowhere to go, so they keep running.
 #[test]
 fn a_node_that_drains_keeps_what_nobody_takes() {
     let config = HubConfig { concurrent_moves: 1, ..HubConfig::new(hub_id()) };
@@ -138,7 +139,8 @@ fn a_node_that_drains_keeps_what_nobody_takes() {
     assert_eq!((world.count("n1"), world.count("n2")), (0, 40));
 }
 
-/// It was given to a node that is lost, and belongs to one that takes nothing new.
+/// Children were moved to a node that then crashed, and restarted on n1. They stay there while their owner is cordoned,
+/// even if n1's weight drops to 0.
 #[test]
 fn a_child_that_was_moved_stays_where_nobody_else_takes_it() {
     let mut world = World::new(&["n1", "n2", "n3"]);
@@ -162,8 +164,8 @@ fn a_child_that_was_moved_stays_where_nobody_else_takes_it() {
     assert_eq!(world.count("n1"), 30);
 }
 
-/// Both copies of a child are to move, a few children at a time, and each node has an order of its own: where one copy has ended,
-/// the next owner's takes its place, and does not wait for the other to end.
+/// Both copies of a child must move, and each node orders its limited moves differently. A stopped copy is replaced at
+/// once, without waiting for the other copy to stop.
 #[test]
 fn a_copy_that_has_moved_is_up_again_before_the_other_one_moves() {
     let config = HubConfig { concurrent_moves: 1, ..copies(Model::ActiveActive) };

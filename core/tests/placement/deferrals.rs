@@ -1,4 +1,4 @@
-//! Busy children that put their moves off.
+//! Busy children that defer their moves.
 
 use std::time::Duration;
 

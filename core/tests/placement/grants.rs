@@ -1,4 +1,4 @@
-//! The home of a child, and the members that obey it.
+//! Grants: the orders that a child's home node sends, and how members carry them out.
 
 use std::time::Duration;
 
@@ -69,7 +69,7 @@ fn a_grant_that_was_lost_with_its_stream_is_given_again() {
     assert_eq!((hosts(&world), world.starts), (vec!["n2"], 1));
 }
 
-/// The new stream may repeat a claim that the home would take for the outcome of its grant.
+/// The new stream may repeat an old claim, which the home would mistake for the result of its grant.
 #[test]
 fn a_home_raises_the_epoch_when_a_member_with_a_pending_grant_begins_a_stream() {
     let (mut world, child) = guided();
@@ -93,7 +93,8 @@ fn a_home_raises_the_epoch_when_a_member_with_a_pending_grant_begins_a_stream() 
     assert_eq!((hosts(&world), world.starts), (vec!["n2"], 1));
 }
 
-/// n1 comes back with its clock set back, and grants starts before it learns that their names count as removed.
+/// n1 restarts with its clock set back, and grants starts before it learns that its boot number counts as retired. The
+/// starts are then renamed, and must be granted again.
 #[test]
 fn the_grants_of_renamed_starts_are_given_again() {
     let mut world = World::with(&["n2"], config(&[("redundancy", "replication:2"), ("past_lives", "1")]));
@@ -144,10 +145,10 @@ fn a_standby_with_an_older_token_than_its_source_is_replaced() {
             moving.go();
         }
     }
-    // The commit is lost, and the standby fails: the next one starts as the source resumes.
+    // `Commit` was lost, and now the standby fails. The next standby starts just as the source resumes.
     moving.world.cut.clear();
     moving.wanted();
-    // A new epoch ends the grant to hand over, so the home waits for no withdrawal.
+    // A new epoch cancels the handover grant, so the home does not wait for a withdrawal to be acknowledged.
     let (source, from) = (moving.from.clone(), moving.world.member(&moving.to).unwrap());
     moving.input(&source, HubInput::Message { from, body: HubMessage::Resync { epoch: 9 } });
     moving.input(&source, HubInput::Tick);

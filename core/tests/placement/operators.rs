@@ -1,4 +1,4 @@
-//! What operators do to nodes and children, while others come and go.
+//! Operator commands on nodes and children, while membership changes.
 
 use std::time::Duration;
 
@@ -98,7 +98,7 @@ fn a_node_that_drains_keeps_what_it_has_two_copies_of_while_the_other_leaves() {
     }
 }
 
-/// Without any owner one of two copies stays, and gets the state of the other.
+/// Two copies meet after a partition, and all nodes have weight 0. One copy stays and gets the other's state.
 #[test]
 fn of_two_copies_that_meet_where_all_nodes_are_emptied_one_goes_on_with_both_states() {
     for migration in [Migration::cold_swap(), Migration::hot_swap().with_handover()] {
@@ -120,7 +120,7 @@ fn of_two_copies_that_meet_where_all_nodes_are_emptied_one_goes_on_with_both_sta
     }
 }
 
-/// The same with one copy for each owning node, when no node owns anything.
+/// With a copy on every node, one copy of each child keeps running when no node owns anything any more.
 #[test]
 fn of_copies_on_all_nodes_one_goes_on_where_these_are_emptied() {
     let (factor, signal) = (Factor::ClusterSize, Signal::Active);
@@ -138,7 +138,7 @@ fn of_copies_on_all_nodes_one_goes_on_where_these_are_emptied() {
     }
 }
 
-/// A lost lease answer must not delay the end of the copies by a third of a lease.
+/// A lost `LeaseGrant` must not delay the drain until the next renewal, a third of a lease later.
 #[test]
 fn a_node_drains_soon_though_an_answer_about_its_lease_is_lost() {
     let partition = Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true };
@@ -242,7 +242,7 @@ fn a_guided_child_keeps_its_node_that_is_away_when_it_is_moved() {
     }
 }
 
-/// The copy must not end and lose its state, with the drain reporting that nothing is left.
+/// A drain must not stop a guided child, which would lose its state. It reports the child as remaining.
 #[test]
 fn a_guided_child_stays_on_a_node_that_drains() {
     let migration = Migration::hot_swap().with_handover();
@@ -259,7 +259,7 @@ fn a_guided_child_stays_on_a_node_that_drains() {
     assert_eq!(hosts(&world, "a"), ["n2"]);
 }
 
-/// n1 takes nothing new and runs none of it, n2 is cordoned and keeps its copy, and n3's fails once.
+/// n1 is cordoned and has no copy, and n2 is cordoned and keeps its copy. The copy on n3 fails and must restart there.
 #[test]
 fn a_copy_that_fails_is_started_again_beside_one_that_stays() {
     use process_hub_core::ExitReason;
@@ -309,7 +309,7 @@ fn a_state_that_stops_halfway_is_merged_all_the_same() {
     assert_eq!((world.live.len(), world.given.values().sum::<usize>()), (1, 1));
 }
 
-/// A pause must end the standbys of copies that now stay.
+/// Pausing rebalancing cancels pending moves, so their standbys must stop.
 #[test]
 fn copies_that_stand_by_in_vain_end_as_a_pause_begins() {
     let migration = Migration::hot_swap().with_handover();
@@ -325,7 +325,7 @@ fn copies_that_stand_by_in_vain_end_as_a_pause_begins() {
     assert_eq!(world.live.len(), 20);
 }
 
-/// Unswept rows of a member that was presumed dead and is back at once must not count as ended instances.
+/// A member is presumed dead and returns before its rows are removed. Its instances must not count as stopped.
 #[test]
 fn a_member_that_is_back_at_once_has_not_ended_what_it_runs() {
     let partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: false };
@@ -357,7 +357,7 @@ fn a_move_that_is_done_is_not_called_off_by_the_next_life_of_its_node() {
     });
     ask(&mut world, "n3", migrate("a", "n1", 10));
     assert_eq!(hosts(&world, "a"), ["n1"]);
-    // The new life compares with the one that was not told, and is heard by the others only later.
+    // n3's new incarnation synchronizes with n2, which missed the move. Its messages reach the others only later.
     world.loses = Some(|from, to, body| {
         let asks = matches!(body, HubMessage::Pull { .. } | HubMessage::PullRange { .. });
         let tells = from.as_str() == "n3" && matches!(body, HubMessage::Batch { .. });

@@ -1,4 +1,4 @@
-//! Children that are given to nodes: guided, balanced, and steered by operators.
+//! Children that are pinned to nodes: by a guided mapping, by the load balancer or by an operator.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -90,14 +90,14 @@ fn guided_children_run_on_their_nodes_wait_for_them_and_come_back_with_them() {
     world.assert_converged(4);
     let expected = [("a", "n1"), ("b", "n2"), ("c", "n3"), ("d", "n3")].map(|(child, at)| (id(child), node(at)));
     assert_eq!(world.hosts(), expected.clone().into());
-    // Nobody takes over what belongs to a node that is gone.
+    // Guided children do not fail over when their node crashes.
     world.crash("n3");
     world.run_for(3_000);
     assert_eq!(world.hosts(), expected[..2].iter().cloned().collect());
     let explained = world.hubs[&node("n1")].explain(&id("c")).unwrap();
     assert_eq!(explained.rule, Rule::Mapping(vec![node("n3")]));
     assert_eq!(explained.obstacles, [Obstacle::NoOwner]);
-    // A late joiner knows the mapping, and a node that is back starts what is its own.
+    // A late joiner learns the mapping, and a restarted node starts the children that are mapped to it.
     world.join("n4", 1, false);
     world.run_for(3_000);
     assert_eq!(world.hubs[&node("n4")].explain(&id("c")).unwrap().rule, Rule::Mapping(vec![node("n3")]));
@@ -105,7 +105,7 @@ fn guided_children_run_on_their_nodes_wait_for_them_and_come_back_with_them() {
     world.run_for(3_000);
     assert_eq!(world.hosts(), expected.into());
     world.assert_converged(4);
-    // A child for a node that is not there yet waits for it.
+    // A child that is mapped to an absent node waits until that node joins.
     let waiting = StartOptions { wait: false, ..mapped(&[("e", &["n9"])]) };
     world.request("n1", Request::Start { hub: hub_id(), children: vec![spec("e")], options: waiting });
     world.run_for(1_000);
@@ -129,7 +129,7 @@ fn a_stop_ends_a_mapping_with_its_child() {
 #[test]
 fn the_load_balancer_spreads_by_capacity_and_does_not_shuffle_on_join() {
     let mut world = World::with(&["n1", "n2", "n3"], balanced());
-    // n3 is busy through and through: its capacity is a tenth.
+    // n3 is fully loaded, so it has a tenth of the others' capacity.
     for (name, cpu_permille, run_queue) in [("n1", 0, 0), ("n2", 0, 0), ("n3", 1_000, 100)] {
         let (children, memory_bytes) = (run_queue * 100, u64::from(run_queue) << 24);
         let sample = LoadSample { cpu_permille, run_queue, children, memory_bytes };
@@ -146,7 +146,7 @@ fn the_load_balancer_spreads_by_capacity_and_does_not_shuffle_on_join() {
     world.run_for(2_000);
     assert_eq!(world.hosts(), before);
     world.assert_converged(210);
-    // One start after the other is spread, too.
+    // Children that are started one at a time are spread too.
     for at in 0..30 {
         world.start("n4", vec![spec(format!("late{at}"))], StartOptions::default()).unwrap();
     }
@@ -166,12 +166,12 @@ fn the_load_balancer_gives_the_children_of_a_lost_node_to_others_even_if_it_was_
         assert!(before[&child] == at || before[&child] == node("n1"), "{child} was moved from {}", before[&child]);
     }
     assert!(world.count("n2") > 30 && world.count("n3") > 30);
-    // Nobody longer-lived is left: n2 leads and gives out new ones.
+    // n2 is now the oldest member, so it leads and places new children.
     world.start_ok_named("n3", "new", 20);
     world.join("n1", 2, false);
     world.run_for(2_000);
     world.assert_converged(110);
-    assert_eq!(world.count("n1"), 0, "a node that is back is not given what runs elsewhere");
+    assert_eq!(world.count("n1"), 0, "running children do not move to a restarted node");
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn a_child_is_migrated_and_stays_until_its_node_is_lost() {
     let explained = world.hubs[&home].explain(&id("c7")).unwrap();
     assert!(matches!(explained.rule, Rule::Assigned { nodes, .. } if nodes == [node(away)]));
     assert_eq!(explained.obstacles, []);
-    // A join moves its share, and not that child.
+    // A join moves the new node's share of the children, but not the pinned child.
     world.join("n4", 1, false);
     world.run_for(1_000);
     assert_eq!(world.host_of("c7"), [node(away)]);
@@ -236,12 +236,12 @@ fn a_cordoned_node_keeps_what_it_has_and_gets_nothing_new() {
     };
     assert!(on_n2(&world).iter().all(|child| before.get(child) == Some(&node("n2"))));
     assert_eq!(on_n2(&world).len(), before.values().filter(|at| **at == node("n2")).count());
-    // Nor does it get what another loses.
+    // The cordoned node does not take over the children of a crashed node either.
     world.crash("n3");
     world.run_for(2_000);
     world.assert_converged(120);
     assert!(on_n2(&world).iter().all(|child| before.get(child) == Some(&node("n2"))));
-    // Not even if nobody else is left: then children wait.
+    // If all nodes are cordoned, a new child waits.
     world.steer("n1", Steer::Cordon).unwrap();
     let waiting = StartOptions { wait: false, ..StartOptions::default() };
     let request = Request::Start { hub: hub_id(), children: vec![spec("stuck")], options: waiting };
@@ -263,7 +263,7 @@ fn a_drained_node_gives_all_away_stays_a_member_and_comes_back() {
     assert_eq!(world.count("n2"), 0);
     assert_eq!(world.hubs[&node("n1")].view().len(), 3);
     assert_eq!(world.steer("n2", drain()), Err(SteerError::Draining));
-    // It takes requests, and gets none of the children.
+    // A drained node still accepts requests, but runs none of the new children.
     world.start_ok_named("n2", "new", 30);
     assert_eq!(world.count("n2"), 0);
     world.assert_converged(90);
@@ -272,7 +272,7 @@ fn a_drained_node_gives_all_away_stays_a_member_and_comes_back() {
     world.run_for(1_000);
     assert!(world.count("n2") > 15, "{}", world.count("n2"));
     world.assert_converged(90);
-    // The last one that takes anything cannot be drained.
+    // The last node that can run children cannot be drained.
     world.steer("n1", drain()).unwrap();
     world.steer("n3", drain()).unwrap();
     assert_eq!(world.steer("n2", drain()), Err(SteerError::NoTargetNodes));
@@ -358,7 +358,7 @@ fn weights_and_labels_move_children_while_they_run() {
     let children = (0..8).map(picky).collect();
     world.request("n1", Request::Start { hub: hub_id(), children, options: waiting });
     world.run_for(1_000);
-    assert_eq!(world.live.len(), 120, "nobody has the label");
+    assert_eq!(world.live.len(), 120, "no node has the label");
     world.steer("n1", Steer::Labels(fast.clone())).unwrap();
     world.run_for(1_000);
     assert!((0..8).all(|at| world.host_of(&format!("picky{at}")) == [node("n1")]));
@@ -374,7 +374,7 @@ fn weights_and_labels_move_children_while_they_run() {
     assert_eq!((said.nodes[&node("n2")].weight, said.nodes[&node("n1")].labels.len()), (0, 0));
 }
 
-/// The move must not stay stuck because a node of the same name is back.
+/// The node that coordinates a move restarts midway. The move must not stay stuck because its name is back in the view.
 #[test]
 fn a_move_whose_node_restarts_is_called_off_by_its_next_life() {
     let mut world = World::new(&["n1", "n2", "n3", "n4"]);
@@ -382,7 +382,7 @@ fn a_move_whose_node_restarts_is_called_off_by_its_next_life() {
     let home = world.host_of("c7")[0].clone();
     let others: Vec<&str> = ["n1", "n2", "n3", "n4"].into_iter().filter(|name| node(name) != home).collect();
     let (mover, deaf) = (others[0], others[1]);
-    // By way of a third it hears of the hold all the same; what it says to that does not come back.
+    // Cut both directions, so that `deaf` never acknowledges the move, even if it learns of it through a third node.
     world.cut.insert((node(mover), node(deaf)));
     world.cut.insert((node(deaf), node(mover)));
     let act = Steer::Migrate { id: id("c7"), to: node(mover), timeout: Duration::from_secs(60) };
@@ -424,13 +424,13 @@ fn a_child_is_not_given_to_a_node_that_has_yet_to_hear_of_a_copy() {
     let home = world.host_of("c7")[0].clone();
     let others: Vec<&str> = ["n1", "n2", "n3"].into_iter().filter(|name| node(name) != home).collect();
     world.stop(others[0], &["c7"]);
-    // What its owner tells from here on does not reach one of the others, whose own word reaches everybody.
+    // From here on the owner's messages do not reach the move's target. The target's messages still reach all nodes.
     world.cut.insert((home.clone(), node(others[0])));
     let start = StartOptions { wait: false, ..StartOptions::default() };
     world.request(others[1], Request::Start { hub: hub_id(), children: vec![spec("c7")], options: start });
     let act = Steer::Migrate { id: id("c7"), to: node(others[0]), timeout: Duration::from_secs(10) };
     world.request(others[1], Request::Steer { hub: hub_id(), act });
-    assert!(!world.host_of("c7").contains(&node(others[0])), "it has not heard of the copy on {home}, nor of its end");
+    assert!(!world.host_of("c7").contains(&node(others[0])), "the target has not seen the copy on {home} yet");
     world.cut.clear();
     world.run_for(20_000);
     assert_eq!(world.host_of("c7"), [node(others[0])]);
@@ -467,7 +467,7 @@ fn losing_two_members_at_once_starts_nothing_that_the_second_loss_forbids() {
 /// S19: if the sender crashed between a start and its mapping, the child would run nowhere.
 #[test]
 fn a_mapping_arrives_no_later_than_its_start() {
-    // Batches end at another place with each.
+    // Each argument size puts the batch boundaries in different places.
     for args in [0, 10, 20, 30] {
         let mut world = World::with(&["n1", "n2"], guided());
         world.waits.insert((node("n1"), node("n2")));

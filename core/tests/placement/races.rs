@@ -23,7 +23,7 @@ fn two_starts_of_a_balanced_child_leave_two_copies_and_one_active() {
         let redundancy =
             Redundancy::Replication { factor: Factor::Copies(2), model: Model::ActivePassive, signal: Signal::None };
         let mut world = World::with(&["n1", "n2", "n3", "n4"], HubConfig { redundancy, ..balanced() });
-        // The second one has not heard of the first start.
+        // The second node does not receive the first start.
         for from in ["n1", "n4", first] {
             world.waits.insert(way(from, second));
         }
@@ -57,12 +57,12 @@ fn a_partly_broadcast_pause_outlives_its_author() {
     assert_eq!((paused("n2"), paused("n3")), (true, true));
 }
 
-/// The copy must not run on until all comparisons are over while the other start is placed.
+/// A copy whose start was stopped must end at once, even while a concurrent start of the child waits to be placed.
 #[test]
 fn a_copy_whose_start_was_stopped_ends_though_another_start_is_yet_to_be_given() {
     let distribution = Distribution::CentralizedLoadBalancer(LoadBalancer::default());
     let mut world = World::with(&["n1", "n2", "n3"], HubConfig { distribution, ..HubConfig::new(hub_id()) });
-    // n3 hears of no start, and n1 never ends its comparison with n3.
+    // n3 receives no starts, and n1 never finishes its comparison with n3.
     world.loses = Some(|_, to, body| match body {
         HubMessage::Same { .. } | HubMessage::Digests { .. } | HubMessage::Listing { .. } => to.as_str() != "n2",
         HubMessage::Batch { .. } => to.as_str() == "n3",
@@ -104,14 +104,14 @@ fn a_partly_broadcast_pin_outlives_its_author() {
     world.request("n3", steer(Steer::Migrate { id: child.clone(), to: node("n2"), timeout: Duration::from_secs(5) }));
     let at = (child.clone(), node("n2"));
     assert!(world.live.contains_key(&at));
-    // The first restart comes at once.
+    // Fail the copy until it is in back-off. Its first restart is immediate, so this takes more than one failure.
     while let Some(sequence) = world.live.remove(&at) {
         let event = ChildEvent::Exited { reason: ExitReason::Error("it fails".into()) };
         world.input("n2", HubInput::Child { sequence, event });
         world.run();
     }
     world.crash("n3");
-    // The new home may move it once in vain, until a comparison brings it the pin.
+    // The new home lacks the pin until the next comparison, so it may move the child once unnecessarily.
     for _ in 0..400 {
         world.run_for(50);
         assert!(!(on(&world, "n1").contains(&child) && world.live.contains_key(&at)), "it runs twice");
@@ -119,7 +119,7 @@ fn a_partly_broadcast_pin_outlives_its_author() {
     assert!(world.live.contains_key(&at));
 }
 
-/// Four nodes, and a child that an operator has moved: who is lost may have given others away.
+/// Four nodes and a child that an operator has moved. With pins in use, a lost node may have pinned other children too.
 fn four_with_a_child_that_was_moved() -> World {
     let mut world = World::new(&["n1", "n2", "n3", "n4"]);
     world.start_ok("n1", 60);
@@ -128,7 +128,8 @@ fn four_with_a_child_that_was_moved() -> World {
     world
 }
 
-/// A question was given up after two seconds, and its answer ignored when it came: that went on for as long as the link was busy.
+/// Answers take three seconds on a busy link while the view keeps changing. Late answers must still count, or the lost
+/// node's children would not restart until the link is idle.
 #[test]
 fn a_lost_nodes_children_start_despite_late_answers_and_a_view_change() {
     let mut world = four_with_a_child_that_was_moved();
@@ -182,7 +183,7 @@ fn a_copy_started_after_a_pause_respects_a_promotion_made_in_it() {
     world.start_ok("n1", 200);
     world.request("n3", steer(Steer::Pause));
     world.run_for(100);
-    // What n1 leads and n2 comes next for, n6 is given, and gets once the pause is over.
+    // Pin to n6 the children whose first two owners are n1 and n2. They move there once the pause ends.
     let led = |id: &ChildId| {
         let owners = world.hubs["n3"].owners(id);
         owners[..2] == [&node("n1"), &node("n2")] && *owners[2] != node("n6")
@@ -193,11 +194,11 @@ fn a_copy_started_after_a_pause_respects_a_promotion_made_in_it() {
         world.request("n3", steer(Steer::Migrate { id: id.clone(), to, timeout }));
     }
     world.run_for(5_000);
-    // All agree on who is left when n1 is lost, and n2 has yet to hear the others out.
+    // n1 crashes. All nodes agree on the new view, but n2 cannot finish its comparisons with the others.
     world.loses = Some(|_, to, body| matches!(body, HubMessage::Same { .. }) && to.as_str() == "n2");
     world.crash("n1");
     world.run_for(20);
-    // From here on n6 hears of no change at n2.
+    // From here on n6 receives no batches from n2.
     world.loses =
         Some(|from, to, body| from.as_str() == "n2" && to.as_str() == "n6" && matches!(body, HubMessage::Batch { .. }));
     world.run_for(3_000);
@@ -238,7 +239,7 @@ fn the_active_copy_of_the_next_start_has_a_higher_token() {
     world.request("n3", Request::Stop { hub: hub_id(), ids: vec![id("c")], options: StopOptions::default() });
     world.request("n3", start(["n2", "n3", "n1"]));
     world.run_for(100);
-    assert_eq!((first, leader(&world)), (node("n1"), None), "n2 has heard nothing from n1");
+    assert_eq!((first, leader(&world)), (node("n1"), None), "n2 has received nothing from n1");
     world.release();
     world.run_for(100);
     let (second, after) = leader(&world).unwrap();
@@ -263,7 +264,7 @@ fn a_start_waits_for_copies_of_one_that_is_heard_of_only_as_it_is_stopped() {
             world.input("n1", HubInput::Request { id: RequestId(world.next), request });
         };
         let start = |children| Request::Start { hub: hub_id(), children, options: quick.clone() };
-        // After a few changes at one time, what comes next is told together.
+        // After a burst of changes, the node sends the following ones in a single batch.
         (0..6).for_each(|at| ask(start(vec![spec(format!("other{at}"))])));
         ask(start(vec![spec("c").requires(["left"])]));
         ask(Request::Stop {
@@ -301,7 +302,7 @@ fn a_child_that_is_started_again_elsewhere_waits_for_the_end_of_its_first_copy()
         ids: vec![id("c")],
         options: StopOptions { wait: false, ..StopOptions::default() },
     };
-    // After a few changes at one time, what comes next is told together.
+    // After a burst of changes, the node sends the following ones in a single batch.
     let others = (0..6).map(|at| Request::Start {
         hub: hub_id(),
         children: vec![spec(format!("other{at}")).requires(["right"])],

@@ -1,4 +1,5 @@
-//! The ring of consistent hashing: pure, minimal in what it moves, even, and the same for ever.
+//! The consistent-hashing ring: it is deterministic, moves as little as possible, spreads evenly, and is stable across
+//! releases.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +21,7 @@ fn members() -> impl Strategy<Value = Vec<(NodeId, u32)>> {
         .prop_map(|nodes| nodes.into_iter().map(|(number, weight)| (node(&format!("n{number}")), weight)).collect())
 }
 
-/// Hashes worth a look: random ones, the ends, and the edges of what moved.
+/// The hashes to check: random ones, both ends of the hash space, and the edges and middles of the moved ranges.
 fn probes(ranges: &[MovedRange], random: &[u64]) -> BTreeSet<u64> {
     let edges = ranges.iter().flat_map(|range| {
         [range.from.saturating_sub(1), range.from, range.to, range.to.saturating_add(1), range.from.midpoint(range.to)]
@@ -69,7 +70,7 @@ proptest! {
             prop_assert_eq!(at_once.owner_index(hash), one_by_one.owner_index(hash));
             prop_assert!(at_once.owners(hash, 9).eq(one_by_one.owners(hash, 9)));
         }
-        // Whole rings, not samples: nothing differs between them although they are distinct values.
+        // Compare the whole rings, not just samples. A node of weight 0 bypasses the shortcut for equal node sets.
         let marker = node("other");
         prop_assert_eq!(moved(&at_once, &one_by_one.with(&marker, 0)), vec![]);
     }
@@ -92,7 +93,7 @@ proptest! {
         let joiner = node("n3x");
         let back = ring.with(&joiner, weight).without(&joiner);
         prop_assert_eq!(&back, &ring);
-        // Compared point by point, past the short cut for equal sets.
+        // A node of weight 0 bypasses the shortcut for equal node sets, so the rings are compared point by point.
         prop_assert_eq!(moved(&back, &ring.with(&node("z"), 0)), vec![]);
     }
 
@@ -147,7 +148,7 @@ proptest! {
         for hash in random.into_iter().chain(ends).chain([0, u64::MAX]) {
             let within = ranges.iter().any(|range| (range.0..=range.1).contains(&hash));
             let same = old.owners(hash, was).eq(new.owners(hash, is));
-            // Where there are no more nodes than copies, all is looked at.
+            // With no more nodes than copies, the whole ring is reported as moved.
             prop_assert!(within != same || whole, "{hash}");
         }
     }
@@ -174,7 +175,8 @@ proptest! {
     }
 }
 
-/// With most of its nodes drained, each point of such a ring was looked at from each other, for minutes.
+/// If fewer nodes have a weight than owners are requested, a lookup must not scan the whole ring for the rest. That
+/// would make `moved_owners` quadratic.
 #[test]
 fn more_owners_than_there_are_nodes_with_a_weight_are_not_looked_for_in_vain() {
     let members = |serving: u32| (0..6).map(move |at| (node(&format!("n{at}")), u32::from(at < serving) * 64));
@@ -185,7 +187,7 @@ fn more_owners_than_there_are_nodes_with_a_weight_are_not_looked_for_in_vain() {
     assert!(each.into_iter().all(|count| count == 2));
 }
 
-/// So many points in each part of the ring are searched by halves.
+/// Heavy nodes put so many points into each section of the ring that lookups use binary search.
 #[test]
 fn a_ring_of_heavy_nodes_is_a_function_of_the_set() {
     let all: Vec<(NodeId, u32)> = (0..12).map(|number| (node(&format!("n{number}")), 64)).collect();
@@ -221,7 +223,7 @@ fn an_empty_ring_owns_nothing() {
     assert_eq!(moved(&first, &empty), [MovedRange { from: 0, to: u64::MAX, old: Some(0), new: None }]);
 }
 
-/// Of several copies only what a node more or less moves is named, and all of that.
+/// With several copies, adding or removing a node reports exactly the ranges whose owner lists change.
 #[test]
 fn a_node_more_moves_few_lists_of_owners_and_names_them_exactly() {
     let few = Ring::new((1..9).map(|at| (node(&format!("n{at}")), 1)));
@@ -236,7 +238,8 @@ fn a_node_more_moves_few_lists_of_owners_and_names_them_exactly() {
     }
 }
 
-/// Looking at so many for every point would cost more than looking at every child.
+/// With many copies the whole ring is reported as moved: comparing long owner lists at every point would cost more than
+/// checking every child.
 #[test]
 fn lists_of_many_owners_or_of_all_nodes_move_as_wholes() {
     let all = [(0, u64::MAX)];
@@ -265,7 +268,7 @@ fn a_full_ring_keeps_the_first_names() {
     assert_eq!(more.owner(7), Some(&more.nodes()[0]));
 }
 
-/// The largest share over the mean share when `ring` takes `ids`.
+/// Places `ids` children on `ring`, and returns the largest node's share divided by the mean share.
 fn unevenness(ring: &Ring, ids: usize) -> f64 {
     let mut shares = vec![0_u32; ring.nodes().len()];
     for id in 0..ids {
@@ -275,7 +278,7 @@ fn unevenness(ring: &Ring, ids: usize) -> f64 {
     f64::from(*shares.iter().max().unwrap()) / mean
 }
 
-/// Of 100 rings of `size` nodes, the 95th percentile of [`unevenness`] and its greatest value.
+/// The 95th percentile and the maximum of [`unevenness`] over 100 rings of `size` nodes.
 fn percentile(size: usize, ids: usize) -> (f64, f64) {
     let mut figures: Vec<f64> = (0..100)
         .map(|set| unevenness(&Ring::new((0..size).map(|n| (node(&format!("set{set}-node{n}")), 1))), ids))
@@ -325,7 +328,7 @@ fn golden_line(members: &str, id: &str) -> String {
     format!("{members} | {id} {hash:016x} {}", owners.join(","))
 }
 
-/// Writes the golden file anew: only for a deliberate change of placement, which is a change of protocol.
+/// Regenerates the golden file. Do this only for a deliberate change of placement, which changes the protocol.
 #[test]
 fn golden_file_is_written_on_request() {
     if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_none() {

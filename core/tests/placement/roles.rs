@@ -1,4 +1,5 @@
-//! Redundancy signals: which copies are told their role when they start, and that a change of role is always told.
+//! Redundancy signals: the setting decides which copies are notified of their initial role. A change of role is always
+//! signalled.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,7 @@ fn started(model: Model, signal: Signal) -> World {
     world
 }
 
-/// What each copy was told, in order.
+/// The role signals that each copy received, in order, by child and node.
 fn told(world: &World) -> BTreeMap<(String, String), Vec<Role>> {
     let mut told: BTreeMap<_, Vec<Role>> = BTreeMap::new();
     for (child, at, role) in &world.roles {
@@ -31,7 +32,7 @@ fn told(world: &World) -> BTreeMap<(String, String), Vec<Role>> {
     told
 }
 
-/// What the registry says of each copy.
+/// The role of each copy in the registry, by child and node.
 fn roles(world: &World) -> BTreeMap<(String, String), Role> {
     let hub = world.hubs.values().next().unwrap();
     let placements = hub.registry().iter().flat_map(|(id, row)| {
@@ -57,7 +58,7 @@ fn where_all_are_active_they_are_told_so_under_active_and_all() {
     }
 }
 
-/// A copy starts passive, and becomes active by a promotion, which is a change.
+/// Each copy starts passive. The active one was promoted, and a change of role is always signalled.
 #[test]
 fn where_one_is_active_it_is_always_told_and_the_others_under_passive_and_all() {
     for signal in SIGNALS {
@@ -72,12 +73,13 @@ fn where_one_is_active_it_is_always_told_and_the_others_under_passive_and_all() 
                 (Role::Passive, Signal::None | Signal::Active) => assert_eq!(words, [], "{signal:?}: {copy:?}"),
             }
             let promotions = words.iter().filter(|word| **word == Role::Active).count();
-            assert_eq!(promotions, usize::from(*role == Role::Active), "{signal:?}: {copy:?} is told once");
+            assert_eq!(promotions, usize::from(*role == Role::Active), "{signal:?}: {copy:?} is notified once");
         }
     }
 }
 
-/// The loss of a node promotes copies, which are told, and has others started elsewhere, which are told by the signal.
+/// After a node is lost, promoted copies are always signalled. Replacement copies are signalled only if the `Signal`
+/// setting asks for it.
 #[test]
 fn a_promotion_is_told_whatever_the_signal_and_a_new_copy_by_the_signal() {
     for signal in SIGNALS {

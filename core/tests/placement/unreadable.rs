@@ -20,7 +20,7 @@ fn cannot_read(world: &mut World, name: &str, child: &ChildId) {
     world.run();
 }
 
-/// Eight children run on n3. Their owner n2 has announced that it cannot read them, before their home knew them.
+/// Eight children run on n3. Their owner n2 announced that it cannot read their specs before their home n1 knew them.
 fn announced_early(migration: Migration) -> World {
     let mut world = World::with(&["n1", "n2", "n3"], HubConfig { migration, ..HubConfig::new(hub_id()) });
     let labels = || ["l"].into_iter().collect();
@@ -39,7 +39,7 @@ fn announced_early(migration: Migration) -> World {
     world.run_for(1_000);
     assert_eq!(world.count("n3"), homed.len());
 
-    // The announcements reach n1 ahead of the starts, which only a comparison brings.
+    // The announcements reach n1 before the starts, which arrive only by anti-entropy.
     world.behind.extend(["n2", "n3"].map(|from| (way(from, "n1"), Duration::from_millis(100))));
     world.heal();
     world.run_for(20_000);

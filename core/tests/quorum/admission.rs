@@ -8,7 +8,8 @@ use process_hub_core::internals::{HubInput, HubMessage};
 use process_hub_core::steering::Steer;
 use std::time::Duration;
 
-/// No member applies the batch, so it would look new each time it came round.
+/// Members must not forward a rumor from a node that is not admitted. None of them applies its batch, so it would look
+/// new each time and circulate for ever.
 #[test]
 fn under_gossip_nobody_passes_on_what_a_node_says_that_is_not_admitted() {
     let partition = Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true };
@@ -16,7 +17,7 @@ fn under_gossip_nobody_passes_on_what_a_node_says_that_is_not_admitted() {
     let names = ["n1", "n2", "n3", "n4", "n5"];
     let mut world = World::with(&names, HubConfig { partition, synchronization, ..HubConfig::new(hub_id()) });
     world.run_for(60_000);
-    // It joins, and never gets to know what is declared; meanwhile the others lose their majority.
+    // n6 joins but never receives the declared children. Meanwhile the others lose their majority.
     world.loses = Some(|_, to, body| {
         let declared =
             matches!(body, HubMessage::Same { .. } | HubMessage::Digests { .. } | HubMessage::Listing { .. });
@@ -30,20 +31,20 @@ fn under_gossip_nobody_passes_on_what_a_node_says_that_is_not_admitted() {
     world.input("n6", HubInput::Request { id: RequestId(1_000), request: steer(Steer::Weight(7)) });
     world.now += Duration::from_millis(1);
     world.input("n6", HubInput::Tick);
-    let (from, to, body) = world.wires.pop_front().expect("it says so");
+    let (from, to, body) = world.wires.pop_front().expect("n6 gossips its new weight");
     assert!(matches!(body, HubMessage::Rumor { .. }) && world.wires.is_empty(), "to one of them");
     world.input(to.node.as_str(), HubInput::Message { from, body });
     assert_eq!(world.wires, []);
 }
 
-/// The node must not begin a new round with each answer.
+/// A restarted node that does not count for the quorum yet must not begin a new lease round with each answer.
 #[test]
 fn a_node_that_has_yet_to_count_again_asks_for_leases_once_a_round() {
     let partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: true };
     let mut world = World::with(&["n1", "n2", "n3"], HubConfig { partition, ..HubConfig::new(hub_id()) });
     world.run_for(60_000);
     world.crash("n3");
-    // One that counts is not enough to tell it what it has forgotten.
+    // Only n1's grants reach n3. One member is not enough for n3 to recover its quorum state.
     world.loses = Some(|from, to, body| {
         from.as_str() == "n2" && to.as_str() == "n3" && matches!(body, HubMessage::LeaseGrant { .. })
     });
@@ -54,7 +55,8 @@ fn a_node_that_has_yet_to_count_again_asks_for_leases_once_a_round() {
     assert!(world.messages - before < 2_000, "{} messages", world.messages - before);
 }
 
-/// Both sides admit a node to the last place. The one that loses it must not keep its children from running.
+/// Each side of a partition admits a different node to the last free place in the quorum. After the heal one of the two
+/// is excluded, and its children must run on the other nodes.
 #[test]
 fn children_of_a_member_that_loses_its_place_run_on_the_others() {
     let partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: false };

@@ -1,4 +1,4 @@
-//! What a restarted member makes of an operator's reset, message by message.
+//! How a restarted member handles an operator's reset of the cluster size, message by message.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ fn member(name: &str) -> Member {
     Member { node: NodeId::new(name).unwrap(), boot: Boot(2) }
 }
 
-/// The hub of n1, which may have granted something in an earlier life and has waited since; n2 and n3 are up with it.
+/// The hub of n1 after a restart. It has waited out any leases that its previous incarnation granted. n2 and n3 are up.
 struct Restarted {
     hub: Hub,
     now: Time,
@@ -45,7 +45,7 @@ impl Restarted {
         restarted
     }
 
-    /// What another node begins with that remembers this.
+    /// The hello of a peer with the given phase and quorum memory.
     fn hello(&self, phase: Phase, memory: WireMemory) -> HubMessage {
         HubMessage::Hello(Hello {
             config: self.hub.config().digest(),
@@ -75,14 +75,14 @@ impl Restarted {
         self.said(HubInput::Message { from: member(from), body })
     }
 
-    /// Time passes, and rounds begin.
+    /// Advances time and ticks the hub, which begins a lease round if one is due.
     fn pass(&mut self, seconds: u64) {
         self.now += Duration::from_secs(seconds);
         self.said(HubInput::Tick);
         self.said(HubInput::Tick);
     }
 
-    /// What it tells n2 that it counts for, once a round of its own has begun.
+    /// Lets n1 begin a lease round, and returns the `Standing` that it then reports to n2.
     fn counts_for(&mut self) -> Standing {
         self.pass(2);
         let ask = HubMessage::LeaseAsk { round: 9, ballot: 0, known: Known::default() };
@@ -94,7 +94,7 @@ impl Restarted {
     }
 }
 
-/// A loss is as old where the clock has begun after it.
+/// A loss that a peer reports keeps its age, even if it happened before this node's clock started.
 #[test]
 fn a_loss_is_forgotten_in_time_by_a_node_that_has_just_begun() {
     let mut config = HubConfig::new(HubId::new("h").unwrap());
@@ -117,7 +117,7 @@ fn a_loss_is_forgotten_in_time_by_a_node_that_has_just_begun() {
     assert!(told.iter().any(|body| matches!(body, HubMessage::Hello(hello) if hello.memory.losses.is_empty())));
 }
 
-/// After an operator's reset.
+/// The quorum state after an operator's first reset.
 fn anew() -> Known {
     Known { epoch: 1, size: 4, lineage: 1, ballot: 0 }
 }
@@ -134,7 +134,7 @@ fn a_node_that_has_waited_counts_once_it_receives_a_reset() {
 fn a_reset_counts_though_a_round_has_brought_its_epoch() {
     let mut n1 = Restarted::new();
     n1.hear("n3", HubMessage::LeaseAsk { round: 1, ballot: 0, known: anew() });
-    assert_eq!(n1.counts_for(), Standing::Waited, "it may have been in that epoch before, and have forgotten that");
+    assert_eq!(n1.counts_for(), Standing::Waited, "n1 may have known this epoch before its restart");
     n1.hear("n2", HubMessage::Reset(WireMemory { known: anew(), ..WireMemory::default() }));
     assert_eq!(n1.counts_for(), Standing::Counted);
 }
@@ -144,7 +144,7 @@ fn names_of_another_epoch_are_no_reset() {
     let mut n1 = Restarted::new();
     let names = vec![member("n2").node];
     n1.hear("n2", HubMessage::Memory(WireMemory { known: anew(), names, losses: vec![] }));
-    assert_eq!(n1.counts_for(), Standing::Waited, "it may have been in that epoch before, and have forgotten that");
+    assert_eq!(n1.counts_for(), Standing::Waited, "n1 may have known this epoch before its restart");
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn a_reset_that_another_has_outdone_counts_for_nothing() {
     assert_eq!(n1.counts_for(), Standing::Waited);
 }
 
-/// A hostile member must not be able to exhaust the others' memory.
+/// Losses of unknown names are ignored, so a hostile member cannot exhaust the others' memory.
 #[test]
 fn only_names_that_were_members_can_be_lost() {
     let mut config = HubConfig::new(HubId::new("h").unwrap());
@@ -212,7 +212,7 @@ fn a_node_that_never_took_part_sustains_no_lease() {
     let config = HubConfig { partition, first_start: true, ..HubConfig::new(hub_id()) };
     let mut world = World::with(&["n1", "n2", "n3"], config);
     world.start_ok("n1", 30);
-    // It has yet to be told what is declared when it is told to leave.
+    // n4 is asked to leave before it has received the declared children.
     world.loses =
         Some(|_, to, body| to.as_str() == "n4" && matches!(body, HubMessage::Same { .. } | HubMessage::Digests { .. }));
     world.join("n4", 1, false);
@@ -220,7 +220,7 @@ fn a_node_that_never_took_part_sustains_no_lease() {
     world.input("n4", HubInput::Leave);
     world.run_for(1_000);
     assert!(world.count("n1") > 0 && world.count("n4") == 0);
-    // Nobody has noticed yet that two are cut off.
+    // Cut n1 and n4 off from n2 and n3, without any node noticing.
     for (one, other) in [("n1", "n2"), ("n1", "n3"), ("n4", "n2"), ("n4", "n3")] {
         world.cut.insert((node(one), node(other)));
         world.cut.insert((node(other), node(one)));

@@ -1,8 +1,9 @@
-//! What hubs say while nothing happens.
+//! The traffic between idle hubs.
 
 use crate::world::World;
 
-/// Failure 1: idle hubs compare numbers, not lists. A hundred times as many children are no more bytes.
+/// Failure 1 in `docs/conformance.md`: idle hubs compare digests, not lists. So a hundred times as many children cause
+/// about the same traffic.
 #[test]
 fn f1_idle_hubs_say_as_little_of_many_children_as_of_few() {
     let bytes = |children: usize| {

@@ -1,4 +1,4 @@
-//! More starts of one name than a message holds.
+//! Concurrent starts of one child that together are too large for one message.
 
 use crate::world::{World, id};
 use process_hub_core::Phase;
@@ -6,7 +6,7 @@ use process_hub_core::id::Kind;
 use process_hub_core::request::StartOptions;
 use process_hub_core::spec::ChildSpec;
 
-/// Nodes that had met, each of them alone now.
+/// Forms a cluster, then partitions every node from all others.
 fn all_apart(names: &[&str]) -> World {
     let mut world = World::new(names);
     for (at, name) in names.iter().enumerate() {
@@ -16,8 +16,8 @@ fn all_apart(names: &[&str]) -> World {
     world
 }
 
-/// Each of many nodes that did not know of each other has started the same child, with as many arguments as it may have: more than
-/// fits into a frame.
+/// Many isolated nodes each start the same child with arguments near the size limit. Together the starts exceed a
+/// frame.
 #[test]
 fn many_large_starts_of_one_name_are_told_one_part_after_the_other() {
     let names: Vec<String> = (1..=20).map(|at| format!("n{at}")).collect();
@@ -38,7 +38,8 @@ fn many_large_starts_of_one_name_are_told_one_part_after_the_other() {
     world.assert_converged(0);
 }
 
-/// The newcomer's context is cut. It must still cover the child's starts, or it is sent the same ones for ever.
+/// The joiner's context (the set of starts that it has seen) is truncated to fit a frame. It must still cover this
+/// child's starts, or the joiner would be sent the same ones for ever.
 #[test]
 fn many_large_starts_reach_a_node_that_lacks_earlier_ones() {
     let names = ["n1", "n2", "n3", "n4", "n5", "n6"];

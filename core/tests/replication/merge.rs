@@ -1,4 +1,4 @@
-//! The declared set under any order and any loss of changes, and the pure functions of members: bodies of fuzz targets.
+//! Runs fuzz target bodies as property tests: registry merging, the ring, quorum rules, names and old encodings.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -59,7 +59,7 @@ proptest! {
     }
 }
 
-/// A difference here is a change of protocol without a new encoding: give it a number and a fixture of its own.
+/// A failure here means that the protocol changed without a new encoding version. Add a version and a fixture for it.
 #[test]
 fn old_encodings_stay_readable() {
     let all = upgrade::fixtures();

@@ -1,4 +1,4 @@
-//! How all members come to know the same.
+//! Replication of the registry between members.
 
 mod idle;
 mod large_starts;

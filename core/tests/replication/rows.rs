@@ -1,4 +1,4 @@
-//! Rows of a member that goes and comes back.
+//! The registry rows of a member that disconnects and reconnects.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ fn other() -> Member {
     Member { node: NodeId::new("n2").unwrap(), boot: Boot(1) }
 }
 
-/// The events of rows that an input leads to.
+/// Handles an input and returns the keys of the `child_*` hook events that it causes.
 fn events(hub: &mut Hub, input: HubInput) -> Vec<&'static str> {
     let mut effects = Effects::new();
     hub.step(Time::from_millis(1), input, &mut effects);
@@ -33,7 +33,7 @@ fn hear(hub: &mut Hub, body: HubMessage) -> Vec<&'static str> {
     events(hub, HubInput::Message { from: other(), body })
 }
 
-/// The other member comes and lists a child that runs there.
+/// The other member connects and lists one running child. Returns the resulting hook events.
 fn comes(hub: &mut Hub, epoch: u32) -> Vec<&'static str> {
     says_hello(hub);
     hear(hub, listing(epoch, 1))
@@ -56,7 +56,7 @@ fn says_hello(hub: &mut Hub) {
     hear(hub, HubMessage::Hello(hello));
 }
 
-/// All that runs there: a child, under this token.
+/// The other member's complete listing: one child, with the given token.
 fn listing(epoch: u32, token: u64) -> HubMessage {
     let id = ChildId::new("c").unwrap();
     let dot = WireDot { origin: 0, counter: 1 };
@@ -79,7 +79,7 @@ fn an_instance_that_was_out_of_sight_for_a_moment_is_told_of_once() {
     let mut hub = Hub::new(HubConfig::new(HubId::new("h").unwrap()), me, true, Time::ZERO).unwrap();
     assert_eq!(comes(&mut hub, 1), ["child_registered"]);
     for number in 1..=3 {
-        // So many children that they are not all looked at in one step.
+        // Declare enough children that a sweep takes more than one step.
         let entry = |counter| {
             let spec = ChildSpec::new(ChildId::new(format!("{counter}")).unwrap(), Kind::new("k").unwrap(), Vec::new());
             WireEntry { dot: WireDot { origin: 0, counter }, spec: Arc::new(spec) }
@@ -88,12 +88,13 @@ fn an_instance_that_was_out_of_sight_for_a_moment_is_told_of_once() {
         let batch = Arc::new(Batch { origins: vec![other()], starts, ..Batch::default() });
         assert_eq!(hear(&mut hub, HubMessage::Batch { epoch: 1, number, batch }), [""; 0]);
     }
-    assert_eq!(events(&mut hub, HubInput::MemberDown(other())), [""; 0], "it is swept by and by");
+    assert_eq!(events(&mut hub, HubInput::MemberDown(other())), [""; 0], "the sweep takes several steps");
     assert_eq!(comes(&mut hub, 2), [""; 0]);
-    assert_eq!(events(&mut hub, HubInput::Tick), [""; 0], "it was told already");
+    assert_eq!(events(&mut hub, HubInput::Tick), [""; 0], "already reported");
 }
 
-/// MIR: a copy is promoted and demoted while its stream is cut. The listing has its old role with a new token.
+/// Oracle MIR: a copy is promoted and demoted while its stream is cut. The next listing has its old role with a new
+/// token, which must be reported as a registry change.
 #[test]
 fn a_new_token_in_a_listing_is_told_as_a_change() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
@@ -106,7 +107,7 @@ fn a_new_token_in_a_listing_is_told_as_a_change() {
         effects.into_iter().filter(|effect| matches!(effect, Effect::RegistryChanged { .. })).count()
     };
     assert_eq!(changes(2, 1), 0, "the same as before");
-    assert_eq!(changes(3, 2), 1, "whoever mirrors the registry has to look again");
+    assert_eq!(changes(3, 2), 1, "registry mirrors must be notified");
 }
 
 /// S22: a node restarts an instance before it receives the stop, and is then lost. The end of the former instance must
@@ -117,15 +118,15 @@ fn the_end_of_one_instance_does_not_confirm_that_of_the_next() {
     assert_eq!((result.stopped.as_slice(), &result.errors[0].reason), (&[][..], &ChildFailure::NodeDown));
 }
 
-/// The same when the next instance's row has not arrived.
+/// An instance's end does not confirm a stop that its lost node never acknowledged, even if no next instance was seen.
 #[test]
 fn an_end_before_the_stop_was_heard_of_confirms_nothing_where_the_node_is_lost() {
     let result = stopped_while_the_other_goes(false);
     assert_eq!((result.stopped.as_slice(), &result.errors[0].reason), (&[][..], &ChildFailure::NodeDown));
 }
 
-/// What a stop is answered with where the other member says that its instance has ended, perhaps that there is another one, and is
-/// then lost without having acknowledged the stop.
+/// Returns the result of a stop that the other member never acknowledges. That member reports the end of its instance,
+/// optionally reports a new instance, and is then lost.
 fn stopped_while_the_other_goes(is_next_told: bool) -> StopResult {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
     let mut hub = Hub::new(HubConfig::new(HubId::new("h").unwrap()), me, true, Time::ZERO).unwrap();
@@ -133,7 +134,7 @@ fn stopped_while_the_other_goes(is_next_told: bool) -> StopResult {
     let (id, ids) = (hub.config().id.clone(), vec![ChildId::new("c").unwrap()]);
     let request = Request::Stop { hub: id, ids: ids.clone(), options: StopOptions::default() };
     events(&mut hub, HubInput::Request { id: RequestId(1), request });
-    // It belongs to this node, which had begun to start it.
+    // This node owns the child and had begun to start it. Let that instance start and exit.
     for event in [ChildEvent::Started, ChildEvent::Exited { reason: ExitReason::Shutdown }] {
         events(&mut hub, HubInput::Child { sequence: 1, event });
     }
@@ -155,7 +156,7 @@ fn stopped_while_the_other_goes(is_next_told: bool) -> StopResult {
         Effect::Reply { reply: Reply::Stop(Ok(StopOutcome::Done(result))), .. } => Some(result),
         _ => None,
     });
-    answer.expect("nobody is left who has to know")
+    answer.expect("no member is left to acknowledge the stop")
 }
 
 fn row(id: &str, sequence: u64) -> WireRow {
@@ -164,7 +165,7 @@ fn row(id: &str, sequence: u64) -> WireRow {
     WireRow { id, dot, sequence, lineage: 0, token: sequence, role, state }
 }
 
-/// S24: the same when a copy is still starting as the new stream begins.
+/// S24: a rumor shows a copy as running. An older listing that shows it as still starting must not take it down.
 #[test]
 fn a_stream_that_is_behind_a_rumor_takes_no_copy_down() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
@@ -179,7 +180,7 @@ fn a_stream_that_is_behind_a_rumor_takes_no_copy_down() {
     let mut batch = Arc::unwrap_or_clone(batch);
     batch.rows.push(WireRow { state: RowState::Starting, ..row("d", 6) });
     assert_eq!(hear(&mut hub, HubMessage::Batch { epoch, number, batch: Arc::new(batch) }), [""; 0]);
-    assert_eq!(hear(&mut hub, HubMessage::Batch { epoch, number: 1, batch: up }), [""; 0], "it was told already");
+    assert_eq!(hear(&mut hub, HubMessage::Batch { epoch, number: 1, batch: up }), [""; 0], "already reported");
     let up = |id: &str| hub.registry().lookup(&ChildId::new(id).unwrap()).unwrap().placements.len();
     assert_eq!((up("c"), up("d")), (1, 1));
 }
@@ -209,7 +210,7 @@ fn a_stream_that_is_behind_a_rumor_shows_nothing_that_has_gone_and_hides_nothing
         hub.registry().iter().filter(|(_, row)| !row.placements.is_empty()).map(|(id, _)| id.to_string()).collect()
     };
     assert_eq!(shown(&hub), ["d"]);
-    assert_eq!(hear(&mut hub, listing(2, 1)), [""; 0], "it tells what was before the first change");
+    assert_eq!(hear(&mut hub, listing(2, 1)), [""; 0], "the listing predates the first change");
     for (number, batch) in (1..).zip(&changes) {
         let news = if number == 3 { vec!["child_registered"] } else { vec![] };
         assert_eq!(hear(&mut hub, HubMessage::Batch { epoch: 2, number, batch: batch.clone() }), news);
@@ -218,7 +219,8 @@ fn a_stream_that_is_behind_a_rumor_shows_nothing_that_has_gone_and_hides_nothing
     assert_eq!(shown(&hub), ["d", "e"]);
 }
 
-/// DROP: only the next instance's row may show that a transfer's source is gone. The next state must not wait for it.
+/// Oracle DROP: a row of the next instance may be the only sign that a transfer's source has ended. The next state must
+/// not wait for that transfer.
 #[test]
 fn a_state_is_taken_though_another_was_on_its_way_whose_copy_has_gone() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
@@ -226,7 +228,7 @@ fn a_state_is_taken_though_another_was_on_its_way_whose_copy_has_gone() {
     let mut hub =
         Hub::new(HubConfig { migration, ..HubConfig::new(HubId::new("h").unwrap()) }, me, true, Time::ZERO).unwrap();
     comes(&mut hub, 1);
-    // The other one is lost, and its child runs here when it is back.
+    // The other member is lost and returns. Meanwhile its child has started on this node.
     events(&mut hub, HubInput::MemberDown(other()));
     events(&mut hub, HubInput::Child { sequence: 1, event: ChildEvent::Started });
     comes(&mut hub, 2);
@@ -236,7 +238,7 @@ fn a_state_is_taken_though_another_was_on_its_way_whose_copy_has_gone() {
         let step = HandoverStep::Offer { len: 9, checksum: 1, why: StateUse::Merge { token: token.clone() } };
         HubMessage::Handover { id: c.clone(), source, to: 1, attempt: 1, step }
     };
-    // The instances whose states it waits for from now on.
+    // Delivers a message, and returns the source instances whose state the hub requests in response.
     let mut asks_for = |body| {
         let mut effects = Effects::new();
         hub.step(Time::from_millis(1), HubInput::Message { from: other(), body }, &mut effects);
@@ -256,7 +258,7 @@ fn a_state_is_taken_though_another_was_on_its_way_whose_copy_has_gone() {
     assert_eq!(asks_for(HubMessage::Batch { epoch: 2, number: 1, batch }), [6]);
 }
 
-/// A new stream must not retire the rows of the listing that it interrupts.
+/// A new stream must not remove the rows of the listing that it interrupts.
 #[test]
 fn a_listing_that_is_cut_off_takes_nothing_down() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };

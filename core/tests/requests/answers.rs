@@ -1,4 +1,4 @@
-//! What callers are told of starts.
+//! The results that callers get for start requests.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use process_hub_core::{ExitReason, Hub};
 
 use crate::world::{World, hub_id, id, node, spec};
 
-/// A name that belongs to a node.
+/// A child id that is owned by the node `at`.
 fn of(world: &World, at: &str) -> String {
     let mut names = (0..).map(|count| format!("c{count}"));
     names.find(|name| world.hubs["n1"].owner(&id(name)) == Some(&node(at))).unwrap()
@@ -29,7 +29,8 @@ fn answer(world: &mut World, request: process_hub_core::id::RequestId) -> Option
     }
 }
 
-/// A job that was done on another node before its node had told of it counted as stopped by somebody else, and undid its batch.
+/// A remote job that finishes before its node has published its row counts as started. It must not count as stopped and
+/// roll back its batch.
 #[test]
 fn a_job_that_is_done_at_once_has_started() {
     for restart in [Restart::Temporary, Restart::Transient] {
@@ -118,7 +119,7 @@ fn a_start_before_any_quorum_was_seen_is_answered_at_once() {
     assert_eq!(answer(&mut world, request).map(|result| result.status), Some(Status::Ok));
 }
 
-/// Children that had come up, and were stopped since nobody else had heard of them in time, were told to run.
+/// A child that came up but was rolled back, because no peer acknowledged it in time, must be reported as failed.
 #[test]
 fn a_batch_that_was_undone_is_no_success() {
     let mut world = World::new(&["n1", "n2"]);
@@ -132,7 +133,7 @@ fn a_batch_that_was_undone_is_no_success() {
     assert_eq!((result.status, result.errors.len(), result.rollback, world.live.len()), (Status::Error, 1, true, 0));
 }
 
-/// A member that leaves was enough for a start to count as one that survives its node.
+/// A start is durable only once a member that stays has acknowledged it. A leaving member does not count.
 #[test]
 fn an_ack_from_a_leaving_member_alone_is_not_durable() {
     let mut world = World::new(&["n1", "n2", "n3"]);
@@ -148,7 +149,7 @@ fn an_ack_from_a_leaving_member_alone_is_not_durable() {
     assert_eq!(answer(&mut world, request).unwrap().status, Status::Ok);
 }
 
-/// In a pause a node that had joined meanwhile was waited for, which started no copy since enough ran elsewhere.
+/// While rebalancing is paused, a new owner starts no copy if enough run elsewhere. The start must not wait for it.
 #[test]
 fn in_a_pause_a_start_is_over_when_as_many_copies_run_as_are_wanted() {
     let redundancy =
@@ -169,10 +170,10 @@ fn in_a_pause_a_start_is_over_when_as_many_copies_run_as_are_wanted() {
     assert_eq!((result.status, result.started[0].1.len()), (Status::Ok, 2));
 }
 
-/// A job that had been stopped, and was done before its node heard of that, took its next start with it.
+/// A job finishes before its node has received its stop. That must not end a later start of the same id.
 #[test]
 fn a_job_that_is_done_as_it_is_stopped_ends_no_later_start() {
-    // Its copy is up and known, or has yet to come up.
+    // `takes` decides whether the first copy is already up or still starting.
     for (restart, takes) in [(Restart::Temporary, 0), (Restart::Transient, 0), (Restart::Temporary, 200)] {
         let mut world = World::new(&["n1", "n2", "n3"]);
         world.takes = Duration::from_millis(takes);

@@ -1,4 +1,4 @@
-//! Messages to children that come more than once.
+//! Calls and casts to children, with duplicated messages and unreliable links.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use process_hub_core::request::{CallError, StopOptions, Target};
 use crate::handover::steps::{Moving, cold};
 use crate::world::{World, hub_id, id, node};
 
-/// How often a host hands a message that comes now to its child `c0`.
+/// Passes message `number` from `from` to `host`, and returns how often the host delivers it to the child `c0`.
 fn delivered(world: &mut World, host: &NodeId, from: &Member, number: u64) -> usize {
     let sequence = world.live[&(id("c0"), host.clone())];
     let body = HubMessage::Call { number, id: id("c0"), sequence, reply: false, payload: "x".into() };
@@ -21,7 +21,7 @@ fn delivered(world: &mut World, host: &NodeId, from: &Member, number: u64) -> us
     effects.into_iter().filter(|effect| matches!(effect, Effect::Deliver { .. })).count()
 }
 
-/// AMO: a relay repeats a frame after the host has lost the caller and met the same incarnation again.
+/// At most once (AMO): a relay repeats a frame after the host has lost the caller and met the same incarnation again.
 #[test]
 fn a_message_that_comes_again_after_its_caller_was_away_is_not_delivered_again() {
     let mut world = World::new(&["n1", "n2"]);
@@ -40,9 +40,9 @@ fn a_message_that_comes_again_after_its_caller_was_away_is_not_delivered_again()
     for number in [101, 103] {
         assert_eq!(delivered(&mut world, &host, &caller, number), 0, "message {number} comes again");
     }
-    assert_eq!(delivered(&mut world, &host, &caller, 104), 1, "a new one is none that comes again");
+    assert_eq!(delivered(&mut world, &host, &caller, 104), 1, "a new message is not a duplicate");
 
-    // Another life of the caller numbers its messages anew.
+    // A new incarnation of the caller restarts its message numbers.
     world.hubs.remove(&caller.node);
     world.join(other, caller.boot.0 + 1, false);
     let next = world.member(other).unwrap();
@@ -51,7 +51,7 @@ fn a_message_that_comes_again_after_its_caller_was_away_is_not_delivered_again()
     assert_eq!(delivered(&mut world, &host, &next, 101), 0);
 }
 
-/// A call that came while its caller had lost sight of the copy's node goes there as soon as it sees it again.
+/// A call that is made while the child's node is considered down is sent as soon as that node is back.
 #[test]
 fn a_call_that_waits_goes_to_a_copy_that_comes_into_sight_again() {
     let mut world = World::new(&["n1", "n2", "n3"]);
@@ -62,7 +62,7 @@ fn a_call_that_waits_goes_to_a_copy_that_comes_into_sight_again() {
     world.input(caller, HubInput::MemberDown(member.clone()));
     let asked = RequestId(77);
     call(&mut world, caller, asked);
-    assert!(!world.replies.contains_key(&asked), "nobody is in sight");
+    assert!(!world.replies.contains_key(&asked), "no copy is reachable");
     world.input(caller, HubInput::MemberUp(member));
     world.run_for(1);
     assert!(matches!(world.replies.get(&asked), Some(Reply::Call(Ok(_)))), "{:?}", world.replies.get(&asked));
@@ -74,7 +74,7 @@ fn call(world: &mut World, caller: &str, asked: RequestId) {
     world.input(caller, HubInput::Request { id: asked, request });
 }
 
-/// What is sent to a node that takes nothing is dropped: its caller is told so, and need not wait.
+/// A call to a congested node would be dropped, so it fails at once with `Overloaded` instead of timing out.
 #[test]
 fn a_call_to_a_node_that_takes_nothing_is_refused_at_once() {
     let mut world = World::new(&["n1", "n2"]);
@@ -91,7 +91,7 @@ fn a_call_to_a_node_that_takes_nothing_is_refused_at_once() {
     assert!(matches!(world.replies.get(&RequestId(78)), Some(Reply::Call(Ok(_)))), "{:?}", world.replies);
 }
 
-/// A node whose changes come late has to say hello anew; what its children have answered meanwhile counts.
+/// A slow node is dropped from the view until it sends a new hello. Its children's replies still count meanwhile.
 #[test]
 fn an_answer_counts_though_its_node_is_not_taken_in_again_yet() {
     let mut world = World::new(&["n1", "n2"]);
@@ -112,7 +112,8 @@ fn an_answer_counts_though_its_node_is_not_taken_in_again_yet() {
     assert_eq!(world.replies.get(&RequestId(77)), Some(&Reply::Call(Ok("y".into()))));
 }
 
-/// The answer must count as one from the member that the call was sent to.
+/// A call is queued while its node's boot is raised. The reply must still count as coming from the member that was
+/// called.
 #[test]
 fn a_call_that_waited_while_its_node_got_another_boot_is_answered() {
     let mut moving = Moving::new(cold());

@@ -1,4 +1,4 @@
-//! What is more than a limit allows: it waits, is refused at once, or is cut; nothing that was promised is lost.
+//! Requests that exceed a limit are queued, rejected at once or split. Accepted work is never lost.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,17 +25,17 @@ fn a_start_of_more_bytes_than_the_window_is_carried_out() {
     let begun = world.now;
     let result = world.start("n1", children, StartOptions::default()).unwrap();
     assert_eq!((result.status, result.started.len()), (Status::Ok, 1_000), "errors: {}", result.errors.len());
-    assert!(world.now.since(begun).as_millis() < 500, "nobody fell behind");
+    assert!(world.now.since(begun).as_millis() < 500, "no member fell behind");
     world.assert_converged(1_000);
 }
 
-/// What open requests wait for is said again to whoever joins, however much it is.
+/// The starts of open requests are sent again to a joining node, even if they exceed the send window.
 #[test]
 fn a_node_joins_while_a_start_of_more_bytes_than_the_window_is_open() {
     let mut world = World::new(&["n1", "n2"]);
     let children: Vec<ChildSpec> = (0..1_000).map(|at| large(&format!("c{at}"), 12 << 10).requires(["gpu"])).collect();
     let begun = world.now;
-    // Nobody has what they ask for: the request stays open.
+    // No node has the required label, so the request stays open.
     let request = Request::Start { hub: hub_id(), children, options: StartOptions::default() };
     let request = world.request("n1", request);
     world.join("n3", 1, false);
@@ -49,7 +49,7 @@ fn silence(world: &mut World, one: &str, other: &str) {
     world.cut.extend([(node(one), node(other)), (node(other), node(one))]);
 }
 
-/// Children that nobody runs: they take 60 KiB each of what can be sent to a member that does not answer.
+/// Fills the send window to a silent member, by declaring `count` children of 60 KiB each that no node can run.
 fn fill(world: &mut World, at: &str, count: usize) {
     let children = (0..count).map(|at| large(&format!("fill{at}"), 60 << 10).requires(["gpu"])).collect();
     let options = StartOptions { wait: false, ..StartOptions::default() };
@@ -61,8 +61,8 @@ fn stop(world: &mut World, ids: Vec<ChildId>, wait: bool, timeout: u64) -> Reque
     world.request("n1", Request::Stop { hub: hub_id(), ids, options })
 }
 
-/// S7: a caller is answered that the children are no longer declared only once that is true. If that cannot be in time,
-/// it is answered that nothing was done.
+/// S7: a stop is reported as done only once its children are no longer declared. If the node cannot begin the stop
+/// before the timeout, it fails with `Overloaded` and changes nothing.
 #[test]
 fn a_stop_that_a_slow_member_holds_up_is_answered_by_what_was_done() {
     let mut world = World::new(&["n1", "n2"]);
@@ -85,7 +85,7 @@ fn a_stop_that_a_slow_member_holds_up_is_answered_by_what_was_done() {
     assert!(world.hubs.values().all(|hub| hub.registry().lookup(&id("c1")).is_some()));
 }
 
-/// One that was begun is brought to its end, whoever still waits for it.
+/// A stop that has begun is completed, even after its caller has timed out.
 #[test]
 fn a_stop_that_was_begun_is_carried_out_though_its_time_is_over() {
     let mut world = World::new(&["n1", "n2"]);
@@ -105,7 +105,7 @@ fn a_stop_that_was_begun_is_carried_out_though_its_time_is_over() {
     assert!(world.hubs.values().all(|hub| hub.registry().len() == 30));
 }
 
-/// The same for starts: what was declared in part is declared in whole.
+/// A start that has declared some of its children declares the rest, even after its caller has timed out.
 #[test]
 fn a_start_that_was_begun_is_carried_out_though_a_member_is_slow() {
     for wait in [false, true] {
@@ -114,7 +114,7 @@ fn a_start_that_was_begun_is_carried_out_though_a_member_is_slow() {
         let children = (0..5_000).map(|at| large(&format!("c{at}"), 1 << 10)).collect();
         let options = StartOptions { wait, timeout: Duration::from_secs(1), ..StartOptions::default() };
         let start = world.request("n1", Request::Start { hub: hub_id(), children, options });
-        // Who does not wait for the outcome does so until all is declared.
+        // Even with `wait: false`, the reply comes only once all children are declared.
         assert_eq!(world.replies.remove(&start), None);
         world.run_for(1_500);
         let timed_out = |reply: &Reply| matches!(reply, Reply::Start(Ok(StartOutcome::Done(result))) if result.status == Status::Error);
@@ -149,7 +149,8 @@ fn two_operators_that_move_thousands_at_once_move_them_all() {
     world.assert_converged(7_000);
 }
 
-/// A member of the hub that takes no part tells `at` of a removal of starts of these lives, and is gone.
+/// A temporary member connects to `at`, sends stops for the starts `counters` of each given incarnation, and
+/// disconnects.
 fn tell_of_lives(world: &mut World, at: &str, lives: &[Member], counters: &[u64]) {
     let (now, to) = (world.now, world.member(at).unwrap());
     world.next += 1;
@@ -177,7 +178,8 @@ fn tell_of_lives(world: &mut World, at: &str, lives: &[Member], counters: &[u64]
     world.run();
 }
 
-/// All know of 4,200 lives; what `n3` had started is stopped, and `n2` is cut off and has not heard of that.
+/// A cluster that knows 4,200 past incarnations. The children that n3 started are stopped, but n2 is cut off and has
+/// missed the stop.
 fn stopped_beside_thousands_of_lives() -> World {
     let mut world = World::new(&["n1", "n2"]);
     let lives: Vec<Member> =
@@ -192,7 +194,7 @@ fn stopped_beside_thousands_of_lives() -> World {
     world
 }
 
-/// 100 nodes were started anew 42 times since one was lost whose name nobody has forgotten: nothing was compacted since.
+/// Models 100 nodes that each restarted 42 times, while a lost node that was never forgotten prevented compaction.
 #[test]
 fn a_stop_on_one_side_survives_four_thousand_restarts() {
     let mut world = stopped_beside_thousands_of_lives();
@@ -202,7 +204,8 @@ fn a_stop_on_one_side_survives_four_thousand_restarts() {
     world.assert_converged(0);
 }
 
-/// Cut contexts must not all omit the same incarnations, or a restarted node takes their stopped starts for new.
+/// Truncated contexts must not all omit the same incarnations. Otherwise a restarted node would mistake their stopped
+/// starts for new ones.
 #[test]
 fn a_stop_survives_the_restart_of_all_its_witnesses() {
     let mut world = stopped_beside_thousands_of_lives();
@@ -219,14 +222,14 @@ fn a_stop_survives_the_restart_of_all_its_witnesses() {
     world.assert_converged(0);
 }
 
-/// What a node has seen beyond gaps while it joins is much if many lives have declared much.
+/// A context lists each start that was seen after a gap. With many incarnations and gaps it must still fit a message.
 #[test]
 fn a_context_fits_into_a_message() {
     let mut world = World::new(&["n1"]);
     let lives: Vec<Member> = (0..600).map(|at| Member { node: node(&format!("m{at}")), boot: Boot(1) }).collect();
     let counters: Vec<u64> = (0..600).map(|at| 100_000 + 2 * at).collect();
     tell_of_lives(&mut world, "n1", &lives, &counters);
-    // Each message that arrives is encoded.
+    // `World` encodes every message that it delivers, so an oversized context would fail here.
     world.join("n2", 1, false);
     world.run_for(1_000);
     assert_eq!(world.hubs["n2"].phase(), Phase::Ready);

@@ -1,4 +1,4 @@
-//! Requests whose answers hang on messages that overtake each other.
+//! Requests whose results depend on messages that overtake each other.
 
 use crate::world::build::{balanced, children, start, way};
 use crate::world::{World, hub_id, node};
@@ -15,9 +15,9 @@ fn a_start_is_answered_though_its_copies_are_heard_of_before_whose_they_are() {
     let mut world = World::with(&["n1", "n2", "n3", "n4", "n5"], balanced());
     world.waits.insert(way("n1", "n5"));
     let request = world.request("n5", start(children(20)));
-    assert!(!world.replies.contains_key(&request), "it has heard of no assignment");
+    assert!(!world.replies.contains_key(&request), "n5 has received no assignment");
     world.release();
-    assert!(world.replies.contains_key(&request), "it waits for what has come");
+    assert!(world.replies.contains_key(&request), "the start is answered once the assignments arrive");
 }
 
 #[test]
@@ -30,7 +30,7 @@ fn a_stop_does_not_count_a_child_as_ended_whose_copy_has_come_up_again() {
     };
     let (slow, ended) = (on(&world, "n3")[0].clone(), on(&world, "n2"));
     world.hangs.insert(slow.clone());
-    // n1 has yet to hear of the stop when n2 is lost, and starts what was n2's.
+    // n2 crashes before n1 has received the stop, so n1 restarts n2's children.
     world.waits.insert(way("n3", "n1"));
     let ids = ended.iter().cloned().chain([slow]).collect();
     let options = StopOptions { timeout: Duration::from_secs(3), ..StopOptions::default() };
@@ -55,7 +55,7 @@ fn a_call_that_two_copies_refuse_goes_to_neither_again() {
     world.start_ok("n1", 20);
     let elsewhere = |child: &ChildSpec| !world.live.contains_key(&(child.id.clone(), node("n1")));
     let child = children(20).into_iter().find(elsewhere).expect("one of them").id;
-    // Both are told to end and take their time, and n1 does not hear of it.
+    // The copies are slow to stop, and n1 does not learn that they are stopping.
     world.hangs.insert(child.clone());
     world.loses = Some(|_, to, body| to.as_str() == "n1" && matches!(body, HubMessage::Batch { .. }));
     world.request("n2", Request::Stop { hub: hub_id(), ids: vec![child.clone()], options: StopOptions::default() });

@@ -1,4 +1,4 @@
-//! A name that is started, stopped and started again.
+//! A child id that is started, stopped and started again.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use process_hub_core::request::{ChildFailure, OnFailure, StartOptions, StartOutc
 
 use crate::world::{World, hub_id, id, node, spec};
 
-/// A name that belongs to a node.
+/// A child id that is owned by the node `at`.
 fn of(world: &World, at: &str) -> String {
     let mut names = (0..).map(|count| format!("c{count}"));
     names.find(|name| world.hubs["n1"].owner(&id(name)) == Some(&node(at))).unwrap()
@@ -22,7 +22,7 @@ fn start(child: &str, wait: bool) -> Request {
     Request::Start { hub: hub_id(), children: vec![spec(child)], options }
 }
 
-/// Hands a request over and lets nothing else happen.
+/// Submits a request without delivering any messages or ticks.
 fn ask(world: &mut World, at: &str, request: Request) -> RequestId {
     world.next += 1;
     let request_id = RequestId(world.next);
@@ -71,7 +71,7 @@ fn of_two_starts_at_once_that_both_fail_neither_is_left() {
     let mut world = World::new(&["n1", "n2"]);
     let child = of(&world, "n1");
     world.broken.insert(id(&child));
-    // What is told to end before it is up fails to come up.
+    // An instance that is stopped while it is still starting reports a failed start.
     world.hangs.insert(id(&child));
     world.takes = Duration::from_millis(100);
     world.waits.extend([(node("n1"), node("n2")), (node("n2"), node("n1"))]);
@@ -89,7 +89,8 @@ fn of_two_starts_at_once_that_both_fail_neither_is_left() {
     world.assert_converged(0);
 }
 
-/// It stood still, and the loss of a member and the end of the request's time were both due.
+/// The node stalls, so that a member's loss and the request's timeout are due together. The result must match the
+/// outcome.
 #[test]
 fn a_start_that_is_complete_as_its_time_ends_is_not_undone() {
     let mut world = World::new(&["n1", "n2"]);

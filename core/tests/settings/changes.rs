@@ -18,7 +18,7 @@ use crate::world::{World, node};
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 pub(super) const COUNT: usize = 30;
 
-/// Three nodes whose children each have their name as their state.
+/// Three nodes with running children. Each child's state is its own id.
 pub(super) fn running(config: HubConfig) -> World {
     let mut world = World::with(&NODES, HubConfig { first_start: true, ..config });
     world.config.first_start = false;

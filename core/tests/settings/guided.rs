@@ -10,7 +10,7 @@ use super::changes::{COUNT, running, set};
 use crate::world::build::{config, steer, way};
 use crate::world::{World, id, node};
 
-/// Pins all children to a node that then crashes. The ring fills in.
+/// Pins all children to a node that then crashes. They restart on their ring owners, and the pins are left stale.
 fn with_stale_pins(migration: &str) -> World {
     let mut world = running(config(&[("migration", migration)]));
     world.join("n4", 1, false);
@@ -45,7 +45,7 @@ fn children_are_mapped_to_where_they_run() {
 fn a_stale_pin_is_replaced_although_a_newcomer_is_the_home() {
     let mut world = with_stale_pins("cold");
     let before = world.live.clone();
-    // No guided view completes without n5.
+    // Hold these links back, so that no view completes under `guided` before n5 has joined.
     world.waits.extend([way("n3", "n1"), way("n3", "n2"), way("n1", "n3")]);
     set(&mut world, "n2", "distribution", "guided").unwrap();
     world.join("n5", 1, false);

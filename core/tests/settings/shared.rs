@@ -1,4 +1,4 @@
-//! In which settings of a hub nodes may differ, and which they must share.
+//! Which hub settings may differ between nodes, and which all nodes must share.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,7 +13,8 @@ use process_hub_core::internals::{HubInput, HubMessage, Message};
 use crate::world::build::config;
 use crate::world::{World, node};
 
-/// The fields that wait on a node with `other` settings that joins a hub with `one`.
+/// Joins a node configured with `other` to a hub configured with `one`. Returns the names of the joiner's settings that
+/// are pending instead of in effect.
 fn waiting(one: &[(&str, &str)], other: &[(&str, &str)]) -> BTreeSet<String> {
     let mut world = World::with(&["n1", "n2"], HubConfig { first_start: true, ..config(one) });
     world.config = config(other);
@@ -77,7 +78,7 @@ fn a_joiner_follows_the_hub_s_strategies_and_says_which_wishes_wait() {
     }
 }
 
-/// Who takes over from a node that is lost waits until that one's lease, by its own spans, must be over.
+/// A node that takes over waits for the lost node's lease to expire, so both must use the same lease timings.
 #[test]
 fn under_leases_the_times_are_shared_too() {
     let quorum = ("partition", "static:2");
@@ -87,8 +88,8 @@ fn under_leases_the_times_are_shared_too() {
     assert_eq!(waiting(&[quorum], &[quorum, ("max_restarts", "1"), ("barrier_timeout", "9s")]), BTreeSet::new());
 }
 
-/// A build that compares every field refuses whoever differs in any. So it is refused in turn: no node counts on another that
-/// does not listen to it.
+/// An older build compares all settings and rejects a peer that differs in any. This build must reject it in turn, so
+/// that no node relies on a peer that ignores it.
 #[test]
 fn a_build_that_wants_all_fields_equal_gets_what_it_wants() {
     for (theirs, is_shared) in [("100", true), ("7", false)] {
@@ -116,7 +117,7 @@ fn a_build_that_wants_all_fields_equal_gets_what_it_wants() {
     }
 }
 
-/// Children move between nodes of different settings as between any, with their states, until all have the new ones.
+/// During a rolling change of local settings, children move between old and new nodes as usual, with their states.
 #[test]
 fn a_setting_is_changed_node_by_node_and_nothing_is_lost() {
     for way in ["cold", "hot", "cold:handover", "hot:handover"] {

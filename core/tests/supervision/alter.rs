@@ -1,4 +1,4 @@
-//! The alter hook: asked before a start, answered in time, late, wrongly or not at all.
+//! The alter hook, which may change a spec before a start. Its answer may be timely, late, invalid or missing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ fn spec(id: &str) -> ChildSpec {
     ChildSpec::new(ChildId::new(id).unwrap(), Kind::new("counter").unwrap(), Vec::new())
 }
 
-/// A hub that is alone, with or without alter handlers.
+/// A single-node hub, with alter handlers if `wanted`.
 fn hub(wanted: bool) -> Hub {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
     let mut hub = Hub::new(HubConfig::new(hub_id()), me, true, Time::ZERO).unwrap();
@@ -45,7 +45,7 @@ fn altered(hub: &mut Hub, millis: u64, spec: ChildSpec) -> Vec<Effect> {
     give(hub, millis, HubInput::Child { sequence: 1, event })
 }
 
-/// The recipes that instances are started with.
+/// The specs of the `Start` effects.
 fn started(effects: &[Effect]) -> Vec<ChildSpec> {
     let spec = |effect: &Effect| match effect {
         Effect::Start { spec, .. } => Some(ChildSpec::clone(spec)),
@@ -82,7 +82,7 @@ fn an_instance_is_started_with_what_the_handlers_made_of_it() {
     let effects = give(&mut hub, 4, HubInput::Child { sequence: 1, event: ChildEvent::Started });
     assert_eq!(hooks(&effects), ["post_children_start", "child_registered"]);
     let declared = hub.registry().lookup(&ChildId::new("c").unwrap()).unwrap().spec.unwrap();
-    assert_eq!(*declared, spec("c"), "what is declared stays as it is");
+    assert_eq!(*declared, spec("c"), "the declared spec is unchanged");
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn handlers_that_hang_are_not_waited_for() {
     assert_eq!(started(&altered(&mut hub, 5_002, spec("c"))), [], "too late");
 }
 
-/// A child that is stopped while its handlers are at work is never started; whoever waits is told.
+/// A child that is stopped while its alter handlers run is never started. Both the start and the stop are answered.
 #[test]
 fn a_stop_while_handlers_are_at_work() {
     let mut hub = hub(true);
@@ -145,7 +145,8 @@ fn a_child_that_may_have_another_owner_by_now_is_not_started() {
             }
             _ => None,
         });
-        // It says of itself what this node says of itself, and takes part once it has joined, or has since it began to speak.
+        // n2 reuses this node's hello. Its batch shows that it has just become ready or, with `Snapshot::Part`, that it
+        // was ready all along.
         let hello = HubMessage::Hello(Hello { phase, minted: other.boot, ..said.unwrap() });
         let batch = Arc::new(Batch { phase: Some(Phase::Ready), snapshot: opening, ..Batch::default() });
         for body in [hello, HubMessage::Batch { epoch: 1, number: 0, batch }] {
@@ -164,7 +165,7 @@ fn a_child_that_may_have_another_owner_by_now_is_not_started() {
     }
 }
 
-/// A hub is not settled while a handler is at work.
+/// A hub is not settled while an alter handler runs.
 #[test]
 fn a_hub_is_not_settled_while_a_handler_is_asked() {
     let mut hub = hub(true);

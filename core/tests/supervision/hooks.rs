@@ -1,4 +1,4 @@
-//! Hooks, one by one: when each is told, where, how often, and with what.
+//! Hook events: when each one fires, on which node, how often, and with which data.
 
 use std::time::Duration;
 
@@ -61,7 +61,7 @@ fn a_join_and_a_loss_are_told_from_beginning_to_end() {
     world.assert_converged(60);
 }
 
-/// What is moved is moved between the two: before the first of them nothing has, and at the second all is under way.
+/// All `PreChildrenRedistribution` events fire between `PreRedistribution` and `PostRedistribution`.
 #[test]
 fn a_redistribution_is_told_around_what_it_moves() {
     let mut world = World::new(&["n1"]);
@@ -101,18 +101,19 @@ fn a_leaving_node_is_told_to_have_left() {
     assert_eq!(world.count("n1"), 20);
 }
 
-/// The one time that a copy was told to be superseded: where, which, and by whom.
+/// The node, pid and winning token of the only `ChildSuperseded` event.
 fn superseded(world: &World) -> (NodeId, Pid, Option<Token>) {
     match &world.hooks_of(HookKind::ChildSuperseded)[..] {
         [(at, HookEvent::ChildSuperseded { id: child, pid, winner })] => {
             assert_eq!((child.as_str(), &pid.node), ("c0", at));
             (at.clone(), pid.clone(), winner.clone())
         }
-        other => panic!("it is told once, where it ran: {other:?}"),
+        other => panic!("expected one event, on the copy's node: {other:?}"),
     }
 }
 
-/// Two sides run one child: after the heal the copy that loses is told to be superseded, where it ran, by the other.
+/// Both sides of a partition run one child. After the heal, the losing copy's node fires `ChildSuperseded` with the
+/// winner's token.
 #[test]
 fn the_copy_that_loses_is_told_to_be_superseded_by_the_other() {
     let mut world = World::new(&["n1", "n2"]);
@@ -130,7 +131,7 @@ fn the_copy_that_loses_is_told_to_be_superseded_by_the_other() {
     assert_eq!(winner.as_ref(), Some(&left.token));
 }
 
-/// Two sides declare one child: the copy of the declaration that loses is told the same.
+/// Both sides of a partition declare the same child. `ChildSuperseded` fires for the copy of the losing declaration.
 #[test]
 fn the_copy_of_a_declaration_that_loses_is_told_to_be_superseded() {
     let mut world = World::new(&["n1", "n2"]);
@@ -145,8 +146,8 @@ fn the_copy_of_a_declaration_that_loses_is_told_to_be_superseded() {
     assert_eq!(before.get(&(id("c0"), at)), Some(&pid.sequence));
 }
 
-/// A child that cannot start is told on its node, after the start was told to be over; what nobody waits for is tried
-/// again and told again.
+/// `ChildStartFailed` fires on the child's node, after `PostChildrenStart`. If no caller waits for the start, the node
+/// retries it and fires the hook for each failure.
 #[test]
 fn a_child_that_cannot_start_is_told_on_its_node() {
     let mut world = World::new(&["n1", "n2"]);
@@ -168,7 +169,7 @@ fn a_child_that_cannot_start_is_told_on_its_node() {
     assert_eq!(told[2], failed);
     assert_eq!(world.told(other, of(&kinds)), []);
 
-    // One that ran before stays declared, and is tried again.
+    // A child that has run before stays declared when its restart fails, and is retried.
     world.broken.clear();
     world.start(&owner, vec![spec("bad")], StartOptions::default()).unwrap();
     world.broken.insert(id("bad"));
@@ -184,7 +185,7 @@ fn a_child_that_cannot_start_is_told_on_its_node() {
     world.assert_converged(1);
 }
 
-/// Of three failures within a window that allows two restarts, the third is told, once, and its restart waits.
+/// With two restarts allowed per window, the third failure fires `RestartIntensityReached` once and delays the restart.
 #[test]
 fn a_child_that_fails_too_often_is_told_and_waits() {
     let mut config = HubConfig::new(hub_id());
@@ -210,7 +211,7 @@ fn a_child_that_fails_too_often_is_told_and_waits() {
     world.assert_converged(1);
 }
 
-/// Each of two nodes that cannot agree on the settings reports once who the other is and what differs.
+/// Two nodes with incompatible settings each report the other node and the differing fields once.
 #[test]
 fn another_configuration_is_told_once_with_what_differs() {
     let mut world = World::with(&["n1"], HubConfig { migration: own_migration(), ..HubConfig::new(hub_id()) });

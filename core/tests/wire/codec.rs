@@ -41,7 +41,7 @@ fn encoding_never_changes() {
     }
 }
 
-/// Writes the golden file anew: only for a deliberate change of protocol.
+/// Regenerates the golden file. Do this only for a deliberate change of protocol.
 #[test]
 fn golden_file_is_written_on_request() {
     if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_none() {
@@ -52,13 +52,13 @@ fn golden_file_is_written_on_request() {
     for (name, message) in one_of_each() {
         let bytes = encoded(&message);
         lines += &format!("{name} {}\n", hex(&bytes));
-        // Where the fuzzer begins.
+        // Each message is also a seed for the `wire_decode` fuzzer.
         std::fs::write(core.join("../fuzz/seeds/wire_decode").join(name), bytes).unwrap();
     }
     std::fs::write(core.join("tests/data/messages.txt"), lines).unwrap();
 }
 
-/// Bytes near to those of a message: cut, lengthened, changed in places, joined to another's.
+/// Mutations of valid messages: truncated, extended, spliced with another message, or with some bytes changed.
 fn near_messages() -> impl Strategy<Value = Vec<u8>> {
     let all: Vec<Vec<u8>> = one_of_each().iter().map(|(_, message)| encoded(message)).collect();
     let one = proptest::sample::select(all.clone());
@@ -136,7 +136,7 @@ fn the_whole_of_the_bytes_is_the_message() {
     assert_eq!(decode(&vec![ENCODING; limits::FRAME + 1]), Err(DecodeError::TooLarge(limits::FRAME + 1)));
 }
 
-/// A hub's message in bytes, with everything after the hub's name replaced by `tail`.
+/// An encoded hub message whose last three bytes are replaced by `tail`.
 fn forged(tail: &[u8]) -> Vec<u8> {
     let honest =
         encoded(&Message::Hub { hub: hub(), body: HubMessage::BatchAck { epoch: 0, number: 0, told: (0, 0) } });
@@ -149,7 +149,7 @@ const MANY: [u8; 9] = [253, 255, 255, 255, 255, 255, 255, 255, 127];
 
 #[test]
 fn lengths_that_lie_are_refused() {
-    // Digests, one peer's context empty, then a list that claims 2^63 - 1 elements.
+    // A `Digests` message with an empty context, whose bucket list claims 2^63 - 1 elements.
     let digests = encoded(&Message::Hub {
         hub: hub(),
         body: HubMessage::Digests { round: 0, context: WireContext::default(), buckets: vec![] },
@@ -157,7 +157,7 @@ fn lengths_that_lie_are_refused() {
     let mut claims = digests[..digests.len() - 1].to_vec();
     claims.extend_from_slice(&MANY);
     assert!(matches!(decode(&claims), Err(DecodeError::Malformed(_))));
-    // A text and a byte string that claim as much.
+    // A string and a byte string that claim the same length.
     let mut text = vec![ENCODING, 3];
     text.extend_from_slice(&MANY);
     assert!(decode(&text).is_err());
@@ -167,7 +167,7 @@ fn lengths_that_lie_are_refused() {
     assert!(decode(&forged(&MANY)).is_err());
 }
 
-/// The same bytes, with one more `element` in the list, text or byte string that has `len` of them.
+/// Finds the list, string or byte string of length `len` in `bytes`, and inserts one more `element` into it.
 fn one_more(bytes: &[u8], len: usize, element: u8) -> Vec<u8> {
     let written = |len: usize| [&[251][..], &u16::try_from(len).unwrap().to_le_bytes()].concat();
     let at = bytes.windows(3).position(|window| window == written(len)).unwrap();
@@ -244,7 +244,7 @@ fn calls_and_replies_have_their_own_size_limit() {
     assert!(matches!(decode(&encoded(&answered(limits::PAYLOAD + 1))), Err(DecodeError::Malformed(_))));
 }
 
-/// The library's own limit counts a small number as eight bytes, so that one of a frame's size would refuse this.
+/// bincode's size limit counts each small integer as eight bytes, so a limit of one frame would reject this message.
 #[test]
 fn a_frame_full_of_small_numbers_is_understood() {
     let dots = vec![WireDot { origin: 1, counter: 1 }; limits::BATCH];

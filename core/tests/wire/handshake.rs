@@ -1,4 +1,4 @@
-//! The opening of a link: who belongs together finds together, and nobody else does.
+//! The link handshake: nodes of the same cluster accept each other, and all other peers are rejected.
 
 use std::collections::BTreeMap;
 
@@ -29,11 +29,11 @@ fn with_cookie(name: &str, secret: &str) -> HandshakeConfig {
     HandshakeConfig::new(member(name), format!("{name}:7401"), "default", &cookie(secret)).unwrap()
 }
 
-/// Both ends of a handshake and what was said so far.
+/// Both ends of a handshake, and the messages exchanged so far.
 struct Pair {
     initiator: Handshake,
     responder: Handshake,
-    /// Everything said, in order; the initiator speaks first.
+    /// All messages sent, in order. The initiator sends first.
     said: Vec<Vec<u8>>,
 }
 
@@ -53,7 +53,7 @@ impl Pair {
         self.run_through(|_, said| said)
     }
 
-    /// Carries on to the end through something that may change what is said. A refusal is delivered as well.
+    /// Runs the handshake to its end, passing each message through `change`. Refusals are delivered too.
     fn run_through(&mut self, mut change: impl FnMut(usize, Vec<u8>) -> Vec<u8>) -> (Outcome, Outcome) {
         let known = BTreeMap::from([("n1", Boot(41)), ("n2", Boot(42))]);
         let mut outcomes = [None, None];
@@ -92,7 +92,7 @@ fn peer(name: &str, known: u64) -> Peer {
 #[test]
 fn two_nodes_with_one_cookie_accept_each_other() {
     let mut pair = Pair::new(config("n1"), config("n2"));
-    // Each learns what the other knows of its own name.
+    // Each side learns which boot the other side last knew for it.
     assert_eq!(pair.run(), (Ok(peer("n2", 41)), Ok(peer("n1", 42))));
     assert_eq!(pair.said.len(), 4);
     assert!(pair.said.iter().all(|said| said.len() < 256));
@@ -103,13 +103,13 @@ fn two_nodes_with_one_cookie_accept_each_other() {
 
 #[test]
 fn the_handshakes_bytes_never_change() {
-    // The versions stand in every message, so the file has those of the first release that wrote it.
+    // Every message contains the version range, so use the range of the release that first wrote the golden file.
     let mut pair = Pair::new(config("n1").versions(2..=2), config("n2").versions(2..=2));
     pair.run().0.unwrap();
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/handshake.txt");
     let words: String =
         pair.said.iter().map(|said| said.iter().map(|byte| format!("{byte:02x}")).collect::<String>() + "\n").collect();
-    // Written anew only for a deliberate change of protocol.
+    // Regenerate the file only for a deliberate change of protocol.
     if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_some() {
         std::fs::write(file, &words).unwrap();
     }
@@ -123,12 +123,12 @@ fn another_cookie_is_refused_by_the_side_that_checks_first() {
     assert_eq!(initiator, Err(HandshakeError::Refused));
     assert_eq!(responder, Err(HandshakeError::Cookie { node: member("n1").node }));
     assert_eq!(pair.said.len(), 4, "two hellos, a proof, a refusal: the responder proves nothing");
-    assert_eq!(pair.said[3].len(), 9, "which says nothing but that it is one");
+    assert_eq!(pair.said[3].len(), 9, "the refusal reveals no reason");
 }
 
 #[test]
 fn a_responder_without_the_cookie_is_not_believed() {
-    // It goes on as if the proof were good, and gives one under its own cookie.
+    // The rogue responder ignores the initiator's proof, and answers with a proof made with its own cookie.
     let mut honest = Pair::new(config("n1"), config("n2"));
     let mut rogue = Pair::new(with_cookie("n1", "another cookie"), with_cookie("n2", "another cookie"));
     rogue.run().0.unwrap();
@@ -207,12 +207,12 @@ fn a_node_does_not_talk_to_itself() {
     assert_eq!(responder, Err(taken("n1", "n1")));
 }
 
-/// The name of `n1` is that process's which [`config`] makes, says this one.
+/// The error with which `by` reports that the name `holder` belongs to the process that [`config`] describes.
 fn taken(holder: &str, by: &str) -> HandshakeError {
     HandshakeError::NameTaken { holder: member(holder), addr: format!("{holder}:7401").into(), by: member(by) }
 }
 
-/// Whoever dialled, and whatever the clocks say that their boots are from.
+/// The younger process gets `NameTaken`, regardless of which side dialled and of which boot number is higher.
 #[test]
 fn of_two_processes_of_one_name_the_younger_is_told_whose_it_is() {
     let seconds = std::time::Duration::from_secs;
@@ -229,7 +229,7 @@ fn of_two_processes_of_one_name_the_younger_is_told_whose_it_is() {
 
         let mut pair = Pair::new(younger_with("another cookie"), older());
         let (initiator, _) = pair.run();
-        assert_eq!((initiator, pair.said[3].len()), (Err(HandshakeError::Refused), 9), "it is told nothing");
+        assert_eq!((initiator, pair.said[3].len()), (Err(HandshakeError::Refused), 9), "no reason given");
     }
 }
 
@@ -239,9 +239,9 @@ fn an_authenticated_peer_learns_the_holder_of_its_name() {
     let addr = "n1:1".into();
     let told = |by| Err(HandshakeError::NameTaken { holder: first.clone(), addr: "n1:1".into(), by: member(by) });
 
-    // The responder says it in place of its proof.
+    // The responder sends the refusal instead of its proof.
     let mut pair = Pair::new(config("n1"), config("n2"));
-    assert_eq!(pair.responder.name_taken(&first, &addr), Err(HandshakeError::Over), "nobody has proved anything");
+    assert_eq!(pair.responder.name_taken(&first, &addr), Err(HandshakeError::Over), "not authenticated yet");
     let hello = pair.responder.handle(&pair.said[0], |_| None);
     let Ok(Step::Send(hello)) = hello else { panic!("{hello:?}") };
     let proof = pair.initiator.handle(&hello, |_| None);
@@ -250,7 +250,7 @@ fn an_authenticated_peer_learns_the_holder_of_its_name() {
     let refusal = pair.responder.name_taken(&first, &addr).unwrap();
     assert_eq!(pair.initiator.handle(&refusal, |_| None), told("n2"));
 
-    // The initiator says it first of all.
+    // The initiator sends the refusal as its first message after the handshake.
     let mut pair = Pair::new(config("n2"), config("n1"));
     assert!(pair.run().0.is_ok());
     let mut refusal = pair.initiator.name_taken(&first, &addr).unwrap();
@@ -278,11 +278,11 @@ fn an_operator_is_told_of_what_settings_keep_apart() {
 
 #[test]
 fn a_nodes_reflected_messages_do_not_authenticate() {
-    // Its own hello.
+    // Reflect the initiator's hello back to it.
     let mut pair = Pair::new(config("n1"), config("n2"));
     let hello = pair.said[0].clone();
     assert_eq!(pair.initiator.handle(&hello, |_| None), Err(HandshakeError::Reflected));
-    // Its own proof, as if it were the responder's.
+    // Reflect the initiator's proof back to it, as if it were the responder's.
     let mut pair = Pair::new(config("n1"), config("n2"));
     let mut proof = vec![];
     let (initiator, _) = pair.run_through(|turn, said| match turn {
@@ -300,18 +300,18 @@ fn a_nodes_reflected_messages_do_not_authenticate() {
 fn another_sessions_words_prove_nothing() {
     let mut recorded = Pair::new(config("n1"), config("n2"));
     recorded.run().0.unwrap();
-    // All that the initiator said, to a responder with a fresh nonce.
+    // Replay the initiator's messages to a responder with a fresh nonce.
     let mut replay = Pair::with_nonces(config("n1"), config("n2"), [[1; 32], [3; 32]]);
     let (_, responder) = replay.run_through(|turn, said| if turn == 2 { recorded.said[2].clone() } else { said });
     assert_eq!(responder, Err(HandshakeError::Cookie { node: member("n1").node }));
-    // All that the responder said, to an initiator with a fresh nonce.
+    // Replay the responder's messages to an initiator with a fresh nonce.
     let mut replay = Pair::with_nonces(config("n1"), config("n2"), [[4; 32], [2; 32]]);
     let (initiator, _) =
         replay.run_through(|turn, said| if turn % 2 == 1 { recorded.said[turn].clone() } else { said });
     assert!(initiator.is_err());
 }
 
-/// The responder's proof covers no boot and is one. Whatever was put beside it on the way is not believed.
+/// The responder's message holds exactly one proof and no boot. The initiator rejects anything added to it in transit.
 #[test]
 fn nothing_can_be_added_to_the_last_proof() {
     let known = |said: &mut Vec<u8>| drop(said.splice(9..10, [1, 5]));
@@ -333,7 +333,7 @@ fn nothing_can_be_added_to_the_last_proof() {
 
 #[test]
 fn a_handshake_is_bound_to_its_channel() {
-    // Carried word by word from one TLS channel to another.
+    // Different exporters model an attacker who relays the handshake unchanged from one TLS channel to another.
     let (initiator, responder) = Pair::new(config("n1").exporter([1; 32]), config("n2").exporter([2; 32])).run();
     assert!(initiator.is_err() && responder.is_err());
     let (initiator, responder) = Pair::new(config("n1").exporter([1; 32]), config("n2").exporter([1; 32])).run();
@@ -416,7 +416,7 @@ fn sizes_are_checked_at_the_start() {
     assert_eq!(error.field, "advertise");
 }
 
-/// Acts of the adversary that are mostly honest deliveries in a sensible order, so that some handshakes end well.
+/// Adversary scripts that mostly deliver messages unchanged, so that some handshakes succeed.
 fn acts() -> impl Strategy<Value = Vec<u8>> {
     let act = prop_oneof![
         6 => (0..6_u8, any::<u8>(), any::<u8>()).prop_map(|(to, what, more)| [(to << 4) | 15, what, more]),
@@ -444,10 +444,11 @@ proptest! {
     }
 }
 
-/// The adversary's oracle has something to check: delivered in order, links do open.
+/// Shows that the fuzz oracle is not vacuous: with messages delivered in order, links do open.
 #[test]
 fn the_adversary_can_be_honest() {
-    // To n2 what n1 said first, back, and so on. What was said grows side by side, so indexes shift as it does.
+    // Deliver n1's hello to n2, n2's answer to n1, and so on. Messages are indexed side by side, so indexes shift as
+    // each side sends more.
     let deliver = |to: u8, what: u8| [(to << 4) | 15, what, 0];
     let script = [deliver(1, 0), deliver(0, 1), deliver(1, 1), deliver(0, 3)].concat();
     adversary::run(&script);
@@ -460,7 +461,7 @@ fn a_node_goes_by_the_names_of_its_certificate_only() {
     let (initiator, responder) = Pair::new(certified(&["n2", "n3"]), config("n2")).run();
     assert!(initiator.is_ok() && responder.is_ok());
     let refused = HandshakeError::Certificate { node: member("n2").node };
-    assert!(refused.is_setting(), "whoever set it up is told");
+    assert!(refused.is_setting(), "the operator must see this error");
     let refused = Err(refused);
     for names in [&["n3"][..], &[]] {
         assert_eq!(Pair::new(certified(names), config("n2")).run().0, refused);

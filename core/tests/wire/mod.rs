@@ -1,4 +1,4 @@
-//! Bytes on a link.
+//! The wire format: encoding, frames, handshake and protocol versions.
 
 mod codec;
 mod handshake;

@@ -1,4 +1,4 @@
-//! Two protocol versions: the bytes of the previous one, and which one a hub uses.
+//! Compatibility with the previous protocol version, and how a hub chooses its version.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::world::{World, hub_id, node};
 
 const PREVIOUS: u16 = *VERSIONS.start();
 
-/// The bytes that the encoder of the previous release wrote for each message that it had.
+/// The bytes that the previous release wrote for each of its message types.
 const RELEASED: &str = include_str!("../../../fuzz/fixtures/encoding-4.txt");
 
 #[test]
