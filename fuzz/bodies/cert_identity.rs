@@ -1,10 +1,10 @@
-//! Any text names a node of a cluster, as certificates do, or is refused; what is read is printed and read back the same, in letters
-//! that a certificate can hold. Any bytes are a certificate or are refused.
+//! Fuzzes certificate identities. Parsing a certificate or an identity never panics. A parsed identity prints with
+//! URI-safe characters only, and parses back to the same value.
 
 use process_hub_core::id::NodeId;
 use process_hub_tcp::Identity;
 
-/// One run on these bytes: as a certificate, as a name in one, and as the parts of such a name.
+/// Tries `bytes` as a certificate, as an identity URI, and as a `cluster/node` pair.
 pub(crate) fn run(bytes: &[u8]) {
     for identity in Identity::of_certificate(bytes).unwrap_or_default() {
         check(&identity);

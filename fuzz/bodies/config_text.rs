@@ -1,9 +1,9 @@
-//! Any text sets a field of a hub's configuration or is refused; what was set is printed and read back the same.
+//! Fuzzes `HubConfig::set`. Rejected text changes nothing, and an accepted value survives printing and parsing.
 
 use process_hub_core::config::HubConfig;
 use process_hub_core::id::HubId;
 
-/// One run on these bytes: the first one chooses the field, the rest is the text.
+/// Runs one fuzz input: the first byte chooses the field, and the rest is the text.
 pub(crate) fn run(bytes: &[u8]) {
     let Some((field, text)) = bytes.split_first() else { return };
     let field = HubConfig::SETTINGS[usize::from(*field) % HubConfig::SETTINGS.len()];
@@ -11,13 +11,13 @@ pub(crate) fn run(bytes: &[u8]) {
     let mut config = HubConfig::new(HubId::new("h").expect("a name"));
     let before = config.clone();
     if config.set(field, text).is_err() {
-        assert_eq!(config, before, "what is refused changes nothing");
+        assert_eq!(config, before, "rejected text changes nothing");
         return;
     }
-    // What is a node's own affair is no field that others are told.
+    // Purely local settings are not in `fields()`, so they have no printed form to check.
     let Some((_, printed)) = config.fields().into_iter().find(|(name, _)| name == field) else { return };
     let mut again = before;
-    // Times print with fractions and microseconds that are not read; strategies and numbers come back.
+    // Durations may print with fractions or microseconds, which do not parse. Strategies and numbers round-trip.
     if again.set(field, &printed).is_ok() {
         assert_eq!(again, config, "{field} = {printed}");
     }

@@ -1,14 +1,17 @@
-//! One node is told anything at all: messages of any sort from anybody, true or forged, frames that are none, links that
-//! come and go, callers, operators, children that end, timers early and late. It never panics, does no more in a step
-//! than so small a world gives reason for, is not woken for ever, starts one instance of a child at a time and none that
-//! was stopped, answers each request once and in time; and the same sequence has the same effects.
+//! Feeds one node arbitrary inputs: genuine and forged messages, invalid frames, link changes, requests, operator
+//! commands, child exits, and early or late timers. Checks that the node
+//!
+//! - never panics, does bounded work per step, and does not request wake-ups endlessly;
+//! - runs one instance of a child at a time, and never starts a stopped child;
+//! - answers each request once, by its deadline;
+//! - emits the same effects for the same inputs.
 
 use process_hub_core::driver::testing::{Draw, Host};
 
-/// One run.
+/// Runs one fuzz input.
 pub(crate) fn run(bytes: &[u8]) {
     let first = play(bytes);
-    // In a quarter of the runs, which is as good as all of them and takes less time.
+    // Check determinism in only a quarter of the runs, which is enough and saves time.
     if bytes.len().is_multiple_of(4) {
         assert_eq!(play(bytes), first, "the same inputs have the same effects");
     }

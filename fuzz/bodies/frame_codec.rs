@@ -1,10 +1,11 @@
-//! A stream of bytes gives the same frames, and the same error, however it is cut; nothing is held but what arrived.
+//! Fuzzes `FrameReader`. A byte stream yields the same frames and the same error however it is split, and the reader
+//! buffers less than one frame.
 
 use process_hub_core::wire::{FrameError, FrameReader, PREFIX, write_frame};
 
 const LIMIT: usize = 300;
 
-/// One run: the first byte seeds the sizes of the pieces, the rest is the stream.
+/// Runs one fuzz input: the first byte seeds the sizes of the pieces, and the rest is the stream.
 pub(crate) fn run(bytes: &[u8]) {
     let Some((&seed, stream)) = bytes.split_first() else { return };
     let (frames, end) = read(stream, usize::MAX);
@@ -22,7 +23,7 @@ pub(crate) fn run(bytes: &[u8]) {
     }
     assert_eq!(cut, (frames.clone(), end), "cut or whole, the same");
 
-    // Frames that were found are frames when written, and are all that was there before the error or the tail.
+    // Writing the frames again reproduces the stream, up to the error or the incomplete tail.
     let mut written = Vec::new();
     for frame in &frames {
         write_frame(frame, &mut written).expect("a frame that was read can be written");
@@ -54,7 +55,7 @@ fn drain(reader: &mut FrameReader, found: &mut Found) {
             Ok(Some(frame)) => found.0.push(frame.to_vec()),
             Ok(None) => return,
             Err(error) => {
-                assert_eq!(reader.next(), Err(error), "no attempt to go on");
+                assert_eq!(reader.next(), Err(error), "an error is final");
                 found.1 = Err(error);
                 return;
             }

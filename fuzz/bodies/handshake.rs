@@ -1,16 +1,16 @@
-//! Several handshakes at once through an adversary who delivers, drops, swaps, repeats, reflects, splices and changes
-//! what is said. Who accepts must have heard exactly what one other side with the same cookie said, and the reverse.
+//! Runs several handshakes through an adversary that delivers, drops, swaps, repeats, reflects, splices and changes
+//! messages. A side may accept only if its transcript matches that of a partner with the same cookie.
 
 use process_hub_core::id::{Boot, Member, NodeId};
 use process_hub_core::wire::{Cookie, Handshake, HandshakeConfig, Peer, Step};
 
-/// One run: three bytes are one act of the adversary.
+/// Runs one fuzz input. Every three bytes are one action of the adversary.
 pub(crate) fn run(script: &[u8]) {
     let sides = play(script);
     sides.iter().filter(|side| side.peer.is_some()).for_each(|side| check(side, &sides));
 }
 
-/// How many sides accepted in such a run: the check is worth something if some do.
+/// The number of sides that accept under `script`. Tests use it to show that the check is not vacuous.
 #[allow(dead_code, reason = "asked by the tests only")]
 pub(crate) fn opened(script: &[u8]) -> usize {
     play(script).iter().filter(|side| side.peer.is_some()).count()
@@ -33,7 +33,7 @@ fn play(script: &[u8]) -> [Side; 6] {
     sides
 }
 
-/// Something that was said, or near to it.
+/// Picks a message that some side has sent, and possibly corrupts it.
 fn forge(sides: &[Side], act: &[u8]) -> Vec<u8> {
     let pick = |by: u8| {
         let all: Vec<&Vec<u8>> = sides.iter().flat_map(|side| &side.said).collect();
@@ -60,19 +60,19 @@ fn forge(sides: &[Side], act: &[u8]) -> Vec<u8> {
 
 fn check(side: &Side, sides: &[Side]) {
     let heard_by = |other: &Side| match side.initiator {
-        // The initiator hears last: all that either said has arrived.
+        // The initiator receives the last message, so both transcripts are complete.
         true => other.heard == side.said && other.said == side.heard,
-        // Its own proof may still be on its way.
+        // The responder's proof may still be in transit.
         false => other.said == side.heard && other.heard[..] == side.said[..1],
     };
     let partner = sides.iter().find(|other| other.initiator != side.initiator && heard_by(other) || done(other, side));
-    let Some(partner) = partner else { panic!("{} accepted what nobody said", side.member) };
-    assert_eq!(partner.cookie, side.cookie, "only a cookie of its own convinces it");
-    assert!(side.peer.as_ref().is_some_and(|peer| peer.member == partner.member), "and as who it is");
+    let Some(partner) = partner else { panic!("{} accepted a transcript that no partner sent", side.member) };
+    assert_eq!(partner.cookie, side.cookie, "the partner has the same cookie");
+    assert!(side.peer.as_ref().is_some_and(|peer| peer.member == partner.member), "the peer is the partner");
     assert_ne!(partner.member.node, side.member.node);
 }
 
-/// Whether both are done with each other.
+/// Whether `other` has accepted too, and the two transcripts match.
 fn done(other: &Side, side: &Side) -> bool {
     other.peer.is_some() && other.said == side.heard && other.heard == side.said
 }
@@ -83,7 +83,7 @@ struct Side {
     initiator: bool,
     machine: Handshake,
     said: Vec<Vec<u8>>,
-    /// What it took, up to the end.
+    /// The messages that this side handled without an error.
     heard: Vec<Vec<u8>>,
     peer: Option<Peer>,
     over: bool,
@@ -107,7 +107,7 @@ impl Side {
     fn hear(&mut self, said: Vec<u8>) {
         let step = self.machine.handle(&said, |_| Some(Boot(3)));
         if self.over {
-            assert!(step.is_err(), "what is over stays over");
+            assert!(step.is_err(), "a finished handshake rejects further input");
             return;
         }
         match step {

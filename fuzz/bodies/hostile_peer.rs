@@ -1,11 +1,11 @@
-//! One member of a cluster says anything: forged and contradictory messages under its own name, what others have told it
-//! once more and to somebody else, datagrams and relayed messages in others' names, lies in its hello. The honest nodes
-//! keep all that [`Host`] asks of a node. Once it is gone for good they come to agree: on each other, on what is
-//! declared, and what is declared runs as often as it should and nothing else does.
+//! One member of a cluster is hostile. It sends forged and contradictory messages, replays messages that it received,
+//! impersonates others in datagrams and relayed messages, and lies in its hello. The honest nodes must keep all
+//! invariants that [`Host`] checks. Once the hostile member is gone they must converge: they agree on the view and the
+//! declared children, and run exactly the copies of those children.
 //!
-//! Under a quorum the last is not promised: who inflates the size of the cluster locks it, which an operator has to undo.
-//! Nor is it where a life is claimed that has the highest boot there is: its name cannot be raised above that, so such
-//! claims are left to `core_sequence`, which asks for less.
+//! Convergence is not checked under a quorum: a member that inflates the cluster size locks the hub until an operator
+//! resets it. Claims of the highest possible boot are left to `core_sequence`, which checks less, because a node cannot
+//! raise its boot above such a claim.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,12 +18,12 @@ use process_hub_core::id::{Boot, ChildId, Member, NodeId};
 use process_hub_core::{Hub, Time};
 
 const HONEST: [&str; 3] = ["n1", "n2", "n3"];
-/// The most acts of one run.
+/// The maximum number of actions in one run.
 const MOST: usize = 60;
-/// How long the honest may take to agree: a redial, a barrier, comparisons, and moves that were given up.
+/// How long the honest nodes may take to converge. Covers a redial, a barrier, anti-entropy and aborted moves.
 const AGREE: Duration = Duration::from_secs(90);
 
-/// One run.
+/// Runs one fuzz input.
 pub(crate) fn run(bytes: &[u8]) {
     let mut draw = Draw::with_room_for_boots(bytes);
     let mut cluster = Cluster::new(&mut draw);
@@ -44,9 +44,9 @@ pub(crate) fn run(bytes: &[u8]) {
     }
 }
 
-/// The hostile member. It sends only what the fuzzer draws.
+/// The hostile member. It sends only the messages that the fuzzer generates.
 struct Liar {
-    /// Its claims in the next handshake.
+    /// The identity that the liar claims in its next handshake.
     member: Member,
     known: Option<Boot>,
     received: Vec<Packet>,
@@ -123,7 +123,7 @@ impl Machine for Party {
 struct Cluster {
     network: Network<Party>,
     config: HubConfig,
-    /// The liar's index, after those of the honest.
+    /// The liar's index in the network. The honest nodes come before it.
     hostile: usize,
 }
 
@@ -230,7 +230,7 @@ impl Cluster {
         }
     }
 
-    /// What the honest do not agree on yet.
+    /// Describes how the honest nodes still disagree, or returns `None` if they have converged.
     fn disagreement(&self) -> Option<String> {
         let members: Vec<Member> = self.hosts().map(|host| host.node.member().clone()).collect();
         let id = hub();

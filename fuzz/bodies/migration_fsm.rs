@@ -1,7 +1,10 @@
-//! A child moves between two nodes, and after any of its steps the link breaks, an instance fails or refuses, or one
-//! node's time runs ahead of the other's. As long as they are linked, cold swap has no two copies that serve, and hot swap
-//! has one that serves or waits at every moment; a copy is given one state at most, and that of its predecessor. Whatever
-//! happens, once they are linked and left in peace the child runs once, where it belongs, and nothing is left of the move.
+//! Moves a child between two nodes. After any step the link may break, an instance may fail or refuse, or one node's
+//! clock may run ahead. Checks that
+//!
+//! - while the nodes are linked, cold swap never has two serving copies, and hot swap always has a serving or frozen
+//!   one;
+//! - a copy receives at most one state, which is its predecessor's;
+//! - once faults stop, the child runs exactly once, on its owner, and nothing is left of the move.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -16,26 +19,26 @@ use process_hub_core::spec::ChildSpec;
 use process_hub_core::steering::Steer;
 
 const NAMES: [&str; 2] = ["n1", "n2"];
-/// How long the two may take to get to rest.
+/// How long the two nodes may take to settle after the last fault.
 const REST: Duration = Duration::from_secs(120);
-/// The most steps that are chosen.
+/// The maximum number of steps in one run.
 const MOST: usize = 200;
 
-/// What comes next.
+/// One step of a run. The `usize` is the index of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// The oldest message to this node, or what its instances have to answer.
+    /// Delivers the oldest message to this node, or else the oldest pending answer of its instances.
     Step(usize),
-    /// The link breaks, and what is on its way is lost; or it is made anew.
+    /// Breaks the link and drops the messages in transit. `Link` restores it.
     Cut,
     Link,
-    /// This node's time runs on alone, so long.
+    /// Advances only this node's clock by the given duration.
     Late(usize, Duration),
-    /// What an instance of this node has to answer fails or is refused.
+    /// Turns the oldest pending answer of this node's instances into a failure or refusal.
     Fail(usize),
 }
 
-/// One run: the first byte is the strategy, each other one a step.
+/// Runs one fuzz input: the first byte chooses the strategy, and each further byte is a step.
 pub(crate) fn run(bytes: &[u8]) {
     let [strategy, steps @ ..] = bytes else { return };
     let mut pair = Pair::new(*strategy);
@@ -54,7 +57,7 @@ pub(crate) fn run(bytes: &[u8]) {
     pair.rest();
 }
 
-/// How many strategies there are.
+/// The number of migration strategies that `Pair::new` chooses from.
 pub(crate) const STRATEGIES: u8 = 5;
 
 pub(crate) struct Pair {
@@ -62,13 +65,13 @@ pub(crate) struct Pair {
     child: ChildId,
     hosts: [Host; 2],
     linked: bool,
-    /// Whether all that was promised to two that are linked still is: they always were, and nothing failed.
+    /// Whether the guarantees for linked nodes still apply: the link never broke, and nothing failed.
     whole: bool,
     ways: [VecDeque<Packet>; 2],
 }
 
 impl Pair {
-    /// The child runs on one of the nodes, and somebody has just given it to the other.
+    /// Starts the child on one node, and requests its move to the other.
     pub(crate) fn new(strategy: u8) -> Self {
         let migration = match strategy % STRATEGIES {
             0 => Migration::cold_swap(),
@@ -103,7 +106,7 @@ impl Pair {
         pair
     }
 
-    /// Whether anything is on its way or waits for an answer.
+    /// Whether a message is in transit or an instance has yet to answer.
     pub(crate) fn is_busy(&self) -> bool {
         self.ways.iter().any(|way| !way.is_empty()) || self.hosts.iter().any(|host| !host.due.is_empty())
     }
@@ -125,7 +128,7 @@ impl Pair {
             }
             Next::Link if !self.linked => {
                 self.linked = true;
-                // What their hellos say, before either has taken the link up.
+                // The boot that each side's hello reports for the other, read before either side handles the new link.
                 let known = [0, 1].map(|at: usize| self.hosts[1 - at].node.known_boot(&name(NAMES[at])));
                 for (at, known) in known.into_iter().enumerate() {
                     let member = self.hosts[1 - at].node.member().clone();
@@ -134,7 +137,8 @@ impl Pair {
                 }
             }
             Next::Late(at, span) => {
-                // Longer than a link may be silent: what is promised to those who are linked is not to them.
+                // After a long clock jump the link counts as silent, so the guarantees for linked nodes no longer
+                // apply.
                 self.whole &= span < Duration::from_secs(1);
                 let until = self.hosts[at].now + span;
                 self.time(at, until);
@@ -144,7 +148,7 @@ impl Pair {
         self.collect();
     }
 
-    /// The oldest message, else the oldest answer.
+    /// Delivers the oldest message to node `at`, or else its oldest pending answer. A non-zero `how` fails that answer.
     fn step(&mut self, at: usize, how: u8) {
         if how == 0
             && let Some(message) = self.ways[at].pop_front()
@@ -166,7 +170,7 @@ impl Pair {
         self.hosts[at].run_to(until);
     }
 
-    /// What was sent is on its way, if there is one; and what must hold holds.
+    /// Queues the messages that the nodes have sent, if they are linked, and checks the invariants.
     fn collect(&mut self) {
         for at in 0..2 {
             let now = self.hosts[at].now;
@@ -184,7 +188,7 @@ impl Pair {
             }
         }
         let states = self.hosts.iter().flat_map(|host| &host.states);
-        states.for_each(|state| assert_eq!(state, "state", "the state is what was taken (S16)"));
+        states.for_each(|state| assert_eq!(state, "state", "the state equals the snapshot (S16)"));
         if self.whole {
             let copies = self.hosts.iter().map(|host| host.copies(&self.child));
             let (serving, frozen) = copies.fold((0, 0), |all, here| (all.0 + here.0, all.1 + here.1));
@@ -193,7 +197,7 @@ impl Pair {
         }
     }
 
-    /// All that can happen happens, in turns, for so long.
+    /// Runs both nodes in turns for `span`, without faults.
     fn settle(&mut self, span: Duration) {
         let end = self.hosts[0].now.max(self.hosts[1].now) + span;
         while self.hosts[0].now < end {
@@ -211,7 +215,7 @@ impl Pair {
         }
     }
 
-    /// They are linked, and left in peace.
+    /// Restores the link and runs until the move is over. Panics if that takes longer than `REST`.
     pub(crate) fn rest(&mut self) {
         self.next(Next::Link);
         let mut waited = Duration::ZERO;
@@ -233,7 +237,7 @@ impl Pair {
             return Some("the move is not over".to_owned());
         }
         if hubs[0].registry().is_empty() {
-            // Its start failed, and whoever has started it was told.
+            // The child's start failed and its caller got the error, so no copy may be left.
             let left = self.hosts.iter().any(|host| host.copies(&self.child) != (0, 0));
             return left.then(|| "it is not declared and runs".to_owned());
         }

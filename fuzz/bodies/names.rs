@@ -1,10 +1,10 @@
-//! Any text is a name of a node, a hub, a child or a kind, or is refused for a reason that is true; a pid that is read is
-//! printed the same; what has a name is what it was after a way over the wire.
+//! Fuzzes node, hub, child and kind names. Text is accepted unchanged or rejected with an accurate error. Pids survive
+//! printing and parsing, and names survive encoding and decoding.
 
 use process_hub_core::id::{Boot, ChildId, HubId, IdError, Kind, Member, NodeId, Pid};
 use process_hub_core::internals::{HubMessage, Message, decode, encode};
 
-/// One run on these bytes, as text.
+/// Runs one fuzz input, read as text.
 pub(crate) fn run(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     check(&text, NodeId::MAX_LEN, &NodeId::new(&text).map(|name| name.to_string()));
@@ -14,7 +14,7 @@ pub(crate) fn run(bytes: &[u8]) {
     if let Ok(pid) = text.parse::<Pid>() {
         let printed = pid.to_string();
         assert_eq!(printed.parse(), Ok(pid.clone()), "{printed}");
-        // The names before the last two slashes may have slashes, too.
+        // A pid is split at its last two slashes, so the node name may contain slashes too.
         assert!(text.starts_with(pid.node.as_str()));
     }
     let (Ok(node), Ok(hub)) = (NodeId::new(&text), HubId::new(&text)) else { return };
@@ -27,7 +27,8 @@ pub(crate) fn run(bytes: &[u8]) {
     assert_eq!(decode(&bytes), Ok(message));
 }
 
-/// A name is of 1 to so many bytes, none of them of a control character, and stays as it is.
+/// Checks that an accepted name equals `text`, has 1 to `most` bytes and no control character, or that the error is
+/// accurate.
 fn check(text: &str, most: usize, name: &Result<String, IdError>) {
     match name {
         Ok(name) => {

@@ -1,6 +1,6 @@
-//! Any rule that passes its check, on any count: the verdict is that of a reference in other words, more members never
-//! lock a part, two parts of a cluster of a size that the rule is safe for never both serve, and any two leases there
-//! have a granter in common.
+//! Fuzzes quorum rules with arbitrary member counts. The verdict matches a reference implementation, and one more
+//! member never loses a quorum. If the rule is safe for the cluster's size, two sides of a partition never both serve,
+//! and any two leases have a granter in common.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use arbitrary::Unstructured;
 use process_hub_core::config::{Partition, limits};
 use process_hub_core::quorum::{Count, Verdict, grants, majority, most_names, verdict};
 
-/// One run.
+/// Runs one fuzz input.
 pub(crate) fn run(bytes: &[u8]) {
     let mut bytes = Unstructured::new(bytes);
     let mut below = |end: u32| bytes.int_in_range(0..=end).unwrap_or(0);
@@ -32,19 +32,19 @@ pub(crate) fn run(bytes: &[u8]) {
     two_parts(&rule, count.size, count.connected);
 }
 
-/// The rules, in other words than the core's.
+/// The quorum rules, deliberately formulated differently from the core's.
 fn reference(rule: &Partition, Count { connected, lost, size }: Count) -> bool {
     match rule {
         Partition::StaticQuorum { quorum_size, .. } => !(0..*quorum_size).contains(&connected),
-        // No more than the rest of the hundred is lost.
+        // At most `100 - quorum_size` percent of the members are lost.
         Partition::DynamicQuorum { quorum_size, .. } => lost * 100 <= (100 - quorum_size) * (connected + lost),
-        // Who is not here are fewer.
+        // Fewer members are absent than connected.
         Partition::MajorityQuorum { .. } => size.saturating_sub(connected) < connected || connected > size,
         _ => true,
     }
 }
 
-/// A cluster of `size`, cut in two.
+/// Checks a cluster of `size` nodes that is partitioned into two sides.
 fn two_parts(rule: &Partition, size: u32, left: u32) {
     let Some(most) = most_names(rule, size).filter(|most| size <= *most && size > 0) else { return };
     let left = left % (size + 1);

@@ -1,8 +1,8 @@
-//! Starts, stops and assignments of three authors reach replicas in any order, repeated, in batches cut anywhere, in part
-//! only: what is declared afterwards is what a reference of three lines says. So merging is commutative, associative and
-//! idempotent; a stop is never undone; and what a replica has missed it gets by comparing with one that has not, so
-//! changes and states come to the same. Nor does it become anything else once the authors are gone for good and all that is
-//! remembered of their starts is one number: not even where somebody tells all of it once more.
+//! Fuzzes registry merging. Starts, stops and assignments from three authors reach replicas in any order, repeated, in
+//! arbitrary batches or only in part. The declared set must then match a simple reference model. So merging is
+//! commutative, associative and idempotent, a stop is never undone, and anti-entropy repairs missed changes. The set
+//! must also stay the same after the authors are forgotten and their history is compacted, even if a peer then replays
+//! all changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use process_hub_core::internals::{
 use process_hub_core::steering::Steer;
 use process_hub_core::{Attributes, Hub, Phase, Time};
 
-/// A start as all can name it: its number, and the life that took it.
+/// The cluster-wide identity of a start: its counter, and the incarnation that declared it.
 type Name = (u64, Member);
 
 #[derive(Clone)]
@@ -29,7 +29,7 @@ enum Change {
     Assign(ChildId, Name, Assignment),
 }
 
-/// What was done, and what must come of it.
+/// The generated changes, and the reference model of their outcome.
 #[derive(Default)]
 struct History {
     changes: Vec<Change>,
@@ -37,11 +37,11 @@ struct History {
     stopped: BTreeSet<Name>,
 }
 
-/// One run.
+/// Runs one fuzz input.
 pub(crate) fn run(bytes: &[u8]) {
     let mut draw = Draw::new(bytes);
     let history = History::draw(&mut draw);
-    // In order; in any order, some twice.
+    // `plain` applies the changes in order. `mixed` applies them shuffled, some of them twice.
     let mut plain = Replica::new("r1");
     history.changes.iter().for_each(|change| plain.apply(0, std::slice::from_ref(change)));
     history.check(&plain);
@@ -58,9 +58,9 @@ pub(crate) fn run(bytes: &[u8]) {
         rest = later;
     }
     history.check(&mixed);
-    assert_eq!(mixed.digest(), plain.digest(), "the same whatever the order");
+    assert_eq!(mixed.digest(), plain.digest(), "the digest does not depend on the order");
 
-    // One has missed some, another has missed others, a third has missed all.
+    // Two replicas each miss different changes, and a third misses all. Anti-entropy must repair all three.
     let (mut one, mut other, mut third) = (Replica::new("r3"), Replica::new("r4"), Replica::new("r5"));
     for change in &history.changes {
         let who = draw.below(3);
@@ -75,9 +75,9 @@ pub(crate) fn run(bytes: &[u8]) {
     meet(&mut [&mut one, &mut other, &mut third]);
     for replica in [&one, &other, &third] {
         history.check(replica);
-        assert_eq!(replica.digest(), plain.digest(), "the same for who has missed something");
+        assert_eq!(replica.digest(), plain.digest(), "anti-entropy repairs missed changes");
     }
-    // In a part of the runs, since it takes as long as all before.
+    // Test compaction in only a quarter of the runs, since it takes as long as everything above.
     if draw.below(4) == 0 {
         let authors = history.starts.keys().map(|(_, author)| author.node.clone()).collect();
         assert_eq!(retire(&mut [&mut one, &mut other, &mut third]), authors, "each counts as one number");
@@ -104,7 +104,7 @@ impl History {
                 0 | 1 => {
                     let author = Member { node: name(draw.one(&PEERS)), boot: draw.one(&[Boot(7), Boot(7), Boot(3)]) };
                     let number: &mut u64 = numbers.entry(author.clone()).or_default();
-                    // A number that is skipped is of a start that nobody here ever hears of.
+                    // Sometimes skip a counter value, to model a start that no replica ever receives.
                     *number += 1 + u64::from(draw.byte() > 239);
                     let args = u8::try_from(history.starts.len()).unwrap_or(u8::MAX);
                     let mut spec = draw.spec(vec![args]);
@@ -134,7 +134,7 @@ impl History {
         (!self.changes.is_empty()).then(|| draw.one(&self.changes))
     }
 
-    /// A start is declared exactly if no stop has observed it. The first is carried out.
+    /// The starts of `id` that no stop has removed. The first of them wins.
     fn declared(&self, id: &ChildId) -> impl Iterator<Item = (&Name, u8)> {
         let of = self.starts.iter().filter(move |(name, (of, _))| of == id && !self.stopped.contains(*name));
         of.map(|(name, (_, args))| (name, *args))
@@ -153,9 +153,9 @@ impl History {
     }
 }
 
-/// Who takes starts, and through whom changes reach a replica.
+/// The nodes that declare starts and forward changes to the replicas.
 const PEERS: [&str; 3] = ["a", "b", "c"];
-/// One more of the latter, when these are gone.
+/// The index of one more peer, which replays the changes after `PEERS` are gone.
 const LATECOMER: usize = PEERS.len();
 
 fn peer(at: usize) -> Member {
@@ -181,7 +181,7 @@ impl Replica {
         replica
     }
 
-    /// One who passes changes on is there.
+    /// Connects the peer with index `at` to this replica.
     fn welcome(&mut self, at: usize) {
         let from = peer(at);
         self.input(HubInput::MemberUp(from.clone()));
@@ -214,7 +214,7 @@ impl Replica {
         }
     }
 
-    /// Some changes come in one batch, and once more.
+    /// Delivers `changes` as one batch from the peer `through`, and then delivers that batch again.
     fn apply(&mut self, through: usize, changes: &[Change]) {
         let mut batch = Batch { snapshot: Snapshot::Last, ..Batch::default() };
         for change in changes {
@@ -255,7 +255,7 @@ impl Replica {
     }
 }
 
-/// Replicas are members of one hub for a while.
+/// Connects the replicas to each other and lets them synchronize.
 fn meet(replicas: &mut [&mut Replica]) {
     let members: Vec<Member> = replicas.iter().map(|replica| replica.me.clone()).collect();
     for replica in &mut *replicas {
@@ -265,8 +265,7 @@ fn meet(replicas: &mut [&mut Replica]) {
     talk(replicas, &mut |_| {});
 }
 
-/// Whoever has taken starts is gone, and an operator says that none will come back with what he knew. Gives those of whose starts one
-/// number is left.
+/// Takes all authors down and has an operator forget them. Returns the nodes whose history was compacted to one number.
 fn retire(replicas: &mut [&mut Replica]) -> BTreeSet<NodeId> {
     for at in 0..PEERS.len() {
         replicas.iter_mut().for_each(|replica| replica.input(HubInput::MemberDown(peer(at))));
@@ -281,10 +280,10 @@ fn retire(replicas: &mut [&mut Replica]) -> BTreeSet<NodeId> {
     retired
 }
 
-/// Replicas compare what they have for a few seconds. Shows each context that one tells another.
+/// Runs anti-entropy between the replicas for four seconds. Calls `look` with each context that they exchange.
 fn talk(replicas: &mut [&mut Replica], look: &mut impl FnMut(&WireContext)) {
     let members: Vec<Member> = replicas.iter().map(|replica| replica.me.clone()).collect();
-    // Three comparisons with each, and what they take.
+    // Long enough for three comparisons with each peer, including their follow-up messages.
     for _ in 0..400 {
         for at in 0..replicas.len() {
             replicas[at].now += Duration::from_millis(10);
@@ -303,7 +302,7 @@ fn talk(replicas: &mut [&mut Replica], look: &mut impl FnMut(&WireContext)) {
     }
 }
 
-/// Who passes changes on has nothing of his own to compare with, and has seen nothing.
+/// Answers a comparison on behalf of a forwarding peer, which has no registry and has seen no starts.
 fn answer(replica: &mut Replica, from: Member, body: &HubMessage) {
     if let HubMessage::Pull { round, .. } = body {
         let body = HubMessage::Same { round: *round, context: WireContext::default() };

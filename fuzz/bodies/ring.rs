@@ -1,5 +1,5 @@
-//! Any set of weighted nodes: the ring depends on nothing but the set, each hash has as many distinct owners as there can
-//! be, whoever comes or goes moves only what is his, and shares are as the weights are.
+//! Fuzzes the ring with arbitrary weighted nodes. The ring depends only on the node set, and each hash has as many
+//! distinct owners as possible. A join or leave moves only that node's ranges, and shares follow the weights.
 
 use std::collections::BTreeSet;
 
@@ -7,10 +7,10 @@ use arbitrary::Unstructured;
 use process_hub_core::hashing::{Ring, moved_owners};
 use process_hub_core::id::NodeId;
 
-/// By how much a share may be off, in percent of what it should be.
+/// How far a node's share may deviate from its expected share, in percent.
 const TOLERANCE: u128 = 20;
 
-/// One run.
+/// Runs one fuzz input.
 pub(crate) fn run(bytes: &[u8]) {
     let mut bytes = Unstructured::new(bytes);
     let mut below = |end: u32| bytes.int_in_range(0..=end).unwrap_or(0);
@@ -23,7 +23,7 @@ pub(crate) fn run(bytes: &[u8]) {
     }
     let joiner = nodes.pop().expect("there is one at least");
     let without = Ring::new(nodes.clone());
-    // By another order, and one at a time.
+    // The ring must be the same when built in another order, or one node at a time.
     for at in (1..nodes.len()).rev() {
         nodes.swap(at, below(at as u32) as usize);
     }
@@ -43,7 +43,7 @@ pub(crate) fn run(bytes: &[u8]) {
     shares(&with);
 }
 
-/// What a joiner changes about one hash; read backwards, what a leaver does.
+/// Checks how a join changes the owners of one hash. Read in reverse, this also covers a leave.
 fn one_hash(without: &Ring, with: &Ring, joiner: &NodeId, hash: u64, k: usize, moves: &[(u64, u64)]) {
     let before: Vec<&NodeId> = without.owners(hash, k).collect();
     let after: Vec<&NodeId> = with.owners(hash, k).collect();
@@ -53,14 +53,14 @@ fn one_hash(without: &Ring, with: &Ring, joiner: &NodeId, hash: u64, k: usize, m
         assert_eq!(owners.first().copied(), ring.owner(hash).filter(|_| k > 0));
         assert!(owners.iter().all(|node| ring.weight(node) > Some(0)), "of those with a weight");
     }
-    // The others keep their order: the joiner comes between them, and who was last may fall out.
+    // The other owners keep their order: the joiner is inserted among them, and the last one may drop out.
     let others: Vec<&NodeId> = after.iter().copied().filter(|node| *node != joiner).collect();
     assert_eq!(others, before[..others.len()]);
     let said = moves.iter().any(|(from, to)| (*from..=*to).contains(&hash));
-    assert!(said || before == after, "{hash} moves from {before:?} to {after:?}, and is not said to");
+    assert!(said || before == after, "{hash} moves from {before:?} to {after:?} but is not reported");
 }
 
-/// The arcs are apart and make up the whole, each node's as much as its weight says.
+/// Checks that the arcs are disjoint, cover the whole ring, and give each node a share that matches its weight.
 fn shares(ring: &Ring) {
     const WHOLE: u128 = 1 << 64;
     let weights: u128 = ring.nodes().iter().filter_map(|node| ring.weight(node)).map(u128::from).sum();

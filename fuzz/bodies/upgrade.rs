@@ -1,12 +1,13 @@
-//! Messages as a version of the encoding wrote them, kept for ever: this version reads them as that one meant them, or
-//! refuses them for their version. Where two of them are spliced, nothing panics and what is read is written the same.
+//! Checks messages that each encoding version wrote. This build must decode them with the same meaning, or reject their
+//! version. Spliced messages never cause a panic, and round-trip if they decode.
 //!
-//! A fixture is added with a new encoding, and none is changed: `fixtures/encoding-N.txt` holds lines of a name and bytes.
+//! Add a fixture for each new encoding, and never change an old one. Each line of `fixtures/encoding-N.txt` holds a
+//! message's name and its bytes in hex.
 
 use process_hub_core::internals::{decode, encode, encode_in};
 use process_hub_core::wire::{DecodeError, ENCODING, PROTOCOL};
 
-/// Every encoding there was, with what it wrote.
+/// Each encoding version so far, with its fixture file.
 const FIXTURES: [(u8, &str); 4] = [
     (1, include_str!("../fixtures/encoding-1.txt")),
     (2, include_str!("../fixtures/encoding-2.txt")),
@@ -14,7 +15,7 @@ const FIXTURES: [(u8, &str); 4] = [
     (4, include_str!("../fixtures/encoding-4.txt")),
 ];
 
-/// All that is kept, as name, version and bytes.
+/// All fixture messages, as name, encoding version and bytes.
 pub(crate) fn fixtures() -> Vec<(&'static str, u8, Vec<u8>)> {
     let lines = FIXTURES.iter().flat_map(|(version, text)| text.lines().map(move |line| (*version, line)));
     let parts = lines.filter_map(|(version, line)| line.split_once(' ').map(|(name, hex)| (name, version, hex)));
@@ -26,14 +27,14 @@ fn bytes_of(hex: &str) -> Vec<u8> {
     (0..hex.len() / 2).map(|at| byte(at * 2)).collect()
 }
 
-/// What must hold of each fixture as it is.
+/// Checks that a fixture decodes and re-encodes to the same bytes, or is rejected because its version is too old.
 pub(crate) fn check(name: &str, version: u8, bytes: &[u8]) {
-    assert_eq!(bytes.first(), Some(&version), "{name} says which encoding it is in");
+    assert_eq!(bytes.first(), Some(&version), "{name} starts with its encoding version");
     match decode(bytes) {
         Ok(message) => {
             let mut again = Vec::new();
             let protocol = PROTOCOL - u16::from(ENCODING - version);
-            encode_in(protocol, &message, &mut again).expect("what was decoded can be encoded");
+            encode_in(protocol, &message, &mut again).expect("a decoded message encodes");
             assert_eq!(again, bytes, "{name} is written as it was");
         }
         Err(DecodeError::Version(refused)) => assert!(refused == version && version < ENCODING - 1, "{name}"),
@@ -41,7 +42,7 @@ pub(crate) fn check(name: &str, version: u8, bytes: &[u8]) {
     }
 }
 
-/// One run: two bytes choose two fixtures, the third where the one goes over into the other; the rest are changes.
+/// Runs one fuzz input. Two bytes choose two fixtures, the third is the splice offset, and the rest overwrite bytes.
 pub(crate) fn run(bytes: &[u8]) {
     let all = fixtures();
     let [one, other, at, changes @ ..] = bytes else { return };
@@ -56,6 +57,6 @@ pub(crate) fn run(bytes: &[u8]) {
     }
     let Ok(message) = decode(&spliced) else { return };
     let mut again = Vec::new();
-    encode(&message, &mut again).expect("what was decoded can be encoded");
+    encode(&message, &mut again).expect("a decoded message encodes");
     assert_eq!(decode(&again), Ok(message), "and is the same message");
 }

@@ -1,4 +1,4 @@
-//! See the body, which the tests of the transport run as well.
+//! Fuzz target for `bodies/cert_identity.rs`, which the tests of the transport run as well.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! See the body, which the core's tests run as well.
+//! Fuzz target for `bodies/config_text.rs`, which the core's tests run as well.
 
 #![no_main]
 

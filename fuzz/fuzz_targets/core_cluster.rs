@@ -1,4 +1,4 @@
-//! See the body, which the tests of the simulator run as well.
+//! Fuzz target for `bodies/core_cluster.rs`, which the tests of the simulator run as well.
 
 #![no_main]
 

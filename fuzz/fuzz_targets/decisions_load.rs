@@ -1,4 +1,4 @@
-//! See the body, which the simulator's tests run as well.
+//! Fuzz target for `bodies/decisions_load.rs`, which the simulator's tests run as well.
 
 #![no_main]
 

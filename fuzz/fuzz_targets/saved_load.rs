@@ -1,4 +1,4 @@
-//! See the body, which the driver's tests run as well.
+//! Fuzz target for `bodies/saved_load.rs`, which the driver's tests run as well.
 
 #![no_main]
 

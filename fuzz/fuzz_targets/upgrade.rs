@@ -1,4 +1,4 @@
-//! See the body, which the core's tests run as well.
+//! Fuzz target for `bodies/upgrade.rs`, which the core's tests run as well.
 
 #![no_main]
 

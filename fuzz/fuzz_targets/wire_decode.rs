@@ -1,5 +1,5 @@
-//! Any bytes, decoded as a message: see the body. Beside it, what decoding may take: room for a small multiple of what
-//! has arrived, whatever the bytes claim.
+//! Fuzz target for `bodies/wire_decode.rs`. It also checks that decoding allocates at most a small multiple of the
+//! input size, regardless of the lengths that the input claims.
 
 #![no_main]
 
@@ -13,10 +13,10 @@ mod body;
 #[global_allocator]
 static ALLOCATOR: PeakAlloc = PeakAlloc;
 
-/// Bytes of room for each byte that has arrived. Pairs of empty texts take the most: 48 bytes for 2, and three times that
-/// while their list grows.
+/// Bytes that decoding may allocate per input byte. Pairs of empty strings need the most: 48 bytes for 2, and three
+/// times that while their list grows.
 const EACH: usize = 96;
-/// Bytes of room whatever has arrived: an error's words, a list's first elements.
+/// Bytes that decoding may allocate for any input, such as an error message or a list's initial capacity.
 const FIXED: usize = 4 << 10;
 
 fuzz_target!(|bytes: &[u8]| {
