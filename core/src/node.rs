@@ -294,7 +294,7 @@ impl Node {
         let leaving = self.leaving.get_or_insert(Leaving { callers: Vec::new(), deadline, over: false });
         leaving.callers.push(id);
         leaving.deadline = leaving.deadline.min(deadline);
-        self.tell_hubs(&[HubInput::Leave], effects);
+        self.step_hubs(&[HubInput::Leave], effects);
     }
 
     fn leave_hub(&mut self, caller: RequestId, hub: HubId, deadline: Time, effects: &mut Effects) {
@@ -329,7 +329,7 @@ impl Node {
     }
 
     /// Replies with `Bye` to a member that sends a message to a hub that this node has left.
-    fn tell_closed(&self, hub: HubId, from: Member, body: &HubMessage, effects: &mut Effects) {
+    fn send_bye_if_closed(&self, hub: HubId, from: Member, body: &HubMessage, effects: &mut Effects) {
         if self.closed.contains(&hub) && *body != HubMessage::Bye {
             let message = Message::Hub { hub, body: HubMessage::Bye };
             effects.push(Effect::Send { to: from, lane: Lane::Bulk, message: Packet(message) });
@@ -369,7 +369,7 @@ impl Node {
             return self.hub_input(&hub, message, effects);
         }
         if let HubInput::Message { from, body } | HubInput::Relayed { origin: from, body } = message {
-            self.tell_closed(hub, from, &body, effects);
+            self.send_bye_if_closed(hub, from, &body, effects);
         }
     }
 
@@ -381,7 +381,7 @@ impl Node {
         }
     }
 
-    fn tell_hubs(&mut self, known: &[HubInput], effects: &mut Effects) {
+    fn step_hubs(&mut self, known: &[HubInput], effects: &mut Effects) {
         for hub in self.hubs.values_mut() {
             hub.step_all(self.now, known.iter().cloned(), effects);
         }
@@ -392,7 +392,7 @@ impl Node {
         act(&mut self.membership, self.now, &mut facts);
         let known: Vec<HubInput> = facts.into_iter().filter_map(|fact| self.membership_fact(fact, effects)).collect();
         if !known.is_empty() {
-            self.tell_hubs(&known, effects);
+            self.step_hubs(&known, effects);
         }
     }
 

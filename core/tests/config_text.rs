@@ -79,7 +79,7 @@ fn partition() -> impl Strategy<Value = Partition> {
 
 proptest! {
     #[test]
-    fn what_is_printed_is_read_back(
+    fn printed_strategies_parse_back(
         distribution in distribution(),
         redundancy in redundancy(),
         migration in migration(),
@@ -94,12 +94,12 @@ proptest! {
     }
 
     #[test]
-    fn no_text_makes_it_panic(text in ".*", field in any::<u8>()) {
+    fn no_text_panics_the_parser(text in ".*", field in any::<u8>()) {
         fuzzed::run(&[&[field][..], text.as_bytes()].concat());
     }
 
     #[test]
-    fn nor_does_text_that_is_nearly_right(
+    fn nearly_valid_text_never_panics(
         words in prop::collection::vec(
             prop::sample::select(vec![
                 "cold", "hot", "static", "dynamic", "majority", "replication", "load-balancer", "gossip", "handover",
@@ -114,7 +114,7 @@ proptest! {
 }
 
 #[test]
-fn the_short_forms_mean_what_they_say() {
+fn short_forms_parse_as_documented() {
     assert_eq!(
         "replication:3:active-passive".parse(),
         Ok(Redundancy::Replication { factor: Factor::Copies(3), model: Model::ActivePassive, signal: Signal::None })
@@ -143,14 +143,14 @@ fn the_short_forms_mean_what_they_say() {
 }
 
 #[test]
-fn every_field_that_nodes_agree_on_can_be_set() {
+fn every_compared_field_can_be_set() {
     for (name, _) in config().fields() {
         assert!(HubConfig::SETTINGS.contains(&name.as_str()), "{name}");
     }
 }
 
 #[test]
-fn what_is_wrong_is_said_with_a_way_out() {
+fn parse_errors_suggest_a_remedy() {
     for (field, text, words) in [
         ("distribution", "ring", "use one of consistent-hashing, guided, load-balancer"),
         ("distribution", "guided:x", "`guided` does not accept `x`: it has no options"),

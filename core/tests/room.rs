@@ -38,7 +38,7 @@ fn origin() -> Member {
 }
 
 /// The messages that need the most memory per encoded byte.
-fn dearest() -> Vec<(&'static str, Vec<u8>)> {
+fn costliest_messages() -> Vec<(&'static str, Vec<u8>)> {
     let fields = vec![("".into(), "".into()); limits::BATCH / 2 + 1];
     let (attributes, memory) = (Attributes::default(), WireMemory::default());
     let (phase, minted) = (Phase::Ready, Boot(1));
@@ -68,7 +68,7 @@ fn dearest() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 #[test]
-fn room_is_made_for_what_has_arrived_and_not_for_claims() {
+fn decoding_allocates_only_for_received_bytes() {
     // For every message tag, a length prefix of 2^31 or 2^62 with no data behind it.
     for tag in 0..=u8::MAX {
         for claim in [&[252, 0, 0, 0, 128][..], &[253, 0, 0, 0, 0, 0, 0, 0, 64]] {
@@ -80,7 +80,7 @@ fn room_is_made_for_what_has_arrived_and_not_for_claims() {
             assert!(room(|| decode(&bytes)) < 4_096, "sort {tag} of a hub's");
         }
     }
-    for (what, bytes) in dearest() {
+    for (what, bytes) in costliest_messages() {
         assert!(decode(&bytes).is_ok());
         let room = room(|| decode(&bytes));
         println!("{what}: {room} bytes of room for {}, {:.1} each", bytes.len(), room as f64 / bytes.len() as f64);

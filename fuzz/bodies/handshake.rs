@@ -26,9 +26,9 @@ fn play(script: &[u8]) -> [Side; 6] {
         Side::new("n4", "another", true, 6),
     ];
     for act in script.chunks_exact(3) {
-        let said = forge(&sides, act);
+        let sent = forge(&sides, act);
         let to = usize::from(act[0] >> 4) % sides.len();
-        sides[to].hear(said);
+        sides[to].receive(sent);
     }
     sides
 }
@@ -36,36 +36,37 @@ fn play(script: &[u8]) -> [Side; 6] {
 /// Picks a message that some side has sent, and possibly corrupts it.
 fn forge(sides: &[Side], act: &[u8]) -> Vec<u8> {
     let pick = |by: u8| {
-        let all: Vec<&Vec<u8>> = sides.iter().flat_map(|side| &side.said).collect();
-        all.get(usize::from(by) % all.len().max(1)).map_or_else(Vec::new, |said| (*said).clone())
+        let all: Vec<&Vec<u8>> = sides.iter().flat_map(|side| &side.sent).collect();
+        all.get(usize::from(by) % all.len().max(1)).map_or_else(Vec::new, |sent| (*sent).clone())
     };
-    let mut said = pick(act[1]);
+    let mut sent = pick(act[1]);
     match act[0] & 15 {
-        0 if !said.is_empty() => {
-            let at = usize::from(act[2]) % said.len();
-            said[at] ^= 1 << (act[1] & 7);
+        0 if !sent.is_empty() => {
+            let at = usize::from(act[2]) % sent.len();
+            sent[at] ^= 1 << (act[1] & 7);
         }
-        1 => said.truncate(usize::from(act[2])),
+        1 => sent.truncate(usize::from(act[2])),
         2 => {
             let other = pick(act[2]);
-            let at = said.len() / 2;
-            said.truncate(at);
-            said.extend_from_slice(other.get(at..).unwrap_or_default());
+            let at = sent.len() / 2;
+            sent.truncate(at);
+            sent.extend_from_slice(other.get(at..).unwrap_or_default());
         }
-        3 => said.push(act[2]),
+        3 => sent.push(act[2]),
         _ => {}
     }
-    said
+    sent
 }
 
 fn check(side: &Side, sides: &[Side]) {
-    let heard_by = |other: &Side| match side.initiator {
+    let matches_transcript = |other: &Side| match side.initiator {
         // The initiator receives the last message, so both transcripts are complete.
-        true => other.heard == side.said && other.said == side.heard,
+        true => other.received == side.sent && other.sent == side.received,
         // The responder's proof may still be in transit.
-        false => other.said == side.heard && other.heard[..] == side.said[..1],
+        false => other.sent == side.received && other.received[..] == side.sent[..1],
     };
-    let partner = sides.iter().find(|other| other.initiator != side.initiator && heard_by(other) || done(other, side));
+    let partner =
+        sides.iter().find(|other| other.initiator != side.initiator && matches_transcript(other) || done(other, side));
     let Some(partner) = partner else { panic!("{} accepted a transcript that no partner sent", side.member) };
     assert_eq!(partner.cookie, side.cookie, "the partner has the same cookie");
     assert!(side.peer.as_ref().is_some_and(|peer| peer.member == partner.member), "the peer is the partner");
@@ -74,7 +75,7 @@ fn check(side: &Side, sides: &[Side]) {
 
 /// Whether `other` has accepted too, and the two transcripts match.
 fn done(other: &Side, side: &Side) -> bool {
-    other.peer.is_some() && other.said == side.heard && other.heard == side.said
+    other.peer.is_some() && other.sent == side.received && other.received == side.sent
 }
 
 struct Side {
@@ -82,9 +83,9 @@ struct Side {
     cookie: &'static str,
     initiator: bool,
     machine: Handshake,
-    said: Vec<Vec<u8>>,
+    sent: Vec<Vec<u8>>,
     /// The messages that this side handled without an error.
-    heard: Vec<Vec<u8>>,
+    received: Vec<Vec<u8>>,
     peer: Option<Peer>,
     over: bool,
 }
@@ -94,26 +95,26 @@ impl Side {
         let member = Member { node: NodeId::new(name).expect("a name"), boot: Boot(7) };
         let secret = Cookie::new(format!("the cookie {cookie}")).expect("long enough");
         let config = HandshakeConfig::new(member.clone(), "127.0.0.1:1", "c", &secret).expect("in bounds");
-        let (machine, said) = match initiator {
+        let (machine, sent) = match initiator {
             true => {
                 let (machine, hello) = Handshake::initiator(config, [nonce; 32]).expect("in bounds");
                 (machine, vec![hello])
             }
             false => (Handshake::responder(config, [nonce; 32]), vec![]),
         };
-        Side { member, cookie, initiator, machine, said, heard: vec![], peer: None, over: false }
+        Side { member, cookie, initiator, machine, sent, received: vec![], peer: None, over: false }
     }
 
-    fn hear(&mut self, said: Vec<u8>) {
-        let step = self.machine.handle(&said, |_| Some(Boot(3)));
+    fn receive(&mut self, sent: Vec<u8>) {
+        let step = self.machine.handle(&sent, |_| Some(Boot(3)));
         if self.over {
             assert!(step.is_err(), "a finished handshake rejects further input");
             return;
         }
         match step {
-            Ok(Step::Send(answer)) => self.said.push(answer),
+            Ok(Step::Send(answer)) => self.sent.push(answer),
             Ok(Step::Done { send, peer }) => {
-                self.said.extend(send);
+                self.sent.extend(send);
                 self.peer = Some(peer);
                 self.over = true;
             }
@@ -122,6 +123,6 @@ impl Side {
                 return;
             }
         }
-        self.heard.push(said);
+        self.received.push(sent);
     }
 }

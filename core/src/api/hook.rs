@@ -437,7 +437,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_is_listed_and_found_by_its_key() {
+    fn every_hook_kind_parses_from_its_key() {
         for (at, kind) in HookKind::ALL.iter().enumerate() {
             assert_eq!(*kind as usize, at);
             assert_eq!(kind.key().parse::<HookKind>().as_ref(), Ok(kind));

@@ -71,7 +71,7 @@ pub enum ChildEvent {
     },
     Replied {
         call: CallKey,
-        #[serde(deserialize_with = "bounded::any_or_words")]
+        #[serde(deserialize_with = "bounded::any_or_error")]
         reply: Result<Bytes, SmolStr>,
     },
     Altered {
@@ -79,7 +79,7 @@ pub enum ChildEvent {
     },
     State {
         attempt: u32,
-        #[serde(deserialize_with = "bounded::any_or_words")]
+        #[serde(deserialize_with = "bounded::any_or_error")]
         state: Result<Bytes, SmolStr>,
         queued: Vec<Queued>,
     },

@@ -298,7 +298,7 @@ impl Migration {
     pub(crate) fn way<'a>(&self, child: impl FnOnce() -> Option<&'a ChildSpec>) -> Way {
         let Migration::Custom(own) = self else { return self.for_all() };
         match child().map(|child| own.way(child)) {
-            Some(way @ (Migration::ColdSwap { .. } | Migration::HotSwap { .. })) => way.for_all().at_least(SOME),
+            Some(way @ (Migration::ColdSwap { .. } | Migration::HotSwap { .. })) => way.for_all().at_least(MIN_TIMEOUT),
             _ => COLD,
         }
     }
@@ -323,7 +323,7 @@ impl Migration {
 }
 
 /// The lower bound for every timeout that a custom migration strategy returns.
-const SOME: Duration = Duration::from_millis(1);
+const MIN_TIMEOUT: Duration = Duration::from_millis(1);
 
 /// Cold swap without handover.
 const COLD: Way = Way {

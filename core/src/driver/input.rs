@@ -186,7 +186,7 @@ pub enum ChildEvent {
         /// The call's key, copied from the effect.
         call: CallKey,
         /// The reply, or the reason why the instance could not reply.
-        #[serde(deserialize_with = "bounded::any_or_words")]
+        #[serde(deserialize_with = "bounded::any_or_error")]
         reply: Result<Bytes, SmolStr>,
     },
     /// The answer to [`crate::driver::Effect::Alter`]. The core ignores a spec that has another id or exceeds the
@@ -201,7 +201,7 @@ pub enum ChildEvent {
         attempt: u32,
         /// Its state, at most [`crate::config::limits::STATE`] bytes. After an error the instance resumes, and the move
         /// is retried later.
-        #[serde(deserialize_with = "bounded::any_or_words")]
+        #[serde(deserialize_with = "bounded::any_or_error")]
         state: Result<Bytes, SmolStr>,
         /// The unhandled messages from its mailbox, oldest first. They are handled only if they are delivered again.
         queued: Vec<Queued>,

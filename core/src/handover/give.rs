@@ -131,7 +131,7 @@ impl Hub {
         source.took(state);
         (source.stage, source.until) = (Stage::Frozen, until);
         #[cfg(feature = "sabotage")]
-        self.goes_on_handling(step, key, sequence);
+        self.serve_despite_freeze(step, key, sequence);
         step.look_at(key);
     }
 
@@ -361,7 +361,7 @@ impl Hub {
     }
 
     #[cfg(feature = "sabotage")]
-    fn goes_on_handling(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+    fn serve_despite_freeze(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let Some(row) = self.registry.record(key).and_then(Record::mine) else { return };
         if self.is_sabotaged(crate::config::Sabotage::SnapshotBeforeFreeze) {
             let (hub, id, token) = (self.config.id.clone(), key.id.clone(), self.registry.token(row));

@@ -369,7 +369,7 @@ impl Migrations {
     }
 
     /// Whether one more copy may be started to take the place of another.
-    pub(crate) fn may_come(&self, most: usize) -> bool {
+    pub(crate) fn may_start_replacement(&self, most: usize) -> bool {
         self.coming.len() < most
     }
 
@@ -386,7 +386,7 @@ impl Migrations {
     }
 
     /// Frees the budget slots of moves that are stuck, so that they do not block the queues.
-    pub(crate) fn give_up_waiting(&mut self, now: Time) {
+    pub(crate) fn expire_slots(&mut self, now: Time) {
         self.left.retain(|_, until| *until > now);
         self.coming.retain(|_, until| *until > now);
         self.takers.values_mut().for_each(|taker| taker.counts_until = taker.counts_until.filter(|until| *until > now));

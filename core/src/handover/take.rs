@@ -108,7 +108,7 @@ impl Hub {
             () => None,
         };
         if let Some(reason) = refused {
-            if standby && busy && self.is_outdone(key, mark) {
+            if standby && busy && self.is_source_superseded(key, mark) {
                 self.abort_standby(step, key, mark.to);
             }
             return self.answer_transfer(step, key, mark, HandoverStep::Taken(Err(SmolStr::new_static(reason))));
@@ -267,7 +267,7 @@ impl Hub {
     }
 
     /// Whether the source of the state that was taken is gone, or has a lower token than the one that offers now.
-    fn is_outdone(&self, key: &Key, by: Mark<'_>) -> bool {
+    fn is_source_superseded(&self, key: &Key, by: Mark<'_>) -> bool {
         let taken = self.migrations.taker(by.to).and_then(|taker| taker.transfer.as_ref());
         let outdone = |taken: &Transfer| self.token_of(key, &by.target()) > self.token_of(key, &taken.from);
         taken.filter(|taken| taken.stage == TransferStage::Taken(Ok(()))).is_some_and(outdone)

@@ -43,7 +43,7 @@ fn receiving(len: usize, checksum: u64) -> Transfer {
 }
 
 /// Summarizes handover messages as (kind, offset, length).
-fn said(steps: &[HandoverStep]) -> Vec<(&'static str, usize, usize)> {
+fn summarize(steps: &[HandoverStep]) -> Vec<(&'static str, usize, usize)> {
     let short = |step: &HandoverStep| match step {
         HandoverStep::Offer { len, .. } => ("offer", 0, *len as usize),
         HandoverStep::Chunk { offset, bytes } => ("part", *offset as usize, bytes.len()),
@@ -54,48 +54,48 @@ fn said(steps: &[HandoverStep]) -> Vec<(&'static str, usize, usize)> {
 }
 
 #[test]
-fn a_state_goes_as_far_as_it_was_granted_and_again_from_where_it_had_come() {
+fn transfers_respect_the_window_and_resume() {
     let len = 2 * CHUNK + 10;
     let mut source = giving(len);
     assert_eq!(source.bytes_held(), len);
-    assert_eq!(said(&source.next_parts(at(1))), [("offer", 0, len)]);
-    assert_eq!(said(&source.next_parts(at(2))), [], "nothing was granted");
+    assert_eq!(summarize(&source.next_parts(at(1))), [("offer", 0, len)]);
+    assert_eq!(summarize(&source.next_parts(at(2))), [], "nothing was granted");
     assert_eq!(source.deadline(), Some(at(501)));
     source.acknowledged(at(3), 0, CHUNK as u64);
     assert_eq!(source.deadline(), Some(at(501)), "no bytes were acknowledged");
-    assert_eq!(said(&source.next_parts(at(4))), [("part", 0, CHUNK)]);
+    assert_eq!(summarize(&source.next_parts(at(4))), [("part", 0, CHUNK)]);
     source.acknowledged(at(5), CHUNK as u64, u64::MAX);
     assert_eq!(source.deadline(), Some(at(505)));
     source.acknowledged(at(6), 9, 9);
     assert_eq!(source.deadline(), Some(at(505)), "a late acknowledgement changes nothing");
-    assert_eq!(said(&source.next_parts(at(7))), [("part", CHUNK, CHUNK), ("part", 2 * CHUNK, 10)]);
-    assert_eq!(said(&source.repeat(at(507), REPEAT)), [("offer", 0, len)], "a retry begins with the offer");
+    assert_eq!(summarize(&source.next_parts(at(7))), [("part", CHUNK, CHUNK), ("part", 2 * CHUNK, 10)]);
+    assert_eq!(summarize(&source.repeat(at(507), REPEAT)), [("offer", 0, len)], "a retry begins with the offer");
     source.acknowledged(at(508), CHUNK as u64, u64::MAX);
-    assert_eq!(said(&source.next_parts(at(509))), [("part", CHUNK, CHUNK), ("part", 2 * CHUNK, 10)], "resumed");
+    assert_eq!(summarize(&source.next_parts(at(509))), [("part", CHUNK, CHUNK), ("part", 2 * CHUNK, 10)], "resumed");
     source.acknowledged(at(510), u64::MAX, u64::MAX);
     assert_eq!(source.deadline(), Some(at(1_009)), "the last `Ack` does not delay the retry");
-    assert_eq!(said(&source.repeat(at(1_010), REPEAT)), [("offer", 0, len)], "no `Taken` has arrived");
+    assert_eq!(summarize(&source.repeat(at(1_010), REPEAT)), [("offer", 0, len)], "no `Taken` has arrived");
     source.sending.as_mut().unwrap().committed = true;
     assert!(source.is_committed());
-    assert_eq!(said(&source.repeat(at(1_508), REPEAT)), [("commit", 0, 0)]);
+    assert_eq!(summarize(&source.repeat(at(1_508), REPEAT)), [("commit", 0, 0)]);
     assert_eq!(source.deadline(), Some(at(2_008)));
 }
 
 #[test]
-fn an_offer_that_was_lost_is_made_again() {
+fn lost_offers_are_retransmitted() {
     let mut source = giving(3);
     source.next_parts(at(0));
-    assert_eq!(said(&source.repeat(at(500), REPEAT)), [("offer", 0, 3)]);
+    assert_eq!(summarize(&source.repeat(at(500), REPEAT)), [("offer", 0, 3)]);
     assert!(!source.is_committed());
     source.until = Some(at(600));
     assert_eq!(source.deadline(), Some(at(600)));
     assert_eq!(source.state().map(|state| state.len()), Some(3));
     source.drop_state();
-    assert_eq!((source.bytes_held(), said(&source.next_parts(at(501)))), (0, vec![]));
+    assert_eq!((source.bytes_held(), summarize(&source.next_parts(at(501)))), (0, vec![]));
 }
 
 #[test]
-fn messages_to_a_copy_that_moves_are_kept_in_order_up_to_a_number() {
+fn source_buffer_is_ordered_and_bounded() {
     let message = |text: usize| Queued { call: None, payload: Bytes::from(alloc::format!("{text}")) };
     let mut source = freezing();
     assert!((1..=WAITING_MESSAGES).all(|at| source.buffer(message(at))));
@@ -111,7 +111,7 @@ fn messages_to_a_copy_that_moves_are_kept_in_order_up_to_a_number() {
 }
 
 #[test]
-fn parts_are_taken_once_in_order_and_only_what_was_announced() {
+fn chunks_are_accepted_once_in_order() {
     let state = Bytes::from_static(b"0123456789");
     let mut transfer = receiving(10, stable_hash(&state));
     assert_eq!(transfer.progress(), (0, 10));
@@ -127,7 +127,7 @@ fn parts_are_taken_once_in_order_and_only_what_was_announced() {
 }
 
 #[test]
-fn a_state_that_was_changed_on_its_way_is_not_used() {
+fn corrupted_states_are_rejected() {
     let mut transfer = receiving(1, 0);
     transfer.part(0, &Bytes::from_static(b"x"), at(1));
     assert!(matches!(transfer.complete(at(9)), Some(Err(_))));
@@ -136,7 +136,7 @@ fn a_state_that_was_changed_on_its_way_is_not_used() {
 }
 
 #[test]
-fn a_copy_that_merges_gives_up_on_a_silent_sender_and_one_that_stands_by_does_not() {
+fn only_merges_time_out_when_idle() {
     for (stands_by, idle) in [(false, [Some(at(2_000)), Some(at(2_100))]), (true, [None, None])] {
         let mut taker = Taker::new(key("a"), stands_by, 1);
         assert_eq!((taker.deadline(), taker.coming()), (None, 0));
@@ -156,7 +156,7 @@ fn a_copy_that_merges_gives_up_on_a_silent_sender_and_one_that_stands_by_does_no
 }
 
 #[test]
-fn as_many_states_are_asked_for_as_there_is_likely_to_be_room_for() {
+fn snapshot_concurrency_follows_recent_sizes() {
     // Each case lists recent snapshot sizes, and how many snapshots may then be requested at once.
     let mut small_again = vec![4 << 20];
     small_again.extend([0; 5]);
@@ -217,7 +217,7 @@ fn tallies_equal_the_sums_over_all_sources() {
 
 /// An offer is lost with its link, and the regular retransmission would come too late (oracle `DROP`).
 #[test]
-fn a_transfer_is_repeated_at_once_after_a_broken_link() {
+fn transfers_retransmit_at_once_after_reconnect() {
     let mut moves = Migrations::default();
     moves.add_source(1, giving(10));
     assert_eq!(moves.deadline(), Some(at(500)));
@@ -228,7 +228,7 @@ fn a_transfer_is_repeated_at_once_after_a_broken_link() {
 }
 
 #[test]
-fn thousands_of_states_are_offered_again_ever_more_seldom() {
+fn retransmission_interval_grows_with_sources() {
     let mut moves = Migrations::default();
     for (all, times) in [(0, 1), (511, 1), (512, 2), (1_023, 2), (1_024, 3)] {
         (moves.len() as u64..all).for_each(|sequence| moves.add_source(sequence, freezing()));
@@ -237,7 +237,7 @@ fn thousands_of_states_are_offered_again_ever_more_seldom() {
 }
 
 #[test]
-fn no_state_is_taken_while_those_that_are_held_fill_the_room() {
+fn full_memory_budget_blocks_new_states() {
     for (bytes_held, may) in [(ROOM - 1, true), (ROOM, false)] {
         let mut moves = Migrations::default();
         moves.add_source(1, giving(bytes_held));
@@ -253,7 +253,7 @@ fn no_state_is_taken_while_those_that_are_held_fill_the_room() {
 }
 
 #[test]
-fn a_copy_that_nobody_offers_a_state_holds_up_others_for_so_long() {
+fn idle_standbys_release_their_budget_slot() {
     let mut moves = Migrations::default();
     let mut taker = Taker::new(key("a"), true, 1);
     taker.counts_until = Some(at(10));
@@ -263,16 +263,16 @@ fn a_copy_that_nobody_offers_a_state_holds_up_others_for_so_long() {
     assert!(moves.may_stand_by(1, true), "kept states have a separate budget");
     moves.wait(Room::StandBy, &key("b"));
     assert_eq!(moves.deadline(), Some(at(10)));
-    moves.give_up_waiting(at(9));
+    moves.expire_slots(at(9));
     assert!(!moves.may_stand_by(1, false));
-    moves.give_up_waiting(at(10));
+    moves.expire_slots(at(10));
     assert!(moves.may_stand_by(1, false) && moves.stands_by(1));
     assert_eq!(moves.deadline(), None);
 }
 
 /// Avoids a deadlock: a child's owner may wait for a yielding copy, while local moves wait for that same owner.
 #[test]
-fn copies_that_yield_wait_for_no_child_that_moves() {
+fn yielding_copies_never_wait_for_moves() {
     for stage in [Stage::Freezing, Stage::Frozen, Stage::Ending, Stage::Kept] {
         for yields in [false, true] {
             let mut moves = Migrations::default();
@@ -287,7 +287,7 @@ fn copies_that_yield_wait_for_no_child_that_moves() {
 }
 
 #[test]
-fn children_that_left_count_until_they_arrive_or_for_so_long() {
+fn leave_slots_free_on_arrival_or_timeout() {
     let mut moves = Migrations::default();
     moves.leaves(&key("a"), at(10));
     moves.leaves(&key("b"), at(20));
@@ -295,30 +295,30 @@ fn children_that_left_count_until_they_arrive_or_for_so_long() {
     assert_eq!(moves.deadline(), None, "no child waits for a slot");
     moves.wait(Room::Leave, &key("c"));
     assert_eq!(moves.deadline(), Some(at(10)));
-    moves.give_up_waiting(at(9));
+    moves.expire_slots(at(9));
     assert!(!moves.may_leave(2));
-    moves.give_up_waiting(at(10));
+    moves.expire_slots(at(10));
     assert!(moves.may_leave(2) && !moves.may_leave(1));
     moves.arrived(&key("b"));
     assert!(moves.may_leave(1));
 }
 
 #[test]
-fn copies_that_take_the_place_of_others_count_until_they_are_up_or_for_so_long() {
+fn replacement_slots_free_on_start_or_timeout() {
     let mut moves = Migrations::default();
     moves.comes(1, at(10));
     moves.comes(2, at(20));
-    assert!(moves.may_come(3) && !moves.may_come(2));
-    moves.give_up_waiting(at(9));
-    assert!(!moves.may_come(2));
-    moves.give_up_waiting(at(10));
-    assert!(moves.may_come(2) && !moves.may_come(1));
+    assert!(moves.may_start_replacement(3) && !moves.may_start_replacement(2));
+    moves.expire_slots(at(9));
+    assert!(!moves.may_start_replacement(2));
+    moves.expire_slots(at(10));
+    assert!(moves.may_start_replacement(2) && !moves.may_start_replacement(1));
     moves.came(2);
-    assert!(moves.may_come(1));
+    assert!(moves.may_start_replacement(1));
 }
 
 #[test]
-fn children_wait_for_room_of_one_sort_and_the_first_is_taken_first() {
+fn each_budget_has_a_fifo_queue() {
     let mut moves = Migrations::default();
     assert!(moves.is_empty());
     ["c", "a", "c", "b"].iter().for_each(|id| moves.wait(Room::Start, &key(id)));
@@ -353,7 +353,7 @@ fn deadlines_expire_on_time() {
 }
 
 #[test]
-fn taken_states_and_abandoned_standbys_are_remembered_until_the_copy_ends() {
+fn handover_history_lasts_until_the_copy_ends() {
     let mut moves = Migrations::default();
     let token = |counter| crate::id::Token { lineage: 0, counter, node: target(0).0.node, boot: target(0).0.boot };
     let given =
@@ -381,7 +381,7 @@ fn taken_states_and_abandoned_standbys_are_remembered_until_the_copy_ends() {
 }
 
 #[test]
-fn a_copy_that_stood_still_in_vain_is_spared_ever_longer_until_it_ends() {
+fn back_off_doubles_after_long_freezes() {
     let mut moves = Migrations::default();
     assert!(!moves.had_long_freeze(1));
     assert_eq!([1, 2, 4, 8, 16, 32, 32].map(Duration::from_secs), [(); 7].map(|()| moves.count_long_freeze(1)));
@@ -392,7 +392,7 @@ fn a_copy_that_stood_still_in_vain_is_spared_ever_longer_until_it_ends() {
 }
 
 #[test]
-fn states_to_merge_come_in_turn_and_of_one_copy_the_last_counts() {
+fn newest_offer_of_each_source_wins() {
     let offer = |of, attempt| Offer { from: target(of), attempt, len: 1, checksum: 0, why: StateUse::Handover };
     let mut moves = Migrations::default();
     (0..=OFFERS as u64).for_each(|of| moves.defer(1, offer(of, 1)));
@@ -403,7 +403,7 @@ fn states_to_merge_come_in_turn_and_of_one_copy_the_last_counts() {
 }
 
 #[test]
-fn a_state_that_is_not_offered_any_more_is_not_merged() {
+fn withdrawn_offers_are_not_merged() {
     let offer = |of| Offer { from: target(of), attempt: 1, len: 1, checksum: 0, why: StateUse::Handover };
     let mut moves = Migrations::default();
     [5, 6, 7].into_iter().for_each(|of| moves.defer(1, offer(of)));

@@ -65,7 +65,7 @@ impl Hub {
             Room::Yield => self.migrations.may_take_one(most, true),
             Room::StandBy => self.migrations.may_stand_by(most, false),
             Room::Inherit => self.migrations.may_stand_by(most, true),
-            Room::Start => self.migrations.may_come(most),
+            Room::Start => self.migrations.may_start_replacement(most),
             Room::Leave => self.migrations.may_leave(most),
         }
     }

@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_score_weighs_four_things_and_caps_each() {
+    fn score_weights_and_caps_each_metric() {
         let full = LoadSample { cpu_permille: 9_999, run_queue: 500, children: 99_999, memory_bytes: u64::MAX };
         assert_eq!(full.score(), 1_000_000);
         let half = LoadSample { cpu_permille: 500, run_queue: 50, children: 5_000, memory_bytes: 1 << 29 };
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn of_equals_the_first_by_name_is_next() {
+    fn balancer_breaks_ties_by_name() {
         let (options, names) = (LoadBalancer::default(), ["a", "b", "c"].map(node));
         let refs: Vec<&NodeId> = names.iter().collect();
         let mut balancer = Balancer::default();

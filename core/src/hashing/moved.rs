@@ -219,7 +219,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
         #[test]
-        fn the_shortcut_for_few_nodes_agrees_with_the_full_comparison(
+        fn few_nodes_shortcut_matches_full_comparison(
             stay in prop::collection::vec((0..6_u8, 0..3_u32), 0..5),
             went in prop::collection::vec((10..13_u8, 0..3_u32), 0..3),
             came in prop::collection::vec((11..16_u8, 0..3_u32), 0..3),

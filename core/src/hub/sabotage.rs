@@ -113,7 +113,7 @@ impl Hub {
     }
 
     /// Injects `Chatter`, `LookAround` or `Shout` on each tick.
-    pub(crate) fn talk_too_much(&mut self, step: &mut Step<'_>) {
+    pub(crate) fn inject_tick_defects(&mut self, step: &mut Step<'_>) {
         if self.is_sabotaged(Sabotage::Chatter) {
             let memory = HubMessage::Memory(self.wire_memory(step.now));
             (0..32).for_each(|_| self.send_to_all(step, &memory));

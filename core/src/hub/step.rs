@@ -162,7 +162,7 @@ impl Hub {
     pub(crate) fn finish(&mut self, step: &mut Step<'_>, tick: bool, only_ticks: bool) {
         self.stop_locked(step);
         self.join(step);
-        self.leave_in_time(step);
+        self.resume_deferred_leave(step);
         // Before new work: the other members wait for this node's mark, and drop it if that takes too long.
         self.continue_claiming(step);
         self.request_slice(step);
@@ -199,11 +199,11 @@ impl Hub {
         if self.is_sabotaged(crate::config::Sabotage::NeverRest) {
             return true;
         }
-        let waiting = !self.work.is_empty() || self.has_requests_to_look_at() || self.has_moves_to_begin();
+        let waiting = !self.work.is_empty() || self.has_requests_to_process() || self.has_moves_to_begin();
         (self.replication.owes_acks() && self.outbox.is_empty())
             || self.quorum.is_locking()
             || self.has_claims_to_publish()
-            || self.placement.moves.on_the_way.has_more_to_look_at()
+            || self.placement.moves.on_the_way.has_unchecked_moves()
             || (waiting && !self.is_congested())
     }
 

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_call_overtakes_large_ones_to_other_children_only() {
+    fn small_calls_overtake_only_other_children() {
         let mut bulk = Bulk::default();
         for (child, weight) in [("a", LARGE), ("b", LARGE), ("a", 64), ("c", 64), ("c", LARGE), ("c", 64)] {
             call(&mut bulk, child, weight);
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn no_call_falls_so_far_behind_that_it_looks_like_a_duplicate() {
+    fn overtaken_calls_stay_within_duplicate_window() {
         let mut bulk = Bulk::default();
         (0..16).for_each(|_| call(&mut bulk, "large", LARGE));
         (0..20_000).for_each(|_| call(&mut bulk, "small", 64));

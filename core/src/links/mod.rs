@@ -33,7 +33,7 @@ use stream::{Stage, Stream};
 /// The limit on queued outgoing bytes for one peer.
 const OUTBOUND_BYTES: usize = 8 << 20;
 /// The limit on accepted connections that have not finished their handshake.
-const STRANGERS: usize = 128;
+const MAX_HANDSHAKES: usize = 128;
 
 /// The driver's next job on its sockets.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,7 +93,7 @@ impl Links {
     /// close it.
     pub fn accepted(&mut self, now: Time, node: &Node) -> Option<LinkId> {
         let is_stranger = |stream: &&Stream| stream.dialled.is_none() && matches!(stream.stage, Stage::Opening(_));
-        if self.streams.values().filter(is_stranger).count() >= STRANGERS {
+        if self.streams.values().filter(is_stranger).count() >= MAX_HANDSHAKES {
             return None;
         }
         let (config, nonce) = self.credentials(now, node);

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_probe_goes_before_all_that_waits_in_bulk() {
+    fn probes_overtake_bulk_messages() {
         let mut queue = SendQueue::new(8 * KIB);
         for _ in 0..4 {
             queue.enqueue(Lane::Bulk, swim(KIB));
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn over_the_mark_bulk_is_dropped_until_it_has_drained_and_probes_still_go() {
+    fn congestion_drops_bulk_but_not_probes() {
         let mut queue = SendQueue::new(4 * KIB);
         let push = |queue: &mut SendQueue| queue.enqueue(Lane::Bulk, swim(KIB));
         assert_eq!([(); 4].map(|()| push(&mut queue)), [Pushed::Queued; 4]);

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_links_the_one_that_the_smaller_name_opened_stays() {
+    fn link_dialled_by_smaller_name_wins() {
         assert_eq!(offered(&[("z", 1, true), ("z", 1, false)]), [true, false], "ours came first, we are smaller");
         assert_eq!(offered(&[("z", 1, false), ("z", 1, true)]), [true, true], "ours came second, we are smaller");
         assert_eq!(offered(&[("a", 1, true), ("a", 1, false)]), [true, true], "theirs came second, they are smaller");
@@ -113,13 +113,13 @@ mod tests {
     }
 
     #[test]
-    fn of_two_links_that_one_side_opened_that_side_chooses() {
+    fn dialling_side_chooses_between_its_links() {
         assert_eq!(offered(&[("z", 1, true), ("z", 1, true)]), [true, false]);
         assert_eq!(offered(&[("z", 1, false), ("z", 1, false)]), [true, true]);
     }
 
     #[test]
-    fn a_newer_incarnation_replaces_an_older_one_and_never_the_other_way_round() {
+    fn link_to_newer_incarnation_wins() {
         assert_eq!(offered(&[("z", 1, true), ("z", 2, false), ("z", 1, true)]), [true, true, false]);
     }
 }

@@ -182,7 +182,9 @@ impl Hub {
     /// This node's boot was raised. Its existing pids and dots keep the old one.
     pub(crate) fn raised(&mut self, step: &mut Step<'_>, me: Member) {
         self.registry.rename_me(me.clone());
-        self.part.incarnations.meet(&me.node, Incarnation { boot: me.boot, mints: self.part.mints, forgotten: false });
+        self.part
+            .incarnations
+            .meet(&me.node, Incarnation { boot: me.boot, mints: self.part.start_boot, forgotten: false });
         self.me = me;
         self.part.forgotten_by.clear();
         self.refresh_view(step);

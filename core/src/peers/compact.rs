@@ -116,15 +116,15 @@ impl Hub {
     /// node has closed the boot that these starts carry, which means that this node's clock was set back.
     pub(crate) fn mint_above(&mut self, closed: Boot) {
         let member = |boot| Member { node: self.me.node.clone(), boot };
-        let former = member(self.part.mints);
+        let former = member(self.part.start_boot);
         // The stride depends on the incarnation, because the next one may begin with the same disk and an equally wrong
         // clock.
         let stride = 1 + (self.me.boot.0 & 0xf_ffff);
         let new = member(Boot(closed.0.max(self.me.boot.0).saturating_add(stride)));
-        self.part.mints = new.boot;
+        self.part.start_boot = new.boot;
         self.part
             .incarnations
-            .meet(&self.me.node, Incarnation { boot: self.me.boot, mints: self.part.mints, forgotten: false });
+            .meet(&self.me.node, Incarnation { boot: self.me.boot, mints: self.part.start_boot, forgotten: false });
         self.outbox.close();
         let Some((live, known_as)) = self.registry.rename_origin(&former, &new) else { return };
         for (key, dot) in live {

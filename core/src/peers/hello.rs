@@ -25,7 +25,7 @@ impl Hub {
             config,
             terms: WireTerms { protocol: self.protocol_for_hello(), ..terms },
             phase,
-            minted: self.part.minted,
+            minted: self.part.pid_boot,
             position,
             told,
             answer,

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn lives_are_joined_in_any_order() {
+    fn incarnations_merge_in_any_order() {
         let to_wire =
             [("a", incarnation(1, 1)), ("a", incarnation(3, 2)), ("a", incarnation(3, 3)), ("b", incarnation(5, 5))];
         let of = |order: &[usize]| {
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_forgotten_life_is_past_and_a_later_one_is_not() {
+    fn forgetting_spares_later_incarnations() {
         let mut incarnations = Incarnations::default();
         incarnations.meet(&node("a"), incarnation(3, 2));
         assert!(incarnations.forget(&node("b")).is_none());
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn all_have_acknowledged_when_they_have_seen_the_same_and_know_the_same_lives() {
+    fn acknowledgements_require_matching_digests() {
         let mut incarnations = Incarnations::default();
         for name in ["a", "b", "c"] {
             incarnations.meet(&node(name), incarnation(1, 1));
@@ -202,7 +202,7 @@ mod tests {
     }
     /// A node that did not fit into the table may have seen more dots, and its acknowledgement would not be awaited.
     #[test]
-    fn nothing_is_acknowledged_by_all_where_not_all_are_remembered() {
+    fn full_table_prevents_unanimous_acknowledgement() {
         let mut incarnations = Incarnations::default();
         incarnations.meet(&node("me"), incarnation(1, 1));
         for at in 1..MAX_NAMES {

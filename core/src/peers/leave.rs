@@ -20,8 +20,8 @@ impl Hub {
             return;
         }
         // While a joiner needs it, this node stays ready, and its children move like any others.
-        self.part.is_to_leave = self.phase == Phase::Ready && self.is_needed();
-        if self.part.is_to_leave {
+        self.part.leave_deferred = self.phase == Phase::Ready && self.is_needed();
+        if self.part.leave_deferred {
             return;
         }
         let joining = core::mem::replace(&mut self.phase, Phase::Leaving) == Phase::Joining;
@@ -36,8 +36,8 @@ impl Hub {
     }
 
     /// Begins a deferred leave once no joiner needs this node.
-    pub(crate) fn leave_in_time(&mut self, step: &mut Step<'_>) {
-        if self.part.is_to_leave && !self.is_needed() {
+    pub(crate) fn resume_deferred_leave(&mut self, step: &mut Step<'_>) {
+        if self.part.leave_deferred && !self.is_needed() {
             self.leave(step);
         }
     }
@@ -77,7 +77,7 @@ impl Hub {
     /// Begins the second round of the goodbye by broadcasting `Leaving` again. The first round's acknowledgements show
     /// that all calls to this node have arrived; the second's show that its answers have.
     pub(crate) fn send_goodbye(&mut self) {
-        if self.phase == Phase::Leaving && !self.part.parted && self.is_empty_for_all() {
+        if self.phase == Phase::Leaving && !self.part.parted && self.is_idle_and_acknowledged() {
             self.part.parted = true;
             self.outbox.phase(Phase::Leaving);
         }
@@ -88,31 +88,31 @@ impl Hub {
     #[must_use]
     pub fn has_left(&self) -> bool {
         let locked = self.phase == Phase::Leaving && self.quorum.locked && self.supervisor.is_empty();
-        locked || (self.part.parted && self.is_empty_for_all())
+        locked || (self.part.parted && self.is_idle_and_acknowledged())
     }
 
     /// Whether nothing runs here, and all changes are sent and acknowledged.
-    fn is_empty_for_all(&self) -> bool {
+    fn is_idle_and_acknowledged(&self) -> bool {
         self.has_ended()
             && !self.has_changes_to_send()
             && self.in_flight() == 0
             && !self.is_needed()
-            && (self.has_nobody_to_undo_at() || !self.requests.may_undo())
+            && (self.all_partners_leave() || !self.requests.may_undo())
     }
 
     /// Whether all partners leave too, so that no start can come up that would need a rollback.
-    fn has_nobody_to_undo_at(&self) -> bool {
+    fn all_partners_leave(&self) -> bool {
         !self.part.lost_peer_while_leaving && self.partners().all(|peer| peer.phase == Some(Phase::Leaving))
     }
 
     /// Whether this leaving node runs no instance and will start none, and no member waits for a state that it keeps.
     pub(crate) fn has_ended(&self) -> bool {
         let ended = self.view.is_complete() && self.work.is_empty() && self.supervisor.is_empty();
-        ended || (self.supervisor.runs_none() && self.nobody_stays())
+        ended || (self.supervisor.runs_none() && self.all_peers_leave())
     }
 
     /// Whether all members leave, so that none is left to complete a view or take a kept state.
-    fn nobody_stays(&self) -> bool {
+    fn all_peers_leave(&self) -> bool {
         !self.part.lost_peer_while_leaving && self.peers.values().all(|peer| peer.phase == Some(Phase::Leaving))
     }
 }

@@ -25,8 +25,8 @@ const SEARCH: Duration = Duration::from_secs(3);
 /// The state of this node's participation in a hub, from joining to leaving.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Participation {
-    minted: Boot,
-    mints: Boot,
+    pid_boot: Boot,
+    start_boot: Boot,
     incarnations: Incarnations,
     /// A later boot of this node's name, known to another member or a disk. The node must raise its boot above it.
     outlived: Option<Boot>,
@@ -37,7 +37,7 @@ pub(crate) struct Participation {
     /// Most members have forgotten this incarnation, so it has withdrawn.
     has_withdrawn: bool,
     /// The node was asked to leave, but defers that while a joiner needs it.
-    is_to_leave: bool,
+    leave_deferred: bool,
     /// The node is leaving, runs nothing, and has begun the second round of its goodbye.
     parted: bool,
     /// A member that was not leaving was lost after this node began to leave. It may come back.
@@ -61,14 +61,14 @@ impl Participation {
         let mut incarnations = Incarnations::default();
         incarnations.meet(&me.node, Incarnation { boot: me.boot, mints: me.boot, forgotten: false });
         Self {
-            minted: me.boot,
-            mints: me.boot,
+            pid_boot: me.boot,
+            start_boot: me.boot,
             incarnations,
             outlived: None,
             forgotten_by: BTreeSet::new(),
             forgotten_at: now,
             has_withdrawn: false,
-            is_to_leave: false,
+            leave_deferred: false,
             parted: false,
             lost_peer_while_leaving: false,
             searches_until: (!alone).then(|| now + SEARCH),
@@ -81,14 +81,14 @@ impl Participation {
     }
 
     /// The boot that this incarnation began with: the one in its pids and tokens.
-    pub(crate) fn minted(&self) -> Boot {
-        self.minted
+    pub(crate) fn pid_boot(&self) -> Boot {
+        self.pid_boot
     }
 
     /// The boot in the starts that this node declares. It differs from the boot in its pids if other nodes had already
     /// closed that one.
-    pub(crate) fn mints(&self) -> Boot {
-        self.mints
+    pub(crate) fn start_boot(&self) -> Boot {
+        self.start_boot
     }
 
     /// The newest incarnation of each name that has taken part.

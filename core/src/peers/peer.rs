@@ -34,7 +34,7 @@ pub(crate) struct Peer {
     /// The peer's settings, according to its last hello.
     pub(crate) terms: Option<Terms>,
     /// The peer has yet to acknowledge this node's settings, so hellos are repeated.
-    pub(crate) is_untold: bool,
+    pub(crate) needs_settings: bool,
     /// The settings that keep the peer from sharing the hub, once `ConfigMismatch` has reported them.
     pub(crate) mismatch: Option<Vec<Difference>>,
     /// The peer has finished joining a hub with incompatible settings.
@@ -78,7 +78,7 @@ impl Peer {
             phase: None,
             attributes: Attributes::default(),
             terms: None,
-            is_untold: false,
+            needs_settings: false,
             mismatch: None,
             has_other_settings: false,
             refused: false,
@@ -184,7 +184,7 @@ impl Peer {
 
     /// When to repeat the hello.
     pub(crate) fn hello_deadline(&self) -> Option<Time> {
-        (!self.is_accepted() || self.is_untold).then_some(self.hello_at)
+        (!self.is_accepted() || self.needs_settings).then_some(self.hello_at)
     }
 
     /// Makes the next hello due at once and resets its back-off, because the hello's content has changed.

@@ -76,7 +76,7 @@ impl Hub {
     /// # Errors
     /// The reason why the node is not ready.
     pub fn readiness(&self) -> Result<(), NotReady> {
-        if self.phase == Phase::Leaving || self.part.is_to_leave || self.part.has_withdrawn {
+        if self.phase == Phase::Leaving || self.part.leave_deferred || self.part.has_withdrawn {
             return Err(NotReady::Leaving);
         }
         if self.quorum.locked && (self.part.was_ready.0 || self.lacks_members()) {

@@ -68,7 +68,7 @@ pub(super) fn decide(claims: &[Claim<'_>], targets: &[&NodeId], how: How) -> Sev
         child.place();
     }
     if how.one_active {
-        child.cast_roles();
+        child.assign_roles();
     } else {
         child.activate();
     }
@@ -134,7 +134,7 @@ impl<'a> Child<'a> {
         match (&serving[..], &kept[..]) {
             ([_, surplus @ ..], _) if !surplus.is_empty() => self.end_surplus(surplus),
             _ if !self.grants.is_empty() => {}
-            ([], []) => self.start_afresh(),
+            ([], []) => self.start_without_state(),
             ([], [latest, older @ ..]) => self.pass_on(latest, older),
             ([one, ..], []) => self.move_serving(one),
             ([one, ..], kept) => self.absorb(one, kept),
@@ -150,7 +150,7 @@ impl<'a> Child<'a> {
     }
 
     /// Handles a child with no serving copy and no kept state. A standby may already have received a state.
-    fn start_afresh(&mut self) {
+    fn start_without_state(&mut self) {
         match (&self.all(Standby)[..], self.all(Starting).is_empty()) {
             ([], _) => self.free().into_iter().for_each(|node| self.grant(node, Act::Run)),
             ([heir], true) => self.grant(heir.node, Act::Serve),
@@ -208,7 +208,7 @@ impl<'a> Child<'a> {
 
     /// Keeps exactly one copy active. An active copy stays active; without one, the first target that is not failing is
     /// promoted.
-    fn cast_roles(&mut self) {
+    fn assign_roles(&mut self) {
         let is_active = |claim: &Claim<'_>| claim.stamp.role == Role::Active;
         for claim in self.all(Running).into_iter().filter(|claim| is_active(claim)).skip(1) {
             self.grant(claim.node, Act::Demote);

@@ -17,9 +17,9 @@ pub(super) struct Decision {
     start: Option<Dot>,
     grants: Several<Grant>,
     /// The targets differ from the owners, or are too few. A pin may fix that, as may a later view with the same ring.
-    is_makeshift: bool,
+    is_provisional: bool,
     /// A member that runs a start which this node has not seen.
-    knows_more: Option<NodeId>,
+    unseen_start_on: Option<NodeId>,
 }
 
 impl Decision {
@@ -39,10 +39,10 @@ impl Hub {
         if self.acts_alone() {
             // Members start and end their copies without grants, so only role changes are granted.
             decision.grants.retain(|grant| matches!(grant.act, Act::Promote | Act::Demote));
-        } else if let Some(node) = decision.knows_more.as_ref().filter(|_| self.view.is_complete()) {
+        } else if let Some(node) = decision.unseen_start_on.as_ref().filter(|_| self.view.is_complete()) {
             self.replication.pulls.want(node);
         }
-        if decision.is_makeshift && self.view.is_complete() {
+        if decision.is_provisional && self.view.is_complete() {
             if self.pin(step, key) {
                 return None;
             }
@@ -114,8 +114,9 @@ impl Hub {
     pub(super) fn decision(&self, key: &Key) -> Decision {
         let Some(record) = self.registry.record(key) else { return Decision::default() };
         let is_unknown = |row: &&Row| !record.has(row.dot()) && !self.registry.context().covers(row.dot());
-        let knows_more = record.theirs(&self.registry).find(is_unknown).map(|row| self.registry.node_of(row).clone());
-        let Some(subject) = record.subject(key) else { return Decision { knows_more, ..Decision::default() } };
+        let unseen_start_on =
+            record.theirs(&self.registry).find(is_unknown).map(|row| self.registry.node_of(row).clone());
+        let Some(subject) = record.subject(key) else { return Decision { unseen_start_on, ..Decision::default() } };
 
         let claims = self.claims(record);
         let wanted = self.wanted(&subject, &claims);
@@ -123,8 +124,8 @@ impl Hub {
         let grants = decide(&claims, &targets, self.how(record));
         #[cfg(feature = "sabotage")]
         let grants = self.decide_wrongly(&claims, &wanted, self.how(record)).unwrap_or(grants);
-        let is_makeshift = targets != wanted.owners || targets.len() < wanted.copies;
-        Decision { start: record.winner().map(|start| start.dot), grants, is_makeshift, knows_more }
+        let is_provisional = targets != wanted.owners || targets.len() < wanted.copies;
+        Decision { start: record.winner().map(|start| start.dot), grants, is_provisional, unseen_start_on }
     }
 
     pub(super) fn claims(&self, record: &Record) -> Several<Claim<'_>> {

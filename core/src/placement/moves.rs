@@ -32,7 +32,7 @@ pub(crate) struct Moving {
 
 /// The moves that operators have requested on this node, by start. Each step checks a few, round-robin.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct OnTheWay {
+pub(crate) struct PendingMoves {
     moving: BTreeMap<Dot, Moving>,
     deadlines: BTreeSet<(Time, Dot)>,
     /// The round-robin cursor, and how many moves are left to check since the last input.
@@ -40,7 +40,7 @@ pub(crate) struct OnTheWay {
     left: usize,
 }
 
-impl OnTheWay {
+impl PendingMoves {
     /// Adds a move. Returns the earlier move of the same start, which it supersedes.
     pub(crate) fn insert(&mut self, moving: Moving) -> Option<Moving> {
         let (dot, deadline) = (moving.dot, moving.deadline);
@@ -59,12 +59,12 @@ impl OnTheWay {
     }
 
     /// Schedules all moves for a check, since an input may have unblocked any of them.
-    pub(crate) fn look_at_all(&mut self) {
+    pub(crate) fn recheck_all(&mut self) {
         self.left = self.moving.len();
     }
 
     /// Whether any move is still scheduled for a check.
-    pub(crate) fn has_more_to_look_at(&self) -> bool {
+    pub(crate) fn has_unchecked_moves(&self) -> bool {
         self.left > 0
     }
 
@@ -100,7 +100,7 @@ impl OnTheWay {
 /// The operator requests in progress on this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Moves {
-    pub(crate) on_the_way: OnTheWay,
+    pub(crate) on_the_way: PendingMoves,
     /// The callers that wait for this node's drain, with their deadlines.
     pub(crate) draining: Vec<(RequestId, Time)>,
 }

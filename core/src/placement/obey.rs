@@ -85,7 +85,7 @@ impl Hub {
         if self.drop_handover(step, key, mine) {
             return;
         }
-        let act = act.filter(|act| !self.would_yield_in_vain(key, mine, act));
+        let act = act.filter(|act| !self.yields_to_ending_copy(key, mine, act));
         if self.migrations.source(sequence).is_some() {
             return self.follow(step, key, sequence, act);
         }
@@ -107,7 +107,7 @@ impl Hub {
 
     /// Whether a grant would end a serving copy in favour of another that is itself ending. The home withdraws such a
     /// grant when it sees the other copy end.
-    fn would_yield_in_vain(&self, key: &Key, mine: &Row, act: &Act) -> bool {
+    fn yields_to_ending_copy(&self, key: &Key, mine: &Row, act: &Act) -> bool {
         matches!(act, Act::Keep { yields: true } | Act::End(StopReason::Superseded))
             && mine.state == RowState::Running
             && self.way(key).hands_over

@@ -57,7 +57,7 @@ impl Hub {
         if !Room::ALL.into_iter().any(|room| self.migrations.has_waiting_for(room)) {
             return;
         }
-        self.migrations.give_up_waiting(step.now);
+        self.migrations.expire_slots(step.now);
         for room in Room::ALL {
             for _ in 0..16 {
                 if !self.migrations.has_waiting_for(room) || !self.has_room_to(room) {

@@ -159,8 +159,8 @@ impl Hub {
     /// Advances a few moves, and answers those that have finished. Any input may unblock any move, so an input restarts
     /// the pass. A tick only continues a pass that is under way.
     pub(crate) fn advance_moves(&mut self, step: &mut Step<'_>, is_only_a_tick: bool) {
-        if !is_only_a_tick || !self.placement.moves.on_the_way.has_more_to_look_at() {
-            self.placement.moves.on_the_way.look_at_all();
+        if !is_only_a_tick || !self.placement.moves.on_the_way.has_unchecked_moves() {
+            self.placement.moves.on_the_way.recheck_all();
         }
         for dot in self.placement.moves.on_the_way.next(self.config.few()) {
             let Some(mut moving) = self.placement.moves.on_the_way.remove(dot) else { continue };

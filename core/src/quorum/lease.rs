@@ -190,7 +190,7 @@ impl Lease {
     }
 
     /// Takes a lease without asking a quorum. For a node that has served under a rule without leases until now.
-    pub(crate) fn take_unasked(&mut self, now: Time) {
+    pub(crate) fn take_without_round(&mut self, now: Time) {
         self.until = Some(now + self.spans.lease);
     }
 
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_counts_from_the_asking() {
+    fn lease_runs_from_the_request_time() {
         let mut lease = lease();
         assert!(lease.is_due(at(0)));
         let round = lease.ask(at(0), None);
@@ -280,7 +280,7 @@ mod tests {
 
     /// A lost answer must not delay a view by a third of a lease.
     #[test]
-    fn a_round_is_soon_followed_by_the_next_while_it_has_yet_to_confirm_something() {
+    fn unconfirmed_rounds_repeat_sooner() {
         let mut lease = Lease::new(Spans::new(Duration::from_secs(30), Duration::ZERO, Duration::ZERO, 0));
         lease.ask(at(0), Some(Confirm { epoch: 1, ballot: 1, lineage: 0 }));
         assert_eq!(lease.deadline(true), Some(at(500)));
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_to_former_rounds_and_refusals_count_nothing() {
+    fn stale_answers_and_refusals_grant_nothing() {
         let mut lease = lease();
         let first = lease.ask(at(0), None);
         let second = lease.ask(at(1_000), None);
@@ -311,7 +311,7 @@ mod tests {
 
     /// A member that never took part is not counted in the quorum's size, so its grant must not count either.
     #[test]
-    fn grants_of_a_member_that_never_took_part_do_not_count() {
+    fn grants_from_uncounted_members_are_ignored() {
         let mut lease = lease();
         let round = lease.ask(at(0), None);
         lease.answered(&node("b"), round, yes());
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_grant_is_over_when_lease_stop_and_pause_are() {
+    fn fence_covers_lease_stop_and_pause() {
         let mut lease = lease();
         let fence = lease.spans().fence;
         assert!(fence > Duration::from_secs(9) && fence < Duration::from_millis(9_010));
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_release_takes_no_later_grant_back() {
+    fn stale_release_keeps_later_grants() {
         let mut lease = lease();
         lease.give(&member("b"), 7, at(0));
         lease.released(&member("b"), 6);

@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_join_by_the_maximum_and_a_reset_outdoes_them() {
+    fn largest_size_wins_until_a_reset() {
         let (mut one, mut other) = (Memory::new(3), Memory::new(1));
         other.grow(5);
         assert!(one.join(other.known()) && !one.join(other.known()));
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_is_promised_to_one_name_and_given_up_for_members_alone() {
+    fn place_is_promised_to_one_newcomer() {
         let mut memory = Memory::new(0);
         memory.admit(&node("a"));
         memory.admit(&node("b"));
@@ -269,7 +269,7 @@ mod tests {
 
     /// Counted twice, a newcomer would keep the last place from another one.
     #[test]
-    fn a_promised_name_that_becomes_a_member_takes_one_place() {
+    fn admitted_newcomer_takes_only_one_place() {
         let mut memory = Memory::new(0);
         let promised = Member { node: node("c"), boot: Boot(1) };
         assert!(memory.gives_place(&promised, 1, 3, 0));
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_another_epoch_or_beyond_the_most_are_not_taken_over() {
+    fn stale_and_excess_names_are_not_merged() {
         let mut memory = Memory::new(0);
         let names = [node("a"), node("b"), node("c")];
         memory.join_names(0, &names, 2);

@@ -123,7 +123,7 @@ impl Quorum {
     /// Whether this node needs a lease to serve. A static quorum without `startup_confirm` needs one only after the
     /// quorum was first held; the other rules with leases need one from the start.
     pub(crate) fn is_leased(&self) -> bool {
-        self.needed().is_some() && (!self.admits_unasked() || self.seen)
+        self.needed().is_some() && (!self.admits_without_promise() || self.seen)
     }
 
     /// How long a lost member counts against the quorum.
@@ -153,7 +153,7 @@ impl Quorum {
         let enough = self.needed().is_some_and(|needed| self.connected >= needed);
         // A node that had enough members and lost them is no longer starting up, even without a first lease.
         let begins = !self.seen && (enough || !self.met);
-        (self.admits_unasked() && begins)
+        (self.admits_without_promise() && begins)
             || self.lease.is_released()
             || (self.verdict(now) == Verdict::Held
                 && (!self.is_leased() || (self.standing == Standing::Counted && self.lease.is_held(now))))
@@ -222,7 +222,7 @@ impl Quorum {
     }
 
     /// Whether members admit newcomers without a quorum's promise, although the number of names is limited.
-    pub(crate) fn admits_unasked(&self) -> bool {
+    pub(crate) fn admits_without_promise(&self) -> bool {
         matches!(self.partition, Partition::StaticQuorum { startup_confirm: false, .. })
     }
 

@@ -248,7 +248,7 @@ impl Hub {
         let mark = self.quorum.marked.map_or(0, |mark| mark.number);
         let standing = match self.quorum.standing {
             Standing::Counted if !counts || !self.has_taken_part() => Standing::Waited,
-            Standing::Counted => self.answers_as(step, from, round),
+            Standing::Counted => self.standing_for(step, from, round),
             standing => standing,
         };
         let known = self.quorum.memory.known();
@@ -262,7 +262,7 @@ impl Hub {
 
     /// The standing that this node reports to an asker: `Counted` only if the asker has or gets a place. Newcomers are
     /// ordered by name, so that all members promise the last place to the same one.
-    fn answers_as(&mut self, step: &mut Step<'_>, from: &Member, round: u64) -> Standing {
+    fn standing_for(&mut self, step: &mut Step<'_>, from: &Member, round: u64) -> Standing {
         let wants = |peer: &&Peer| peer.phase == Some(Phase::Joining) && peer.member.node < from.node;
         let memory = &self.quorum.memory;
         let behind = self.peers.values().filter(wants).filter(|peer| !memory.has_place(&peer.member.node)).count();
@@ -322,7 +322,7 @@ impl Hub {
         if news {
             if self.quorum.memory.known().epoch != epoch {
                 self.admit_members();
-                self.ask_rule();
+                self.evaluate_custom_rule();
             }
             self.review(step);
             // The new memory may have room for names that were rejected before.
@@ -362,7 +362,10 @@ impl Hub {
         let most = self.quorum.names_to_learn();
         // Trust only members' lists, since an outsider may wrongly consider itself a member. Names of absent nodes are
         // skipped.
-        if self.quorum.admits_unasked() && theirs.names.len() >= most && self.quorum.memory.names().contains(from) {
+        if self.quorum.admits_without_promise()
+            && theirs.names.len() >= most
+            && self.quorum.memory.names().contains(from)
+        {
             let here = theirs.names.iter().filter(|name| **name == self.me.node || self.peers.contains_key(*name));
             self.quorum.memory.settle_names(theirs.known.epoch, here, most);
         }
@@ -400,14 +403,14 @@ impl Hub {
         if !self.quorum.is_one_too_many(&self.me.node) {
             self.admit_members();
         }
-        self.ask_rule();
+        self.evaluate_custom_rule();
         if self.quorum.needed().is_some() && self.quorum.memory.names().len() > names {
             self.send_to_all(step, &HubMessage::Memory(self.wire_memory(step.now)));
         }
     }
 
     /// Evaluates the custom rule on the view's members and the lost ones.
-    fn ask_rule(&mut self) {
+    fn evaluate_custom_rule(&mut self) {
         let Partition::Custom(rule) = &self.config.partition else { return };
         let members = self.view.members().iter().filter(|(_, seat)| seat.counts());
         let members: Vec<Member> = members.map(|(node, seat)| Member { node: node.clone(), boot: seat.boot }).collect();
@@ -440,7 +443,7 @@ impl Hub {
         // Otherwise a node that learns the size but only some names would compute too small a quorum.
         let names = self.quorum.memory.names().len();
         self.quorum.memory.grow(u32::try_from(names).unwrap_or(u32::MAX));
-        self.ask_rule();
+        self.evaluate_custom_rule();
         self.send_to_all(step, &HubMessage::Reset(self.wire_memory(step.now)));
         self.review(step);
         self.refresh_view(step);

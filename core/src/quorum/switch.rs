@@ -93,7 +93,7 @@ impl Quorum {
         } else if takes_part {
             (self.seen, self.met) = (true, true);
             if !was_leased && !self.locked {
-                self.lease.take_unasked(now);
+                self.lease.take_without_round(now);
             }
         }
     }

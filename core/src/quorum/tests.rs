@@ -46,7 +46,7 @@ fn answers(quorum: &mut Quorum, now: Time, standings: &[Standing]) {
 }
 
 #[test]
-fn a_node_begins_locked_where_a_quorum_is_to_be_confirmed_and_waits_if_it_may_have_been_there_before() {
+fn confirmed_quorum_starts_locked_and_restarts_waiting() {
     let cases = [
         (fixed(2, false), false, Standing::Counted),
         (fixed(2, true), true, Standing::Waiting),
@@ -62,7 +62,7 @@ fn a_node_begins_locked_where_a_quorum_is_to_be_confirmed_and_waits_if_it_may_ha
 }
 
 #[test]
-fn without_confirmation_a_node_serves_until_it_has_met_enough_and_then_needs_them_and_a_lease() {
+fn unconfirmed_quorum_applies_once_first_reached() {
     let (now, mut quorum) = (Time::from_millis(1), quorum(fixed(2, false)));
     assert!(quorum.may_serve(now) && !quorum.is_leased());
     quorum.count(1);
@@ -80,7 +80,7 @@ fn without_confirmation_a_node_serves_until_it_has_met_enough_and_then_needs_the
 }
 
 #[test]
-fn a_confirmed_quorum_takes_enough_members_a_lease_and_a_node_that_counts() {
+fn serving_needs_members_lease_and_standing() {
     for partition in [fixed(2, true), largest(3, true)] {
         let (now, mut quorum) = (Time::from_millis(1), quorum(partition));
         quorum.count(2);
@@ -99,7 +99,7 @@ fn a_confirmed_quorum_takes_enough_members_a_lease_and_a_node_that_counts() {
 }
 
 #[test]
-fn losses_count_against_a_dynamic_quorum_until_they_are_old() {
+fn dynamic_quorum_counts_only_recent_losses() {
     let mut quorum = quorum(dynamic());
     quorum.count(1);
     assert!(quorum.may_serve(Time::ZERO) && !quorum.is_leased());
@@ -125,7 +125,7 @@ impl crate::strategy::Tolerate for Rule {
 }
 
 #[test]
-fn a_rule_of_ones_own_has_the_last_word() {
+fn custom_rule_decides_the_verdict() {
     let mut quorum = quorum(Partition::Custom(alloc::sync::Arc::new(Rule)));
     assert!(quorum.may_serve(Time::ZERO));
     quorum.custom = Verdict::Lost;
@@ -133,7 +133,7 @@ fn a_rule_of_ones_own_has_the_last_word() {
 }
 
 #[test]
-fn the_cluster_is_as_large_as_it_is_known_to_be_or_as_its_names_are_many() {
+fn cluster_size_covers_all_known_names() {
     let (mut grows, mut stays) = (quorum(largest(1, true)), quorum(largest(1, false)));
     for quorum in [&mut grows, &mut stays] {
         assert_eq!(quorum.needed(), Some(1));
@@ -145,7 +145,7 @@ fn the_cluster_is_as_large_as_it_is_known_to_be_or_as_its_names_are_many() {
 }
 
 #[test]
-fn new_names_are_members_as_far_as_two_quorums_cannot_miss_each_other() {
+fn admission_keeps_quorums_overlapping() {
     // A quorum of two allows at most three names.
     let mut quorum = quorum(fixed(2, true));
     quorum.admit(&name("a"));
@@ -164,7 +164,7 @@ fn new_names_are_members_as_far_as_two_quorums_cannot_miss_each_other() {
 }
 
 #[test]
-fn a_node_is_one_too_many_where_all_places_are_taken_by_others() {
+fn node_is_surplus_when_places_are_full() {
     let mut quorum = quorum(fixed(2, true));
     ["a", "b"].iter().for_each(|member| quorum.admit(&name(member)));
     assert!(!quorum.is_one_too_many(&name("me")));
@@ -176,7 +176,7 @@ fn a_node_is_one_too_many_where_all_places_are_taken_by_others() {
 }
 
 #[test]
-fn places_are_counted_where_the_number_of_names_is_fixed() {
+fn only_fixed_size_rules_limit_places() {
     let asks = |quorum: &mut Quorum, of: &str| quorum.gives_place(&Member { node: name(of), boot: Boot(1) }, 1, 0);
     for (partition, counts) in [(fixed(2, true), true), (largest(3, false), true), (largest(3, true), false)] {
         let mut quorum = quorum(partition);
@@ -189,7 +189,7 @@ fn places_are_counted_where_the_number_of_names_is_fixed() {
 }
 
 #[test]
-fn no_more_names_are_learnt_than_can_be_members() {
+fn learned_names_are_capped_by_the_rule() {
     let cases = [
         (largest(3, true), limits::MEMBERS),
         (largest(3, false), 3),
@@ -204,7 +204,7 @@ fn no_more_names_are_learnt_than_can_be_members() {
 /// A restarted node has forgotten its grants. It counts again once a quorum has answered it, or once all possible names
 /// have waited.
 #[test]
-fn a_node_that_has_waited_recovers_by_a_quorum_or_by_all_names() {
+fn recovery_needs_a_quorum_or_all_names() {
     // The quorum is three of five names. Each case: peers that count, peers that have waited, whether an operator has
     // reset, and the expected recovery.
     let cases = [
@@ -226,10 +226,10 @@ fn a_node_that_has_waited_recovers_by_a_quorum_or_by_all_names() {
         // Add a peer that answers `Waiting`. Then there may be too many nodes, and another may have been promised this
         // node's place.
         answers(&mut quorum, Time::ZERO, &[standings.clone(), alloc::vec![Standing::Waiting]].concat());
-        let told = recovery.filter(|recovery| *recovery == Recovery::FromQuorum || reset_by_operator);
+        let expected = recovery.filter(|recovery| *recovery == Recovery::FromQuorum || reset_by_operator);
         assert_eq!(
             quorum.recovers(&name("me"), &others[..4]),
-            told,
+            expected,
             "{counted} count, {waited} have waited, one waits"
         );
         answers(&mut quorum, Time::ZERO, &standings);
@@ -237,10 +237,10 @@ fn a_node_that_has_waited_recovers_by_a_quorum_or_by_all_names() {
         // An absent name may be part of a quorum elsewhere, so it prevents recovery by all names.
         quorum.memory.admit(&name("me"));
         assert_eq!(quorum.recovers(&name("me"), &others[..4]), recovery);
-        let told = recovery.filter(|recovery| *recovery == Recovery::FromQuorum || reset_by_operator);
-        assert_eq!(quorum.recovers(&name("me"), &others), told, "five others come first");
+        let expected = recovery.filter(|recovery| *recovery == Recovery::FromQuorum || reset_by_operator);
+        assert_eq!(quorum.recovers(&name("me"), &others), expected, "five others come first");
         quorum.memory.admit(&name("missing"));
-        assert_eq!(quorum.recovers(&name("me"), &others[..4]), told, "{counted} count, {waited} have waited");
+        assert_eq!(quorum.recovers(&name("me"), &others[..4]), expected, "{counted} count, {waited} have waited");
     }
     // After an operator's reset only one of the waiting nodes may take the last place.
     let mut quorum = quorum(fixed(3, true));
@@ -251,7 +251,7 @@ fn a_node_that_has_waited_recovers_by_a_quorum_or_by_all_names() {
 }
 
 #[test]
-fn a_node_asks_for_leases_once_it_takes_part_or_has_waited() {
+fn rounds_begin_after_joining_or_waiting() {
     let mut quorum = quorum(fixed(2, true));
     for (standing, by_itself, in_the_hub) in
         [(Standing::Counted, false, true), (Standing::Waited, true, true), (Standing::Waiting, false, false)]
@@ -266,7 +266,7 @@ fn a_node_asks_for_leases_once_it_takes_part_or_has_waited() {
 }
 
 #[test]
-fn the_next_thing_to_do_is_the_first_of_all() {
+fn quorum_deadline_is_the_earliest_timer() {
     let (began, mark) = (Time::from_millis(7), Time::from_millis(5));
     let mut quorum = begun(fixed(2, true), false, began);
     let waits = began + quorum.lease.spans().fence;
@@ -282,7 +282,7 @@ fn the_next_thing_to_do_is_the_first_of_all() {
 
 /// After the fence, a lost node's lease must be over on both nodes' clocks, however they drift.
 #[test]
-fn a_fence_outlasts_lease_stop_and_pause_by_what_two_clocks_can_differ() {
+fn fence_allows_for_clock_drift() {
     let [lease, stop, pause] = [3, 5, 1].map(Duration::from_secs);
     for (drift, micros) in [(0, 9_000_001), (200, 9_003_601), (100_000, 11_000_001), (500_000, 27_000_001)] {
         let spans = Spans::new(lease, stop, pause, drift);
@@ -292,7 +292,7 @@ fn a_fence_outlasts_lease_stop_and_pause_by_what_two_clocks_can_differ() {
 }
 
 #[test]
-fn grants_to_two_lives_of_a_name_are_two() {
+fn grants_are_tracked_per_incarnation() {
     let mut lease = quorum(fixed(2, true)).lease;
     let [first, second] = [1, 2].map(|boot| Member { node: name("a"), boot: Boot(boot) });
     lease.give(&first, 3, Time::ZERO);
@@ -303,7 +303,7 @@ fn grants_to_two_lives_of_a_name_are_two() {
 }
 
 #[test]
-fn a_lease_that_is_over_is_nothing_to_wait_for() {
+fn expired_lease_has_no_deadline() {
     let mut quorum = quorum(fixed(2, true));
     let confirm = Confirm { epoch: 1, ballot: 3, lineage: 4 };
     quorum.lease.ask(Time::ZERO, Some(confirm));
@@ -318,7 +318,7 @@ fn a_lease_that_is_over_is_nothing_to_wait_for() {
 }
 
 #[test]
-fn a_memory_only_grows_and_losses_are_kept_as_long_as_they_count() {
+fn memory_is_monotonic_and_keeps_recent_losses() {
     let mut memory = Memory::new(0);
     for (ballot, known) in [(5, 5), (3, 5), (u64::MAX, tokens::MOST)] {
         memory.record(ballot);

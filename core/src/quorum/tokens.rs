@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_grow_within_a_ballot_and_from_ballot_to_ballot() {
+    fn tokens_grow_within_and_across_ballots() {
         assert_eq!(next(0, 0), Some(1));
         assert_eq!(next(3, 0), Some(first(3)));
         assert_eq!(next(3, first(3) + 7), Some(first(3) + 8));

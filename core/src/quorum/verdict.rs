@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn every_count_of_up_to_nine() {
+    fn verdicts_match_the_reference_rules() {
         let mut rules = alloc::vec![Partition::Divergence, most()];
         rules.extend((1..=9).map(fixed));
         rules.extend((1..=100).map(dynamic));
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn any_two_quorums_of_a_safe_size_have_a_member_in_common() {
+    fn safe_quorums_always_overlap() {
         for quorum in 1..=512 {
             let names = most_names(&fixed(quorum), 0).unwrap();
             assert!(2 * grants(&fixed(quorum), 0).unwrap() > names);

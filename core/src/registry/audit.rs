@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_not_as_it_is_counted_or_folded_is_found() {
+    fn audit_detects_every_inconsistency() {
         type Wrong = fn(&mut Registry, &Key, Dot);
         let wrongs: [(&str, Wrong); 8] = [
             ("declared children", |registry, _, _| registry.declared += 1),

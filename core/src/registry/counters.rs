@@ -67,7 +67,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_a_set(steps in proptest::collection::vec((0..8, prop_oneof![0..200_u64, u64::MAX - 2..]), 0..100)) {
+        fn counters_behave_like_a_set(steps in proptest::collection::vec((0..8, prop_oneof![0..200_u64, u64::MAX - 2..]), 0..100)) {
             let (mut counters, mut set) = (Counters::default(), BTreeSet::new());
             for (step, counter) in steps {
                 prop_assert_eq!(counters.contains(counter), set.contains(&counter));

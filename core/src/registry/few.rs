@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_a_list() {
+    fn few_behaves_like_a_list() {
         let mut few = Few::default();
         few.push(2);
         few.insert(0, 1);

@@ -254,7 +254,7 @@ mod tests {
 
     #[cfg(feature = "buggify")]
     #[test]
-    fn an_index_that_is_lost_or_given_twice_is_found() {
+    fn audit_detects_lost_or_duplicate_indices() {
         let mut registry = registry();
         declare(&mut registry, &member(1), 1, "a");
         assert!(registry.origins.is_whole());
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn lives_that_are_closed_take_no_room_once_nothing_carries_them() {
+    fn unreferenced_closed_incarnations_are_reclaimed() {
         let mut registry = registry();
         let (key, dot) = declare(&mut registry, &member(1), 1, "a");
         for boot in 2..200 {
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn starts_go_on_under_another_life() {
+    fn renaming_an_origin_keeps_its_starts() {
         let mut registry = registry();
         let (key, dot) = declare(&mut registry, &member(5), 3, "a");
         let (other, rival) = declare(&mut registry, &member(7), 3, "a");

@@ -264,7 +264,7 @@ mod tests {
 
     /// A member's rows are capped, so that it cannot exhaust the others' memory. Its existing rows may still change.
     #[test]
-    fn rows_beyond_a_hosts_quota_are_not_taken() {
+    fn rows_beyond_the_quota_are_rejected() {
         let member = |node: &str| Member { node: NodeId::new(node).unwrap(), boot: Boot(1) };
         let mut registry = Registry::new(member("n1"), Boot(1));
         let host = registry.add_host(member("n2"), Boot(1));

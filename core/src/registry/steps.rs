@@ -38,7 +38,7 @@ fn given(version: u64, node: &str) -> Assignment {
 
 /// Nodes of different releases compare these digests. If one changes, their comparisons never find agreement.
 #[test]
-fn digests_are_what_they_always_were() {
+fn digests_are_stable_across_releases() {
     let mut registry = registry();
     assert_eq!((registry.declared_digest(), registry.is_empty()), (0, true));
     let (a, first) = declare(&mut registry, &member("n", 5), 1, "a");
@@ -53,7 +53,7 @@ fn digests_are_what_they_always_were() {
 }
 
 #[test]
-fn buckets_are_all_hashes_in_order() {
+fn buckets_partition_the_hash_space() {
     for bucket in 0..BUCKETS {
         let from = (bucket as u64) << 54;
         assert_eq!(Registry::bucket_range(bucket), (from, from | ((1 << 54) - 1)));
@@ -61,7 +61,7 @@ fn buckets_are_all_hashes_in_order() {
 }
 
 #[test]
-fn children_whose_owners_are_more_than_a_matter_of_the_ring_are_counted() {
+fn pins_and_labels_count_as_exceptions() {
     let (mut registry, by) = (registry(), member("n", 1));
     let (a, plain) = declare(&mut registry, &by, 1, "a");
     assert!(!registry.has_exceptions());
@@ -79,7 +79,7 @@ fn children_whose_owners_are_more_than_a_matter_of_the_ring_are_counted() {
 }
 
 #[test]
-fn assignments_ahead_of_their_starts_wait_for_them() {
+fn early_assignments_wait_for_their_starts() {
     let (mut registry, by) = (registry(), member("n", 1));
     let first = dot(&mut registry, &by, 1);
     for (version, node) in [(2, "x"), (3, "y"), (1, "z")] {
@@ -100,7 +100,7 @@ fn assignments_ahead_of_their_starts_wait_for_them() {
 }
 
 #[test]
-fn only_so_many_assignments_wait_for_their_starts() {
+fn early_assignments_are_bounded() {
     let (mut registry, by) = (registry(), member("n", 1));
     for counter in 1..=4_100 {
         let early = dot(&mut registry, &by, counter);
@@ -110,7 +110,7 @@ fn only_so_many_assignments_wait_for_their_starts() {
 }
 
 #[test]
-fn a_listing_ends_before_the_child_that_is_too_much() {
+fn listings_respect_size_and_entry_limits() {
     let (mut registry, by) = (registry(), member("n", 1));
     let mut children: Vec<(Key, Dot)> =
         ["a", "b", "c", "d"].into_iter().zip(1..).map(|(id, at)| declare(&mut registry, &by, at, id)).collect();
@@ -123,24 +123,24 @@ fn a_listing_ends_before_the_child_that_is_too_much() {
         assert_eq!(part.to, children.get(count).map_or(u64::MAX, |(next, _)| next.hash - 1));
         (part.seen.len(), part.unseen.len())
     };
-    let (unseen, nobody) = (16 + spec("a").size(), Context::default());
+    let (unseen, empty) = (16 + spec("a").size(), Context::default());
     for most in 1..=4 {
-        assert_eq!(listed(&registry, &nobody, usize::MAX, most), (0, most));
+        assert_eq!(listed(&registry, &empty, usize::MAX, most), (0, most));
         assert_eq!(listed(&registry, &seen, usize::MAX, most), (1, most - 1));
-        assert_eq!(listed(&registry, &nobody, unseen * most, 9), (0, most));
-        assert_eq!(listed(&registry, &nobody, unseen * most + 1, 9), (0, 4.min(most + 1)));
+        assert_eq!(listed(&registry, &empty, unseen * most, 9), (0, most));
+        assert_eq!(listed(&registry, &empty, unseen * most + 1, 9), (0, 4.min(most + 1)));
         assert_eq!(listed(&registry, &seen, 10 + unseen * most, 9), (1, 3.min(most)));
         assert_eq!(listed(&registry, &seen, 11 + unseen * most, 9), (1, 3.min(most + 1)));
     }
     let (first, of_first) = children[0].clone();
     registry.assign(&first, of_first, given(1, "m"));
     let assigned = unseen + given(1, "m").size() + 1 + 10;
-    assert_eq!(listed(&registry, &nobody, assigned, 9), (0, 1));
-    assert_eq!(listed(&registry, &nobody, assigned + 1, 9), (0, 2));
+    assert_eq!(listed(&registry, &empty, assigned, 9), (0, 1));
+    assert_eq!(listed(&registry, &empty, assigned + 1, 9), (0, 2));
 }
 
 #[test]
-fn a_running_copy_is_shown_after_its_start_is_removed() {
+fn running_copies_stay_visible_after_removal() {
     let (mut registry, by) = (registry(), member("n", 1));
     let (a, start) = declare(&mut registry, &by, 1, "a");
     let host = registry.add_host(by.clone(), Boot(7));
@@ -164,7 +164,7 @@ fn a_running_copy_is_shown_after_its_start_is_removed() {
 }
 
 #[test]
-fn a_later_instance_or_a_later_token_of_the_same_is_newer() {
+fn rows_order_by_sequence_then_token() {
     let start = dot(&mut registry(), &member("n", 1), 1);
     let row = |(sequence, lineage, token)| Row::new(1, start, sequence, lineage, token);
     for (other, newer) in
@@ -175,7 +175,7 @@ fn a_later_instance_or_a_later_token_of_the_same_is_newer() {
 }
 
 #[test]
-fn rows_of_a_host_that_is_gone_are_swept_by_and_by_and_its_index_goes_to_another() {
+fn sweeping_frees_a_retired_hosts_index() {
     let (mut registry, by) = (registry(), member("n", 1));
     let (gone, stays) = (registry.add_host(by.clone(), Boot(1)), registry.add_host(member("o", 1), Boot(1)));
     let start = dot(&mut registry, &by, 1);
@@ -202,7 +202,7 @@ fn rows_of_a_host_that_is_gone_are_swept_by_and_by_and_its_index_goes_to_another
 }
 
 #[test]
-fn an_index_that_a_closed_life_had_knows_nothing_of_its_next_owner() {
+fn reused_origin_indices_start_clean() {
     let mut registry = registry();
     let (a, start) = declare(&mut registry, &member("n", 1), 1, "a");
     assert!(!registry.is_closed(start));
@@ -228,7 +228,7 @@ fn an_index_that_a_closed_life_had_knows_nothing_of_its_next_owner() {
 }
 
 #[test]
-fn only_lives_of_which_something_was_seen_are_past() {
+fn unseen_incarnations_are_not_past() {
     let mut registry = registry();
     registry.origin(&member("n", 1)).unwrap();
     assert!(registry.past(|_| 0, |_| true).is_empty());
@@ -237,13 +237,13 @@ fn only_lives_of_which_something_was_seen_are_past() {
 }
 
 #[test]
-fn no_more_lives_are_remembered_than_there_is_room_for() {
+fn remembered_incarnations_are_bounded() {
     let mut registry = registry();
     assert_eq!((0..60_002).filter(|boot| registry.origin(&member("n", *boot)).is_some()).count(), 60_000);
 }
 
 #[test]
-fn a_start_that_goes_on_under_another_life_stays_before_those_that_are_later_still() {
+fn renamed_start_still_outranks_later_ones() {
     let mut registry = registry();
     let (a, first) = declare(&mut registry, &member("n", 5), 1, "a");
     declare(&mut registry, &member("n", 7), 1, "a");
@@ -252,7 +252,7 @@ fn a_start_that_goes_on_under_another_life_stays_before_those_that_are_later_sti
 }
 
 #[test]
-fn a_node_that_is_raised_keeps_the_boot_in_its_pids() {
+fn raised_boot_does_not_change_pids() {
     let mut registry = registry();
     registry.rename_me(member("me", 9));
     assert_eq!(registry.host(ME).member, member("me", 9));
@@ -260,14 +260,14 @@ fn a_node_that_is_raised_keeps_the_boot_in_its_pids() {
 }
 
 #[test]
-fn a_mark_of_a_start_holds_its_life_and_its_number() {
+fn dots_pack_origin_and_counter() {
     let last = Dot::new(3, u64::MAX);
     assert_eq!((last.origin(), last.counter()), (3, Dot::END - 1));
     assert_eq!(alloc::format!("{:?}", Dot::new(2, 9)), "Dot(2, 9)");
 }
 
 #[test]
-fn contexts_that_differ_have_different_numbers() {
+fn different_contexts_have_different_digests() {
     let (mut prints, mut count) = (alloc::collections::BTreeSet::new(), 0);
     let mut note = |change: &dyn Fn(&mut Context)| {
         let mut context = Context::default();

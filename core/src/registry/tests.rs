@@ -237,7 +237,7 @@ proptest! {
     /// stop never revives the start. After complete comparisons, all replicas hold exactly the starts that no stop
     /// observed.
     #[test]
-    fn replicas_agree_on_what_no_stop_observed(ops in prop::collection::vec(op(), 1..60)) {
+    fn replicas_converge_on_unstopped_starts(ops in prop::collection::vec(op(), 1..60)) {
         let mut world = World::new();
         for op in ops {
             world.run(op);
@@ -274,7 +274,7 @@ proptest! {
 
     /// The result does not depend on arrival order. Neither does the winner among concurrent starts.
     #[test]
-    fn merging_commutes_and_repeats(ops in prop::collection::vec(op(), 1..40), order in any::<u64>()) {
+    fn merging_is_commutative_and_idempotent(ops in prop::collection::vec(op(), 1..40), order in any::<u64>()) {
         let mut world = World::new();
         for op in ops {
             world.run(op);
@@ -299,7 +299,7 @@ proptest! {
 
 /// A joining node receives rows before starts. A listing requested meanwhile must still visit few records.
 #[test]
-fn a_listing_looks_at_no_more_than_it_may_where_little_is_declared() {
+fn listings_bound_the_records_visited() {
     let member = |name| Member { node: NodeId::new(name).unwrap(), boot: Boot(1) };
     let mut registry = Registry::new(member("n1"), Boot(1));
     let host = registry.add_host(member("n2"), Boot(1));

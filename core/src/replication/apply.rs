@@ -226,7 +226,7 @@ impl Hub {
 
     pub(crate) fn is_mine(&self, dot: Dot) -> bool {
         let origin = self.registry.origin_of(dot);
-        origin.node == self.me.node && origin.boot == self.part.mints()
+        origin.node == self.me.node && origin.boot == self.part.start_boot()
     }
 
     /// Records a token, so that this node issues only higher ones.

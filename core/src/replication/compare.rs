@@ -365,7 +365,7 @@ impl Hub {
         let mut context = Context::default();
         for seen in &wire.seen {
             if seen.upto == ALL && seen.origin.boot <= Boot::MAX {
-                if seen.origin.node == self.me.node && seen.origin.boot >= self.part.mints() {
+                if seen.origin.node == self.me.node && seen.origin.boot >= self.part.start_boot() {
                     self.mint_above(seen.origin.boot);
                 }
                 self.registry.close_in(&mut context, &seen.origin.node, seen.origin.boot);
@@ -378,7 +378,7 @@ impl Hub {
             for &counter in seen.beyond.iter().filter(|counter| **counter < Dot::END) {
                 context.insert(Dot::new(origin, counter));
             }
-            if seen.origin.node == self.me.node && seen.origin.boot == self.part.mints() {
+            if seen.origin.node == self.me.node && seen.origin.boot == self.part.start_boot() {
                 // This node may have forgotten its own starts (no disk, and a reused boot). Never reuse their counters.
                 let last = seen.beyond.last().copied().unwrap_or(0).max(seen.upto);
                 self.replication.counter = self.replication.counter.max(last.min(Dot::END - 1));
@@ -402,12 +402,12 @@ mod tests {
 
     /// A new stream needs a new comparison, since the peer may have started a copy in between (oracle S14).
     #[test]
-    fn a_comparison_from_before_a_new_stream_does_not_count() {
+    fn new_stream_requires_a_new_comparison() {
         let member = |name| Member { node: NodeId::new(name).unwrap(), boot: Boot(2) };
         let mut hub = Hub::new(HubConfig::new(HubId::new("h").unwrap()), member("n1"), false, Time::ZERO).unwrap();
         let mut now = Time::ZERO;
         // Feeds one input to the hub. Returns the round number of the comparison that the hub requests, if any.
-        let mut hear = |hub: &mut Hub, input| {
+        let mut feed = |hub: &mut Hub, input| {
             let mut effects = Effects::new();
             now += core::time::Duration::from_millis(1);
             hub.step(now, input, &mut effects);
@@ -418,8 +418,8 @@ mod tests {
                 _ => None,
             })
         };
-        let said = |body| HubInput::Message { from: member("n2"), body };
-        let same = |round| said(HubMessage::Same { round, context: WireContext::default() });
+        let from_peer = |body| HubInput::Message { from: member("n2"), body };
+        let same = |round| from_peer(HubMessage::Same { round, context: WireContext::default() });
         let hello = Hello {
             config: hub.config().digest(),
             terms: Default::default(),
@@ -432,11 +432,11 @@ mod tests {
             memory: WireMemory::default(),
             known: None,
         };
-        hear(&mut hub, HubInput::MemberUp(member("n2")));
-        let first = hear(&mut hub, said(HubMessage::Hello(hello))).unwrap();
+        feed(&mut hub, HubInput::MemberUp(member("n2")));
+        let first = feed(&mut hub, from_peer(HubMessage::Hello(hello))).unwrap();
         let batch = Batch { snapshot: Snapshot::Last, phase: Some(Phase::Ready), ..Batch::default() };
-        hear(&mut hub, said(HubMessage::Batch { epoch: 1, number: 0, batch: Arc::new(batch) }));
-        let next = hear(&mut hub, same(first)).unwrap();
-        assert_eq!(hear(&mut hub, same(next)), None, "one more comparison, and no third");
+        feed(&mut hub, from_peer(HubMessage::Batch { epoch: 1, number: 0, batch: Arc::new(batch) }));
+        let next = feed(&mut hub, same(first)).unwrap();
+        assert_eq!(feed(&mut hub, same(next)), None, "one more comparison, and no third");
     }
 }

@@ -258,7 +258,7 @@ mod tests {
 
     /// A stop of a child with many starts must not overflow a batch's table of origins.
     #[test]
-    fn no_batch_refers_to_more_members_than_fit_into_it() {
+    fn origin_tables_never_overflow() {
         let member = |at: u64| Member { node: NodeId::new("n1").unwrap(), boot: Boot(at) };
         let mut registry = Registry::new(member(1), Boot(1));
         let config = HubConfig::new(HubId::new("hub").unwrap());
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_changes_are_told_at_once_and_many_in_steps() {
+    fn broadcasts_are_paced_after_a_burst() {
         let mut pace = Pace::default();
         let mut sent = Vec::new();
         for now in (0..4_000).map(|step| Time(1_000_000 + step)) {

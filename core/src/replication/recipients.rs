@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn told_members_are_remembered_and_nobody_else() {
+    fn reached_set_survives_encoding() {
         let mut reached = Reached::empty(10);
         reached.add(0);
         reached.add(9);
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rumor_that_all_pass_on_reaches_all_in_logarithmically_many_steps() {
+    fn rumors_spread_in_logarithmic_steps() {
         for salt in 0..50 {
             let everybody = names(100);
             let mut reached = Reached::empty(100);

@@ -16,7 +16,7 @@ impl Hub {
     /// Starts a save of the declared children. Nothing changes.
     #[must_use]
     pub fn begin_saving(&self) -> Saving {
-        let by = Member { node: self.me.node.clone(), boot: self.part.mints() };
+        let by = Member { node: self.me.node.clone(), boot: self.part.start_boot() };
         Saving { by, contexts: self.whole_context(), next: Some(0) }
     }
 
@@ -171,7 +171,7 @@ mod tests {
 
     /// A node must not return to a token lineage that an operator's reset has ended (oracle S5).
     #[test]
-    fn tokens_before_the_first_lease_have_the_saved_lineage() {
+    fn early_tokens_use_the_saved_lineage() {
         let partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: false };
         let config = HubConfig { partition, ..HubConfig::new(HubId::new("demo").unwrap()) };
         let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(9) };
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_part_is_rejected_and_changes_nothing() {
+    fn invalid_parts_are_rejected_without_effect() {
         let part = saved();
         let mut other = hub("other", 9);
         assert!(matches!(restore(&mut other, &part), Err(RestoreError::OtherHub { .. })));
@@ -231,7 +231,7 @@ mod tests {
 
     /// Stopped children could return if incarnations beyond the first 4,096 were not saved.
     #[test]
-    fn a_large_context_is_saved_in_several_parts() {
+    fn large_contexts_span_several_parts() {
         let member = |at: u64| Member { node: NodeId::new(alloc::format!("gone{at}")).unwrap(), boot: Boot(1 + at) };
         let mut hub = hub("demo", 7);
         let seen = |at, upto, beyond| WireSeen { origin: member(at), upto, beyond };
@@ -257,7 +257,7 @@ mod tests {
     /// and a new child only if a later part has it. All parts name the same author, even if its boot for new starts is
     /// raised.
     #[test]
-    fn a_child_changed_between_two_parts_is_saved_old_or_new() {
+    fn saving_tolerates_changes_between_parts() {
         let mut hub = hub("demo", 7);
         let id = hub.config().id.clone();
         let start = |hub: &mut Hub, name: &str| {
@@ -292,7 +292,7 @@ mod tests {
     }
     /// If two incarnations created equal dots, each would treat the other's starts as removed.
     #[test]
-    fn two_lives_with_one_disk_and_a_clock_that_is_behind_mint_apart() {
+    fn incarnations_sharing_a_disk_mint_distinct_dots() {
         let by = Member { node: NodeId::new("n1").unwrap(), boot: Boot(50) };
         let seen = Vec::from([WireSeen { origin: by.clone(), upto: u64::MAX, beyond: Vec::new() }]);
         let context = WireContext { seen, ..WireContext::default() };

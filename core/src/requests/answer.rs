@@ -133,9 +133,9 @@ impl Hub {
 
     /// Queues the unprocessed rest of an expired request, unless this node is leaving or locked: after a lock, a stop
     /// could hit a newer start. A rollback names the exact starts to remove, so it always continues.
-    fn leave_rest(&mut self, number: Number) {
+    fn queue_rest(&mut self, number: Number) {
         if self.requests.is_undoing(number) || (self.phase != Phase::Leaving && !self.quorum.locked) {
-            self.requests.leave_rest(number);
+            self.requests.queue_rest(number);
         }
     }
 
@@ -165,7 +165,7 @@ impl Hub {
             }
             Some(Open::Start(start)) => {
                 let recorded = self.is_recorded(start.op);
-                self.leave_rest(number);
+                self.queue_rest(number);
                 if let Some(Open::Start(start)) = self.requests.get_mut(number)
                     && !recorded
                 {
@@ -175,7 +175,7 @@ impl Hub {
             }
             Some(Open::Stop(stop)) => {
                 let confirmed = self.is_confirmed(stop.op);
-                self.leave_rest(number);
+                self.queue_rest(number);
                 // A new claim may have appeared after the last known one ended.
                 self.recheck_stop(number);
                 self.answer_stop(step, number, confirmed);

@@ -101,7 +101,7 @@ impl Hub {
             // A joining node does not know the declared set yet.
             let may_be = self.phase == Phase::Joining || record.is_some_and(|record| record.is_declared());
             let declared = call.pid.is_none() && may_be;
-            return self.let_wait(step, &key, number, declared);
+            return self.queue_or_reject(step, &key, number, declared);
         };
         let (host, sequence, token) = (row.host, row.sequence, row.token);
         let to = self.registry.host(host).member.clone();
@@ -139,7 +139,7 @@ impl Hub {
         }
     }
 
-    fn let_wait(&mut self, step: &mut Step<'_>, key: &Key, number: u64, declared: bool) {
+    fn queue_or_reject(&mut self, step: &mut Step<'_>, key: &Key, number: u64, declared: bool) {
         let error = if !declared {
             CallError::NotFound(key.id.clone())
         } else if self.calls.wait(key, number) {

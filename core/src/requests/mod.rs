@@ -355,7 +355,7 @@ impl Requests {
     }
 
     /// Queues the unprocessed rest of a request, ahead of all later requests.
-    pub(crate) fn leave_rest(&mut self, number: Number) {
+    pub(crate) fn queue_rest(&mut self, number: Number) {
         if let Some(rest) = self.open.get(&number).and_then(Open::rest) {
             self.insert_first(rest);
         }
@@ -419,7 +419,7 @@ impl Requests {
     }
 
     /// Records that all children of a request have been processed.
-    pub(crate) fn is_looked_through(&mut self, number: Number) {
+    pub(crate) fn mark_processed(&mut self, number: Number) {
         self.no_longer_busy(number);
         self.touched.insert(number);
     }

@@ -85,7 +85,7 @@ impl Hub {
 
     /// Whether a request can proceed. A joining node waits, since its start could supersede a child that it does not
     /// know yet. A locked hub only rolls back.
-    pub(crate) fn has_requests_to_look_at(&self) -> bool {
+    pub(crate) fn has_requests_to_process(&self) -> bool {
         let may = |number| !self.quorum.locked || self.requests.is_undoing(number);
         self.phase != Phase::Joining && self.requests.next_busy().is_some_and(may)
     }
@@ -93,14 +93,14 @@ impl Hub {
     /// Processes a bounded number of the open requests' children. Pauses while a member cannot keep up.
     pub(crate) fn request_slice(&mut self, step: &mut Step<'_>) {
         let mut left = self.config.slice();
-        while left > 0 && self.has_requests_to_look_at() {
+        while left > 0 && self.has_requests_to_process() {
             let Some(number) = self.requests.next_busy().filter(|_| !self.is_congested()) else { return };
             let looked = match self.requests.get(number) {
                 Some(Open::Start(start)) if start.checked.is_some() => self.check_slice(step, number, left),
                 Some(Open::Start(_)) => self.mint_slice(step, number, left),
                 Some(Open::Stop(_)) => self.stop_slice(step, number, left),
                 None => {
-                    self.requests.is_looked_through(number);
+                    self.requests.mark_processed(number);
                     continue;
                 }
             };
@@ -133,7 +133,7 @@ impl Hub {
     }
 
     fn mint_slice(&mut self, step: &mut Step<'_>, number: Number, most: usize) -> usize {
-        let me = Member { node: self.me.node.clone(), boot: self.part.mints() };
+        let me = Member { node: self.me.node.clone(), boot: self.part.start_boot() };
         let Some(origin) = self.registry.origin(&me) else { return most };
         let Some(Open::Start(start)) = self.requests.get_mut(number) else { return 0 };
         // One slice has to fit into a stream's window.
@@ -155,7 +155,7 @@ impl Hub {
             {
                 answer(step, id, Ok(StartOutcome::Initiated));
             }
-            self.requests.is_looked_through(number);
+            self.requests.mark_processed(number);
         }
         count
     }

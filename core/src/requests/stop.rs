@@ -59,7 +59,7 @@ impl Hub {
             }
         }
         if !more {
-            self.requests.is_looked_through(number);
+            self.requests.mark_processed(number);
         }
         count
     }

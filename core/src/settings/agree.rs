@@ -78,7 +78,7 @@ impl Hub {
         {
             self.quorum.has_switched(&peer.member, step.now);
         }
-        self.note_untold(from);
+        self.update_needs_settings(from);
         differences.map_or(Ok(()), Err)
     }
 
@@ -120,11 +120,11 @@ impl Hub {
     }
 
     /// Updates whether `node` has yet to see this node's settings. Hellos to it are repeated until it has.
-    pub(super) fn note_untold(&mut self, node: &NodeId) {
+    pub(super) fn update_needs_settings(&mut self, node: &NodeId) {
         let (version, agreed) = (self.settings.version, &self.settings.agreed.shared);
         let Some(peer) = self.peers.get_mut(node) else { return };
-        let is_untold = |terms: &Terms| terms.effective != *agreed || !terms.is_fixed && terms.seen < version;
-        peer.is_untold = peer.terms.as_ref().is_some_and(is_untold);
+        let needs_settings = |terms: &Terms| terms.effective != *agreed || !terms.is_fixed && terms.seen < version;
+        peer.needs_settings = peer.terms.as_ref().is_some_and(needs_settings);
     }
 
     /// Whether a peer follows this node's effective settings. No view is complete until all its members do.
@@ -171,11 +171,11 @@ impl Hub {
         if away > 0 && self.becomes_guided(&self.settings.wish) {
             return Some(Hindrance::NodesAway(away));
         }
-        self.bars(&self.settings.wish)
+        self.switch_hindrance(&self.settings.wish)
     }
 
     /// The reason why this node cannot switch to `config`, if there is one.
-    fn bars(&self, config: &HubConfig) -> Option<Hindrance> {
+    fn switch_hindrance(&self, config: &HubConfig) -> Option<Hindrance> {
         let mut fixed = self.peers_with(|terms| terms.is_fixed);
         fixed.extend(self.has_fixed_settings().then(|| self.me.node.clone()));
         if !fixed.is_empty() {
@@ -201,7 +201,7 @@ impl Hub {
             let problem = "a lease that runs out within a round trip locks the hub for good: name 500ms or more";
             return Err(SteerError::BadSetting(ConfigError::new("lease", value, problem)));
         }
-        if let Some(hindrance) = self.bars(&config) {
+        if let Some(hindrance) = self.switch_hindrance(&config) {
             return Err(SteerError::Hindered(hindrance));
         }
         // An order that changes nothing must not raise the generation, and with it this node's rank.

@@ -56,7 +56,7 @@ impl Hub {
     fn announce_settings(&mut self, step: &Step<'_>) {
         self.settings.version += 1;
         for node in self.peers.keys().cloned().collect::<Vec<NodeId>>() {
-            self.note_untold(&node);
+            self.update_needs_settings(&node);
         }
         self.peers.values_mut().for_each(|peer| peer.greet_at(step.now));
     }

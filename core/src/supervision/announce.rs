@@ -31,7 +31,7 @@ impl Hub {
 
     /// Reports that a local instance no longer serves, although it may not have ended yet.
     pub(crate) fn child_is_hidden(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        let pid = Pid { node: self.me.node.clone(), boot: self.part.minted(), sequence };
+        let pid = Pid { node: self.me.node.clone(), boot: self.part.pid_boot(), sequence };
         self.changed(step, &key.id);
         self.hook(step, HookEvent::ChildUnregistered { id: key.id.clone(), pid });
     }

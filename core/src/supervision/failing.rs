@@ -62,7 +62,7 @@ mod tests {
     use crate::id::ChildId;
 
     #[test]
-    fn no_more_reasons_are_kept_than_there_is_room_for_and_the_latest_is_among_them() {
+    fn failure_reasons_are_bounded_keeping_the_latest() {
         let (mut failing, node) = (Failing::default(), NodeId::new("n1").unwrap());
         let key = |child: usize| Key::new(&ChildId::new(alloc::format!("c{child}")).unwrap());
         for child in 0..2 * MOST {

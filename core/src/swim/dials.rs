@@ -158,8 +158,8 @@ impl Dials {
 
     /// Handles the close of a link to `addr` that lasted for the given time. Redials at once, or with back-off if links
     /// keep closing early.
-    pub(super) fn unlinked(&mut self, addr: &Addr, life: Duration, now: Time, queue: &mut Queue<Due>) {
-        let lasted = life >= self.longest;
+    pub(super) fn unlinked(&mut self, addr: &Addr, lifetime: Duration, now: Time, queue: &mut Queue<Due>) {
+        let lasted = lifetime >= self.longest;
         let dial = self.dials.entry(addr.clone()).or_default();
         dial.failures = if lasted { 0 } else { dial.failures.saturating_add(1) };
         if lasted || dial.failures == 1 {

@@ -61,21 +61,21 @@ mod tests {
     }
 
     #[test]
-    fn timeouts_grow_with_the_delay_and_are_bounded() {
+    fn timeouts_grow_with_delay_up_to_limit() {
         for (by, factor) in [(0, 1), (99, 1), (100, 2), (350, 4), (700, 8), (60_000, 8)] {
             assert_eq!(factor_after(&[(5_000, by)], 5_000), factor, "{by} ms");
         }
     }
 
     #[test]
-    fn they_shrink_step_by_step_once_nothing_is_late() {
+    fn timeouts_shrink_gradually_without_delays() {
         for (now, factor) in [(5_000, 4), (5_999, 4), (6_000, 3), (7_000, 2), (8_000, 1), (90_000, 1)] {
             assert_eq!(factor_after(&[(5_000, 300)], now), factor, "at {now} ms");
         }
     }
 
     #[test]
-    fn a_smaller_delay_neither_shrinks_nor_prolongs_what_a_greater_one_has_earned() {
+    fn smaller_delay_leaves_the_factor_unchanged() {
         assert_eq!(factor_after(&[(5_000, 700), (5_500, 100)], 5_500), 8);
         assert_eq!(factor_after(&[(5_000, 700), (5_500, 100)], 12_000), 1);
         assert_eq!(factor_after(&[(5_000, 700), (11_000, 300)], 11_000), 4);

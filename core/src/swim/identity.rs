@@ -13,7 +13,7 @@ const NEVER: u32 = 1 << 31;
 pub(super) const MANY: u32 = NEVER / 2;
 
 /// Whether an update must be forged: from [`NEVER`] on, only a goodbye that marks the member down is honest.
-pub(super) fn is_invented(generation: u32, is_down: bool) -> bool {
+pub(super) fn is_forged(generation: u32, is_down: bool) -> bool {
     generation >= NEVER && !(is_farewell(generation) && is_down)
 }
 

@@ -77,7 +77,7 @@ impl Membership {
         facts: &mut Vec<Fact>,
     ) {
         let id = Id::new(&member, &addr);
-        if let Some(reason) = self.unwelcome(&id, known) {
+        if let Some(reason) = self.rejection_reason(&id, known) {
             facts.push(Fact::Hangup { member, reason: SmolStr::new_static(reason) });
             if let Some(dialled) = dialled {
                 self.dials.failed(&dialled, None, self.now, &mut self.queue);
@@ -126,7 +126,7 @@ impl Membership {
     }
 
     /// The reason to reject a link, if any. Otherwise records the peer's name.
-    fn unwelcome(&mut self, id: &Id, known: Option<Boot>) -> Option<&'static str> {
+    fn rejection_reason(&mut self, id: &Id, known: Option<Boot>) -> Option<&'static str> {
         if id.node == self.me.node {
             return Some("this is the name of the node at this end");
         }
@@ -151,7 +151,7 @@ impl Membership {
             return true;
         }
         if !self.names.has_room() {
-            let Some(other) = self.names.dispensable(self.now) else { return false };
+            let Some(other) = self.names.eviction_candidate(self.now) else { return false };
             self.swim.forget(&other);
             self.names.forget(&other);
         }
@@ -209,9 +209,9 @@ impl Membership {
 
     /// Removes the link to `node` and schedules a redial, unless the node has left.
     fn unlink(&mut self, node: &NodeId, facts: &mut Vec<Fact>) {
-        let Some((addr, life)) = self.drop_link(node, facts) else { return };
+        let Some((addr, lifetime)) = self.drop_link(node, facts) else { return };
         if self.names.get(node).is_some_and(|name| !name.id.has_left()) {
-            self.dials.unlinked(&addr, life, self.now, &mut self.queue);
+            self.dials.unlinked(&addr, lifetime, self.now, &mut self.queue);
             for alias in self.dials.aliases_of(node) {
                 self.dials.later(&alias, self.now, &mut self.queue);
             }

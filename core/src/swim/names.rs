@@ -183,7 +183,7 @@ impl Names {
 
     /// The name to evict: one never linked first, then the one down longest. A name learned just now is spared, since
     /// it may be about to come up.
-    pub(super) fn dispensable(&self, now: Time) -> Option<NodeId> {
+    pub(super) fn eviction_candidate(&self, now: Time) -> Option<NodeId> {
         let idle = self.names.iter().filter(|(_, name)| name.up.is_none() && name.link.is_none() && name.since < now);
         idle.min_by_key(|(_, name)| (name.met, name.since)).map(|(node, _)| node.clone())
     }

@@ -7,7 +7,7 @@ use core::time::Duration;
 use foca::{State, Timer};
 
 use super::datagram::{self, Datagram, RawUpdate};
-use super::identity::{Id, MANY, is_farewell, is_invented};
+use super::identity::{Id, MANY, is_farewell, is_forged};
 use super::names::Name;
 use super::{Due, Fact, LastCall, Membership};
 use crate::config::MembershipConfig;
@@ -47,7 +47,7 @@ impl Membership {
     pub(super) fn sift(&mut self, datagram: &Datagram<'_>) -> Sifted {
         let mut sifted = Sifted::default();
         for (range, update) in datagram.updates() {
-            if is_invented(update.id.generation, update.state == State::Down) {
+            if is_forged(update.id.generation, update.state == State::Down) {
                 sifted.dropped.push(range);
                 continue;
             }

@@ -57,7 +57,7 @@ fn given(by: &str, nodes: &[&str], held: bool) -> Assignment {
 }
 
 #[test]
-fn only_what_was_owned_in_every_view_since_a_complete_one_is_started_before_the_next() {
+fn continuity_requires_an_unchanged_home() {
     let mut view = view(&config(), plain(&["a"]));
     assert!(view.is_owner(&child(1)) && !view.was_home_all_along(1), "no view is complete yet");
     assert_eq!(view.deadline(), Some(Time::from_millis(5)));
@@ -88,7 +88,7 @@ fn only_what_was_owned_in_every_view_since_a_complete_one_is_started_before_the_
 
 /// The child may run where it briefly belonged.
 #[test]
-fn a_child_that_briefly_had_another_home_waits_for_a_complete_view() {
+fn brief_change_of_home_ends_continuity() {
     let mut view = view(&config(), plain(&["a"]));
     view.completed(&Children::Many);
     view.install(plain(&["a", "b"]), Time::ZERO);
@@ -111,7 +111,7 @@ fn each_of_several_copies_has_its_owner() {
 }
 
 #[test]
-fn every_child_has_one_home_even_where_no_node_owns_it() {
+fn unowned_child_still_has_a_home() {
     let guided = view(&HubConfig { distribution: Distribution::Guided, ..config() }, plain(&["a", "b"]));
     assert_eq!([0, 1].map(|hash| guided.is_home(hash)), [true, false]);
     let leaving = ["a", "b"].map(|node| (name(node), seat(|seat| seat.phase = Phase::Leaving)));
@@ -119,7 +119,7 @@ fn every_child_has_one_home_even_where_no_node_owns_it() {
 }
 
 #[test]
-fn every_child_is_looked_at_in_each_view_once_some_are_pinned() {
+fn pins_make_views_reconcile_all_children() {
     let mut view = view(&config(), plain(&["a"]));
     view.completed(&Children::Many);
     view.install(plain(&["a", "b"]), Time::ZERO);
@@ -127,7 +127,7 @@ fn every_child_is_looked_at_in_each_view_once_some_are_pinned() {
 }
 
 #[test]
-fn every_child_is_looked_at_in_each_view_where_the_ring_does_not_decide() {
+fn guided_views_reconcile_all_children() {
     let mut view = view(&HubConfig { distribution: Distribution::Guided, ..config() }, plain(&["a"]));
     view.completed(&Children::Many);
     view.install(plain(&["a", "b"]), Time::ZERO);
@@ -135,7 +135,7 @@ fn every_child_is_looked_at_in_each_view_where_the_ring_does_not_decide() {
 }
 
 #[test]
-fn beyond_so_many_views_without_a_complete_one_nothing_is_sure() {
+fn many_incomplete_views_end_continuity() {
     let idle = |weight| seat(|seat| seat.attributes.weight = weight);
     let mut view = view(&config(), plain(&["a"]));
     view.completed(&Children::Many);
@@ -151,7 +151,7 @@ fn beyond_so_many_views_without_a_complete_one_nothing_is_sure() {
 }
 
 #[test]
-fn children_left_behind_are_remembered_until_the_next_complete_view() {
+fn complete_view_clears_children_left_behind() {
     let key = |id: &str| Key::new(&crate::id::ChildId::new(id).unwrap());
     let mut view = view(&config(), plain(&["a"]));
     view.leave_behind(&key("x"));
@@ -165,7 +165,7 @@ fn children_left_behind_are_remembered_until_the_next_complete_view() {
 }
 
 #[test]
-fn a_child_belongs_to_the_nodes_it_was_given_to_and_to_others_for_those_that_are_not_there() {
+fn ring_fills_in_for_missing_pinned_nodes() {
     let mut members = plain(&["a", "b", "c"]);
     members.insert(name("d"), seat(|seat| seat.attributes.draining = true));
     members.insert(name("e"), seat(|seat| seat.phase = Phase::Leaving));
@@ -196,7 +196,7 @@ fn a_child_belongs_to_the_nodes_it_was_given_to_and_to_others_for_those_that_are
 }
 
 #[test]
-fn a_child_goes_to_nodes_that_have_what_it_requires_and_takes_new_ones() {
+fn placement_respects_labels_and_cordons() {
     let spec = crate::spec::ChildSpec::new(
         crate::id::ChildId::new("x").unwrap(),
         crate::id::Kind::new("k").unwrap(),
@@ -232,7 +232,7 @@ fn a_child_goes_to_nodes_that_have_what_it_requires_and_takes_new_ones() {
 }
 
 #[test]
-fn the_leader_is_the_most_senior_member_that_can_own_children() {
+fn leader_is_the_most_senior_owner() {
     let old = |seniority, draining| {
         seat(|seat| (seat.attributes.seniority, seat.attributes.draining) = (seniority, draining))
     };
@@ -245,7 +245,7 @@ fn the_leader_is_the_most_senior_member_that_can_own_children() {
 }
 
 #[test]
-fn views_are_equal_where_their_members_are_and_say_the_same_of_themselves() {
+fn view_hash_covers_member_attributes() {
     let specials: [fn(&mut Seat); 9] = [
         |_| {},
         |seat| seat.boot = Boot(2),
@@ -264,7 +264,7 @@ fn views_are_equal_where_their_members_are_and_say_the_same_of_themselves() {
 }
 
 #[test]
-fn a_leaving_member_counts_if_it_has_taken_part() {
+fn leaving_member_counts_if_once_ready() {
     let counts = |phase, seniority| {
         let attributes = Attributes { seniority, ..Attributes::default() };
         Seat { boot: Boot(1), phase, attributes }.counts()
@@ -276,7 +276,7 @@ fn a_leaving_member_counts_if_it_has_taken_part() {
 /// Members that reach the same set in different orders agree on an epoch, and a mark for an earlier view of that set no
 /// longer counts.
 #[test]
-fn members_meet_at_one_epoch_above_all_that_were_used() {
+fn members_converge_on_a_fresh_epoch() {
     let mut view = view(&config(), plain(&["a"]));
     view.install(plain(&["a", "b"]), Time::ZERO);
     view.meet(Marked { this: 0, any: 7 });

@@ -105,7 +105,7 @@ pub(crate) fn any<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error>
 }
 
 /// Unbounded bytes, or an error text.
-pub(crate) fn any_or_words<'de, D: Deserializer<'de>>(from: D) -> Result<Result<Bytes, SmolStr>, D::Error> {
+pub(crate) fn any_or_error<'de, D: Deserializer<'de>>(from: D) -> Result<Result<Bytes, SmolStr>, D::Error> {
     #[derive(serde::Deserialize)]
     struct Any(#[serde(deserialize_with = "any")] Bytes);
 

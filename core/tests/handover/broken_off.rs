@@ -14,7 +14,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(150) })]
 
     #[test]
-    fn a_move_ends_whatever_comes_between(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn moves_finish_despite_any_fault(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         migration_fsm::run(&bytes);
     }
 }
@@ -40,7 +40,7 @@ fn go(pair: &mut Pair, steps: usize) -> bool {
 /// After each step of each strategy, the link breaks or an instance fails. A broken link is also tested with either
 /// node's clock running ahead by more than any timeout.
 #[test]
-fn a_move_can_be_broken_off_after_each_step() {
+fn moves_survive_interruption_at_each_step() {
     let late = Duration::from_secs(40);
     let orders: [&[Next]; 3] = [&[], &[Next::Late(0, late)], &[Next::Late(1, late)]];
     let mut broken_off = [0; STRATEGIES as usize];

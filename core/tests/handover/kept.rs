@@ -29,7 +29,7 @@ fn state(state: Vec<u8>) -> ChildEvent {
 const ENDED: ChildEvent = ChildEvent::Exited { reason: ExitReason::Shutdown };
 
 #[test]
-fn a_kept_state_comes_back_when_its_taker_leaves_before_it_serves() {
+fn kept_state_returns_when_its_target_leaves() {
     for lost in [false, true] {
         let mut moving = Moving::new(cold());
         moving.state(1, b"state", Vec::new());
@@ -90,7 +90,7 @@ impl Apart {
 }
 
 #[test]
-fn a_state_that_will_not_come_takes_no_room_from_the_next() {
+fn abandoned_transfer_frees_its_buffer_budget() {
     for len in [1_000, 3 << 20] {
         let mut apart = Apart::new(true);
         let (from, to) = (apart.moving.from.clone(), apart.moving.to.clone());
@@ -118,7 +118,7 @@ fn a_state_that_will_not_come_takes_no_room_from_the_next() {
 /// The owner keeps a state, and a copy that was started during a partition has a higher token. That copy merges the
 /// kept state and then moves back to the owner.
 #[test]
-fn an_owner_with_a_kept_state_takes_that_of_a_copy_that_goes_before_it() {
+fn kept_state_merges_into_higher_token_copy() {
     let mut apart = Apart::new(false);
     let (from, to) = (apart.moving.from.clone(), apart.moving.to.clone());
     apart.moving.child(&from, 1, state(b"state".to_vec()));
@@ -146,7 +146,7 @@ fn an_owner_with_a_kept_state_takes_that_of_a_copy_that_goes_before_it() {
 
 /// `from` has merged the state of the copy on `to`, but its acknowledgement was lost in a second partition. So `to` has
 /// started a standby to take the state back.
-fn merged_unheard() -> (Moving, [Member; 2]) {
+fn merged_unacknowledged() -> (Moving, [Member; 2]) {
     let mut moving = Moving::at_rest(&["n1", "n2"], cold());
     let (from, to) = (moving.from.clone(), moving.to.clone());
     let both = [&from, &to].map(|name| moving.world.member(name).unwrap());
@@ -171,8 +171,8 @@ fn meet(moving: &mut Moving, [one, other]: &[Member; 2]) {
 }
 
 #[test]
-fn a_state_is_merged_once_although_a_copy_has_failed_to_take_it_back() {
-    let (mut moving, both) = merged_unheard();
+fn failed_take_back_causes_no_second_merge() {
+    let (mut moving, both) = merged_unacknowledged();
     moving.new_copy(ChildEvent::Started);
     moving.new_copy(ChildEvent::StateTaken { result: Err("no".into()) });
     moving.new_copy(ENDED);
@@ -183,8 +183,8 @@ fn a_state_is_merged_once_although_a_copy_has_failed_to_take_it_back() {
 }
 
 #[test]
-fn a_state_is_not_taken_back_beside_a_copy_that_serves() {
-    let (mut moving, both) = merged_unheard();
+fn no_take_back_beside_a_serving_copy() {
+    let (mut moving, both) = merged_unacknowledged();
     meet(&mut moving, &both);
     // The standby comes up after the other node's row has arrived, but before the home has granted anything.
     let is_known = |moving: &Moving| {
@@ -207,7 +207,7 @@ fn a_state_is_not_taken_back_beside_a_copy_that_serves() {
 
 /// The standby must restart: while it waited, a copy across the partition may have written to the child's database.
 #[test]
-fn a_standby_for_a_kept_state_that_never_comes_starts_anew() {
+fn standby_restarts_when_kept_state_never_arrives() {
     let mut moving = Moving::new(cold());
     moving.state(1, b"state", Vec::new());
     moving.old(ENDED);

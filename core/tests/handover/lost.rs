@@ -18,7 +18,7 @@ use crate::world::{World, hub_id, id, node, spec};
 /// A stopping copy still acknowledges a repeated offer of a state that it has merged. Otherwise its successor would
 /// merge that state again.
 #[test]
-fn a_copy_that_ends_still_says_whose_state_it_has_merged() {
+fn stopping_copy_acknowledges_a_merged_state() {
     let mut moving = Moving::new(cold());
     let (from, other) = (moving.from.clone(), moving.world.member(&moving.to).unwrap());
     moving.old(ChildEvent::State { attempt: 1, state: Err("not now".into()), queued: Vec::new() });
@@ -43,7 +43,7 @@ fn a_copy_that_ends_still_says_whose_state_it_has_merged() {
 
 /// A standby that was presumed dead before it received `Commit` must not stay, and later serve an outdated state.
 #[test]
-fn a_copy_that_was_taken_for_lost_does_not_stand_by_any_longer() {
+fn standby_presumed_dead_is_stopped() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
     moving.state(1, b"state", Vec::new());
@@ -62,7 +62,7 @@ fn a_copy_that_was_taken_for_lost_does_not_stand_by_any_longer() {
 
 /// A frozen copy that was presumed dead returns, and a new copy has started without its state. That state must survive.
 #[test]
-fn the_state_of_a_copy_presumed_dead_is_merged() {
+fn presumed_dead_copy_has_its_state_merged() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
     let (from, to) = (moving.from.clone(), moving.to.clone());
@@ -88,7 +88,7 @@ fn the_state_of_a_copy_presumed_dead_is_merged() {
 
 /// The successor must not handle a cast to the frozen instance.
 #[test]
-fn a_cast_to_an_instance_goes_to_no_other() {
+fn cast_to_pid_skips_the_successor() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
     assert_eq!(moving.wanted().last().unwrap(), "old: take");
@@ -140,7 +140,7 @@ fn work_done_after_a_snapshot_is_merged() {
 
 /// A job that finishes while its node stops it for a move must not run again at the target.
 #[test]
-fn a_job_that_is_done_as_it_moves_is_not_started_again() {
+fn job_finishing_during_move_is_not_restarted() {
     for restart in [Restart::Temporary, Restart::Transient, Restart::Permanent] {
         let child = ChildSpec { restart, ..spec("c") };
         let mut moving = Moving::of(&["n1", "n2"], Migration::cold_swap(), child);
@@ -156,7 +156,7 @@ fn a_job_that_is_done_as_it_moves_is_not_started_again() {
 
 /// Once the successor serves, a failure of the old copy must not end the child, even a temporary one.
 #[test]
-fn a_copy_that_fails_when_its_successor_serves_takes_nobody_with_it() {
+fn old_copy_failure_spares_the_successor() {
     let child = ChildSpec { restart: Restart::Temporary, ..spec("c") };
     let mut moving = Moving::of(&["n1", "n2"], Migration::hot_swap(), child);
     moving.go();
@@ -169,7 +169,7 @@ fn a_copy_that_fails_when_its_successor_serves_takes_nobody_with_it() {
 
 /// A temporary child that fails while it is stopped for a move must not run again on the target.
 #[test]
-fn a_temporary_child_that_fails_as_it_moves_is_over() {
+fn temporary_child_failing_during_move_ends() {
     for restart in [Restart::Temporary, Restart::Transient, Restart::Permanent] {
         let child = ChildSpec { restart, ..spec("c") };
         let mut moving = Moving::of(&["n1", "n2"], Migration::cold_swap(), child);
@@ -184,7 +184,7 @@ fn a_temporary_child_that_fails_as_it_moves_is_over() {
 
 /// A state waits for its merge even if the receiver has no room for some seconds.
 #[test]
-fn a_state_waits_for_a_receiver_that_is_busy() {
+fn merge_waits_for_a_busy_receiver() {
     let mut moving = Moving::at_rest(&["n1", "n2"], hot());
     apart(&mut moving, |moving| moving.new_copy(ChildEvent::Started));
     let taken = moving.wanted();
@@ -204,7 +204,7 @@ fn a_state_waits_for_a_receiver_that_is_busy() {
 
 /// If the target never takes the state in time, the child must not be frozen again every second.
 #[test]
-fn a_move_that_fails_again_and_again_is_tried_ever_more_rarely() {
+fn failing_move_backs_off() {
     let mut moving = Moving::new(hot());
     let (mut asked, end) = (0, moving.world.now + Duration::from_secs(300));
     while moving.world.now < end {
@@ -227,7 +227,7 @@ fn a_move_that_fails_again_and_again_is_tried_ever_more_rarely() {
 
 /// The target is lost during the snapshot. The copy must not end without a successor.
 #[test]
-fn a_copy_is_not_ended_for_a_move_that_is_not_agreed_on_any_more() {
+fn copy_resumes_when_target_is_lost() {
     let mut moving = Moving::among(&["n1", "n2", "n3"], cold());
     assert_eq!(moving.wanted(), ["old: take"]);
     let (from, lost) = (moving.from.clone(), moving.world.member(&moving.to).unwrap());
@@ -239,7 +239,7 @@ fn a_copy_is_not_ended_for_a_move_that_is_not_agreed_on_any_more() {
 
 /// `Abort` may be lost. The standby must not stay, and serve an outdated state when the resumed copy fails.
 #[test]
-fn a_copy_that_was_given_a_state_in_vain_is_ended() {
+fn standby_ends_although_abort_is_lost() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
     moving.state(1, b"state", Vec::new());
@@ -255,7 +255,7 @@ fn a_copy_that_was_given_a_state_in_vain_is_ended() {
 
 /// A copy can still move after its node had no room for an offered state, and the sender of that state was lost.
 #[test]
-fn a_copy_moves_although_a_state_that_it_was_offered_never_came() {
+fn undelivered_offer_does_not_block_a_move() {
     let mut moving = Moving::at_rest(&["n1", "n2", "n3"], cold());
     let at = moving.from.clone();
     moving.world.start_ok_named("n1", "d", 20);
@@ -287,7 +287,7 @@ fn a_copy_moves_although_a_state_that_it_was_offered_never_came() {
 
 /// A standby that is still starting when its child has no target left must not stay for ever.
 #[test]
-fn a_copy_that_comes_up_for_nobody_is_ended() {
+fn standby_without_a_target_is_stopped() {
     let config = HubConfig { migration: hot(), ..HubConfig::new(hub_id()) };
     let mut world = World::with(&["n1", "n2"], config);
     world.states = Some(Default::default());
@@ -302,7 +302,7 @@ fn a_copy_that_comes_up_for_nobody_is_ended() {
 
 /// A copy that hangs in its start must not block other moves to its node.
 #[test]
-fn a_start_that_hangs_does_not_hold_up_other_moves_for_ever() {
+fn hanging_start_does_not_block_other_moves() {
     let config = HubConfig { migration: Migration::hot_swap(), concurrent_moves: 1, ..HubConfig::new(hub_id()) };
     let mut world = World::with(&["n1"], config);
     world.start_ok("n1", 60);
@@ -316,7 +316,7 @@ fn a_start_that_hangs_does_not_hold_up_other_moves_for_ever() {
 
 /// A copy must not move before the source of a merged state knows of the merge, or its successor merges it again.
 #[test]
-fn a_merged_state_is_not_merged_into_the_next_copy() {
+fn successor_does_not_repeat_a_merge() {
     let mut world = World::with(&["n1", "n2", "n3"], HubConfig { migration: hot(), ..HubConfig::new(hub_id()) });
     let apart = World::new(&["n2", "n3"]);
     let owner = |world: &World, name: &str| world.hubs["n2"].owner(&id(name)).cloned();
@@ -356,7 +356,7 @@ fn a_merged_state_is_not_merged_into_the_next_copy() {
 
 /// The reply to a late hello also acknowledges a stop. That must not complete the stop while the instance still runs.
 #[test]
-fn a_hello_acknowledges_nothing_of_which_the_outcome_is_untold() {
+fn hello_does_not_complete_a_pending_stop() {
     let mut world = World::new(&["n1", "n2"]);
     let mut names = (0..).map(|count| format!("c{count}"));
     let child = names.find(|name| world.hubs["n1"].owner(&id(name)) == Some(&node("n2"))).unwrap();

@@ -30,20 +30,20 @@ fn keeps_states_for_a_slow_joiner(names: &[&str], children: usize) -> usize {
 /// With slow starts and few concurrent moves, kept states are taken over in the order in which they began to wait, not
 /// in the order of their ids.
 #[test]
-fn states_are_taken_over_in_the_order_in_which_they_came_to_wait() {
+fn kept_states_are_taken_in_order() {
     assert!(keeps_states_for_a_slow_joiner(&["n1", "n2", "n3"], 300) > 50);
 }
 
 /// Many nodes move children to one slow node. An old copy must not stop long before the target can start its successor,
 /// or the kept state would expire.
 #[test]
-fn states_for_a_node_that_is_busy_are_not_dropped() {
+fn states_for_a_busy_node_are_kept() {
     assert!(keeps_states_for_a_slow_joiner(&["n1", "n2", "n3", "n4", "n5", "n6", "n7", "n8"], 400) > 20);
 }
 
 /// A child that never provides its state delays other moves to the same node only for a limited time.
 #[test]
-fn children_that_refuse_their_state_do_not_hold_up_all_others() {
+fn refused_snapshot_does_not_block_other_moves() {
     let migration = Migration::hot_swap().with_handover();
     let config = HubConfig { migration, concurrent_moves: 1, ..HubConfig::new(hub_id()) };
     let mut both = World::new(&["n1", "n2"]);
@@ -61,7 +61,7 @@ fn children_that_refuse_their_state_do_not_hold_up_all_others() {
 
 /// Both sides of a partition run every child. Duplicates must stop at once, even if their owner is slow to start them.
 #[test]
-fn copies_that_a_partition_has_doubled_do_not_wait_for_room_to_end() {
+fn duplicates_stop_regardless_of_move_limit() {
     let mut world = World::with(&["n1", "n2"], HubConfig { concurrent_moves: 1, ..HubConfig::new(hub_id()) });
     world.start_ok("n1", 30);
     world.partition(&["n1"], &["n2"]);
@@ -81,7 +81,7 @@ fn copies_that_a_partition_has_doubled_do_not_wait_for_room_to_end() {
 
 /// Only two owners remain for three copies, so the first copy that stops is not replaced.
 #[test]
-fn a_copy_that_is_not_replaced_holds_up_no_other_move() {
+fn unreplaced_copy_blocks_no_other_move() {
     let settings = config(&[("redundancy", "replication:3"), ("concurrent_moves", "1")]);
     let mut world = World::with(&["n1", "n2", "n3", "n4"], settings);
     world.start_ok("n1", 60);

@@ -208,7 +208,7 @@ pub(crate) fn cold() -> Migration {
 }
 
 #[test]
-fn handover_with_replication_is_refused_at_configuration() {
+fn config_rejects_handover_with_replication() {
     let redundancy = Redundancy::Replication {
         factor: process_hub_core::config::Factor::Copies(2),
         model: process_hub_core::config::Model::ActiveActive,
@@ -238,7 +238,7 @@ fn hot_swap_goes_step_by_step() {
 }
 
 #[test]
-fn cold_swap_ends_the_old_copy_before_the_new_one_starts() {
+fn cold_swap_stops_before_it_starts() {
     let mut moving = Moving::new(cold());
     assert_eq!(moving.wanted(), ["old: take"]);
     moving.state(1, b"state", Vec::new());
@@ -255,7 +255,7 @@ fn cold_swap_ends_the_old_copy_before_the_new_one_starts() {
 
 /// If the child returns to the node that keeps its state, the node keeps that state until a copy serves with it.
 #[test]
-fn a_state_that_a_copy_has_inherited_and_not_served_with_is_given_to_the_next() {
+fn kept_state_outlasts_failed_standbys() {
     let mut moving = Moving::new(cold());
     moving.state(1, b"state", Vec::new());
     moving.old(ChildEvent::Exited { reason: ExitReason::Shutdown });
@@ -283,7 +283,7 @@ fn a_state_that_a_copy_has_inherited_and_not_served_with_is_given_to_the_next() 
 
 /// After a partition a running copy and a kept state must not yield to each other, which would lose both states.
 #[test]
-fn a_copy_that_ends_for_a_state_does_not_end_that_state() {
+fn copy_and_kept_state_never_both_yield() {
     for has_begun in [false, true] {
         let mut moving = Moving::at_rest(&["n1", "n2", "n3"], cold());
         let (from, to) = (moving.from.clone(), moving.to.clone());
@@ -329,7 +329,7 @@ fn a_copy_that_ends_for_a_state_does_not_end_that_state() {
 
 /// A kept state that every new copy rejects is dropped when its TTL expires. Retries do not extend the TTL.
 #[test]
-fn a_state_that_no_copy_takes_is_not_kept_for_ever() {
+fn kept_state_expires_despite_retries() {
     let mut moving = Moving::new(cold());
     moving.state(1, b"state", Vec::new());
     moving.old(ChildEvent::Exited { reason: ExitReason::Shutdown });
@@ -360,7 +360,7 @@ fn a_state_that_no_copy_takes_is_not_kept_for_ever() {
 /// A call that waits too long for a frozen copy is returned to the caller's node, which holds it until that copy serves
 /// again.
 #[test]
-fn a_call_from_elsewhere_goes_to_a_copy_that_was_resumed() {
+fn remote_call_reaches_a_resumed_copy() {
     let mut moving = Moving::among(&["n1", "n2", "n3"], hot());
     let (from, to) = (moving.from.clone(), moving.to.clone());
     let caller = ["n1", "n2", "n3"].into_iter().find(|name| *name != from && *name != to).unwrap();
@@ -380,7 +380,7 @@ fn a_call_from_elsewhere_goes_to_a_copy_that_was_resumed() {
 }
 
 #[test]
-fn a_copy_that_refuses_serves_on_and_is_asked_again() {
+fn refused_snapshot_resumes_and_retries() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
     moving.wanted();
@@ -430,7 +430,7 @@ fn messages_wait_and_follow() {
 }
 
 #[test]
-fn more_messages_than_can_wait_are_refused() {
+fn full_handover_queue_rejects_calls() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
     let from = moving.from.clone();
@@ -442,7 +442,7 @@ fn more_messages_than_can_wait_are_refused() {
 
 /// On a timeout before `Commit`, the old copy resumes and receives the messages that were queued meanwhile.
 #[test]
-fn a_move_that_takes_too_long_is_given_up() {
+fn slow_move_is_aborted() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
     let from = moving.from.clone();
@@ -455,7 +455,7 @@ fn a_move_that_takes_too_long_is_given_up() {
 
 /// After `Commit` there is no timeout: the old copy stays frozen until its node learns the new copy's fate.
 #[test]
-fn an_old_copy_is_never_ended_on_an_unknown_outcome() {
+fn old_copy_stays_frozen_on_unknown_outcome() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
     moving.state(1, b"state", Vec::new());
@@ -475,7 +475,7 @@ fn an_old_copy_is_never_ended_on_an_unknown_outcome() {
 /// While the successor's fate is unknown, a call to the old copy's pid waits for `retention` and then fails as not
 /// handled. (A call to the child's id would be sent again by the caller's hub.)
 #[test]
-fn messages_wait_for_an_unknown_outcome_for_the_retention() {
+fn queued_calls_expire_after_retention() {
     let hot = |retention| match hot() {
         Migration::HotSwap { handover, state_query_timeout, child_migration_timeout, .. } => {
             Migration::HotSwap { handover, state_query_timeout, child_migration_timeout, retention }
@@ -502,7 +502,7 @@ fn messages_wait_for_an_unknown_outcome_for_the_retention() {
 }
 
 #[test]
-fn a_state_that_is_too_large_or_damaged_is_not_given() {
+fn oversized_or_corrupt_state_is_rejected() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
     moving.wanted();
@@ -531,7 +531,7 @@ fn a_state_that_is_too_large_or_damaged_is_not_given() {
 
 /// A snapshot waits for a pending merge. Otherwise the successor's state would lack it.
 #[test]
-fn a_copy_gives_its_state_only_after_what_it_merges() {
+fn snapshot_waits_for_a_pending_merge() {
     let mut moving = Moving::new(hot());
     moving.wanted();
     let (from, to) = (moving.from.clone(), moving.to.clone());
@@ -565,7 +565,7 @@ fn a_copy_gives_its_state_only_after_what_it_merges() {
 
 /// Concurrent offers to one copy are queued: a source may drop its state before it would repeat the offer.
 #[test]
-fn a_state_that_is_offered_while_another_is_merged_is_merged_next() {
+fn concurrent_merge_offers_are_queued() {
     let mut moving = Moving::new(hot());
     moving.wanted();
     let (from, to) = (moving.from.clone(), moving.to.clone());

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// A standby comes up before the view is complete. Its node must reconcile the child again once the view completes.
 #[test]
-fn a_copy_that_stands_by_serves_though_it_was_up_before_all_had_agreed_on_the_view() {
+fn early_standby_serves_once_view_completes() {
     let mut world = World::with(&["n1", "n2"], handing_over());
     world.states = Some(BTreeMap::new());
     world.start_ok("n1", 60);
@@ -50,7 +50,7 @@ fn two_that_were_apart() -> World {
 }
 
 #[test]
-fn a_state_is_merged_once_though_the_boot_of_its_giver_is_raised() {
+fn state_merges_once_despite_raised_boot() {
     let mut world = two_that_were_apart();
     assert_eq!(world.live.len(), 40);
     // The acknowledgements are lost, so n1 offers its states again.
@@ -68,7 +68,7 @@ fn a_state_is_merged_once_though_the_boot_of_its_giver_is_raised() {
 
 /// A repeated offer must not be answered as if the state had been taken.
 #[test]
-fn a_state_that_was_refused_is_never_told_to_be_delivered() {
+fn rejected_state_is_never_reported_delivered() {
     let mut world = two_that_were_apart();
     world.takes_no_state = true;
     world.loses = Some(|_, _, body| matches!(body, HubMessage::Handover { step: HandoverStep::Taken(_), .. }));
@@ -83,7 +83,7 @@ fn a_state_that_was_refused_is_never_told_to_be_delivered() {
 
 /// Both copies' rows show them as serving, and the home no longer knows which one was the standby.
 #[test]
-fn a_move_that_is_reversed_while_the_home_loses_the_old_node_keeps_the_successor() {
+fn reversed_move_keeps_the_successor() {
     let quorum = Partition::DynamicQuorum { quorum_size: 50, threshold_time: Duration::from_secs(30) };
     for partition in [Partition::Divergence, quorum] {
         let mut world = World::with(&["n1", "n2", "n3"], HubConfig { partition, ..handing_over() });
@@ -122,7 +122,7 @@ fn a_move_that_is_reversed_while_the_home_loses_the_old_node_keeps_the_successor
 }
 
 #[test]
-fn a_move_ends_although_the_boot_of_its_source_is_raised_as_it_commits() {
+fn move_survives_raised_boot_during_commit() {
     let mut world = World::with(&["n1", "n2", "n3"], handing_over());
     world.states = Some(BTreeMap::new());
     let child = (0..).map(|at| id(format!("c{at}"))).find(|child| world.hubs["n1"].owner(child) == Some(&node("n1")));

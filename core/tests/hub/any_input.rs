@@ -10,7 +10,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(400) })]
 
     #[test]
-    fn one_node_stands_whatever_it_is_told(bytes in proptest::collection::vec(any::<u8>(), 0..1_500)) {
+    fn one_node_survives_arbitrary_inputs(bytes in proptest::collection::vec(any::<u8>(), 0..1_500)) {
         core_sequence::run(&bytes);
     }
 }

@@ -29,7 +29,7 @@ fn one_node_starts_calls_and_stops() {
 }
 
 #[test]
-fn three_nodes_spread_children_and_a_fourth_takes_only_its_share() {
+fn fourth_node_takes_only_its_share() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.start_ok("n2", 1_000);
     world.assert_converged(1_000);
@@ -48,7 +48,7 @@ fn three_nodes_spread_children_and_a_fourth_takes_only_its_share() {
 }
 
 #[test]
-fn children_of_a_dead_node_come_back_elsewhere() {
+fn dead_nodes_children_restart_elsewhere() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.start_ok("n1", 300);
     let lost = world.count("n2");
@@ -61,7 +61,7 @@ fn children_of_a_dead_node_come_back_elsewhere() {
 }
 
 #[test]
-fn a_stop_on_one_side_of_a_partition_survives_the_heal() {
+fn stop_during_partition_survives_the_heal() {
     let mut world = World::new(&["n1", "n2", "n3", "n4"]);
     world.start_ok("n1", 200);
     world.partition(&["n1", "n2"], &["n3", "n4"]);
@@ -87,7 +87,7 @@ fn concurrent_starts_of_one_id_converge_to_one() {
 }
 
 #[test]
-fn a_missed_change_is_repaired_by_the_next_comparison() {
+fn anti_entropy_repairs_a_missed_change() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.cut.insert((node("n1"), node("n3")));
     world.start_ok("n1", 50);
@@ -163,7 +163,7 @@ fn a_leaving_node_hands_over_and_is_done() {
 }
 
 #[test]
-fn a_large_batch_is_looked_at_in_slices() {
+fn large_batch_is_processed_in_slices() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.start_ok("n3", 30_000);
     world.assert_converged(30_000);
@@ -175,7 +175,7 @@ fn a_large_batch_is_looked_at_in_slices() {
 /// A start that spans several batches is answered only once all of them are acknowledged. Otherwise the loss of the
 /// declaring node would lose the remaining children.
 #[test]
-fn a_start_is_answered_once_others_have_all_of_it() {
+fn start_waits_for_all_batch_acks() {
     let mut world = World::new(&["n1", "n2"]);
     let home = |name: &String| world.hubs[&node("n1")].owner(&id(name)) == Some(&node("n1"));
     let names: Vec<String> = (0..).map(|at| format!("c{at}")).filter(home).take(4).collect();
@@ -220,7 +220,7 @@ fn hello(world: &World) -> process_hub_core::internals::Hello {
 }
 
 #[test]
-fn a_child_declared_between_two_complete_views_is_started() {
+fn child_declared_in_incomplete_view_starts() {
     let mut world = World::new(&["n1", "n2"]);
     let ghost = Member { node: node("n3"), boot: Boot(1) };
     // n3 enters the view but never marks it, so the view stays incomplete.
@@ -245,7 +245,7 @@ fn a_child_declared_between_two_complete_views_is_started() {
 /// A child's owner changes in a view that n1 never sees complete, and changes back to n1 in the next. The interim owner
 /// may run the child, so n1 must not start it merely because it was the owner in its last complete view.
 #[test]
-fn owner_in_between() {
+fn interim_owner_prevents_a_second_copy() {
     let mut world = World::new(&["n1", "n2"]);
     let ring = |names: &[&str]| process_hub_core::hashing::Ring::new(names.iter().map(|name| (node(name), 1)));
     let (two, three) = (ring(&["n1", "n2"]), ring(&["n1", "n2", "n3"]));
@@ -297,7 +297,7 @@ fn owner_in_between() {
 
 /// Stopped copies have no rows, so a joiner must learn the highest token from the end of the listing.
 #[test]
-fn a_joiner_issues_higher_tokens_than_ended_copies_had() {
+fn joiner_tokens_exceed_those_of_stopped_copies() {
     let mut world = World::new(&["n1"]);
     world.start_ok("n1", 20);
     let gone: Vec<String> = (0..20).map(|at| format!("c{at}")).collect();
@@ -312,7 +312,7 @@ fn a_joiner_issues_higher_tokens_than_ended_copies_had() {
 
 /// A congested member delays new requests for a few seconds only. After that the others proceed without it.
 #[test]
-fn a_member_that_takes_nothing_holds_the_others_up_for_some_seconds_only() {
+fn congested_member_delays_others_only_briefly() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     let slow = world.member("n3").unwrap();
     world.input("n1", HubInput::Congested(slow.clone()));
@@ -384,7 +384,7 @@ fn stops_spread_however_large_the_context() {
 
 /// A listing may take longer than the barrier timeout. Restarting it each time would run the member's children twice.
 #[test]
-fn a_member_that_lists_slowly_is_not_silent() {
+fn slow_listing_keeps_member_in_view() {
     let mut world = World::new(&["n1", "n2"]);
     let long = "x".repeat(200);
     world.start_ok_named("n1", &long, 12_000);
@@ -405,7 +405,7 @@ fn a_member_that_lists_slowly_is_not_silent() {
 
 /// Each step does bounded work, however many children the other side has stopped.
 #[test]
-fn stops_from_across_a_partition_are_applied_in_slices() {
+fn stops_after_heal_apply_in_slices() {
     let mut world = World::new(&["n1", "n2"]);
     world.start_ok("n1", 20_000);
     world.partition(&["n1"], &["n2"]);
@@ -423,7 +423,7 @@ fn stops_from_across_a_partition_are_applied_in_slices() {
 
 /// Each step of a rollback does bounded work, however large the start.
 #[test]
-fn a_large_start_is_undone_by_and_by() {
+fn large_rollback_runs_in_slices() {
     let mut world = World::new(&["n1", "n2"]);
     world.broken.insert(id("c7"));
     let options = StartOptions { on_failure: OnFailure::Rollback, ..StartOptions::default() };

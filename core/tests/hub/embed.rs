@@ -4,6 +4,6 @@
 mod example;
 
 #[test]
-fn three_nodes_on_a_loop_of_their_own_share_children_and_take_over() {
+fn embed_example_shares_children_and_fails_over() {
     example::story().expect("the example succeeds");
 }

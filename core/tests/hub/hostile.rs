@@ -33,14 +33,14 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(100) })]
 
     #[test]
-    fn the_honest_agree_whatever_one_has_said(bytes in proptest::collection::vec(any::<u8>(), 0..1_500)) {
+    fn honest_nodes_converge_despite_hostile_peer(bytes in proptest::collection::vec(any::<u8>(), 0..1_500)) {
         hostile_peer::run(&bytes);
     }
 }
 
 /// A forged goodbye must not exclude a linked member for the rest of its incarnation.
 #[test]
-fn who_has_a_link_is_not_spoken_for() {
+fn direct_link_overrides_relayed_goodbye() {
     let hub = HubId::new("h").unwrap();
     let config = HubConfig::new(hub.clone());
     let member = |node: &str| Member { node: NodeId::new(node).unwrap(), boot: Boot(1) };
@@ -87,7 +87,7 @@ fn rows_of_a_joining_member_are_ignored() {
 
 /// A node stores only a limited number of rows per member, and each step does bounded work.
 #[test]
-fn a_member_that_tells_of_more_than_a_million_children_is_heard_up_to_a_limit() {
+fn rows_per_member_are_capped() {
     let config = HubConfig::new(HubId::new("h").unwrap());
     let member = |node: &str| Member { node: NodeId::new(node).unwrap(), boot: Boot(1) };
     let (now, from) = (Time::from_millis(1), member("n4"));
@@ -148,13 +148,13 @@ fn a_members_own_attributes_override_relayed_ones() {
 
 /// A single lying member cannot convince a node that an operator has forgotten (permanently removed) it.
 #[test]
-fn nobody_goes_by_the_word_of_one() {
+fn one_member_cannot_declare_node_forgotten() {
     hostile_peer::run(include_bytes!("../../../fuzz/seeds/hostile_peer/forgotten"));
 }
 
 /// Members that do not run the hub have no vote on whether a node is forgotten.
 #[test]
-fn a_node_forgotten_by_its_hub_withdraws_however_large_the_cluster() {
+fn only_hub_members_vote_on_forgetting() {
     let config = HubConfig::new(HubId::new("h").unwrap());
     let member = |node: &str| Member { node: NodeId::new(node).unwrap(), boot: Boot(1) };
     for (listening, phase) in [(&["n2"][..], Phase::Ready), (&[], Phase::Leaving)] {

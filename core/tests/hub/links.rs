@@ -139,7 +139,7 @@ fn failed(why: DialFailure) -> impl Fn(&LinkEvent) -> bool {
 }
 
 #[test]
-fn nodes_that_dial_each_other_keep_one_link_however_the_stream_is_split() {
+fn simultaneous_dials_leave_one_link() {
     for piece in [None, Some(1)] {
         let mut net = Net::pair(piece);
         assert_eq!((net.up("a"), net.up("b"), net.streams.len()), (2, 2, 2));
@@ -150,7 +150,7 @@ fn nodes_that_dial_each_other_keep_one_link_however_the_stream_is_split() {
 }
 
 #[test]
-fn a_killed_node_is_down_within_milliseconds_and_returns_with_a_clock_that_was_set_back() {
+fn killed_node_rejoins_with_clock_set_back() {
     let mut net = Net::pair(None);
     net.kill("b");
     net.run_for(100);
@@ -164,7 +164,7 @@ fn a_killed_node_is_down_within_milliseconds_and_returns_with_a_clock_that_was_s
 }
 
 #[test]
-fn another_cookie_and_a_second_process_of_one_name_are_rejected() {
+fn wrong_cookie_and_duplicate_name_are_rejected() {
     let mut net = Net::pair(None);
     net.start("c", "c", 1, "another secret", &["a"]);
     net.start("b", "second", 9, SECRET, &["a"]);
@@ -178,7 +178,7 @@ fn another_cookie_and_a_second_process_of_one_name_are_rejected() {
 }
 
 #[test]
-fn a_full_queue_is_reported_once_and_again_when_it_has_drained() {
+fn congestion_and_drain_are_reported_once() {
     let mut net = Net::pair(None);
     net.full.insert("a".into());
     net.flood("a", "b");
@@ -194,7 +194,7 @@ fn a_full_queue_is_reported_once_and_again_when_it_has_drained() {
 }
 
 #[test]
-fn silent_strangers_are_limited_and_closed_and_garbage_closes_its_stream() {
+fn unauthenticated_links_are_limited_and_closed() {
     let mut net = Net::pair(None);
     let Process { node, links, .. } = net.processes.get_mut("a").unwrap();
     let strangers: Vec<LinkId> = std::iter::from_fn(|| links.accepted(net.now, node)).take(1_000).collect();

@@ -9,7 +9,7 @@ use crate::world::build::start;
 use crate::world::{hub_id, id, node, spec};
 
 #[test]
-fn a_node_lists_a_stop_from_twice_its_deadline_until_it_is_answered() {
+fn unanswered_stop_is_listed_as_overdue() {
     let config = HubConfig::new(hub_id());
     let mut host = Host::new(NodeConfig::new(node("n1"), "n1"), 0);
     host.ask(Request::open_hub(config.clone()));

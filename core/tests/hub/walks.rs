@@ -14,7 +14,7 @@ fn body(file: &str, method: &str) -> String {
 }
 
 #[test]
-fn each_walk_leads_through_at_most_five_files_and_never_back() {
+fn documented_walks_match_the_code() {
     let page = read("../docs/architecture.md");
     let walks: Vec<&str> = page.split("\n### ").skip(1).collect();
     assert_eq!(walks.len(), 4);

@@ -8,7 +8,7 @@ use crate::world::World;
 use crate::world::build::{config, steer, way};
 
 #[test]
-fn a_hello_that_rumors_have_overtaken_does_not_undo_them() {
+fn late_hello_does_not_undo_rumors() {
     let mut world = World::with(&["n1", "n2", "n3"], config(&[("synchronization", "gossip")]));
     world.start_ok("n1", 30);
     world.waits.insert(way("n2", "n1"));
@@ -28,7 +28,7 @@ fn a_hello_that_rumors_have_overtaken_does_not_undo_them() {
 }
 
 #[test]
-fn a_change_after_a_hello_does_not_join_a_batch_that_the_hello_counts() {
+fn change_after_hello_starts_a_new_batch() {
     let mut world = World::with(&["n1", "n2", "n3"], config(&[("synchronization", "gossip")]));
     world.waits.insert(way("n1", "n2"));
     world.request("n1", steer(Steer::Set { name: "migration".into(), value: "hot".into() }));

@@ -15,7 +15,7 @@ fn member(name: &str, boot: u64) -> Member {
 }
 
 /// Handles an input and returns the messages that the hub sends.
-fn said(hub: &mut Hub, input: HubInput) -> Vec<HubMessage> {
+fn sent_after(hub: &mut Hub, input: HubInput) -> Vec<HubMessage> {
     let mut effects = Effects::new();
     hub.step(Time::from_millis(1), input, &mut effects);
     let body = |effect| match effect {
@@ -25,12 +25,12 @@ fn said(hub: &mut Hub, input: HubInput) -> Vec<HubMessage> {
     effects.into_iter().filter_map(body).collect()
 }
 
-fn hear(hub: &mut Hub, body: HubMessage) -> Vec<HubMessage> {
-    hear_from(hub, member("n2", 3), body)
+fn receive(hub: &mut Hub, body: HubMessage) -> Vec<HubMessage> {
+    receive_from(hub, member("n2", 3), body)
 }
 
-fn hear_from(hub: &mut Hub, from: Member, body: HubMessage) -> Vec<HubMessage> {
-    said(hub, HubInput::Message { from, body })
+fn receive_from(hub: &mut Hub, from: Member, body: HubMessage) -> Vec<HubMessage> {
+    sent_after(hub, HubInput::Message { from, body })
 }
 
 fn hello(hub: &Hub) -> HubMessage {
@@ -53,9 +53,9 @@ fn hello_of(hub: &Hub, minted: Boot) -> HubMessage {
 }
 
 /// Filters the batches out of a list of messages.
-fn batches(said: &[HubMessage]) -> Vec<&Batch> {
+fn batches(sent_after: &[HubMessage]) -> Vec<&Batch> {
     let mut batches: Vec<&Batch> = Vec::new();
-    for body in said {
+    for body in sent_after {
         if let HubMessage::Batch { batch, .. } = body {
             batches.push(batch);
         }
@@ -69,10 +69,10 @@ fn starts_below_a_closed_boot_are_renamed() {
     let id = ChildId::new("c").unwrap();
     let children = vec![ChildSpec::new(id.clone(), Kind::new("k").unwrap(), Vec::new())];
     let request = Request::Start { hub: HubId::new("h").unwrap(), children, options: StartOptions::default() };
-    said(&mut hub, HubInput::Request { id: RequestId(1), request });
-    said(&mut hub, HubInput::MemberUp(member("n2", 3)));
+    sent_after(&mut hub, HubInput::Request { id: RequestId(1), request });
+    sent_after(&mut hub, HubInput::MemberUp(member("n2", 3)));
     let hello = hello(&hub);
-    let asked = hear(&mut hub, hello);
+    let asked = receive(&mut hub, hello);
     let round = asked.iter().find_map(|body| match body {
         HubMessage::Pull { round, .. } => Some(*round),
         _ => None,
@@ -81,16 +81,16 @@ fn starts_below_a_closed_boot_are_renamed() {
     let seen = vec![WireSeen { origin: member("n1", 9), upto: u64::MAX, beyond: vec![] }];
     let context = WireContext { seen, ..WireContext::default() };
     let buckets = vec![0; 1_024];
-    let asked = hear(&mut hub, HubMessage::Digests { round: round.unwrap(), context: context.clone(), buckets });
+    let asked = receive(&mut hub, HubMessage::Digests { round: round.unwrap(), context: context.clone(), buckets });
     let Some(&HubMessage::PullRange { round, from, to, .. }) =
         asked.iter().find(|body| matches!(body, HubMessage::PullRange { .. }))
     else {
         panic!("the hub pulls the range that differs: {asked:?}");
     };
     let (origins, dots, entries, assigns) = (vec![], vec![], vec![], vec![]);
-    hear(&mut hub, HubMessage::Listing { round, from, to, context, origins, dots, entries, assigns });
+    receive(&mut hub, HubMessage::Listing { round, from, to, context, origins, dots, entries, assigns });
     assert_eq!(hub.registry().len(), 1, "the local start survives n2's context");
-    let told = said(&mut hub, HubInput::Tick);
+    let told = sent_after(&mut hub, HubInput::Tick);
     let changes = batches(&told).into_iter().find(|batch| !batch.stops.is_empty()).unwrap();
     let boot = |origin: u16| changes.origins[usize::from(origin)].boot;
     assert_eq!(changes.starts.iter().map(|start| boot(start.dot.origin)).collect::<Vec<_>>(), [Boot(15)]);
@@ -100,35 +100,35 @@ fn starts_below_a_closed_boot_are_renamed() {
 /// n2 sends a hello, and answers the resulting comparison with a claim about another node's incarnation.
 fn claim(hub: &mut Hub, told: &WireLife) {
     let hello = hello(hub);
-    let asked = hear(hub, hello);
+    let asked = receive(hub, hello);
     let round = asked.iter().find_map(|body| match body {
         HubMessage::Pull { round, .. } => Some(*round),
         _ => None,
     });
     let context = WireContext { names: vec![told.clone()], ..WireContext::default() };
-    hear(hub, HubMessage::Same { round: round.unwrap(), context });
+    receive(hub, HubMessage::Same { round: round.unwrap(), context });
 }
 
 #[test]
-fn a_third_nodes_list_removes_no_member_that_is_up() {
+fn third_party_cannot_remove_live_member() {
     let life = |boot, mints, forgotten| WireLife { member: member("n3", boot), mints: Boot(mints), forgotten };
     let claims = [life(2, 2, false), life(1, 1, true), life(2, 2, true), life(u64::MAX, 1, false), life(1, 9, false)];
     for told in claims {
         let mut hub = Hub::new(HubConfig::new(HubId::new("h").unwrap()), member("n1", 5), true, Time::ZERO).unwrap();
         let met = member("n3", 1);
-        said(&mut hub, HubInput::MemberUp(met.clone()));
+        sent_after(&mut hub, HubInput::MemberUp(met.clone()));
         let hello = hello_of(&hub, Boot(1));
-        let asked = hear_from(&mut hub, met.clone(), hello.clone());
+        let asked = receive_from(&mut hub, met.clone(), hello.clone());
         let Some(&HubMessage::Pull { round, root, lives }) =
             asked.iter().find(|body| matches!(body, HubMessage::Pull { .. }))
         else {
             panic!("the hub compares with each new peer: {asked:?}");
         };
-        hear_from(&mut hub, met.clone(), HubMessage::Same { round, context: WireContext::default() });
-        said(&mut hub, HubInput::MemberUp(member("n2", 3)));
+        receive_from(&mut hub, met.clone(), HubMessage::Same { round, context: WireContext::default() });
+        sent_after(&mut hub, HubInput::MemberUp(member("n2", 3)));
         claim(&mut hub, &told);
         let view = hub.view_hash();
-        let answer = hear_from(&mut hub, met.clone(), HubMessage::Pull { round: 1, root, lives });
+        let answer = receive_from(&mut hub, met.clone(), HubMessage::Pull { round: 1, root, lives });
         let answered = answer.iter().find_map(|body| match body {
             HubMessage::Same { context, .. } => context.names.iter().find(|life| life.member.node == met.node),
             _ => None,
@@ -136,11 +136,11 @@ fn a_third_nodes_list_removes_no_member_that_is_up() {
         assert_eq!(answered, Some(&life(1, 1, false)), "{told:?}: {answer:?}");
 
         // Only the membership layer can declare an incarnation down. After that, n2's claim about it is accepted.
-        said(&mut hub, HubInput::MemberDown(met.clone()));
+        sent_after(&mut hub, HubInput::MemberDown(met.clone()));
         assert_ne!(hub.view_hash(), view, "{told:?}: it was in the view");
         claim(&mut hub, &told);
-        said(&mut hub, HubInput::MemberUp(met.clone()));
-        let answer = hear_from(&mut hub, met, hello);
+        sent_after(&mut hub, HubInput::MemberUp(met.clone()));
+        let answer = receive_from(&mut hub, met, hello);
         let is_turned_away = |body: &HubMessage| matches!(body, HubMessage::Hello(hello) if hello.known.is_some());
         let is_over = told.forgotten || told.member.boot == Boot(2);
         let asks = answer.iter().any(|body| matches!(body, HubMessage::Pull { .. }));

@@ -13,7 +13,7 @@ use crate::world::{World, hub_id, id, node, spec};
 
 /// The last ready node must not leave while a joiner is still synchronizing, or all children would be lost.
 #[test]
-fn the_last_ready_node_stays_until_a_newcomer_has_the_declared_set() {
+fn last_ready_node_waits_for_joiner() {
     let mut world = World::new(&["n1"]);
     world.start_ok("n1", 40);
     world.behind.insert((node("n2"), node("n1")), Duration::from_millis(50));
@@ -61,7 +61,7 @@ impl TwoJoin {
     }
 
     /// Checks that the joiner rejects its start of an existing child, and that no running child is superseded.
-    fn assert_nothing_is_started_anew(mut self) {
+    fn assert_nothing_restarts(mut self) {
         self.world.run_for(10_000);
         let existing = StartError::AlreadyStarted(vec![id("c4")]);
         assert_eq!(self.world.replies.remove(&RequestId(700)), Some(Reply::Start(Err(existing))));
@@ -72,29 +72,29 @@ impl TwoJoin {
 
 /// A joiner that has synchronized only with another joiner must not become ready when that one does.
 #[test]
-fn comparing_with_another_newcomer_does_not_make_a_node_ready() {
+fn syncing_with_a_joiner_is_not_enough() {
     let mut two = TwoJoin::new();
     two.world.behind.insert((node("n1"), node("n2")), Duration::from_millis(500));
     two.meet(1, 2);
     two.meet(1, 0);
     two.meet(2, 0);
-    two.assert_nothing_is_started_anew();
+    two.assert_nothing_restarts();
 }
 
 /// Two joiners that have found only each other must keep looking for a ready node.
 #[test]
-fn newcomers_that_have_found_only_each_other_look_on() {
+fn joiners_alone_keep_looking() {
     let mut two = TwoJoin::new();
     two.meet(1, 2);
     two.world.run_for(500);
     two.meet(1, 0);
     two.meet(2, 0);
-    two.assert_nothing_is_started_anew();
+    two.assert_nothing_restarts();
 }
 
 /// A joiner that has met only one member must not delay the starts of all others.
 #[test]
-fn children_are_restarted_while_somebody_joins_that_has_yet_to_meet_all() {
+fn partly_connected_joiner_delays_no_restart() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.start_ok("n1", 40);
     world.run_for(1_000);

@@ -13,7 +13,7 @@ use crate::world::{World, hub_id, id, node, spec};
 
 /// A joining node does not know the declared children yet, so it must reject its pending requests when it leaves.
 #[test]
-fn a_node_that_leaves_while_it_joins_carries_nothing_out() {
+fn leaving_joiner_rejects_pending_requests() {
     let mut world = World::new(&["n1"]);
     world.start_ok("n1", 3);
     let before = world.live.clone();
@@ -66,7 +66,7 @@ fn a_closing_hub_broadcasts_its_rollbacks() {
 
 /// The rollback must reach the children on other nodes, since the caller is answered that they have ended.
 #[test]
-fn a_node_that_leaves_first_undoes_what_it_was_asked_to_start_in_whole() {
+fn leaving_node_rolls_back_open_starts() {
     let mut world = World::new(&["n1", "n2"]);
     let theirs = (0..).map(|at| format!("x{at}")).filter(|name| world.hubs["n1"].owner(&id(name)) == Some(&node("n2")));
     let theirs: Vec<String> = theirs.take(2).collect();
@@ -87,7 +87,7 @@ fn a_node_that_leaves_first_undoes_what_it_was_asked_to_start_in_whole() {
 
 /// The registry releases past incarnations even while a call stays open.
 #[test]
-fn an_open_call_keeps_no_life_that_is_over() {
+fn open_call_retains_no_past_incarnation() {
     use process_hub_core::request::Target;
 
     let trial = World::new(&["n1", "n2"]);
@@ -115,7 +115,7 @@ fn an_open_call_keeps_no_life_that_is_over() {
 
 /// A node crashes after each possible step of its leave. The others must take over its children every time.
 #[test]
-fn a_node_that_dies_as_it_leaves_is_succeeded_all_the_same() {
+fn crash_during_leave_loses_no_child() {
     for migration in [Migration::cold_swap(), Migration::hot_swap(), Migration::hot_swap().with_handover()] {
         let mut steps = 0;
         loop {
@@ -144,7 +144,7 @@ fn a_node_that_dies_as_it_leaves_is_succeeded_all_the_same() {
 
 /// A joiner that waits for a quorum stays `Joining`. The leaving node must not wait for it until the deadline.
 #[test]
-fn a_locked_node_leaves_once_one_that_waits_for_a_quorum_has_learnt_all() {
+fn locked_node_leaves_once_joiner_has_synced() {
     let partition = Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true };
     let mut world = World::with(
         &["n1", "n2", "n3", "n4", "n5"],

@@ -82,7 +82,7 @@ impl Net {
 
 /// Defect 22: a copy on each member means each member of the hub, not each node of the cluster.
 #[test]
-fn d22_a_node_without_the_hub_does_not_count_for_a_copy_on_each_member() {
+fn d22_cluster_size_counts_only_hub_members() {
     let mut net = Net::new(&["n1", "n2", "n3"]);
     net.open("n1");
     net.open("n2");
@@ -122,7 +122,7 @@ fn d22_a_node_without_the_hub_does_not_count_for_a_copy_on_each_member() {
 
 /// The rollback must reach the children that are up, or hang, on other nodes.
 #[test]
-fn a_node_that_leaves_at_its_deadline_undoes_what_it_was_asked_to_start_in_whole() {
+fn leave_deadline_rolls_back_open_starts() {
     let mut net = Net::new(&["n1", "n2"]);
     net.open("n1");
     net.open("n2");

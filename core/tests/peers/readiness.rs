@@ -14,7 +14,7 @@ fn readiness(world: &World, name: &str) -> Result<(), NotReady> {
 }
 
 #[test]
-fn a_node_is_ready_once_it_has_compared_and_all_know_it() {
+fn node_is_ready_after_syncing() {
     let mut world = World::new(&["n1"]);
     assert_eq!(readiness(&world, "n1"), Ok(()));
     world.start_ok("n1", 40);
@@ -29,7 +29,7 @@ fn a_node_is_ready_once_it_has_compared_and_all_know_it() {
 }
 
 #[test]
-fn a_node_that_finds_nobody_is_ready_after_it_has_looked() {
+fn lone_node_is_ready_after_searching() {
     let mut world = World::new(&[]);
     world.join("n1", 1, false);
     world.run_for(2_000);
@@ -40,7 +40,7 @@ fn a_node_that_finds_nobody_is_ready_after_it_has_looked() {
 
 /// Nodes that are ready stay ready when another node joins or crashes.
 #[test]
-fn a_node_stays_ready_while_others_come_and_go() {
+fn readiness_survives_membership_changes() {
     let mut world = World::new(&["n1", "n2"]);
     world.run_for(1_000);
     for (name, others) in [("n3", ["n1", "n2"]), ("n4", ["n1", "n2"])] {
@@ -53,7 +53,7 @@ fn a_node_stays_ready_while_others_come_and_go() {
 }
 
 #[test]
-fn a_node_whose_hub_has_no_quorum_says_so() {
+fn node_without_quorum_reports_locked() {
     let partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: false };
     let mut world = World::with(&["n1", "n2"], HubConfig { partition, ..HubConfig::new(hub_id()) });
     world.run_for(2_000);
@@ -69,7 +69,7 @@ fn a_node_whose_hub_has_no_quorum_says_so() {
 /// An operator who starts nodes one by one must see that the first ones wait for a quorum (`Locked`). A node that joins
 /// or restarts into a sufficient cluster must report another reason, since it only needs time.
 #[test]
-fn waiting_for_more_nodes_differs_from_waiting_for_a_place_among_them() {
+fn readiness_distinguishes_locked_from_joining() {
     let partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true };
     let mut world = World::with(&[], HubConfig { partition, ..HubConfig::new(hub_id()) });
     world.join("n1", 1, false);
@@ -90,7 +90,7 @@ fn waiting_for_more_nodes_differs_from_waiting_for_a_place_among_them() {
 
 /// A node that cannot follow the hub's settings is not ready. So a roll-out stops there, and no children are lost.
 #[test]
-fn a_node_without_the_hub_s_custom_strategy_is_not_ready() {
+fn missing_custom_strategy_prevents_readiness() {
     let mut world = World::with(&["n1", "n2"], HubConfig { migration: own_migration(), ..HubConfig::new(hub_id()) });
     world.run_for(1_000);
     world.crash("n2");

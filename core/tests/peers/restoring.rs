@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// A program opens a hub and makes requests immediately, before its node has synchronized the registry.
 #[test]
-fn requests_to_a_joining_node_wait_for_the_declared_set() {
+fn joining_node_queues_requests_until_synced() {
     let mut world = World::new(&["n1"]);
     world.start_ok("n1", 5);
     let (n1, n2) = (world.member("n1").unwrap(), Member { node: node("n2"), boot: Boot(1) });
@@ -47,7 +47,7 @@ fn requests_to_a_joining_node_wait_for_the_declared_set() {
 
 /// Two nodes join simultaneously, and reach each other before they reach the node that runs the children.
 #[test]
-fn a_node_that_has_met_only_another_joiner_starts_nothing() {
+fn two_joiners_alone_start_nothing() {
     let mut world = World::new(&["n1"]);
     world.start_ok("n1", 20);
     let joining = ["n2", "n3"].map(|name| Member { node: node(name), boot: Boot(1) });
@@ -72,7 +72,7 @@ fn a_node_that_has_met_only_another_joiner_starts_nothing() {
 
 /// A node with a disk is restarted without the hub's custom strategy.
 #[test]
-fn restored_children_are_not_started_beside_members_with_other_settings() {
+fn restored_children_wait_beside_mismatched_members() {
     let mut world = World::with(&["n1", "n2"], HubConfig { migration: own_migration(), ..HubConfig::new(hub_id()) });
     world.start_ok("n1", 30);
     let mut saving = world.hubs["n1"].begin_saving();
@@ -98,7 +98,7 @@ fn restored_children_are_not_started_beside_members_with_other_settings() {
 /// The first node of a cluster has no join addresses; the others dial it. After a power loss it must still wait for
 /// them, since they may have saved newer state.
 #[test]
-fn a_first_node_that_has_restored_something_waits_for_those_that_died_with_it() {
+fn restored_first_node_waits_for_peers() {
     for returns in [false, true] {
         let mut world = World::new(&["n1", "n2"]);
         world.start_ok("n1", 10);
@@ -126,7 +126,7 @@ fn a_first_node_that_has_restored_something_waits_for_those_that_died_with_it() 
 
 /// A node is asked to leave while its program is still opening hubs.
 #[test]
-fn a_hub_that_is_opened_while_the_node_leaves_does_not_hold_it_up() {
+fn late_hub_does_not_delay_leave() {
     let mut at = Node::new(NodeConfig::new(node("n1"), "n1:1"), Boot(1), 1).unwrap();
     let mut effects = Effects::new();
     let mut ask = |id, request| {
@@ -161,7 +161,7 @@ fn restored_together() -> World {
 }
 
 #[test]
-fn nodes_whose_grace_ends_at_the_same_instant_start_each_child_once() {
+fn simultaneous_restores_start_each_child_once() {
     let mut world = restored_together();
     world.trickle = Duration::from_millis(20);
     world.run_for(20_000);
@@ -170,7 +170,7 @@ fn nodes_whose_grace_ends_at_the_same_instant_start_each_child_once() {
 }
 
 #[test]
-fn a_silent_joiner_delays_restored_children_no_longer_than_the_barrier() {
+fn barrier_timeout_bounds_delay_of_restored_children() {
     let mut world = restored_together();
     world.hubs.retain(|name, _| *name == node("n1"));
     let bound = world.config.recovery_grace + world.config.barrier_timeout;

@@ -24,7 +24,7 @@ fn steer(world: &mut World, at: &str, act: Steer) -> Option<Result<Steered, Stee
 
 /// A node of weight 0 is a member that owns nothing.
 #[test]
-fn a_drain_to_a_node_that_takes_nothing_is_refused() {
+fn drain_without_target_nodes_is_rejected() {
     let mut world = World::new(&["n1", "n2"]);
     assert_eq!(steer(&mut world, "n2", Steer::Weight(0)), Some(Ok(Steered::Done)));
     world.run_for(1_000);
@@ -37,7 +37,7 @@ fn a_drain_to_a_node_that_takes_nothing_is_refused() {
 
 /// The move must fail at once. Otherwise the operator would wait for the timeout and see the child as still moving.
 #[test]
-fn a_child_is_not_given_to_a_node_that_lacks_what_it_asks_for() {
+fn move_to_node_lacking_labels_is_rejected() {
     let mut world = World::new(&["n1", "n2"]);
     steer(&mut world, "n1", Steer::Labels(["gpu"].into_iter().collect::<Labels>()));
     world.run_for(1_000);
@@ -54,7 +54,7 @@ fn copies(model: Model) -> HubConfig {
 
 /// With one of two nodes cordoned, a new child can have only one copy. The start must not wait for the second.
 #[test]
-fn a_start_does_not_wait_for_the_copy_of_a_cordoned_node() {
+fn start_does_not_wait_for_cordoned_node() {
     let mut world = World::with(&["n1", "n2"], copies(Model::ActiveActive));
     steer(&mut world, "n1", Steer::Cordon);
     world.run_for(1_000);
@@ -64,7 +64,7 @@ fn a_start_does_not_wait_for_the_copy_of_a_cordoned_node() {
 }
 
 #[test]
-fn the_one_copy_there_is_serves_though_the_first_owner_is_cordoned() {
+fn sole_copy_is_active_despite_cordoned_owner() {
     let mut world = World::with(&["n1", "n2"], copies(Model::ActivePassive));
     steer(&mut world, "n1", Steer::Cordon);
     world.run_for(1_000);
@@ -88,7 +88,7 @@ fn the_one_copy_there_is_serves_though_the_first_owner_is_cordoned() {
 /// The old copy may exit normally once it has provided its snapshot, before or after the successor takes the state.
 /// That exit must not end the child.
 #[test]
-fn a_copy_that_ends_once_it_has_given_its_state_does_not_end_its_child() {
+fn exit_after_snapshot_keeps_child_declared() {
     for restart in [Restart::Permanent, Restart::Transient, Restart::Temporary] {
         for late in [false, true] {
             let migration = Migration::hot_swap().with_handover();
@@ -124,7 +124,7 @@ fn a_copy_that_ends_once_it_has_given_its_state_does_not_end_its_child() {
 
 /// The only other node is cordoned during a drain. The remaining children have nowhere to go, so they keep running.
 #[test]
-fn a_node_that_drains_keeps_what_nobody_takes() {
+fn draining_node_keeps_children_without_target() {
     let config = HubConfig { concurrent_moves: 1, ..HubConfig::new(hub_id()) };
     let mut world = World::with(&["n1", "n2"], config);
     world.start_ok("n1", 40);
@@ -142,7 +142,7 @@ fn a_node_that_drains_keeps_what_nobody_takes() {
 /// Children were moved to a node that then crashed, and restarted on n1. They stay there while their owner is cordoned,
 /// even if n1's weight drops to 0.
 #[test]
-fn a_child_that_was_moved_stays_where_nobody_else_takes_it() {
+fn moved_child_stays_without_another_target() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     steer(&mut world, "n2", Steer::Weight(0));
     world.run_for(1_000);
@@ -167,7 +167,7 @@ fn a_child_that_was_moved_stays_where_nobody_else_takes_it() {
 /// Both copies of a child must move, and each node orders its limited moves differently. A stopped copy is replaced at
 /// once, without waiting for the other copy to stop.
 #[test]
-fn a_copy_that_has_moved_is_up_again_before_the_other_one_moves() {
+fn moved_copies_are_replaced_independently() {
     let config = HubConfig { concurrent_moves: 1, ..copies(Model::ActiveActive) };
     let mut world = World::with(&["n1", "n2", "n3"], config);
     world.start_ok("n1", 200);
@@ -185,7 +185,7 @@ fn a_copy_that_has_moved_is_up_again_before_the_other_one_moves() {
 }
 
 #[test]
-fn a_child_that_waits_for_its_cordoned_owner_can_be_migrated_there() {
+fn waiting_child_can_migrate_to_cordoned_owner() {
     let mut world = World::new(&["n1"]);
     steer(&mut world, "n1", Steer::Cordon);
     let options = StartOptions { wait: false, ..StartOptions::default() };

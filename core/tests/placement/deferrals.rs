@@ -15,7 +15,7 @@ fn make_all_busy(world: &mut World) {
 }
 
 #[test]
-fn a_copy_that_a_partition_has_doubled_does_not_put_its_end_off() {
+fn duplicate_copy_cannot_defer_its_stop() {
     let mut world = World::with(&["n1", "n2"], config(&[]));
     world.start_ok("n1", 30);
     world.partition(&["n1"], &["n2"]);

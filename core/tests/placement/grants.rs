@@ -35,7 +35,7 @@ fn hosts(world: &World) -> Vec<&str> {
 }
 
 #[test]
-fn two_starts_with_different_mappings_never_run_side_by_side() {
+fn conflicting_mappings_never_run_together() {
     let (mut world, child) = guided();
     world.waits.extend([way("n2", "n3"), way("n3", "n2")]);
     start_on(&mut world, "n3", &child, "n3");
@@ -46,7 +46,7 @@ fn two_starts_with_different_mappings_never_run_side_by_side() {
 }
 
 #[test]
-fn a_home_grants_nothing_else_until_a_withdrawal_is_acknowledged() {
+fn home_waits_for_withdrawal_ack() {
     let (mut world, child) = guided();
     world.waits.insert(way("n1", "n2"));
     start_on(&mut world, "n1", &child, "n2");
@@ -58,7 +58,7 @@ fn a_home_grants_nothing_else_until_a_withdrawal_is_acknowledged() {
 }
 
 #[test]
-fn a_grant_that_was_lost_with_its_stream_is_given_again() {
+fn lost_grant_is_sent_again() {
     let (mut world, child) = guided();
     world.cut.insert(way("n1", "n2"));
     start_on(&mut world, "n3", &child, "n2");
@@ -71,7 +71,7 @@ fn a_grant_that_was_lost_with_its_stream_is_given_again() {
 
 /// The new stream may repeat an old claim, which the home would mistake for the result of its grant.
 #[test]
-fn a_home_raises_the_epoch_when_a_member_with_a_pending_grant_begins_a_stream() {
+fn new_stream_with_pending_grant_raises_epoch() {
     let (mut world, child) = guided();
     world.waits.insert(way("n1", "n2"));
     start_on(&mut world, "n1", &child, "n2");
@@ -96,7 +96,7 @@ fn a_home_raises_the_epoch_when_a_member_with_a_pending_grant_begins_a_stream() 
 /// n1 restarts with its clock set back, and grants starts before it learns that its boot number counts as retired. The
 /// starts are then renamed, and must be granted again.
 #[test]
-fn the_grants_of_renamed_starts_are_given_again() {
+fn renamed_starts_are_granted_again() {
     let mut world = World::with(&["n2"], config(&[("redundancy", "replication:2"), ("past_lives", "1")]));
     for boot in 8..11 {
         world.join("n1", boot, false);
@@ -130,7 +130,7 @@ fn a_child_restarts_while_its_home_is_silent() {
 }
 
 #[test]
-fn a_standby_with_an_older_token_than_its_source_is_replaced() {
+fn standby_with_stale_token_is_replaced() {
     // The child moves away and then back, so that the home is the node of the standby.
     let mut moving = Moving::new(hot());
     let ended = || ChildEvent::Exited { reason: ExitReason::Killed };

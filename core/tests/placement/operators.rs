@@ -36,7 +36,7 @@ fn migrate(child: &str, to: &str, seconds: u64) -> Steer {
 }
 
 #[test]
-fn a_guided_child_is_not_given_to_a_node_that_is_lost_meanwhile() {
+fn guided_child_stays_when_target_is_lost() {
     let mut world =
         World::with(&["n1", "n2", "n3"], HubConfig { distribution: Distribution::Guided, ..HubConfig::new(hub_id()) });
     world.start("n1", vec![spec("a")], mapped("a", &["n1"])).unwrap();
@@ -53,7 +53,7 @@ fn a_guided_child_is_not_given_to_a_node_that_is_lost_meanwhile() {
 }
 
 #[test]
-fn a_node_leaves_though_the_only_heir_is_cordoned() {
+fn leave_completes_when_other_node_is_cordoned() {
     for migration in [Migration::cold_swap(), Migration::hot_swap(), Migration::hot_swap().with_handover()] {
         let mut world =
             World::with(&["n1", "n2"], HubConfig { migration: migration.clone(), ..HubConfig::new(hub_id()) });
@@ -68,7 +68,7 @@ fn a_node_leaves_though_the_only_heir_is_cordoned() {
 }
 
 #[test]
-fn two_nodes_that_drain_at_once_keep_what_nobody_takes() {
+fn simultaneous_drains_lose_no_child() {
     let mut world = World::new(&["n1", "n2"]);
     world.start_ok("n1", 20);
     for (at, number) in [("n1", 901), ("n2", 902)] {
@@ -82,7 +82,7 @@ fn two_nodes_that_drain_at_once_keep_what_nobody_takes() {
 
 /// A copy on a leaving node will end, so no other copy may end in its favour.
 #[test]
-fn a_node_that_drains_keeps_what_it_has_two_copies_of_while_the_other_leaves() {
+fn draining_node_keeps_copies_when_peer_leaves() {
     for weightless in [false, true] {
         let signal = Signal::None;
         let redundancy = Redundancy::Replication { factor: Factor::ClusterSize, model: Model::ActiveActive, signal };
@@ -100,7 +100,7 @@ fn a_node_that_drains_keeps_what_it_has_two_copies_of_while_the_other_leaves() {
 
 /// Two copies meet after a partition, and all nodes have weight 0. One copy stays and gets the other's state.
 #[test]
-fn of_two_copies_that_meet_where_all_nodes_are_emptied_one_goes_on_with_both_states() {
+fn one_duplicate_survives_without_owners() {
     for migration in [Migration::cold_swap(), Migration::hot_swap().with_handover()] {
         let mut world =
             World::with(&["n1", "n2"], HubConfig { migration: migration.clone(), ..HubConfig::new(hub_id()) });
@@ -122,7 +122,7 @@ fn of_two_copies_that_meet_where_all_nodes_are_emptied_one_goes_on_with_both_sta
 
 /// With a copy on every node, one copy of each child keeps running when no node owns anything any more.
 #[test]
-fn of_copies_on_all_nodes_one_goes_on_where_these_are_emptied() {
+fn one_replica_survives_without_owners() {
     let (factor, signal) = (Factor::ClusterSize, Signal::Active);
     for model in [Model::ActivePassive, Model::ActiveActive] {
         let redundancy = Redundancy::Replication { factor, model, signal };
@@ -140,7 +140,7 @@ fn of_copies_on_all_nodes_one_goes_on_where_these_are_emptied() {
 
 /// A lost `LeaseGrant` must not delay the drain until the next renewal, a third of a lease later.
 #[test]
-fn a_node_drains_soon_though_an_answer_about_its_lease_is_lost() {
+fn lost_lease_grant_barely_delays_drain() {
     let partition = Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true };
     let lease = Duration::from_secs(60);
     let config = HubConfig { partition, lease, first_start: true, ..HubConfig::new(hub_id()) };
@@ -159,7 +159,7 @@ fn a_node_drains_soon_though_an_answer_about_its_lease_is_lost() {
 }
 
 #[test]
-fn a_cordoned_node_is_not_given_what_another_cordoned_one_passes_on() {
+fn copies_skip_all_cordoned_nodes() {
     let mut world = World::with(&["n1", "n2", "n3", "n4"], copies(2, Model::ActiveActive));
     ask(&mut world, "n1", Steer::Cordon);
     ask(&mut world, "n2", Steer::Cordon);
@@ -171,7 +171,7 @@ fn a_cordoned_node_is_not_given_what_another_cordoned_one_passes_on() {
 }
 
 #[test]
-fn a_pause_at_a_node_that_joins_is_refused() {
+fn joining_node_rejects_pause() {
     let mut world = World::new(&["n1", "n2"]);
     ask(&mut world, "n1", Steer::Pause);
     ask(&mut world, "n1", Steer::Resume);
@@ -194,7 +194,7 @@ fn a_pause_at_a_node_that_joins_is_refused() {
 }
 
 #[test]
-fn the_word_of_a_holder_that_comes_last_is_enough() {
+fn move_completes_when_target_learns_last() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     let child =
         (0..).map(|at| format!("x{at}")).find(|name| world.hubs["n1"].owner(&id(name)) == Some(&node("n3"))).unwrap();
@@ -212,7 +212,7 @@ fn the_word_of_a_holder_that_comes_last_is_enough() {
 }
 
 #[test]
-fn a_pause_holds_where_nodes_act_by_themselves() {
+fn pause_applies_under_autonomous_migration() {
     let mut world =
         World::with(&["n1", "n2"], HubConfig { migration: Migration::Autonomous, ..HubConfig::new(hub_id()) });
     world.start_ok("n1", 30);
@@ -225,7 +225,7 @@ fn a_pause_holds_where_nodes_act_by_themselves() {
 }
 
 #[test]
-fn a_guided_child_keeps_its_node_that_is_away_when_it_is_moved() {
+fn guided_move_keeps_absent_node_mapped() {
     for factor in [Factor::Copies(3), Factor::ClusterSize] {
         let redundancy = Redundancy::Replication { factor, model: Model::ActiveActive, signal: Signal::None };
         let config = HubConfig { distribution: Distribution::Guided, redundancy, ..HubConfig::new(hub_id()) };
@@ -244,7 +244,7 @@ fn a_guided_child_keeps_its_node_that_is_away_when_it_is_moved() {
 
 /// A drain must not stop a guided child, which would lose its state. It reports the child as remaining.
 #[test]
-fn a_guided_child_stays_on_a_node_that_drains() {
+fn guided_child_stays_on_draining_node() {
     let migration = Migration::hot_swap().with_handover();
     let config = HubConfig { distribution: Distribution::Guided, migration, ..HubConfig::new(hub_id()) };
     let mut world = World::with(&["n1", "n2"], config);
@@ -261,7 +261,7 @@ fn a_guided_child_stays_on_a_node_that_drains() {
 
 /// n1 is cordoned and has no copy, and n2 is cordoned and keeps its copy. The copy on n3 fails and must restart there.
 #[test]
-fn a_copy_that_fails_is_started_again_beside_one_that_stays() {
+fn failed_copy_restarts_beside_cordoned_copy() {
     use process_hub_core::ExitReason;
     use process_hub_core::driver::ChildEvent;
     let mut world = World::with(&["n1", "n2", "n3"], copies(2, Model::ActiveActive));
@@ -286,7 +286,7 @@ fn a_copy_that_fails_is_started_again_beside_one_that_stays() {
 
 /// A merge whose transfer stalls for two seconds is offered again.
 #[test]
-fn a_state_that_stops_halfway_is_merged_all_the_same() {
+fn stalled_merge_is_retried() {
     let mut world = World::with(
         &["n1", "n2"],
         HubConfig { migration: Migration::hot_swap().with_handover(), ..HubConfig::new(hub_id()) },
@@ -311,7 +311,7 @@ fn a_state_that_stops_halfway_is_merged_all_the_same() {
 
 /// Pausing rebalancing cancels pending moves, so their standbys must stop.
 #[test]
-fn copies_that_stand_by_in_vain_end_as_a_pause_begins() {
+fn pause_stops_unneeded_standbys() {
     let migration = Migration::hot_swap().with_handover();
     let mut world = World::with(&["n1", "n2"], HubConfig { migration, ..HubConfig::new(hub_id()) });
     world.states = Some(Default::default());
@@ -327,7 +327,7 @@ fn copies_that_stand_by_in_vain_end_as_a_pause_begins() {
 
 /// A member is presumed dead and returns before its rows are removed. Its instances must not count as stopped.
 #[test]
-fn a_member_that_is_back_at_once_has_not_ended_what_it_runs() {
+fn briefly_lost_member_causes_no_duplicates() {
     let partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: false };
     let mut world = World::with(&["n1", "n2"], HubConfig { partition, first_start: true, ..HubConfig::new(hub_id()) });
     world.start_ok("n1", 6_000);
@@ -346,7 +346,7 @@ fn a_member_that_is_back_at_once_has_not_ended_what_it_runs() {
 
 /// The next incarnation of the operator's node must not undo a completed move.
 #[test]
-fn a_move_that_is_done_is_not_called_off_by_the_next_life_of_its_node() {
+fn completed_move_survives_operator_node_restart() {
     let config = HubConfig { distribution: Distribution::Guided, ..HubConfig::new(hub_id()) };
     let mut world = World::with(&["n1", "n2", "n3", "n4"], config);
     world.start("n1", vec![spec("a")], mapped("a", &["n4"])).unwrap();

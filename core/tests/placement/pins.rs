@@ -57,7 +57,7 @@ impl World {
 }
 
 #[test]
-fn guided_start_is_refused_without_a_mapping_that_fits() {
+fn guided_start_needs_a_valid_mapping() {
     let mut world = World::with(&["n1", "n2"], guided());
     let children = || vec![spec("a"), spec("b")];
     let error = |world: &mut World, options| world.start("n1", children(), options).unwrap_err();
@@ -82,7 +82,7 @@ fn guided_start_is_refused_without_a_mapping_that_fits() {
 }
 
 #[test]
-fn guided_children_run_on_their_nodes_wait_for_them_and_come_back_with_them() {
+fn guided_children_wait_for_their_nodes() {
     let mut world = World::with(&["n1", "n2", "n3"], guided());
     let options = mapped(&[("a", &["n1"]), ("b", &["n2"]), ("c", &["n3"]), ("d", &["n3"])]);
     let result = world.start("n2", vec![spec("a"), spec("b"), spec("c"), spec("d")], options).unwrap();
@@ -127,7 +127,7 @@ fn a_stop_ends_a_mapping_with_its_child() {
 }
 
 #[test]
-fn the_load_balancer_spreads_by_capacity_and_does_not_shuffle_on_join() {
+fn load_balancer_spreads_by_capacity_without_reshuffling() {
     let mut world = World::with(&["n1", "n2", "n3"], balanced());
     // n3 is fully loaded, so it has a tenth of the others' capacity.
     for (name, cpu_permille, run_queue) in [("n1", 0, 0), ("n2", 0, 0), ("n3", 1_000, 100)] {
@@ -155,7 +155,7 @@ fn the_load_balancer_spreads_by_capacity_and_does_not_shuffle_on_join() {
 }
 
 #[test]
-fn the_load_balancer_gives_the_children_of_a_lost_node_to_others_even_if_it_was_the_leader() {
+fn load_balancer_survives_loss_of_leader() {
     let mut world = World::with(&["n1", "n2", "n3"], balanced());
     world.start_ok("n2", 90);
     let before = world.hosts();
@@ -175,7 +175,7 @@ fn the_load_balancer_gives_the_children_of_a_lost_node_to_others_even_if_it_was_
 }
 
 #[test]
-fn a_child_is_migrated_and_stays_until_its_node_is_lost() {
+fn migrated_child_stays_until_node_is_lost() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.start_ok("n1", 30);
     let home = world.host_of("c7")[0].clone();
@@ -223,7 +223,7 @@ fn a_stopped_child_takes_its_assignment_with_it() {
 }
 
 #[test]
-fn a_cordoned_node_keeps_what_it_has_and_gets_nothing_new() {
+fn cordoned_node_keeps_children_but_gains_none() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.start_ok("n1", 60);
     let before = world.hosts();
@@ -255,7 +255,7 @@ fn a_cordoned_node_keeps_what_it_has_and_gets_nothing_new() {
 }
 
 #[test]
-fn a_drained_node_gives_all_away_stays_a_member_and_comes_back() {
+fn drained_node_empties_and_can_be_undrained() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.start_ok("n1", 60);
     let drain = || Steer::Drain { deadline: Duration::from_secs(5) };
@@ -280,7 +280,7 @@ fn a_drained_node_gives_all_away_stays_a_member_and_comes_back() {
 }
 
 #[test]
-fn while_paused_copies_stay_and_losses_are_made_good() {
+fn pause_blocks_moves_but_not_failover() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.start_ok("n1", 60);
     let before = world.hosts();
@@ -300,7 +300,7 @@ fn while_paused_copies_stay_and_losses_are_made_good() {
 }
 
 #[test]
-fn two_sides_that_heal_while_paused_end_with_one_copy() {
+fn heal_while_paused_leaves_one_copy() {
     let mut world = World::new(&["n1", "n2", "n3", "n4"]);
     world.start_ok("n1", 60);
     world.partition(&["n1", "n2"], &["n3", "n4"]);
@@ -316,7 +316,7 @@ fn two_sides_that_heal_while_paused_end_with_one_copy() {
 }
 
 #[test]
-fn a_plan_says_what_then_happens() {
+fn plan_predicts_actual_moves() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.start_ok("n1", 200);
     let join = Change::Join { node: node("n4"), weight: 1, labels: Vec::new() };
@@ -376,7 +376,7 @@ fn weights_and_labels_move_children_while_they_run() {
 
 /// The node that coordinates a move restarts midway. The move must not stay stuck because its name is back in the view.
 #[test]
-fn a_move_whose_node_restarts_is_called_off_by_its_next_life() {
+fn coordinator_restart_cancels_its_move() {
     let mut world = World::new(&["n1", "n2", "n3", "n4"]);
     world.start_ok("n1", 20);
     let home = world.host_of("c7")[0].clone();
@@ -400,7 +400,7 @@ fn a_move_whose_node_restarts_is_called_off_by_its_next_life() {
 }
 
 #[test]
-fn a_move_that_not_all_members_hear_of_is_taken_back() {
+fn unacknowledged_move_is_cancelled() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.start_ok("n1", 20);
     let home = world.host_of("c7")[0].clone();
@@ -418,7 +418,7 @@ fn a_move_that_not_all_members_hear_of_is_taken_back() {
 
 /// An acknowledgement shows that a member has received a change, not that its own changes have arrived.
 #[test]
-fn a_child_is_not_given_to_a_node_that_has_yet_to_hear_of_a_copy() {
+fn move_waits_until_target_sees_old_copy() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.start_ok("n1", 20);
     let home = world.host_of("c7")[0].clone();
@@ -451,7 +451,7 @@ impl Tolerate for TwoAtLeast {
 
 /// One step must not start a child for the first loss and stop it for the second.
 #[test]
-fn losing_two_members_at_once_starts_nothing_that_the_second_loss_forbids() {
+fn double_loss_locks_without_starting_children() {
     let (migration, partition) = (Migration::Autonomous, Partition::Custom(Arc::new(TwoAtLeast)));
     let mut world = World::with(&["n1", "n2", "n3"], HubConfig { migration, partition, ..HubConfig::new(hub_id()) });
     world.start_ok("n1", 20);

@@ -18,7 +18,7 @@ use process_hub_core::strategy::Replicate;
 use crate::world::{World, hub_id, id, node, spec};
 
 #[test]
-fn two_starts_of_a_balanced_child_leave_two_copies_and_one_active() {
+fn concurrent_balanced_starts_leave_one_active() {
     for (first, second) in [("n2", "n3"), ("n3", "n2")] {
         let redundancy =
             Redundancy::Replication { factor: Factor::Copies(2), model: Model::ActivePassive, signal: Signal::None };
@@ -59,7 +59,7 @@ fn a_partly_broadcast_pause_outlives_its_author() {
 
 /// A copy whose start was stopped must end at once, even while a concurrent start of the child waits to be placed.
 #[test]
-fn a_copy_whose_start_was_stopped_ends_though_another_start_is_yet_to_be_given() {
+fn stopped_copy_ends_despite_concurrent_start() {
     let distribution = Distribution::CentralizedLoadBalancer(LoadBalancer::default());
     let mut world = World::with(&["n1", "n2", "n3"], HubConfig { distribution, ..HubConfig::new(hub_id()) });
     // n3 receives no starts, and n1 never finishes its comparison with n3.
@@ -131,7 +131,7 @@ fn four_with_a_child_that_was_moved() -> World {
 /// Answers take three seconds on a busy link while the view keeps changing. Late answers must still count, or the lost
 /// node's children would not restart until the link is idle.
 #[test]
-fn a_lost_nodes_children_start_despite_late_answers_and_a_view_change() {
+fn failover_survives_late_answers_and_view_changes() {
     let mut world = four_with_a_child_that_was_moved();
     world.behind.insert(way("n4", "n1"), Duration::from_secs(3));
     world.crash("n3");
@@ -143,7 +143,7 @@ fn a_lost_nodes_children_start_despite_late_answers_and_a_view_change() {
 }
 
 #[test]
-fn a_continuous_owner_restarts_its_child_in_an_incomplete_view() {
+fn continuous_owner_restarts_in_incomplete_view() {
     let mut world = four_with_a_child_that_was_moved();
     let (at, sequence) = world.live.iter().find(|((_, at), _)| at.as_str() == "n1").expect("it has some");
     let (at, sequence) = (at.clone(), *sequence);
@@ -176,7 +176,7 @@ impl Replicate for OnHalfOfThem {
 
 /// A new owner must not become active beside a copy that was promoted during the pause.
 #[test]
-fn a_copy_started_after_a_pause_respects_a_promotion_made_in_it() {
+fn new_copy_respects_promotion_during_pause() {
     let redundancy = Redundancy::Custom(Arc::new(OnHalfOfThem));
     let names = ["n1", "n2", "n3", "n4", "n5", "n6"];
     let mut world = World::with(&names, HubConfig { redundancy, ..HubConfig::new(hub_id()) });
@@ -217,7 +217,7 @@ fn a_copy_started_after_a_pause_respects_a_promotion_made_in_it() {
 
 /// A promoted copy needs a higher token than the last active one, even if its node has not received that row.
 #[test]
-fn the_active_copy_of_the_next_start_has_a_higher_token() {
+fn next_active_copy_has_higher_token() {
     let (factor, model, signal) = (Factor::Copies(3), Model::ActivePassive, Signal::None);
     let redundancy = Redundancy::Replication { factor, model, signal };
     let config = HubConfig { redundancy, distribution: Distribution::Guided, ..HubConfig::new(hub_id()) };
@@ -248,7 +248,7 @@ fn the_active_copy_of_the_next_start_has_a_higher_token() {
 
 /// A node that learns of a start only by its stop must not run the next start beside the old copy.
 #[test]
-fn a_start_waits_for_copies_of_one_that_is_heard_of_only_as_it_is_stopped() {
+fn start_waits_for_copy_of_unseen_start() {
     for hangs in [true, false] {
         let mut world = World::new(&["n1", "n2"]);
         for (name, label) in [("n1", "left"), ("n2", "right")] {
@@ -282,7 +282,7 @@ fn a_start_waits_for_copies_of_one_that_is_heard_of_only_as_it_is_stopped() {
 
 /// The stop reaches the node of the first copy only by anti-entropy.
 #[test]
-fn a_child_that_is_started_again_elsewhere_waits_for_the_end_of_its_first_copy() {
+fn restart_elsewhere_waits_for_first_copy() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     for (name, label) in [("n2", "right"), ("n3", "left")] {
         world.request(name, steer(Steer::Labels([label].into_iter().collect())));

@@ -98,7 +98,7 @@ proptest! {
     }
 
     #[test]
-    fn a_change_of_weight_is_a_new_ring(members in members(), weight in 0..4_u32, hashes in proptest::collection::vec(any::<u64>(), 50)) {
+    fn reweighting_equals_rebuilding_the_ring(members in members(), weight in 0..4_u32, hashes in proptest::collection::vec(any::<u64>(), 50)) {
         for at in 0..members.len() {
             let mut changed = members.clone();
             changed[at].1 = weight;
@@ -110,7 +110,7 @@ proptest! {
     }
 
     #[test]
-    fn joins_and_leaves_move_only_what_they_must(members in members()) {
+    fn joins_and_leaves_move_the_minimum(members in members()) {
         let without = Ring::new(members);
         let joiner = node("joiner");
         let with = without.with(&joiner, 1);
@@ -178,7 +178,7 @@ proptest! {
 /// If fewer nodes have a weight than owners are requested, a lookup must not scan the whole ring for the rest. That
 /// would make `moved_owners` quadratic.
 #[test]
-fn more_owners_than_there_are_nodes_with_a_weight_are_not_looked_for_in_vain() {
+fn owner_search_stops_at_weighted_nodes() {
     let members = |serving: u32| (0..6).map(move |at| (node(&format!("n{at}")), u32::from(at < serving) * 64));
     let (old, new) = (Ring::new(members(2)), Ring::new(members(3)));
     assert_eq!((old.nodes().len(), old.owning(), new.owning()), (6, 2, 3));
@@ -189,7 +189,7 @@ fn more_owners_than_there_are_nodes_with_a_weight_are_not_looked_for_in_vain() {
 
 /// Heavy nodes put so many points into each section of the ring that lookups use binary search.
 #[test]
-fn a_ring_of_heavy_nodes_is_a_function_of_the_set() {
+fn heavy_ring_depends_only_on_its_set() {
     let all: Vec<(NodeId, u32)> = (0..12).map(|number| (node(&format!("n{number}")), 64)).collect();
     let one_by_one = |order: &mut dyn Iterator<Item = &(NodeId, u32)>| {
         order.fold(Ring::new(Vec::new()), |ring, (node, weight)| ring.with(node, *weight))
@@ -225,7 +225,7 @@ fn an_empty_ring_owns_nothing() {
 
 /// With several copies, adding or removing a node reports exactly the ranges whose owner lists change.
 #[test]
-fn a_node_more_moves_few_lists_of_owners_and_names_them_exactly() {
+fn added_node_reports_exact_owner_changes() {
     let few = Ring::new((1..9).map(|at| (node(&format!("n{at}")), 1)));
     let more = few.with(&node("n4b"), 1);
     for (old, new) in [(&few, &more), (&more, &few)] {
@@ -241,7 +241,7 @@ fn a_node_more_moves_few_lists_of_owners_and_names_them_exactly() {
 /// With many copies the whole ring is reported as moved: comparing long owner lists at every point would cost more than
 /// checking every child.
 #[test]
-fn lists_of_many_owners_or_of_all_nodes_move_as_wholes() {
+fn long_owner_lists_report_the_whole_ring() {
     let all = [(0, u64::MAX)];
     let twelve = Ring::new((0..12).map(|at| (node(&format!("n{at}")), 1)));
     let eleven = twelve.without(&node("n3"));
@@ -348,6 +348,6 @@ fn golden_file_is_written_on_request() {
 }
 
 #[test]
-fn order_of_arguments_does_not_matter_to_a_named_set() {
+fn ring_ignores_order_and_duplicates() {
     assert_eq!(ring_of(&["n3", "n1", "n2"]), ring_of(&["n1", "n2", "n3", "n1"]));
 }

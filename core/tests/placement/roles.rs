@@ -47,7 +47,7 @@ fn has_role(world: &World, role: Role) -> usize {
 }
 
 #[test]
-fn where_all_are_active_they_are_told_so_under_active_and_all() {
+fn active_active_signals_follow_the_setting() {
     for signal in SIGNALS {
         let world = started(Model::ActiveActive, signal);
         assert_eq!(has_role(&world, Role::Active), 2 * CHILDREN);
@@ -60,7 +60,7 @@ fn where_all_are_active_they_are_told_so_under_active_and_all() {
 
 /// Each copy starts passive. The active one was promoted, and a change of role is always signalled.
 #[test]
-fn where_one_is_active_it_is_always_told_and_the_others_under_passive_and_all() {
+fn active_passive_always_signals_the_active_copy() {
     for signal in SIGNALS {
         let world = started(Model::ActivePassive, signal);
         let (told, roles) = (told(&world), roles(&world));
@@ -81,7 +81,7 @@ fn where_one_is_active_it_is_always_told_and_the_others_under_passive_and_all() 
 /// After a node is lost, promoted copies are always signalled. Replacement copies are signalled only if the `Signal`
 /// setting asks for it.
 #[test]
-fn a_promotion_is_told_whatever_the_signal_and_a_new_copy_by_the_signal() {
+fn failover_always_signals_promotions() {
     for signal in SIGNALS {
         let mut world = started(Model::ActivePassive, signal);
         let before = roles(&world);

@@ -47,14 +47,14 @@ fn announced_early(migration: Migration) -> World {
 }
 
 #[test]
-fn a_child_runs_elsewhere_although_its_home_was_told_before_it_knew_the_child() {
+fn child_runs_elsewhere_despite_early_announcement() {
     let world = announced_early(Migration::cold_swap());
     assert_ne!(world.hooks_of(HookKind::ChildStartFailed), [], "the home has tried the owner");
     assert_eq!(world.count("n3"), 8);
 }
 
 #[test]
-fn an_owner_that_acts_alone_announces_again_when_the_child_crashes() {
+fn autonomous_owner_announces_again_after_crash() {
     let mut world = announced_early(Migration::Autonomous);
     for sequence in std::mem::take(&mut world.live).into_values() {
         world.input("n3", HubInput::Child { sequence, event: ChildEvent::Exited { reason: ExitReason::Killed } });
@@ -64,7 +64,7 @@ fn an_owner_that_acts_alone_announces_again_when_the_child_crashes() {
 }
 
 #[test]
-fn a_kept_state_runs_again_where_it_was_when_its_new_owner_cannot_read_it() {
+fn kept_state_returns_when_spec_is_unreadable() {
     let migration = Migration::cold_swap().with_handover();
     let config = HubConfig { distribution: Distribution::Guided, migration, ..HubConfig::new(hub_id()) };
     let mut world = World::with(&["n1", "n2"], config);

@@ -11,7 +11,7 @@ use std::time::Duration;
 /// Members must not forward a rumor from a node that is not admitted. None of them applies its batch, so it would look
 /// new each time and circulate for ever.
 #[test]
-fn under_gossip_nobody_passes_on_what_a_node_says_that_is_not_admitted() {
+fn rumors_of_unadmitted_nodes_are_not_forwarded() {
     let partition = Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true };
     let synchronization = Synchronization::Gossip { sync_interval: Duration::from_secs(15), recipients: 1 };
     let names = ["n1", "n2", "n3", "n4", "n5"];
@@ -39,7 +39,7 @@ fn under_gossip_nobody_passes_on_what_a_node_says_that_is_not_admitted() {
 
 /// A restarted node that does not count for the quorum yet must not begin a new lease round with each answer.
 #[test]
-fn a_node_that_has_yet_to_count_again_asks_for_leases_once_a_round() {
+fn uncounted_node_asks_once_per_round() {
     let partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: true };
     let mut world = World::with(&["n1", "n2", "n3"], HubConfig { partition, ..HubConfig::new(hub_id()) });
     world.run_for(60_000);
@@ -58,7 +58,7 @@ fn a_node_that_has_yet_to_count_again_asks_for_leases_once_a_round() {
 /// Each side of a partition admits a different node to the last free place in the quorum. After the heal one of the two
 /// is excluded, and its children must run on the other nodes.
 #[test]
-fn children_of_a_member_that_loses_its_place_run_on_the_others() {
+fn excluded_members_children_run_elsewhere() {
     let partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: false };
     let mut world = World::with(&["a", "b"], HubConfig { partition, ..HubConfig::new(hub_id()) });
     world.run_for(30_000);

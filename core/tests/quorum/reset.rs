@@ -30,15 +30,15 @@ impl Restarted {
         let hub = Hub::new(config, member("n1"), false, Time::ZERO).unwrap();
         let mut restarted = Self { hub, now: Time::from_millis(1) };
         for name in ["n2", "n3"] {
-            restarted.said(HubInput::MemberUp(member(name)));
+            restarted.sent_after(HubInput::MemberUp(member(name)));
             let hello = restarted.hello(Phase::Joining, WireMemory::default());
-            let asked = restarted.hear(name, hello);
+            let asked = restarted.receive(name, hello);
             let pulls = asked.iter().filter_map(|body| match body {
                 HubMessage::Pull { round, .. } => Some(*round),
                 _ => None,
             });
             for round in pulls.collect::<Vec<_>>() {
-                restarted.hear(name, HubMessage::Same { round, context: WireContext::default() });
+                restarted.receive(name, HubMessage::Same { round, context: WireContext::default() });
             }
         }
         restarted.pass(20);
@@ -61,7 +61,7 @@ impl Restarted {
         })
     }
 
-    fn said(&mut self, input: HubInput) -> Vec<HubMessage> {
+    fn sent_after(&mut self, input: HubInput) -> Vec<HubMessage> {
         let mut effects = Effects::new();
         self.hub.step(self.now, input, &mut effects);
         let body = |effect| match effect {
@@ -71,22 +71,22 @@ impl Restarted {
         effects.into_iter().filter_map(body).collect()
     }
 
-    fn hear(&mut self, from: &str, body: HubMessage) -> Vec<HubMessage> {
-        self.said(HubInput::Message { from: member(from), body })
+    fn receive(&mut self, from: &str, body: HubMessage) -> Vec<HubMessage> {
+        self.sent_after(HubInput::Message { from: member(from), body })
     }
 
     /// Advances time and ticks the hub, which begins a lease round if one is due.
     fn pass(&mut self, seconds: u64) {
         self.now += Duration::from_secs(seconds);
-        self.said(HubInput::Tick);
-        self.said(HubInput::Tick);
+        self.sent_after(HubInput::Tick);
+        self.sent_after(HubInput::Tick);
     }
 
     /// Lets n1 begin a lease round, and returns the `Standing` that it then reports to n2.
     fn counts_for(&mut self) -> Standing {
         self.pass(2);
         let ask = HubMessage::LeaseAsk { round: 9, ballot: 0, known: Known::default() };
-        let standing = self.hear("n2", ask).into_iter().find_map(|body| match body {
+        let standing = self.receive("n2", ask).into_iter().find_map(|body| match body {
             HubMessage::LeaseGrant { standing, .. } => Some(standing),
             _ => None,
         });
@@ -96,46 +96,46 @@ impl Restarted {
 
 /// A loss that a peer reports keeps its age, even if it happened before this node's clock started.
 #[test]
-fn a_loss_is_forgotten_in_time_by_a_node_that_has_just_begun() {
+fn loss_expires_on_time_after_restart() {
     let mut config = HubConfig::new(HubId::new("h").unwrap());
     config.partition = Partition::DynamicQuorum { quorum_size: 80, threshold_time: Duration::from_secs(30) };
     let hub = Hub::new(config, member("n1"), false, Time::ZERO).unwrap();
     let mut n1 = Restarted { hub, now: Time::from_millis(1_000) };
-    n1.said(HubInput::MemberUp(member("n2")));
+    n1.sent_after(HubInput::MemberUp(member("n2")));
     let lost = WireLoss { node: NodeId::new("n3").unwrap(), ago: 28_500_000 };
     let names = vec![lost.node.clone()];
     let hello = n1.hello(Phase::Ready, WireMemory { names, losses: vec![lost], ..WireMemory::default() });
-    n1.hear("n2", hello);
-    let told = n1.said(HubInput::MemberUp(member("n4")));
+    n1.receive("n2", hello);
+    let told = n1.sent_after(HubInput::MemberUp(member("n4")));
     let ago = told.iter().find_map(|body| match body {
         HubMessage::Hello(hello) => hello.memory.losses.first().map(|loss| loss.ago),
         _ => None,
     });
     assert_eq!(ago, Some(28_500_000));
     n1.pass(2);
-    let told = n1.said(HubInput::MemberUp(member("n5")));
+    let told = n1.sent_after(HubInput::MemberUp(member("n5")));
     assert!(told.iter().any(|body| matches!(body, HubMessage::Hello(hello) if hello.memory.losses.is_empty())));
 }
 
 /// The quorum state after an operator's first reset.
-fn anew() -> Known {
+fn after_reset() -> Known {
     Known { epoch: 1, size: 4, lineage: 1, ballot: 0 }
 }
 
 #[test]
-fn a_node_that_has_waited_counts_once_it_receives_a_reset() {
+fn waited_node_counts_after_reset() {
     let mut n1 = Restarted::new();
     assert_eq!(n1.counts_for(), Standing::Waited);
-    n1.hear("n2", HubMessage::Reset(WireMemory { known: anew(), ..WireMemory::default() }));
+    n1.receive("n2", HubMessage::Reset(WireMemory { known: after_reset(), ..WireMemory::default() }));
     assert_eq!(n1.counts_for(), Standing::Counted);
 }
 
 #[test]
-fn a_reset_counts_though_a_round_has_brought_its_epoch() {
+fn reset_counts_although_epoch_is_known() {
     let mut n1 = Restarted::new();
-    n1.hear("n3", HubMessage::LeaseAsk { round: 1, ballot: 0, known: anew() });
+    n1.receive("n3", HubMessage::LeaseAsk { round: 1, ballot: 0, known: after_reset() });
     assert_eq!(n1.counts_for(), Standing::Waited, "n1 may have known this epoch before its restart");
-    n1.hear("n2", HubMessage::Reset(WireMemory { known: anew(), ..WireMemory::default() }));
+    n1.receive("n2", HubMessage::Reset(WireMemory { known: after_reset(), ..WireMemory::default() }));
     assert_eq!(n1.counts_for(), Standing::Counted);
 }
 
@@ -143,15 +143,15 @@ fn a_reset_counts_though_a_round_has_brought_its_epoch() {
 fn names_of_another_epoch_are_no_reset() {
     let mut n1 = Restarted::new();
     let names = vec![member("n2").node];
-    n1.hear("n2", HubMessage::Memory(WireMemory { known: anew(), names, losses: vec![] }));
+    n1.receive("n2", HubMessage::Memory(WireMemory { known: after_reset(), names, losses: vec![] }));
     assert_eq!(n1.counts_for(), Standing::Waited, "n1 may have known this epoch before its restart");
 }
 
 #[test]
-fn a_reset_that_another_has_outdone_counts_for_nothing() {
+fn superseded_reset_is_ignored() {
     let mut n1 = Restarted::new();
-    n1.hear("n3", HubMessage::LeaseAsk { round: 1, ballot: 0, known: Known { epoch: 2, ..anew() } });
-    n1.hear("n2", HubMessage::Reset(WireMemory { known: anew(), ..WireMemory::default() }));
+    n1.receive("n3", HubMessage::LeaseAsk { round: 1, ballot: 0, known: Known { epoch: 2, ..after_reset() } });
+    n1.receive("n2", HubMessage::Reset(WireMemory { known: after_reset(), ..WireMemory::default() }));
     assert_eq!(n1.counts_for(), Standing::Waited);
 }
 
@@ -162,34 +162,34 @@ fn only_names_that_were_members_can_be_lost() {
     config.partition = Partition::DynamicQuorum { quorum_size: 80, threshold_time: Duration::from_secs(30) };
     let hub = Hub::new(config, member("n1"), false, Time::ZERO).unwrap();
     let mut n1 = Restarted { hub, now: Time::from_millis(1_000) };
-    n1.said(HubInput::MemberUp(member("n2")));
+    n1.sent_after(HubInput::MemberUp(member("n2")));
     let hello = n1.hello(Phase::Ready, WireMemory::default());
-    n1.hear("n2", hello);
+    n1.receive("n2", hello);
     let losses = (0..100).map(|at| WireLoss { node: NodeId::new(format!("x{at}")).unwrap(), ago: 0 }).collect();
-    n1.hear("n2", HubMessage::Memory(WireMemory { losses, ..WireMemory::default() }));
-    let told = n1.said(HubInput::MemberUp(member("n4")));
+    n1.receive("n2", HubMessage::Memory(WireMemory { losses, ..WireMemory::default() }));
+    let told = n1.sent_after(HubInput::MemberUp(member("n4")));
     assert!(told.iter().any(|body| matches!(body, HubMessage::Hello(hello) if hello.memory.losses.is_empty())));
 }
 
 /// A hostile member must not be able to make the ballot wrap around.
 #[test]
-fn no_ballot_is_beyond_the_last() {
+fn ballot_never_wraps_around() {
     let mut config = HubConfig::new(HubId::new("h").unwrap());
     config.partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: true };
     config.first_start = true;
     let hub = Hub::new(config, member("n1"), false, Time::ZERO).unwrap();
     let mut n1 = Restarted { hub, now: Time::from_millis(1) };
-    n1.said(HubInput::MemberUp(member("n2")));
+    n1.sent_after(HubInput::MemberUp(member("n2")));
     let hello = n1.hello(Phase::Ready, WireMemory::default());
-    let asked = n1.hear("n2", hello);
+    let asked = n1.receive("n2", hello);
     for body in asked {
         if let HubMessage::Pull { round, .. } = body {
-            n1.hear("n2", HubMessage::Same { round, context: WireContext::default() });
+            n1.receive("n2", HubMessage::Same { round, context: WireContext::default() });
         }
     }
     let installed = Some(Mark { view: n1.hub.view_hash(), number: 100, ballot: u64::MAX });
     let batch = Batch { installed, snapshot: Snapshot::Last, phase: Some(Phase::Ready), ..Batch::default() };
-    let told = n1.hear("n2", HubMessage::Batch { epoch: 1, number: 0, batch: Arc::new(batch) });
+    let told = n1.receive("n2", HubMessage::Batch { epoch: 1, number: 0, batch: Arc::new(batch) });
     let ballots = told.iter().filter_map(|body| match body {
         HubMessage::LeaseAsk { ballot, .. } => Some(*ballot),
         _ => None,
@@ -199,15 +199,15 @@ fn no_ballot_is_beyond_the_last() {
 
 /// New names are sent once, outside the stream, so they need repeating after a link breaks.
 #[test]
-fn names_are_told_again_when_a_way_is_open_again() {
+fn names_are_resent_after_reconnect() {
     let mut n1 = Restarted::new();
-    let told = n1.said(HubInput::Reachable(member("n2")));
+    let told = n1.sent_after(HubInput::Reachable(member("n2")));
     assert!(told.iter().any(|body| matches!(body, HubMessage::Memory(_))), "{told:?}");
 }
 
 /// A node that never took part does not enlarge the quorum, so its grants must not count.
 #[test]
-fn a_node_that_never_took_part_sustains_no_lease() {
+fn unadmitted_node_sustains_no_lease() {
     let partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true };
     let config = HubConfig { partition, first_start: true, ..HubConfig::new(hub_id()) };
     let mut world = World::with(&["n1", "n2", "n3"], config);

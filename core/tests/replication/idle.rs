@@ -5,7 +5,7 @@ use crate::world::World;
 /// Failure 1 in `docs/conformance.md`: idle hubs compare digests, not lists. So a hundred times as many children cause
 /// about the same traffic.
 #[test]
-fn f1_idle_hubs_say_as_little_of_many_children_as_of_few() {
+fn f1_idle_traffic_ignores_child_count() {
     let bytes = |children: usize| {
         let mut world = World::new(&["n1", "n2", "n3"]);
         world.start_ok("n1", children);

@@ -19,7 +19,7 @@ fn all_apart(names: &[&str]) -> World {
 /// Many isolated nodes each start the same child with arguments near the size limit. Together the starts exceed a
 /// frame.
 #[test]
-fn many_large_starts_of_one_name_are_told_one_part_after_the_other() {
+fn large_concurrent_starts_are_sent_in_parts() {
     let names: Vec<String> = (1..=20).map(|at| format!("n{at}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let mut world = all_apart(&names);
@@ -41,7 +41,7 @@ fn many_large_starts_of_one_name_are_told_one_part_after_the_other() {
 /// The joiner's context (the set of starts that it has seen) is truncated to fit a frame. It must still cover this
 /// child's starts, or the joiner would be sent the same ones for ever.
 #[test]
-fn many_large_starts_reach_a_node_that_lacks_earlier_ones() {
+fn large_starts_sync_despite_truncated_context() {
     let names = ["n1", "n2", "n3", "n4", "n5", "n6"];
     let mut world = all_apart(&names);
     for name in &names {

@@ -22,7 +22,7 @@ proptest! {
     #![proptest_config(cases(200))]
 
     #[test]
-    fn what_is_declared_does_not_depend_on_how_it_was_told(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+    fn declared_set_ignores_delivery_order(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
         registry_merge::run(&bytes);
     }
 }
@@ -49,7 +49,7 @@ proptest! {
     #![proptest_config(cases(5_000))]
 
     #[test]
-    fn any_text_is_a_name_or_is_refused(text in "\\PC{0,20}|.{0,300}|[a-z/]{1,9}/[0-9]{1,21}/[0-9]{1,21}") {
+    fn any_name_parses_or_is_rejected(text in "\\PC{0,20}|.{0,300}|[a-z/]{1,9}/[0-9]{1,21}/[0-9]{1,21}") {
         names::run(text.as_bytes());
     }
 

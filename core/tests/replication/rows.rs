@@ -29,17 +29,17 @@ fn events(hub: &mut Hub, input: HubInput) -> Vec<&'static str> {
     effects.into_iter().filter_map(key).filter(|key| key.starts_with("child_")).collect()
 }
 
-fn hear(hub: &mut Hub, body: HubMessage) -> Vec<&'static str> {
+fn receive(hub: &mut Hub, body: HubMessage) -> Vec<&'static str> {
     events(hub, HubInput::Message { from: other(), body })
 }
 
 /// The other member connects and lists one running child. Returns the resulting hook events.
-fn comes(hub: &mut Hub, epoch: u32) -> Vec<&'static str> {
-    says_hello(hub);
-    hear(hub, listing(epoch, 1))
+fn connect_and_list(hub: &mut Hub, epoch: u32) -> Vec<&'static str> {
+    send_hello(hub);
+    receive(hub, listing(epoch, 1))
 }
 
-fn says_hello(hub: &mut Hub) {
+fn send_hello(hub: &mut Hub) {
     events(hub, HubInput::MemberUp(other()));
     let hello = Hello {
         config: hub.config().digest(),
@@ -53,7 +53,7 @@ fn says_hello(hub: &mut Hub) {
         memory: WireMemory::default(),
         known: None,
     };
-    hear(hub, HubMessage::Hello(hello));
+    receive(hub, HubMessage::Hello(hello));
 }
 
 /// The other member's complete listing: one child, with the given token.
@@ -74,10 +74,10 @@ fn listing(epoch: u32, token: u64) -> HubMessage {
 
 /// The children of a member that returns before its rows are swept must not be reported twice.
 #[test]
-fn an_instance_that_was_out_of_sight_for_a_moment_is_told_of_once() {
+fn briefly_hidden_instance_is_reported_once() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
     let mut hub = Hub::new(HubConfig::new(HubId::new("h").unwrap()), me, true, Time::ZERO).unwrap();
-    assert_eq!(comes(&mut hub, 1), ["child_registered"]);
+    assert_eq!(connect_and_list(&mut hub, 1), ["child_registered"]);
     for number in 1..=3 {
         // Declare enough children that a sweep takes more than one step.
         let entry = |counter| {
@@ -86,20 +86,20 @@ fn an_instance_that_was_out_of_sight_for_a_moment_is_told_of_once() {
         };
         let starts = (number * 1_000..(number + 1) * 1_000).map(entry).collect();
         let batch = Arc::new(Batch { origins: vec![other()], starts, ..Batch::default() });
-        assert_eq!(hear(&mut hub, HubMessage::Batch { epoch: 1, number, batch }), [""; 0]);
+        assert_eq!(receive(&mut hub, HubMessage::Batch { epoch: 1, number, batch }), [""; 0]);
     }
     assert_eq!(events(&mut hub, HubInput::MemberDown(other())), [""; 0], "the sweep takes several steps");
-    assert_eq!(comes(&mut hub, 2), [""; 0]);
+    assert_eq!(connect_and_list(&mut hub, 2), [""; 0]);
     assert_eq!(events(&mut hub, HubInput::Tick), [""; 0], "already reported");
 }
 
 /// Oracle MIR: a copy is promoted and demoted while its stream is cut. The next listing has its old role with a new
 /// token, which must be reported as a registry change.
 #[test]
-fn a_new_token_in_a_listing_is_told_as_a_change() {
+fn new_token_in_listing_is_reported() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
     let mut hub = Hub::new(HubConfig::new(HubId::new("h").unwrap()), me, true, Time::ZERO).unwrap();
-    comes(&mut hub, 1);
+    connect_and_list(&mut hub, 1);
     let mut changes = |epoch, token| {
         let mut effects = Effects::new();
         let input = HubInput::Message { from: other(), body: listing(epoch, token) };
@@ -113,24 +113,24 @@ fn a_new_token_in_a_listing_is_told_as_a_change() {
 /// S22: a node restarts an instance before it receives the stop, and is then lost. The end of the former instance must
 /// not confirm the stop.
 #[test]
-fn the_end_of_one_instance_does_not_confirm_that_of_the_next() {
+fn former_instances_end_confirms_no_stop() {
     let result = stopped_while_the_other_goes(true);
     assert_eq!((result.stopped.as_slice(), &result.errors[0].reason), (&[][..], &ChildFailure::NodeDown));
 }
 
 /// An instance's end does not confirm a stop that its lost node never acknowledged, even if no next instance was seen.
 #[test]
-fn an_end_before_the_stop_was_heard_of_confirms_nothing_where_the_node_is_lost() {
+fn unacknowledged_stop_fails_when_node_is_lost() {
     let result = stopped_while_the_other_goes(false);
     assert_eq!((result.stopped.as_slice(), &result.errors[0].reason), (&[][..], &ChildFailure::NodeDown));
 }
 
 /// Returns the result of a stop that the other member never acknowledges. That member reports the end of its instance,
 /// optionally reports a new instance, and is then lost.
-fn stopped_while_the_other_goes(is_next_told: bool) -> StopResult {
+fn stopped_while_the_other_goes(reports_next: bool) -> StopResult {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
     let mut hub = Hub::new(HubConfig::new(HubId::new("h").unwrap()), me, true, Time::ZERO).unwrap();
-    comes(&mut hub, 1);
+    connect_and_list(&mut hub, 1);
     let (id, ids) = (hub.config().id.clone(), vec![ChildId::new("c").unwrap()]);
     let request = Request::Stop { hub: id, ids: ids.clone(), options: StopOptions::default() };
     events(&mut hub, HubInput::Request { id: RequestId(1), request });
@@ -144,8 +144,8 @@ fn stopped_while_the_other_goes(is_next_told: bool) -> StopResult {
     let gone = vec![WireGone { id: ids[0].clone(), sequence: 5 }];
     let changes =
         [Batch { gone, ..Batch::default() }, Batch { origins: vec![other()], rows: vec![next], ..Batch::default() }];
-    for (number, batch) in (1..).zip(changes).take(1 + usize::from(is_next_told)) {
-        hear(&mut hub, HubMessage::Batch { epoch: 1, number, batch: Arc::new(batch) });
+    for (number, batch) in (1..).zip(changes).take(1 + usize::from(reports_next)) {
+        receive(&mut hub, HubMessage::Batch { epoch: 1, number, batch: Arc::new(batch) });
     }
     let mut effects = Effects::new();
     hub.step(Time::from_millis(1), HubInput::MemberDown(other()), &mut effects);
@@ -167,27 +167,27 @@ fn row(id: &str, sequence: u64) -> WireRow {
 
 /// S24: a rumor shows a copy as running. An older listing that shows it as still starting must not take it down.
 #[test]
-fn a_stream_that_is_behind_a_rumor_takes_no_copy_down() {
+fn stale_stream_takes_no_copy_down() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
     let config = HubConfig { synchronization: Synchronization::gossip(), ..HubConfig::new(HubId::new("h").unwrap()) };
     let mut hub = Hub::new(config, me, true, Time::ZERO).unwrap();
-    assert_eq!(comes(&mut hub, 1), ["child_registered"]);
+    assert_eq!(connect_and_list(&mut hub, 1), ["child_registered"]);
     let (origins, restarted) = (vec![other()], vec![6]);
     let up = Arc::new(Batch { origins, restarted, log: 1, rows: vec![row("d", 6)], ..Batch::default() });
     let rumor = HubMessage::Rumor { origin: other(), view: 0, told: Bytes::new(), batch: up.clone() };
-    assert_eq!(hear(&mut hub, rumor), ["child_registered", "child_pid_updated"]);
+    assert_eq!(receive(&mut hub, rumor), ["child_registered", "child_pid_updated"]);
     let HubMessage::Batch { epoch, number, batch } = listing(2, 1) else { panic!("it is one") };
     let mut batch = Arc::unwrap_or_clone(batch);
     batch.rows.push(WireRow { state: RowState::Starting, ..row("d", 6) });
-    assert_eq!(hear(&mut hub, HubMessage::Batch { epoch, number, batch: Arc::new(batch) }), [""; 0]);
-    assert_eq!(hear(&mut hub, HubMessage::Batch { epoch, number: 1, batch: up }), [""; 0], "already reported");
+    assert_eq!(receive(&mut hub, HubMessage::Batch { epoch, number, batch: Arc::new(batch) }), [""; 0]);
+    assert_eq!(receive(&mut hub, HubMessage::Batch { epoch, number: 1, batch: up }), [""; 0], "already reported");
     let up = |id: &str| hub.registry().lookup(&ChildId::new(id).unwrap()).unwrap().placements.len();
     assert_eq!((up("c"), up("d")), (1, 1));
 }
 
 /// S24: a rumor can overtake a new stream, which then repeats the changes before it.
 #[test]
-fn a_stream_that_is_behind_a_rumor_shows_nothing_that_has_gone_and_hides_nothing_that_has_come() {
+fn stale_stream_does_not_undo_rumors() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
     let gossip = Synchronization::gossip();
     let config = HubConfig { synchronization: gossip, ..HubConfig::new(HubId::new("h").unwrap()) };
@@ -200,20 +200,20 @@ fn a_stream_that_is_behind_a_rumor_shows_nothing_that_has_gone_and_hides_nothing
     ]
     .map(|batch| Arc::new(Batch { origins: vec![other()], ..batch }));
 
-    assert_eq!(comes(&mut hub, 1), ["child_registered"]);
+    assert_eq!(connect_and_list(&mut hub, 1), ["child_registered"]);
     for batch in &changes[..2] {
         let told = Bytes::new();
         let rumor = HubMessage::Rumor { origin: other(), view: 0, told, batch: batch.clone() };
-        assert_eq!(hear(&mut hub, rumor).len(), 1);
+        assert_eq!(receive(&mut hub, rumor).len(), 1);
     }
     let shown = |hub: &Hub| -> Vec<String> {
         hub.registry().iter().filter(|(_, row)| !row.placements.is_empty()).map(|(id, _)| id.to_string()).collect()
     };
     assert_eq!(shown(&hub), ["d"]);
-    assert_eq!(hear(&mut hub, listing(2, 1)), [""; 0], "the listing predates the first change");
+    assert_eq!(receive(&mut hub, listing(2, 1)), [""; 0], "the listing predates the first change");
     for (number, batch) in (1..).zip(&changes) {
         let news = if number == 3 { vec!["child_registered"] } else { vec![] };
-        assert_eq!(hear(&mut hub, HubMessage::Batch { epoch: 2, number, batch: batch.clone() }), news);
+        assert_eq!(receive(&mut hub, HubMessage::Batch { epoch: 2, number, batch: batch.clone() }), news);
         events(&mut hub, HubInput::Tick);
     }
     assert_eq!(shown(&hub), ["d", "e"]);
@@ -222,16 +222,16 @@ fn a_stream_that_is_behind_a_rumor_shows_nothing_that_has_gone_and_hides_nothing
 /// Oracle DROP: a row of the next instance may be the only sign that a transfer's source has ended. The next state must
 /// not wait for that transfer.
 #[test]
-fn a_state_is_taken_though_another_was_on_its_way_whose_copy_has_gone() {
+fn ended_source_does_not_block_next_transfer() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
     let migration = Migration::hot_swap().with_handover();
     let mut hub =
         Hub::new(HubConfig { migration, ..HubConfig::new(HubId::new("h").unwrap()) }, me, true, Time::ZERO).unwrap();
-    comes(&mut hub, 1);
+    connect_and_list(&mut hub, 1);
     // The other member is lost and returns. Meanwhile its child has started on this node.
     events(&mut hub, HubInput::MemberDown(other()));
     events(&mut hub, HubInput::Child { sequence: 1, event: ChildEvent::Started });
-    comes(&mut hub, 2);
+    connect_and_list(&mut hub, 2);
     let c = ChildId::new("c").unwrap();
     let token = Token { lineage: 0, counter: 1, node: other().node, boot: other().boot };
     let offer = |source| {
@@ -260,12 +260,12 @@ fn a_state_is_taken_though_another_was_on_its_way_whose_copy_has_gone() {
 
 /// A new stream must not remove the rows of the listing that it interrupts.
 #[test]
-fn a_listing_that_is_cut_off_takes_nothing_down() {
+fn interrupted_listing_removes_no_rows() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
     let mut hub = Hub::new(HubConfig::new(HubId::new("h").unwrap()), me, true, Time::ZERO).unwrap();
-    says_hello(&mut hub);
+    send_hello(&mut hub);
     let say =
-        |hub: &mut Hub, epoch, number, batch| hear(hub, HubMessage::Batch { epoch, number, batch: Arc::new(batch) });
+        |hub: &mut Hub, epoch, number, batch| receive(hub, HubMessage::Batch { epoch, number, batch: Arc::new(batch) });
     let HubMessage::Batch { batch, .. } = listing(1, 1) else { panic!("no batch") };
     let listed = |snapshot| Batch { snapshot, ..(*batch).clone() };
     let nothing = |snapshot| Batch { phase: Some(Phase::Ready), snapshot, ..Batch::default() };

@@ -32,7 +32,7 @@ fn answer(world: &mut World, request: process_hub_core::id::RequestId) -> Option
 /// A remote job that finishes before its node has published its row counts as started. It must not count as stopped and
 /// roll back its batch.
 #[test]
-fn a_job_that_is_done_at_once_has_started() {
+fn instantly_finished_job_counts_as_started() {
     for restart in [Restart::Temporary, Restart::Transient] {
         let mut world = World::new(&["n1", "n2"]);
         let job = of(&world, "n2");
@@ -53,7 +53,7 @@ fn a_job_that_is_done_at_once_has_started() {
 
 /// A replicated job counts as started, not stopped, if one copy finishes before all are up.
 #[test]
-fn a_job_that_is_done_before_all_its_copies_are_up_has_started() {
+fn early_finished_replica_counts_as_started() {
     for asked in ["n1", "n2"] {
         let factor = Factor::Copies(2);
         let redundancy = Redundancy::Replication { factor, model: Model::ActiveActive, signal: Signal::None };
@@ -86,7 +86,7 @@ fn a_job_that_is_done_before_all_its_copies_are_up_has_started() {
 
 /// The job must not run again after its node unlocks, or after the last node restarts.
 #[test]
-fn a_job_that_is_done_as_its_node_is_locked_or_leaves_is_over() {
+fn job_finishing_during_lock_or_leave_ends() {
     for leaves in [false, true] {
         let partition = Partition::DynamicQuorum { quorum_size: 80, threshold_time: Duration::from_secs(100) };
         let names = if leaves { &["n1"][..] } else { &["n1", "n2", "n3"] };
@@ -111,7 +111,7 @@ fn a_job_that_is_done_as_its_node_is_locked_or_leaves_is_over() {
 
 /// The caller must not get a timeout for a child that runs.
 #[test]
-fn a_start_before_any_quorum_was_seen_is_answered_at_once() {
+fn start_before_first_quorum_succeeds_immediately() {
     let partition = Partition::StaticQuorum { quorum_size: 3, startup_confirm: false };
     let mut world = World::with(&["n1", "n2"], HubConfig { partition, ..HubConfig::new(hub_id()) });
     let options = StartOptions { on_failure: OnFailure::Rollback, ..StartOptions::default() };
@@ -121,7 +121,7 @@ fn a_start_before_any_quorum_was_seen_is_answered_at_once() {
 
 /// A child that came up but was rolled back, because no peer acknowledged it in time, must be reported as failed.
 #[test]
-fn a_batch_that_was_undone_is_no_success() {
+fn rolled_back_batch_reports_failure() {
     let mut world = World::new(&["n1", "n2"]);
     world.cut.insert((node("n1"), node("n2")));
     let child = of(&world, "n1");
@@ -135,7 +135,7 @@ fn a_batch_that_was_undone_is_no_success() {
 
 /// A start is durable only once a member that stays has acknowledged it. A leaving member does not count.
 #[test]
-fn an_ack_from_a_leaving_member_alone_is_not_durable() {
+fn leaving_members_ack_is_not_durable() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.input("n2", HubInput::Leave);
     world.run_for(100);
@@ -151,7 +151,7 @@ fn an_ack_from_a_leaving_member_alone_is_not_durable() {
 
 /// While rebalancing is paused, a new owner starts no copy if enough run elsewhere. The start must not wait for it.
 #[test]
-fn in_a_pause_a_start_is_over_when_as_many_copies_run_as_are_wanted() {
+fn paused_start_completes_with_enough_copies() {
     let redundancy =
         Redundancy::Replication { factor: Factor::Copies(2), model: Model::ActiveActive, signal: Signal::None };
     let config = HubConfig { redundancy, ..HubConfig::new(hub_id()) };
@@ -172,7 +172,7 @@ fn in_a_pause_a_start_is_over_when_as_many_copies_run_as_are_wanted() {
 
 /// A job finishes before its node has received its stop. That must not end a later start of the same id.
 #[test]
-fn a_job_that_is_done_as_it_is_stopped_ends_no_later_start() {
+fn finished_job_spares_a_later_start() {
     // `takes` decides whether the first copy is already up or still starting.
     for (restart, takes) in [(Restart::Temporary, 0), (Restart::Transient, 0), (Restart::Temporary, 200)] {
         let mut world = World::new(&["n1", "n2", "n3"]);
@@ -205,7 +205,7 @@ fn a_job_that_is_done_as_it_is_stopped_ends_no_later_start() {
 
 /// S8: a node that has a copy's row but not its start must not broadcast that start as stopped.
 #[test]
-fn a_start_that_is_yet_to_be_heard_of_is_not_taken_to_be_stopped() {
+fn unseen_start_is_not_considered_stopped() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     let child = of(&world, "n1");
     let start = |arg: u8| {

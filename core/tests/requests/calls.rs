@@ -23,7 +23,7 @@ fn delivered(world: &mut World, host: &NodeId, from: &Member, number: u64) -> us
 
 /// At most once (AMO): a relay repeats a frame after the host has lost the caller and met the same incarnation again.
 #[test]
-fn a_message_that_comes_again_after_its_caller_was_away_is_not_delivered_again() {
+fn duplicate_after_reconnect_is_not_delivered() {
     let mut world = World::new(&["n1", "n2"]);
     world.start_ok("n1", 1);
     let host = world.live.keys().next().unwrap().1.clone();
@@ -53,7 +53,7 @@ fn a_message_that_comes_again_after_its_caller_was_away_is_not_delivered_again()
 
 /// A call that is made while the child's node is considered down is sent as soon as that node is back.
 #[test]
-fn a_call_that_waits_goes_to_a_copy_that_comes_into_sight_again() {
+fn waiting_call_is_sent_after_reconnect() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.start_ok("n1", 1);
     let host = world.live.keys().next().unwrap().1.clone();
@@ -76,7 +76,7 @@ fn call(world: &mut World, caller: &str, asked: RequestId) {
 
 /// A call to a congested node would be dropped, so it fails at once with `Overloaded` instead of timing out.
 #[test]
-fn a_call_to_a_node_that_takes_nothing_is_refused_at_once() {
+fn call_to_congested_node_fails_immediately() {
     let mut world = World::new(&["n1", "n2"]);
     world.start_ok("n1", 1);
     let host = world.live.keys().next().unwrap().1.clone();
@@ -93,7 +93,7 @@ fn a_call_to_a_node_that_takes_nothing_is_refused_at_once() {
 
 /// A slow node is dropped from the view until it sends a new hello. Its children's replies still count meanwhile.
 #[test]
-fn an_answer_counts_though_its_node_is_not_taken_in_again_yet() {
+fn reply_from_outside_the_view_counts() {
     let mut world = World::new(&["n1", "n2"]);
     world.start_ok("n1", 1);
     let host = world.live.keys().next().unwrap().1.clone();
@@ -115,7 +115,7 @@ fn an_answer_counts_though_its_node_is_not_taken_in_again_yet() {
 /// A call is queued while its node's boot is raised. The reply must still count as coming from the member that was
 /// called.
 #[test]
-fn a_call_that_waited_while_its_node_got_another_boot_is_answered() {
+fn queued_call_survives_raised_boot() {
     let mut moving = Moving::new(cold());
     assert_eq!(moving.wanted(), ["old: take"]);
     let from = moving.from.clone();

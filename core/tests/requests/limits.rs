@@ -19,7 +19,7 @@ fn large(name: &str, bytes: usize) -> ChildSpec {
 
 /// One request within all limits, on two nodes without any fault: 1,000 children with 12 KiB of arguments each.
 #[test]
-fn a_start_of_more_bytes_than_the_window_is_carried_out() {
+fn start_larger_than_window_completes() {
     let mut world = World::new(&["n1", "n2"]);
     let children: Vec<ChildSpec> = (0..1_000).map(|at| large(&format!("c{at}"), 12 << 10)).collect();
     let begun = world.now;
@@ -31,7 +31,7 @@ fn a_start_of_more_bytes_than_the_window_is_carried_out() {
 
 /// The starts of open requests are sent again to a joining node, even if they exceed the send window.
 #[test]
-fn a_node_joins_while_a_start_of_more_bytes_than_the_window_is_open() {
+fn node_joins_during_large_open_start() {
     let mut world = World::new(&["n1", "n2"]);
     let children: Vec<ChildSpec> = (0..1_000).map(|at| large(&format!("c{at}"), 12 << 10).requires(["gpu"])).collect();
     let begun = world.now;
@@ -64,7 +64,7 @@ fn stop(world: &mut World, ids: Vec<ChildId>, wait: bool, timeout: u64) -> Reque
 /// S7: a stop is reported as done only once its children are no longer declared. If the node cannot begin the stop
 /// before the timeout, it fails with `Overloaded` and changes nothing.
 #[test]
-fn a_stop_that_a_slow_member_holds_up_is_answered_by_what_was_done() {
+fn delayed_stop_reports_its_true_outcome() {
     let mut world = World::new(&["n1", "n2"]);
     world.start_ok("n1", 3);
     silence(&mut world, "n1", "n2");
@@ -87,7 +87,7 @@ fn a_stop_that_a_slow_member_holds_up_is_answered_by_what_was_done() {
 
 /// A stop that has begun is completed, even after its caller has timed out.
 #[test]
-fn a_stop_that_was_begun_is_carried_out_though_its_time_is_over() {
+fn begun_stop_completes_after_timeout() {
     let mut world = World::new(&["n1", "n2"]);
     let name = |at: usize| ChildId::new(format!("{at:0250}")).unwrap();
     let children = (0..16_000).map(|at| ChildSpec::new(name(at), Kind::new("counter").unwrap(), vec![1])).collect();
@@ -107,7 +107,7 @@ fn a_stop_that_was_begun_is_carried_out_though_its_time_is_over() {
 
 /// A start that has declared some of its children declares the rest, even after its caller has timed out.
 #[test]
-fn a_start_that_was_begun_is_carried_out_though_a_member_is_slow() {
+fn begun_start_completes_despite_slow_member() {
     for wait in [false, true] {
         let mut world = World::new(&["n1", "n2"]);
         silence(&mut world, "n1", "n2");
@@ -126,7 +126,7 @@ fn a_start_that_was_begun_is_carried_out_though_a_member_is_slow() {
 }
 
 #[test]
-fn two_operators_that_move_thousands_at_once_move_them_all() {
+fn thousands_of_concurrent_moves_complete() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.start_ok("n1", 7_000);
     let (mut begun, mut at) = (Vec::new(), 0);
@@ -151,7 +151,7 @@ fn two_operators_that_move_thousands_at_once_move_them_all() {
 
 /// A temporary member connects to `at`, sends stops for the starts `counters` of each given incarnation, and
 /// disconnects.
-fn tell_of_lives(world: &mut World, at: &str, lives: &[Member], counters: &[u64]) {
+fn send_stops_for_incarnations(world: &mut World, at: &str, incarnations: &[Member], counters: &[u64]) {
     let (now, to) = (world.now, world.member(at).unwrap());
     world.next += 1;
     let me = Member { node: node("x"), boot: Boot(world.next) };
@@ -164,13 +164,13 @@ fn tell_of_lives(world: &mut World, at: &str, lives: &[Member], counters: &[u64]
             world.input(at, HubInput::Message { from: me.clone(), body });
         }
     }
-    for (number, lives) in lives.chunks(1_000).enumerate() {
+    for (number, incarnations) in incarnations.chunks(1_000).enumerate() {
         let stop = |origin: u16| {
             let dots = counters.iter().map(|counter| WireDot { origin, counter: *counter }).collect();
             WireStop { id: id("gone"), dots }
         };
-        let stops = (0..lives.len() as u16).map(stop).collect();
-        let batch = Arc::new(Batch { origins: lives.to_vec(), stops, ..Batch::default() });
+        let stops = (0..incarnations.len() as u16).map(stop).collect();
+        let batch = Arc::new(Batch { origins: incarnations.to_vec(), stops, ..Batch::default() });
         let body = HubMessage::Batch { epoch: 1, number: number as u64, batch };
         world.input(at, HubInput::Message { from: me.clone(), body });
     }
@@ -180,12 +180,12 @@ fn tell_of_lives(world: &mut World, at: &str, lives: &[Member], counters: &[u64]
 
 /// A cluster that knows 4,200 past incarnations. The children that n3 started are stopped, but n2 is cut off and has
 /// missed the stop.
-fn stopped_beside_thousands_of_lives() -> World {
+fn stopped_with_many_incarnations() -> World {
     let mut world = World::new(&["n1", "n2"]);
-    let lives: Vec<Member> =
+    let incarnations: Vec<Member> =
         (0..4_200).map(|at| Member { node: node(&format!("m{}", at % 100)), boot: Boot(1 + at / 100) }).collect();
-    tell_of_lives(&mut world, "n1", &lives, &[1]);
-    tell_of_lives(&mut world, "n2", &lives, &[1]);
+    send_stops_for_incarnations(&mut world, "n1", &incarnations, &[1]);
+    send_stops_for_incarnations(&mut world, "n2", &incarnations, &[1]);
     world.join("n3", 1, false);
     world.start_ok("n3", 20);
     world.partition(&["n1", "n3"], &["n2"]);
@@ -196,8 +196,8 @@ fn stopped_beside_thousands_of_lives() -> World {
 
 /// Models 100 nodes that each restarted 42 times, while a lost node that was never forgotten prevented compaction.
 #[test]
-fn a_stop_on_one_side_survives_four_thousand_restarts() {
-    let mut world = stopped_beside_thousands_of_lives();
+fn stop_survives_four_thousand_restarts() {
+    let mut world = stopped_with_many_incarnations();
     world.heal();
     world.run_for(60_000);
     assert_eq!(world.live.len(), 0, "{:?}", world.live);
@@ -207,8 +207,8 @@ fn a_stop_on_one_side_survives_four_thousand_restarts() {
 /// Truncated contexts must not all omit the same incarnations. Otherwise a restarted node would mistake their stopped
 /// starts for new ones.
 #[test]
-fn a_stop_survives_the_restart_of_all_its_witnesses() {
-    let mut world = stopped_beside_thousands_of_lives();
+fn stop_survives_restart_of_all_witnesses() {
+    let mut world = stopped_with_many_incarnations();
     for name in ["n1", "n3"] {
         world.crash(name);
         world.run_for(1_000);
@@ -226,9 +226,10 @@ fn a_stop_survives_the_restart_of_all_its_witnesses() {
 #[test]
 fn a_context_fits_into_a_message() {
     let mut world = World::new(&["n1"]);
-    let lives: Vec<Member> = (0..600).map(|at| Member { node: node(&format!("m{at}")), boot: Boot(1) }).collect();
+    let incarnations: Vec<Member> =
+        (0..600).map(|at| Member { node: node(&format!("m{at}")), boot: Boot(1) }).collect();
     let counters: Vec<u64> = (0..600).map(|at| 100_000 + 2 * at).collect();
-    tell_of_lives(&mut world, "n1", &lives, &counters);
+    send_stops_for_incarnations(&mut world, "n1", &incarnations, &counters);
     // `World` encodes every message that it delivers, so an oversized context would fail here.
     world.join("n2", 1, false);
     world.run_for(1_000);

@@ -11,7 +11,7 @@ use process_hub_core::spec::ChildSpec;
 use std::time::Duration;
 
 #[test]
-fn a_start_is_answered_though_its_copies_are_heard_of_before_whose_they_are() {
+fn start_completes_when_rows_precede_pins() {
     let mut world = World::with(&["n1", "n2", "n3", "n4", "n5"], balanced());
     world.waits.insert(way("n1", "n5"));
     let request = world.request("n5", start(children(20)));
@@ -21,7 +21,7 @@ fn a_start_is_answered_though_its_copies_are_heard_of_before_whose_they_are() {
 }
 
 #[test]
-fn a_stop_does_not_count_a_child_as_ended_whose_copy_has_come_up_again() {
+fn stop_does_not_confirm_restarted_child() {
     let config = HubConfig { migration: Migration::Autonomous, ..HubConfig::new(hub_id()) };
     let mut world = World::with(&["n1", "n2", "n3"], config);
     world.start_ok("n1", 60);
@@ -49,7 +49,7 @@ fn a_stop_does_not_count_a_child_as_ended_whose_copy_has_come_up_again() {
 
 /// The call must not bounce between the copies until its deadline.
 #[test]
-fn a_call_that_two_copies_refuse_goes_to_neither_again() {
+fn rejected_call_does_not_bounce() {
     let redundancy = balanced().redundancy;
     let mut world = World::with(&["n1", "n2", "n3"], HubConfig { redundancy, ..HubConfig::new(hub_id()) });
     world.start_ok("n1", 20);

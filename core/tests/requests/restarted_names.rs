@@ -31,7 +31,7 @@ fn ask(world: &mut World, at: &str, request: Request) -> RequestId {
 }
 
 #[test]
-fn a_stop_waits_for_the_copy_of_a_start_that_was_stopped_before() {
+fn stop_waits_for_earlier_starts_copy() {
     let mut world = World::new(&["n1", "n2"]);
     let child = of(&world, "n2");
     world.request("n1", start(&child, true));
@@ -43,7 +43,7 @@ fn a_stop_waits_for_the_copy_of_a_start_that_was_stopped_before() {
 }
 
 #[test]
-fn a_start_does_not_wait_for_the_failures_of_the_one_before() {
+fn new_start_resets_restart_backoff() {
     let config = HubConfig { max_restarts: 1, restart_window: Duration::from_secs(60), ..HubConfig::new(hub_id()) };
     let mut world = World::with(&["n1", "n2"], config);
     let child = of(&world, "n2");
@@ -67,7 +67,7 @@ fn a_start_does_not_wait_for_the_failures_of_the_one_before() {
 }
 
 #[test]
-fn of_two_starts_at_once_that_both_fail_neither_is_left() {
+fn failed_concurrent_starts_leave_nothing() {
     let mut world = World::new(&["n1", "n2"]);
     let child = of(&world, "n1");
     world.broken.insert(id(&child));
@@ -92,7 +92,7 @@ fn of_two_starts_at_once_that_both_fail_neither_is_left() {
 /// The node stalls, so that a member's loss and the request's timeout are due together. The result must match the
 /// outcome.
 #[test]
-fn a_start_that_is_complete_as_its_time_ends_is_not_undone() {
+fn start_completing_at_deadline_is_consistent() {
     let mut world = World::new(&["n1", "n2"]);
     let child = of(&world, "n1");
     world.cut.extend([(node("n1"), node("n2")), (node("n2"), node("n1"))]);

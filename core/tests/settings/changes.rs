@@ -68,7 +68,7 @@ fn tokens(world: &World) -> BTreeMap<ChildId, Token> {
 }
 
 #[test]
-fn a_wish_takes_effect_with_the_last_node_and_is_taken_back_the_same_way() {
+fn rolling_restart_applies_and_reverts_settings() {
     let old = config(&[("migration", "cold:handover")]);
     for change in [
         ("migration", "hot:handover"),
@@ -95,7 +95,7 @@ fn a_wish_takes_effect_with_the_last_node_and_is_taken_back_the_same_way() {
 }
 
 #[test]
-fn an_order_changes_all_nodes_and_restarts_no_child() {
+fn set_changes_all_nodes_without_restarts() {
     let mut world = running(config(&[]));
     let before = world.live.clone();
     let mut wanted = config(&[]);
@@ -128,7 +128,7 @@ fn an_order_changes_all_nodes_and_restarts_no_child() {
 }
 
 #[test]
-fn a_node_keeps_its_own_interval_under_another_synchronization() {
+fn sync_interval_survives_strategy_change() {
     let mut world = running(config(&[("synchronization", "pubsub:sync_interval=2s")]));
     set(&mut world, "n1", "synchronization", "gossip").unwrap();
     for hub in world.hubs.values() {
@@ -145,7 +145,7 @@ fn the_hook_names_both_values() {
 }
 
 #[test]
-fn copies_come_and_go_with_the_redundancy_and_none_stays_passive() {
+fn copies_and_roles_follow_redundancy() {
     let mut world = running(config(&[]));
     let first = world.live.clone();
     for (value, copies, active) in [
@@ -165,7 +165,7 @@ fn copies_come_and_go_with_the_redundancy_and_none_stays_passive() {
 }
 
 #[test]
-fn a_new_quorum_locks_the_smaller_side_and_its_end_unlocks_it() {
+fn new_quorum_locks_minority_until_removed() {
     let mut world = running(config(&[]));
     set(&mut world, "n1", "partition", "majority:3").unwrap();
     world.run_for(100);
@@ -181,7 +181,7 @@ fn a_new_quorum_locks_the_smaller_side_and_its_end_unlocks_it() {
 }
 
 #[test]
-fn a_quorum_that_the_members_do_not_fit_is_refused() {
+fn unsuitable_quorum_is_rejected() {
     let mut world = running(config(&[]));
     for (value, why) in [
         ("majority:7", Hindrance::NoQuorum { members: 3, needed: Some(4) }),
@@ -207,7 +207,7 @@ fn a_quorum_that_the_members_do_not_fit_is_refused() {
 }
 
 #[test]
-fn an_order_for_a_wrong_or_unshared_setting_says_what_to_do() {
+fn invalid_set_suggests_a_remedy() {
     let mut world = running(config(&[("migration", "hot:handover")]));
     for (name, value, words) in [
         ("max_restarts", "5", "restart the nodes with it"),
@@ -226,7 +226,7 @@ fn an_order_for_a_wrong_or_unshared_setting_says_what_to_do() {
 }
 
 #[test]
-fn a_node_that_is_cut_off_does_not_impose_its_wish() {
+fn isolated_node_does_not_impose_settings() {
     let (old, new) = (config(&[]), config(&[("migration", "hot")]));
     let mut world = running(old.clone());
     restart(&mut world, "n1", &new);
@@ -241,7 +241,7 @@ fn a_node_that_is_cut_off_does_not_impose_its_wish() {
 }
 
 #[test]
-fn a_node_that_began_alone_yields_to_the_cluster() {
+fn lone_starter_adopts_cluster_settings() {
     for (ours, theirs) in [("cold", "hot"), ("hot", "cold")] {
         let mut world = running(config(&[("migration", ours)]));
         world.config = config(&[("migration", theirs)]);
@@ -257,7 +257,7 @@ fn a_node_that_began_alone_yields_to_the_cluster() {
 }
 
 #[test]
-fn of_nodes_that_start_together_one_with_a_wrong_flag_yields() {
+fn misconfigured_node_yields_at_startup() {
     for (name, right, wrong) in [
         ("partition", "majority:3", "majority:7"),
         ("partition", "majority:3", "static:1"),
@@ -276,7 +276,7 @@ fn of_nodes_that_start_together_one_with_a_wrong_flag_yields() {
 }
 
 #[test]
-fn a_wish_waits_for_a_lost_member_that_could_not_follow_it() {
+fn change_waits_for_lost_older_member() {
     let (old, new) = (config(&[]), config(&[("migration", "hot")]));
     let mut world = running(old.clone());
     world.hubs.entry(node("n3")).and_modify(|hub| *hub = hub.clone().with_max_protocol(2));
@@ -293,7 +293,7 @@ fn a_wish_waits_for_a_lost_member_that_could_not_follow_it() {
 }
 
 #[test]
-fn an_earlier_order_leaves_the_wish_of_a_node_that_began_alone() {
+fn earlier_set_keeps_lone_starters_wish() {
     let mut world = running(config(&[]));
     set(&mut world, "n1", "migration", "hot").unwrap();
     world.join("n4", 1, true);
@@ -303,7 +303,7 @@ fn an_earlier_order_leaves_the_wish_of_a_node_that_began_alone() {
 }
 
 #[test]
-fn a_change_is_repeated_until_it_arrives_and_no_home_decides_before() {
+fn placement_waits_until_change_reaches_all() {
     let mut world = running(config(&[]));
     world.loses = Some(|_, to, body| to.as_str() == "n3" && matches!(body, HubMessage::Hello(_)));
     set(&mut world, "n1", "redundancy", "replication:2").unwrap();
@@ -316,7 +316,7 @@ fn a_change_is_repeated_until_it_arrives_and_no_home_decides_before() {
 }
 
 #[test]
-fn a_custom_strategy_is_rolled_in_and_must_be_replaced_before_it_is_rolled_out() {
+fn custom_strategy_rolls_in_and_is_replaced() {
     let (plain, custom) = (config(&[]), HubConfig { migration: own_migration(), ..config(&[]) });
     let mut world = running(plain.clone());
     NODES.into_iter().for_each(|name| restart(&mut world, name, &custom));
@@ -336,7 +336,7 @@ fn a_custom_strategy_is_rolled_in_and_must_be_replaced_before_it_is_rolled_out()
 }
 
 #[test]
-fn a_move_that_is_under_way_ends_when_handover_is_turned_off() {
+fn disabling_handover_completes_pending_moves() {
     for from in ["cold:handover", "hot:handover"] {
         for to in ["cold", "hot", "autonomous"] {
             let mut world = running(config(&[("migration", from)]));

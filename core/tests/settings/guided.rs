@@ -42,7 +42,7 @@ fn children_are_mapped_to_where_they_run() {
 }
 
 #[test]
-fn a_stale_pin_is_replaced_although_a_newcomer_is_the_home() {
+fn stale_pin_is_replaced_by_new_home() {
     let mut world = with_stale_pins("cold");
     let before = world.live.clone();
     // Hold these links back, so that no view completes under `guided` before n5 has joined.
@@ -57,7 +57,7 @@ fn a_stale_pin_is_replaced_although_a_newcomer_is_the_home() {
 }
 
 #[test]
-fn a_stale_pin_is_replaced_although_a_joiner_brings_the_news() {
+fn stale_pin_is_replaced_via_joiner() {
     let mut world = with_stale_pins("cold");
     let before = world.live.clone();
     world.loses = Some(|_, to, body| to.as_str() == "n5" && !matches!(body, HubMessage::Hello(_)));
@@ -72,7 +72,7 @@ fn a_stale_pin_is_replaced_although_a_joiner_brings_the_news() {
 }
 
 #[test]
-fn a_roll_out_makes_the_hub_guided_only_when_its_last_node_is_back() {
+fn guided_rollout_waits_for_last_node() {
     let worlds = [
         (with_stale_pins("cold"), 1),
         (running(config(&[("distribution", "load-balancer")])), 1),
@@ -99,7 +99,7 @@ fn a_roll_out_makes_the_hub_guided_only_when_its_last_node_is_back() {
 }
 
 #[test]
-fn a_node_that_was_apart_pins_nothing_to_itself() {
+fn partitioned_node_pins_nothing_to_itself() {
     let mut world = running(config(&[]));
     let child = id("c0");
     let to = if world.hubs["n1"].owner(&child) == Some(&node("n1")) { "n2" } else { "n1" };

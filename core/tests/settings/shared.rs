@@ -60,7 +60,7 @@ fn local_settings_may_differ() {
 }
 
 #[test]
-fn a_joiner_follows_the_hub_s_strategies_and_says_which_wishes_wait() {
+fn joiner_follows_hub_and_reports_pending_settings() {
     for (ours, theirs) in [
         (("distribution", "consistent-hashing"), ("distribution", "load-balancer")),
         (("redundancy", "singularity"), ("redundancy", "replication:2")),
@@ -91,7 +91,7 @@ fn under_leases_the_times_are_shared_too() {
 /// An older build compares all settings and rejects a peer that differs in any. This build must reject it in turn, so
 /// that no node relies on a peer that ignores it.
 #[test]
-fn a_build_that_wants_all_fields_equal_gets_what_it_wants() {
+fn older_build_needs_all_settings_equal() {
     for (theirs, is_shared) in [("100", true), ("7", false)] {
         let mut world = World::new(&["n1"]);
         let me = process_hub_core::id::Member { node: node("n2"), boot: process_hub_core::id::Boot(1) };
@@ -119,7 +119,7 @@ fn a_build_that_wants_all_fields_equal_gets_what_it_wants() {
 
 /// During a rolling change of local settings, children move between old and new nodes as usual, with their states.
 #[test]
-fn a_setting_is_changed_node_by_node_and_nothing_is_lost() {
+fn rolling_local_change_loses_no_child() {
     for way in ["cold", "hot", "cold:handover", "hot:handover"] {
         let mut world = World::with(&["n1", "n2", "n3"], config(&[("migration", way)]));
         world.states = Some(Default::default());

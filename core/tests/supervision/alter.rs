@@ -64,14 +64,14 @@ fn hooks(effects: &[Effect]) -> Vec<&'static str> {
 }
 
 #[test]
-fn without_handlers_nobody_is_asked() {
+fn no_alter_effect_without_handlers() {
     let effects = start(&mut hub(false));
     assert_eq!(hooks(&effects), ["pre_children_start"]);
     assert_eq!(started(&effects), [spec("c")]);
 }
 
 #[test]
-fn an_instance_is_started_with_what_the_handlers_made_of_it() {
+fn instance_starts_with_altered_spec() {
     let mut hub = hub(true);
     let effects = start(&mut hub);
     assert_eq!(hooks(&effects), ["pre_children_start", "child_data_alter"]);
@@ -86,7 +86,7 @@ fn an_instance_is_started_with_what_the_handlers_made_of_it() {
 }
 
 #[test]
-fn an_answer_that_does_not_fit_counts_as_none() {
+fn invalid_altered_spec_is_ignored() {
     let huge = MetaValue::Text("x".repeat(limits::METADATA + 1).into());
     for answer in [spec("d"), spec("c").metadata([("k".into(), huge)].into_iter().collect())] {
         let mut hub = hub(true);
@@ -108,7 +108,7 @@ fn handlers_that_hang_are_not_waited_for() {
 
 /// A child that is stopped while its alter handlers run is never started. Both the start and the stop are answered.
 #[test]
-fn a_stop_while_handlers_are_at_work() {
+fn stop_during_alter_prevents_start() {
     let mut hub = hub(true);
     start(&mut hub);
     let ids = vec![ChildId::new("c").unwrap()];
@@ -129,7 +129,7 @@ fn a_stop_while_handlers_are_at_work() {
 /// A copy waits for handlers while its node is alone, and then the child's owner appears. It must not start: a node
 /// that was ready before the two met may run any child.
 #[test]
-fn a_child_that_may_have_another_owner_by_now_is_not_started() {
+fn owner_change_during_alter_prevents_start() {
     let ways = [(Phase::Joining, Snapshot::Not), (Phase::Joining, Snapshot::Part), (Phase::Ready, Snapshot::Part)];
     for (phase, opening) in ways {
         let has_acted = opening == Snapshot::Part;
@@ -167,7 +167,7 @@ fn a_child_that_may_have_another_owner_by_now_is_not_started() {
 
 /// A hub is not settled while an alter handler runs.
 #[test]
-fn a_hub_is_not_settled_while_a_handler_is_asked() {
+fn pending_alter_keeps_hub_unsettled() {
     let mut hub = hub(true);
     assert!(hub.is_settled());
     start(&mut hub);

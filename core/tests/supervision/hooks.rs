@@ -31,7 +31,7 @@ const VIEW: [HookKind; 6] = [
 ];
 
 #[test]
-fn a_join_and_a_loss_are_told_from_beginning_to_end() {
+fn join_and_loss_fire_hooks_in_order() {
     let mut world = World::new(&["n1", "n2"]);
     world.start_ok("n1", 60);
     world.hooks.clear();
@@ -63,7 +63,7 @@ fn a_join_and_a_loss_are_told_from_beginning_to_end() {
 
 /// All `PreChildrenRedistribution` events fire between `PreRedistribution` and `PostRedistribution`.
 #[test]
-fn a_redistribution_is_told_around_what_it_moves() {
+fn redistribution_hooks_enclose_the_moves() {
     let mut world = World::new(&["n1"]);
     world.start_ok("n1", 60);
     world.hooks.clear();
@@ -84,7 +84,7 @@ fn a_redistribution_is_told_around_what_it_moves() {
 }
 
 #[test]
-fn a_leaving_node_is_told_to_have_left() {
+fn leaving_node_fires_leave_hooks() {
     let mut world = World::new(&["n1", "n2"]);
     world.start_ok("n1", 20);
     world.hooks.clear();
@@ -115,7 +115,7 @@ fn superseded(world: &World) -> (NodeId, Pid, Option<Token>) {
 /// Both sides of a partition run one child. After the heal, the losing copy's node fires `ChildSuperseded` with the
 /// winner's token.
 #[test]
-fn the_copy_that_loses_is_told_to_be_superseded_by_the_other() {
+fn losing_copy_fires_superseded_hook() {
     let mut world = World::new(&["n1", "n2"]);
     world.start_ok("n1", 1);
     world.partition(&["n1"], &["n2"]);
@@ -133,7 +133,7 @@ fn the_copy_that_loses_is_told_to_be_superseded_by_the_other() {
 
 /// Both sides of a partition declare the same child. `ChildSuperseded` fires for the copy of the losing declaration.
 #[test]
-fn the_copy_of_a_declaration_that_loses_is_told_to_be_superseded() {
+fn losing_declaration_fires_superseded_hook() {
     let mut world = World::new(&["n1", "n2"]);
     world.partition(&["n1"], &["n2"]);
     world.start_ok("n1", 1);
@@ -149,7 +149,7 @@ fn the_copy_of_a_declaration_that_loses_is_told_to_be_superseded() {
 /// `ChildStartFailed` fires on the child's node, after `PostChildrenStart`. If no caller waits for the start, the node
 /// retries it and fires the hook for each failure.
 #[test]
-fn a_child_that_cannot_start_is_told_on_its_node() {
+fn start_failure_hook_fires_on_owner() {
     let mut world = World::new(&["n1", "n2"]);
     world.broken.insert(id("bad"));
     let owner = world.hubs[&node("n1")].owner(&id("bad")).unwrap().to_string();
@@ -187,7 +187,7 @@ fn a_child_that_cannot_start_is_told_on_its_node() {
 
 /// With two restarts allowed per window, the third failure fires `RestartIntensityReached` once and delays the restart.
 #[test]
-fn a_child_that_fails_too_often_is_told_and_waits() {
+fn restart_intensity_fires_once_and_delays() {
     let mut config = HubConfig::new(hub_id());
     (config.max_restarts, config.restart_window) = (2, Duration::from_secs(4));
     let mut world = World::with(&["n1", "n2"], config);
@@ -213,7 +213,7 @@ fn a_child_that_fails_too_often_is_told_and_waits() {
 
 /// Two nodes with incompatible settings each report the other node and the differing fields once.
 #[test]
-fn another_configuration_is_told_once_with_what_differs() {
+fn config_mismatch_hook_fires_once() {
     let mut world = World::with(&["n1"], HubConfig { migration: own_migration(), ..HubConfig::new(hub_id()) });
     world.config.migration = Migration::hot_swap();
     world.config.redundancy = Redundancy::replication(3);

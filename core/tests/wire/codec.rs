@@ -107,12 +107,12 @@ proptest! {
     }
 
     #[test]
-    fn any_stream_is_the_same_however_it_is_cut(bytes in proptest::collection::vec(prop_oneof![Just(0), any::<u8>()], 0..600)) {
+    fn any_stream_parses_alike_however_split(bytes in proptest::collection::vec(prop_oneof![Just(0), any::<u8>()], 0..600)) {
         frame_codec::run(&bytes);
     }
 
     #[test]
-    fn streams_of_frames_are_the_same_however_they_are_cut(seed: u8, frames in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 1..300), 0..8), tail in proptest::collection::vec(any::<u8>(), 0..8)) {
+    fn valid_frames_parse_alike_however_split(seed: u8, frames in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 1..300), 0..8), tail in proptest::collection::vec(any::<u8>(), 0..8)) {
         let mut stream = vec![seed];
         for frame in &frames {
             write_frame(frame, &mut stream).unwrap();
@@ -123,7 +123,7 @@ proptest! {
 }
 
 #[test]
-fn the_whole_of_the_bytes_is_the_message() {
+fn trailing_or_missing_bytes_are_rejected() {
     for (name, message) in one_of_each() {
         let mut bytes = encoded(&message);
         bytes.push(0);
@@ -175,7 +175,7 @@ fn one_more(bytes: &[u8], len: usize, element: u8) -> Vec<u8> {
 }
 
 #[test]
-fn a_list_over_its_limit_is_neither_sent_nor_taken() {
+fn oversized_list_fails_encode_and_decode() {
     let digests = |count: usize| {
         let body = HubMessage::Digests { round: 0, context: WireContext::default(), buckets: vec![0; count] };
         Message::Hub { hub: hub(), body }
@@ -188,7 +188,7 @@ fn a_list_over_its_limit_is_neither_sent_nor_taken() {
 }
 
 #[test]
-fn a_spec_over_its_limits_is_neither_sent_nor_taken() {
+fn oversized_spec_fails_encode_and_decode() {
     let declare = |spec| {
         let entry = WireEntry { dot: WireDot { origin: 0, counter: 1 }, spec: std::sync::Arc::new(spec) };
         let batch = Batch { origins: vec![member("n1")], starts: vec![entry], ..Batch::default() };
@@ -215,7 +215,7 @@ fn a_spec_over_its_limits_is_neither_sent_nor_taken() {
 }
 
 #[test]
-fn an_oversized_message_is_rejected_before_it_is_sent() {
+fn oversized_message_fails_to_encode() {
     let mut out = vec![1, 2, 3];
     let swim = |len| Message::Swim(vec![0; len].into());
     assert_eq!(encode(&swim(limits::FRAME), &mut out), Err(EncodeError::TooLarge));
@@ -295,7 +295,7 @@ fn a_claimed_frame_takes_no_room() {
 }
 
 #[test]
-fn a_batch_with_grants_is_read_back_with_and_without_a_pause() {
+fn batch_with_grants_round_trips() {
     use process_hub_core::internals::{Act, Batch, HubMessage, Pause, WireDot, WireFailure, WireGrant};
 
     use crate::world::{hub_id, id, node};
@@ -316,7 +316,7 @@ fn a_batch_with_grants_is_read_back_with_and_without_a_pause() {
 }
 
 #[test]
-fn a_forwarded_start_has_the_bytes_of_a_call() {
+fn forwarded_start_encodes_as_a_call() {
     use process_hub_core::internals::HubMessage;
 
     let (spec, timeout) = (crate::messages::spec("c1", &[1, 2, 3]), std::time::Duration::from_millis(1_500));
@@ -329,7 +329,7 @@ fn a_forwarded_start_has_the_bytes_of_a_call() {
 }
 
 #[test]
-fn the_terms_of_a_hello_keep_their_names_on_the_wire() {
+fn hello_terms_keep_their_wire_names() {
     use process_hub_core::internals::WireTerms;
 
     let list = [

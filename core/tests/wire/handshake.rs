@@ -34,7 +34,7 @@ struct Pair {
     initiator: Handshake,
     responder: Handshake,
     /// All messages sent, in order. The initiator sends first.
-    said: Vec<Vec<u8>>,
+    sent: Vec<Vec<u8>>,
 }
 
 type Outcome = Result<Peer, HandshakeError>;
@@ -46,11 +46,11 @@ impl Pair {
 
     fn with_nonces(initiator: HandshakeConfig, responder: HandshakeConfig, nonces: [[u8; 32]; 2]) -> Pair {
         let (initiator, hello) = Handshake::initiator(initiator, nonces[0]).unwrap();
-        Pair { initiator, responder: Handshake::responder(responder, nonces[1]), said: vec![hello] }
+        Pair { initiator, responder: Handshake::responder(responder, nonces[1]), sent: vec![hello] }
     }
 
     fn run(&mut self) -> (Outcome, Outcome) {
-        self.run_through(|_, said| said)
+        self.run_through(|_, sent| sent)
     }
 
     /// Runs the handshake to its end, passing each message through `change`. Refusals are delivered too.
@@ -58,11 +58,11 @@ impl Pair {
         let known = BTreeMap::from([("n1", Boot(41)), ("n2", Boot(42))]);
         let mut outcomes = [None, None];
         for turn in 0.. {
-            let Some(said) = self.said.get(turn) else { break };
-            let said = change(turn, said.clone());
+            let Some(sent) = self.sent.get(turn) else { break };
+            let sent = change(turn, sent.clone());
             let listener = (turn + 1) % 2;
             let machine = if listener == 0 { &mut self.initiator } else { &mut self.responder };
-            let answer = match machine.handle(&said, |name| known.get(name.as_str()).copied()) {
+            let answer = match machine.handle(&sent, |name| known.get(name.as_str()).copied()) {
                 Ok(Step::Send(answer)) => Some(answer),
                 Ok(Step::Done { send, peer }) => {
                     outcomes[listener] = Some(Ok(peer));
@@ -73,7 +73,7 @@ impl Pair {
                     machine.refusal().map(<[u8]>::to_vec)
                 }
             };
-            self.said.extend(answer);
+            self.sent.extend(answer);
         }
         let [initiator, responder] = outcomes.map(|outcome| outcome.unwrap_or(Err(HandshakeError::Over)));
         (initiator, responder)
@@ -90,13 +90,13 @@ fn peer(name: &str, known: u64) -> Peer {
 }
 
 #[test]
-fn two_nodes_with_one_cookie_accept_each_other() {
+fn shared_cookie_authenticates_both_sides() {
     let mut pair = Pair::new(config("n1"), config("n2"));
     // Each side learns which boot the other side last knew for it.
     assert_eq!(pair.run(), (Ok(peer("n2", 41)), Ok(peer("n1", 42))));
-    assert_eq!(pair.said.len(), 4);
-    assert!(pair.said.iter().all(|said| said.len() < 256));
-    let late = pair.initiator.handle(&pair.said[3], |_| None);
+    assert_eq!(pair.sent.len(), 4);
+    assert!(pair.sent.iter().all(|sent| sent.len() < 256));
+    let late = pair.initiator.handle(&pair.sent[3], |_| None);
     assert_eq!(late, Err(HandshakeError::Over));
     assert_eq!(pair.initiator.refusal(), None);
 }
@@ -108,7 +108,7 @@ fn the_handshakes_bytes_never_change() {
     pair.run().0.unwrap();
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/handshake.txt");
     let words: String =
-        pair.said.iter().map(|said| said.iter().map(|byte| format!("{byte:02x}")).collect::<String>() + "\n").collect();
+        pair.sent.iter().map(|sent| sent.iter().map(|byte| format!("{byte:02x}")).collect::<String>() + "\n").collect();
     // Regenerate the file only for a deliberate change of protocol.
     if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_some() {
         std::fs::write(file, &words).unwrap();
@@ -117,13 +117,13 @@ fn the_handshakes_bytes_never_change() {
 }
 
 #[test]
-fn another_cookie_is_refused_by_the_side_that_checks_first() {
+fn responder_rejects_wrong_cookie_first() {
     let mut pair = Pair::new(config("n1"), with_cookie("n2", "another cookie"));
     let (initiator, responder) = pair.run();
     assert_eq!(initiator, Err(HandshakeError::Refused));
     assert_eq!(responder, Err(HandshakeError::Cookie { node: member("n1").node }));
-    assert_eq!(pair.said.len(), 4, "two hellos, a proof, a refusal: the responder proves nothing");
-    assert_eq!(pair.said[3].len(), 9, "the refusal reveals no reason");
+    assert_eq!(pair.sent.len(), 4, "two hellos, a proof, a refusal: the responder proves nothing");
+    assert_eq!(pair.sent[3].len(), 9, "the refusal reveals no reason");
 }
 
 #[test]
@@ -132,8 +132,8 @@ fn a_responder_without_the_cookie_is_not_believed() {
     let mut honest = Pair::new(config("n1"), config("n2"));
     let mut rogue = Pair::new(with_cookie("n1", "another cookie"), with_cookie("n2", "another cookie"));
     rogue.run().0.unwrap();
-    let forged = rogue.said[3].clone();
-    let (initiator, _) = honest.run_through(|turn, said| if turn == 3 { forged.clone() } else { said });
+    let forged = rogue.sent[3].clone();
+    let (initiator, _) = honest.run_through(|turn, sent| if turn == 3 { forged.clone() } else { sent });
     assert_eq!(initiator, Err(HandshakeError::Cookie { node: member("n2").node }));
 }
 
@@ -154,18 +154,18 @@ fn cookies_can_be_changed_node_by_node() {
 }
 
 #[test]
-fn another_cluster_is_named_here_and_not_there() {
+fn cluster_mismatch_is_named_only_locally() {
     let other = HandshakeConfig::new(member("n2"), "n2:7401", "other", &cookie(SECRET)).unwrap();
     let mut pair = Pair::new(config("n1"), other);
     let (initiator, responder) = pair.run();
     let named = HandshakeError::Cluster { node: member("n1").node, ours: "other".into(), theirs: "default".into() };
     assert_eq!((initiator, responder), (Err(HandshakeError::Refused), Err(named.clone())));
     assert!(named.to_string().contains("`default`") && named.to_string().contains("`other`"));
-    assert!(!String::from_utf8_lossy(&pair.said[1]).contains("other"));
+    assert!(!String::from_utf8_lossy(&pair.sent[1]).contains("other"));
 }
 
 #[test]
-fn versions_that_do_not_meet_are_refused_in_words_on_both_sides() {
+fn disjoint_versions_fail_on_both_sides() {
     let mut pair = Pair::new(config("n1").versions(1..=1), config("n2").versions(2..=3));
     let (initiator, responder) = pair.run();
     assert_eq!(initiator, Err(HandshakeError::Version { ours: 1..=1, theirs: 2..=3 }));
@@ -183,13 +183,13 @@ fn versions_that_do_not_meet_are_refused_in_words_on_both_sides() {
 }
 
 #[test]
-fn versions_cannot_be_talked_down() {
+fn versions_cannot_be_downgraded() {
     let mut pair = Pair::new(config("n1").versions(1..=2), config("n2").versions(1..=2));
-    let down = |turn: usize, mut said: Vec<u8>| {
+    let down = |turn: usize, mut sent: Vec<u8>| {
         if turn < 2 {
-            said[7] = 1;
+            sent[7] = 1;
         }
-        said
+        sent
     };
     let (initiator, responder) = pair.run_through(down);
     assert!(initiator.is_err() && responder.is_err(), "both would have spoken version 1");
@@ -214,7 +214,7 @@ fn taken(holder: &str, by: &str) -> HandshakeError {
 
 /// The younger process gets `NameTaken`, regardless of which side dialled and of which boot number is higher.
 #[test]
-fn of_two_processes_of_one_name_the_younger_is_told_whose_it_is() {
+fn younger_duplicate_learns_name_is_taken() {
     let seconds = std::time::Duration::from_secs;
     for boot in [1, 200] {
         let younger_with = |secret| {
@@ -229,12 +229,12 @@ fn of_two_processes_of_one_name_the_younger_is_told_whose_it_is() {
 
         let mut pair = Pair::new(younger_with("another cookie"), older());
         let (initiator, _) = pair.run();
-        assert_eq!((initiator, pair.said[3].len()), (Err(HandshakeError::Refused), 9), "no reason given");
+        assert_eq!((initiator, pair.sent[3].len()), (Err(HandshakeError::Refused), 9), "no reason given");
     }
 }
 
 #[test]
-fn an_authenticated_peer_learns_the_holder_of_its_name() {
+fn authenticated_peer_learns_name_holder() {
     let first = Member { boot: Boot(7), ..member("n1") };
     let addr = "n1:1".into();
     let told = |by| Err(HandshakeError::NameTaken { holder: first.clone(), addr: "n1:1".into(), by: member(by) });
@@ -242,7 +242,7 @@ fn an_authenticated_peer_learns_the_holder_of_its_name() {
     // The responder sends the refusal instead of its proof.
     let mut pair = Pair::new(config("n1"), config("n2"));
     assert_eq!(pair.responder.name_taken(&first, &addr), Err(HandshakeError::Over), "not authenticated yet");
-    let hello = pair.responder.handle(&pair.said[0], |_| None);
+    let hello = pair.responder.handle(&pair.sent[0], |_| None);
     let Ok(Step::Send(hello)) = hello else { panic!("{hello:?}") };
     let proof = pair.initiator.handle(&hello, |_| None);
     let Ok(Step::Send(proof)) = proof else { panic!("{proof:?}") };
@@ -262,7 +262,7 @@ fn an_authenticated_peer_learns_the_holder_of_its_name() {
 }
 
 #[test]
-fn an_operator_is_told_of_what_settings_keep_apart() {
+fn misconfiguration_errors_are_flagged() {
     use HandshakeError::{Cluster, Cookie, Limits, Malformed, Myself, Over, Reflected, Refused, SameName, Stranger};
     let node = member("n1").node;
     let settings = [
@@ -280,51 +280,51 @@ fn an_operator_is_told_of_what_settings_keep_apart() {
 fn a_nodes_reflected_messages_do_not_authenticate() {
     // Reflect the initiator's hello back to it.
     let mut pair = Pair::new(config("n1"), config("n2"));
-    let hello = pair.said[0].clone();
+    let hello = pair.sent[0].clone();
     assert_eq!(pair.initiator.handle(&hello, |_| None), Err(HandshakeError::Reflected));
     // Reflect the initiator's proof back to it, as if it were the responder's.
     let mut pair = Pair::new(config("n1"), config("n2"));
     let mut proof = vec![];
-    let (initiator, _) = pair.run_through(|turn, said| match turn {
+    let (initiator, _) = pair.run_through(|turn, sent| match turn {
         2 => {
-            proof = said.clone();
-            said
+            proof = sent.clone();
+            sent
         }
         3 => proof.clone(),
-        _ => said,
+        _ => sent,
     });
     assert_eq!(initiator, Err(HandshakeError::Cookie { node: member("n2").node }));
 }
 
 #[test]
-fn another_sessions_words_prove_nothing() {
+fn replayed_session_does_not_authenticate() {
     let mut recorded = Pair::new(config("n1"), config("n2"));
     recorded.run().0.unwrap();
     // Replay the initiator's messages to a responder with a fresh nonce.
     let mut replay = Pair::with_nonces(config("n1"), config("n2"), [[1; 32], [3; 32]]);
-    let (_, responder) = replay.run_through(|turn, said| if turn == 2 { recorded.said[2].clone() } else { said });
+    let (_, responder) = replay.run_through(|turn, sent| if turn == 2 { recorded.sent[2].clone() } else { sent });
     assert_eq!(responder, Err(HandshakeError::Cookie { node: member("n1").node }));
     // Replay the responder's messages to an initiator with a fresh nonce.
     let mut replay = Pair::with_nonces(config("n1"), config("n2"), [[4; 32], [2; 32]]);
     let (initiator, _) =
-        replay.run_through(|turn, said| if turn % 2 == 1 { recorded.said[turn].clone() } else { said });
+        replay.run_through(|turn, sent| if turn % 2 == 1 { recorded.sent[turn].clone() } else { sent });
     assert!(initiator.is_err());
 }
 
 /// The responder's message holds exactly one proof and no boot. The initiator rejects anything added to it in transit.
 #[test]
 fn nothing_can_be_added_to_the_last_proof() {
-    let known = |said: &mut Vec<u8>| drop(said.splice(9..10, [1, 5]));
-    let another = |said: &mut Vec<u8>| {
-        said[10] = 2;
-        said.extend([0; 32]);
+    let known = |sent: &mut Vec<u8>| drop(sent.splice(9..10, [1, 5]));
+    let another = |sent: &mut Vec<u8>| {
+        sent[10] = 2;
+        sent.extend([0; 32]);
     };
     for add in [&known as &dyn Fn(&mut Vec<u8>), &another] {
-        let (initiator, responder) = Pair::new(config("n1"), config("n2")).run_through(|turn, mut said| {
+        let (initiator, responder) = Pair::new(config("n1"), config("n2")).run_through(|turn, mut sent| {
             if turn == 3 {
-                add(&mut said);
+                add(&mut sent);
             }
-            said
+            sent
         });
         assert_eq!(initiator, Err(HandshakeError::Cookie { node: member("n2").node }));
         assert!(responder.is_ok());
@@ -341,16 +341,16 @@ fn a_handshake_is_bound_to_its_channel() {
 }
 
 #[test]
-fn no_bit_of_what_is_said_can_be_changed() {
+fn any_flipped_bit_fails_handshake() {
     let mut honest = Pair::new(config("n1"), config("n2"));
     honest.run().0.unwrap();
     for turn in 0..4 {
-        for at in 0..honest.said[turn].len() * 8 {
-            let flip = |now: usize, mut said: Vec<u8>| {
+        for at in 0..honest.sent[turn].len() * 8 {
+            let flip = |now: usize, mut sent: Vec<u8>| {
                 if now == turn {
-                    said[at / 8] ^= 1 << (at % 8);
+                    sent[at / 8] ^= 1 << (at % 8);
                 }
-                said
+                sent
             };
             let (initiator, responder) = Pair::new(config("n1"), config("n2")).run_through(flip);
             assert!(initiator.is_err(), "bit {at} of turn {turn}");
@@ -360,16 +360,16 @@ fn no_bit_of_what_is_said_can_be_changed() {
 }
 
 #[test]
-fn no_part_of_what_is_said_is_enough() {
+fn any_truncated_message_fails_handshake() {
     let mut honest = Pair::new(config("n1"), config("n2"));
     honest.run().0.unwrap();
     for turn in 0..4 {
-        for len in 0..honest.said[turn].len() {
-            let cut = |now: usize, mut said: Vec<u8>| {
+        for len in 0..honest.sent[turn].len() {
+            let cut = |now: usize, mut sent: Vec<u8>| {
                 if now == turn {
-                    said.truncate(len);
+                    sent.truncate(len);
                 }
-                said
+                sent
             };
             assert!(Pair::new(config("n1"), config("n2")).run_through(cut).0.is_err());
         }
@@ -378,9 +378,9 @@ fn no_part_of_what_is_said_is_enough() {
 
 #[test]
 fn strangers_are_refused_without_an_answer() {
-    for said in [&b""[..], b"GET / HTTP/1.1\r\n\r\n", &[0; 600]] {
+    for sent in [&b""[..], b"GET / HTTP/1.1\r\n\r\n", &[0; 600]] {
         let mut responder = Handshake::responder(config("n1"), [1; 32]);
-        assert_eq!(responder.handle(said, |_| None), Err(HandshakeError::Stranger));
+        assert_eq!(responder.handle(sent, |_| None), Err(HandshakeError::Stranger));
         assert_eq!(responder.refusal(), None);
     }
     let mut responder = Handshake::responder(config("n1"), [1; 32]);
@@ -429,16 +429,16 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
-    fn an_adversary_between_cannot_make_strangers_friends(script in acts()) {
+    fn man_in_the_middle_cannot_authenticate(script in acts()) {
         adversary::run(&script);
     }
 
     #[test]
-    fn any_bytes_are_refused_cleanly(script in proptest::collection::vec(any::<u8>(), 0..200), said in proptest::collection::vec(any::<u8>(), 0..100)) {
+    fn any_bytes_are_refused_cleanly(script in proptest::collection::vec(any::<u8>(), 0..200), sent in proptest::collection::vec(any::<u8>(), 0..100)) {
         adversary::run(&script);
         let mut responder = Handshake::responder(config("n1"), [1; 32]);
-        prop_assert!(responder.handle(&said, |_| None).is_err());
-        let framed: Vec<u8> = b"PHUB\0\x01\0\x01".iter().chain(&said).copied().collect();
+        prop_assert!(responder.handle(&sent, |_| None).is_err());
+        let framed: Vec<u8> = b"PHUB\0\x01\0\x01".iter().chain(&sent).copied().collect();
         let mut responder = Handshake::responder(config("n1"), [1; 32]);
         prop_assert!(responder.handle(&framed, |_| None).is_err());
     }
@@ -456,7 +456,7 @@ fn the_adversary_can_be_honest() {
 }
 
 #[test]
-fn a_node_goes_by_the_names_of_its_certificate_only() {
+fn node_name_must_match_certificate() {
     let certified = |names: &[&str]| config("n1").certified(names.iter().map(|name| member(name).node).collect());
     let (initiator, responder) = Pair::new(certified(&["n2", "n3"]), config("n2")).run();
     assert!(initiator.is_ok() && responder.is_ok());

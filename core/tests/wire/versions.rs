@@ -18,7 +18,7 @@ const PREVIOUS: u16 = *VERSIONS.start();
 const RELEASED: &str = include_str!("../../../fuzz/fixtures/encoding-4.txt");
 
 #[test]
-fn the_previous_version_is_written_and_read_as_its_release_did() {
+fn previous_version_matches_released_bytes() {
     let mut compared = 0;
     for (name, message) in one_of_each().into_iter().filter(|(name, _)| name != "hub.batch.unreadable") {
         let mut bytes = Vec::new();
@@ -35,7 +35,7 @@ fn the_previous_version_is_written_and_read_as_its_release_did() {
 }
 
 #[test]
-fn a_new_field_is_left_out_on_every_way_to_the_previous_version() {
+fn previous_version_omits_new_fields() {
     let batch = |name: &str| match one_of_each().into_iter().find(|(its, _)| its == name) {
         Some((_, Message::Hub { body: HubMessage::Batch { batch, .. }, .. })) => batch,
         other => panic!("{other:?}"),
@@ -71,7 +71,7 @@ fn no_other_version_is_written() {
 }
 
 #[test]
-fn a_hub_uses_the_highest_version_that_all_members_speak() {
+fn hub_uses_highest_common_version() {
     let mut world = World::new(&["n1", "n2"]);
     let used = |world: &World| world.hubs.values().map(Hub::protocol).collect::<Vec<_>>();
     assert_eq!(used(&world), [PROTOCOL; 2]);
@@ -90,7 +90,7 @@ fn a_hub_uses_the_highest_version_that_all_members_speak() {
 }
 
 #[test]
-fn a_node_is_held_to_a_version_that_it_speaks() {
+fn max_protocol_must_be_supported() {
     let mut held = Node::new(NodeConfig::new(node("n1"), "n1:1"), Boot(1), 7).unwrap();
     let mut open = |max_protocol| {
         let (mut options, mut effects) = (HubOptions::default(), Effects::new());

@@ -17,7 +17,7 @@ pub(crate) fn decide(hub: &Hub, start: u8, claims: &[(usize, Claim)], targets: &
         decision.place();
     }
     if hub.copies > 1 {
-        decision.cast_roles();
+        decision.assign_roles();
     }
     decision.acts
 }
@@ -66,7 +66,7 @@ impl Decision<'_> {
                 self.end(&standbys);
             }
             _ if !self.acts.is_empty() => {}
-            ([], _) => self.start_afresh(&standbys),
+            ([], _) => self.start_without_state(&standbys),
             ([_], None) => self.end(&[serving, standbys].concat()),
             ([(node, _)], Some(target)) if node == target => self.end(&standbys),
             ([(source, _)], Some(target)) => self.hand_over(*source, *target),
@@ -74,7 +74,7 @@ impl Decision<'_> {
     }
 
     /// No copy serves. This is the only case in which the home lets a standby serve.
-    fn start_afresh(&mut self, standbys: &[(usize, Claim)]) {
+    fn start_without_state(&mut self, standbys: &[(usize, Claim)]) {
         match (standbys, self.all(Phase::Waiting).is_empty()) {
             ([], _) => self.fill(1, Act::Run),
             ([(heir, _)], true) if self.hub.keeps(Rule::Succession) => self.grant(*heir, Act::Serve),
@@ -95,7 +95,7 @@ impl Decision<'_> {
     }
 
     /// The active copy stays active wherever it is. Without one, the first target leads that is not failing.
-    fn cast_roles(&mut self) {
+    fn assign_roles(&mut self) {
         for (node, _) in self.all(Phase::Serving).into_iter().filter(|(_, claim)| claim.active).skip(1) {
             self.grant(node, Act::Demote);
         }

@@ -18,7 +18,7 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 const MOMENT: Duration = Duration::from_millis(5);
 const RETRANSMISSION: Duration = Duration::from_millis(200);
 /// The limit on events at one instant. Reaching it indicates a livelock.
-const STORM: usize = 20_000;
+const MAX_EVENTS_AT_ONCE: usize = 20_000;
 
 /// A node, or a part of one, that a [`Network`] can run. [`Host`](super::Host) is one.
 pub trait Machine {
@@ -185,7 +185,7 @@ impl<M: Machine> Network<M> {
         while let Some(next) = self.queue.first_entry().filter(|next| next.key().0 <= end) {
             let ((time, _), (at, event)) = next.remove_entry();
             at_once = if time > self.now { 0 } else { at_once + 1 };
-            assert!(at_once < STORM, "the events at {time} have no end");
+            assert!(at_once < MAX_EVENTS_AT_ONCE, "the events at {time} have no end");
             self.now = self.now.max(time);
             self.step(at, event);
         }

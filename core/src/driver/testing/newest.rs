@@ -21,7 +21,7 @@ pub struct Newest {
 }
 
 /// The nodes that a relayed or gossiped message claims as its origin.
-fn speaks_for(message: &Message) -> Vec<&NodeId> {
+fn claimed_origins(message: &Message) -> Vec<&NodeId> {
     let (origin, body) = match message {
         Message::Hub { body, .. } | Message::Relay { body, .. } => (None, body),
         Message::Relayed { origin, body, .. } => (Some(&origin.node), body),
@@ -42,7 +42,7 @@ impl Newest {
 
     /// Records a message from an untrusted member: the nodes that it claims as its origin are no longer checked.
     pub fn distrust(&mut self, message: &Packet) {
-        for node in speaks_for(&message.0) {
+        for node in claimed_origins(&message.0) {
             self.honest.remove(node);
         }
     }

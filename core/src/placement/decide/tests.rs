@@ -78,7 +78,7 @@ fn check(how: How, table: &[(&str, &str, &str)]) {
 }
 
 #[test]
-fn a_passive_copy_from_another_redundancy_becomes_active_in_a_free_place() {
+fn leftover_passive_copies_are_promoted() {
     check(
         COLD,
         &[
@@ -91,7 +91,7 @@ fn a_passive_copy_from_another_redundancy_becomes_active_in_a_free_place() {
 }
 
 #[test]
-fn a_cold_swap_starts_a_copy_only_in_a_free_place() {
+fn cold_swap_never_exceeds_the_copy_count() {
     check(
         COLD,
         &[
@@ -110,7 +110,7 @@ fn a_cold_swap_starts_a_copy_only_in_a_free_place() {
 }
 
 #[test]
-fn a_hot_swap_ends_a_copy_when_its_replacement_serves() {
+fn hot_swap_waits_for_the_replacement() {
     check(
         HOT,
         &[
@@ -123,7 +123,7 @@ fn a_hot_swap_ends_a_copy_when_its_replacement_serves() {
 }
 
 #[test]
-fn an_autonomous_start_waits_only_for_the_order_of_tokens() {
+fn autonomous_starts_wait_only_under_leases() {
     let autonomous = How { autonomous: true, ..COLD };
     check(autonomous, &[("a:starts", "b", "a End(Moved), b Run")]);
     check(
@@ -137,7 +137,7 @@ fn an_autonomous_start_waits_only_for_the_order_of_tokens() {
 }
 
 #[test]
-fn a_state_goes_to_the_target_step_by_step() {
+fn handover_is_granted_step_by_step() {
     check(
         COLD_STATE,
         &[
@@ -161,7 +161,7 @@ fn a_state_goes_to_the_target_step_by_step() {
 }
 
 #[test]
-fn the_states_of_two_sides_are_merged_or_one_is_dropped() {
+fn divergent_states_are_merged_or_dropped() {
     check(
         COLD_STATE,
         &[
@@ -205,12 +205,12 @@ fn one_copy_is_active() {
 }
 
 #[test]
-fn under_leases_a_lone_copy_is_promoted_before_it_is_replaced() {
+fn leased_copy_is_promoted_before_replacement() {
     check(How { hot: true, leased: true, ..ROLES }, &[("a:passive", "b", "a Promote"), ("a:leads", "b", "b Replace")]);
 }
 
 #[test]
-fn no_decision_doubles_a_child_or_drops_its_last_state() {
+fn decisions_never_duplicate_children_or_lose_state() {
     let nodes = Nodes::new();
     let states = ["", "starts", "fails", "serves", "leads", "standby", "kept", "ends", "outdated"];
     let ways = [ROLES, COLD_STATE, HOT_STATE, How { merges: false, ..COLD_STATE }, How { merges: false, ..HOT_STATE }];
@@ -244,7 +244,7 @@ fn no_decision_doubles_a_child_or_drops_its_last_state() {
 }
 
 #[test]
-fn copies_stay_in_a_pause_and_where_no_node_takes_them() {
+fn copies_stay_when_paused_or_unowned() {
     let nodes = Nodes::new();
     let seat =
         |phase, draining| Seat { boot: Boot(1), phase, attributes: Attributes { draining, ..Attributes::default() } };
@@ -272,7 +272,7 @@ fn copies_stay_in_a_pause_and_where_no_node_takes_them() {
 }
 
 #[test]
-fn a_pause_and_a_cordon_keep_no_copy_from_an_owner_that_could_take_it() {
+fn available_owners_outrank_draining_nodes() {
     let (nodes, cordoned) = (Nodes::new(), NodeId::new("d").unwrap());
     let seat = |draining| Seat {
         boot: Boot(1),

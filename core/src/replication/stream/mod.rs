@@ -21,7 +21,7 @@ const DOUBLINGS: u32 = 3;
 const PROBES: usize = 4;
 
 /// How long gossip may take before the origin sends a batch directly.
-const PASSED_ON: Duration = Duration::from_millis(100);
+const GOSSIP_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// How many batches are buffered behind a gap.
 const BUFFERED: usize = 16;
@@ -299,7 +299,7 @@ impl Outbound {
 
     /// When to retransmit, or to begin a new epoch.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        let wait = if self.next_is_unsent() { PASSED_ON } else { RETRANSMIT * (1 << self.tries.min(DOUBLINGS)) };
+        let wait = if self.next_is_unsent() { GOSSIP_TIMEOUT } else { RETRANSMIT * (1 << self.tries.min(DOUBLINGS)) };
         (self.lagging || !self.unacked.is_empty()).then(|| self.progress + wait)
     }
 

@@ -21,39 +21,39 @@ fn sent(count: u64) -> Outbound {
 }
 
 /// A peer's stream that has been applied up to this position.
-fn come(epoch: u32, expected: u64) -> Inbound {
+fn inbound_at(epoch: u32, expected: u64) -> Inbound {
     Inbound { epoch: Some(epoch), expected, ..Inbound::default() }
 }
 
 #[test]
-fn an_ack_counts_once_the_peers_stream_has_caught_up() {
+fn acks_wait_for_the_peers_stream() {
     let mut out = sent(3);
     assert_eq!((out.bytes(), out.in_flight(), out.position()), (30, 3, (3, 3)));
     assert!(!out.ack(2, 0, (0, 0), at(1)) && !out.ack(3, 3, (0, 0), at(1)), "wrong epoch, or an unsent batch");
     assert!(out.ack(3, 0, (1, 4), at(1)) && out.ack(3, 1, (1, 6), at(1)));
     assert!(!out.ack(3, 1, (1, 6), at(2)), "a duplicate acknowledgement");
     assert_eq!((out.bytes(), out.in_flight(), out.acked_op()), (10, 1, 0));
-    assert!(!out.settle_acks(&come(1, 3)));
-    assert!(!out.settle_acks(&Inbound { staged: Some(1), ..come(1, 4) }), "its listing is under way");
-    assert!(out.settle_acks(&come(1, 4)) && !out.settle_acks(&come(1, 5)));
+    assert!(!out.settle_acks(&inbound_at(1, 3)));
+    assert!(!out.settle_acks(&Inbound { staged: Some(1), ..inbound_at(1, 4) }), "its listing is under way");
+    assert!(out.settle_acks(&inbound_at(1, 4)) && !out.settle_acks(&inbound_at(1, 5)));
     assert_eq!(out.acked_op(), 1);
-    assert!(out.settle_acks(&come(2, 0)), "a later epoch is past every earlier position");
+    assert!(out.settle_acks(&inbound_at(2, 0)), "a later epoch is past every earlier position");
     assert_eq!(out.acked_op(), 2);
 }
 
 #[test]
-fn of_many_acknowledgements_that_wait_the_last_stands_for_the_later_ones() {
+fn excess_pending_acks_are_coalesced() {
     let mut out = sent(PENDING_ACKS as u64 + 5);
     (0..PENDING_ACKS as u64 + 5).for_each(|number| assert!(out.ack(3, number, (1, number), at(1))));
     assert_eq!(out.pending_acks.len(), PENDING_ACKS);
-    assert!(out.settle_acks(&come(1, PENDING_ACKS as u64)));
+    assert!(out.settle_acks(&inbound_at(1, PENDING_ACKS as u64)));
     assert_eq!(out.acked_op(), PENDING_ACKS as u64 - 1);
-    assert!(out.settle_acks(&come(1, 999)));
+    assert!(out.settle_acks(&inbound_at(1, 999)));
     assert_eq!(out.acked_op(), PENDING_ACKS as u64 + 5);
 }
 
 #[test]
-fn a_peer_that_is_behind_is_waited_for_and_one_that_lags_is_sent_nothing() {
+fn window_applies_backpressure_then_overflows() {
     let mut out = Outbound::new(1, limits::WINDOW, at(0));
     assert_eq!((out.listing_from(), out.is_listed(), out.deadline()), (Some(0), false, None));
     out.push(&Arc::default(), limits::WINDOW / 2, 1, at(0));
@@ -75,7 +75,7 @@ fn a_peer_that_is_behind_is_waited_for_and_one_that_lags_is_sent_nothing() {
 }
 
 #[test]
-fn a_peer_is_behind_from_the_first_too_much_until_it_is_less_and_has_caught_up_once_it_has_all() {
+fn backlog_is_tracked_until_fully_acknowledged() {
     let mut out = Outbound::new(1, limits::WINDOW, at(0));
     out.push(&Arc::default(), limits::WINDOW / 2, 1, at(1));
     assert_eq!(out.full_since(), None);
@@ -95,7 +95,7 @@ fn a_peer_is_behind_from_the_first_too_much_until_it_is_less_and_has_caught_up_o
 }
 
 #[test]
-fn an_ack_amid_the_opening_does_not_cover_its_rest() {
+fn acks_during_the_opening_confirm_nothing() {
     let mut out = Outbound::new(1, limits::WINDOW, at(0));
     out.open_with([(Arc::default(), 10), (Arc::default(), 20)], Some((3, 4)));
     for (number, opening, acked) in [(0, (10, false), 0), (1, (20, false), 0), (2, (30, true), 7)] {
@@ -108,14 +108,14 @@ fn an_ack_amid_the_opening_does_not_cover_its_rest() {
         assert_eq!(out.next_opening().map(|(_, bytes, last)| (bytes, last)), Some(opening));
         assert_eq!(out.push(&Arc::default(), 10, 7, at(0)), Some(number));
         out.ack(1, number, (0, 0), at(1));
-        out.settle_acks(&come(1, 0));
+        out.settle_acks(&inbound_at(1, 0));
         assert_eq!(out.acked_op(), acked);
     }
     assert!(!out.is_opening() && out.next_opening().is_none());
 }
 
 #[test]
-fn a_stream_goes_on_where_the_peer_is_if_what_it_lacks_is_there() {
+fn streams_resume_if_missing_batches_remain() {
     for (epoch, expected, goes_on, left) in
         [(3, 0, true, 3), (3, 2, true, 1), (3, 3, true, 0), (3, 4, false, 3), (2, 0, false, 3)]
     {
@@ -149,7 +149,7 @@ fn retransmissions_are_small_and_back_off() {
 }
 
 #[test]
-fn a_peer_that_answers_a_repetition_is_given_what_came_behind_it() {
+fn acknowledged_retransmission_triggers_a_burst() {
     let mut out = sent(30);
     assert_eq!(numbers(&out.go_on(9)), [0; 0], "nothing was repeated");
     out.retry(at(500));
@@ -165,7 +165,7 @@ fn a_peer_that_answers_a_repetition_is_given_what_came_behind_it() {
 }
 
 #[test]
-fn a_batch_is_sent_directly_if_gossip_takes_too_long() {
+fn slow_gossip_falls_back_to_direct_sends() {
     let mut out = Outbound::new(3, limits::WINDOW, at(0));
     (1..=20).for_each(|op| assert!(out.push_unsent(&Arc::default(), 10, op, at(0)).is_some()));
     assert_eq!(out.deadline(), Some(at(100)));
@@ -176,7 +176,7 @@ fn a_batch_is_sent_directly_if_gossip_takes_too_long() {
 }
 
 #[test]
-fn batches_are_applied_once_in_order_and_only_of_the_latest_epoch() {
+fn arrivals_are_classified_by_epoch_and_number() {
     for (number, arrival) in [(0, Arrival::Begin), (1, Arrival::Lost)] {
         assert_eq!(Inbound::default().arrival(1, number), arrival);
     }
@@ -189,13 +189,13 @@ fn batches_are_applied_once_in_order_and_only_of_the_latest_epoch() {
         (4, 1, Arrival::Gap),
     ];
     for (epoch, number, arrival) in cases {
-        assert_eq!(come(3, 5).arrival(epoch, number), arrival, "{epoch} {number}");
+        assert_eq!(inbound_at(3, 5).arrival(epoch, number), arrival, "{epoch} {number}");
     }
 }
 
 #[test]
 fn an_early_batch_is_buffered_until_its_turn() {
-    let mut inbound = come(3, 5);
+    let mut inbound = inbound_at(3, 5);
     for (epoch, number) in [(3, 4), (3, 6), (3, 7), (2, 5)] {
         inbound.hold(epoch, number, &Arc::default());
     }
@@ -208,7 +208,7 @@ fn an_early_batch_is_buffered_until_its_turn() {
 }
 
 #[test]
-fn a_listing_takes_the_place_of_older_rows_once_it_is_complete() {
+fn complete_listing_replaces_older_rows() {
     let mark = Mark { view: 9, number: 1, ballot: 0 };
     let last = Batch { snapshot: Snapshot::Last, ..Batch::default() };
     let mut inbound = Inbound::default();
@@ -229,7 +229,7 @@ fn a_listing_takes_the_place_of_older_rows_once_it_is_complete() {
 }
 
 #[test]
-fn of_listings_that_were_cut_off_only_so_many_are_kept_and_none_that_is_empty() {
+fn interrupted_listings_are_bounded() {
     let mut inbound = Inbound::default();
     let mut gone = Vec::new();
     for at in 1..=CUT_OFF as u32 + 4 {
@@ -240,8 +240,8 @@ fn of_listings_that_were_cut_off_only_so_many_are_kept_and_none_that_is_empty() 
 }
 
 #[test]
-fn a_change_has_a_place_in_the_stream_by_its_place_among_all() {
-    let mut inbound = come(3, 2);
+fn log_positions_map_to_batch_numbers() {
+    let mut inbound = inbound_at(3, 2);
     inbound.applied(&Batch { log: 7, ..Batch::default() });
     assert_eq!(inbound.place_of(8), None, "not before the listing is complete");
     inbound.applied(&Batch { log: 7, snapshot: Snapshot::Last, ..Batch::default() });
@@ -249,7 +249,7 @@ fn a_change_has_a_place_in_the_stream_by_its_place_among_all() {
 }
 
 #[test]
-fn a_new_epoch_is_asked_for_no_more_than_so_often() {
+fn epoch_requests_are_rate_limited() {
     let mut inbound = Inbound::default();
     let asked: Vec<u64> = (0..600).filter(|now| inbound.may_ask(at(*now))).collect();
     assert_eq!(asked, [0, 250, 500]);
@@ -258,7 +258,7 @@ fn a_new_epoch_is_asked_for_no_more_than_so_often() {
 /// A rumor that is forwarded but not buffered would be forwarded again each time it returns. Among members with
 /// different views it would circulate for ever.
 #[test]
-fn a_batch_too_early_to_buffer_is_not_new() {
+fn batches_beyond_the_buffer_are_not_new() {
     let mut inbound = Inbound { epoch: Some(1), expected: 5, ..Inbound::default() };
     let batch = Arc::new(Batch::default());
     let (kept, too_early) = (5 + BUFFERED as u64, 6 + BUFFERED as u64);

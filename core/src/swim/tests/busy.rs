@@ -32,7 +32,7 @@ fn starved(seed: u64) -> Cluster {
 }
 
 #[test]
-fn nodes_that_share_a_busy_machine_take_nobody_for_dead() {
+fn busy_machine_causes_no_false_deaths() {
     for seed in 0..SEEDS {
         let cluster = starved(seed);
         assert_eq!(cluster.deaths(), 0, "seed {seed}");
@@ -41,7 +41,7 @@ fn nodes_that_share_a_busy_machine_take_nobody_for_dead() {
 }
 
 #[test]
-fn on_a_busy_machine_the_dead_are_found_too() {
+fn busy_nodes_still_detect_failures() {
     for seed in 0..SEEDS {
         let mut cluster = starved(seed);
         cluster.silence(3);
@@ -51,7 +51,7 @@ fn on_a_busy_machine_the_dead_are_found_too() {
 }
 
 #[test]
-fn once_the_machine_is_calm_the_dead_are_found_as_fast_as_ever() {
+fn detection_speed_recovers_after_overload() {
     for seed in 0..SEEDS {
         let mut cluster = starved(seed);
         (0..5).for_each(|at| cluster.starve(at, None));
@@ -105,7 +105,7 @@ fn late_answers_stretch_the_timeouts() {
 
 /// Linux reports a firewall's rejection in the same way as a closed port.
 #[test]
-fn a_refusal_proves_a_death_only_where_the_link_was_closed_by_its_end() {
+fn refusal_proves_death_only_after_remote_close() {
     for (closed, at_once) in [(true, true), (false, false)] {
         let mut membership = alone_with(2);
         let mut facts = Vec::new();

@@ -65,7 +65,7 @@ fn chaos(seed: u64) -> Duration {
 
 /// Runs 100 seeds, or as many as `MEMBERSHIP_SEEDS` specifies.
 #[test]
-fn after_any_faults_all_agree_and_stay_agreed() {
+fn membership_converges_after_random_faults() {
     let seeds = std::env::var("MEMBERSHIP_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(100);
     for seed in 0..seeds {
         let outcome = std::panic::catch_unwind(|| chaos(seed));

@@ -67,7 +67,7 @@ fn damaged_datagrams_are_refused_or_harmless() {
 }
 
 #[test]
-fn a_datagram_speaks_for_its_link_alone() {
+fn datagram_sender_must_match_the_link() {
     let (mut membership, from) = linked();
     let update = foca::Member::new(id("other", 3, 0), 0, State::Alive);
     for sender in [id("n002", 5, 0), id("n001", 4, 0)] {
@@ -85,7 +85,7 @@ fn a_datagram_speaks_for_its_link_alone() {
 
 /// A forged incarnation with a boot near 2⁶⁴ must not keep a node out for good.
 #[test]
-fn boots_that_nobody_can_have_are_refused() {
+fn out_of_range_boots_are_rejected() {
     let config = NodeConfig::new(name(0), "host0:7400");
     let refused = crate::Node::new(config.clone(), Boot(Boot::MAX.0 + 1), 1).unwrap_err();
     assert_eq!(refused.field, "boot");
@@ -124,7 +124,7 @@ fn boots_that_nobody_can_have_are_refused() {
 /// A dial that reaches an unacceptable peer counts as failed, so the node neither waits for its timeout nor redials in
 /// a tight loop. Here the peer has the node's own name, or knows a boot that the node cannot exceed.
 #[test]
-fn a_rejected_address_is_redialled_after_a_back_off() {
+fn rejected_address_is_redialled_with_backoff() {
     for (member, known) in [(0, None), (9, Some(Boot::MAX))] {
         refused_each_time(&Member { node: name(member), boot: Boot(9) }, known);
     }
@@ -151,7 +151,7 @@ fn refused_each_time(member: &Member, known: Option<Boot>) {
 
 /// A burst of changes must not leave a backlog of announcements.
 #[test]
-fn many_returns_at_once_are_announced_once() {
+fn burst_of_rejoins_is_announced_once() {
     let (mut membership, from) = linked();
     for generation in 0..1_000 {
         let bytes = datagram::make(&id("n001", 5, 0), &id("n000", 1, generation), Message::TurnUndead, None);
@@ -170,7 +170,7 @@ fn many_returns_at_once_are_announced_once() {
 
 /// A node returns under a lower boot, and its peer learns of the former incarnation only after they link.
 #[test]
-fn a_former_incarnation_is_corrected_over_a_new_link() {
+fn superseded_incarnation_must_reconnect() {
     let (mut membership, from) = linked();
     let other = Member { node: name(2), boot: Boot(1) };
     membership.link(Time::ZERO, up(&other), &mut Vec::new());
@@ -186,7 +186,7 @@ fn a_former_incarnation_is_corrected_over_a_new_link() {
 }
 /// A suspicion is reported as one change of the members.
 #[test]
-fn a_suspicion_is_a_change_and_told_once() {
+fn suspicion_reports_one_change() {
     let (mut membership, member) = linked();
     let changes = |membership: &mut Membership, event| {
         let mut facts = Vec::new();
@@ -201,7 +201,7 @@ fn a_suspicion_is_a_change_and_told_once() {
 }
 
 #[test]
-fn time_in_which_nobody_looked_does_not_count() {
+fn local_stall_does_not_close_links() {
     let hung_up = |facts: &[Fact]| facts.iter().any(|fact| matches!(fact, Fact::Hangup { .. }));
     for (step, silent) in [(100, true), (10_000, false)] {
         let (mut membership, _) = linked();
@@ -234,7 +234,7 @@ fn dials(join: &[&str], answer: impl Fn(&str) -> Option<DialFailure>) -> Vec<(Ti
 }
 
 #[test]
-fn seeds_are_dialled_for_ever_at_a_bounded_rate() {
+fn seeds_are_redialled_at_a_bounded_rate() {
     let refused = dials(&["a:1"], |_| Some(DialFailure::Refused));
     assert!((300..700).contains(&refused.len()), "{}", refused.len());
     assert!(refused[1].0.since(refused[0].0) <= Duration::from_millis(50));
@@ -250,7 +250,7 @@ fn seeds_are_dialled_for_ever_at_a_bounded_rate() {
 }
 
 #[test]
-fn another_name_for_a_linked_member_is_not_dialled_until_it_is_lost() {
+fn alias_is_redialled_only_after_link_loss() {
     for by_dialling in [true, false] {
         let mut config = NodeConfig::new(name(0), "host0:7400");
         config.join.push(Addr::new("alias:1"));
@@ -292,7 +292,7 @@ fn another_name_for_a_linked_member_is_not_dialled_until_it_is_lost() {
 }
 
 #[test]
-fn invented_names_stay_within_bounds_and_give_way() {
+fn forged_names_are_bounded_and_evicted() {
     let (mut membership, from) = linked();
     let mut facts = Vec::new();
     for number in 0..5_000_u64 {
@@ -311,10 +311,10 @@ fn invented_names_stay_within_bounds_and_give_way() {
 
 /// In a full table the second new member of a datagram must not evict the first.
 #[test]
-fn all_members_that_are_heard_of_at_once_come_up_though_there_is_no_room_left() {
+fn full_table_admits_several_new_members() {
     let (mut membership, from) = linked();
     let (mut facts, mut others) = (Vec::new(), Vec::new());
-    let mut hears = |membership: &mut Membership, millis: u64, all: &[(String, State)]| {
+    let mut receive_gossip = |membership: &mut Membership, millis: u64, all: &[(String, State)]| {
         let mut bytes = datagram::make(&id("n001", 5, 0), &id("n000", 1, 0), Message::Gossip, None);
         bytes.extend(u16::try_from(all.len()).unwrap().to_be_bytes());
         for (name, state) in all {
@@ -332,10 +332,10 @@ fn all_members_that_are_heard_of_at_once_come_up_though_there_is_no_room_left() 
         let member = Member { node: NodeId::new(&node).unwrap(), boot: Boot(1) };
         membership.link(now, up(&member), &mut others);
         membership.link(now, LinkEvent::Down { member }, &mut others);
-        hears(&mut membership, number, &[(node, State::Down)]);
+        receive_gossip(&mut membership, number, &[(node, State::Down)]);
     }
     let new: Vec<(String, State)> = (0..5).map(|number| (format!("new{number}"), State::Alive)).collect();
-    hears(&mut membership, 2_000, &new);
+    receive_gossip(&mut membership, 2_000, &new);
     let up = membership.members().into_iter().filter(|info| info.member.node.as_str().starts_with("new"));
     assert!(up.filter(|info| info.state == MemberState::Up).count() == 5);
     assert!(membership.is_up(&early));
@@ -344,7 +344,7 @@ fn all_members_that_are_heard_of_at_once_come_up_though_there_is_no_room_left() 
 
 /// Otherwise foca would keep such a name even after the table of names has evicted it.
 #[test]
-fn a_member_reported_up_after_its_goodbye_is_ignored() {
+fn alive_update_after_goodbye_is_ignored() {
     let (mut membership, from) = linked();
     let invented = foca::Member::new(id("phantom", 1, u32::MAX), 0, State::Alive);
     let bytes = datagram::make(&id("n001", 5, 0), &id("n000", 1, 0), Message::Gossip, Some(invented));
@@ -355,7 +355,7 @@ fn a_member_reported_up_after_its_goodbye_is_ignored() {
 
 /// Forged updates with very high generations must do no lasting harm. `u32::MAX` marks an incarnation that has left.
 #[test]
-fn a_cluster_survives_talk_of_generations_to_come() {
+fn cluster_survives_forged_generations() {
     let ahead = [u32::MAX - 2, u32::MAX - 1, u32::MAX].map(|generation| (generation, State::Alive));
     let highest = (1 << 31) - 1;
     let believed = [
@@ -389,7 +389,7 @@ fn a_cluster_survives_talk_of_generations_to_come() {
 }
 
 #[test]
-fn a_datagram_can_be_sifted() {
+fn updates_can_be_removed_from_datagrams() {
     let mut bytes = datagram::make(
         &id("a", 1, 0),
         &id("b", 2, 0),

@@ -26,7 +26,7 @@ fn worst(run: impl Fn(u64) -> Duration) -> Duration {
 }
 
 #[test]
-fn a_killed_process_is_known_everywhere_in_half_a_second() {
+fn crash_is_detected_within_500_ms() {
     let worst = worst(|seed| {
         let mut cluster = Cluster::formed(10, seed);
         cluster.kill(seed as usize % 10);
@@ -36,7 +36,7 @@ fn a_killed_process_is_known_everywhere_in_half_a_second() {
 }
 
 #[test]
-fn two_processes_killed_at_once_are_known_in_half_a_second() {
+fn two_crashes_are_detected_within_500_ms() {
     let worst = worst(|seed| {
         let mut cluster = Cluster::formed(10, seed);
         cluster.kill(3);
@@ -47,7 +47,7 @@ fn two_processes_killed_at_once_are_known_in_half_a_second() {
 }
 
 #[test]
-fn of_two_nodes_the_survivor_knows_at_once() {
+fn sole_survivor_detects_a_crash_quickly() {
     let mut cluster = Cluster::formed(2, 1);
     cluster.kill(1);
     let took = cluster.run_until(secs(5), "the death to be known", |cluster| cluster.agree());
@@ -55,7 +55,7 @@ fn of_two_nodes_the_survivor_knows_at_once() {
 }
 
 #[test]
-fn a_silent_machine_is_known_everywhere_in_three_seconds() {
+fn silence_is_detected_within_three_seconds() {
     let worst = worst(|seed| {
         let mut cluster = Cluster::formed(10, seed);
         cluster.silence(seed as usize % 10);
@@ -66,7 +66,7 @@ fn a_silent_machine_is_known_everywhere_in_three_seconds() {
 }
 
 #[test]
-fn a_partition_is_seen_by_both_sides_and_heals_in_five_seconds() {
+fn partition_is_detected_and_heals_quickly() {
     for lost in [secs(5), secs(60), secs(600)] {
         let worst = worst(|seed| {
             let mut cluster = Cluster::formed(10, seed);
@@ -102,7 +102,7 @@ fn two_nodes_alone_find_each_other_again() {
 }
 
 #[test]
-fn a_partition_shorter_than_suspicion_kills_nobody() {
+fn short_partition_causes_no_deaths() {
     for seed in 0..SEEDS {
         let mut cluster = Cluster::formed(10, seed);
         cluster.split(4);
@@ -115,7 +115,7 @@ fn a_partition_shorter_than_suspicion_kills_nobody() {
 }
 
 #[test]
-fn a_restart_supersedes_the_old_life_at_once() {
+fn restart_supersedes_the_old_incarnation() {
     for (boot, raised) in [(5_000, 0), (1_003, 1), (7, 1)] {
         for wait in [millis(0), millis(20), secs(10)] {
             let mut cluster = Cluster::formed(10, boot);
@@ -145,7 +145,7 @@ fn a_restart_supersedes_the_old_life_at_once() {
 }
 
 #[test]
-fn a_cut_link_kills_nobody_and_is_relayed_around() {
+fn relay_bypasses_a_cut_link() {
     for seed in 0..SEEDS {
         let mut cluster = Cluster::formed(5, seed);
         cluster.cut(1, 3);
@@ -174,7 +174,7 @@ fn a_cut_link_kills_nobody_and_is_relayed_around() {
 }
 
 #[test]
-fn a_one_way_cut_becomes_a_cut_and_kills_nobody() {
+fn one_way_cut_is_relayed_both_ways() {
     for seed in 0..SEEDS {
         let mut cluster = Cluster::formed(5, seed);
         cluster.cut_one_way(1, 3);
@@ -188,7 +188,7 @@ fn a_one_way_cut_becomes_a_cut_and_kills_nobody() {
 }
 
 #[test]
-fn refusals_by_some_kill_nobody_whom_others_reach() {
+fn partial_refusals_cause_no_deaths() {
     for seed in 0..SEEDS {
         let mut cluster = Cluster::formed(5, seed);
         cluster.refuse(1, 3);
@@ -203,7 +203,7 @@ fn refusals_by_some_kill_nobody_whom_others_reach() {
 }
 
 #[test]
-fn a_suspicion_that_was_refuted_kills_nobody() {
+fn refuted_suspicions_cause_no_deaths() {
     // With so few links, most nodes reach each other only by indirect probes, and many of those are lost.
     for seed in 0..3 {
         let mut cluster = Cluster::formed(8, seed);
@@ -217,7 +217,7 @@ fn a_suspicion_that_was_refuted_kills_nobody() {
 }
 
 #[test]
-fn a_bridge_is_one_component() {
+fn bridge_node_keeps_both_sides_up() {
     for seed in 0..SEEDS {
         let mut cluster = Cluster::formed(5, seed);
         for one in 0..2 {
@@ -246,7 +246,7 @@ fn a_mute_member_is_declared_down_and_rejoins() {
 }
 
 #[test]
-fn a_goodbye_is_known_at_once_and_is_no_death() {
+fn goodbye_is_reported_promptly_as_left() {
     for seed in 0..SEEDS {
         let mut cluster = Cluster::formed(10, seed);
         // Node 6 learns of the leave only by gossip.
@@ -272,7 +272,7 @@ fn a_goodbye_is_known_at_once_and_is_no_death() {
 }
 
 #[test]
-fn fifty_that_join_at_once_all_know_each_other() {
+fn fifty_simultaneous_joiners_converge() {
     let mut cluster = Cluster::joining(50, 1);
     let took = cluster.run_until(secs(20), "fifty to know each other", |cluster| cluster.agree());
     assert!(took <= secs(5), "{took:?}");
@@ -285,7 +285,7 @@ fn fifty_that_join_at_once_all_know_each_other() {
 }
 
 #[test]
-fn a_node_that_stood_still_blames_nobody() {
+fn stalled_node_declares_no_peer_down() {
     for seed in 0..SEEDS {
         let mut cluster = Cluster::formed(5, seed);
         cluster.pause(2, secs(10));
@@ -310,7 +310,7 @@ fn a_seed_that_comes_late_is_found() {
 
 /// A seed that is replaced in a rolling restart dials no node itself, so the others must dial it.
 #[test]
-fn a_seed_that_has_left_is_found_when_it_is_back() {
+fn departed_seed_is_found_after_restart() {
     let mut cluster = Cluster::formed(3, 6);
     cluster.leave(0);
     cluster.run(secs(1));
@@ -342,7 +342,7 @@ fn the_same_seed_gives_the_same_trace() {
 }
 
 #[test]
-fn lost_datagrams_kill_nobody() {
+fn lost_datagrams_cause_no_deaths() {
     for seed in 0..5 {
         let mut cluster = Cluster::formed(10, seed);
         cluster.loss = 50;
@@ -354,7 +354,7 @@ fn lost_datagrams_kill_nobody() {
 /// Runs ten nodes for five minutes (a day with `MEMBERSHIP_HOURS=24`) at 5 % loss: first of datagrams only, then of all
 /// messages.
 #[test]
-fn hours_of_loss_kill_hardly_anybody() {
+fn sustained_loss_rarely_causes_false_deaths() {
     let hours = std::env::var("MEMBERSHIP_HOURS").ok().and_then(|hours| hours.parse().ok()).unwrap_or(0);
     for lose_all in [false, true] {
         let mut cluster = Cluster::formed(10, 24);

@@ -25,7 +25,7 @@ pub(super) fn at(millis: u64) -> Time {
 }
 
 /// Delivers gossip from the linked member `n002` that `about` is in `state`, and returns the facts.
-pub(super) fn says(membership: &mut Membership, about: Id, incarnation: u16, state: State) -> Vec<Fact> {
+pub(super) fn gossip_from_peer(membership: &mut Membership, about: Id, incarnation: u16, state: State) -> Vec<Fact> {
     let update = foca::Member::new(about, incarnation, state);
     let me = Id::new(membership.me(), &Addr::new("host:1"));
     let bytes = datagram::make(&id("n002", 5, 0), &me, Message::Gossip, Some(update));
@@ -49,13 +49,13 @@ pub(super) fn knows(node: usize, boot: u64, addr: &str, known: Option<u64>) -> L
 
 /// Fires all timers up to `end` milliseconds, and returns the facts with their times.
 fn pass(membership: &mut Membership, end: u64) -> Vec<(Time, Fact)> {
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     while let Some(now) = membership.next_timeout().filter(|now| *now <= at(end)) {
         let mut facts = Vec::new();
         membership.tick(now, &mut facts);
-        told.extend(facts.into_iter().map(|fact| (now, fact)));
+        reported.extend(facts.into_iter().map(|fact| (now, fact)));
     }
-    told
+    reported
 }
 
 fn raised(facts: &[Fact]) -> Option<Boot> {
@@ -63,37 +63,40 @@ fn raised(facts: &[Fact]) -> Option<Boot> {
 }
 
 #[test]
-fn members_are_shown_as_they_are_taken_to_be() {
+fn member_list_reflects_gossiped_states() {
     use MemberState::{Down, Left, Suspect, Up};
     let mut membership = second();
     let states = |membership: &Membership| membership.members().iter().map(|of| of.state).collect::<Vec<_>>();
-    assert!(says(&mut membership, id("n003", 1, 0), 0, State::Suspect).contains(&Fact::Changed));
+    assert!(gossip_from_peer(&mut membership, id("n003", 1, 0), 0, State::Suspect).contains(&Fact::Changed));
     assert_eq!(states(&membership), [Up, Up, Suspect]);
-    says(&mut membership, id("n004", 1, 0), 0, State::Down);
-    says(&mut membership, id("n005", 1, u32::MAX), 0, State::Down);
-    says(&mut membership, id("n000", 1, 0), 0, State::Alive);
+    gossip_from_peer(&mut membership, id("n004", 1, 0), 0, State::Down);
+    gossip_from_peer(&mut membership, id("n005", 1, u32::MAX), 0, State::Down);
+    gossip_from_peer(&mut membership, id("n000", 1, 0), 0, State::Alive);
     assert_eq!(states(&membership), [Up, Up, Up, Suspect, Down, Left]);
-    assert!(says(&mut membership, id("n003", 1, 0), 1, State::Alive).contains(&Fact::Changed));
+    assert!(gossip_from_peer(&mut membership, id("n003", 1, 0), 1, State::Alive).contains(&Fact::Changed));
     assert_eq!(states(&membership), [Up, Up, Up, Up, Down, Left]);
     let me = membership.me().clone();
     assert!(membership.is_up(&me) && !membership.is_up(&Member { node: name(9), boot: Boot(1) }));
     membership.leave(Time::ZERO, &mut Vec::new());
     assert!(!membership.is_up(&me) && states(&membership)[1] == Left && membership.next_timeout().is_none());
-    assert!(says(&mut membership, id("n006", 1, 0), 0, State::Alive).is_empty(), "input is ignored after leaving");
+    assert!(
+        gossip_from_peer(&mut membership, id("n006", 1, 0), 0, State::Alive).is_empty(),
+        "input is ignored after leaving"
+    );
 }
 
 #[test]
-fn only_those_with_a_link_are_listened_to() {
+fn datagrams_without_a_link_are_ignored() {
     let (mut membership, _) = linked();
-    assert!(says(&mut membership, id("n003", 1, 0), 0, State::Alive).is_empty());
+    assert!(gossip_from_peer(&mut membership, id("n003", 1, 0), 0, State::Alive).is_empty());
     assert_eq!((membership.members().len(), membership.refused_datagrams()), (2, 0));
 }
 
 #[test]
-fn the_smaller_name_dials_and_the_other_only_if_that_comes_to_nothing() {
+fn smaller_name_dials_first() {
     let mut membership = second();
     for (node, addr) in [("n000", "host0:7400"), ("n003", "host3:7400")] {
-        says(&mut membership, Id { addr: Addr::new(addr), ..id(node, 1, 0) }, 0, State::Alive);
+        gossip_from_peer(&mut membership, Id { addr: Addr::new(addr), ..id(node, 1, 0) }, 0, State::Alive);
     }
     let dials = pass(&mut membership, 400).into_iter().filter_map(|(now, fact)| match fact {
         Fact::Dial { addr } => Some((now, addr)),
@@ -103,7 +106,7 @@ fn the_smaller_name_dials_and_the_other_only_if_that_comes_to_nothing() {
 }
 
 #[test]
-fn links_are_made_with_members_of_possible_names_boots_and_addresses() {
+fn links_require_valid_name_boot_and_address() {
     let max = Boot::MAX.0;
     let long = |len| "x".repeat(len);
     let cases = [
@@ -128,10 +131,10 @@ fn links_are_made_with_members_of_possible_names_boots_and_addresses() {
 }
 
 #[test]
-fn a_link_is_to_the_latest_life_of_a_name_and_says_where_it_listens() {
+fn only_latest_incarnation_links_and_sets_address() {
     for (boot, latest) in [(8, false), (9, true), (10, true)] {
         let mut membership = second();
-        says(&mut membership, id("n003", 9, 0), 0, State::Alive);
+        gossip_from_peer(&mut membership, id("n003", 9, 0), 0, State::Alive);
         let mut facts = Vec::new();
         membership.link(Time::ZERO, knows(3, boot, "elsewhere:1", None), &mut facts);
         assert_eq!(facts.iter().any(|fact| matches!(fact, Fact::LinkUp(_))), latest);
@@ -140,30 +143,30 @@ fn a_link_is_to_the_latest_life_of_a_name_and_says_where_it_listens() {
 }
 
 #[test]
-fn a_later_incarnation_that_is_down_is_not_reported_up() {
+fn dead_later_incarnation_is_never_up() {
     let mut membership = second();
-    says(&mut membership, id("n003", 1, 0), 0, State::Alive);
-    let mut facts = says(&mut membership, id("n003", 2, 0), 0, State::Down);
+    gossip_from_peer(&mut membership, id("n003", 1, 0), 0, State::Alive);
+    let mut facts = gossip_from_peer(&mut membership, id("n003", 2, 0), 0, State::Down);
     facts.retain(|fact| matches!(fact, Fact::Up(_) | Fact::Down(_)));
     assert_eq!(facts, [Fact::Down(Member { node: name(3), boot: Boot(1) })]);
 }
 
 #[test]
-fn a_node_reported_down_rejoins_in_a_higher_generation() {
-    for (boot, said, goes_on) in [(1, 3, 4), (2, 3, 0), (1, 0, 0)] {
+fn node_outranks_its_gossiped_generation() {
+    for (boot, gossiped, goes_on) in [(1, 3, 4), (2, 3, 0), (1, 0, 0)] {
         let mut membership = second();
-        says(&mut membership, id("n001", boot, said), 0, State::Alive);
+        gossip_from_peer(&mut membership, id("n001", boot, gossiped), 0, State::Alive);
         let me = membership.swim.id();
         assert_eq!((me.generation, &me.addr), (goes_on, &Addr::new("host1:7400")));
     }
 }
 
 #[test]
-fn a_full_cluster_forgets_no_member_that_is_up() {
+fn full_table_keeps_live_members() {
     let mut membership = second();
-    says(&mut membership, id("n003", 1, 0), 0, State::Alive);
+    gossip_from_peer(&mut membership, id("n003", 1, 0), 0, State::Alive);
     for number in 0..limits::MEMBERS {
-        says(&mut membership, id(&alloc::format!("phantom{number}"), 1, 0), 0, State::Down);
+        gossip_from_peer(&mut membership, id(&alloc::format!("phantom{number}"), 1, 0), 0, State::Down);
     }
     assert_eq!(membership.members().len(), limits::MEMBERS);
     assert!(
@@ -172,11 +175,11 @@ fn a_full_cluster_forgets_no_member_that_is_up() {
 }
 
 #[test]
-fn nothing_is_sent_to_those_without_a_link_and_a_relay_that_failed_rests_for_a_second() {
+fn failed_relay_is_avoided_for_a_second() {
     let mut membership = second();
-    says(&mut membership, id("n003", 1, 0), 0, State::Alive);
-    let told = pass(&mut membership, 400);
-    assert!(!told.iter().any(|(_, fact)| matches!(fact, Fact::Send { to, .. } if to.node == name(3))));
+    gossip_from_peer(&mut membership, id("n003", 1, 0), 0, State::Alive);
+    let reported = pass(&mut membership, 400);
+    assert!(!reported.iter().any(|(_, fact)| matches!(fact, Fact::Send { to, .. } if to.node == name(3))));
     let [relay, target] = [(2, 5), (3, 1)].map(|(at, boot)| Member { node: name(at), boot: Boot(boot) });
     assert_eq!(membership.route(&target), Route::Via(relay.clone()));
     membership.relay_failed(at(400), &relay, &target);
@@ -188,10 +191,10 @@ fn nothing_is_sent_to_those_without_a_link_and_a_relay_that_failed_rests_for_a_s
 
 /// A stall of the process postpones all timers by its length.
 #[test]
-fn a_pause_puts_off_what_was_due_after_it() {
+fn stall_postpones_pending_timers() {
     let mut membership = second();
     membership.tick(Time::ZERO, &mut Vec::new());
-    says(&mut membership, id("n000", 1, 0), 0, State::Alive);
+    gossip_from_peer(&mut membership, id("n000", 1, 0), 0, State::Alive);
     let mut facts = Vec::new();
     membership.tick(at(10_000), &mut facts);
     assert!(!facts.iter().any(|fact| matches!(fact, Fact::Dial { .. })));
@@ -210,9 +213,9 @@ fn linked_and_departed_members_are_not_dialled() {
         addr: Addr::new(["host", &node[3..], ":7400"].concat()),
         ..id(node, 1, generation)
     };
-    says(&mut membership, listens("n003", 0), 0, State::Alive);
-    says(&mut membership, listens("n004", 0), 0, State::Alive);
-    says(&mut membership, listens("n004", u32::MAX), 0, State::Down);
+    gossip_from_peer(&mut membership, listens("n003", 0), 0, State::Alive);
+    gossip_from_peer(&mut membership, listens("n004", 0), 0, State::Alive);
+    gossip_from_peer(&mut membership, listens("n004", u32::MAX), 0, State::Down);
     let mut dialled = |host: usize| {
         let mut facts = Vec::new();
         membership.dial(&Addr::new(alloc::format!("host{host}:7400")), &mut facts);
@@ -222,13 +225,13 @@ fn linked_and_departed_members_are_not_dialled() {
 }
 
 #[test]
-fn an_address_that_turns_out_to_be_this_nodes_own_is_not_dialled_again() {
+fn own_address_is_not_redialled() {
     for (reason, again) in [(DialFailure::Myself, false), (DialFailure::Rejected, true)] {
         let mut membership = second();
         let addr = Addr::new("host3:7400");
-        says(&mut membership, Id { addr: addr.clone(), ..id("n003", 1, 0) }, 0, State::Alive);
+        gossip_from_peer(&mut membership, Id { addr: addr.clone(), ..id("n003", 1, 0) }, 0, State::Alive);
         let dial = Fact::Dial { addr: addr.clone() };
-        let dialled = |told: Vec<(Time, Fact)>| told.iter().any(|(_, fact)| *fact == dial);
+        let dialled = |reported: Vec<(Time, Fact)>| reported.iter().any(|(_, fact)| *fact == dial);
         assert!(dialled(pass(&mut membership, 0)));
         membership.link(Time::ZERO, LinkEvent::Failed { addr, reason, node: None }, &mut Vec::new());
         assert_eq!(dialled(pass(&mut membership, 10_000)), again);
@@ -237,7 +240,7 @@ fn an_address_that_turns_out_to_be_this_nodes_own_is_not_dialled_again() {
 
 /// A dead member's address passes to a node that is linked already. It must be dialled only rarely.
 #[test]
-fn an_address_where_another_member_listens_now_is_dialled_rarely() {
+fn reassigned_address_is_dialled_rarely() {
     let mut membership = second();
     let addr = Addr::new("host3:7400");
     let member = Member { node: name(3), boot: Boot(1) };
@@ -258,7 +261,7 @@ fn an_address_where_another_member_listens_now_is_dialled_rarely() {
 }
 
 #[test]
-fn a_host_that_does_not_answer_puts_only_its_own_member_under_suspicion() {
+fn unreachable_host_makes_only_its_member_suspect() {
     let mut membership = second();
     for node in [3, 4] {
         let addr = alloc::format!("host{node}:7400");
@@ -273,7 +276,7 @@ fn a_host_that_does_not_answer_puts_only_its_own_member_under_suspicion() {
 }
 
 #[test]
-fn a_link_on_which_nothing_arrives_is_closed_after_three_periods() {
+fn silent_link_closes_after_three_periods() {
     let closed = pass(&mut second(), 5_000).into_iter().find(|(_, fact)| matches!(fact, Fact::Hangup { .. }));
     assert_eq!(closed.map(|(now, _)| now), Some(at(1_500)));
 }
@@ -281,7 +284,7 @@ fn a_link_on_which_nothing_arrives_is_closed_after_three_periods() {
 /// On a busy machine timers fire late repeatedly. That is not a stall, which would shift the deadlines. It only
 /// stretches the timeouts, here fourfold, so a silent link is still closed.
 #[test]
-fn a_link_is_silent_though_its_clock_is_looked_at_a_little_late() {
+fn silent_link_closes_despite_late_timers() {
     let (mut membership, mut facts) = (second(), Vec::new());
     while !facts.iter().any(|fact| matches!(fact, Fact::Hangup { .. })) {
         let now = membership.next_timeout().unwrap() + Duration::from_millis(400);
@@ -291,7 +294,7 @@ fn a_link_is_silent_though_its_clock_is_looked_at_a_little_late() {
 }
 
 #[test]
-fn a_life_rises_above_any_other_of_its_name_that_somebody_knows() {
+fn boot_is_raised_above_known_incarnations() {
     let alone = || Membership::new(&NodeConfig::new(name(0), "host0:7400"), Boot(1), 1);
     let above = |membership: &Membership, known: u64| Some(Boot(known + 1 + membership.stride));
     for (known, rises) in [(None, false), (Some(0), false), (Some(2), true), (Some(7), true)] {
@@ -314,7 +317,7 @@ fn a_life_rises_above_any_other_of_its_name_that_somebody_knows() {
 
 /// A peer may know this boot from gossip about this very incarnation, but only if the node has linked to another peer.
 #[test]
-fn a_boot_that_was_known_before_anybody_was_met_was_used_before() {
+fn reused_boot_is_detected_and_raised() {
     for (others, rises) in [(false, true), (true, false)] {
         let mut membership = Membership::new(&NodeConfig::new(name(0), "host0:7400"), Boot(1), 1);
         membership.link(Time::ZERO, knows(1, 1, "a:1", Some(1)), &mut Vec::new());
@@ -329,21 +332,21 @@ fn a_boot_that_was_known_before_anybody_was_met_was_used_before() {
 }
 
 #[test]
-fn a_member_is_down_once_its_host_has_recently_refused_all_others() {
+fn unanimous_recent_refusals_declare_a_member_down() {
     for (later, down) in [(999, true), (1_000, false)] {
         let mut membership = second();
         membership.link(Time::ZERO, knows(3, 1, "host3:7400", None), &mut Vec::new());
-        says(&mut membership, id("n004", 1, 0), 0, State::Alive);
+        gossip_from_peer(&mut membership, id("n004", 1, 0), 0, State::Alive);
         let gone = Member { node: name(4), boot: Boot(1) };
-        let mut told = |now, from: (usize, u64), member: &Member| {
+        let mut reported = |now, from: (usize, u64), member: &Member| {
             let (mut facts, from) = (Vec::new(), Member { node: name(from.0), boot: Boot(from.1) });
             membership.refused(at(now), &from, member, &mut facts);
             facts.contains(&Fact::Down(gone.clone()))
         };
-        assert!(!told(0, (2, 5), &gone), "only one of two witnesses");
-        assert!(!told(0, (3, 9), &gone), "the reporter's incarnation is not up");
-        assert!(!told(0, (3, 1), &Member { boot: Boot(9), ..gone.clone() }), "about another incarnation");
-        assert_eq!(told(later, (3, 1), &gone), down);
+        assert!(!reported(0, (2, 5), &gone), "only one of two witnesses");
+        assert!(!reported(0, (3, 9), &gone), "the reporter's incarnation is not up");
+        assert!(!reported(0, (3, 1), &Member { boot: Boot(9), ..gone.clone() }), "about another incarnation");
+        assert_eq!(reported(later, (3, 1), &gone), down);
     }
 }
 
@@ -358,7 +361,7 @@ fn due(mut queue: Queue<Due>) -> Vec<(Time, String)> {
 }
 
 #[test]
-fn an_address_is_dialled_once_at_the_earliest_time_it_was_wanted_for() {
+fn earliest_scheduled_dial_wins() {
     let (mut queue, mut dials) = (Queue::new(), Dials::new(&MembershipConfig::default(), 1));
     let [often, myself, busy] = ["often", "myself", "busy"].map(Addr::new);
     for wanted in [20, 30, 10, 15] {
@@ -375,11 +378,11 @@ fn an_address_is_dialled_once_at_the_earliest_time_it_was_wanted_for() {
 }
 
 #[test]
-fn a_link_that_does_not_last_is_opened_again_at_once_only_the_first_time() {
+fn repeated_short_links_back_off() {
     let (mut queue, mut dials) = (Queue::new(), Dials::new(&MembershipConfig::default(), 1));
     let addr = Addr::new("a");
-    let mut again = |life| {
-        dials.unlinked(&addr, Duration::from_millis(life), at(0), &mut queue);
+    let mut again = |lifetime| {
+        dials.unlinked(&addr, Duration::from_millis(lifetime), at(0), &mut queue);
         let wait = queue.next().map(|next| next.since(at(0)));
         dials.linked(&addr, &mut queue);
         wait.unwrap()
@@ -389,7 +392,7 @@ fn a_link_that_does_not_last_is_opened_again_at_once_only_the_first_time() {
 }
 
 #[test]
-fn waits_double_up_to_the_longest_and_are_never_shorter_than_half() {
+fn dial_backoff_doubles_with_bounded_jitter() {
     let (mut queue, mut dials) = (Queue::new(), Dials::new(&MembershipConfig::default(), 1));
     for most in [50, 100, 200, 400, 800, 1_600, 2_000, 2_000] {
         dials.failed(&Addr::new("a"), None, at(0), &mut queue);
@@ -399,7 +402,7 @@ fn waits_double_up_to_the_longest_and_are_never_shorter_than_half() {
 }
 
 #[test]
-fn seeds_that_rest_are_wanted_soon_once_no_link_is_left() {
+fn losing_all_links_redials_seeds_soon() {
     let (mut queue, mut dials) = (Queue::new(), Dials::new(&MembershipConfig::default(), 1));
     let [resting, late, soon, busy, myself, other] =
         ["resting", "late", "soon", "busy", "myself", "other"].map(Addr::new);
@@ -419,7 +422,7 @@ fn seeds_that_rest_are_wanted_soon_once_no_link_is_left() {
 }
 
 #[test]
-fn the_address_of_a_member_that_has_left_is_forgotten_unless_it_is_to_be_dialled_or_this_nodes_own() {
+fn only_idle_departed_addresses_are_forgotten() {
     let (mut queue, mut dials) = (Queue::new(), Dials::new(&MembershipConfig::default(), 1));
     let [idle, wanted, myself] = ["idle", "wanted", "myself"].map(Addr::new);
     for addr in [&idle, &wanted, &myself] {
@@ -447,7 +450,7 @@ fn other_addresses_of_a_member_are_known() {
 }
 
 #[test]
-fn all_that_the_protocol_says_is_read_back_and_takes_the_room_it_needs() {
+fn codec_round_trips_and_checks_space() {
     let (third, probe_number) = (id("third", 3, 4), 7);
     for message in [
         Message::Ping(7),
@@ -481,7 +484,7 @@ fn all_that_the_protocol_says_is_read_back_and_takes_the_room_it_needs() {
 }
 
 /// A gossip datagram of exactly `len` bytes.
-fn talk(len: usize) -> Vec<u8> {
+fn datagram_of_len(len: usize) -> Vec<u8> {
     let mut bytes = datagram::make(&id("a", 1, 0), &id("b", 2, 0), Message::Gossip, None);
     let (body, mut count) = (bytes.len(), 0_u16);
     bytes.extend([0, 0]);
@@ -502,9 +505,9 @@ fn talk(len: usize) -> Vec<u8> {
 }
 
 #[test]
-fn datagrams_and_what_is_in_them_have_a_size_and_a_boot_that_are_possible() {
+fn datagram_sizes_and_boots_are_bounded() {
     for (len, fits) in [(LARGEST, true), (LARGEST + 1, false), (LARGEST + 2, false)] {
-        assert_eq!(Datagram::parse(&talk(len)).is_ok(), fits, "{len}");
+        assert_eq!(Datagram::parse(&datagram_of_len(len)).is_ok(), fits, "{len}");
     }
     for (addr, boot, fits) in [
         (1, 1, true),

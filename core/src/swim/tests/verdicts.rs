@@ -7,7 +7,7 @@ use foca::{Codec as _, Message, State};
 
 use super::cluster::name;
 use super::hostile::id;
-use super::steps::{at, knows, says, second};
+use super::steps::{at, gossip_from_peer, knows, second};
 use crate::config::NodeConfig;
 use crate::driver::{DialFailure, LinkEvent};
 use crate::id::{Addr, Boot, Member};
@@ -47,7 +47,7 @@ fn lose(membership: &mut Membership, node: usize) {
 /// Fires all timers up to `end` milliseconds while frames keep arriving on all links. Returns the facts with their
 /// times.
 fn pass(membership: &mut Membership, end: u64) -> Vec<(Time, Fact)> {
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     while let Some(now) = membership.next_timeout().filter(|now| *now <= at(end)) {
         let linked = membership.names.linked().map(|(_, name)| name.id.member());
         for member in linked.collect::<Vec<_>>() {
@@ -55,9 +55,9 @@ fn pass(membership: &mut Membership, end: u64) -> Vec<(Time, Fact)> {
         }
         let mut facts = Vec::new();
         membership.tick(now, &mut facts);
-        told.extend(facts.into_iter().map(|fact| (now, fact)));
+        reported.extend(facts.into_iter().map(|fact| (now, fact)));
     }
-    told
+    reported
 }
 
 /// The receiver, message and bytes of a SWIM datagram, if `fact` sends one.
@@ -67,16 +67,16 @@ fn sent(fact: &Fact) -> Option<(&Member, Message<Id>, &[u8])> {
 }
 
 /// The times and receivers of the requests for final indirect probes of a suspect.
-fn asked(told: &[(Time, Fact)]) -> Vec<(Time, Member)> {
+fn asked(reported: &[(Time, Fact)]) -> Vec<(Time, Member)> {
     let asks = |(now, fact): &(Time, Fact)| match sent(fact)? {
         (to, Message::PingReq { probe_number: 0, .. }, _) => Some((*now, to.clone())),
         _ => None,
     };
-    told.iter().filter_map(asks).collect()
+    reported.iter().filter_map(asks).collect()
 }
 
-fn died(told: &[(Time, Fact)]) -> Vec<Time> {
-    told.iter().filter(|(_, fact)| matches!(fact, Fact::Down(_))).map(|(now, _)| *now).collect()
+fn died(reported: &[(Time, Fact)]) -> Vec<Time> {
+    reported.iter().filter(|(_, fact)| matches!(fact, Fact::Down(_))).map(|(now, _)| *now).collect()
 }
 
 /// Whether the facts notify `whose` that others have declared it down.
@@ -86,26 +86,26 @@ fn is_contested(facts: &[Fact], whose: &Member) -> bool {
 
 /// Whether the facts gossip to `n002` that `n003` is down.
 fn is_denied(facts: &[Fact]) -> bool {
-    let says = |bytes| {
+    let gossip_from_peer = |bytes| {
         Datagram::parse(bytes).unwrap().updates().any(|(_, of)| (of.id.node, of.state) == ("n003", State::Down))
     };
-    facts.iter().filter_map(sent).any(|(to, _, bytes)| *to == member(2, 5) && says(bytes))
+    facts.iter().filter_map(sent).any(|(to, _, bytes)| *to == member(2, 5) && gossip_from_peer(bytes))
 }
 
 #[test]
-fn a_frame_within_two_periods_overrides_a_report_of_death() {
+fn recent_frame_overrides_a_death_report() {
     for (heard, now, alive) in [(0, 1, false), (1, 1_000, true), (1, 1_001, false)] {
         let mut membership = second();
         link(&mut membership, up(3));
         membership.frame_received(at(heard), &member(3, 1));
         membership.now = at(now);
-        let facts = says(&mut membership, id("n003", 1, 0), 0, State::Down);
+        let facts = gossip_from_peer(&mut membership, id("n003", 1, 0), 0, State::Down);
         assert_eq!((is_contested(&facts, &member(3, 1)), membership.is_up(&member(3, 1))), (alive, alive));
     }
 }
 
 #[test]
-fn only_the_death_of_the_present_generation_is_contested() {
+fn stale_death_reports_are_not_contested() {
     use State::{Down, Suspect};
     for (generation, state, contested, up) in [
         (0, Down, false, true),
@@ -116,9 +116,9 @@ fn only_the_death_of_the_present_generation_is_contested() {
     ] {
         let mut membership = second();
         link(&mut membership, self::up(3));
-        says(&mut membership, id("n003", 1, 1), 0, State::Alive);
+        gossip_from_peer(&mut membership, id("n003", 1, 1), 0, State::Alive);
         membership.frame_received(at(1), &member(3, 1));
-        let facts = says(&mut membership, id("n003", 1, generation), 0, state);
+        let facts = gossip_from_peer(&mut membership, id("n003", 1, generation), 0, state);
         assert_eq!((is_contested(&facts, &member(3, 1)), membership.is_up(&member(3, 1))), (contested, up));
     }
 }
@@ -129,56 +129,56 @@ fn a_death_is_contested_once_a_period() {
     link(&mut membership, up(3));
     let contested = [1, 500, 501].map(|now| {
         membership.frame_received(at(now), &member(3, 1));
-        is_contested(&says(&mut membership, id("n003", 1, 0), 0, State::Down), &member(3, 1))
+        is_contested(&gossip_from_peer(&mut membership, id("n003", 1, 0), 0, State::Down), &member(3, 1))
     });
     assert_eq!(contested, [true, false, true]);
 }
 
 #[test]
-fn a_relay_for_a_down_member_is_notified_once_a_period() {
+fn down_notices_to_relays_are_rate_limited() {
     let gone = |state| {
         let mut membership = second();
-        says(&mut membership, id("n003", 1, 0), 0, state);
+        gossip_from_peer(&mut membership, id("n003", 1, 0), 0, state);
         membership
     };
-    let told = |membership: &mut Membership, now, boot| {
+    let reported = |membership: &mut Membership, now, boot| {
         let mut facts = Vec::new();
         membership.relayed_from_down(at(now), &member(2, 5), &member(3, boot), &mut facts);
         is_denied(&facts)
     };
     let mut down = gone(State::Down);
-    assert_eq!([1, 500, 501].map(|now| told(&mut down, now, 1)), [true, false, true]);
-    assert!(!told(&mut down, 2_000, 9), "from another incarnation");
-    says(&mut down, id("n003", 1, u32::MAX), 0, State::Down);
-    assert!(!told(&mut down, 3_000, 1), "the member has left");
-    assert!(!told(&mut gone(State::Alive), 1, 1), "it is up");
+    assert_eq!([1, 500, 501].map(|now| reported(&mut down, now, 1)), [true, false, true]);
+    assert!(!reported(&mut down, 2_000, 9), "from another incarnation");
+    gossip_from_peer(&mut down, id("n003", 1, u32::MAX), 0, State::Down);
+    assert!(!reported(&mut down, 3_000, 1), "the member has left");
+    assert!(!reported(&mut gone(State::Alive), 1, 1), "it is up");
     let mut left = gone(State::Down);
     left.leave(Time::ZERO, &mut Vec::new());
-    assert!(!told(&mut left, 1, 1), "a node that has left sends nothing");
+    assert!(!reported(&mut left, 1, 1), "a node that has left sends nothing");
 }
 
 #[test]
-fn gossip_that_a_past_incarnation_is_up_is_denied() {
+fn gossip_reviving_past_incarnations_is_denied() {
     let cases = [(1, 2, 1, true), (1, 2, 0, true), (1, 1, 9, true), (1, 2, 2, false), (1, 3, 0, false)];
     for (ended, boot, generation, denied) in cases.into_iter().chain([(u32::MAX, 2, 1, false)]) {
         let mut membership = second();
-        says(&mut membership, id("n003", 2, ended), 0, State::Down);
-        let facts = says(&mut membership, id("n003", boot, generation), 0, State::Alive);
+        gossip_from_peer(&mut membership, id("n003", 2, ended), 0, State::Down);
+        let facts = gossip_from_peer(&mut membership, id("n003", boot, generation), 0, State::Alive);
         assert_eq!(is_denied(&facts), denied, "{ended} {boot} {generation}");
     }
 }
 
 #[test]
-fn others_are_asked_four_times_before_one_whose_link_is_lost_is_down() {
+fn lost_link_gets_four_indirect_probe_rounds() {
     let mut membership = second();
     lose(&mut membership, 3);
-    let told = pass(&mut membership, 3_000);
-    assert_eq!(asked(&told), [0, 250, 500, 750].map(|now| (at(now), member(2, 5))));
-    assert_eq!(died(&told), [at(1_000)]);
+    let reported = pass(&mut membership, 3_000);
+    assert_eq!(asked(&reported), [0, 250, 500, 750].map(|now| (at(now), member(2, 5))));
+    assert_eq!(died(&reported), [at(1_000)]);
 }
 
 #[test]
-fn each_time_others_are_asked_about_a_suspect() {
+fn indirect_probe_rounds_rotate_helpers() {
     let mut membership = second();
     for node in 3..34 {
         link(&mut membership, up(node));
@@ -191,7 +191,7 @@ fn each_time_others_are_asked_about_a_suspect() {
 }
 
 #[test]
-fn a_suspect_of_whom_a_helper_has_heard_is_given_the_usual_time() {
+fn vouched_suspect_gets_the_full_timeout() {
     for (boot, hurried) in [(1, false), (9, true)] {
         let mut membership = second();
         lose(&mut membership, 3);
@@ -210,41 +210,41 @@ fn a_refuted_suspicion_does_not_shorten_the_next() {
     let mut membership = second();
     lose(&mut membership, 3);
     pass(&mut membership, 100);
-    says(&mut membership, id("n003", 1, 0), 1, State::Alive);
-    says(&mut membership, id("n003", 1, 0), 1, State::Suspect);
+    gossip_from_peer(&mut membership, id("n003", 1, 0), 1, State::Alive);
+    gossip_from_peer(&mut membership, id("n003", 1, 0), 1, State::Suspect);
     let died = died(&pass(&mut membership, 5_000));
     assert!(died.len() == 1 && (at(2_100)..at(3_500)).contains(&died[0]), "{died:?}");
 }
 
 #[test]
-fn a_lost_link_is_a_reason_for_suspicion_once() {
+fn lost_link_causes_only_one_suspicion() {
     let mut membership = second();
     lose(&mut membership, 3);
-    says(&mut membership, id("n003", 1, 0), 1, State::Alive);
+    gossip_from_peer(&mut membership, id("n003", 1, 0), 1, State::Alive);
     link(&mut membership, failed(3, DialFailure::Unreachable));
     assert_eq!(membership.members()[2].state, MemberState::Up);
 }
 
 #[test]
-fn a_suspect_that_is_heard_is_told_so_and_stays() {
+fn live_suspect_is_reminded_and_stays_up() {
     let mut membership = second();
     link(&mut membership, up(3));
-    says(&mut membership, id("n003", 1, 0), 0, State::Suspect);
-    let told = pass(&mut membership, 5_000);
+    gossip_from_peer(&mut membership, id("n003", 1, 0), 0, State::Suspect);
+    let reported = pass(&mut membership, 5_000);
     let reminded = |bytes| {
         Datagram::parse(bytes).unwrap().updates().any(|(_, of)| (of.id.node, of.state) == ("n003", State::Suspect))
     };
-    let sent = told.iter().filter_map(|(_, fact)| sent(fact));
+    let sent = reported.iter().filter_map(|(_, fact)| sent(fact));
     assert!(sent.into_iter().any(|(to, _, bytes)| *to == member(3, 1) && reminded(bytes)));
-    assert_eq!(died(&told), []);
+    assert_eq!(died(&reported), []);
 }
 
 #[test]
-fn a_member_that_another_may_still_reach_is_not_down() {
+fn possibly_reachable_member_stays_up() {
     let mut membership = second();
     let listens = |node: &str, addr| Id { addr: Addr::new(addr), ..id(node, 1, 0) };
-    says(&mut membership, listens("n003", "host3:7400"), 0, State::Alive);
-    says(&mut membership, listens("n004", "host4:7400"), 0, State::Alive);
+    gossip_from_peer(&mut membership, listens("n003", "host3:7400"), 0, State::Alive);
+    gossip_from_peer(&mut membership, listens("n004", "host4:7400"), 0, State::Alive);
     let refuses = |membership: &mut Membership| {
         let mut facts = Vec::new();
         membership.refused(Time::ZERO, &member(2, 5), &member(3, 1), &mut facts);
@@ -257,7 +257,7 @@ fn a_member_that_another_may_still_reach_is_not_down() {
 }
 
 #[test]
-fn nobody_is_down_by_its_own_word() {
+fn refusal_report_about_its_sender_is_ignored() {
     let mut membership = Membership::new(&NodeConfig::new(name(1), "host1:7400"), Boot(1), 1);
     link(&mut membership, up(3));
     link(&mut membership, LinkEvent::Down { member: member(3, 1) });
@@ -266,10 +266,10 @@ fn nobody_is_down_by_its_own_word() {
 }
 
 #[test]
-fn nothing_for_a_later_life_is_sent_to_an_earlier_one() {
+fn later_incarnation_does_not_use_old_link() {
     let mut membership = second();
     link(&mut membership, up(3));
-    says(&mut membership, id("n003", 2, 0), 0, State::Alive);
-    let told = pass(&mut membership, 1_000);
-    assert!(!told.iter().filter_map(|(_, fact)| sent(fact)).any(|(to, ..)| *to == member(3, 2)));
+    gossip_from_peer(&mut membership, id("n003", 2, 0), 0, State::Alive);
+    let reported = pass(&mut membership, 1_000);
+    assert!(!reported.iter().filter_map(|(_, fact)| sent(fact)).any(|(to, ..)| *to == member(3, 2)));
 }

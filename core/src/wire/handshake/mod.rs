@@ -301,10 +301,10 @@ impl Handshake {
                 Ok(Step::Done { send: None, peer })
             }
             (State::Proved { peer, transcript }, Sort::Taken) => {
-                Err(self.heard_taken(Prover::Responder, peer.member, &transcript, said, body)?)
+                Err(self.receive_taken(Prover::Responder, peer.member, &transcript, said, body)?)
             }
             (State::Open { peer, transcript }, Sort::Taken) => {
-                Err(self.heard_taken(Prover::Initiator, peer, &transcript, said, body)?)
+                Err(self.receive_taken(Prover::Initiator, peer, &transcript, said, body)?)
             }
             (State::Open { .. }, _) => Err(HandshakeError::Over),
             (_, Sort::Hello | Sort::Proof | Sort::Taken) => Err(HandshakeError::Malformed("a message is out of order")),
@@ -367,7 +367,7 @@ impl Handshake {
         HandshakeError::NameTaken { holder, addr, by }
     }
 
-    fn heard_taken(
+    fn receive_taken(
         &self,
         prover: Prover,
         by: Member,
