@@ -8,7 +8,8 @@ use smol_str::format_smolstr;
 
 use crate::shared::{Hub, OnBlocked};
 
-/// Beyond so many at once the runtime is overloaded, and the log gets a line only when their number has doubled.
+/// The most blocked instances that are logged individually. More suggest an overloaded runtime, so the log then gets a
+/// line only when their number has doubled.
 const LOGGED: usize = 64;
 
 /// The blocked instances of one hub, by sequence.
@@ -29,7 +30,7 @@ impl Blocked {
         self.0.insert(sequence, id);
     }
 
-    /// An instance, blocked or not, has really ended.
+    /// Records that an instance's task has ended, and logs that if it was blocked.
     pub(super) fn ended(&mut self, hub: &Hub, sequence: u64) {
         if let Some(id) = self.0.remove(&sequence).filter(|_| self.0.len() < LOGGED) {
             tracing::info!(hub = %hub.id(), %id, sequence, "a blocked child has ended");

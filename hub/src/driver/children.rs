@@ -1,4 +1,4 @@
-//! The instances of this node, as the driver keeps them.
+//! The driver's table of the instances on this node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::instance::mailbox::{Envelope, Freeze, Mailbox, Take};
 use crate::instance::{Job, KILLED_EARLY};
 use crate::shared::{Hub, OnBlocked};
 
-/// Every instance that has not ended, by hub and sequence, and when those that were told to end must have.
+/// All instances that have not ended, by hub and sequence, and the deadlines of those that are stopping.
 #[derive(Debug, Default)]
 pub(crate) struct Children {
     hubs: BTreeMap<HubId, Local>,
@@ -33,7 +33,7 @@ struct Local {
     hub: Hub,
     hooks: Queue,
     instances: IdMap<u64, Instance>,
-    /// The instances that a direct route leads to.
+    /// The instances that have an open direct route.
     routed: IdMap<u64, ChildId>,
     blocked: Blocked,
     takeovers: Takeovers,
@@ -42,29 +42,29 @@ struct Local {
 #[derive(Debug)]
 struct Instance {
     mailbox: Arc<Mailbox>,
-    /// The position of its kind among the hub's. An alter handler may have changed the declared kind.
+    /// The index of its kind in the hub's kinds. An alter handler may have changed the declared kind.
     kind: u32,
     started: bool,
-    /// The attempt for which its state was asked, if it has not been told to serve since.
+    /// The handover attempt for which the instance is frozen. Cleared when it serves again.
     frozen: Option<u32>,
-    /// Set once it was told to end.
+    /// Set once the instance was asked to stop.
     ending: Option<Ending>,
 }
 
-/// Until when an instance may take to end.
+/// The deadlines of a stopping instance.
 #[derive(Clone, Copy, Debug)]
 struct Ending {
-    /// When it is looked at next: it is killed then, or abandoned.
+    /// The next deadline: the instance is killed at the first one, and abandoned at the second.
     next: Time,
-    /// When it is abandoned: its end is told whether its task has come to it or not.
+    /// When the instance is abandoned: it is reported as ended even if its task still runs.
     last: Time,
 }
 
-/// How long a task may take to drop what it is doing, at the end of the time that its instance has to end: the next one may need
-/// what it holds. Only a callback that keeps its thread takes longer.
+/// How long before its stop deadline an instance is killed, so that its task can drop resources that the successor may
+/// need. Only a callback that blocks its thread takes longer.
 const LAST_MOMENTS: Duration = Duration::from_millis(50);
 
-/// Delayed takeovers that begin in one turn of the driver.
+/// The most delayed takeovers that start per hub in one turn of the driver.
 const TAKEOVERS: usize = 1_024;
 
 /// Spawns the task of an instance whose kind the hub knows.
@@ -86,7 +86,7 @@ impl Local {
             self.hub.shared().routes.close(id);
         }
         let stats = &self.hub.shared().node.stats;
-        // In a defined order: a simulation repeats the order in which callers wake.
+        // Sort the instances, so that callers wake in the same order in every run of a simulation.
         for instance in self.instances.iter().collect::<BTreeMap<_, _>>().into_values() {
             instance.mailbox.kill();
             instance.mailbox.close();
@@ -112,7 +112,7 @@ impl Children {
         self.hubs.remove(id);
     }
 
-    /// Has the handlers of an event run.
+    /// Queues an event for the hub's hook handlers.
     pub(crate) fn hook(&mut self, id: &HubId, event: &HookEvent) {
         if let Some(Local { hub, hooks, takeovers, .. }) = self.hubs.get_mut(id) {
             if let HookEvent::PostNodeJoin { node } = event {
@@ -122,7 +122,7 @@ impl Children {
         }
     }
 
-    /// A hub has a new view.
+    /// Passes a hub's new view to its delayed takeovers.
     pub(crate) fn install_view(&mut self, now: Time, id: &HubId, members: &[Member]) {
         if let Some(local) = self.hubs.get_mut(id)
             && let Some(longest) = local.hub.shared().takeover_delays.values().max()
@@ -138,12 +138,12 @@ impl Children {
         }
     }
 
-    /// Has the alter handlers run over a recipe; false if that is not possible now.
+    /// Queues a spec for the alter handlers. Returns false if the hub is unknown or the queue is full.
     pub(crate) fn alter(&mut self, id: &HubId, sequence: u64, spec: Arc<ChildSpec>, now: Time) -> bool {
         self.hubs.get_mut(id).is_some_and(|Local { hub, hooks, .. }| hooks.alter(hub, sequence, spec, now))
     }
 
-    /// Runs an instance, or has it stand by; what kept it from that, if something did.
+    /// Starts an instance, as a standby if `standby` is set. Returns the reason if it cannot be started.
     pub(crate) fn start(
         &mut self,
         id: &HubId,
@@ -177,7 +177,7 @@ impl Children {
         Ok(())
     }
 
-    /// Tells an instance to end by `deadline`.
+    /// Asks an instance to stop, and sets its deadline to `within` from now.
     pub(crate) fn stop(
         &mut self,
         hub: &HubId,
@@ -200,7 +200,7 @@ impl Children {
         }
     }
 
-    /// Tells an instance which part it plays, and under which token.
+    /// Sends an instance its new role and fencing token.
     pub(crate) fn set_role(&mut self, hub: &HubId, sequence: u64, role: Role, token: Token) {
         self.close_route(hub, sequence);
         if let Some(instance) = self.instance(hub, sequence) {
@@ -230,7 +230,7 @@ impl Children {
         }
     }
 
-    /// Has an instance handle messages that stood by or was frozen.
+    /// Lets a standby or frozen instance handle messages.
     pub(crate) fn serve(&mut self, hub: &HubId, sequence: u64, token: Token) {
         if let Some(instance) = self.instance(hub, sequence) {
             instance.frozen = None;
@@ -238,7 +238,8 @@ impl Children {
         }
     }
 
-    /// Hands an instance a message. Where it has no room, or is gone, the call's mark comes back.
+    /// Puts a message into an instance's mailbox. If the mailbox is full or the instance is gone, returns the call's
+    /// key.
     pub(crate) fn deliver(
         &mut self,
         hub: &HubId,
@@ -255,8 +256,8 @@ impl Children {
         })
     }
 
-    /// Opens a direct route to an instance if it has none and serves as the active copy. The driver must have carried out all
-    /// effects, so that the messages that waited in the core are in the mailbox.
+    /// Opens a direct route to an instance if it has none and serves as the active copy. The driver must have carried
+    /// out all effects, so that the messages that waited in the core are in the mailbox.
     pub(crate) fn open_route(&mut self, core: &process_hub_core::Hub, sequence: u64) -> Option<()> {
         let local = self.hubs.get_mut(&core.config().id)?;
         let shared = local.hub.shared();
@@ -289,7 +290,7 @@ impl Children {
         }
     }
 
-    /// Adds what only the driver knows to the core's explanation.
+    /// Adds blocked instances and delayed takeovers, which only the driver knows, to the core's explanation.
     pub(crate) fn explain(&self, hub: &HubId, why: Result<Explanation, SteerError>) -> Result<Explanation, SteerError> {
         let Some(local) = self.hubs.get(hub) else { return why };
         let mut why = local.blocked.explain(&local.hub, why)?;
@@ -297,7 +298,7 @@ impl Children {
         Ok(why)
     }
 
-    /// Takes note of what an instance reports; whether the core is to hear of it.
+    /// Applies an instance's event to this table. Returns whether to pass the event on to the core.
     pub(crate) fn report(&mut self, hub: &HubId, sequence: u64, event: &mut ChildEvent) -> bool {
         let Some(local) = self.hubs.get_mut(hub) else { return false };
         if matches!(event, ChildEvent::Altered { .. }) {
@@ -312,9 +313,9 @@ impl Children {
                 instance.started = true;
                 local.hub.shared().node.stats.children_started.one();
             }
-            // Told to serve meanwhile, it goes on with what waits, as if it had not been asked.
+            // The snapshot is outdated: the instance has resumed since, and handles its queued messages itself.
             ChildEvent::State { attempt, .. } if instance.frozen != Some(*attempt) => return false,
-            // All that was delivered is in there, and from here on nothing is.
+            // The mailbox holds all unhandled messages, and the core delivers no more after this event.
             ChildEvent::State { queued, .. } => *queued = instance.mailbox.drain(),
             ChildEvent::StartFailed { .. } | ChildEvent::Exited { .. } => self.remove(hub, sequence),
             _ => {}
@@ -322,7 +323,7 @@ impl Children {
         true
     }
 
-    /// When the next instance must have ended, or is to start.
+    /// The earliest stop deadline or delayed takeover.
     pub(crate) fn next_deadline(&self) -> Option<Time> {
         let takeovers = self.hubs.values().filter_map(|local| local.takeovers.deadline());
         takeovers.chain(self.next_end()).min()
@@ -332,8 +333,8 @@ impl Children {
         self.deadlines.first_key_value().map(|((at, ..), _)| *at)
     }
 
-    /// Kills instances that should have ended by now. Abandons one that did not even end by that, and says what the core is to
-    /// hear of it.
+    /// Kills instances that are past their stop deadline. If a killed instance has still not ended, abandons it and
+    /// returns the event to pass to the core.
     pub(crate) fn overdue(&mut self, now: Time) -> Option<(HubId, u64, ChildEvent)> {
         while self.next_end()? <= now {
             let ((_, hub, sequence), id) = self.deadlines.pop_first()?;
@@ -362,7 +363,7 @@ impl Children {
         None
     }
 
-    /// Abandons every instance.
+    /// Kills every instance, without waiting for it to end.
     pub(crate) fn kill_all(&mut self) {
         while let Some((_, local)) = self.hubs.pop_first() {
             local.kill();
@@ -370,7 +371,7 @@ impl Children {
         self.deadlines.clear();
     }
 
-    /// Abandons every instance of a hub, and the hub.
+    /// Kills every instance of a hub, and forgets the hub.
     pub(crate) fn close(&mut self, id: &HubId) {
         if let Some(local) = self.hubs.remove(id) {
             local.kill();

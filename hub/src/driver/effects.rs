@@ -1,4 +1,4 @@
-//! Carrying out what the core wants done.
+//! Applies the core's effects.
 
 use std::sync::{Arc, PoisonError, RwLockWriteGuard};
 
@@ -65,7 +65,7 @@ impl Driver {
                     let event = ChildEvent::Refused { call };
                     self.follow_ups.push_back(Input::Child { hub, sequence, event });
                 } else if self.recorder.is_none() {
-                    // A flight record would lack direct messages.
+                    // Direct routes open only without a recorder, because direct messages would not be recorded.
                     self.delivered.push((hub, sequence));
                 }
             }
@@ -95,7 +95,7 @@ impl Driver {
         }
     }
 
-    /// Shows readers what is known of a child.
+    /// Copies a child's registry entry into the read view.
     fn mirror(&mut self, now: Time, id: &HubId, child: &ChildId) {
         self.children.close_route_to(id, child);
         let (Some(hub), Some(core)) = (self.children.hub(id), self.node.hub(id)) else { return };
@@ -157,7 +157,7 @@ impl Driver {
         self.emit(id, || HubEvent::View(members));
     }
 
-    /// Tells whoever waits for it in which hubs this node is ready, and direct callers how long its leases last.
+    /// Publishes each hub's readiness to waiting callers, and the end of its lease to the direct routes.
     pub(super) fn publish_readiness(&self) {
         for core in self.node.hubs() {
             if let Some(hub) = self.children.hub(&core.config().id) {
@@ -167,7 +167,7 @@ impl Driver {
         }
     }
 
-    /// Ends what is left of a hub that this node has left; its handles answer that it is gone.
+    /// Cleans up a hub that this node has left. Its handles report from then on that it is closed.
     fn close_hub(&mut self, id: &HubId) {
         self.children.close(id);
         self.unseen.close(id);
@@ -199,7 +199,7 @@ impl Driver {
         }
     }
 
-    /// Registers or cancels handlers, and lets the core know whether any may alter what is started.
+    /// Registers or cancels handlers, and notifies the core when the first alter handler is added or the last removed.
     pub(super) fn change_hooks(&mut self, now: Time, hub: HubId, change: Change) -> Result<(), HookError> {
         let Some(shared) = self.children.hub(&hub).map(|hub| hub.shared().clone()) else {
             discard(change);
@@ -214,7 +214,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Tells whoever has not heard it yet that the hubs end with the node.
+    /// Ends all hubs at shutdown. Emits `CoordinatorShutdown` for those that have not emitted it by leaving.
     pub(super) fn announce_end(&mut self) {
         let hubs: Vec<HubId> = self.hubs_mut().values().map(|hub| hub.id().clone()).collect();
         for hub in hubs {
@@ -229,10 +229,10 @@ impl Driver {
     }
 
     fn reply(&mut self, id: RequestId, reply: Reply) {
-        // Whoever asked for it may not wait any more.
+        // Stop after a leave even if its caller no longer waits.
         self.stopping |= matches!(reply, Reply::Left(_));
         match (self.callers.remove(&id), reply) {
-            // A caller that no longer waits is no error: the operation goes on without it.
+            // It is no error if the caller has stopped waiting, so failed sends are ignored.
             (Some(Caller::Handle(answer)), reply @ Reply::Left(_)) => drop(answer.send(self.leave_reply(None, reply))),
             (Some(Caller::Handle(answer)), reply) => drop(answer.send(reply)),
             (Some(Caller::LeaveHub(hub, answer)), reply) => drop(answer.send(self.leave_reply(Some(&hub), reply))),
@@ -240,7 +240,7 @@ impl Driver {
                 drop(answer.send(Reply::Explained(self.children.explain(&hub, why))));
             }
             (Some(Caller::Open(hub, answer)), Reply::Opened(Ok(()))) => {
-                // A hub that has yet to find its quorum is locked from its first step on, and no view tells of that.
+                // A hub that still needs its quorum is locked from its first step, and no view change reports that.
                 hub.shared().view.lock(self.node.hub(hub.id()).is_some_and(process_hub_core::Hub::is_locked));
                 self.publish_readiness();
                 drop(answer.send(Ok(())));

@@ -1,9 +1,9 @@
-//! Maps whose keys this node has counted out itself.
+//! Hash maps keyed by counters that this node generates.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
-/// Nobody else chooses the keys, so one multiplication will do for a hash.
+/// A map with a cheap hash: one multiplication is enough, because no peer or user chooses the keys.
 pub(super) type IdMap<K, V> = HashMap<K, V, BuildHasherDefault<IdHasher>>;
 
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! Where everything that happens to a node arrives.
+//! The driver's input channels: commands from handles, reports from children, and events from links.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -11,10 +11,10 @@ use crate::runtime::{AnyRuntime, BoxFuture};
 use crate::session::SessionEvent;
 use crate::shared::{ChildReport, Command};
 
-/// Inputs taken at a time; what a batch sends is flushed after it.
+/// The most inputs taken from a channel at once. The links are flushed after each batch.
 const BATCH: usize = 512;
 
-/// The receiving ends, and what was taken from them.
+/// The receivers of the driver's channels, and the batches taken from them.
 pub(crate) struct Inbox {
     from_handles: mpsc::Receiver<Command>,
     from_children: mpsc::UnboundedReceiver<ChildReport>,
@@ -28,11 +28,11 @@ pub(crate) struct Inbox {
 /// Why a wait ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Woken {
-    /// Something was taken.
+    /// Inputs were received.
     Inputs,
-    /// The time has come.
+    /// The timer expired.
     Time,
-    /// The time has come already and nothing else has: others may have a turn first.
+    /// The timeout was already due and no input arrived. The driver should yield to other tasks first.
     Busy,
 }
 
@@ -46,11 +46,11 @@ impl Inbox {
         Self { from_handles, from_children, from_links, commands, reports, news, sleep: None }
     }
 
-    /// Waits until something has arrived or `wake` has come. `now` may be a little old.
+    /// Waits for an input, or until the time `wake`. `now` may be slightly out of date.
     pub(crate) async fn wait(&mut self, runtime: &AnyRuntime, now: Time, wake: Option<Time>) -> Woken {
         let due = wake.is_some_and(|at| at <= now);
-        // A sleep that ends too early does no harm, and most are never waited for to their end: making one anew costs
-        // more than waking once in vain.
+        // Keep an existing timer that ends too early: most timers never expire, and creating one costs more than a
+        // spurious wake-up.
         let ends = self.sleep.as_ref().map(|(at, _)| *at);
         if let Some(wake) = wake.filter(|wake| !due && ends.is_none_or(|at| at > *wake)) {
             self.sleep = Some((wake, runtime.sleep_until(wake)));
@@ -59,7 +59,8 @@ impl Inbox {
             let mut any = false;
             // The driver holds a sender of each, so no channel ever ends.
             any |= matches!(self.from_handles.poll_recv_many(cx, &mut self.commands, BATCH), Poll::Ready(1..));
-            // All of them: what children answer is bounded by what they were given, which is more than a batch.
+            // Take all reports. Their number is bounded by the messages delivered to children, which can exceed a
+            // batch.
             let reports = self.from_children.len().max(1);
             any |= matches!(self.from_children.poll_recv_many(cx, &mut self.reports, reports), Poll::Ready(1..));
             any |= matches!(self.from_links.poll_recv_many(cx, &mut self.news, BATCH), Poll::Ready(1..));

@@ -1,4 +1,4 @@
-//! What ends with this node as it leaves: counted, logged, and told to who has asked for the leave.
+//! Counts and logs the children that end because this node leaves, and reports them to the caller of the leave.
 
 use std::collections::BTreeMap;
 
@@ -8,29 +8,30 @@ use process_hub_core::{Hub, LastCopies, Phase, Time};
 
 use crate::driver::Driver;
 
-/// The children of each hub that have ended with this node because no other one takes them.
+/// Per hub, the children that ended with this node because no other node took them over.
 #[derive(Debug, Default)]
 pub(super) struct LeaveLosses(BTreeMap<HubId, Ended>);
 
 #[derive(Debug, Default)]
 struct Ended {
     all: u64,
-    /// Those among them that other nodes could have gone on with.
+    /// How many of `all` ended although other nodes stay up.
     lost: u64,
-    /// Whether such nodes stay, and as of when.
+    /// Whether other nodes stay up, cached with the time of the check.
     others_stay: (Option<Time>, bool),
     is_logged: bool,
 }
 
 impl Driver {
-    /// What would end if this node left all its hubs, or one of them. What is saved comes back with it.
+    /// The children that would be lost if this node left `hub`, or all hubs. Empty if the node has a store, because
+    /// saved children return when it restarts.
     pub(super) fn last_copies(&self, hub: Option<&HubId>) -> Vec<LastCopies> {
         let hubs = self.node.hubs().map(|hub| &hub.config().id).filter(|id| hub.is_none_or(|hub| hub == *id));
         let last = hubs.filter(|_| self.saver.is_none()).filter_map(|hub| self.node.last_copies(hub));
         last.collect()
     }
 
-    /// A child is told to end because no other node takes it over from this one.
+    /// Counts a child that is stopped because this node leaves and no other node takes it over.
     pub(super) fn count_unplaced(&mut self, now: Time, hub: &HubId, id: &ChildId) {
         let Some(core) = self.node.hub(hub).filter(|hub| hub.phase() == Phase::Leaving) else { return };
         let me = &self.node.member().node;
@@ -49,7 +50,7 @@ impl Driver {
         ended.lost += u64::from(ended.others_stay.1);
     }
 
-    /// The answer to who has asked for a leave, of one hub or of all: with what other nodes could have gone on with.
+    /// Adds the number of lost children to the reply to a leave of `hub`, or of all hubs. Logs that number once.
     pub(super) fn leave_reply(&mut self, hub: Option<&HubId>, reply: Reply) -> Reply {
         let is_saved = self.saver.is_some();
         for (id, ended) in self.leave_losses.0.iter_mut().filter(|(id, _)| hub.is_none_or(|hub| hub == *id)) {
@@ -57,7 +58,7 @@ impl Driver {
                 ended.log(id, is_saved);
             }
         }
-        // Those that have yet to end are among those that still run.
+        // Lost children that are still stopping also count as running, so take the maximum below, not the sum.
         let lost = |id: &HubId| self.leave_losses.0.get(id).filter(|_| !is_saved).map_or(0, |ended| ended.lost);
         match (reply, hub) {
             (Reply::HubLeft(Ok(running)), Some(hub)) => Reply::HubLeft(Ok(running.max(lost(hub)))),

@@ -1,4 +1,4 @@
-//! What happens on the links, as inputs to the core.
+//! Turns link events into inputs for the core.
 
 use process_hub_core::driver::{Input, LinkEvent, Packet};
 use process_hub_core::id::Member;
@@ -12,7 +12,7 @@ impl Driver {
         match news {
             SessionEvent::Opened(opened) => self.link_opened(now, opened),
             SessionEvent::Messages { link, from, messages } => {
-                // A link that was replaced or hung up may have had frames on their way.
+                // Frames may still arrive from a link that was replaced or closed. Drop them.
                 for message in messages {
                     let now = self.maintain_if_due();
                     if !self.links.is_open(link, &from) {
@@ -42,7 +42,7 @@ impl Driver {
         }
     }
 
-    /// Handles what is urgent, ahead of all that waits.
+    /// Handles the links' urgent messages, ahead of all queued inputs.
     pub(super) fn handle_urgent(&mut self) {
         for (link, from, message) in self.links.urgent() {
             if self.links.is_open(link, &from) {
@@ -51,7 +51,7 @@ impl Driver {
         }
     }
 
-    /// Has the core know who was heard: what they said may have to wait.
+    /// Passes the core a keep-alive for each peer that has sent data, because its real messages may still be queued.
     pub(super) fn report_live_peers(&mut self) {
         for from in self.links.heard() {
             self.handle(self.now(), Input::Message { from, message: Packet::KEEPALIVE });
@@ -60,9 +60,9 @@ impl Driver {
 
     fn link_opened(&mut self, now: Time, opened: Opened) {
         let Opened { link, member, addr, known, version, dialled, outbox, urgent, keep } = opened;
-        // Both ends go by what the one that dialled decides: see `offer`.
+        // Both ends follow the decision of the node that dialled: see `offer`.
         let superfluous = dialled.as_ref().is_some_and(Dialled::is_chance) && self.links.has(&member)
-            // Two of one name have come at the same time: this one is told when it comes again.
+            // Two processes of one name connected at once. This one gets the reason when it dials again.
             || self.shared.is_taken(&member, &addr);
         let dialled = dialled.map(|dialled| dialled.asked);
         let kept = !superfluous && self.links.offer(link, &member, dialled.is_some(), outbox, urgent);
@@ -76,12 +76,12 @@ impl Driver {
         }
         self.shared.stats.links_up.one();
         tracing::info!(peer = %member, %addr, opened_by_us = dialled.is_some(), protocol = version, "link up");
-        // The first frame tells the other end that the link was kept.
+        // The first frame confirms to the peer that this node keeps the link.
         self.links.send(&member, Lane::Probe, Packet::KEEPALIVE);
         self.handle(now, Input::Link(LinkEvent::Up { member, addr, dialled, known }));
     }
 
-    /// Takes note of a link that is no more; the core hears of it after the present step.
+    /// Logs and counts a closed link, and reports it to the core after the current step.
     pub(super) fn link_down(&mut self, member: Member, why: &str) {
         self.shared.stats.links_down.one();
         tracing::info!(peer = %member, why, "link down");

@@ -10,16 +10,16 @@ use process_hub_core::links::{LinkId, OpenLink, Pushed, Table};
 use crate::session::outbox::Outbox;
 use crate::session::urgent::Urgent;
 
-/// So many messages are written without waiting for the end of the driver's turn. Otherwise all calls would travel as one batch,
-/// and the two nodes would work in turns rather than at once.
+/// A link is flushed after this many messages, without waiting for the end of the driver's turn. Otherwise all calls
+/// would travel as one batch, and the two nodes would alternate instead of working in parallel.
 const GATHERED: usize = 32;
 
 #[derive(Debug)]
 pub(crate) struct Links {
     open: Table<Queues>,
-    // Links that were sent on and whose writers do not know yet.
+    // Links with newly queued messages whose writers have not been woken yet.
     unflushed: Vec<Member>,
-    // Links that are no longer used and still have to be written out.
+    // Closed links that are still writing their queued messages.
     closing: Vec<LinkId>,
 }
 
@@ -27,7 +27,7 @@ pub(crate) struct Links {
 struct Queues {
     outbox: Arc<Outbox>,
     urgent: Arc<Urgent>,
-    /// The messages that were sent since the last flush.
+    /// The number of messages queued since the last flush.
     unflushed: usize,
 }
 
@@ -36,7 +36,7 @@ impl Links {
         Self { open: Table::new(local), unflushed: Vec::new(), closing: Vec::new() }
     }
 
-    /// Whether a new link is kept, by the rule of [`Table::offer`]. Closes the one that it replaces.
+    /// Returns whether a new link is kept, as [`Table::offer`] decides. Closes the link that it replaces.
     pub(crate) fn offer(
         &mut self,
         id: LinkId,
@@ -74,7 +74,7 @@ impl Links {
         all
     }
 
-    /// Members from which bytes have arrived since the last call, even if their messages still wait.
+    /// The members that have sent bytes since the last call, even if their messages are not handled yet.
     pub(crate) fn heard(&self) -> Vec<Member> {
         self.open.links().filter(|link| link.data.urgent.was_heard()).map(|link| link.member.clone()).collect()
     }
@@ -93,7 +93,8 @@ impl Links {
         Some(pushed)
     }
 
-    /// Wakes the writers of all links that were sent on. After a `lone` input that concerns one link, writes in its writer's place.
+    /// Wakes the writers of all links with new messages. If the turn had a single input (`lone`) and only one link has
+    /// messages, the driver writes them itself.
     pub(crate) fn flush(&mut self, lone: bool) {
         let here = lone && self.unflushed.len() == 1;
         for member in self.unflushed.drain(..) {
@@ -104,13 +105,13 @@ impl Links {
         }
     }
 
-    /// Closes the link to `member` once its queue is written; whether there was one.
+    /// Closes the link to `member` once its queue is written. Returns whether there was a link.
     pub(crate) fn hang_up(&mut self, member: &Member) -> bool {
         let link = self.open.remove(member);
         self.close(link)
     }
 
-    /// A link has ended; whether it was in use.
+    /// Forgets a link that has ended. Returns whether it was still in use.
     pub(crate) fn lost(&mut self, id: LinkId, member: &Member) -> bool {
         self.closing.retain(|closing| *closing != id);
         self.is_open(id, member) && self.open.remove(member).is_some()
@@ -128,7 +129,7 @@ impl Links {
         self.open.links().len()
     }
 
-    /// About how many bytes wait to be written to all of them.
+    /// The approximate number of bytes queued on all links.
     #[cfg(feature = "metrics")]
     pub(crate) fn queued_bytes(&self) -> usize {
         self.open.links().map(|link| link.data.outbox.bytes()).sum()

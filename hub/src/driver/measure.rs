@@ -1,4 +1,4 @@
-//! What a node tells the recorder of the `metrics` crate, once a second and when it is asked to.
+//! Reports a node's metrics to the recorder of the `metrics` crate, once a second and on request.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -14,16 +14,16 @@ use crate::stats::METRICS;
 const EVERY: Duration = Duration::from_secs(1);
 const METADATA: Metadata<'_> = Metadata::new(module_path!(), Level::INFO, Some(module_path!()));
 
-/// What was told last: a recorder is told how much more there is of what is counted, and that there is none left of what is gone.
+/// The metrics that were last reported. Needed to turn totals into increments, and to zero the gauges that disappear.
 #[derive(Default)]
 pub(super) struct Meter {
     next: Time,
     counted: HashMap<Key, u64>,
-    /// With whether it was told in the present round.
+    /// The reported gauges, each with whether the current round has set it.
     shown: HashMap<Key, bool>,
 }
 
-/// The labels of one node, or of one of its hubs, on all that is told of it.
+/// Reports metrics under the labels of one node, or of one of its hubs.
 struct Sheet<'a> {
     meter: &'a mut Meter,
     labels: Vec<Label>,
@@ -70,7 +70,7 @@ impl Meter {
         Sheet { meter: self, labels: [node].into_iter().chain(hub).collect() }
     }
 
-    /// What was told before and is not any more, such as the children of a node that is gone, is none.
+    /// Zeroes the gauges that this round did not set, such as the instance count of a node that has left.
     fn end_round(&mut self) {
         self.shown.retain(|key, told| {
             if !std::mem::take(told) {
@@ -83,7 +83,7 @@ impl Meter {
 }
 
 impl Driver {
-    /// Tells the recorder how things are, if it is time to.
+    /// Reports all metrics, at most once per [`EVERY`].
     pub(super) fn measure_if_due(&mut self, now: Time) {
         if now >= self.meter.next {
             self.meter.next = now + EVERY;
@@ -91,7 +91,7 @@ impl Driver {
         }
     }
 
-    /// Tells the recorder how things are.
+    /// Reports all metrics now.
     pub(super) fn measure(&mut self) {
         let mut meter = std::mem::take(&mut self.meter);
         let me = &self.shared.member.node;
@@ -113,9 +113,9 @@ impl Driver {
         let counted = self.shared.stats.snapshot();
         for ((name, total), (metric, _)) in counted.iter().zip(METRICS) {
             match name {
-                // Told by hub.
+                // Reported per hub instead.
                 "children_started" => {}
-                // These do not count up.
+                // These are gauges, not counters.
                 "timeout_factor" => sheet.show("process_hub_timeout_factor", number(total)),
                 "longest_turn_us" => sheet.show("process_hub_longest_turn_seconds", number(total) / 1e6),
                 _ => sheet.count(metric, None, total),
@@ -180,7 +180,7 @@ fn number(value: u64) -> f64 {
     value as f64
 }
 
-/// Says what each is.
+/// Registers the unit and help text of each metric.
 fn describe() {
     let gauges = [
         ("process_hub_members", Unit::Count, "Nodes of the cluster that this node knows of, by state"),

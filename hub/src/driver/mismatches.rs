@@ -1,4 +1,5 @@
-//! Members that run a hub with other settings and so do not share it: logged for as long as there are any, and shown to who asks.
+//! Finds members that cannot share a hub because their settings differ. Logs them while the conflict lasts, and
+//! publishes them in the read view.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use process_hub_core::{Mismatch, Time};
 use crate::driver::Driver;
 use crate::log_backoff::Trouble;
 
-/// How often it is looked for them.
+/// How often the driver checks for mismatches.
 const EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -19,7 +20,7 @@ pub(super) struct Mismatches {
 }
 
 impl Mismatches {
-    /// One has just been met.
+    /// Makes the next check run at once, because the core has just reported a mismatch.
     pub(super) fn check_now(&mut self) {
         self.next = Time::ZERO;
     }

@@ -1,4 +1,5 @@
-//! The loop that drives one core node: inputs in, effects carried out in order, one sleep.
+//! The driver: the loop that passes inputs to one core node, applies its effects in order, and sleeps until the next
+//! input or timeout.
 
 mod blocked;
 mod children;
@@ -54,17 +55,17 @@ use crate::shared::{ChildReport, Command, Hub, NodeShared, Report};
 use crate::stats::Stats;
 use crate::transport::{Listener, Transport};
 
-/// Requests that may wait for the driver; callers beyond wait in line.
+/// Capacity of the command channel. When it is full, callers wait.
 const COMMANDS: usize = 1_024;
-/// Pieces of news from the links that may wait for the driver; readers beyond wait, and their peers with them.
+/// Capacity of the session event channel. When it is full, the links' readers wait, which slows their peers down.
 const SESSION_EVENTS: usize = 256;
-/// How long what is queued on the links may take to be written when the node ends.
+/// How long shutdown waits for the links to write their queued messages.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long inputs are handled without a look at the clock and the links: probes and keep-alives must not wait for a
-/// burst of other work to be over, or the others take this node for dead.
+/// How long the driver handles inputs before it checks timers and links. If probes and keep-alives waited for a whole
+/// burst of other work, peers would consider this node dead.
 const TURN: Duration = Duration::from_millis(5);
 
-/// How often the core learns of members that were heard, though what they said waits.
+/// How often the driver reports to the core which peers have sent data, even if their messages are still queued.
 const LIVENESS_PERIOD: Duration = Duration::from_millis(100);
 
 /// Binds the node's address and spawns the driver and the tasks of its links.
@@ -83,7 +84,7 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
     let mut config = NodeConfig::new(options.name.clone(), &advertises);
     config.join.clone_from(&options.join);
     if config.join.is_empty() && options.awaits_others {
-        // Who is given its own address alone looks for nobody, and waits to be found.
+        // A node whose only seed is its own address dials no peer, and waits for others to join it.
         config.join.push(advertises.clone());
     }
     config.membership = options.membership.clone();
@@ -135,7 +136,7 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
     Ok(shared)
 }
 
-/// Opens links, without their types.
+/// Opens links. Hides the runtime and transport types from the driver.
 trait Dial: Send {
     fn dial(&self, addr: Addr);
 }
@@ -151,13 +152,13 @@ impl<R: Runtime, T: Transport> Dial for Dialler<R, T> {
     }
 }
 
-/// A boot that is higher than any earlier one of this name as far as a clock can tell: milliseconds, then 20 random
-/// bits for two starts within one of them.
+/// Makes a boot number from the wall clock, so that it exceeds this node's earlier ones. The high bits are
+/// milliseconds; 20 random low bits separate two starts within one millisecond.
 fn boot(runtime: &impl Runtime) -> Boot {
     Boot(runtime.wall_clock_ms() << 20 | runtime.random_u64() >> 44)
 }
 
-/// Everything the loop owns.
+/// The state of the driver loop.
 struct Driver {
     node: Node,
     shared: Arc<NodeShared>,
@@ -174,54 +175,54 @@ struct Driver {
     meter: measure::Meter,
     next_request: u64,
     effects: Effects,
-    // What carrying out an effect has brought about, for the core to hear after the present step.
+    // Inputs that result from applying effects. The core receives them after the current step.
     follow_ups: VecDeque<Input>,
-    // The instances that got a message in the present step: a direct route may open to them after it.
+    // The instances that received a message in the current step. Direct routes to them may open after the step.
     delivered: Vec<(HubId, u64)>,
     unseen: Unseen,
-    // When the timers and the links were last looked after, or there was nothing to do.
+    // When the driver last checked timers and links, or last woke up.
     maintained_at: Time,
-    // When the core last learnt who was heard.
+    // When live peers were last reported to the core.
     heard: Time,
-    // When other tasks had a turn on its thread.
+    // When the driver last yielded its thread to other tasks.
     yielded_at: Time,
-    // The core's next timeout, unless it has taken a step since.
+    // The core's next timeout, cached. Each step clears it.
     timeout: Option<Option<Time>>,
-    // The core's steps since the driver last waited.
+    // The number of core steps since the driver last waited.
     steps: usize,
     stopping: bool,
-    /// What is recorded of the node, if anything is.
+    /// The flight recorder, if recording is on.
     recorder: Option<Recorder>,
-    /// What saves its hubs, if they are to be saved.
+    /// Saves the hubs, if the node has a store.
     saver: Option<Saver>,
-    /// What has ended with it as it left.
+    /// Counts the children that ended because this node left.
     leave_losses: LeaveLosses,
-    /// Who does not share its hubs.
+    /// Peers whose hub settings conflict with this node's.
     mismatches: Mismatches,
     settings_monitor: settings::SettingsMonitor,
-    /// Whether another process has this node's name.
+    /// Tracks rejections caused by another process that has this node's name.
     name_conflict: NameConflict,
-    /// Specs that this node cannot read, for the log.
+    /// Limits the rate of log lines about specs that this node cannot read.
     unreadable: crate::log_backoff::Trouble,
 }
 
-/// Who waits for a reply of the core.
+/// The receiver of a reply from the core.
 enum Caller {
     Handle(oneshot::Sender<Reply>),
-    /// One that has asked to leave this hub.
+    /// A handle that asked to leave this hub.
     LeaveHub(HubId, oneshot::Sender<Reply>),
     Explain(HubId, oneshot::Sender<Reply>),
     Open(Hub, oneshot::Sender<Result<(), OpenHubError>>),
-    /// Nobody: what was saved of this hub is restored.
+    /// The driver itself, which is restoring this hub's saved data.
     Restore(HubId),
 }
 
 impl Drop for Driver {
-    /// The hubs know their node, and it knows them until it ends, which it may do with its runtime, or by a panic in what its user gave
-    /// it: others start its children then.
+    /// Kills the children and breaks the reference cycle between the node and its hubs. This also runs if the runtime
+    /// shuts down or user code panics in the driver; other nodes then take over the children.
     fn drop(&mut self) {
         self.children.kill_all();
-        // Whoever waits for a hub to be joined keeps it, and would wait for ever.
+        // A caller that waits to join a hub keeps the hub alive, and would wait forever unless it is woken here.
         let hubs: Vec<Hub> = self.hubs_mut().values().cloned().collect();
         for hub in hubs {
             hub.shared().end();
@@ -277,8 +278,8 @@ impl Driver {
                 Woken::Time => {}
                 Woken::Busy => self.yield_to_tasks().await,
             }
-            // Under load, the tasks that this turn has woken run first. Otherwise the first of them to answer would wake the driver
-            // again, and each message would take a turn and a write of its own.
+            // Under load, let the tasks that this turn has woken run first. Otherwise the first of them to answer would
+            // wake the driver again, and each message would cost a separate turn and write.
             let gathers = self.steps > 1;
             self.maintain();
             if gathers || self.maintained_at.since(self.yielded_at) >= TURN {
@@ -288,7 +289,7 @@ impl Driver {
         self.close(inbox).await;
     }
 
-    /// Handles what is urgent, does what is due, and has what was said written.
+    /// Handles urgent messages, runs due timers and periodic work, and flushes the links.
     fn maintain(&mut self) {
         let now = self.now();
         self.shared.stats.longest_turn_us.at_least(now.since(self.maintained_at).as_micros() as u64);
@@ -316,14 +317,14 @@ impl Driver {
         self.check_settings(self.maintained_at);
     }
 
-    /// Whatever was woken here, such as the task that writes to a link, may be next on this very thread, and no other takes it over: it would
-    /// stand still for as long as inputs come.
+    /// Lets other tasks run. A task that the driver woke, such as a link's writer, may be scheduled next on this
+    /// thread, where no other thread can steal it. It would starve for as long as inputs keep coming.
     async fn yield_to_tasks(&mut self) {
         yield_now().await;
         self.yielded_at = self.now();
     }
 
-    /// The present time; in a long burst of inputs, what is due is done first.
+    /// Runs `maintain` if a burst of inputs has lasted for [`TURN`]. Returns the time at which it was called.
     fn maintain_if_due(&mut self) -> Time {
         let now = self.now();
         if now.since(self.maintained_at) >= TURN {
@@ -332,7 +333,7 @@ impl Driver {
         now
     }
 
-    /// The same where others can have a turn.
+    /// Like `maintain_if_due`, but also yields to other tasks once per [`TURN`].
     async fn maintain_and_yield(&mut self) -> Time {
         let now = self.maintain_if_due();
         if now.since(self.yielded_at) < TURN {
@@ -342,14 +343,15 @@ impl Driver {
         self.now()
     }
 
-    /// Handles everything that has arrived.
+    /// Handles all inputs that the inbox has received.
     async fn take(&mut self, inbox: &mut Inbox) {
         for news in inbox.news.drain(..) {
             let now = self.maintain_and_yield().await;
             self.news(now, news);
         }
         for ChildReport { hub, sequence, report } in inbox.reports.drain(..) {
-            // Before the report, which takes what waits out of a frozen child's mailbox: what is due may have it go on.
+            // Maintain first: handling the report may drain a frozen child's mailbox, and a due timer may resume that
+            // child.
             let now = self.maintain_and_yield().await;
             match report {
                 Report::Event(event) => self.child_event(now, hub, sequence, event),
@@ -437,7 +439,7 @@ impl Driver {
             let _ = answer.send(Err(OpenHubError::AlreadyOpen(hub.id().clone())));
             return;
         }
-        // Known before the core is told: its first effects may name the hub.
+        // Register the hub before the core opens it, because the core's first effects may refer to it.
         self.hubs_mut().insert(hub.clone());
         self.children.open(hub.clone());
         let request = Request::OpenHub(hub.config().clone(), self.hub_options.clone());
@@ -448,7 +450,7 @@ impl Driver {
         self.restore(hub.id());
     }
 
-    /// Hands a hub that has been opened what an earlier life has saved of it, and saves it from then on.
+    /// Restores a newly opened hub from the data that an earlier incarnation saved, then starts saving it.
     fn restore(&mut self, hub: &HubId) {
         let Some(saver) = self.saver.as_mut().filter(|_| self.node.hub(hub).is_some()) else { return };
         let parts = saver.load(hub);
@@ -466,7 +468,7 @@ impl Driver {
         }
     }
 
-    /// One step of the core, and those that follow from carrying out its effects.
+    /// Runs one step of the core, then the follow-up steps that its effects cause.
     fn handle(&mut self, now: Time, input: Input) {
         self.step(now, input);
         self.settle(now);
@@ -483,7 +485,7 @@ impl Driver {
         if let Some(recorder) = &mut self.recorder {
             recorder.effects(&effects);
         }
-        // Links that the effects open are to be opened in the life that the node goes by now.
+        // The step may have raised the boot. Links that its effects open must use the new one.
         self.shared.boot.store(self.node.member().boot.0, Ordering::Release);
         self.shared.stats.effects.add(effects.len() as u64);
         for effect in effects.drain() {
@@ -497,15 +499,16 @@ impl Driver {
         }
     }
 
-    /// Tells the core what carrying out its effects has brought about.
+    /// Passes the queued follow-up inputs to the core.
     fn settle(&mut self, now: Time) {
-        // Such inputs are answers to effects and rarely lead to more of their sort, so this ends.
+        // Follow-ups are answers to effects and rarely cause further follow-ups, so this loop ends.
         while let Some(input) = self.follow_ups.pop_front() {
             self.step(now, input);
         }
     }
 
-    /// Ends children, links and listening, and waits a little for what is queued on the links to be written.
+    /// Kills the children, closes the links and the listener, and waits up to [`FLUSH_TIMEOUT`] for the last save and
+    /// for queued messages to be written.
     async fn close(mut self, mut inbox: Inbox) {
         self.journal.finish();
         self.announce_end();
@@ -530,14 +533,14 @@ impl Driver {
                     _ => {}
                 }
             }
-            // Whoever still asks for something learns from the dropped answer that the node has ended.
+            // Dropping a command drops its reply channel, so its caller sees that the node has ended.
             inbox.commands.clear();
             inbox.reports.clear();
         }
-        // Last: the sink may wait for its disk as it is dropped.
+        // Drop the recorder late, because its sink may block on the disk when dropped.
         self.recorder = None;
         tracing::info!("node ended");
-        // Only now: whoever waits for the end of the node sees a node that has ended.
+        // Drop the inbox last: that wakes the callers that wait for the node to end.
         drop(inbox);
     }
 

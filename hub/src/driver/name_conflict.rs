@@ -1,4 +1,4 @@
-//! Two processes of one name: the one that came later ends.
+//! Handles two processes with the same node name: the newer one shuts down.
 
 use std::time::Duration;
 
@@ -10,23 +10,24 @@ use process_hub_core::{DialFailure, Time};
 use crate::driver::Driver;
 use crate::error::NodeFailure;
 
-/// That members refuse this node, since its name belongs to another process.
+/// Tracks for how long members have rejected this node because another process has its name.
 #[derive(Debug)]
 pub(super) struct NameConflict {
-    /// How long that may be so because a former process of this name has just ended, and others have yet to find out.
+    /// How long rejections are tolerated. The other process may have just ended, and its peers need time to notice.
     grace: Duration,
-    /// The first and the last refusal.
+    /// The times of the first and the latest rejection.
     refused: Option<(Time, Time)>,
 }
 
 impl NameConflict {
     pub(super) fn new(config: &MembershipConfig) -> Self {
-        // A machine that fell silent is given up after three keep-alives, and refutes no suspicion; then two more dials at most.
+        // Peers drop a silent node after three keep-alive periods and the suspicion timeout. Allow two more dials after
+        // that.
         let grace = config.keepalive * 3 + config.suspicion + config.redial_max * 2;
         Self { grace, refused: None }
     }
 
-    /// One more refusal: for how long there have been some, and whether that is too long.
+    /// Records a rejection. Returns for how long rejections have continued, and whether the grace period is over.
     fn refused(&mut self, now: Time) -> (Duration, bool) {
         let lately = self.refused.filter(|(_, last)| now.since(*last) <= self.grace);
         let first = lately.map_or(now, |(first, _)| first);
@@ -37,12 +38,13 @@ impl NameConflict {
 }
 
 impl Driver {
-    /// `by` refuses this node, since `holder` has its name and is reached at `addr`. A process that has just ended is soon forgotten; one
-    /// that goes on keeps the name, and this node ends.
+    /// Handles a rejection by `by`, which knows `holder` at `addr` under this node's name. If that process has ended,
+    /// the rejections soon stop. If they outlast the grace period, this node shuts down.
     pub(super) fn name_taken(&mut self, now: Time, holder: Member, addr: Addr, by: &Member) {
         let me = self.shared.current_member();
         if self.links.any() && (*by == holder || me.boot > holder.boot) {
-            // Both came at the same time, and others have let this one in. They agree on the higher boot, and refuse the other process.
+            // Both processes started at once, and some peers accepted this one. The peers will agree on the higher
+            // boot, and reject the other process.
             tracing::debug!(%by, other = %addr, "one node knows another process under this node's name; others do not");
             return;
         }

@@ -1,4 +1,4 @@
-//! What hubs have declared goes to a store, in parts, while the driver goes on with its work.
+//! Saves each hub's declared children to the store, part by part, between the driver's other work.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,13 +12,13 @@ use crate::error::SaveError;
 use crate::runtime::AnyRuntime;
 use crate::saved::{Outcome, Store};
 
-/// A hub is saved no more often than this, and than four times as long as it takes.
+/// The shortest pause between two saves of a hub. The pause is also at least four times as long as the last save.
 const EVERY: Duration = Duration::from_secs(1);
-/// How long a part that was handed back waits.
+/// The delay before retrying a part that the store had no room for.
 const AGAIN: Duration = Duration::from_millis(20);
-/// After how long without headway an operator is told.
+/// How long the store may make no progress before an error is logged.
 const HANGS: Duration = Duration::from_secs(10);
-/// The making of parts may take one part in so many of the driver's time.
+/// After encoding a part, the saver pauses this many times as long, to limit its share of the driver's time.
 const SHARE: u32 = 5;
 
 type Answer = oneshot::Sender<Result<(), SaveError>>;
@@ -27,26 +27,26 @@ type Answer = oneshot::Sender<Result<(), SaveError>>;
 pub(super) struct Saver {
     store: Store,
     hubs: BTreeMap<HubId, Kept>,
-    /// Hubs of which not all was restored: what is left of it is not to be replaced.
+    /// Hubs that were not restored completely. Their saved data must not be overwritten.
     spoiled: BTreeSet<HubId>,
 }
 
 #[derive(Default)]
 struct Kept {
-    /// What was saved last, by its print.
+    /// The fingerprint of the data that was saved last.
     print: Option<u64>,
     under_way: Option<UnderWay>,
-    /// When it is to be looked at.
+    /// When the saver next checks this hub.
     due: Time,
-    /// Since when the store makes no headway with it, and whether that was told.
+    /// Since when the store has made no progress with this hub. The next field is true once that was logged.
     held_up: Option<Time>,
     told: bool,
-    /// How long the giving away took of what is not known to be written yet.
+    /// How long it took to pass the last save to the store. `None` once its outcome is known.
     given_in: Option<Duration>,
-    /// When it was saved last, in milliseconds since 1970, and how long that took.
+    /// When the hub was last saved, in milliseconds since 1970, and how long that took.
     last: (u64, Duration),
     failures: u64,
-    /// Since when something has changed that is not saved.
+    /// When the oldest unsaved change was noticed.
     changed: Option<Time>,
     /// Callers that wait for a save that has yet to begin.
     next_callers: Vec<Answer>,
@@ -54,12 +54,12 @@ struct Kept {
     callers: Vec<Answer>,
 }
 
-/// How the saving of a hub goes.
+/// Statistics on the saves of one hub.
 #[cfg_attr(not(feature = "metrics"), allow(dead_code, reason = "read for metrics alone"))]
 pub(super) struct Saves {
-    /// When it was saved last, in milliseconds since 1970; 0 if it never was in this life of the node.
+    /// When the hub was last saved, in milliseconds since 1970; 0 if this incarnation has not saved it.
     pub(super) last_ms: u64,
-    /// How long that took.
+    /// How long the last save took.
     pub(super) took: Duration,
     /// For how long a change has waited to be saved.
     pub(super) unsaved: Duration,
@@ -70,15 +70,15 @@ struct UnderWay {
     print: u64,
     saving: Saving,
     began: Time,
-    /// A part that there was no room for.
+    /// A part that the store had no room for, to be retried.
     waits: Option<Box<SavedPart>>,
 }
 
-/// What has become of a part.
+/// The result of offering the next part to the store.
 enum Given {
     Taken,
     NoRoom,
-    /// There was none left.
+    /// No part was left: the store has the whole save.
     All,
 }
 
@@ -87,7 +87,7 @@ impl Saver {
         Self { store, hubs: BTreeMap::new(), spoiled: BTreeSet::new() }
     }
 
-    /// How the saving of a hub goes; `None` where it is not saved.
+    /// Statistics on the saves of `hub`; `None` if it is not being saved.
     #[cfg_attr(not(feature = "metrics"), allow(dead_code, reason = "for metrics alone"))]
     pub(super) fn saves(&self, hub: &HubId, now: Time) -> Option<Saves> {
         let Kept { last: (last_ms, took), failures, changed, .. } = self.hubs.get(hub)?;
@@ -95,17 +95,17 @@ impl Saver {
         Some(Saves { last_ms: *last_ms, took: *took, unsaved, failures: *failures })
     }
 
-    /// What an earlier life has saved of a hub.
+    /// Loads the parts that an earlier incarnation saved for `hub`.
     pub(super) fn load(&self, hub: &HubId) -> Vec<SavedPart> {
         self.store.0.load(hub)
     }
 
-    /// What was saved of it could not be restored in whole.
+    /// Records that the saved data of `hub` could not be restored completely.
     pub(super) fn mark_unrestored(&mut self, hub: HubId) {
         self.spoiled.insert(hub);
     }
 
-    /// All that was saved is restored: from here on this hub is saved. False if it could not be restored.
+    /// Starts saving `hub` after its restore. Returns false, and never saves it, if the restore failed.
     pub(super) fn open(&mut self, hub: HubId) -> bool {
         let whole = !self.spoiled.contains(&hub);
         if whole {
@@ -114,7 +114,7 @@ impl Saver {
         whole
     }
 
-    /// Answers once a save that begins after this is written.
+    /// Requests a save, and answers once a save that began after this call is written.
     pub(super) fn save_now(&mut self, now: Time, hub: HubId, answer: Answer) {
         let Some(kept) = self.hubs.get_mut(&hub) else { return drop(answer.send(Err(SaveError::NoStore(hub)))) };
         if kept.under_way.is_none() && kept.callers.is_empty() && kept.next_callers.is_empty() {
@@ -123,12 +123,12 @@ impl Saver {
         kept.next_callers.push(answer);
     }
 
-    /// When there is something to do.
+    /// When `save_due_parts` next has work to do.
     pub(super) fn next_due(&self) -> Option<Time> {
         self.hubs.values().map(|kept| kept.due).min()
     }
 
-    /// Does what is due: at most one part a hub.
+    /// Advances the saves that are due, by at most one part per hub.
     pub(super) fn save_due_parts(&mut self, node: &Node, runtime: &AnyRuntime) {
         let now = runtime.now();
         if self.next_due().is_none_or(|due| due > now) {
@@ -163,8 +163,7 @@ impl Saver {
         }
     }
 
-    /// Saves what has changed since it was saved last, as the node ends, and waits for all of it to be written; until then,
-    /// and no longer.
+    /// Saves the last changes at shutdown, and waits for them to be written, at most until `until`.
     pub(super) async fn finish(mut self, node: &Node, runtime: &AnyRuntime, until: Time) {
         for (id, kept) in &mut self.hubs {
             let Some(hub) = node.hub(id) else { continue };
@@ -187,7 +186,7 @@ impl Kept {
         match outcome {
             _ if self.under_way.is_some() => return None,
             Outcome::Pending if !self.callers.is_empty() => return Some(AGAIN),
-            // A disk that fails is tried at the usual pace.
+            // Retry a failing disk only at the usual interval.
             Outcome::Lost if !self.callers.is_empty() => {
                 self.next_callers.append(&mut self.callers);
                 return Some(EVERY);
@@ -199,7 +198,7 @@ impl Kept {
         None
     }
 
-    /// Takes note of what has become of the last saving.
+    /// Updates the statistics once the outcome of the last save is known.
     fn check(&mut self, outcome: Outcome, runtime: &AnyRuntime) {
         if outcome == Outcome::Pending || self.under_way.is_some() {
             return;
@@ -213,12 +212,12 @@ impl Kept {
         }
     }
 
-    /// Whether it is being saved, which begins if anything has changed.
+    /// Begins a save if the hub has changed. Returns whether a save is in progress.
     fn begin(&mut self, hub: &Hub, store: &Store, now: Time) -> bool {
         if self.under_way.is_some() {
             return true;
         }
-        // Only now: what is lost while it is given away is to be done again as a whole.
+        // Check only between saves: a save that is lost midway must be repeated as a whole.
         if store.0.outcome(&hub.config().id) == Outcome::Lost {
             self.print = None;
         }
@@ -230,7 +229,7 @@ impl Kept {
         self.under_way.is_some()
     }
 
-    /// Tells of a store that hangs, which cannot do so itself, and of its coming back.
+    /// Logs when the store hangs, which it cannot report itself, and when it recovers.
     fn watch(&mut self, hub: &HubId, outcome: Outcome, now: Time) {
         if outcome != Outcome::Pending {
             self.held_up = None;
@@ -242,7 +241,8 @@ impl Kept {
         if now.since(*self.held_up.get_or_insert(now)) < HANGS {
             return;
         }
-        // The next saving waits for four times as long as this one takes: hours, if a disk that hangs counted.
+        // Do not count the hang as part of this save: the pause after it is four times its duration, which could be
+        // hours.
         if let Some(under_way) = &mut self.under_way {
             under_way.began = now;
         }
@@ -251,7 +251,7 @@ impl Kept {
         }
     }
 
-    /// Gives the next part away.
+    /// Offers the next part to the store.
     fn give(&mut self, hub: &Hub, store: &Store) -> Given {
         let Some(UnderWay { saving, waits, .. }) = &mut self.under_way else { return Given::All };
         let waited = waits.take();
@@ -269,9 +269,9 @@ impl Kept {
         }
     }
 
-    /// Gives away as much as there is room for. Whether all that it is now is given away and written.
+    /// Passes the store as many parts as it accepts. Returns whether the hub's current state is completely written.
     fn is_kept(&mut self, hub: &Hub, store: &Store, now: Time) -> bool {
-        // What was begun is finished first: then it is known whether anything has changed since.
+        // Two rounds: finish the save in progress, then check whether the hub has changed since it began.
         for _ in 0..2 {
             if !self.begin(hub, store, now) {
                 return store.0.outcome(&hub.config().id) == Outcome::Written;
@@ -288,7 +288,7 @@ impl Kept {
         false
     }
 
-    /// All of it is given away. Returns how long that took.
+    /// Ends a save whose parts the store has all accepted. Returns how long it took.
     fn end(&mut self, now: Time) -> Duration {
         let Some(UnderWay { print, began, .. }) = self.under_way.take() else { return Duration::ZERO };
         self.print = Some(print);

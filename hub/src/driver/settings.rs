@@ -1,4 +1,4 @@
-//! The shared settings of each hub: mirrored for handles, and logged while this node's wish waits.
+//! Mirrors each hub's shared settings for handles, and logs while a change that this node proposes is pending.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use process_hub_core::{Difference, Time};
 use crate::driver::Driver;
 use crate::log_backoff::Trouble;
 
-/// Other members' wishes change without an effect of the core, so the driver looks at them this often.
+/// How often the driver polls the settings. The core emits no effect when another member's proposal changes.
 const EVERY: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
@@ -42,7 +42,7 @@ impl Driver {
     }
 }
 
-/// Changes of settings, in words.
+/// Formats changed settings for the log.
 pub(super) fn describe(fields: &[Difference]) -> String {
     let describe = |(name, from, to): &Difference| format!("{name} from {from} to {to}");
     fields.iter().map(describe).collect::<Vec<_>>().join(", ")

@@ -1,4 +1,4 @@
-//! Why an instance starts, from what this node has seen of its child.
+//! Derives an instance's [`StartCause`] from the child's history as this node has seen it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,8 @@ use crate::child::StartCause;
 use crate::driver::Driver;
 use crate::shared::Hub;
 
-/// The children that were declared before this node joined and that it has not seen running. The read view remembers the others.
+/// The children that were declared before this node joined and that it has not seen running. The read view remembers
+/// the others.
 #[derive(Debug, Default)]
 pub(super) struct Unseen(BTreeMap<HubId, BTreeSet<ChildId>>);
 

@@ -1,7 +1,7 @@
 //! Takeovers that wait for a lost node to return.
 //!
-//! To the core such an instance is merely slow to start. If the lost node returns, the core stops the instance like any misplaced
-//! one, and the child starts there. So the wait needs no agreement between nodes.
+//! To the core such an instance is merely slow to start. If the lost node returns, the core stops the instance like any
+//! misplaced one, and the child starts there. So the wait needs no agreement between nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -53,7 +53,7 @@ impl Driver {
 }
 
 impl Takeovers {
-    /// Notes who is missing from a new view, and forgets the losses that are older than the `longest` delay.
+    /// Records the members that a new view lacks, and forgets losses older than the `longest` delay.
     pub(super) fn install(&mut self, now: Time, members: &[Member], longest: Duration) {
         self.lost.retain(|_, loss| now.since(loss.at) < longest);
         let before = std::mem::replace(&mut self.members, members.to_vec());
@@ -62,7 +62,8 @@ impl Takeovers {
         }
     }
 
-    /// A member has joined, and the instances whose children go to it were stopped. The others have nothing left to wait for.
+    /// Ends the wait for a lost node that has rejoined. The core has already stopped the instances whose children
+    /// return to it, so the remaining ones can start.
     pub(super) fn joined(&mut self, member: &Member) {
         if !self.members.contains(member) || self.lost.remove(&member.node).is_none() {
             return;
@@ -74,7 +75,7 @@ impl Takeovers {
         }
     }
 
-    /// Keeps a job until `delay` after the loss of `node`. Hands it back if that node has returned.
+    /// Holds a job until `delay` after the loss of `node`. Returns the job if that node is already back.
     pub(super) fn hold(&mut self, job: Job, node: NodeId, delay: Duration) -> Option<Job> {
         let Some(loss) = self.lost.get_mut(&node) else { return Some(job) };
         if !std::mem::replace(&mut loss.logged, true) {

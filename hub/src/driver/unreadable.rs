@@ -12,21 +12,22 @@ use smol_str::SmolStr;
 use crate::driver::Driver;
 use crate::shared::Hub;
 
-/// Why this node cannot read a spec that the read view does not have yet.
+/// Returns why this node cannot read `spec`, if it cannot. Skips a spec that is already in the read view.
 pub(super) fn check(hub: &Hub, spec: &Arc<ChildSpec>) -> Option<SmolStr> {
     let shared = hub.shared();
     if shared.view.declared(&spec.id).is_some_and(|(known, _)| Arc::ptr_eq(&known, spec)) {
         return None;
     }
     let reason = shared.kinds.find(&spec.kind).and_then(|kind| kind.check_args(&spec.args)).err()?;
-    // An alter handler may mend the spec.
+    // An alter handler may still fix the spec.
     (!shared.hooks.wants(HookKind::ChildDataAlter)).then_some(reason)
 }
 
 impl Driver {
-    /// Reports an unreadable spec to the core, after the present step.
+    /// Reports an unreadable spec to the core, after the current step.
     pub(super) fn cannot_read(&mut self, now: Time, hub: &HubId, spec: &ChildSpec, reason: SmolStr) {
-        // Labels are how a cluster keeps children from nodes that lack their kind.
+        // Do not warn if the spec requires labels: they are the intended way to keep a child off nodes that lack its
+        // kind.
         if spec.requires.is_empty()
             && let Some(times) = self.unreadable.happened(now)
         {

@@ -1,4 +1,4 @@
-//! Children that fail: a line for each at its first failure, ever rarer ones while it goes on, and one when it is over.
+//! Logs failing children: at the first failure, at growing intervals while failures continue, and at recovery.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,15 +9,16 @@ use process_hub_core::{Hub, Time};
 use super::seconds;
 use crate::log_backoff::Trouble;
 
-/// Children with lines of their own. Where more fail, the cause is the same for most: one line speaks for the rest.
+/// The most children whose failures are logged individually. Further ones probably fail for the same reason, and share
+/// one log line.
 const MOST: usize = 100;
-/// How long a child that came up and failed has to run before that is taken to be over.
+/// How long a child that failed after starting must run again before it counts as recovered.
 const RUNS: Duration = Duration::from_secs(10);
 
-/// Starts that nobody waits for, as far as they are remembered.
+/// The most unawaited starts that are remembered.
 const INITIATED: usize = 1_000;
 
-/// The children of a hub that fail, as far as they are logged one by one.
+/// The failing children of one hub.
 #[derive(Debug, Default)]
 pub(super) struct Failing {
     children: BTreeMap<ChildId, Failure>,
@@ -28,13 +29,13 @@ pub(super) struct Failing {
 #[derive(Debug, Default)]
 struct Failure {
     trouble: Trouble,
-    /// Since when it runs, and where, if it came up before it failed.
+    /// When and where the child came up again after its last failure. Set only if it failed after starting.
     runs: Option<(Time, NodeId)>,
     came_up: bool,
 }
 
 impl Failing {
-    /// A child is to be started, and nobody waits to hear what comes of it.
+    /// Remembers a start that no caller awaits, so that its failure is logged.
     pub(super) fn initiated(&mut self, child: &ChildId) {
         if self.initiated.len() >= INITIATED {
             self.initiated.pop_first();
@@ -42,12 +43,12 @@ impl Failing {
         self.initiated.insert(child.clone());
     }
 
-    /// A child could not be started here, or came up and failed.
+    /// Records that a child failed to start on this node or, if `came_up`, failed while running.
     pub(super) fn failed(&mut self, now: Time, hub: &Hub, child: &ChildId, reason: &str, came_up: bool) {
         let id = &hub.config().id;
         let spec = hub.registry().declared(child).next();
         if spec.is_none() {
-            // It is given up, and who started it has its answer. Is there anybody?
+            // The hub has removed the child. A waiting caller receives the error, so log only unawaited starts.
             if self.initiated.remove(child) {
                 tracing::warn!(hub = %id, id = %child, reason, "a child could not be started, and was removed");
             }
@@ -70,23 +71,23 @@ impl Failing {
         }
     }
 
-    /// A copy of a child serves on a node.
+    /// Records that a copy of the child is up on `node`.
     pub(super) fn is_up(&mut self, now: Time, hub: &Hub, child: &ChildId, node: &NodeId) {
         let Some(failure) = self.children.get_mut(child) else { return };
         if failure.came_up {
-            // It may fail again at once.
+            // The child may fail again at once, so do not log its recovery yet.
             failure.runs = Some((now, node.clone()));
         } else if let Some(mut failure) = self.children.remove(child) {
             failure.over(now, &hub.config().id, child, node);
         }
     }
 
-    /// A child is declared no more.
+    /// Forgets a child that is no longer declared.
     pub(super) fn forget(&mut self, child: &ChildId) {
         self.children.remove(child);
     }
 
-    /// Logs which have run for a while since they failed.
+    /// Logs the recovery of children that have run for [`RUNS`] since their last failure.
     pub(super) fn look(&mut self, now: Time, hub: &HubId) {
         self.children.retain(|child, failure| {
             if let Some((_, node)) = failure.runs.take_if(|(since, _)| now.since(*since) >= RUNS) {

@@ -1,4 +1,4 @@
-//! What an operator reads of the hubs of a node in its log, and what is counted of them.
+//! Log lines and counters for the events in a node's hubs.
 
 mod failing;
 mod moving;
@@ -19,43 +19,43 @@ use crate::driver::journal::failing::Failing;
 use crate::driver::journal::moving::Moving;
 use crate::log_backoff::Trouble;
 
-/// How often it is looked whether something is over.
+/// How often the journal checks for finished moves and recovered children.
 const LOOKS: Duration = Duration::from_millis(200);
 
-/// The journal of one node.
+/// Logs and counts the events of one node.
 pub(super) struct Journal {
     me: NodeId,
     hubs: BTreeMap<HubId, HubLog>,
-    /// Peers that did not keep up.
+    /// Peers whose send queue has overflowed.
     slow: BTreeMap<NodeId, Trouble>,
     looked: Time,
 }
 
-/// The part of one hub.
+/// The journal's state for one hub.
 #[derive(Default)]
 struct HubLog {
     failing: Failing,
     moving: Option<Moving>,
-    /// Instances that stand still for their state to be taken elsewhere, and since when.
+    /// When each instance that is frozen for a handover was frozen, by sequence.
     paused: BTreeMap<u64, Time>,
     counts: Counts,
 }
 
-/// What has happened in a hub on this node since it was opened.
+/// Event counters of one hub on this node, since the hub was opened.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Counts {
-    /// Instances that came up.
+    /// Instances that started.
     pub(super) started: u64,
-    /// Instances that did not.
+    /// Instances that failed to start.
     pub(super) not_started: u64,
-    /// Instances that ended by a failure.
+    /// Instances that exited with an error.
     pub(super) failed: u64,
-    /// Instances that came up after the one before had ended by itself.
+    /// Instances that were restarted after their predecessor exited.
     pub(super) restarted: u64,
-    /// Children that came from other nodes, and that went to others.
+    /// Children that moved to this node (`came`) and away from it (`went`).
     pub(super) came: u64,
     pub(super) went: u64,
-    /// Bytes of the states that children here were given, and gave.
+    /// Bytes of child state that this node received (`bytes_in`) and sent (`bytes_out`).
     pub(super) bytes_in: u64,
     pub(super) bytes_out: u64,
 }
@@ -69,7 +69,7 @@ impl Journal {
         self.hubs.entry(hub.clone()).or_default()
     }
 
-    /// What the core tells the user.
+    /// Logs and counts a hook event.
     pub(super) fn hook(&mut self, now: Time, hub: &Hub, event: &HookEvent) {
         let id = &hub.config().id;
         let me = self.me.clone();
@@ -86,7 +86,7 @@ impl Journal {
             HookEvent::ChildRegistered { id: child, pid } => diary.failing.is_up(now, hub, child, &pid.node),
             HookEvent::ChildPidUpdated { pid, .. } if pid.node == me => diary.counts.restarted += 1,
             HookEvent::PreRedistribution { .. } => {
-                // Each has a line of its own.
+                // Each redistribution gets a separate log line.
                 if let Some(before) = diary.moving.replace(Moving::new(now)) {
                     let _ = before.log(id);
                 }
@@ -114,18 +114,18 @@ impl Journal {
         }
     }
 
-    /// Children are to be started, and nobody waits to hear what comes of it.
+    /// Remembers starts that no caller awaits, so that their failures are logged.
     pub(super) fn initiated(&mut self, hub: &HubId, children: &[ChildSpec]) {
         let failing = &mut self.diary(hub).failing;
         children.iter().take(1_000).for_each(|child| failing.initiated(&child.id));
     }
 
-    /// Whether such a report is of interest here: each reply of a child is one, too.
+    /// Whether `report` needs this event. Filters out frequent events, such as the replies of children.
     pub(super) fn reads(event: &ChildEvent) -> bool {
         matches!(event, ChildEvent::Started | ChildEvent::Exited { .. } | ChildEvent::State { .. })
     }
 
-    /// What an instance reports, before the core hears of it.
+    /// Logs and counts an instance's event. Call it before the core handles the event.
     pub(super) fn report(&mut self, now: Time, hub: &Hub, sequence: u64, event: &ChildEvent) {
         let diary = self.diary(&hub.config().id);
         match event {
@@ -138,7 +138,7 @@ impl Journal {
             ChildEvent::Exited { reason } => {
                 diary.paused.remove(&sequence);
                 let ExitReason::Error(why) = reason else { return };
-                // One that was told to end has nobody who would miss it.
+                // The failure of an instance that was being stopped anyway is ignored.
                 if let Some(child) = hub.child_of(sequence).cloned() {
                     diary.counts.failed += 1;
                     diary.failing.failed(now, hub, &child, why, true);
@@ -149,7 +149,7 @@ impl Journal {
         }
     }
 
-    /// A child here is given the state of another copy.
+    /// Records that a local child received the state of another copy.
     pub(super) fn given(&mut self, now: Time, hub: &HubId, bytes: usize, why: &StateUse) {
         let diary = self.diary(hub);
         diary.counts.bytes_in += bytes as u64;
@@ -158,12 +158,12 @@ impl Journal {
         }
     }
 
-    /// A child here stands still: its state is taken elsewhere.
+    /// Records that a local child was frozen for a handover.
     pub(super) fn paused(&mut self, now: Time, hub: &HubId, sequence: u64) {
         self.diary(hub).paused.insert(sequence, now);
     }
 
-    /// A child here goes on, or ends since its successor does.
+    /// Records the length of a handover pause, when the frozen child resumes or is stopped.
     pub(super) fn resumed(&mut self, now: Time, children: &Children, id: &HubId, sequence: u64) {
         let Some(diary) = self.hubs.get_mut(id) else { return };
         if let Some(since) = diary.paused.remove(&sequence)
@@ -173,28 +173,28 @@ impl Journal {
         }
     }
 
-    /// A child runs here that ran there.
+    /// Records that a child has moved to this node from `from`.
     pub(super) fn came(&mut self, now: Time, hub: &HubId, from: NodeId) {
         let diary = self.diary(hub);
         diary.counts.came += 1;
         diary.moves(now).came(now, from);
     }
 
-    /// A child is declared no more, and runs nowhere.
+    /// Forgets a child that is no longer declared or running.
     pub(super) fn forget(&mut self, hub: &HubId, child: &ChildId) {
         if let Some(diary) = self.hubs.get_mut(hub) {
             diary.failing.forget(child);
         }
     }
 
-    /// This node takes part in a hub no more.
+    /// Logs the unfinished moves of a hub that this node has left, and forgets the hub.
     pub(super) fn close(&mut self, hub: &HubId) {
         if let Some(moving) = self.hubs.remove(hub).and_then(|diary| diary.moving) {
             let _ = moving.log(hub);
         }
     }
 
-    /// More waits for a peer than there is room for.
+    /// Logs that the send queue to `peer` has overflowed.
     pub(super) fn congested(&mut self, now: Time, peer: &Member) {
         self.slow.retain(|_, trouble| !trouble.is_past(now));
         if let Some(times) = self.slow.entry(peer.node.clone()).or_default().happened(now) {
@@ -202,14 +202,14 @@ impl Journal {
         }
     }
 
-    /// A peer has been sent what waited.
+    /// Logs that the congested send queue to `peer` has drained.
     pub(super) fn drained(&mut self, now: Time, peer: &Member) {
         if let Some(lasted) = self.slow.get_mut(&peer.node).and_then(|trouble| trouble.over(now)) {
             tracing::info!(%peer, seconds = seconds(lasted), "the peer keeps up again");
         }
     }
 
-    /// Logs what has come to its end meanwhile.
+    /// Logs the moves that have finished and the children that have recovered since the last check.
     pub(super) fn look(&mut self, now: Time, node: &Node, children: &Children) {
         if now.since(self.looked) < LOOKS {
             return;
@@ -227,7 +227,7 @@ impl Journal {
         }
     }
 
-    /// The node ends: what is under way is logged as far as it has come.
+    /// Logs the unfinished moves when the node shuts down.
     pub(super) fn finish(&mut self) {
         while let Some((hub, diary)) = self.hubs.pop_first() {
             if let Some(moving) = diary.moving {
@@ -243,13 +243,13 @@ impl Journal {
 }
 
 impl HubLog {
-    /// The moves that are under way.
+    /// The current batch of moves. Starts one if there is none.
     fn moves(&mut self, now: Time) -> &mut Moving {
         self.moving.get_or_insert_with(|| Moving::new(now))
     }
 }
 
-/// A member owns children no more: it is gone, or gives them away.
+/// Logs that a member no longer owns children: it has left the view, or is moving them to others.
 fn gone(hub: &Hub, node: &Member) {
     let (id, view) = (&hub.config().id, hub.view());
     let (name, nodes) = (&node.node, view.len());
@@ -260,7 +260,7 @@ fn gone(hub: &Hub, node: &Member) {
     }
 }
 
-/// With as much precision as anybody reads.
+/// Converts to seconds, rounded to milliseconds for the log.
 fn seconds(span: Duration) -> f64 {
     (span.as_secs_f64() * 1_000.0).round() / 1_000.0
 }

@@ -1,4 +1,4 @@
-//! Children that come to this node and go from it: one line for all that a change of the nodes, or an operator, has moved.
+//! Logs the moves to and from this node: one line for all moves that a membership change or an operator caused.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -9,21 +9,21 @@ use process_hub_core::{Hub, Time};
 
 use super::seconds;
 
-/// For how long nothing may have moved, where nothing is left to be moved here: other nodes may be about to send more.
+/// A batch ends after this long without a move, if the hub has settled. Other nodes may be about to send more children.
 const REST: Duration = Duration::from_secs(1);
-/// The same where something is left, such as a child that cannot be started.
+/// A batch ends after this long without a move even if the hub has not settled, as when a child cannot start.
 const LONG_REST: Duration = Duration::from_secs(10);
 
-/// Moves that belong together.
+/// A batch of moves that share one log line.
 #[derive(Debug)]
 pub(super) struct Moving {
     began: Time,
     last: Time,
     came: BTreeMap<NodeId, usize>,
     went: BTreeMap<NodeId, usize>,
-    /// Children that came up here meanwhile.
+    /// Children that started on this node during the batch.
     pub(super) started: usize,
-    /// Children here that were given the state of the copy before.
+    /// Local children that received their predecessor's state.
     pub(super) with_state: usize,
 }
 
@@ -47,14 +47,14 @@ impl Moving {
         rest >= LONG_REST || rest >= REST && hub.is_settled() && hub.starting_len() == 0
     }
 
-    /// One line, if anything has moved at all: then, how long that took.
+    /// Logs the batch and returns its duration, unless no child has moved.
     pub(super) fn log(&self, hub: &HubId) -> Option<Duration> {
         if self.came.is_empty() && self.went.is_empty() {
             return None;
         }
         let (from, to) = (listed(&self.came), listed(&self.went));
         let (came, went): (usize, usize) = (self.came.values().sum(), self.went.values().sum());
-        // A node that has just joined has not heard of all that ran elsewhere until then.
+        // A node that has just joined does not know where all its new children ran before. Count those separately.
         let others = self.started.saturating_sub(came);
         let took = self.last.since(self.began);
         let (with_state, seconds) = (self.with_state, seconds(took));
@@ -63,7 +63,7 @@ impl Moving {
     }
 }
 
-/// `12 n2, 7 n3`; nothing where there are none.
+/// Formats counts per node, like `12 n2, 7 n3`. `None` if there are none.
 fn listed(nodes: &BTreeMap<NodeId, usize>) -> Option<String> {
     let mut text = String::new();
     for (node, count) in nodes {
