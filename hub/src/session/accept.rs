@@ -27,13 +27,13 @@ use crate::shared::NodeShared;
 use crate::transport::{Listener, Peer, Transport};
 use crate::wait::{unless, within};
 
-/// How long to wait after a connection could not be accepted: the cause (descriptors, memory) needs time to pass.
+/// The pause after a failed accept. Its cause, such as a lack of descriptors or memory, needs time to pass.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Complaints that are remembered.
+/// The most pairs of address and failure reason that are tracked for logging.
 const COMPLAINTS: usize = 256;
 
-/// What every link of a node is made with.
+/// The state that all links of a node share.
 pub(crate) struct Links<R, T> {
     pub(crate) runtime: R,
     pub(crate) transport: T,
@@ -43,11 +43,11 @@ pub(crate) struct Links<R, T> {
     pub(crate) news: SessionEventSender,
     pub(crate) addresses: Addresses,
     next: AtomicU64,
-    // What was complained about, by address: dials are repeated for ever, complaints are not.
+    // Log back-off per address and reason: dials repeat forever, and must not flood the log.
     complaints: Mutex<BTreeMap<(Addr, String), Trouble>>,
 }
 
-/// Dropped to end the accepting of links.
+/// Dropping this stops the accept loop.
 pub(crate) type Stop = oneshot::Sender<()>;
 
 impl<R: Runtime, T: Transport> Links<R, T> {
@@ -77,7 +77,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
         self.runtime.now()
     }
 
-    /// Logs why there is no link with an address, each reason at growing intervals.
+    /// Logs why a link with `addr` failed. Repeats of the same reason are warned about at growing intervals.
     pub(crate) fn log_link_failure(&self, addr: &Addr, what: &str, why: &str) {
         match self.news(addr, why) {
             Some(times) => tracing::warn!(%addr, why, times, "{what}"),
@@ -85,20 +85,21 @@ impl<R: Runtime, T: Transport> Links<R, T> {
         }
     }
 
-    /// Logs that the programs at both ends cannot speak with each other, which no setting mends.
+    /// Logs that the two nodes have no protocol version in common, which no setting can fix.
     pub(crate) fn log_incompatible(&self, addr: &Addr, why: &HandshakeError) {
         if self.news(addr, &why.to_string()).is_some() {
             tracing::error!(%addr, %why, "a node there runs another version of the program: the two do not form one cluster");
         }
     }
 
-    /// Logs why somebody who dialled is no peer. Its port is another one each time.
+    /// Logs why an incoming connection was rejected. Omits the source port, which differs each time.
     fn log_rejected(&self, peer: Peer, why: &str) {
         let from = peer.ip.map_or(peer.addr, |ip| Addr::new(ip.to_string()));
         self.log_link_failure(&from, "a node from there was rejected", why);
     }
 
-    /// How often that has happened, if it is to be said now. Strangers can come from many addresses: what does not fit is no news.
+    /// Counts a failure, and returns the count if it is time to log it. Failures can come from any number of addresses,
+    /// so new ones are not logged while the table is full.
     pub(crate) fn news(&self, addr: &Addr, why: &str) -> Option<u64> {
         let now = self.now();
         let mut complaints = self.complaints.lock().unwrap_or_else(PoisonError::into_inner);
@@ -110,7 +111,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
         complaints.entry(about).or_default().happened(now)
     }
 
-    /// A link to a member that has proved itself; the driver says whether it stays.
+    /// Offers an authenticated link to the driver, and runs it if the driver keeps it.
     pub(crate) async fn keep<S>(&self, stream: S, proved: Proved, dialled: Option<Dialled>)
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -154,7 +155,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
     }
 }
 
-/// Accepts links until `stop` ends, then says so.
+/// Accepts connections until `stop` is dropped, then sends `NotListening` to the driver.
 pub(crate) async fn accept<R: Runtime, T: Transport>(
     links: Arc<Links<R, T>>,
     mut listener: T::Listener,
@@ -193,13 +194,14 @@ pub(crate) async fn accept<R: Runtime, T: Transport>(
     let _ = links.news.send(SessionEvent::NotListening).await;
 }
 
-/// That is no failure of its address, which other nodes may share with a health check.
+/// Handles a connection that closed without sending anything. Its address gets no penalty, because a health check may
+/// share that address with real nodes.
 fn hung_up(peer: &Peer, ticket: &Ticket) {
     ticket.hung_up();
     tracing::debug!(%peer, "an unauthenticated connection closed without sending anything");
 }
 
-/// Lets a stranger prove itself.
+/// Secures and authenticates an incoming connection, then runs the link.
 async fn authenticate_inbound<R: Runtime, T: Transport>(
     links: Arc<Links<R, T>>,
     incoming: T::Incoming,
@@ -214,7 +216,7 @@ async fn authenticate_inbound<R: Runtime, T: Transport>(
         Err(error) => {
             links.node.stats.handshakes_failed.one();
             ticket.failed(links.now());
-            // Whoever shows a certificate is no stranger that has lost its way.
+            // Warn about rejected certificates: they suggest misconfiguration, not a stray connection.
             return match error.kind() {
                 io::ErrorKind::PermissionDenied => links.log_rejected(peer, &error.to_string()),
                 _ => tracing::debug!(%peer, %error, "an incoming stream could not be secured"),
@@ -230,7 +232,7 @@ async fn authenticate_inbound<R: Runtime, T: Transport>(
         }
         Some(Err(Refusal::NotKept)) => tracing::debug!(%peer, "a member keeps another link"),
         Some(Err(Refusal::Silent)) => hung_up(&peer, &ticket),
-        // These have proved themselves. Other processes of their machine need not wait for what they did.
+        // In the next two cases the peer has authenticated. A penalty would only delay other processes on its machine.
         Some(Err(Refusal::Open(OpenError::Handshake(HandshakeError::NameTaken { holder, addr, by })))) => {
             let _ = links.news.send(SessionEvent::NameTaken { holder, addr, by }).await;
         }
@@ -248,7 +250,7 @@ async fn authenticate_inbound<R: Runtime, T: Transport>(
                 Some(Err(Refusal::Open(OpenError::Handshake(why @ HandshakeError::Version { .. })))) => {
                     links.log_incompatible(&peer.ip.map_or(peer.addr, |ip| Addr::new(ip.to_string())), &why);
                 }
-                // It is told no reason, and sends its operator here.
+                // The peer is sent no reason, and its log refers the operator to this node's log.
                 Some(Err(Refusal::Open(OpenError::Handshake(why)))) if why.is_setting() => {
                     links.log_rejected(peer, &why.to_string())
                 }

@@ -1,5 +1,5 @@
-//! Who listens where, as far as links have shown it: a name is looked up again and again, and only those behind it are dialled
-//! that have no link yet.
+//! Tracks which member listens at which address, so that a repeated look-up of a name dials only the nodes that have no
+//! link yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -8,7 +8,7 @@ use process_hub_core::id::{Addr, Member, NodeId};
 
 use crate::session::LinkId;
 
-/// What one node knows of where others listen.
+/// The listening addresses that this node has learned from its links.
 #[derive(Debug)]
 pub(crate) struct Addresses {
     local: NodeId,
@@ -30,19 +30,19 @@ pub(crate) enum Listener {
 }
 
 impl Addresses {
-    /// Where `local` itself is reached is known.
+    /// Creates the table with `own`, the addresses of the `local` node.
     pub(crate) fn new(local: &Member, own: impl IntoIterator<Item = Addr>) -> Self {
         let listeners = own.into_iter().map(|addr| (addr, local.clone())).collect();
         Self { local: local.node.clone(), state: Mutex::new(State { listeners, ..State::default() }) }
     }
 
-    /// `member` answered at `addr`.
+    /// Records that `member` answered at `addr`.
     pub(crate) fn met(&self, addr: &Addr, member: &Member) {
         let mut state = self.state();
         state.listeners.insert(addr.clone(), member.clone());
     }
 
-    /// A link to `member`, which says that it listens at `addr`, is open.
+    /// Records an open link to `member`, which advertises `addr`.
     pub(crate) fn linked(&self, link: LinkId, member: &Member, addr: &Addr) {
         let mut state = self.state();
         state.links.insert(link, member.clone());
@@ -53,11 +53,11 @@ impl Addresses {
         let mut state = self.state();
         let State { links, listeners, .. } = &mut *state;
         links.remove(&link);
-        // Another one may listen there next.
+        // Forget the addresses of members without a link: another node may listen there next.
         listeners.retain(|_, member| member.node == self.local || links.values().any(|linked| linked == member));
     }
 
-    /// Who is known to listen at `addr`, if nobody else can be met there.
+    /// Whether `addr` belongs to this node or to a linked member. `None` if it is worth dialling.
     pub(crate) fn listener(&self, addr: &Addr) -> Option<Listener> {
         let state = self.state();
         let member = state.listeners.get(addr)?;
@@ -71,7 +71,8 @@ impl Addresses {
         !self.state().links.is_empty()
     }
 
-    /// The right to look `addr` up, one at a time: a look-up may take long and cannot always be cancelled.
+    /// Reserves the look-up of `addr`; `None` if one is already running. A look-up may take long, and cannot always be
+    /// cancelled.
     pub(crate) fn look_up(&self, addr: &Addr) -> Option<LookUp<'_>> {
         self.state().looked_up.insert(addr.clone()).then(|| LookUp { addresses: self, addr: addr.clone() })
     }
@@ -81,7 +82,7 @@ impl Addresses {
     }
 }
 
-/// A look-up under way. Dropped when it is over.
+/// Marks a look-up as running until it is dropped.
 #[derive(Debug)]
 pub(crate) struct LookUp<'a> {
     addresses: &'a Addresses,

@@ -1,4 +1,4 @@
-//! The door: how many strangers may stand in it, in all, from one address, and how fast they may come.
+//! Limits on unauthenticated connections ("strangers"): in total, per address, and per second.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -10,14 +10,14 @@ use process_hub_core::Time;
 use crate::options::LinkLimits;
 use crate::transport::Peer;
 
-/// The first wait of an address whose handshake failed; doubles with each further failure.
+/// The back-off of an address after its first failed handshake. It doubles with each further failure.
 const PENALTY: Duration = Duration::from_millis(100);
-/// The longest such wait, and how long a failure is remembered.
+/// The longest back-off, and how long a failure is remembered after its back-off ends.
 const PENALTY_MAX: Duration = Duration::from_secs(10);
-/// Addresses whose failures are remembered.
+/// The most addresses whose failures are remembered.
 const PENALTIES: usize = 1_024;
 
-/// Counts the connections that have not proved themselves.
+/// Counts and limits the connections that have not authenticated yet.
 #[derive(Clone, Debug)]
 pub(crate) struct Admission(Arc<Inner>);
 
@@ -33,17 +33,17 @@ struct State {
     by_ip: HashMap<IpAddr, usize>,
     by_network: HashMap<IpAddr, Share>,
     penalties: HashMap<IpAddr, Penalty>,
-    // Connections that may still come in the second that began at `since`.
+    // The start of the current one-second window, and the connections accepted in it.
     since: Option<Time>,
     accepted: u32,
 }
 
-/// What one network takes up. It leaves half to others: whoever has one address of IPv6 has more than can be counted. That is more
-/// than one address may have, since all nodes of a cluster can be in one network.
+/// One network's use of the limits. A network may use only half of each, because one IPv6 host can use countless
+/// addresses. That is more than one address gets, because a whole cluster may be in one network.
 #[derive(Clone, Copy, Debug, Default)]
 struct Share {
     strangers: usize,
-    /// In the second that began at `since`.
+    /// Connections accepted in the current one-second window.
     accepted: u32,
 }
 
@@ -53,12 +53,12 @@ struct Penalty {
     failures: u32,
 }
 
-/// A stranger's place in the door, given back when dropped.
+/// The slot of one unauthenticated connection. Dropping it frees the slot.
 #[derive(Debug)]
 pub(crate) struct Ticket {
     admission: Admission,
     ip: Option<IpAddr>,
-    /// The second whose rate it was let in by.
+    /// The start of the rate window in which the connection was admitted.
     since: Option<Time>,
 }
 
@@ -67,14 +67,15 @@ impl Admission {
         Self(Arc::new(Inner { limits, state: Mutex::default() }))
     }
 
-    /// A place for a stranger, if there is one.
+    /// Admits a new connection, unless that would exceed a limit.
     pub(crate) fn admit(&self, now: Time, peer: &Peer) -> Option<Ticket> {
-        // Processes of one machine share one address; who can open connections there can do worse.
+        // Loopback is exempt from the limits per address: all local processes share it, and a local attacker could do
+        // worse anyway.
         let ip = peer.ip.filter(|ip| !ip.is_loopback());
         let limits = &self.0.limits;
         let mut state = self.state();
         state.turn(now);
-        // First what is this address's own affair: it must not use up the others' rate.
+        // Check the limits per address first, so that a rejected address does not use up the shared rate.
         if let Some(ip) = ip {
             if state.is_waiting(now, ip) || state.by_ip.get(&ip).copied().unwrap_or_default() >= limits.strangers_per_ip
             {
@@ -100,7 +101,7 @@ impl Admission {
         Some(Ticket { admission: self.clone(), ip, since: state.since })
     }
 
-    /// Whether its address has to wait for the penalty of a failure.
+    /// Whether the peer's address is in back-off after a failed handshake.
     pub(crate) fn is_waiting(&self, now: Time, peer: &Peer) -> bool {
         peer.ip.is_some_and(|ip| self.state().is_waiting(now, ip))
     }
@@ -115,7 +116,7 @@ impl State {
         self.penalties.get(&ip).is_some_and(|penalty| penalty.until > now)
     }
 
-    /// Begins to count anew with each second.
+    /// Starts a new rate window once a second has passed.
     fn turn(&mut self, now: Time) {
         if self.since.is_none_or(|since| now.since(since) >= Duration::from_secs(1)) {
             self.since = Some(now);
@@ -129,7 +130,7 @@ impl State {
 }
 
 impl Ticket {
-    /// This stranger hung up before it said anything, which has cost next to nothing: another one may come in its stead.
+    /// Refunds the rate budget of a connection that closed without sending anything, since it cost almost nothing.
     pub(crate) fn hung_up(&self) {
         let mut state = self.admission.state();
         if state.since != self.since {
@@ -141,7 +142,7 @@ impl Ticket {
         }
     }
 
-    /// Takes note that this stranger's handshake failed: its address waits before it is let in again.
+    /// Records a failed handshake. The address is rejected until its back-off ends.
     pub(crate) fn failed(&self, now: Time) {
         let Some(ip) = self.ip else { return };
         let mut state = self.admission.state();
@@ -212,7 +213,7 @@ mod tests {
         assert_eq!([admitted(0, 1), admitted(10, 2), admitted(20, 3), admitted(1_001, 3)], [true, true, false, true]);
     }
 
-    /// Found by reading: one host with a network of IPv6 to itself came from another address each time, and shut out all others.
+    /// A host with a whole IPv6 network must not shut out others by using a new address for each connection.
     #[test]
     fn a_network_leaves_half_of_the_door_to_others() {
         let from = |network: u16, host: u16| {
@@ -245,7 +246,7 @@ mod tests {
         assert!(admission.admit(at(301), &peer(1)).is_some());
     }
 
-    /// Found by reading: two addresses that connected and hung up, over and over, used up the rate of all others.
+    /// Addresses that repeatedly connect and hang up must not use up the rate of all others.
     #[test]
     fn who_hangs_up_at_once_uses_up_no_rate() {
         let admission = Admission::new(LinkLimits { accepts_per_second: 4, ..LinkLimits::default() });
@@ -259,11 +260,11 @@ mod tests {
         early.iter().for_each(Ticket::hung_up);
         assert!(
             admission.admit(at(1_001), &peer(9)).is_none(),
-            "what was let in a second ago makes no room in this one"
+            "a ticket from the previous second must not be refunded now"
         );
     }
 
-    /// One address that hammers at the door, and waits for its penalty, uses up nobody else's rate.
+    /// An address that keeps connecting during its back-off must not use up the rate of others.
     #[test]
     fn who_waits_for_its_penalty_uses_up_no_rate() {
         let admission = Admission::new(LinkLimits { accepts_per_second: 5, ..LinkLimits::default() });

@@ -1,4 +1,4 @@
-//! Opening links: to the one node at an address, or to all that a name stands for.
+//! Dials links: to the node at an address, or to all nodes that a name resolves to.
 
 use std::io;
 use std::pin::pin;
@@ -22,18 +22,18 @@ use crate::wait::{unless, within};
 
 const NOT_JOINED: &str = "the node there cannot be joined";
 
-/// How often a name to join by is looked up again: its records may come late, and change.
+/// How often a seed's name is resolved again. Its DNS records may appear late, and may change.
 const RESOLVE_PERIOD: Duration = Duration::from_secs(30);
-/// The same while there is no link at all.
+/// The shorter period that applies while this node has no links.
 const RESOLVE_PERIOD_ALONE: Duration = Duration::from_secs(5);
-/// How many addresses of one name are dialled after one look-up. The others have their turn after a later one, or are heard of.
+/// The most addresses dialled per look-up. The rest are dialled after a later look-up, or learned from peers.
 const AT_ONCE: usize = 32;
 
-/// Tries once to open a link to `addr`, and runs it; the driver hears of either outcome. Where `addr` stands for several nodes, the
-/// same holds for each that has no link yet.
+/// Tries once to open a link to `addr`, and runs it. Reports success or failure to the driver. If `addr` resolves to
+/// several nodes, dials each one that has no link yet.
 pub(crate) async fn dial<R: Runtime, T: Transport>(links: Arc<Links<R, T>>, addr: Addr) {
     let Some(looking) = links.addresses.look_up(&addr) else {
-        // Whoever could tell takes its time.
+        // An earlier look-up of this address is still running.
         return links.failed(&addr, DialFailure::Unreachable).await;
     };
     let found = {
@@ -59,8 +59,9 @@ pub(crate) async fn dial<R: Runtime, T: Transport>(links: Arc<Links<R, T>>, addr
 
 const NOT_FOUND: &str = "no connection can be opened to this address";
 
-/// Looks a name to join by up again and again, and opens links to those behind it that have none: nodes that are given one name may
-/// have met in several clusters, or each itself only. Ends with the node, or if it is no name.
+/// Resolves a seed's name periodically, and dials the nodes that have no link yet: nodes that share a seed name may
+/// have formed separate clusters, or found only themselves. Returns when the node ends, or if `name` resolves to
+/// itself.
 pub(crate) async fn resolve_periodically<R: Runtime, T: Transport>(links: Arc<Links<R, T>>, name: Addr) {
     loop {
         let wait = if links.addresses.has_link() { RESOLVE_PERIOD } else { RESOLVE_PERIOD_ALONE };
@@ -73,14 +74,14 @@ pub(crate) async fn resolve_periodically<R: Runtime, T: Transport>(links: Arc<Li
         drop(looking);
         match found {
             Ok(found) if found == [name.clone()] => return,
-            // What comes of it is the driver's to know only if it is a link: it has asked for none.
+            // The driver did not request this dial, so failures are not reported to it.
             Ok(found) => drop(reach(&links, &name, found).await),
             Err(error) => drop(links.not_found(&name, &error)),
         }
     }
 }
 
-/// Opens a link to each of those that were found behind `addr`, unless it has one, and runs them. Fails if there is none at all.
+/// Opens and runs a link to each address in `found` that has none yet. Fails if no new link opens.
 async fn reach<R: Runtime, T: Transport>(
     links: &Arc<Links<R, T>>,
     addr: &Addr,
@@ -140,7 +141,8 @@ async fn reach<R: Runtime, T: Transport>(
 
 const ALONE: &str = "the name to join resolves only to this node so far: it is looked up again periodically";
 
-/// Which of several failures says most of a name: that somebody behind it is linked, then whatever leaves it open that somebody is there.
+/// Ranks the failures of a name's addresses; the highest is reported. An existing link ranks first, then the failures
+/// that suggest that a node may be there.
 fn weight(reason: DialFailure) -> u8 {
     match reason {
         DialFailure::Myself => 0,
@@ -151,7 +153,7 @@ fn weight(reason: DialFailure) -> u8 {
     }
 }
 
-/// Opens a stream to `at`, one of the places that `addr` stands for, and has both ends prove themselves.
+/// Connects to `at`, one of the addresses that `addr` resolves to, and runs the handshake.
 async fn open<R: Runtime, T: Transport>(
     links: &Links<R, T>,
     addr: &Addr,
@@ -196,7 +198,7 @@ async fn open<R: Runtime, T: Transport>(
 }
 
 impl<R: Runtime, T: Transport> Links<R, T> {
-    /// Such as a name that nobody knows: it may be misspelt, or its record yet to come.
+    /// Logs a failure to resolve or connect. An unknown name may be misspelt, or its DNS record may not exist yet.
     fn not_found(&self, addr: &Addr, error: &io::Error) -> DialFailure {
         self.log_link_failure(addr, NOT_FOUND, &error.to_string());
         DialFailure::Unreachable

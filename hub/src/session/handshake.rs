@@ -1,4 +1,4 @@
-//! The opening of a link: the core's sans-IO handshake, carried over a stream.
+//! Runs the core's sans-IO handshake over a stream.
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -16,7 +16,7 @@ use crate::runtime::Runtime;
 use crate::shared::NodeShared;
 use crate::transport::Channel;
 
-/// What this node brings into every handshake.
+/// This node's parameters for every handshake.
 #[derive(Debug)]
 pub(crate) struct Credentials {
     cluster: SmolStr,
@@ -27,7 +27,7 @@ pub(crate) struct Credentials {
 }
 
 impl Credentials {
-    /// The first cookie is the current one, the second the one before.
+    /// Takes the first cookie in `options` as the current one, and the second as the previous one.
     pub(crate) fn new(options: &NodeOptions, member: &Member, advertises: &Addr) -> Result<Self, StartNodeError> {
         complaints(&options.cookies).for_each(|complaint| tracing::warn!("{complaint}"));
         let mut cookies = options.cookies.iter().cloned();
@@ -39,7 +39,7 @@ impl Credentials {
         Ok(this)
     }
 
-    /// For one handshake, in the life that the node goes by now.
+    /// The configuration for one handshake. `member` must have the node's current boot.
     fn config(&self, member: &Member, channel: Channel) -> Result<HandshakeConfig, ConfigError> {
         let mut config = HandshakeConfig::new(member.clone(), &self.addr, &self.cluster, &self.current)?;
         config = config.exporter(channel.exporter).versions(self.versions.clone());
@@ -53,7 +53,7 @@ impl Credentials {
     }
 }
 
-/// What an operator should know about a node's cookies.
+/// Warnings about weak or unused cookies.
 fn complaints(cookies: &[wire::Cookie]) -> impl Iterator<Item = &'static str> {
     let weak = cookies.iter().any(wire::Cookie::is_weak);
     let weak = weak.then_some("a cookie of fewer than 32 bytes can be guessed: use 32 random ones beyond loopback");
@@ -63,7 +63,7 @@ fn complaints(cookies: &[wire::Cookie]) -> impl Iterator<Item = &'static str> {
     weak.into_iter().chain(unused)
 }
 
-/// Why there is no link.
+/// Why a handshake failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Refusal {
     #[error(transparent)]
@@ -74,10 +74,10 @@ pub(crate) enum Refusal {
     Stream(#[from] io::Error),
     #[error("the other end closed the stream while the link was being opened")]
     Closed,
-    /// As health checks do.
+    /// The peer closed the stream without sending anything, as health checks do.
     #[error("the other end closed the stream before it sent anything")]
     Silent,
-    /// It has proved itself.
+    /// The peer authenticated, but prefers another link to this node.
     #[error("the other end keeps another link")]
     NotKept,
 }
@@ -94,7 +94,7 @@ pub(crate) async fn initiate<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
     let mut hello = Vec::new();
     let mut opening = Opening::dialled(config, nonce(runtime), &mut hello)?;
     if let Err(unsent) = send(stream, &hello).await {
-        // The other end may have said why before it hung up.
+        // The peer may have sent a reason, such as a TLS alert, before it closed the stream.
         return match receive(stream).await {
             Err(Refusal::Stream(why)) => Err(why.into()),
             _ => Err(unsent.into()),

@@ -1,4 +1,4 @@
-//! Signs of life on a link while the driver does not get to it.
+//! Keep-alives that a link's writer sends while the driver is too busy to send them.
 
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -7,15 +7,17 @@ use process_hub_core::Time;
 
 use crate::runtime::{BoxFuture, Runtime};
 
-/// For how long a link says by itself that its node lives. The driver may take that long over one step; one that takes longer stands still.
+/// For how long the writer sends keep-alives in the driver's place. One step of the driver may take this long; after
+/// that the driver counts as stuck.
 const ALONE: Duration = Duration::from_secs(10);
 
-/// Tells a link's writer when to send a keep-alive by itself: the driver sends one in each period unless it is late.
+/// The timer for a writer's own keep-alives. The driver normally sends one per period, so it fires only if the driver
+/// is late.
 pub(crate) struct Idle<R> {
     runtime: R,
-    /// How long the driver may be silent.
+    /// How long the link may be idle before the writer sends a keep-alive.
     period: Duration,
-    /// When the driver last had something to send, and when anything was last sent.
+    /// When the driver last sent a message (`driven`), and when the link last sent any (`sent`).
     driven: Time,
     sent: Time,
     sleep: BoxFuture<()>,
@@ -28,7 +30,7 @@ impl<R: Runtime> Idle<R> {
         Self { runtime: runtime.clone(), period, driven: now, sent: now, sleep }
     }
 
-    /// The driver had something to send.
+    /// Records that the driver has sent a message, which restarts the timer.
     pub(crate) fn is_over(&mut self) {
         self.driven = self.runtime.now();
         self.sent = self.driven;
@@ -61,7 +63,7 @@ mod tests {
 
     const PERIOD: Duration = Duration::from_millis(500);
 
-    /// When keep-alives are due within `span`, in milliseconds from its beginning.
+    /// The times at which keep-alives are due during `span`, in milliseconds from its start.
     async fn due(runtime: &TestRuntime, idle: &mut Idle<TestRuntime>, span: Duration) -> Vec<u64> {
         let began = runtime.now();
         let mut due = Vec::new();

@@ -1,4 +1,4 @@
-//! An authenticated link: messages in through one task, out through another, until either end has had enough.
+//! An authenticated link: one task reads messages and another writes them, until either end closes it.
 
 use std::future::poll_fn;
 use std::io;
@@ -25,12 +25,12 @@ use crate::wait::{unless, within, write_all};
 
 /// Bytes read at a time, and written at a time unless a single message is larger: a probe never waits behind more.
 pub(crate) const CHUNK: usize = 64 << 10;
-/// A write buffer that has grown beyond this is given back.
+/// A write buffer that has grown beyond this size is shrunk again.
 const BUFFER: usize = 256 << 10;
-/// How long a link that was closed here still reads what the peer sends, until that closes it, too.
+/// How long a link that this node has closed keeps reading, while it waits for the peer to close it too.
 const LINGER: Duration = Duration::from_millis(500);
 
-/// What the two tasks of a link know.
+/// The state that a link's reader and writer share.
 pub(crate) struct Link<R> {
     pub(crate) runtime: R,
     pub(crate) node: Arc<NodeShared>,
@@ -45,7 +45,7 @@ pub(crate) struct Link<R> {
 }
 
 impl<R: Runtime> Link<R> {
-    /// Carries messages until the link ends, and tells the driver how it ended. `frames` holds what had arrived beyond
+    /// Runs the link until it ends, and reports the reason to the driver. `frames` holds the bytes that arrived after
     /// the handshake.
     pub(crate) async fn run<S>(self, stream: S, frames: FrameReader)
     where
@@ -68,7 +68,7 @@ impl<R: Runtime> Link<R> {
         let _ = this.news.send(news).await;
     }
 
-    /// Reads until the stream ends or makes no sense; says which.
+    /// Reads until the stream ends or a frame is invalid. Returns the reason.
     async fn read<S: AsyncRead>(&self, mut stream: ReadHalf<S>, mut frames: FrameReader) -> SmolStr {
         let mut chunk = vec![0; CHUNK].into_boxed_slice();
         loop {
@@ -90,7 +90,7 @@ impl<R: Runtime> Link<R> {
                     self.node.stats.bytes_received.add(count as u64);
                     frames.push(&chunk[..count]);
                 }
-                // What a process that was killed leaves of a stream inside TLS.
+                // A killed peer leaves its TLS stream without a proper close.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
                     return SmolStr::new_static("closed there");
                 }
@@ -99,10 +99,10 @@ impl<R: Runtime> Link<R> {
         }
     }
 
-    /// Hands messages to the driver, once it has room for them; false if it has ended.
+    /// Sends messages to the driver, and waits for room if necessary. Returns false if the driver has ended.
     async fn report(&self, mut messages: Vec<Packet>) -> bool {
         if self.urgent.extract_urgent(&mut messages) {
-            // Where there is no room the driver is at work, and looks at what is urgent by itself.
+            // If the channel is full, the driver is busy and checks for urgent messages anyway.
             let _ = self.news.try_send(SessionEvent::Urgent);
         }
         if messages.is_empty() {
@@ -116,7 +116,7 @@ impl<R: Runtime> Link<R> {
         taken.is_ok()
     }
 
-    /// Every whole message that has arrived.
+    /// Decodes all complete frames that have arrived.
     fn decode(&self, frames: &mut FrameReader) -> Result<Vec<Packet>, SmolStr> {
         let mut messages = Vec::new();
         while let Some(payload) = frames.next().map_err(|error| format_smolstr!("bad frame: {error}"))? {
@@ -126,8 +126,8 @@ impl<R: Runtime> Link<R> {
         Ok(messages)
     }
 
-    /// Writes what the outbox holds until it is closed, the stream fails, or the reader has gone. The end of `ended`
-    /// ends the reader; what is sent through it says why, where it was not asked for.
+    /// Writes the outbox's messages until it is closed, the stream fails, or the reader ends. Completing `ended` stops
+    /// the reader, and carries the reason if the write failed.
     async fn write<S: AsyncWrite>(
         self: Arc<Self>,
         mut stream: WriteHalf<S>,
@@ -135,11 +135,11 @@ impl<R: Runtime> Link<R> {
         ended: oneshot::Sender<Option<SmolStr>>,
     ) {
         let Ok(result) = unless(&mut reader, self.write_all(&mut stream)).await else { return };
-        // A peer that reads nothing must not keep this task.
+        // Use a timeout, so that a peer that does not read cannot keep this task alive.
         let closed = within(&self.runtime, self.write_timeout, stream.shutdown()).await;
         if result.is_ok() && matches!(closed, Some(Ok(()))) {
-            // Something unread in a socket that is closed has it reset, and what the peer has yet to be sent is lost
-            // (RFC 1122, 4.2.2.13): the last words of a node that leaves.
+            // Closing a socket with unread data resets it and discards unsent data (RFC 1122, 4.2.2.13), such as the
+            // last messages of a leaving node. So keep reading for a while.
             let _ = within(&self.runtime, LINGER, reader).await;
         }
         let why = result.err().map(|error| match error.kind() {
@@ -172,7 +172,7 @@ impl<R: Runtime> Link<R> {
         }
     }
 
-    /// What is to be written next: what the driver has sent, or a sign of life if it does not get to that.
+    /// Takes the next messages to write: those that the driver has queued, or a keep-alive if the driver is late.
     fn poll_work(&self, cx: &mut Context<'_>, idle: &mut Idle<R>, messages: &mut Vec<Packet>) -> Poll<Work> {
         let work = self.outbox.poll_take(cx, CHUNK, messages);
         if work.is_ready() {
@@ -190,7 +190,7 @@ impl<R: Runtime> Link<R> {
     fn encode(&self, messages: &mut Vec<Packet>, buffer: &mut Vec<u8>, unsent: &mut Trouble) {
         self.node.stats.frames_sent.add(messages.len() as u64);
         for message in messages.drain(..) {
-            // The core sends it again and again.
+            // The core keeps resending a message that cannot be encoded, so limit the log rate.
             if let Err(error) = message.encode_frame(self.version, buffer)
                 && let Some(times) = unsent.happened(self.runtime.now())
             {

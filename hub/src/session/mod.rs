@@ -1,7 +1,7 @@
 //! Links to other nodes: opened or accepted, authenticated, then framed messages both ways.
 //!
-//! A link is a task that reads and a task that writes. The driver alone decides which links stay; what happens on
-//! them reaches it as [`SessionEvent`], in order for each link.
+//! A link has a reader task and a writer task. Only the driver decides which links are kept. It receives each link's
+//! [`SessionEvent`]s in order.
 
 mod accept;
 mod addresses;
@@ -31,22 +31,22 @@ pub(crate) use crate::session::accept::{Links, Stop, accept};
 pub(crate) use crate::session::dial::{dial, resolve_periodically};
 pub(crate) use crate::session::handshake::Credentials;
 
-/// What the links tell the driver.
+/// An event that a link sends to the driver.
 #[derive(Debug)]
 pub(crate) enum SessionEvent {
-    /// A link is authenticated and waits for the driver's word whether it is to be kept.
+    /// A link is authenticated, and waits for the driver to decide whether to keep it.
     Opened(Opened),
     /// Messages arrived.
     Messages { link: LinkId, from: Member, messages: Vec<Packet> },
-    /// Urgent messages arrived: they lie with the link.
+    /// Urgent messages arrived, and wait in the link's [`Urgent`] queue.
     Urgent,
-    /// The congested outbox of the link to this member has come below its low mark.
+    /// The congested outbox of the link to this member has fallen below its low-water mark.
     Drained { link: LinkId, member: Member },
     /// The link is closed.
     Lost { link: LinkId, member: Member, why: SmolStr },
-    /// A dial gave no link.
+    /// A dial failed.
     Failed { addr: Addr, reason: DialFailure },
-    /// `by` refuses this node: its name is that of `holder`, which is reached at `addr`.
+    /// `by` rejects this node, because `holder` at `addr` already has its name.
     NameTaken { holder: Member, addr: Addr, by: Member },
     /// No more connections are accepted.
     NotListening,
@@ -59,32 +59,32 @@ pub(crate) struct Opened {
     pub(crate) member: Member,
     /// Where the member can be reached.
     pub(crate) addr: Addr,
-    /// The highest boot the member knows of our name.
+    /// The highest boot of this node that the member knows.
     pub(crate) known: Option<Boot>,
     /// The protocol version of the link.
     pub(crate) version: u16,
-    /// How we came to dial; `None` if the member dialled us.
+    /// The addresses that this node dialled; `None` if the member opened the link.
     pub(crate) dialled: Option<Dialled>,
     pub(crate) outbox: Arc<Outbox>,
     pub(crate) urgent: Arc<Urgent>,
     pub(crate) keep: oneshot::Sender<bool>,
 }
 
-/// A dial that was answered.
+/// The addresses of a successful dial.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Dialled {
-    /// The address that was asked for.
+    /// The address that the dial was requested for.
     pub(crate) asked: Addr,
-    /// One of those that it stands for: itself, unless it is a name.
+    /// The address that answered. It differs from `asked` if that is a name that resolves to other addresses.
     pub(crate) at: Addr,
 }
 
 impl Dialled {
-    /// Whether nobody has asked for this very member: a link to it that is open already serves as well.
+    /// Whether the member was found by resolving a name, not dialled directly. An existing link to it then suffices.
     pub(crate) fn is_chance(&self) -> bool {
         self.asked != self.at
     }
 }
 
-/// To the driver from the links: bounded, so that a driver that is behind slows the peers down.
+/// The channel from links to the driver. It is bounded, so that a busy driver slows its peers down.
 pub(crate) type SessionEventSender = mpsc::Sender<SessionEvent>;

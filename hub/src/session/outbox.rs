@@ -26,23 +26,23 @@ struct State {
     waker: Option<Waker>,
 }
 
-/// What a writer is to do next.
+/// The next action of a link's writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Work {
-    /// Write what was taken. `drained` says that a congested outbox has just come below its low mark.
+    /// Write the dequeued messages. `drained` is true if a congested outbox has just fallen below its low-water mark.
     Write { drained: bool },
     /// Everything was written and the link is to be closed.
     Close,
 }
 
 impl Outbox {
-    /// An outbox that is congested when more than `high` bytes wait.
+    /// Creates an outbox that is congested when more than `high` bytes are queued.
     pub(crate) fn new(high: usize) -> Self {
         let state = State { queue: SendQueue::new(high), closing: false, waker: None };
         Self { state: Mutex::new(state), writer: OnceLock::new() }
     }
 
-    /// Puts a message at the end of its lane. The writer hears of it at the next [`Outbox::flush`].
+    /// Appends a message to its lane. The writer is woken only by the next [`Outbox::flush`].
     pub(crate) fn push(&self, lane: Lane, message: Packet) -> Pushed {
         let mut state = self.state();
         if state.closing { Pushed::Dropped } else { state.queue.enqueue(lane, message) }
@@ -56,7 +56,7 @@ impl Outbox {
         }
     }
 
-    /// The same, but if little waits, the calling task writes it. That never waits.
+    /// Like [`Outbox::flush`], but if few bytes are queued, the calling task writes them itself. Never blocks.
     pub(crate) fn flush_here(&self) {
         let mut state = self.state();
         let (waker, few) = (state.waker.take(), state.queue.bytes() <= FEW_BYTES);
@@ -68,24 +68,24 @@ impl Outbox {
         }
     }
 
-    /// Names the writer that empties it.
+    /// Registers the writer that empties this outbox.
     pub(super) fn attach(&self, writer: &Arc<Writer>) {
         self.writer.get_or_init(|| Arc::downgrade(writer));
     }
 
-    /// About how many bytes wait.
+    /// The approximate number of queued bytes.
     #[cfg(feature = "metrics")]
     pub(crate) fn bytes(&self) -> usize {
         self.state().queue.bytes()
     }
 
-    /// Has the writer close the link once what waits was written; nothing more is taken.
+    /// Makes the writer close the link after it has written the queue. Later messages are dropped.
     pub(crate) fn close(&self) {
         self.state().closing = true;
         self.flush();
     }
 
-    /// Has the writer close the link now; what waits is dropped.
+    /// Drops the queued messages, and makes the writer close the link now.
     pub(crate) fn abort(&self) {
         let mut state = self.state();
         state.queue.clear();

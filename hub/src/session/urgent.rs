@@ -1,25 +1,26 @@
-//! What has arrived on a link and must not wait for its turn among all the rest that the driver has to do.
+//! Urgent incoming messages of a link, such as probes, which bypass the driver's input queue.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use process_hub_core::driver::Packet;
 
-/// Urgent messages that may wait for the driver; further ones come in their turn.
+/// The most urgent messages queued per link. Further ones go through the normal queue.
 const MOST: usize = 256;
 
-/// Filled by the link's reader, emptied by the driver whenever it looks after its links.
+/// The urgent messages of one link. The link's reader adds them, and the driver takes them in each turn.
 #[derive(Debug, Default)]
 pub(crate) struct Urgent {
     messages: Mutex<Vec<Packet>>,
-    /// Whether anything has arrived that the driver does not know of.
+    /// Whether bytes have arrived since the driver last checked.
     heard: AtomicBool,
-    /// Whether the reader waits for the driver to take what it has read: then the peer cannot be heard, and is not silent.
+    /// Whether the reader is waiting for room in the driver's queue. It reads nothing meanwhile, so the peer must not
+    /// count as silent.
     held_up: AtomicBool,
 }
 
 impl Urgent {
-    /// Something has arrived, whatever it is.
+    /// Records that bytes have arrived from the peer.
     pub(crate) fn heard(&self) {
         self.heard.store(true, Ordering::Release);
     }
@@ -29,7 +30,7 @@ impl Urgent {
         self.heard();
     }
 
-    /// Takes the urgent ones out of `messages`; whether there were any.
+    /// Moves the urgent messages out of `messages`, as far as there is room. Returns whether there were any.
     pub(crate) fn extract_urgent(&self, messages: &mut Vec<Packet>) -> bool {
         if !messages.iter().any(Packet::is_urgent) {
             return false;
@@ -44,12 +45,12 @@ impl Urgent {
         true
     }
 
-    /// What is urgent, in the order in which it came.
+    /// Takes the urgent messages, in order of arrival.
     pub(crate) fn take(&self) -> Vec<Packet> {
         std::mem::take(&mut *self.messages.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Whether the peer was heard since this was asked last.
+    /// Whether the peer has sent bytes since the last call, or the reader is waiting for the driver.
     pub(crate) fn was_heard(&self) -> bool {
         self.heard.swap(false, Ordering::AcqRel) | self.held_up.load(Ordering::Acquire)
     }

@@ -1,7 +1,7 @@
 //! The future that writes to a link. Its own task polls it, and the driver may do so in that task's place.
 //!
-//! A lone call so saves a task switch in each direction. On tokio that switch would also wake an idle thread, which costs more than
-//! the write.
+//! That saves a single call one task switch in each direction. On tokio the switch would also wake an idle thread,
+//! which costs more than the write.
 
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Waker};
 use crate::instance::caught;
 use crate::runtime::BoxFuture;
 
-/// `None` once the future has ended.
+/// A link's write future; `None` once it has completed.
 pub(crate) struct Writer(Mutex<Option<BoxFuture<()>>>);
 
 impl Writer {
@@ -18,12 +18,13 @@ impl Writer {
         Arc::new(Self(Mutex::new(Some(future))))
     }
 
-    /// The writer's own task.
+    /// The body of the writer's task.
     pub(crate) async fn run(self: Arc<Self>) {
         poll_fn(|cx| poll(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), cx)).await;
     }
 
-    /// Does here what waking the task would do. Whatever has to wait wakes the task later, through its `waker`.
+    /// Polls the future on the calling task instead of waking the writer's task. If the future has to wait, it wakes
+    /// that task later through `waker`.
     pub(crate) fn poll_for(&self, waker: Waker) {
         let polled = self.0.try_lock().map(|mut future| poll(&mut future, &mut Context::from_waker(&waker)));
         if !matches!(polled, Ok(Poll::Pending)) {
@@ -32,7 +33,7 @@ impl Writer {
     }
 }
 
-/// A panic of the transport ends the link, and never the driver.
+/// Polls the future and catches panics, so that a panic in the transport ends the link, not the driver.
 fn poll(slot: &mut Option<BoxFuture<()>>, cx: &mut Context<'_>) -> Poll<()> {
     let Some(future) = slot else { return Poll::Ready(()) };
     if matches!(caught(|| future.as_mut().poll(cx)), Ok(Poll::Pending)) {
