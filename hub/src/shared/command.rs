@@ -11,46 +11,47 @@ use crate::hooks::{Change, HookError};
 use crate::shared::Hub;
 use crate::wait::unless;
 
-/// What a handle asks of the driver.
+/// A command from a handle to the driver.
 #[derive(Debug)]
 pub(crate) enum Command {
-    /// Something for the core.
+    /// A request for the core.
     Request { request: Request, answer: oneshot::Sender<Reply> },
     /// A call or a cast.
     Message { request: Request, ticket: Option<Ticket>, answer: oneshot::Sender<Reply> },
     /// Save a hub now.
     Save { hub: HubId, answer: oneshot::Sender<Result<(), SaveError>> },
-    /// A new hub on this node.
+    /// Open a new hub on this node.
     Open { hub: Hub, answer: oneshot::Sender<Result<(), crate::error::OpenHubError>> },
-    /// Other handlers of hook events.
+    /// Register or cancel hook handlers.
     Hooks { hub: HubId, change: Change, answer: oneshot::Sender<Result<(), HookError>> },
-    /// Tell the recorder of metrics how things are.
+    /// Report the metrics now.
     #[cfg(feature = "metrics")]
     Measure { answer: oneshot::Sender<()> },
-    /// What would end if this node left all its hubs, or this one.
+    /// List the children that would be lost if this node left `hub`, or all hubs.
     LastCopies { hub: Option<HubId>, answer: oneshot::Sender<Vec<LastCopies>> },
-    /// End everything at once.
+    /// Shut the node down at once.
     Shutdown,
 }
 
-/// Sends a request and waits for its one answer. Once sent, dropping the future changes nothing for the operation.
+/// Sends a request and waits for its reply. Once the request is sent, dropping the future does not cancel it.
 pub(crate) async fn ask(commands: &mpsc::Sender<Command>, request: Request) -> Result<Reply, Closed> {
     answered(commands, submit(commands, request).await?).await
 }
 
-/// What comes of a command. One that was sent at the very moment at which the node ended lies there unread, and is never answered.
+/// Waits for a command's answer, or for the node to end. A command that is sent just as the node ends stays in the
+/// channel, and is never answered.
 pub(crate) async fn answered<T>(
     commands: &mpsc::Sender<Command>,
     mut answer: oneshot::Receiver<T>,
 ) -> Result<T, Closed> {
     match unless(&mut answer, commands.closed()).await {
         Err(answer) => answer.map_err(|_| Closed),
-        // It may have come between the two looks.
+        // The answer may have arrived between the polls of the two futures.
         Ok(()) => answer.try_recv().map_err(|_| Closed),
     }
 }
 
-/// What would end, run nowhere and not come back if this node left all its hubs, or this one, though other nodes stay.
+/// The children that would be lost for good if this node left `hub`, or all hubs, although other nodes stay.
 pub(crate) async fn last_copies(
     commands: &mpsc::Sender<Command>,
     hub: Option<HubId>,
@@ -60,7 +61,7 @@ pub(crate) async fn last_copies(
     answered(commands, last).await
 }
 
-/// Sends a request; its one answer comes through what is returned.
+/// Sends a request, and returns the receiver for its reply.
 pub(crate) async fn submit(
     commands: &mpsc::Sender<Command>,
     request: Request,

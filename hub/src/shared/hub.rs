@@ -33,7 +33,7 @@ use crate::view::ReadView;
 #[derive(Clone)]
 pub struct Hub(pub(crate) Arc<HubShared>);
 
-/// What the handle, the children and the driver share of a hub.
+/// The state of a hub that its handles, its children and the driver share.
 pub(crate) struct HubShared {
     pub(crate) config: HubConfig,
     pub(crate) node: Arc<NodeShared>,
@@ -42,40 +42,40 @@ pub(crate) struct HubShared {
     pub(crate) view: ReadView,
     pub(crate) routes: Routes,
     pub(crate) watchdog: Watchdog,
-    /// Whether the driver opens routes.
+    /// Whether the driver opens direct routes to local children.
     pub(crate) direct: bool,
     pub(crate) on_blocked: OnBlocked,
-    /// By kind.
+    /// For each kind of child, how long a takeover waits for a lost node to return.
     pub(crate) takeover_delays: BTreeMap<&'static str, Duration>,
     pub(crate) events: broadcast::Sender<HubEvent>,
     pub(crate) hooks: Hooks,
     pub(crate) timing: Timing,
-    /// How far this node is with the hub; `None` once the node has ended.
+    /// This node's phase in the hub; `None` once the node has left it or ended.
     pub(crate) phase: watch::Sender<Option<Phase>>,
     /// Whether this node is ready in the hub.
     pub(crate) readiness: watch::Sender<Result<(), NotReady>>,
 }
 
 impl HubShared {
-    /// Tells the driver what happened to an instance; nobody listens any more once the node has ended.
+    /// Sends an instance's report to the driver. The report is dropped if the node has ended.
     pub(crate) fn report(&self, sequence: u64, report: impl Into<Report>) {
         let _ = self.node.reports.send(ChildReport { hub: self.config.id.clone(), sequence, report: report.into() });
     }
 
-    /// The node has left the hub, or has ended.
+    /// Marks the hub as closed and wakes its waiters, because the node has left it or ended.
     pub(crate) fn end(&self) {
         self.publish_readiness(Err(NotReady::Leaving));
         self.phase.send_replace(None);
     }
 
-    /// Tells whoever waits for it whether this node is ready.
+    /// Publishes this node's readiness, if it has changed.
     pub(crate) fn publish_readiness(&self, now: Result<(), NotReady>) {
         if *self.readiness.borrow() != now {
             self.readiness.send_modify(|told| *told = now);
         }
     }
 
-    /// Tells whoever listens.
+    /// Broadcasts an event, if there are subscribers.
     pub(crate) fn emit(&self, event: impl FnOnce() -> HubEvent) {
         if self.events.receiver_count() > 0 {
             // Fails only if the last receiver has just gone.
@@ -84,15 +84,16 @@ impl HubShared {
     }
 }
 
-/// What a node does when an instance still runs after its `stop_timeout`, because it blocks its thread. In both cases the node
-/// logs an error, counts it in `children_blocked`, and shows it in [`Operator::explain`](crate::Operator::explain).
+/// How a node treats an instance that still runs after its `stop_timeout` because it blocks its thread. In both cases
+/// the node logs an error, counts it in `children_blocked`, and shows it in
+/// [`Operator::explain`](crate::Operator::explain).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum OnBlocked {
-    /// Treats it as ended. Its successor starts on time, and may run beside the blocked callback.
+    /// Treats the instance as ended. Its successor starts on time, and may run beside the blocked callback.
     #[default]
     Abandon,
-    /// Waits for its real end. Its stop, and a successor that needs this end, wait as long: perhaps for ever.
+    /// Waits until the instance really ends. The stop request, and any successor that needs this end, may wait forever.
     Wait,
 }
 
@@ -107,13 +108,14 @@ impl Hub {
         &self.0.node.runtime
     }
 
-    /// Its name.
+    /// The hub's name.
     #[must_use]
     pub fn id(&self) -> &HubId {
         &self.0.config.id
     }
 
-    /// The configuration that it was started with. The hub may have other [shared settings](crate::Operator::settings).
+    /// The configuration that the hub was opened with. The [shared settings](crate::Operator::settings) in effect may
+    /// differ.
     #[must_use]
     pub fn config(&self) -> &HubConfig {
         &self.0.config

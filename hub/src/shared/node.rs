@@ -15,23 +15,23 @@ use crate::runtime::AnyRuntime;
 use crate::shared::{ChildReports, Command, HubSlot};
 use crate::stats::Stats;
 
-/// What the handles, the hubs, the links and the driver share of a node.
+/// The state of a node that its handles, hubs, links and driver share.
 pub(crate) struct NodeShared {
-    /// The node in the life that is in its pids.
+    /// The node's name and the boot that it started with, as they appear in its pids.
     pub(crate) member: Member,
-    /// The boot it goes by: above the one in its pids once it was raised.
+    /// The node's current boot. Higher than the one in `member` if the core has raised it.
     pub(crate) boot: AtomicU64,
     pub(crate) cluster: SmolStr,
     pub(crate) listens_at: Addr,
     pub(crate) advertises: Addr,
-    /// Since when this process has gone by its name.
+    /// When this node started.
     pub(crate) started: Time,
-    /// Why it has ended by itself.
+    /// The failure that made the node shut itself down, if any.
     pub(crate) failure: OnceLock<NodeFailure>,
     pub(crate) map_seed: u64,
     pub(crate) mailbox_capacity: usize,
     pub(crate) has_store: bool,
-    /// Each link carries something in each such period.
+    /// The keep-alive period: each link sends at least one message per period.
     pub(crate) keepalive: Duration,
     pub(crate) runtime: AnyRuntime,
     pub(crate) commands: mpsc::Sender<Command>,
@@ -42,7 +42,7 @@ pub(crate) struct NodeShared {
 }
 
 impl NodeShared {
-    /// The member that it is to others at present.
+    /// This node's name and current boot, as its peers know it.
     pub(crate) fn current_member(&self) -> Member {
         Member { node: self.member.node.clone(), boot: Boot(self.boot.load(Ordering::Acquire)) }
     }

@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 
 use crate::instance::deferral::PendingLimit;
 
-/// What an instance's task tells the driver.
+/// A report from an instance's task to the driver.
 #[derive(Debug)]
 pub(crate) struct ChildReport {
     pub(crate) hub: HubId,
@@ -32,6 +32,6 @@ impl From<PendingLimit> for Report {
     }
 }
 
-/// To the driver from the children. Not bounded by itself: an instance reports its start, its end, one deferral at a
-/// time, and one reply a message it was given, and all of these are bounded.
+/// The channel from children to the driver. It needs no bound: an instance reports only its start, its end, one
+/// deferral at a time, and one reply per delivered message.
 pub(crate) type ChildReports = mpsc::UnboundedSender<ChildReport>;
