@@ -11,9 +11,9 @@ use smol_str::SmolStr;
 use crate::child::Child;
 use crate::codec::{self, CodecError};
 
-/// A [`Cast`] without its type.
+/// A type-erased [`Cast`].
 pub(crate) trait AnyCast: Any + Send {
-    /// Encodes the message, which has to follow its child to another node.
+    /// Encodes the message, so that it can follow its child to another node.
     fn encode(self: Box<Self>) -> Result<Bytes, CodecError>;
 }
 
@@ -25,15 +25,16 @@ impl<C: Child> AnyCast for Cast<C> {
     }
 }
 
-/// A [`Call`] without its type.
+/// A type-erased [`Call`].
 pub(crate) trait AnyCall: Any + Send + Sync {
-    /// The instance will not reply. The caller gets its message back unless the instance has taken it.
+    /// Ends the call without a reply. The caller gets its message back unless the instance has taken it.
     fn abort(&self);
-    /// The call takes long: its caller has to watch the deadline.
+    /// Marks the call as slow, so that its caller starts a timer for the deadline.
     fn mark_slow(&self);
 }
 
-/// One allocation for a message and its reply. The message is taken once, by the instance or by the caller: at most once.
+/// A message and its reply, in one allocation. Either the instance takes the message or the caller gets it back, so it
+/// is handled at most once.
 pub(crate) struct Call<C: Child>(Mutex<State<C>>);
 
 struct State<C: Child> {
@@ -64,7 +65,7 @@ impl<C: Child> Call<C> {
         Self(Mutex::new(State { stage: Stage::Queued(message), slow, caller: None }))
     }
 
-    /// The message, unless the call was aborted.
+    /// Takes the message, unless the call was aborted.
     pub(crate) fn take(&self) -> Option<C::Message> {
         let mut state = self.state();
         match mem::replace(&mut state.stage, Stage::Taken) {

@@ -1,8 +1,9 @@
 //! The direct path: from a handle to the mailbox of a child on the same node, without the driver and without encoding.
 //!
-//! The core still decides which instance serves. The driver opens a route after the core has delivered a message to an active
-//! instance, and closes it before that instance is frozen, stopped or given another role. A caller pushes while it holds the
-//! route's lock, so no message arrives once [`Routes::close`] has returned. Without a route, a message goes through the driver.
+//! The core still decides which instance serves. The driver opens a route after the core has delivered a message to an
+//! active instance, and closes it before that instance is frozen, stopped or given another role. A caller pushes while
+//! it holds the route's lock, so no message arrives once [`Routes::close`] has returned. Without a route, a message
+//! goes through the driver.
 
 pub(crate) mod message;
 #[cfg(test)]
@@ -31,7 +32,7 @@ pub(crate) struct Routes {
     until: AtomicU64,
 }
 
-/// A cache line each, so that callers of different children share none.
+/// One shard of the routes. Aligned to a cache line, so that callers on different shards do not contend.
 #[derive(Default)]
 #[repr(align(64))]
 struct Shard {
@@ -47,7 +48,8 @@ struct Route {
     mailbox: Arc<Mailbox>,
 }
 
-/// Goes with a message to the driver. No route to its child opens meanwhile, or the caller's next message could overtake it.
+/// Accompanies a message that goes through the driver. No route to its child opens while the ticket exists, or the
+/// caller's next message could overtake this one.
 #[derive(Debug)]
 pub(crate) struct Ticket {
     _counted: Arc<()>,
@@ -58,9 +60,9 @@ impl Routes {
         Self { seed, shards: (0..SHARDS).map(|_| Shard::default()).collect(), until: AtomicU64::new(0) }
     }
 
-    /// Routes may be used before this time.
+    /// Allows callers to use the routes until `until`.
     pub(crate) fn serve_until(&self, until: Time) {
-        // Every caller reads this line: do not take it from their caches for nothing.
+        // Every caller reads this cache line, so avoid invalidating it with a needless store.
         if self.until.load(Ordering::Relaxed) != until.0 {
             self.until.store(until.0, Ordering::Release);
         }
@@ -85,7 +87,8 @@ impl Routes {
         Some(routes.find_entry(hash, |route| route.id == *id).ok()?.remove().0.sequence)
     }
 
-    /// Runs `push` on the child's mailbox if a route leads there and the child is a `C`. Otherwise hands the message back.
+    /// Runs `push` on the child's mailbox if a route leads there and the child is a `C`. Otherwise hands the message
+    /// back.
     pub(crate) fn send<C: Child, T>(
         &self,
         id: &ChildId,
@@ -105,7 +108,7 @@ impl Routes {
 
     fn shard(&self, id: &ChildId) -> (u64, &Shard) {
         let hash = xxh3_64_with_seed(id.as_str().as_bytes(), self.seed);
-        // The table uses the low bits and the top seven: take others.
+        // The hash table uses the low bits and the top seven, so pick the shard by other bits.
         (hash, &self.shards[(hash >> 32) as usize % SHARDS])
     }
 }

@@ -1,7 +1,7 @@
 //! One timer for all direct calls of a hub.
 //!
-//! A runtime's timer is expensive beside a direct call, and nearly all calls end long before their deadline. So a caller sets
-//! its timer only when the watchdog finds the call unanswered, at most [`PERIOD`] after it was sent.
+//! A runtime's timer is expensive beside a direct call, and nearly all calls end long before their deadline. So a
+//! caller sets its timer only when the watchdog finds the call unanswered, at most [`PERIOD`] after it was sent.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::runtime::AnyRuntime;
 
 pub(crate) const PERIOD: Duration = Duration::from_millis(100);
 
-/// The mailboxes that have received a call since the last round. A task sleeps only while there are any.
+/// The mailboxes that have received a call since the last check. The timer task runs only while there are any.
 #[derive(Default)]
 pub(crate) struct Watchdog(Arc<Mutex<Vec<Arc<Mailbox>>>>);
 
