@@ -1,4 +1,4 @@
-//! The driver's end: steps are encoded as they happen, and given away in blocks.
+//! The driver's side of recording: encodes steps as they happen, and passes them to the sink in blocks.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use process_hub_core::Time;
 use process_hub_core::driver::{Effect, Effects, Fingerprint, Input};
 use process_hub_core::wire::record::{Beginning, RecordedStep};
 
-/// A block is given away at the latest when it has so many bytes.
+/// A block is passed to the sink as soon as it reaches this many bytes.
 const BLOCK: usize = 256 << 10;
 
 /// A piece of a record. The driver emits the beginning once, then steps and gaps.
@@ -15,25 +15,25 @@ const BLOCK: usize = 256 << 10;
 pub enum Piece {
     /// The node's initial state.
     Beginning(Box<Beginning>),
-    /// Steps: their encodings, one after the other.
+    /// Consecutive encoded steps.
     Steps {
-        /// The number of the first one.
+        /// The number of the first step.
         first: u64,
-        /// How many.
+        /// The number of steps.
         count: u32,
-        /// The encodings.
+        /// The encoded steps, concatenated.
         bytes: Vec<u8>,
     },
     /// Steps that were lost.
     Gap {
-        /// The number of the first one.
+        /// The number of the first step.
         first: u64,
-        /// How many.
+        /// The number of steps.
         count: u64,
     },
 }
 
-/// Where a record goes.
+/// The destination of a flight record.
 pub trait RecordSink: Send + Sync + 'static {
     /// Accepts a piece, or returns it if there is no room; its steps are then lost, and a gap follows. The driver calls
     /// this between two steps, so it must not block.
@@ -43,12 +43,12 @@ pub trait RecordSink: Send + Sync + 'static {
     fn put(&self, piece: Piece) -> Result<(), Piece>;
 }
 
-/// A [`RecordSink`] without its type.
+/// A type-erased [`RecordSink`].
 #[derive(Clone)]
 pub struct Sink(Arc<dyn RecordSink>);
 
 impl Sink {
-    /// To be given to [`crate::NodeOptions::record`].
+    /// Wraps a sink for [`crate::NodeOptions::record`].
     pub fn new(sink: impl RecordSink) -> Self {
         Self(Arc::new(sink))
     }
@@ -60,24 +60,24 @@ impl fmt::Debug for Sink {
     }
 }
 
-/// The record of one node, as far as it was not given away.
+/// Encodes one node's steps, and buffers them until they are passed to the sink.
 #[derive(Debug)]
 pub(crate) struct Recorder {
     sink: Sink,
     fingerprint: Fingerprint,
-    /// The number of the step that is next.
+    /// The number of the next step.
     next: u64,
     first: u64,
     count: u32,
     bytes: Vec<u8>,
-    /// Where the step under way begins; none if it is left out.
+    /// The offset of the current step in `bytes`; `None` if that step is not recorded.
     open: Option<usize>,
-    /// Steps that were lost and not told of: the first, and how many.
+    /// Lost steps that the sink has not been notified of: the number of the first, and the count.
     lost: Option<(u64, u64)>,
 }
 
 impl Recorder {
-    /// A record, unless the sink refuses its beginning: without that, nothing is worth anything.
+    /// Starts a record. Returns `None` if the sink rejects the initial state, without which the steps are useless.
     pub(crate) fn begin(sink: Sink, beginning: Beginning) -> Option<Self> {
         if sink.0.put(Piece::Beginning(Box::new(beginning))).is_err() {
             tracing::warn!("nothing is recorded: there is no room for the beginning");
@@ -87,12 +87,12 @@ impl Recorder {
         Some(Self { sink, fingerprint, next: 0, first: 0, count: 0, bytes: Vec::new(), open: None, lost: None })
     }
 
-    /// The node is about to be handed an input.
+    /// Records the input of a step. Call it before the node handles the input.
     pub(crate) fn input(&mut self, now: Time, input: &Input) {
         let start = self.bytes.len();
         self.open = (RecordedStep::open(now, input, &mut self.bytes).is_ok()).then_some(start);
-        // What a caller asked may break the limits that hold for whatever is read. A refused request changes nothing, and
-        // is left out; should it not be refused, it is missing.
+        // A caller's request may exceed the decoder's limits, and is then left out. That is harmless if the core
+        // rejects it, because nothing changes. Otherwise the record gets a gap.
         if let (Input::Request { .. }, Some(start)) = (input, self.open)
             && !RecordedStep::reads_back(&self.bytes[start..])
         {
@@ -101,7 +101,7 @@ impl Recorder {
         }
     }
 
-    /// These are its effects.
+    /// Completes the current step with the hash of its effects.
     pub(crate) fn effects(&mut self, effects: &Effects) {
         if self.open.take().is_none() {
             let refused = effects.len() == 1 && effects.iter().all(|effect| matches!(effect, Effect::Reply { .. }));
@@ -124,7 +124,7 @@ impl Recorder {
         }
     }
 
-    /// Steps from the next one on are missing.
+    /// Marks the next `count` steps as lost.
     fn lose(&mut self, count: u64) {
         self.flush();
         let lost = self.lost.get_or_insert((self.next, 0));
@@ -133,7 +133,7 @@ impl Recorder {
         self.first = self.next;
     }
 
-    /// Gives away what there is.
+    /// Passes any pending gap and the buffered steps to the sink.
     pub(crate) fn flush(&mut self) {
         if let Some((first, count)) = self.lost
             && self.sink.0.put(Piece::Gap { first, count }).is_ok()

@@ -1,4 +1,4 @@
-//! Doing again what a node did.
+//! Replays a flight record on a new node.
 
 use process_hub_core::config::ConfigError;
 use process_hub_core::driver::{Effects, Fingerprint};
@@ -35,9 +35,9 @@ pub enum ReplayError {
         the record was written by another version, or the node does not depend on its inputs alone, which is a bug"
     )]
     Diverged {
-        /// Which step.
+        /// The step's number.
         number: u64,
-        /// When.
+        /// The step's time.
         now: Time,
         /// The recorded hash.
         recorded: u64,
@@ -102,7 +102,7 @@ impl Replay {
     /// Continues with the next file. Steps between it and the previous one count as a gap.
     ///
     /// # Errors
-    /// When it belongs to another node or incarnation.
+    /// When the file belongs to another node or incarnation.
     pub fn go_on(&mut self, head: &Head) -> Result<(), ReplayError> {
         if head.beginning != self.beginning || head.segment < self.next_segment {
             return Err(ReplayError::Mixed);
@@ -112,7 +112,7 @@ impl Replay {
         Ok(())
     }
 
-    /// What stands between the next step and `first` is missing.
+    /// Counts the steps from the next expected one up to `first` as missing.
     fn skip_to(&mut self, first: u64) {
         self.progress.missing += first.saturating_sub(self.next);
         self.next = self.next.max(first);

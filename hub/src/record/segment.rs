@@ -1,7 +1,8 @@
 //! The format of one file of a record.
 //!
-//! A mark and a version, then blocks: the length of what follows, its checksum, and a body that begins with its sort.
-//! The first block is the head; the others hold steps, or say that some are missing. A block is whole or it is refused.
+//! A file starts with magic bytes and versions, followed by blocks. A block has a length, a checksum, and a body whose
+//! first byte is its type. The first block is the header; the others hold steps or gaps. A reader rejects incomplete
+//! blocks.
 
 use std::io::{self, Write};
 
@@ -13,7 +14,7 @@ use crate::blocks::{self, BadBlock};
 
 const MARK: &[u8; 8] = b"PHRECORD";
 const VERSION: u16 = 1;
-/// The mark, the version of this format, and that of what is in it.
+/// The length of the magic bytes, the file format's version and the step encoding's version.
 const PREAMBLE: usize = 12;
 
 const HEAD: u8 = 0;
@@ -33,7 +34,7 @@ pub struct Head {
     pub beginning: Beginning,
 }
 
-/// What a file holds after its head.
+/// An item that follows the file's header.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Recorded {
@@ -41,9 +42,9 @@ pub enum Recorded {
     Step(u64, RecordedStep),
     /// Steps are missing.
     Gap {
-        /// The number of the first one.
+        /// The number of the first step.
         first: u64,
-        /// How many.
+        /// The number of steps.
         count: u64,
     },
 }
@@ -75,7 +76,7 @@ pub enum RecordError {
     Damaged {
         /// Where the block begins.
         at: usize,
-        /// In which way.
+        /// A description of the damage.
         what: &'static str,
     },
     /// A block is intact, but cannot be decoded.
@@ -83,7 +84,7 @@ pub enum RecordError {
     Unreadable {
         /// Where the block begins.
         at: usize,
-        /// Why.
+        /// The decoder's error.
         source: DecodeError,
     },
 }
@@ -119,7 +120,7 @@ impl Head {
         Ok(Self { program, segment, first, beginning })
     }
 
-    /// The incarnation that it records.
+    /// The incarnation that the file records.
     #[must_use]
     pub fn boot(&self) -> Boot {
         self.beginning.boot
@@ -140,10 +141,10 @@ pub struct SegmentWriter<W> {
 }
 
 impl<W: Write> SegmentWriter<W> {
-    /// Begins a file.
+    /// Starts a file by writing its preamble and header.
     ///
     /// # Errors
-    /// When it cannot be written; it may hold a part then.
+    /// When the write fails. The file may then be partly written.
     pub fn begin(mut to: W, head: &Head) -> io::Result<Self> {
         to.write_all(MARK)?;
         to.write_all(&VERSION.to_le_bytes())?;
@@ -155,10 +156,10 @@ impl<W: Write> SegmentWriter<W> {
         Ok(this)
     }
 
-    /// Writes steps: their encodings, one after the other.
+    /// Writes a block of `count` encoded steps, numbered from `first`.
     ///
     /// # Errors
-    /// When they cannot be written; a part of them may be then, which a reader refuses.
+    /// When the write fails. A partial block may remain, which a reader rejects.
     pub fn steps(&mut self, first: u64, count: u32, steps: &[u8]) -> io::Result<()> {
         let mut body = Vec::with_capacity(steps.len() + 13);
         body.push(STEPS);
@@ -168,10 +169,10 @@ impl<W: Write> SegmentWriter<W> {
         self.block(&body)
     }
 
-    /// Writes that steps are missing.
+    /// Writes a gap: `count` steps are missing, starting at `first`.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// When the write fails.
     pub fn gap(&mut self, first: u64, count: u64) -> io::Result<()> {
         let mut body = vec![GAP];
         body.extend_from_slice(&first.to_le_bytes());
@@ -184,7 +185,7 @@ impl<W: Write> SegmentWriter<W> {
         Ok(())
     }
 
-    /// How many bytes it has.
+    /// The number of bytes written so far.
     #[must_use]
     pub fn written(&self) -> u64 {
         self.written
@@ -202,7 +203,8 @@ pub struct Segment<'a> {
     bytes: &'a [u8],
     at: usize,
     head: Head,
-    /// What is left of the block that is being read: where it began, the number of the next step, how many, their bytes.
+    /// The rest of the current block: the block's offset, the next step's number, the count of steps left, and their
+    /// bytes.
     block: Option<(usize, u64, u32, &'a [u8])>,
     over: bool,
 }
@@ -211,9 +213,9 @@ impl<'a> Segment<'a> {
     /// Opens the file with this content.
     ///
     /// # Errors
-    /// When it is no record of this version, or its head is damaged.
+    /// When the file is not a record in a readable version, or its header is damaged.
     pub fn open(bytes: &'a [u8]) -> Result<Self, RecordError> {
-        // A writer that was killed as it began the file left a part of what every file begins with.
+        // A writer that was killed early may have left only a prefix of the magic bytes. Such a file counts as torn.
         if !bytes.starts_with(&MARK[..MARK.len().min(bytes.len())]) {
             return Err(RecordError::Mark);
         }
@@ -286,7 +288,7 @@ impl<'a> Segment<'a> {
     }
 }
 
-/// The body of the block at `at`, and where the next one begins; none at the end.
+/// The body of the block at `at`, and the offset of the next block. `None` at the end of the file.
 fn block(bytes: &[u8], at: usize) -> Result<Option<(&[u8], usize)>, RecordError> {
     blocks::read(bytes, at).map_err(|bad| match bad {
         BadBlock::Torn => RecordError::Torn { at },
