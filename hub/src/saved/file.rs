@@ -1,6 +1,6 @@
-//! The format of one file: what one hub of one node has declared.
+//! The format of the file that holds one node's declared children of one hub.
 //!
-//! A mark and versions, then blocks: the head, and one a part, up to the last part.
+//! A file starts with magic bytes and versions, followed by blocks: a header, then one block for each part.
 
 use std::io::{self, Write};
 
@@ -11,10 +11,10 @@ use crate::blocks::{self, BadBlock};
 
 const MARK: &[u8; 8] = b"PHSAVED\0";
 const VERSION: u8 = 1;
-/// The version of the layout of a [`SavedPart`], independent of the wire's. A new layout gets a new number and a new fixture, and
-/// this module goes on reading the old ones.
+/// The version of the layout of a [`SavedPart`], independent of the wire protocol's. A new layout gets a new number and
+/// a new test fixture, and this module must still read the old ones.
 const PARTS: u8 = 4;
-/// The mark, the version of this format, and that of what is in it.
+/// The length of the magic bytes, the file format's version and the part encoding's version.
 const PREAMBLE: usize = 10;
 
 /// The content of a hub's file.
@@ -52,7 +52,7 @@ pub enum SavedFileError {
     Damaged {
         /// Where the block begins.
         at: usize,
-        /// In which way.
+        /// A description of the damage.
         what: &'static str,
     },
     /// A block is intact, but cannot be decoded.
@@ -60,7 +60,7 @@ pub enum SavedFileError {
     Unreadable {
         /// Where the block begins.
         at: usize,
-        /// Why.
+        /// The decoder's error.
         source: DecodeError,
     },
 }
@@ -121,7 +121,7 @@ impl<W: Write> SavedWriter<W> {
     /// Starts a file for a hub of this cluster.
     ///
     /// # Errors
-    /// When it cannot be written; it may hold a part then.
+    /// When the write fails. The file may then be partly written.
     pub fn begin(mut to: W, cluster: &str) -> io::Result<Self> {
         to.write_all(MARK)?;
         to.write_all(&[VERSION, PARTS])?;
@@ -132,7 +132,7 @@ impl<W: Write> SavedWriter<W> {
     /// Writes the next part. After the last one, the file is whole.
     ///
     /// # Errors
-    /// When it cannot be written; some of it may be then, which a reader refuses.
+    /// When the write fails. A partial block may remain, which a reader rejects.
     pub fn part(&mut self, part: &SavedPart) -> io::Result<()> {
         let mut body = Vec::new();
         part.encode(&mut body).map_err(io::Error::other)?;
@@ -157,7 +157,7 @@ mod tests {
 
     use super::*;
 
-    /// A file with eight children in it, of several parts if `large`.
+    /// The parts and the bytes of a file with eight children. It has several parts if `large`.
     fn file(large: bool) -> (Vec<SavedPart>, Vec<u8>) {
         let id = HubId::new("demo").unwrap();
         let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(7) };

@@ -46,12 +46,12 @@ pub enum Outcome {
     Lost,
 }
 
-/// A [`SavedStore`] without its type.
+/// A type-erased [`SavedStore`].
 #[derive(Clone)]
 pub struct Store(pub(crate) Arc<dyn SavedStore>);
 
 impl Store {
-    /// To be given to [`crate::NodeOptions::store`].
+    /// Wraps a store for [`crate::NodeOptions::store`].
     pub fn new(store: impl SavedStore) -> Self {
         Self(Arc::new(store))
     }
