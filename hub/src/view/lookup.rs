@@ -1,4 +1,4 @@
-//! What lookups answer: what was found, and whether it may be out of date.
+//! The results of lookups, each with a flag for whether it may be out of date.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use process_hub_core::id::{ChildId, Pid};
 use process_hub_core::registry::Placement;
 use process_hub_core::spec::ChildSpec;
 
-/// What a node knows of one child.
+/// One child, as this node's registry shows it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ChildLookup {
     /// Its spec, with metadata. `None` if the child was stopped and a copy is still ending.
@@ -19,7 +19,7 @@ pub struct ChildLookup {
     pub stale: bool,
 }
 
-/// Children that run, with their copies, sorted by name. It is used like a slice of them.
+/// Running children with their copies, sorted by name. Dereferences to a slice.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ChildList {
     /// Each child, and its copies, the active one first.

@@ -1,8 +1,8 @@
 //! The read view: a mirror of the registry that any thread reads without asking the driver.
 //!
-//! Only the driver writes. Readers of different children touch different shards. A row names its member through a
-//! cell that the driver marks dead in the moment the member leaves the view, so that no reader is shown an instance of
-//! a member that is gone, however many rows it had.
+//! Only the driver writes. Rows are sharded, so readers rarely contend. Each row refers to its member through a shared
+//! cell, which the driver marks dead when the member leaves the view. That hides all of the member's instances at once,
+//! however many rows it has.
 
 mod lookup;
 
@@ -27,7 +27,7 @@ const SHARDS: usize = 64;
 
 /// The mirror of one hub's registry.
 pub(crate) struct ReadView {
-    // Kept from everybody else, so that ids cannot be chosen to collide.
+    // The hash seed. It is secret, so that ids cannot be chosen to collide.
     seed: u64,
     shards: Box<[RwLock<HashTable<Row>>]>,
     members: RwLock<Arc<[Member]>>,
@@ -35,11 +35,11 @@ pub(crate) struct ReadView {
     /// How many copies of each child are to run.
     wanted: AtomicUsize,
     cells: Mutex<HashMap<Member, Arc<MemberCell>>>,
-    /// How often the hub was locked or unlocked: odd while it has no quorum, so that all of this may be out of date.
+    /// Counts the hub's locks and unlocks. Odd while the hub has no quorum, and the view may be out of date.
     locks: AtomicU64,
     steering: RwLock<Arc<Steering>>,
     settings: RwLock<Arc<SharedSettings>>,
-    /// Members that do not share the hub.
+    /// Members that cannot share the hub because their settings conflict.
     mismatches: RwLock<Arc<[Mismatch]>>,
     /// The highest protocol version of each member.
     protocols: RwLock<Arc<BTreeMap<NodeId, u16>>>,
@@ -55,21 +55,21 @@ struct Placed {
     member: Arc<MemberCell>,
     sequence: u64,
     counter: u64,
-    // Nearly always the member itself; then nothing is kept.
+    // The token's issuer. `None` in the usual case that it is `member` itself.
     issuer: Option<Box<Member>>,
     lineage: u32,
     role: Role,
-    /// It runs there no more, and no other copy has taken its place yet. Readers do not see it.
+    /// The copy has ended, and no other has replaced it yet. Hidden from readers.
     gone: bool,
-    /// It belongs to an earlier start of this name, so it is no predecessor.
+    /// The copy belongs to an earlier start of this child id, so it does not count as a predecessor.
     former: bool,
 }
 
-/// A member as rows refer to it. Once dead it stays dead: a member that returns gets a new one.
+/// A member, shared by the rows of its copies. A dead cell stays dead: a member that returns gets a new one.
 struct MemberCell {
     member: Member,
     alive: AtomicBool,
-    /// How many copies run there. A count on demand would lock out the driver, shard by shard, for as long as it takes to read all rows.
+    /// The number of copies on the member. Counting on demand would block the driver while all rows are read.
     copies: AtomicUsize,
 }
 
@@ -92,8 +92,8 @@ impl ReadView {
 
     // ---- writing: the driver
 
-    /// Whether the hub is locked from here on. What a locked hub knows is put in after this says that it is locked, and what
-    /// it knows once it is unlocked before this says so: then no answer lacks its mark.
+    /// Sets whether the hub is locked. The driver locks before it writes a locked hub's rows, and unlocks only after it
+    /// has written the fresh ones, so that every stale result is flagged.
     pub(crate) fn lock(&self, locked: bool) {
         let locks = self.locks.load(Ordering::Relaxed);
         if is_odd(locks) != locked {
@@ -101,7 +101,7 @@ impl ReadView {
         }
     }
 
-    /// What operators have said, as of here.
+    /// Mirrors the operators' steering state.
     pub(crate) fn steer(&self, steering: Steering) {
         *self.steering.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(steering);
     }
@@ -110,7 +110,7 @@ impl ReadView {
         *self.settings.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(settings);
     }
 
-    /// The members that do not share the hub, as of here.
+    /// Mirrors the members that cannot share the hub.
     pub(crate) fn set_mismatches(&self, mismatches: Vec<Mismatch>) {
         if *self.mismatches() != *mismatches {
             *self.mismatches.write().unwrap_or_else(PoisonError::into_inner) = mismatches.into();
@@ -121,12 +121,12 @@ impl ReadView {
         *self.protocols.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(protocols);
     }
 
-    /// How many copies of each child are to run from here on.
+    /// Sets how many copies of each child should run.
     pub(crate) fn want(&self, copies: usize) {
         self.wanted.store(copies, Ordering::Relaxed);
     }
 
-    /// Mirrors what the core's registry answers for `id`. If it has come to this node: the one where it ran before.
+    /// Mirrors the core's registry entry for `id`. If the child has just moved to this node, returns its previous node.
     pub(crate) fn apply(&self, id: &ChildId, lookup: Option<Lookup>) -> Option<NodeId> {
         let hash = self.hash(id);
         let row = lookup.map(|lookup| Row {
@@ -159,7 +159,7 @@ impl ReadView {
         None
     }
 
-    /// A copy has gone that may have come and gone between two looks at the registry.
+    /// Remembers an ended copy as a predecessor. It may have started and ended between two updates of its row.
     pub(crate) fn was_on(&self, id: &ChildId, pid: &Pid) {
         let hash = self.hash(id);
         let member = self.cell(pid.member());
@@ -180,8 +180,8 @@ impl ReadView {
         }
     }
 
-    /// Installs the view: from here on, no row of a life other than those of `shown` is shown. (A member whose boot was
-    /// raised goes by another one in `members` than in its pids.)
+    /// Installs a new view, and hides the copies of all incarnations that are not in `shown`. The two lists can differ:
+    /// a member whose boot was raised has the new boot in `members`, but the old one in its pids.
     pub(crate) fn install(&self, members: Vec<Member>, shown: &[Member]) {
         let mut cells = self.cells.lock().unwrap_or_else(PoisonError::into_inner);
         cells.retain(|member, cell| {
@@ -195,7 +195,7 @@ impl ReadView {
         *self.members.write().unwrap_or_else(PoisonError::into_inner) = members.into();
     }
 
-    /// The hub is left: nobody is in it, and nothing is found.
+    /// Removes all members and rows, after this node has left the hub.
     pub(crate) fn close(&self) {
         self.install(Vec::new(), &[]);
         for shard in &self.shards {
@@ -232,7 +232,7 @@ impl ReadView {
         cell
     }
 
-    // ---- reading: anybody
+    // ---- reading: any thread
 
     pub(crate) fn protocols(&self) -> Arc<BTreeMap<NodeId, u16>> {
         self.protocols.read().unwrap_or_else(PoisonError::into_inner).clone()
@@ -279,7 +279,7 @@ impl ReadView {
         found.map(|lookup| marked(lookup, stale))
     }
 
-    /// Running children, those of one member or of all, whose recipe passes `wanted`, sorted by name.
+    /// The running children whose spec passes `wanted`, sorted by name. `only` limits them to one member.
     pub(crate) fn list(&self, only: Option<&Member>, wanted: impl Fn(&ChildSpec) -> bool) -> ChildList {
         let (mut children, stale) = self.marked(|| self.running(only, wanted));
         children.sort_unstable();
@@ -313,8 +313,8 @@ impl ReadView {
         rows.into_iter().map(|(id, lookup)| (id, marked(lookup, stale))).collect()
     }
 
-    /// Reads, and says whether the hub was locked at any moment meanwhile. (Whoever sees a row or a cell that was written
-    /// under a lock sees that lock, too: the one was written after the other.)
+    /// Runs `read`, and also returns whether the hub was locked at any time during it. The driver sets the lock before
+    /// it writes rows or cells, so a reader that sees such a write also sees the lock.
     fn marked<T>(&self, read: impl FnOnce() -> T) -> (T, bool) {
         let before = self.locks.load(Ordering::Acquire);
         let found = read();
@@ -353,7 +353,7 @@ impl ReadView {
     }
 
     fn shard(&self, hash: u64) -> &RwLock<HashTable<Row>> {
-        // The table uses the low bits and the top seven: take others.
+        // The hash table uses the low bits and the top seven, so pick the shard by other bits.
         let shard = usize::try_from(hash >> 32).unwrap_or_default() % SHARDS;
         &self.shards[shard]
     }
@@ -363,7 +363,8 @@ impl ReadView {
     }
 }
 
-/// One row replaces another. The count of a member that has a copy in both is not touched, so no reader sees it flicker.
+/// Updates the members' copy counts when `new` replaces `old`. A member with a copy in both rows is not touched, so
+/// readers never see its count flicker.
 fn recount(old: Option<&Row>, new: Option<&Row>) {
     fn only<'a>(row: Option<&'a Row>, other: Option<&'a Row>) -> impl Iterator<Item = &'a AtomicUsize> {
         let cells = |row: Option<&'a Row>| row.into_iter().flat_map(Row::live).map(|placed| &placed.member);
@@ -389,8 +390,8 @@ impl Row {
         self.placed.iter().any(|placed| placed.node() == node)
     }
 
-    /// Where the copy ran whose place one on this node takes in the next row: one that is gone or, where one is to run, the one that there
-    /// was.
+    /// If `next` adds a copy on `here`, returns the node of the copy that it replaces: a copy that `next` lacks or, if
+    /// only one is wanted, the existing copy.
     fn left_by(&self, next: &Row, here: &NodeId, wanted: usize) -> Option<NodeId> {
         if self.is_on(here) || !next.is_on(here) {
             return None;
@@ -411,7 +412,7 @@ impl Row {
         }
     }
 
-    /// Copies that have gone are remembered until others run in their place.
+    /// Keeps the ended copies of `before` as hidden entries, until other copies replace them.
     fn remember(&mut self, before: &mut Row, wanted: usize) {
         for mut placed in before.placed.drain(..) {
             if self.placed.len() >= wanted {
@@ -426,7 +427,7 @@ impl Row {
 
     fn lookup(&self) -> Option<Lookup> {
         let placements: Vec<_> = self.live().map(Placed::placement).collect();
-        // A row that a gone member alone upheld says nothing any more.
+        // A row without a spec is hidden once its last copy is gone.
         (self.spec.is_some() || !placements.is_empty()).then(|| Lookup { spec: self.spec.clone(), placements })
     }
 }

@@ -1,4 +1,4 @@
-//! What readers see.
+//! Tests of the read view.
 
 use super::*;
 use crate::testing::{member, token};
@@ -47,7 +47,7 @@ fn a_member_that_left_is_never_shown_even_before_its_rows_are_gone() {
     assert_eq!(view.pids(&id("a")).len(), 1);
     assert_eq!(view.pid(&id("b")), None);
     assert_eq!(view.lookup(&id("b")).unwrap().placements, [], "it is still declared");
-    // It returns, and its old rows stay hidden until they are told anew.
+    // The member returns, and its old rows stay hidden until they are applied again.
     view.install(vec![n1.clone(), n2.clone()], &[n1, n2.clone()]);
     assert_eq!(view.pid(&id("b")), None);
     view.apply(&id("b"), lookup("b", &[(&n2, 9)]));
@@ -70,11 +70,11 @@ fn what_is_read_under_a_lock_is_marked() {
     view.lock(true);
     assert!(view.is_locked());
     assert_eq!(marks(), (true, true, true));
-    assert!(view.list(None, |_| false).stale, "nothing found may be out of date, too");
+    assert!(view.list(None, |_| false).stale, "an empty result can be stale, too");
     view.lock(false);
     assert!(!view.is_locked());
     assert_eq!(marks(), (false, false, false));
-    // A lock that begins while something is read, or comes and goes.
+    // A result is also stale if the hub locks during the read, even briefly.
     assert!(view.marked(|| view.lock(true)).1);
     view.lock(false);
     let briefly = || {
@@ -102,14 +102,14 @@ fn a_reader_beside_the_driver_sees_no_row_of_a_locked_hub_without_its_mark() {
             done.store(true, Ordering::Release);
         });
         while !done.load(Ordering::Acquire) {
-            // A list takes long enough for locks to come and go meanwhile.
+            // A listing takes long enough for the hub to lock and unlock meanwhile.
             let seen = view.list(None, |_| true);
             assert!(seen.stale || seen[0].1[0].sequence == 7, "a row of the locked hub, unmarked");
         }
     });
 }
 
-/// From where a child comes to node `n1` as it runs on one set of nodes after the other.
+/// Runs a child on each set of nodes in `steps` in turn, and returns the source of each move to `n1`.
 fn comes_from(wanted: usize, steps: &[&[&str]]) -> Vec<String> {
     let members = ["n1", "n2", "n3"].map(|name| member(name, 1));
     let view = ReadView::new(3, members[0].clone());
@@ -118,7 +118,7 @@ fn comes_from(wanted: usize, steps: &[&[&str]]) -> Vec<String> {
     let apply = |on: &&[&str]| {
         let on: Vec<_> = members.iter().filter(|member| on.contains(&member.node.as_str())).map(|on| (on, 7)).collect();
         let from = view.apply(&id("a"), lookup("a", &on));
-        assert_eq!(view.pids(&id("a")).len(), on.len(), "what is remembered is not shown");
+        assert_eq!(view.pids(&id("a")).len(), on.len(), "ended copies must be hidden");
         from.map(|node| node.to_string())
     };
     steps.iter().filter_map(apply).collect()
@@ -126,7 +126,7 @@ fn comes_from(wanted: usize, steps: &[&[&str]]) -> Vec<String> {
 
 #[test]
 fn it_says_from_where_children_come() {
-    assert_eq!(comes_from(1, &[&[], &["n1"], &[], &["n1"]]), [""; 0], "it was started, and again");
+    assert_eq!(comes_from(1, &[&[], &["n1"], &[], &["n1"]]), [""; 0], "a restart is not a move");
     assert_eq!(comes_from(1, &[&["n2"], &[], &["n1"]]), ["n2"]);
     assert_eq!(
         comes_from(1, &[&["n2"], &["n1", "n2"], &["n1"]]),
@@ -138,7 +138,7 @@ fn it_says_from_where_children_come() {
     assert_eq!(comes_from(2, &[&["n2", "n3"], &["n2"], &["n1", "n2"]]), ["n3"]);
 }
 
-/// Its rows were told and taken back in one step: the registry never showed them.
+/// The copy's row was added and removed within one step, so the read view never had it.
 #[test]
 fn a_copy_that_was_never_seen_to_run_is_known_by_its_end() {
     let (n1, n2) = (member("n1", 1), member("n2", 1));
