@@ -1,4 +1,4 @@
-//! Handlers of hook events: the user's code that a hub runs when something happens in it on this node.
+//! Hook handlers: user code that a hub runs for its events on this node.
 
 mod table;
 mod worker;
@@ -19,13 +19,13 @@ use crate::shared::Hub;
 pub(crate) use table::{Hooks, discard};
 pub(crate) use worker::Queue;
 
-/// How long a handler may take over one event unless it says otherwise.
+/// The default time limit of a handler for one event.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 type Tell = dyn Fn(Hub, HookEvent) -> BoxFuture<()> + Send + Sync;
 type Alter = dyn Fn(Hub, ChildSpec) -> BoxFuture<ChildSpec> + Send + Sync;
 
-/// What a handler does.
+/// A handler's callback.
 #[derive(Clone)]
 pub(crate) enum Act {
     Tell(Arc<Tell>),
@@ -90,7 +90,7 @@ impl HookHandler {
         self
     }
 
-    /// How long it may take for one event before it is aborted. Default 5 s.
+    /// How long the handler may take for one event before it is aborted. Default 5 s.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
@@ -111,11 +111,11 @@ impl fmt::Debug for HookHandler {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HandlerInfo {
-    /// What it handles.
+    /// The kind of event that it handles.
     pub kind: HookKind,
     /// Its id, unique among those of its kind.
     pub id: SmolStr,
-    /// Those of higher priority are run first.
+    /// Its priority. Handlers with a higher one run first.
     pub priority: i32,
 }
 
@@ -123,20 +123,21 @@ pub struct HandlerInfo {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum HookError {
-    /// Some have an id that another handler of the same kind has: none of the group was registered.
+    /// A handler's id is already in use for this kind of event. None of the group was registered.
     #[error("{kind} has a handler `{}` already: cancel it first, or choose another id; none of the group was registered", .ids.join("`, `"))]
     AlreadyRegistered {
         /// The kind of event.
         kind: HookKind,
-        /// Their ids.
+        /// The duplicate ids.
         ids: Vec<SmolStr>,
     },
-    /// An alter handler is for [`HookKind::ChildDataAlter`], and no other handler is: none of the group was registered.
+    /// An alter handler was given for a kind other than [`HookKind::ChildDataAlter`], or a plain handler for that kind.
+    /// None of the group was registered.
     #[error("handler `{id}` cannot handle {kind}: alter handlers are for child_data_alter, and only they are")]
     WrongKind {
         /// The kind of event.
         kind: HookKind,
-        /// Its id.
+        /// The handler's id.
         id: SmolStr,
     },
     /// The node was shut down.
@@ -144,7 +145,7 @@ pub enum HookError {
     Closed(#[from] Closed),
 }
 
-/// What a handle asks the driver to change.
+/// A change to the registered handlers, which a handle sends to the driver.
 #[derive(Debug)]
 pub(crate) enum Change {
     Register(HookKind, Vec<HookHandler>),

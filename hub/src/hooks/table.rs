@@ -1,4 +1,4 @@
-//! Which handlers are registered. Written by the driver alone (and the hub's builder before there is one).
+//! The table of registered handlers. Only the driver writes it, or the hub's builder before the hub is opened.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,14 +13,14 @@ use crate::instance::caught;
 /// The handlers of a hub on this node.
 #[derive(Default)]
 pub(crate) struct Hooks {
-    /// Those of each kind in the order in which they are run.
+    /// The handlers of each kind, in the order in which they run.
     handlers: RwLock<BTreeMap<HookKind, Arc<[HookHandler]>>>,
-    /// One bit for each kind that has any.
+    /// One bit for each kind that has handlers.
     wanted: AtomicU64,
 }
 
 impl Hooks {
-    /// Whether there are handlers of this kind. Costs next to nothing.
+    /// Whether there are handlers of this kind. Costs one atomic load.
     pub(crate) fn wants(&self, kind: HookKind) -> bool {
         self.wanted.load(Ordering::Acquire) & bit(kind) != 0
     }
@@ -73,7 +73,7 @@ impl Hooks {
         Ok(())
     }
 
-    /// The hub has ended. Handlers may hold it, so it would be there for ever with them.
+    /// Drops all handlers when the hub has ended. They may hold a handle to the hub, and that cycle would leak it.
     pub(crate) fn release_handlers(&self) {
         let all = std::mem::take(&mut *self.handlers.write().unwrap_or_else(PoisonError::into_inner));
         self.wanted.store(0, Ordering::Release);
@@ -92,7 +92,7 @@ impl Hooks {
     }
 }
 
-/// Lets go of handlers, perhaps for good: what they drop then is their user's code, and may panic.
+/// Drops handlers and catches panics, because dropping the last reference runs the user's destructors.
 pub(crate) fn discard<T>(handlers: T) {
     let _ = caught(|| drop(handlers));
 }
@@ -138,7 +138,7 @@ mod tests {
         let refused = hooks.change(Change::Register(kind, vec![handler("c", 0), handler("c", 0)]));
         assert_eq!(refused, Err(HookError::AlreadyRegistered { kind, ids: vec!["c".into()] }));
         assert_eq!(ids(&hooks, kind), ["a"]);
-        // Another kind is another matter.
+        // The same id is allowed for another kind.
         hooks.change(Change::Register(HookKind::PreNodeJoin, vec![handler("a", 0)])).unwrap();
         assert_eq!(hooks.list().len(), 2);
     }

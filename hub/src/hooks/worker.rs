@@ -20,28 +20,28 @@ use crate::instance::{caught, yield_now};
 use crate::runtime::BoxFuture;
 use crate::shared::Hub;
 
-/// Events that may wait for slow handlers; beyond, they are dropped and counted.
+/// The most events queued for slow handlers. Further ones are dropped and counted.
 const ROOM: usize = 65_536;
-/// How long the handlers of one recipe have in all, waiting included: the core waits no longer.
+/// The total time for the alter handlers of one spec, queueing included. The core waits no longer.
 const ALTER_LIMIT: Duration = Duration::from_secs(5);
 
-/// One thing to run handlers for.
+/// An event or a spec to run handlers for.
 #[derive(Debug)]
 enum Job {
     Tell(HookEvent),
     Alter { sequence: u64, spec: Arc<ChildSpec>, until: Time },
 }
 
-/// The driver's end of the queue. Handlers end with it, after what is in it.
+/// The driver's end of the job queue. When it is dropped, the worker finishes the queued jobs and ends.
 #[derive(Debug)]
 pub(crate) struct Queue {
     jobs: mpsc::Sender<Job>,
-    /// Something was dropped since it was last half empty.
+    /// Whether a job was dropped since the queue was last half empty.
     is_full: bool,
 }
 
 impl Queue {
-    /// Begins to run the handlers of a hub.
+    /// Spawns the task that runs a hub's handlers.
     pub(crate) fn open(hub: Hub) -> Self {
         let (jobs, waiting) = mpsc::channel(ROOM);
         let runtime = hub.runtime().clone();
@@ -49,7 +49,7 @@ impl Queue {
         Self { jobs, is_full: false }
     }
 
-    /// Has the handlers of an event run, if there are any.
+    /// Queues an event for its handlers, if it has any.
     pub(crate) fn emit(&mut self, hub: &Hub, event: &HookEvent) {
         if !hub.shared().hooks.wants(event.kind()) {
             return;
@@ -58,8 +58,8 @@ impl Queue {
         self.note(hub, is_sent);
     }
 
-    /// Counts what there was no room for, and says so once for each time that it fills up: while it is full, there is room for one more
-    /// now and then.
+    /// Counts a dropped job, and logs once per overflow. An overflow lasts until the queue is half empty, because even
+    /// a full queue accepts a job now and then.
     fn note(&mut self, hub: &Hub, is_sent: bool) {
         if is_sent {
             self.is_full &= self.jobs.capacity() <= ROOM / 2;
@@ -74,7 +74,7 @@ impl Queue {
         }
     }
 
-    /// Has the alter handlers run over a recipe; false if that is not possible now.
+    /// Queues a spec for the alter handlers. Returns false if the queue is full.
     pub(crate) fn alter(&mut self, hub: &Hub, sequence: u64, spec: Arc<ChildSpec>, now: Time) -> bool {
         let is_sent = self.jobs.try_send(Job::Alter { sequence, spec, until: now + ALTER_LIMIT }).is_ok();
         self.note(hub, is_sent);
@@ -82,7 +82,7 @@ impl Queue {
     }
 }
 
-/// The hub whose handlers run; they are let go with the task that runs them, whether it ends or its runtime does.
+/// Releases the hub's handlers when the worker task is dropped, whether it finishes or its runtime shuts down.
 struct Working(Hub);
 
 impl Drop for Working {
@@ -120,8 +120,8 @@ async fn emit(hub: &Hub, event: HookEvent) {
     discard(handlers);
 }
 
-/// What the handlers, one after the other, make of a recipe. One that fails is left out. That there is no time to ask them is said
-/// once, until there is (`is_late`).
+/// Passes a spec through the alter handlers in order, and skips those that fail. `is_late` ensures that a missed
+/// deadline is logged only once, until a handler runs in time again.
 async fn alter(hub: &Hub, declared: Arc<ChildSpec>, until: Time, is_late: &mut bool) -> Arc<ChildSpec> {
     let mut spec = declared;
     let handlers = hub.shared().hooks.of(HookKind::ChildDataAlter);
@@ -154,9 +154,9 @@ async fn alter(hub: &Hub, declared: Arc<ChildSpec>, until: Time, is_late: &mut b
     spec
 }
 
-/// Runs a handler; what kept it from coming to its end, if something did.
+/// Runs a handler. Returns the reason if it panics or exceeds `limit`.
 async fn run<T>(hub: &Hub, limit: Duration, begin: impl FnOnce() -> BoxFuture<T>) -> Result<T, SmolStr> {
-    // Code of the user's that panics is told from code that is slow.
+    // Count panics separately from timeouts.
     let noted = |text: SmolStr| {
         hub.shared().node.stats.hook_handlers_panicked.one();
         text
@@ -170,13 +170,13 @@ async fn run<T>(hub: &Hub, limit: Duration, begin: impl FnOnce() -> BoxFuture<T>
             Err(text) => return Poll::Ready(Err(noted(text))),
             Ok(Poll::Pending) => {}
         }
-        // Most handlers are done at once: only one that waits needs a clock.
+        // Most handlers finish at once, so create the timer only for one that waits.
         let runtime = hub.runtime();
         let sleep = sleep.get_or_insert_with(|| runtime.sleep_until(runtime.now() + limit));
         sleep.as_mut().poll(cx).map(|()| Err(smol_str::format_smolstr!("it took longer than {limit:?}")))
     })
     .await;
-    // What a broken-off handler drops is its own code, too.
+    // Dropping an aborted handler also runs user code, which may panic.
     let dropped = caught(|| drop(future.take())).map_err(noted);
     ended.and_then(|value| dropped.map(|()| value))
 }
