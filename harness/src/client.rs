@@ -26,17 +26,18 @@ const FIRST_ATTEMPT: Duration = Duration::from_millis(250);
 const LONGEST_ATTEMPT: Duration = Duration::from_secs(5);
 
 impl Cluster {
-    /// Runs `count` operations at random times while the faults begin, concurrently, and returns their results in order.
+    /// Runs `count` operations concurrently, at random times in the window in which faults begin. Returns their results
+    /// in order.
     ///
-    /// Each operation gets a number that is unique in the run. Shrinking leaves operations out, so derive what you expect from
-    /// the results, not from `count`.
+    /// Each operation gets a number that is unique in the run. Shrinking leaves operations out, so derive what you
+    /// expect from the results, not from `count`.
     pub async fn workload<T>(&self, count: u64, operation: impl AsyncFn(u64) -> T) -> Vec<T> {
         let first = lock(&self.world.log).operations;
         lock(&self.world.log).operations += count;
         let mut rng = stream(self.world.seed, &format!("workload {first}"));
         let mut times: Vec<_> = (0..count).map(|_| self.plan.operation_time(&mut rng)).collect();
         times.sort();
-        // A workload that begins late gets a window of its own.
+        // Shift the time window for a workload that begins late.
         let origin = self.began().max(self.world.now().saturating_sub(self.plan.window.start));
         let kept = (first..).zip(times).filter(|(number, _)| self.plan.keeps(Drawn::Operation(*number)));
         let operation = &operation;
@@ -44,7 +45,7 @@ impl Cluster {
             .await
     }
 
-    /// A random one of `items`. It depends only on the seed and `key`, so shrinking does not change it.
+    /// Picks a random item. The choice depends only on the seed and `key`, so shrinking does not change it.
     ///
     /// # Panics
     /// When there are no items.
@@ -53,11 +54,11 @@ impl Cluster {
         items[stream(self.world.seed, &format!("pick {key:?}")).random_range(0..items.len())].clone()
     }
 
-    /// Calls a child as a client would: through a random node, and again through the next one until a reply arrives. The
-    /// child may therefore receive the message more than once. Failure reports show the message and the reply.
+    /// Calls a child as a client would: through a random node, and again through the next one until a reply arrives.
+    /// The child may therefore receive the message more than once. Failure reports show the message and the reply.
     ///
     /// # Panics
-    /// When `child` is no valid id, or no reply has arrived two simulated minutes after the last fault.
+    /// When `child` is not a valid id, or no reply has arrived two simulated minutes after the last fault.
     pub async fn call<C: Child<Message: Clone>>(&self, child: &str, message: C::Message) -> C::Reply {
         let id = ChildId::new(child).unwrap_or_else(|error| panic!("cannot call \"{child}\": {error}"));
         lock(&self.world.log).called.insert(id.clone());
@@ -71,12 +72,12 @@ impl Cluster {
             let hub = self.hub(via);
             let first = tried.is_empty();
             tried.push(name(via));
-            // The story has the first attempt and the last.
+            // The failure report lists only the first and the last attempt.
             let note = |text| self.world.log(via, if first { Event::Note(text) } else { Event::Detail(text) });
             note(format!("A caller sends {text} to {child} through {}.", name(via)));
             let mut expired = self.world.sleep(timeout);
             let mut call = pin!(hub.call_within::<C>(Target::Child(id.clone()), message.clone(), timeout));
-            // A paused node does not keep the timeout.
+            // A paused node cannot enforce the timeout, so the caller has a timer too.
             let outcome = poll_fn(|cx| match call.as_mut().poll(cx) {
                 Poll::Ready(outcome) => Poll::Ready(Some(outcome)),
                 Poll::Pending => expired.as_mut().poll(cx).map(|()| None),
@@ -112,8 +113,8 @@ impl Cluster {
         }
     }
 
-    /// Checks that each acknowledged call took effect exactly once. `applied` lists the calls that your children's state or
-    /// database shows, by the same ids. A call that was not acknowledged may be among them, once.
+    /// Checks that each acknowledged call took effect exactly once. `applied` lists the calls that your children's
+    /// state or database shows, by the same ids. A call that was not acknowledged may be among them, once.
     ///
     /// # Panics
     /// When a call was lost or applied twice.
@@ -140,8 +141,8 @@ fn text_of<T: Serialize>(value: &T) -> String {
     serde_json::to_value(value).map_or_else(|_| format!("a `{}`", std::any::type_name::<T>()), |value| spell(&value))
 }
 
-/// Starts each future at its time, which must ascend, and returns their outputs. They are always polled in the same order: that
-/// of their wake-ups can depend on a hash map.
+/// Starts each future at its time and returns all outputs. The times must ascend. The futures are always polled in the
+/// same order, because the order of their wake-ups can depend on a hash map.
 pub(crate) async fn overlap<F: Future>(world: &World, futures: Vec<(Duration, F)>) -> Vec<F::Output> {
     let mut waiting = futures
         .into_iter()

@@ -35,7 +35,7 @@ pub struct Cluster {
     pub(crate) replies: Gate,
 }
 
-// All that changes is behind locks.
+// All mutable state is behind locks.
 impl UnwindSafe for Cluster {}
 impl RefUnwindSafe for Cluster {}
 
@@ -66,7 +66,7 @@ impl Cluster {
         *self.began.get_or_init(|| self.world.now())
     }
 
-    /// How many machines it has.
+    /// The number of machines.
     #[must_use]
     pub fn size(&self) -> usize {
         self.machines.len()
@@ -156,7 +156,7 @@ impl Cluster {
     pub async fn until(&self, what: &str, mut done: impl FnMut() -> bool) {
         let deadline = self.world.now() + TIMEOUT;
         while !done() {
-            // A node that could not start, for example, would never be done.
+            // Fail early: `done` may never become true, for example if a node could not start.
             let failed = lock(&self.world.log).violation.clone();
             if let Some(violation) = failed {
                 self.world.fail(violation.promise, violation.text);
@@ -176,7 +176,7 @@ impl Cluster {
         let complete = |machine: &Arc<Machine>| {
             machine.process().is_none() || machine.running().is_some_and(|it| it.hub.nodes(true).len() == members)
         };
-        // The tasks of a machine that was killed just now end at the next turn.
+        // Let the simulator end the tasks of a machine that was just killed.
         self.sleep(Duration::from_millis(1)).await;
         self.until("all views are complete", || self.machines.iter().all(complete)).await;
     }
@@ -201,7 +201,7 @@ impl Cluster {
         self.machines.iter().filter_map(|machine| machine.running()).collect()
     }
 
-    /// A hash of the nodes' counters, which tells two runs apart.
+    /// A hash of the nodes' counters, used to detect that two runs differ.
     pub(crate) fn tally(&self) -> u64 {
         let stats = self.machines.iter().filter_map(|machine| Some(machine.latest()?.node.stats()));
         let counts = stats.flat_map(|stats| stats.iter().map(|(_, count)| count).collect::<Vec<_>>());

@@ -12,17 +12,19 @@ use crate::log::{Event, spell};
 use crate::platform::name;
 use crate::world::{World, lock};
 
-/// The time that a request takes to the database, and its answer back.
+/// The one-way delay to and from the database.
 const ONE_WAY: Duration = Duration::from_millis(1);
 
-/// A connection to the run's key-value database. Every simulated hub has one as a resource: `ctx.resource::<Database>()`.
+/// A connection to the run's key-value database. Every simulated hub has one as a resource:
+/// `ctx.resource::<Database>()`.
 ///
-/// The database is linearizable and always reachable. A request takes 1 ms and so does its answer, so a node can crash before a
-/// write, or after a write that it has not seen succeed. Values are stored as JSON. Failure reports list the writes.
+/// The database is linearizable and always reachable. A request takes 1 ms and so does its answer, so a node can crash
+/// before a write, or after a write that it has not seen succeed. Values are stored as JSON. Failure reports list the
+/// writes.
 #[derive(Clone, Debug)]
 pub struct Database {
     pub(crate) world: Arc<World>,
-    /// None for the scenario's connection.
+    /// The machine that uses this connection, or `None` for the scenario.
     pub(crate) machine: Option<usize>,
 }
 
@@ -42,7 +44,7 @@ impl Database {
         stored.map(|value| decode(key, value))
     }
 
-    /// Writes a value, whatever is stored.
+    /// Writes a value unconditionally.
     ///
     /// # Panics
     /// When the value has no JSON form.

@@ -3,10 +3,10 @@
 use std::fmt;
 use std::path::PathBuf;
 
-/// The most lines of the story that a report prints. The page has all.
+/// The maximum number of story lines in a printed report. The HTML page has all of them.
 const LINES: usize = 40;
 
-/// What a run must keep.
+/// A property that every run must satisfy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Promise {
@@ -16,7 +16,7 @@ pub enum Promise {
     NoPanic,
     /// After the faults, the nodes form one cluster and answer calls.
     Progress,
-    /// At rest, each child runs once, or as often as its redundancy says.
+    /// At rest, each child runs once, or as often as its redundancy setting requires.
     EachChildOnce,
     /// At rest, all registries are equal and list the instances that really run.
     RegistriesAgree,
@@ -24,7 +24,8 @@ pub enum Promise {
     AnsweredOnce,
     /// No acknowledged call is lost: see [`Cluster::assert_applied_once`](crate::Cluster::assert_applied_once).
     NoCallLost,
-    /// A call takes effect once, however often it is sent: see the same.
+    /// A call takes effect once, however often it is sent: see
+    /// [`Cluster::assert_applied_once`](crate::Cluster::assert_applied_once).
     AppliedOnce,
     /// A seed gives the same run every time.
     Deterministic,
@@ -55,7 +56,7 @@ pub(crate) struct Violation {
 }
 
 impl Violation {
-    /// Whether shrinking may take the two for one failure.
+    /// Whether shrinking may treat both violations as the same failure.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         (self.promise, &self.place) == (other.promise, &other.place)
     }
@@ -69,19 +70,20 @@ pub struct Failure {
     pub seed: u64,
     /// The promise that the run broke.
     pub promise: Promise,
-    /// How it broke it.
+    /// A description of the violation.
     pub message: String,
     /// The file and line of the assertion or panic, if there is one.
     pub place: Option<String>,
     /// How many faults and operations the seed drew.
     pub drawn: usize,
-    /// How many of them are left.
+    /// How many faults and operations are left after shrinking.
     pub events: usize,
-    /// What happened, in sentences that begin with their time.
+    /// The events of the run, as sentences that begin with their time.
     pub story: Vec<String>,
     /// Repeats the run, as the value of `SIM_CASE` or through [`Simulation::case`](crate::Simulation::case).
     pub case: String,
-    /// The page of the run, or why it could not be written. None without [`Simulation::record`](crate::Simulation::record).
+    /// The path of the run's HTML page, or why it could not be written. `None` without
+    /// [`Simulation::record`](crate::Simulation::record).
     pub page: Option<Result<PathBuf, String>>,
 }
 
@@ -120,7 +122,7 @@ impl fmt::Display for Failure {
     }
 }
 
-/// The report, so that `unwrap` prints it.
+/// Formats the full report, so that `unwrap` prints it.
 impl fmt::Debug for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)

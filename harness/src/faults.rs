@@ -35,7 +35,8 @@ pub enum Fault {
     LostReplies,
     /// A node cannot write to its disk.
     FullDisk,
-    /// A node's wall clock jumps by up to an hour, and its monotonic clock drifts within `clock_drift_ppm`, for the rest of the run.
+    /// A node's wall clock jumps by up to an hour, and its monotonic clock drifts within `clock_drift_ppm`, for the
+    /// rest of the run.
     Clock,
     /// An operator drains a node.
     Drain,
@@ -86,7 +87,8 @@ impl Fault {
 
 /// The faults that a simulation draws.
 ///
-/// One node of each run ends only in a [`Fault::PowerLoss`], because no guarantee covers the loss of all nodes that know a child.
+/// In each run, one node goes down only in a [`Fault::PowerLoss`], because no guarantee covers the loss of all nodes
+/// that know a child.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub struct Faults {
@@ -112,7 +114,7 @@ impl Faults {
         Self::only([])
     }
 
-    /// These families.
+    /// Only the given families.
     pub fn only(families: impl IntoIterator<Item = Fault>) -> Self {
         Self { families: families.into_iter().collect(), most: 12, window: millis(500)..millis(5_000) }
     }
@@ -123,14 +125,14 @@ impl Faults {
         self
     }
 
-    /// The most faults in one run. Default 12.
+    /// The maximum number of faults in one run. Default 12.
     pub fn at_most(mut self, faults: usize) -> Self {
         self.most = faults;
         self
     }
 
-    /// When faults and operations begin, counted from the start of the scenario. The default, 0.5 s to 5 s, leaves the scenario
-    /// half a second to start its children.
+    /// When faults and operations begin, counted from the start of the scenario. The default, 0.5 s to 5 s, leaves the
+    /// scenario half a second to start its children.
     ///
     /// # Panics
     /// When the range is empty.
@@ -158,7 +160,7 @@ impl Faults {
             let machine =
                 if family.ends_one_node() { other_than(plan.spared, &mut rng) } else { rng.random_range(0..size) };
             let peer = other_than(machine, &mut rng);
-            // Shorter than failure detection takes, about as long, or longer.
+            // The fault is shorter than failure detection, about as long, or longer.
             let span = [20..500, 500..2_500, 2_500..6_000][rng.random_range(0..3)].clone();
             let span = millis(rng.random_range(span));
             plan.faults.push(Planned { family, at, span, machine, peer, choice: rng.random() });
@@ -193,12 +195,13 @@ pub(crate) enum Drawn {
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) faults: Vec<Planned>,
-    /// The machine that only a power loss ends.
+    /// The machine that goes down only in a power loss.
     pub(crate) spared: usize,
-    /// That of the case. It also varies the nodes that callers use.
+    /// The case's `timing`. It also varies the nodes that callers use.
     pub(crate) timing: u64,
     pub(crate) window: Range<Duration>,
-    /// The events that take place, in order; none for all. The others stay in the plan, because times depend on them.
+    /// The sorted events that take place, or `None` for all. Skipped events stay in the plan, because the times of
+    /// other events depend on them.
     pub(crate) kept: Option<Vec<Drawn>>,
 }
 
@@ -217,7 +220,7 @@ impl Plan {
         rng.random_range(self.window.clone())
     }
 
-    /// A time for an operation. Half of them are in flight when a fault begins.
+    /// Draws a start time for an operation. Half of all operations start just before a fault.
     pub(crate) fn operation_time(&self, rng: &mut ChaCha8Rng) -> Duration {
         if self.faults.is_empty() || rng.random_bool(0.5) {
             return self.any_time(rng);

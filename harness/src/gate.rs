@@ -6,7 +6,7 @@ use std::task::{Context, Poll, Waker};
 
 use crate::world::lock;
 
-/// What closed a gate. Faults overlap, so a gate opens only when every cause has ended.
+/// The reason why a gate is closed. Faults overlap, so a gate opens only when every cause has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Cause {
     Scenario,

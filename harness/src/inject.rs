@@ -1,4 +1,4 @@
-//! Carrying out the faults of a plan.
+//! Injects the faults of a plan.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,8 @@ pub(crate) async fn inject(cluster: &Cluster) {
     complete_rollout(cluster).await;
 }
 
-/// Nodes with different settings may never share a hub, so a change that the test supplied must reach all of them.
+/// Applies the test's upgrade or new settings to the remaining nodes. Nodes with different settings might otherwise
+/// never share a hub.
 async fn complete_rollout(cluster: &Cluster) {
     let any = |has: fn(&Release) -> bool| cluster.machines.iter().any(|machine| has(&lock(&machine.release)));
     let (upgraded, reconfigured) = (any(|it| it.upgraded), any(|it| it.reconfigured));
@@ -54,7 +55,7 @@ async fn redeploy(cluster: &Cluster, machine: &Arc<Machine>, change: Release) {
         release.upgraded |= change.upgraded;
         release.reconfigured |= change.reconfigured;
     }
-    // It fails when another fault ends the node meanwhile. That fault restarts it.
+    // The leave fails if another fault kills the node meanwhile. That fault then restarts the node.
     let _ = running.node.leave(LEAVE).await;
     if !running.process.is_killed() {
         say("restarts");

@@ -1,4 +1,4 @@
-//! What must hold of a cluster at rest.
+//! The invariants of a cluster at rest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -17,19 +17,19 @@ use crate::world::lock;
 const STEP: Duration = Duration::from_millis(100);
 /// For how many steps in a row the registry must stay the same.
 const STABLE: u32 = 3;
-/// Children may keep starting and ending by themselves. After this long, one moment at which all holds is enough.
+/// Children may keep starting and ending by themselves. After this long, a single successful check is enough.
 const BUSY: Duration = Duration::from_secs(20);
 
 type Registry = BTreeMap<ChildId, ChildLookup>;
 type Verdict<T = ()> = Result<T, (Promise, String)>;
 
 impl Cluster {
-    /// Waits until the drawn faults are over and the cluster is at rest: the nodes share one view and one registry, the registry
-    /// lists the instances that really run, and each child has the configured number of them. Nodes that the scenario ended
-    /// stay down and are left out.
+    /// Waits until the drawn faults are over and the cluster is at rest: the nodes share one view and one registry, the
+    /// registry lists the instances that really run, and each child has the configured number of them. Nodes that the
+    /// scenario ended stay down and are left out.
     ///
     /// # Panics
-    /// When the cluster is not at rest two simulated minutes after the last fault. The message says what is wrong.
+    /// When the cluster is not at rest two simulated minutes after the last fault. The message names the problem.
     pub async fn quiet(&self) {
         self.faults_over().await;
         let began = self.world.now();
@@ -53,7 +53,8 @@ impl Cluster {
         }
     }
 
-    /// The check after a scenario. A scenario may end with the cluster cut, paused or without its quorum: nothing is promised then.
+    /// Checks the invariants after a scenario. They do not apply if the scenario leaves the cluster cut, paused or
+    /// without its quorum.
     pub(crate) async fn check_invariants(&self) {
         self.faults_over().await;
         if !self.is_disturbed() {
@@ -72,7 +73,8 @@ impl Cluster {
         self.world.links().iter().any(Link::is_cut) || processes.any(|process| process.paused.is_closed())
     }
 
-    /// `late` says that the cluster has had time to recover, so that what the scenario or its children prevent is excused.
+    /// Checks the invariants once. `late` means that the cluster has had time to recover. The check then tolerates a
+    /// quorum that the scenario removed, and children that keep failing.
     async fn check(&self, late: bool) -> Verdict<Registry> {
         let unsettled = |text: String| Err((Promise::Progress, text));
         if self.is_disturbed() {
@@ -93,7 +95,7 @@ impl Cluster {
         }
         let mut names: Vec<_> = nodes.iter().map(|node| node.hub.member().node.clone()).collect();
         names.sort();
-        // Only flight records show what the instances themselves report.
+        // The instances' start and exit reports are visible only in flight records.
         let recorded = self.machines[0].software.recorded;
         let registry = first.hub.registry_dump();
         for Running { hub, process, .. } in &nodes {

@@ -1,7 +1,8 @@
 //! Simulation tests for your own children: random faults, invariants, shrinking and failure reports.
 //!
-//! Use this crate through `process-hub-madsim` or `process-hub-turmoil`, which supply the simulator and re-export what a
-//! test needs. `docs/simulate-your-cluster.md` is the guide. To add another simulator, implement the traits in [`platform`].
+//! Use this crate through `process-hub-madsim` or `process-hub-turmoil`, which supply the simulator and re-export what
+//! a test needs. `docs/simulate-your-cluster.md` is the guide. To add another simulator, implement the traits in
+//! [`platform`].
 
 #![forbid(unsafe_code)]
 

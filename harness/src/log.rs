@@ -23,7 +23,7 @@ pub(crate) enum Event {
     Fault(String),
     /// A sentence about a caller or the database.
     Note(String),
-    /// A sentence that only the page's full list of steps shows.
+    /// A sentence that appears only in the HTML page's full list of steps.
     Detail(String),
 }
 
@@ -31,7 +31,7 @@ pub(crate) enum Event {
 pub(crate) struct Log {
     /// Whether events are kept. Only the run that explains a failure needs them.
     pub(crate) detailed: bool,
-    /// The time, machine and event, up to the violation.
+    /// Each event with its time and machine, up to the first violation.
     pub(crate) events: Vec<(Duration, usize, Event)>,
     pub(crate) end: Duration,
     pub(crate) violation: Option<Violation>,
@@ -57,7 +57,7 @@ impl Log {
     }
 }
 
-/// A value much as Rust code spells it, such as `Pay { id: 3 }`. Long lists are cut.
+/// Formats a value roughly like Rust code, such as `Pay { id: 3 }`. Long lists are truncated.
 pub(crate) fn spell(value: &Value) -> String {
     const ITEMS: usize = 8;
     let list = |items: &mut dyn ExactSizeIterator<Item = String>| {

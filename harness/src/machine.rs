@@ -24,7 +24,7 @@ const PORT: u16 = 7_400;
 
 type Resources = Arc<dyn Fn(HubBuilder, &Machine) -> HubBuilder + Send + Sync>;
 
-/// What the machines of a cluster run.
+/// The child kinds, settings and resources that every machine boots with.
 #[derive(Clone)]
 pub(crate) struct Software {
     pub(crate) kinds: fn(HubBuilder) -> HubBuilder,
@@ -37,7 +37,7 @@ pub(crate) struct Software {
     pub(crate) recorded: bool,
 }
 
-// Tests catch the panic of a simulation, and a run changes nothing in here.
+// Tests catch the panic of a simulation. That is safe, because a run never mutates `Software`.
 impl UnwindSafe for Software {}
 impl RefUnwindSafe for Software {}
 
@@ -79,7 +79,7 @@ struct State {
     process: Option<Process>,
     /// The latest incarnation that has started its hub. It stays after a crash.
     latest: Option<Running>,
-    /// The panics of the incarnations before that one.
+    /// The number of panics in the incarnations before `latest`.
     panics: u64,
 }
 
@@ -103,13 +103,13 @@ impl Machine {
         Arc::new(Self { world, index, software, release, disk, clock, state })
     }
 
-    /// Its number, from 0.
+    /// The machine's index, from 0.
     #[must_use]
     pub fn index(&self) -> usize {
         self.index
     }
 
-    /// Its connection to the run's database.
+    /// The machine's connection to the run's database.
     #[must_use]
     pub fn database(&self) -> Database {
         Database { world: self.world.clone(), machine: Some(self.index) }
@@ -134,7 +134,7 @@ impl Machine {
         self.latest().filter(|running| !running.process.is_killed())
     }
 
-    /// The same, unless it has left the hub or shut down.
+    /// Like `started`, but `None` once the node has left the hub or shut down.
     pub(crate) fn running(&self) -> Option<Running> {
         self.started().filter(|running| running.hub.is_alive())
     }
@@ -188,7 +188,7 @@ impl Machine {
         options.store = software.disks.then(|| Store::new(self.disk.clone()));
         let mut config = HubConfig::new(HubId::new("sim").expect("a name"));
         (software.settings)(&mut config);
-        // Drawn faults restart nodes, and an operator sets this only once.
+        // An operator sets `first_start` only for the first boot, so clear it when a node with a disk restarts.
         config.first_start &= !software.disks || lock(&self.state).incarnations == 1;
         match software.next_settings {
             Some(change) if release.reconfigured => change(&mut config),

@@ -33,7 +33,7 @@ pub(crate) struct Link {
     /// Closed while the simulator itself cuts the link.
     pub(crate) cut_below: Gate,
     pub(crate) lossy: Gate,
-    /// The share of packets that it always loses.
+    /// The share of packets that the link loses even without a fault.
     pub(crate) loss: Mutex<f64>,
     resets: AtomicU64,
     rng: Mutex<ChaCha8Rng>,
@@ -71,7 +71,7 @@ impl<T: Transport> Faulty<T> {
         Self { inner, world: process.world.clone(), machine: process.machine }
     }
 
-    /// The machine at an address. A stranger counts as this machine, whose link to itself has no faults.
+    /// The machine at an address. An unknown address maps to this machine, whose link to itself has no faults.
     fn machine_at(&self, addr: Option<IpAddr>) -> usize {
         (0..self.world.size).find(|machine| Some(ip(*machine)) == addr).unwrap_or(self.machine)
     }

@@ -1,4 +1,4 @@
-//! Catching the panics by which a run fails, and keeping those of shrinking off the screen.
+//! Catches the panics that fail a run, and silences those that occur during shrinking.
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -14,18 +14,19 @@ pub(crate) type Payload = Box<dyn Any + Send>;
 
 thread_local! {
     static SILENT: Cell<bool> = const { Cell::new(false) };
-    /// The message and the place of this thread's last panic.
+    /// The message and the source location of this thread's last panic.
     static LAST: RefCell<(String, Option<String>)> = const { RefCell::new((String::new(), None)) };
 }
 
-/// Notes the panics of this thread. They reach the former hook unless `silent`; those of other threads always do.
+/// Records this thread's panics and, unless `silent`, forwards them to the previous panic hook. Panics of other threads
+/// are always forwarded.
 pub(crate) fn watch(silent: bool) {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let former = take_hook();
         set_hook(Box::new(move |panic| {
             let noted = (text(panic.payload()), panic.location().map(ToString::to_string));
-            // It fails only while the thread ends.
+            // `try_with` fails only while the thread is exiting.
             let _ = LAST.try_with(|last| last.replace(noted));
             if !SILENT.get() {
                 former(panic);

@@ -1,4 +1,4 @@
-//! What the harness needs of a simulator.
+//! The traits that a simulator implements for the harness.
 
 use std::future::Future;
 use std::net::{IpAddr, Ipv4Addr};
@@ -47,7 +47,7 @@ pub trait Platform: Send + Sync {
     /// The simulated time since the run began.
     fn now(&self) -> Duration;
 
-    /// Ends when [`Platform::now`] has reached `at`.
+    /// Completes when [`Platform::now`] has reached `at`.
     fn sleep_until(&self, at: Duration) -> Task;
 
     /// Spawns a task on the caller's machine.
@@ -62,7 +62,8 @@ pub trait Platform: Send + Sync {
     /// Calls [`NodeStart::on`] with the simulator's transport.
     fn start_node(&self, node: NodeStart) -> Task<Result<NodeHandle, StartNodeError>>;
 
-    /// A number that differs between two runs that used the simulator's randomness differently, if it can tell.
+    /// A number that differs between two runs that used the simulator's randomness differently. Constant if the
+    /// simulator cannot detect that.
     fn fingerprint(&self) -> u64 {
         0
     }
@@ -75,7 +76,7 @@ pub trait Platform: Send + Sync {
         false
     }
 
-    /// Loses a share of all packets from now on. Returns false to leave that to the harness.
+    /// Drops a share of all packets from now on. Returns false to leave that to the harness.
     fn lose_packets(&self, _share: f64) -> bool {
         false
     }

@@ -1,4 +1,4 @@
-//! One incarnation of a node: its runtime, which faults can pause and skew, and the tap on its flight record.
+//! One incarnation of a node: its runtime, which faults can pause and skew, and the sink for its flight record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -34,9 +34,9 @@ const MILLION: i128 = 1_000_000;
 /// The clocks of a machine. Times are in microseconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Clock {
-    /// The true time of the last change.
+    /// The simulator's time at the last `skew`.
     since: u64,
-    /// What the monotonic clock showed then.
+    /// The monotonic clock's reading at `since`.
     showed: u64,
     drift_ppm: i32,
     wall_offset_ms: i64,
@@ -48,7 +48,7 @@ impl Clock {
         self.showed.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX))
     }
 
-    /// The earliest true time at which it shows `time`.
+    /// The earliest simulator time at which the monotonic clock reads `time`.
     fn reaches(&self, time: u64) -> Duration {
         let left = (i128::from(time.saturating_sub(self.showed)) * MILLION + self.rate() - 1) / self.rate();
         Duration::from_micros(self.since.saturating_add(u64::try_from(left).unwrap_or(u64::MAX)))
@@ -79,7 +79,7 @@ pub(crate) struct State {
     killed: AtomicBool,
     tasks: Mutex<Tasks>,
     clock: Arc<Mutex<Clock>>,
-    /// What the machine's clock showed at the boot.
+    /// The reading of the machine's clock when this process booted.
     origin: u64,
     rng: Mutex<ChaCha8Rng>,
 }
@@ -142,7 +142,7 @@ impl fmt::Debug for Tasks {
     }
 }
 
-/// What the simulator runs in place of a task.
+/// The wrapper that the simulator polls in place of a task, so that the harness can pause and kill the task.
 struct Spawned {
     process: Process,
     number: u64,
@@ -174,13 +174,13 @@ impl Future for Spawned {
 }
 
 impl Drop for Spawned {
-    /// After a crash, the first task drops them all. tokio's own order depends on earlier runs, and would decide which socket
-    /// closes first.
+    /// After a crash, the first wrapper to be dropped drops all tasks in spawn order. tokio's drop order depends on
+    /// earlier runs, and would decide which socket closes first.
     fn drop(&mut self) {
         let mut tasks = lock(&self.process.tasks);
         let all = self.process.is_killed().then(|| std::mem::take(&mut tasks.waiting));
         let own = tasks.waiting.remove(&self.number);
-        // A task may spawn another as it is dropped.
+        // Release the lock first: a task may spawn another as it is dropped.
         drop(tasks);
         drop((all, own));
     }
@@ -251,7 +251,7 @@ impl RecordSink for Process {
                 _ => None,
             })
             .collect();
-        // First, because a violation closes the log.
+        // Log the piece before checking it, because a violation closes the log.
         self.world.log(self.machine, Event::Tape(piece));
         reports.into_iter().for_each(|(hub, sequence, event)| self.observe(hub, sequence, event));
         Ok(())

@@ -1,4 +1,4 @@
-//! Turning the log of a failed run into its story and its page, by replaying the nodes' flight records.
+//! Builds the story and the HTML page of a failed run by replaying the nodes' flight records.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
@@ -23,7 +23,7 @@ use crate::world::micros;
 
 /// Adds the story to a failure, and writes its page into `dir`.
 pub(crate) fn illustrate(failure: &mut Failure, log: &Log, runner: &Runner, dir: Option<&Path>) {
-    // The test harness names a test's thread after it.
+    // Rust's test runner names each thread after its test.
     let test = std::thread::current().name().unwrap_or("simulation").to_owned();
     let recorder = Recorder::new(About {
         title: format!("{test}, seed {}", failure.seed),
@@ -77,7 +77,7 @@ struct Replay<'a> {
     log: &'a Log,
     recorder: Recorder,
     story: Story,
-    /// The core of each lane, while its record has no gap.
+    /// The replayed core node of each lane. It is removed at the first gap in its flight record.
     nodes: BTreeMap<u32, Node>,
     instances: BTreeMap<(u32, HubId, u64), Instance>,
     /// The text of each message that awaits a reply.
@@ -119,7 +119,8 @@ impl Replay<'_> {
     }
 
     fn step(&mut self, RecordedStep { now, input, .. }: RecordedStep) {
-        // The driver makes up keep-alives for members that it has heard. Like a tick, one is shown only if it has an effect.
+        // The driver synthesizes keep-alives for members from which it received data. Like a tick, a keep-alive is
+        // shown only if it has an effect.
         let keepalive = matches!(&input, Input::Message { message, .. } if *message == Packet::KEEPALIVE);
         if let (Input::Message { from, message }, false) = (&input, keepalive) {
             self.arrive(&from.node, message);
@@ -136,7 +137,7 @@ impl Replay<'_> {
         self.recorder.end(self.nodes.get(&self.lane));
     }
 
-    /// Finds the sending of a message. A queue keeps its order, so the messages before it were lost.
+    /// Matches a received message with its send. Queues are FIFO, so earlier messages in the same queue were lost.
     fn arrive(&mut self, from: &NodeId, message: &Packet) {
         let from = self.recorder.lane(from.as_str());
         for queue in [Lane::Probe, Lane::Bulk] {
@@ -207,7 +208,8 @@ impl Replay<'_> {
         self.recorder.describe(&text);
     }
 
-    /// A sentence about a child in the current step. Where callers addressed some children, the story is about those only.
+    /// Returns a sentence about a child and adds it to the story. If callers addressed any children, the story covers
+    /// only those.
     fn about(&mut self, spec: &ChildSpec, does: &str) -> String {
         let text = format!("{} on {} {does}.", spec.id, name(self.lane as usize));
         if self.log.called.is_empty() || self.log.called.contains(&spec.id) {
@@ -217,7 +219,7 @@ impl Replay<'_> {
     }
 }
 
-/// A message, reply or state. Only the default encoding can be read without its type.
+/// Formats a message, reply or state. Only the default encoding can be decoded without knowing the type.
 fn decoded(bytes: &[u8]) -> String {
     let value = State::from_bytes(bytes.to_vec()).and_then(|state| state.read());
     value.map_or_else(|_| format!("{} bytes", bytes.len()), |value| spell(&value))

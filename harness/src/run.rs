@@ -1,4 +1,4 @@
-//! One run of a scenario, on a thread of its own.
+//! One run of a scenario, on a dedicated thread.
 
 use std::cell::RefCell;
 use std::future::{Future, poll_fn};
@@ -25,7 +25,7 @@ use crate::world::{World, lock, stream};
 
 pub(crate) type Scenario = Arc<dyn Fn(Arc<Cluster>) -> Pin<Box<dyn Future<Output = ()>>> + Send + Sync>;
 
-/// What all runs of a simulation have in common.
+/// The configuration shared by all runs of a simulation.
 #[derive(Clone)]
 pub(crate) struct Runner {
     pub(crate) simulator: fn(Setup, Main),
@@ -40,14 +40,14 @@ pub(crate) struct Runner {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// Prints panics.
+    /// Looks for a failing seed. Only these runs print panics.
     Search,
     Shrink,
-    /// Keeps the log.
+    /// Repeats a failure and keeps the log for the report.
     Explain,
 }
 
-/// What two runs of a seed are compared by.
+/// A summary of a run. Two runs of the same seed must have equal marks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {
     took: Duration,
@@ -63,7 +63,7 @@ pub(crate) struct Outcome {
 impl Runner {
     pub(crate) fn run(&self, scenario: &Scenario, case: &Case, purpose: Purpose) -> Outcome {
         let (runner, scenario, case) = (self.clone(), scenario.clone(), case.clone());
-        // Simulators and tests keep state in thread-locals.
+        // Use a new thread, because simulators and tests keep state in thread-locals.
         let thread = std::thread::spawn(move || runner.run_here(scenario, case, purpose));
         thread.join().unwrap_or_else(|panic| resume_unwind(panic))
     }
@@ -115,7 +115,7 @@ impl Runner {
             lock(&world.log).violate(panics::violation(Promise::Assertion, panic));
         }
         let mark = Mark { took: world.now(), tally: cluster.tally(), random: world.platform.fingerprint() };
-        // Tasks that are not ended would leak their memory.
+        // Kill all machines, or their tasks would leak memory.
         cluster.machines.iter().for_each(|machine| _ = machine.kill());
         world.sleep(Duration::from_millis(2)).await;
         ended.map(|()| mark)

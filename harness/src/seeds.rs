@@ -9,7 +9,7 @@ use crate::faults::Drawn;
 /// The seed in `MADSIM_TEST_SEED`, or 1.
 ///
 /// # Panics
-/// When the variable is set and no number.
+/// When the variable is set but is not a number.
 #[must_use]
 pub fn seed() -> u64 {
     match var("MADSIM_TEST_SEED") {
@@ -34,13 +34,13 @@ pub fn seeds(usual: Range<u64>) -> Range<u64> {
         .unwrap_or_else(|| panic!("SIM_SEEDS = {text}: it must be a range that is not empty, such as 0..100"))
 }
 
-/// All that decides a run. It is written `SEED`, or `SEED:TIMING:EVENTS` once shrunk.
+/// The parameters that determine a run. Written as `SEED`, or as `SEED:TIMING:EVENTS` once shrunk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Case {
     pub(crate) seed: u64,
     /// Varies the delays and the order of tasks, but not the events.
     pub(crate) timing: u64,
-    /// The events that take place, in order; none for all.
+    /// The sorted events that take place, or `None` for all.
     pub(crate) kept: Option<Vec<Drawn>>,
 }
 
@@ -49,8 +49,8 @@ impl Case {
         Self { seed, timing: 0, kept: None }
     }
 
-    /// Whether nodes write flight records. A node that records takes other paths than one in production, so one seed in four
-    /// runs without.
+    /// Whether nodes write flight records. Recording changes a node's code paths, so one seed in four runs without it,
+    /// as production does.
     pub(crate) fn is_recorded(&self) -> bool {
         self.timing > 0 || self.seed % 4 != 3
     }

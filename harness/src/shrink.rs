@@ -1,9 +1,10 @@
-//! Removing the events that a failure does not need.
+//! Shrinking: removes the events that a failure does not need.
 
 use crate::faults::Drawn;
 use crate::seeds::Case;
 
-/// Removing an event shifts delays, which can hide a race. So an event stays only if the run passes under this many timings.
+/// Removing an event shifts delays, which can hide a race. So an event stays only if the run passes under this many
+/// timings.
 const TIMINGS: u64 = 3;
 
 /// The smallest case found within `budget` runs that still `fails`. The whole seed, with all of `events`, must fail.

@@ -22,11 +22,11 @@ use crate::run::{Outcome, Purpose, Runner, Scenario};
 use crate::seeds::{Case, seeds};
 use crate::shrink::shrink;
 
-/// One seed in so many runs twice.
+/// One in this many seeds runs twice, to check determinism.
 const TWICE: u64 = 8;
 const OUTSIDE: &str = "something takes time, randomness or an order from outside the simulation";
 
-/// Simulates a cluster on the simulator `S` under many seeds. Each seed gives other faults, delays and orders.
+/// Simulates a cluster on the simulator `S` under many seeds. Each seed gives different faults, delays and task orders.
 #[derive(Clone)]
 #[must_use = "nothing is simulated until it is run"]
 pub struct Simulation<S> {
@@ -44,17 +44,18 @@ struct Search {
     record: Option<PathBuf>,
 }
 
-/// What was run.
+/// A summary of a successful simulation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ran {
-    /// How many seeds.
+    /// The number of seeds that ran.
     pub seeds: u64,
-    /// How many of them twice, to check that both runs are the same.
+    /// The number of seeds that ran twice, to check that both runs are the same.
     pub twice: u64,
 }
 
 impl<S: Simulator> Simulation<S> {
-    /// Three nodes, each with the hub `sim` and the kinds that `kinds` registers, under seeds 0 to 15 and without faults.
+    /// Three nodes, each with the hub `sim` and the kinds that `kinds` registers, under seeds 0 to 15 and without
+    /// faults.
     pub fn of(kinds: fn(HubBuilder) -> HubBuilder) -> Self {
         let runner = Runner {
             simulator: S::run,
@@ -89,7 +90,7 @@ impl<S: Simulator> Simulation<S> {
         self
     }
 
-    /// These seeds, unless the environment says otherwise: see [`seeds()`].
+    /// Sets the seeds to run. Environment variables override them: see [`seeds()`].
     pub fn seeds(mut self, usual: Range<u64>) -> Self {
         self.search.seeds = seeds(usual);
         self
@@ -107,28 +108,29 @@ impl<S: Simulator> Simulation<S> {
         self
     }
 
-    /// The kinds of the next version, for [`Fault::Upgrade`](crate::Fault::Upgrade). Once one node has it, the others follow
-    /// after the last fault. Default: the node restarts with the same kinds.
+    /// The kinds of the next version, for [`Fault::Upgrade`](crate::Fault::Upgrade). Once one node has it, the others
+    /// follow after the last fault. Default: the node restarts with the same kinds.
     pub fn upgrade(mut self, kinds: fn(HubBuilder) -> HubBuilder) -> Self {
         self.search.runner.software.next_kinds = Some(kinds);
         self
     }
 
-    /// The change that [`Fault::Settings`](crate::Fault::Settings) makes. Once one node has it, the others follow after the
-    /// last fault. Default: the node restarts with weight 2 and moves one child at a time.
+    /// The change that [`Fault::Settings`](crate::Fault::Settings) makes. Once one node has it, the others follow after
+    /// the last fault. Default: the node restarts with weight 2 and moves one child at a time.
     pub fn reconfigure(mut self, change: fn(&mut HubConfig)) -> Self {
         self.search.runner.software.next_settings = Some(change);
         self
     }
 
-    /// Whether nodes save the declared children on disks that survive crashes. Default: only with [`Simulation::faults`].
+    /// Whether nodes save the declared children on disks that survive crashes. Default: only with
+    /// [`Simulation::faults`].
     pub fn disks(mut self, disks: bool) -> Self {
         self.search.disks = Some(disks);
         self
     }
 
-    /// Whether each run ends with the checks of [`Cluster::quiet`]. Default: yes, unless the scenario leaves a link cut or a
-    /// node paused.
+    /// Whether each run ends with the checks of [`Cluster::quiet`]. Default: yes, unless the scenario leaves a link cut
+    /// or a node paused.
     pub fn invariants(mut self, check: bool) -> Self {
         self.search.runner.invariants = check;
         self
@@ -146,13 +148,13 @@ impl<S: Simulator> Simulation<S> {
         self
     }
 
-    /// Lets children and hook handlers panic. Without this a panic fails the run, although the node contains it.
+    /// Lets children and hook handlers panic. Without this a panic fails the run, even though the node catches it.
     pub fn may_panic(mut self) -> Self {
         self.search.runner.may_panic = true;
         self
     }
 
-    /// The most runs spent on shrinking a failure. Default 400; 0 switches shrinking off.
+    /// The maximum number of runs spent on shrinking a failure. Default 400; 0 switches shrinking off.
     pub fn shrink_runs(mut self, runs: usize) -> Self {
         self.search.shrink_runs = runs;
         self
@@ -164,8 +166,8 @@ impl<S: Simulator> Simulation<S> {
         self
     }
 
-    /// Runs `scenario` once for each seed, on a cluster whose nodes are in each other's view. Every eighth seed runs twice, and
-    /// both runs must be the same, so the scenario must take time and randomness from the simulation.
+    /// Runs `scenario` once for each seed, on a cluster whose nodes are in each other's view. Every eighth seed runs
+    /// twice, and both runs must be the same, so the scenario must take time and randomness from the simulation.
     ///
     /// # Panics
     /// At the first seed that breaks a [`Promise`], after printing the report; and as [`Simulation::try_run`].
@@ -182,7 +184,8 @@ impl<S: Simulator> Simulation<S> {
     /// Like [`Simulation::run`], but returns the failure.
     ///
     /// # Errors
-    /// At the first seed that breaks a [`Promise`]. If that one shrinks badly, the next that fails alike may be reported instead.
+    /// At the first seed that breaks a [`Promise`]. If that seed shrinks badly, the next seed with the same failure may
+    /// be reported instead.
     ///
     /// # Panics
     /// When there are no seeds or the case is invalid: a test that ran nothing must not pass.
@@ -203,7 +206,7 @@ impl<S> fmt::Debug for Simulation<S> {
 
 /// A failure that shrinks to no more events than this is reported as it is.
 const READABLE: usize = 8;
-/// How many seeds are tried for a smaller one.
+/// How many further seeds are searched for a smaller failure.
 const FURTHER_SEEDS: usize = 50;
 
 impl Search {
@@ -242,7 +245,8 @@ impl Search {
         Ok(ran)
     }
 
-    /// The next seed that fails in the same way, if it shrinks further. A narrow race may vanish with every event that is removed.
+    /// The next seed that fails in the same way, if it shrinks to fewer events. A narrow race can resist shrinking,
+    /// because removing any event hides it.
     fn smaller(&self, scenario: &Scenario, first: &Failure, found: &Violation) -> Option<(Box<Failure>, Payload)> {
         let next = (first.seed + 1..self.seeds.end).take(FURTHER_SEEDS).map(Case::whole).find_map(|case| {
             let Outcome { log, ended } = self.runner.run(scenario, &case, Purpose::Search);
@@ -269,7 +273,7 @@ impl Search {
                 let fails = |case: &Case| repeat(case, Purpose::Shrink).is_some();
                 case = shrink(case.seed, events.clone(), self.shrink_runs, fails);
                 if !case.is_recorded() {
-                    // A run with flight records explains more.
+                    // Look for a timing that also fails with flight records, which give a better report.
                     let kept = Some(case.kept.clone().unwrap_or(events));
                     let others = (1..=16).map(|timing| Case { seed: case.seed, timing, kept: kept.clone() });
                     case = others.take(self.shrink_runs).find(fails).unwrap_or(case);

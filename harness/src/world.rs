@@ -21,7 +21,8 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A random stream for one purpose. Streams are independent, so that removing an event from a run changes no other choice.
+/// A random stream for one purpose. Streams are independent, so that removing an event from a run changes no other
+/// choice.
 pub(crate) fn stream(seed: u64, purpose: &str) -> ChaCha8Rng {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     rng.set_stream(stable_hash(purpose.as_bytes()));
