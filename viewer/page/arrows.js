@@ -4,8 +4,8 @@ const shows = (run, message) => (view.chatter || !message.chatter)
   && (view.only < 0 || message.from === view.only || message.to === view.only)
   && (!run.past || (message.sentStep >= 0 && run.past[message.sentStep] && (message.handledStep < 0 || run.past[message.handledStep])));
 
-// The messages to draw: those that came, and those that were lost, or came twice. Of too many, some: those that nothing
-// happened to are thinned out first, evenly.
+// Selects the messages to draw, with lost and duplicate ones in a separate list. If there are too many, samples them
+// evenly, and omits normally delivered messages first.
 function messagesIn(run) {
   const usual = [], odd = [], most = MOST_DRAWN / runs.length;
   for (const message of run.messages) {
@@ -23,7 +23,7 @@ function drawMessages(g, run, list) {
   const chosen = chosenMessages(run), alpha = Math.max(.15, Math.min(.85, 200 / list.length));
   for (const message of list) if (!chosen.has(message.at)) arrow(g, run, message, message.fate === 'arrived' ? alpha : Math.min(.85, 2 * alpha), 1.1, colours.message);
 }
-// Those of the chosen step, and the one under the mouse: before all others.
+// Draws the messages of the selected step, and the one under the mouse, on top of the others.
 function drawChosenMessages(g, run) {
   const { messages } = run;
   for (const at of chosenMessages(run)) if (visible(messages[at].t, messages[at].until ?? run.end)) arrow(g, run, messages[at], 1, 2.2, colours.accent);
@@ -35,8 +35,8 @@ function chosenMessages(of) {
   return set;
 }
 
-// The shape tells what became of it: arrived, a full head; late, a bent line and a hollow head; lost, broken off at a
-// cross; a copy, a double head; still under way, dots without a head; sent to where nothing is known, a ring.
+// The arrow's shape shows the message's fate. Arrived: a filled head. Late: a curve with a hollow head. Lost: a line
+// that ends in a cross. Duplicate: a double head. In flight: dots without a head. Unknown: a ring.
 function arrow(g, run, message, alpha, width, colour) {
   const { fate } = message, until = message.until ?? run.end;
   const x1 = x(message.t), y1 = lineOf(run, message.from);

@@ -1,4 +1,4 @@
-// The timeline: lanes on a canvas, those of the run beside it below. What is where on it is kept for the mouse.
+// Draws the timeline's lanes on a canvas, with the comparison run below. Keeps the drawn positions for hit testing.
 
 const view = { t0: start, t1: end, down: 0, chatter: false, only: -1, hover: null };
 const canvas = document.getElementById('lanes'), overview = document.getElementById('overview');
@@ -14,7 +14,7 @@ function readColours() {
   patterns = {};
 }
 let patterns = {};
-// Shading that is told apart by its lines, not by its colour alone.
+// A hatch pattern, so that shadings differ in their lines and not only in colour.
 function pattern(g, kind) {
   if (patterns[kind]) return patterns[kind];
   const tile = document.createElement('canvas'), step = 8;
@@ -31,17 +31,17 @@ function pattern(g, kind) {
   p.stroke();
   return patterns[kind] = g.createPattern(tile, 'repeat');
 }
-// Names that differ by a little are far apart in colour.
+// Hashes a name to a hue, so that similar names get very different colours.
 const hueOf = (text) => { let h = 7; for (const c of text) h = (h * 31 + c.codePointAt(0)) % 100003; return h * 137.508 % 360; };
 const childColour = (child) => `hsl(${hueOf(child)} ${colours.dark ? '42% 42%' : '55% 72%'})`;
 
 const x = (t) => LEFT + (t - view.t0) / Math.max(1, view.t1 - view.t0) * (size.w - LEFT - 8);
 const timeAt = (px) => view.t0 + (px - LEFT) / (size.w - LEFT - 8) * (view.t1 - view.t0);
-// The line of a lane that messages leave and reach.
+// The y coordinate of a lane's baseline, where message arrows start and end.
 const lineOf = (run, lane) => run.tops[lane].line;
 
-// Each run has a part of the height, each lane a part of that, by what it has to show. Where there is little room, a node that
-// is chosen has what it needs.
+// Divides the height equally among the runs, and among each run's lanes by their number of instance rows. If space is
+// short, the selected node's lane has priority.
 function layOut() {
   const each = (size.h - AXIS - 4 - BAND * (runs.length - 1)) / runs.length;
   runs.forEach((run, index) => {
@@ -53,7 +53,7 @@ function layOut() {
     run.region = { top: AXIS + index * (each + BAND), height: each, needed: heights.reduce((a, b) => a + b, 0) };
     let y = run.region.top - Math.min(view.down, Math.max(0, run.region.needed - each));
     run.tops = heights.map((h, lane) => {
-      // Where there is little room, all of it is closer together.
+      // Use tighter spacing in a low lane.
       const tight = h < 48, line = y + (tight ? 9 : 16), bars = line + (tight ? 13 : 18);
       const top = { y, h, line, bars, tight, rows: Math.max(0, Math.min(rows[lane], Math.floor((y + h - bars) / (BAR + 2)))) };
       y += h;
@@ -108,7 +108,7 @@ function drawRun(g, run) {
   within(GUTTER, () => {
     run.lanes.forEach((_, lane) => drawGround(g, run, lane));
     const { came, others } = messagesIn(run);
-    // Most messages are behind the bars: they must not hide them.
+    // Draw delivered messages first, so that they do not hide the instance bars.
     drawMessages(g, run, came);
     run.lanes.forEach((_, lane) => { drawCuts(g, run, lane); drawQuorum(g, run, lane); drawInstances(g, run, lane); });
     drawMessages(g, run, others);
@@ -140,7 +140,7 @@ function drawGround(g, run, lane) {
       targets.push({ run, kind: 'box', left, right, top: y, bottom: y + h, low: true, text: `${name} ${words(extra)}: ${span(to - from)}, from ${seconds(from)}` });
     }
   };
-  // Cuts of several directions that overlap are shaded once for each: the more are cut, the darker.
+  // Each cut link is shaded separately, so overlapping cuts look darker.
   shade(s.cut, 'cut', (peer) => `cannot send to ${run.lanes[peer].name}`);
   shade(s.pause, 'pause', () => 'handles nothing (paused)');
   shade(s.down, 'down', () => 'is down');
@@ -148,7 +148,7 @@ function drawGround(g, run, lane) {
   g.beginPath(); g.moveTo(GUTTER, line + .5); g.lineTo(size.w, line + .5); g.stroke();
 }
 
-// What the shading means, where there is room above the line.
+// Labels the shaded spans, if there is room above the baseline.
 function drawCuts(g, run, lane) {
   const { y, tight } = run.tops[lane], s = run.spans[lane];
   if (tight) return;
@@ -164,7 +164,7 @@ function drawCuts(g, run, lane) {
   }
   g.font = FONT;
 }
-// On a ground of its own: lines and stripes would make it hard to read.
+// Draws text on a plain background, so that lines and stripes do not obscure it.
 function grounded(g, left, middle, text, colour) {
   const wide = g.measureText(text).width;
   g.fillStyle = colours.back; g.globalAlpha = .75; g.fillRect(left - 2, middle - 5.5, wide + 4, 11); g.globalAlpha = 1;
@@ -199,7 +199,7 @@ function drawInstances(g, run, lane) {
     const y = bars + it.row * (BAR + 2);
     it.parts.forEach((part, index) => {
       const until = it.parts[index + 1]?.t ?? to, up = it.upAt ?? to;
-      // Not up yet: a frame only. Told to stop: faded. Passive, frozen or standing by: striped.
+      // A starting instance is outlined, a stopping one is faded, and a passive, frozen or standby one is striped.
       if (part.t < up) { g.beginPath(); box(g, part.t, Math.min(up, until), y + 3, BAR - 6); g.fillStyle = colours.back; g.fill(); g.strokeStyle = childColour(it.child); g.stroke(); }
       const from = Math.max(part.t, up);
       if (from > until || !visible(from, until)) return;
@@ -273,7 +273,7 @@ function drawSteps(g, run) {
   }
 }
 
-// The chosen step; in the run beside it, only when that was.
+// Marks the selected step. In the other run, marks only its time.
 function drawChosen(g, of) {
   const step = run.steps[run.at], { top, height } = of.region;
   if (!step) return;
@@ -283,7 +283,7 @@ function drawChosen(g, of) {
   g.lineWidth = 2.5; g.fillStyle = colours.back; g.beginPath(); g.arc(px, py, 6, 0, 7); g.fill(); g.stroke(); g.lineWidth = 1;
 }
 
-// A sign on a line; it stays within the canvas.
+// Draws a flag label at `px`, shifted if needed to stay within the canvas.
 function flag(g, px, top, text, colour) {
   g.font = 'bold 11px system-ui, sans-serif';
   const wide = g.measureText(text).width + 12, left = Math.min(Math.max(GUTTER, px - wide / 2), size.w - wide - 2);
@@ -308,7 +308,7 @@ function drawPins(g, run) {
   }
 }
 
-// Where the two runs part: from when on, and the first step of each that the other has not.
+// The time at which the two runs diverge. `drawParting` marks it, and the first differing step of each run.
 const partingTime = () => Math.min(...runs.map((it, index) => it.steps[parting[index]]?.t ?? end));
 function drawParting(g) {
   if (!beside) return;
@@ -364,7 +364,7 @@ function drawOverview() {
   runs[0].pins.forEach((pin) => g.fillRect(ox(pin.t) - 1, 0, 2.5, h));
   g.fillStyle = colours.accent;
   if (run.steps[run.at]) g.fillRect(ox(run.steps[run.at].t) - .75, 0, 1.5, h);
-  // What is not in sight is veiled.
+  // Dim the parts of the run outside the visible time range.
   const left = ox(Math.max(start, view.t0)), right = ox(Math.min(end, view.t1));
   g.fillStyle = colours.back; g.globalAlpha = .55; g.fillRect(LEFT - 2, 0, left - LEFT, h); g.fillRect(right, 0, w - right, h); g.globalAlpha = 1;
   g.strokeStyle = colours.accent; g.strokeRect(left + .5, .5, Math.max(3, right - left), h - 1);

@@ -1,9 +1,9 @@
-// The steps in the list as text for other tools.
+// Exports the listed steps as text for other tools.
 
 const MOST_MERMAID = 120;
 
-// For shiviz: each event with its vector clock, `host {clock}` and the event in the next line.
-// Read there with (?<host>\S*) (?<clock>{.*})\n(?<event>.*)
+// Exports a ShiViz log. Each event has two lines: `host {vector clock}` and its text. The parser expression for ShiViz
+// is (?<host>\S*) (?<clock>{.*})\n(?<event>.*)
 function shiviz() {
   const listed = new Uint8Array(run.steps.length);
   run.listed.forEach((at) => { listed[at] = 1; });
@@ -23,7 +23,7 @@ function shiviz() {
 }
 const summaryText = (at) => [run.steps[at].text, ...(run.steps[at].acts ?? []).map(wordsOfAct)].join('; ').replace(/\s+/g, ' ');
 
-// A sequence diagram of what is listed, for documents.
+// Exports the listed steps as a Mermaid sequence diagram.
 function mermaid() {
   const lines = ['sequenceDiagram'], name = (lane) => run.lanes[lane].name.replace(/[^\w]/g, '_');
   const clean = (text) => text.replace(/[;:#\n]/g, ' ').slice(0, 90);

@@ -1,4 +1,4 @@
-// What the reader does, and what follows from it.
+// Handles user input and starts the page.
 
 const KEYS = [
   ['← →', 'one step back, one on; with shift, ten'],
@@ -30,20 +30,20 @@ function choose(at, follow) {
   showStep(); showState(); reveal(); inSight(); redraw();
   addressStep();
 }
-// The address leads to the step. Browsers refuse to change it too often: it is changed once steps go by no more.
+// The URL links to the selected step. Browsers limit the rate of URL changes, so the update is debounced.
 let linking;
 function addressStep() {
   clearTimeout(linking);
   linking = setTimeout(() => window.history.replaceState(null, '', `#${run.history.key}@${run.firstStep + run.at}`), 200);
 }
-// Lanes that there is no room for are scrolled to.
+// Scrolls the selected step's lane into view if not all lanes fit.
 function inSight() {
   const { region, tops } = run, top = tops?.[run.steps[run.at].lane];
   if (!top || region.needed <= region.height) return;
   const over = top.y - region.top, under = top.y + top.h - region.top - region.height;
   if (over < 0 || under > 0) view.down = Math.max(0, view.down + (over < 0 ? over : under));
 }
-// The other run, at the step with the same number as far as they are the same, or else at the same time.
+// Switches to the other run. Selects the same step number before the runs diverge, and the same time after that.
 function turn() {
   if (!beside) return;
   const was = run, at = run.at, t = run.steps[at]?.t ?? 0;
@@ -59,7 +59,7 @@ function toParting() {
   choose(parting[runs.indexOf(run)], true);
   aroundParting();
 }
-// All from where they part to the violation, and some of what is before and after.
+// Zooms to the range from the runs' divergence to the violation, plus a margin.
 function aroundParting() {
   const from = partingTime(), to = Math.max(from, ...runs[0].pins.map((pin) => pin.t));
   const margin = Math.max((to - from) * .35, 5e3);
@@ -75,7 +75,7 @@ function look(t0, t1) {
 const zoom = (factor, t) => look(t - (t - view.t0) * factor, t + (view.t1 - t) * factor);
 const around = (at) => { const t = run.steps[at].t, wide = Math.min((end - start) / 4, 2e6); look(t - wide * .7, t + wide * .3); };
 
-// The steps that the list and the canvas show.
+// Recomputes which steps the list and the canvas show.
 function relist() {
   for (const it of runs) {
     const keep = [];
@@ -93,7 +93,7 @@ function relist() {
 
 function search() {
   const term = $('search').value.trim().toLowerCase();
-  // `c1` is not `c12`: a number that was searched for does not go on.
+  // A term that ends in a digit must not match a longer number: `c1` does not find `c12`.
   const digits = /\d$/.test(term);
   const finds = (text) => { for (let i = text.indexOf(term); i >= 0; i = text.indexOf(term, i + 1)) if (!digits || !/\d/.test(text[i + term.length] ?? '')) return true; return false; };
   for (const it of runs) it.hits = term ? Uint8Array.from(it.steps, (_, at) => finds(it.wordsOf(at))) : null;
@@ -316,12 +316,12 @@ function fromLink() {
   return true;
 }
 
-// ---- begin
+// ---- startup
 
 $('title').textContent = run.history.title;
 $('about').textContent = `${run.history.about}${run.history.repeat ? ` · repeat: ${run.history.repeat}` : ''}`;
 $('about').title = $('about').textContent;
-// A record of one node has no oracles: it says nothing of what must hold.
+// A single node's flight record is not checked by oracles, so it gets no verdict.
 $('verdict').textContent = run.pins.length === 0 ? (run.lanes.some((lane) => lane.remote) ? '' : 'nothing was violated') : run.pins.map((pin) => `${pin.rule} violated`).filter((it, at, all) => all.indexOf(it) === at).join(', ');
 $('verdict').className = run.pins.length ? 'bad' : 'good';
 $('pin').hidden = !run.pins.length;

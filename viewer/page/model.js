@@ -1,9 +1,9 @@
-// The histories as data: steps, messages, spans of time, states, and what caused what. No drawing here.
+// The data model: steps, messages, time spans, node states and causality. No drawing here.
 
 const seconds = (t) => (t / 1e6).toFixed(t < 1e7 ? 6 : 5) + ' s';
 const span = (t) => (t >= 1e6 ? (t / 1e6).toFixed(2) + ' s' : t >= 1e3 ? (t / 1e3).toFixed(1) + ' ms' : t + ' µs');
 
-// How many of a list of ascending places are below a place.
+// Counts the entries of an ascending list that are less than `place`, by binary search.
 function below(list, place) {
   let low = 0, high = list.length;
   while (low < high) {
@@ -20,15 +20,15 @@ function apply(state, step) {
   }
 }
 
-// One run: its history, and what the reader has chosen of it.
+// One run: its history, and the user's selection and filters.
 class Run {
-  // Numbers in the file count from the beginning of the run; here they are places in the lists.
+  // The file numbers steps and messages from the start of the run. This class uses array indexes ("places").
   constructor(history) {
     const { steps, messages, lanes, first_step: firstStep, first_message: firstMessage } = history;
     Object.assign(this, { history, steps, messages, lanes, firstStep });
     this.start = steps.length ? steps[0].t : 0;
     this.end = Math.max(history.end, steps.length ? steps[steps.length - 1].t : 0, 1);
-    // What is chosen, and what is shown: the causal past, what a search found, and the places of the listed steps.
+    // The selected step, the causal-past filter, the search hits, and the indexes of the listed steps.
     Object.assign(this, { at: 0, past: null, hits: null, listed: [] });
     const placed = (number, first) => (number === undefined ? -1 : number - first);
     this.received = new Int32Array(steps.length).fill(-1);
@@ -49,10 +49,10 @@ class Run {
     this.findCauses();
   }
 
-  // Where a step is that the file names by its number; the nearest where there is none.
+  // Converts a step number from the file to an index, clamped to the available steps.
   place(number) { return Math.max(0, Math.min(this.steps.length - 1, number - this.firstStep)); }
 
-  // ---- states: what a lane's node knew after a step
+  // ---- states: each node's state after a step, with a checkpoint every `KEEP` steps
 
   keepStates() {
     this.kept = this.lanes.map((lane) => [new Map(Object.entries(lane.state))]);
@@ -64,7 +64,7 @@ class Run {
       });
     });
   }
-  // The state of a lane before the step at a place (so at place + 1: after it).
+  // The state of a lane before the step at index `place`. Pass `place + 1` for the state after it.
   stateBefore(lane, place) {
     const list = this.byLane[lane], count = below(list, place);
     const state = new Map(this.kept[lane][Math.floor(count / KEEP)]);
@@ -72,7 +72,7 @@ class Run {
     return state;
   }
 
-  // ---- causes: a step's are the one before it in the same life of its node, and the one that sent what it handled
+  // ---- causes: a step depends on the previous step of its incarnation, and on the step that sent its message
 
   findCauses() {
     this.before = new Int32Array(this.steps.length).fill(-1);
@@ -98,7 +98,7 @@ class Run {
 
   // ---- search
 
-  // All that a step says, in small letters.
+  // All searchable text of a step, in lowercase.
   wordsOf(at) {
     const step = this.steps[at];
     const parts = [this.lanes[step.lane].name, step.what, step.text];
@@ -114,7 +114,7 @@ class Run {
     return (handled >= 0 ? this.messages[handled].chatter : step.what === 'tick') && !step.acts && !step.state
       && this.sentIn[at].every((message) => this.messages[message].chatter);
   }
-  // The place of the first step at or after a time.
+  // The index of the first step at or after time `t`.
   firstAt(t) {
     let low = 0, high = this.steps.length;
     while (low < high) { const middle = (low + high) >> 1; if (this.steps[middle].t < t) low = middle + 1; else high = middle; }
@@ -122,11 +122,11 @@ class Run {
   }
 }
 
-// Each hub of a node numbers its instances.
+// Sequence numbers are per hub, so an instance's key includes its hub.
 const instanceOf = (it) => `${it.hub ?? ''} ${it.seq}`;
 const of = (it) => (it.hub ? ` of hub ${it.hub}` : '');
 
-// ---- spans: while a process is down or paused, a direction is cut, a quorum is held, an instance is there
+// ---- spans: the intervals of downtime, pauses, cut links, quorum states and instances
 
 function spansOf({ history, steps, lanes, start, end }) {
   const all = lanes.map((lane) => ({
@@ -215,13 +215,13 @@ function stack(instances) {
   }
 }
 
-// ---- the run that the page is of, and the one beside it, if there is one
+// ---- the main run and the optional comparison run
 
 const whole = JSON.parse(document.getElementById('history').textContent);
 const beside = whole.beside;
 const runs = [new Run(whole), ...(beside ? [new Run(beside.history)] : [])];
 const start = Math.min(...runs.map((it) => it.start)), end = Math.max(...runs.map((it) => it.end));
-// The one that the panel tells of, and the keys move in.
+// The active run: the panel shows it, and the keys navigate in it.
 let run = runs[0];
-// Where the two part, in each.
+// For each run, the index of the step at which the runs diverge.
 const parting = beside ? runs.map((it) => it.place(beside.parts)) : [];

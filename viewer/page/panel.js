@@ -1,4 +1,4 @@
-// The panel: the chosen step in words, what it changed, and the list of all steps.
+// The panel: a description of the selected step, its state changes, and the list of all steps.
 
 const $ = (id) => document.getElementById(id);
 const make = (tag, text, cls) => { const it = document.createElement(tag); if (text !== undefined) it.textContent = text; if (cls) it.className = cls; return it; };
@@ -24,11 +24,11 @@ function showStep() {
   if (run.before[run.at] >= 0) { const p = make('p', undefined, 'small'); p.append('before it here: ', link(`step ${run.firstStep + run.before[run.at]}`, run.before[run.at])); detail.append(p); }
 }
 
-// What is another in the run beside this one.
+// Explains how the comparison run differs from the main run.
 function showBeside() {
   const first = (index) => {
     const it = runs[index], at = parting[index], step = it.steps[at];
-    // One of them may be over by then.
+    // One run may have ended before the step at which they diverge.
     if (!step || it.firstStep + at !== beside.parts) return ['nothing more happens'];
     const go = make('button', `step ${beside.parts}`, 'go');
     go.addEventListener('click', () => { if (it !== run) turn(); choose(at, true); aroundParting(); });
@@ -82,7 +82,7 @@ function showState() {
 }
 const inOrder = (a, b) => a.startsWith('child ') - b.startsWith('child ') || a.localeCompare(b, 'en', { numeric: true });
 
-// ---- the list: only the rows in sight are there
+// ---- the step list: only the visible rows are in the DOM
 
 function showList() {
   const list = $('list'), rows = $('rows');
@@ -103,7 +103,7 @@ function showList() {
   rows.replaceChildren(...fresh);
   $('shown').textContent = run.listed.length === run.steps.length ? `${run.steps.length}` : `${run.listed.length} of ${run.steps.length}`;
 }
-// A step in one line; what was searched for is marked in it.
+// A one-line summary of a step, with the search term highlighted.
 function summary(at) {
   const step = run.steps[at], acts = (step.acts ?? []).filter((act) => act.act !== 'other').map(wordsOfAct);
   const pinned = new Set(run.pins.filter((pin) => pin.at === at).map((pin) => `${pin.rule}!`));

@@ -1,4 +1,4 @@
-// What each oracle of the core's simulator promises.
+// The guarantee that each oracle of the core's simulator checks.
 
 const PROMISES = new Map(Object.entries({
   S1: 'a node never runs two instances of one child',

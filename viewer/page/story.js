@@ -1,11 +1,11 @@
-// The summary of a failed run: the broken promise, what was seen, and the events that led to it.
+// The summary of a failed run: the broken promise, the violation, and the events that led to it.
 
 const story = JSON.parse($('story').dataset.story);
 const FAULTS = new Set(['crash', 'pause', 'cut']), RECOVERIES = new Set(['boot', 'resume', 'heal']);
 const DERIVED_LINES = 40;
 const sentence = (text) => `${text.charAt(0).toUpperCase()}${text.slice(1)}.`;
 
-// Boots, tokens and the numbers of requests are in the steps. The summary keeps tokens only where the promise is about them.
+// Simplifies a step's text for the summary: removes boots, request numbers and, except for rule S5, fencing tokens.
 function plain(text, rule) {
   const named = text.replace(/\b(\w+)\/\d+\/(\d+)\b/g, 'instance $2 on $1').replace(/boots as \S+/, 'starts');
   const cuts = named.replace(/frames to (\S+) are held/, 'can no longer reach $1').replace(/frames to (\S+) flow/, 'reaches $1 again');
@@ -13,7 +13,8 @@ function plain(text, rule) {
   return rule === 'S5' ? short : short.replace(/, token \S+/, '');
 }
 
-// For a history without a story: the last faults before the violation, and what happened to its child.
+// Derives a story for a history that has none, from the last faults before the violation and the events of the affected
+// child.
 function deriveLines(pin) {
   const { steps, lanes, firstStep } = runs[0], lines = [], children = new Map(), unanswered = new Map();
   const concerns = (child) => !pin.child || child === pin.child;

@@ -1,86 +1,86 @@
-//! The format: a history as it is written and read.
+//! The serialized format of a history.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// All that was seen of a run, or the last part of it.
+/// The recorded events of a run, or of its last part.
 ///
 /// Fields added since the first release of version 1 are optional, so older files can still be read.
 ///
-/// Times are microseconds since the beginning. Lanes, steps and messages are named by their numbers; those of steps and
-/// messages count from the beginning of the run, also where the first ones were forgotten.
+/// Times are microseconds since the start of the run. Lanes, steps and messages are identified by number. Steps and
+/// messages are numbered from the start of the run, even if the earliest ones were dropped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
     /// Always [`History::FORMAT`].
     pub format: String,
-    /// Which version of the format; this one is [`History::VERSION`].
+    /// The format version; currently [`History::VERSION`].
     pub version: u32,
-    /// What it is a history of, in a word or two: `seed 7`.
+    /// A short title, such as `seed 7`.
     pub title: String,
-    /// What a link to a step of it begins with: the seed.
+    /// The prefix of links to a step (`#key@step`), usually the seed.
     pub key: String,
-    /// The command that shows it again.
+    /// The command that reproduces the run.
     pub repeat: String,
-    /// What the run was about.
+    /// A description of the run.
     pub about: String,
     /// The one-way delay beyond which a message is called late.
     pub late_after: u64,
-    /// When it ends.
+    /// The time at which the run ends.
     pub end: u64,
-    /// Parts of the run that have a name.
+    /// The named phases of the run.
     pub phases: Vec<Phase>,
-    /// One for each node, as it was before the first step.
+    /// One lane per node, with the node's state before the first step.
     pub lanes: Vec<Lane>,
-    /// The directions that were cut before the first step, as from and to.
+    /// The links that were cut before the first step, as `(from, to)`.
     pub cuts: Vec<(u32, u32)>,
-    /// The number of the first step: how many were forgotten.
+    /// The number of the first step, which equals the count of dropped steps.
     pub first_step: u64,
-    /// What happened, in order.
+    /// The steps, in order.
     pub steps: Vec<Step>,
     /// The number of the first message.
     pub first_message: u64,
-    /// What nodes sent each other, in order.
+    /// The messages between nodes, in the order they were sent.
     pub messages: Vec<Sent>,
-    /// What must not be and was.
+    /// The invariant violations that were detected.
     pub violations: Vec<Pin>,
-    /// Another run to compare it with.
+    /// A second run for comparison.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub beside: Option<Box<Beside>>,
 }
 
-/// A run in which something was left out, next to the one that has it.
+/// A comparison run: the main run with some events left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Beside {
-    /// What was left out, in words.
+    /// Descriptions of the events that were left out.
     pub without: Vec<String>,
-    /// The number of the first step that is not the same in both: see [`History::parts_from`].
+    /// The number of the first step at which the two runs differ: see [`History::parts_from`].
     pub parts: u64,
-    /// The run without it.
+    /// The history of the comparison run.
     pub history: History,
 }
 
-/// A part of a run that has a name.
+/// A named phase of a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Phase {
-    /// When it begins.
+    /// The time at which the phase begins.
     pub t: u64,
-    /// Its name.
+    /// The name of the phase.
     pub name: String,
 }
 
-/// One node, as it is before the first step.
+/// A node's lane in the timeline, with the node's state before the first step.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lane {
-    /// Its name.
+    /// The name of the node.
     pub name: String,
-    /// Whether it is only seen through its messages: nothing is known of its state.
+    /// Whether the node is known only from its messages. Its state is then unknown.
     pub remote: bool,
-    /// Whether it runs.
+    /// Whether the node is running.
     pub up: bool,
-    /// Whether it handles nothing for now.
+    /// Whether the node is paused.
     pub paused: bool,
-    /// What is known of its state: name and value.
+    /// The node's known state, as names and values.
     pub state: BTreeMap<String, String>,
     /// The instances that have not ended.
     pub instances: Vec<Instance>,
@@ -89,24 +89,24 @@ pub struct Lane {
 /// An instance of a child.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Instance {
-    /// Its hub, where that is not the one that its node opened first.
+    /// The instance's hub. Empty for the hub that its node opened first.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub hub: String,
-    /// Its number in its hub on its node.
+    /// The instance's sequence number, unique per hub and node.
     pub seq: u64,
-    /// Its child.
+    /// The id of the child.
     pub child: String,
-    /// The part it plays.
+    /// The instance's role, such as `active`.
     pub role: String,
-    /// Its ownership token.
+    /// The instance's fencing token.
     pub token: String,
-    /// Since when it is there.
+    /// The time at which the node began to start the instance.
     pub since: u64,
-    /// Whether it serves.
+    /// Whether the instance has finished starting.
     pub up: bool,
 }
 
-/// What sort of thing a step is.
+/// The kind of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum What {
@@ -114,216 +114,216 @@ pub enum What {
     Boot,
     /// A node's process has ended.
     Crash,
-    /// A node handles nothing from here on.
+    /// A node was paused.
     Pause,
-    /// It does again.
+    /// A paused node resumed.
     Resume,
-    /// Frames from this node to another are held from here on.
+    /// The link from this node to another was cut: its frames are held back.
     Cut,
-    /// They flow again.
+    /// A cut link was healed.
     Heal,
-    /// An instance is up, whether its node knows or not.
+    /// An instance came up. Its node may not know yet.
     Up,
-    /// An instance is up no longer.
+    /// An instance went down.
     Down,
     /// A node handled the tick of its timer.
     Tick,
     /// A node handled a message.
     Message,
-    /// A node handled the news of a link.
+    /// A node handled a link event.
     Link,
     /// A node handled the request of a local caller.
     Request,
-    /// A node handled the news that an instance is up.
+    /// A node handled the report that an instance has started.
     Started,
-    /// A node handled the news that an instance has ended, or never came up.
+    /// A node handled the report that an instance has ended or failed to start.
     Ended,
-    /// A node handled other news of an instance.
+    /// A node handled another event of an instance.
     Child,
     /// A node handled something else.
     Other,
 }
 
-/// One thing that happened.
+/// One event on one lane.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
-    /// When.
+    /// The time of the step.
     pub t: u64,
-    /// On which lane.
+    /// The lane on which the step happened.
     pub lane: u32,
-    /// What.
+    /// The kind of step.
     pub what: What,
-    /// In words.
+    /// A description of the step.
     pub text: String,
     /// The message that was handled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<u64>,
-    /// The other lane, of a cut.
+    /// For a cut or heal, the lane at the other end of the link.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer: Option<u32>,
-    /// Whose instance it is about, where that is not the hub that the node opened first.
+    /// The hub of the instance `seq`. Empty for the hub that the node opened first.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub hub: String,
-    /// The instance it is about.
+    /// The sequence number of the instance that the step concerns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seq: Option<u64>,
-    /// What the node wanted done, messages left out.
+    /// The effects that the node emitted, except for messages.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub acts: Vec<Act>,
-    /// The entries of its state that changed: name and value, or nothing for a removed name.
+    /// The entries of the node's state that changed. `None` marks a removed entry.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub state: BTreeMap<String, Option<String>>,
 }
 
-/// One thing that a node wanted done.
+/// An effect that a node emitted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "act", rename_all = "snake_case")]
 pub enum Act {
     /// Run an instance.
     Start {
-        /// Of which child.
+        /// The id of the child.
         child: String,
-        /// Whose, where it is not the hub that its node opened first.
+        /// The instance's hub. Empty for the hub that its node opened first.
         #[serde(default, skip_serializing_if = "String::is_empty")]
         hub: String,
-        /// Its number.
+        /// The instance's sequence number.
         seq: u64,
-        /// The part it plays: `active`, `passive`, or `standby` where it waits for the state of another copy.
+        /// The role: `active`, `passive`, or `standby` if the instance waits for the state of another copy.
         role: String,
-        /// Its token.
+        /// The instance's fencing token.
         token: String,
     },
     /// End an instance.
     Stop {
-        /// Of which child.
+        /// The id of the child.
         child: String,
-        /// Whose, where it is not the hub that its node opened first.
+        /// The instance's hub. Empty for the hub that its node opened first.
         #[serde(default, skip_serializing_if = "String::is_empty")]
         hub: String,
-        /// Its number.
+        /// The instance's sequence number.
         seq: u64,
-        /// Why.
+        /// The reason for the stop.
         why: String,
     },
-    /// Let it play another part.
+    /// Change the role of an instance.
     Role {
-        /// Of which child.
+        /// The id of the child.
         child: String,
-        /// Whose, where it is not the hub that its node opened first.
+        /// The instance's hub. Empty for the hub that its node opened first.
         #[serde(default, skip_serializing_if = "String::is_empty")]
         hub: String,
-        /// Its number.
+        /// The instance's sequence number.
         seq: u64,
-        /// The part: `frozen` while its state is on its way to another copy.
+        /// The new role. It is `frozen` while the instance's state is being handed over to another copy.
         role: String,
-        /// Its token from here on; empty where it keeps the one it has.
+        /// The new fencing token. Empty if the token is unchanged.
         token: String,
     },
     /// Answer a caller.
     Reply {
-        /// What.
+        /// A description of the reply.
         text: String,
     },
     /// Report a hook event.
     Hook {
-        /// What.
+        /// A description of the event.
         text: String,
     },
     /// Anything else.
     Other {
-        /// What.
+        /// A description of the effect.
         text: String,
     },
 }
 
-/// What became of a message.
+/// The outcome of sending a message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Fate {
-    /// It was still on its way at the end.
+    /// The message was still in flight when the run ended.
     #[default]
     UnderWay,
-    /// It was handled.
+    /// The receiver handled the message.
     Arrived,
-    /// It was handled, and took longer than a message takes where nothing slows it.
+    /// The receiver handled the message, but its delay exceeded [`History::late_after`].
     Late,
-    /// It was lost.
+    /// The message was lost.
     Lost,
-    /// It is a copy: the same was handled before, or will be.
+    /// The message is a duplicate of another one.
     Copy,
-    /// It went to a node of which nothing else is known.
+    /// The receiver is known only from its messages, so the outcome is unknown.
     Unknown,
 }
 
-/// What one node sent to another.
+/// A message from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sent {
-    /// When.
+    /// The time at which the message was sent.
     pub t: u64,
-    /// From which lane.
+    /// The sender's lane.
     pub from: u32,
-    /// To which lane.
+    /// The receiver's lane.
     pub to: u32,
-    /// In which step; none where its sender is seen only through its messages.
+    /// The step that sent the message. `None` if that step is not in the history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub step: Option<u64>,
-    /// What became of it.
+    /// Whether and how the message arrived.
     pub fate: Fate,
-    /// When that was known.
+    /// The time at which `fate` was determined.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<u64>,
-    /// The step in which it was handled.
+    /// The step that handled the message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub handled: Option<u64>,
-    /// Whether it only keeps links and membership alive: there are many of these.
+    /// Whether the message only keeps links and membership alive. Such messages are frequent.
     pub chatter: bool,
-    /// Its sort: `batch`.
+    /// The message type, such as `batch`.
     pub sort: String,
-    /// In words.
+    /// A description of the message's contents.
     pub text: String,
-    /// Why it was lost.
+    /// Why the message was lost, if it was.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
 }
 
-/// Something that must not be, and where it was seen.
+/// An invariant violation, and where it was detected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pin {
-    /// When.
+    /// The time of the violation.
     pub t: u64,
-    /// In which step.
+    /// The step in which the violation was detected.
     pub step: u64,
-    /// On which lane, if on one.
+    /// The lane concerned, if any.
     pub lane: Option<u32>,
-    /// Which rule does not hold.
+    /// The name of the violated rule.
     pub rule: String,
-    /// Of which child, if of one.
+    /// The child concerned, if any.
     pub child: Option<String>,
-    /// In words.
+    /// A description of the violation.
     pub text: String,
 }
 
-/// A text is no history that this version can show. Nothing was kept of it.
+/// The reason why a text could not be read as a history.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum HistoryError {
-    /// It is not the JSON of a history.
+    /// The text is not valid JSON for a history.
     #[error("this is no history: {0}; write one with `process-hub-sim run --seed N --history FILE`")]
     Json(#[from] serde_json::Error),
-    /// It is another sort of file.
+    /// The file has a different format name.
     #[error("this is a `{0}`, not a `{expected}`", expected = History::FORMAT)]
     Format(String),
-    /// It was written by another version.
+    /// The file has an unsupported format version.
     #[error("the history has version {0}, this program reads version {known}: write it anew", known = History::VERSION)]
     Version(u32),
-    /// A number in it points at nothing.
+    /// The history refers to a lane, step or message that does not exist.
     #[error("the history is damaged: {place} names {what} {number}, and there is none")]
     Dangling {
-        /// Where the number stands.
+        /// The entry that contains the reference.
         place: String,
-        /// What it should name.
+        /// The kind of the missing item: `lane`, `step` or `message`.
         what: &'static str,
-        /// The number.
+        /// The number of the missing item.
         number: u64,
     },
 }
@@ -337,7 +337,7 @@ impl History {
     /// Reads and checks a history.
     ///
     /// # Errors
-    /// When the text is not one of this version, or numbers in it point at nothing.
+    /// When the text is not a history of this version, or refers to a lane, step or message that does not exist.
     pub fn read(json: &str) -> Result<History, HistoryError> {
         #[derive(Deserialize)]
         struct Head {
@@ -356,16 +356,16 @@ impl History {
         Ok(history)
     }
 
-    /// As JSON.
+    /// Serializes the history as JSON.
     ///
     /// # Errors
-    /// Never in practice: every key is a text.
+    /// Never in practice: every map key is a string.
     pub fn json(&self) -> Result<String, HistoryError> {
         Ok(serde_json::to_string(self)?)
     }
 
-    /// The number of the first step that is not the same here and in another run of the same nodes: something else happened,
-    /// or something else was sent in it, or only one of them has it.
+    /// The number of the first step at which this run differs from another run of the same nodes. A step differs if its
+    /// contents or its sent messages differ, or if only one run has it.
     #[must_use]
     pub fn parts_from(&self, other: &History) -> u64 {
         let first = self.first_step.max(other.first_step);
@@ -379,7 +379,7 @@ impl History {
         self.steps.iter().skip(usize::try_from(first.saturating_sub(self.first_step)).unwrap_or(usize::MAX))
     }
 
-    /// What was sent from a step on: in which step, to whom, and what.
+    /// The messages sent from step `first` on, as (step, receiver, type, text).
     fn sent_from(&self, first: u64) -> impl Iterator<Item = (u64, u32, &str, &str)> {
         let sent = self.messages.iter().filter(|sent| sent.fate != Fate::Copy);
         let sent = sent.filter_map(|sent| Some((sent.step?, sent.to, sent.sort.as_str(), sent.text.as_str())));
@@ -424,7 +424,7 @@ impl History {
             history.check()?;
             let after = |of: &History| of.first_step.saturating_add(of.steps.len() as u64);
             let (first, last) = (self.first_step.min(history.first_step), after(self).max(after(history)));
-            // Where both are the same to the end of one, they part after its last step.
+            // `last` is valid too: if one run is a prefix of the other, they diverge just after its last step.
             if !(first..=last).contains(parts) {
                 return Err(HistoryError::Dangling {
                     place: "the run beside it".to_owned(),

@@ -1,4 +1,4 @@
-//! The history of a run of ProcessHub nodes: what a person needs to see what happened, and why.
+//! Records and displays the history of a run of ProcessHub nodes.
 //!
 //! A [`Recorder`] receives the inputs and effects of nodes, from a simulator or from the replay of a flight record. The
 //! result is a [`History`]: versioned JSON for programs, and one offline HTML file for people ([`History::page`]).

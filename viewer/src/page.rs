@@ -1,11 +1,11 @@
-//! The page: one HTML file with everything in it.
+//! Renders a history as a self-contained HTML file.
 
 use crate::history::{History, HistoryError};
 use crate::story::Story;
 
 const HTML: &str = include_str!("../page/index.html");
 const STYLE: &str = include_str!("../page/style.css");
-/// One after the other, they are the page's one script.
+/// Concatenated in this order, these files form the page's single script.
 const SCRIPTS: &[&str] = &[
     include_str!("../page/model.js"),
     include_str!("../page/canvas.js"),
@@ -26,12 +26,12 @@ impl History {
         self.page_with(&Story::default())
     }
 
-    /// The same page, which opens with this story of the failure.
+    /// Like [`History::page`], but the page opens with this story of the failure.
     ///
     /// # Errors
     /// Never in practice: see [`History::json`].
     pub fn page_with(&self, story: &Story) -> Result<String, HistoryError> {
-        // Nothing in a text may end the script that it stands in, or begin another.
+        // Escape `<`, so that no string can close the enclosing `<script>` element or open another.
         let data = self.json()?.replace('<', "\\u003c");
         let story = serde_json::to_string(story)?.replace('&', "&amp;").replace('<', "&lt;").replace('"', "&quot;");
         let title = self.title.replace('&', "&amp;").replace('<', "&lt;");
@@ -45,7 +45,7 @@ impl History {
     }
 }
 
-/// The template with each `{{name}}` replaced, in one pass: what is filled in is not looked at again.
+/// Replaces each `{{name}}` in the template. Uses one pass, so placeholders in the inserted values stay as they are.
 fn fill(values: &[(&str, &str)]) -> String {
     let mut page = String::with_capacity(HTML.len() + values.iter().map(|(_, value)| value.len()).sum::<usize>());
     let mut rest = HTML;

@@ -1,4 +1,4 @@
-//! Being told what happens, and keeping what a viewer needs of it.
+//! Records the inputs and effects of nodes as a history.
 
 use process_hub_core::Node;
 use process_hub_core::driver::{Effect, Input, Packet, Request};
@@ -7,46 +7,46 @@ use crate::history::{Act, Fate, History, Instance, Lane, Phase, Pin, Sent, Step,
 use crate::state::{self, Changes, Touched, Values};
 use crate::words;
 
-/// What a history is of.
+/// The metadata and settings of a new history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct About {
-    /// In a word or two: `seed 7`.
+    /// A short title, such as `seed 7`.
     pub title: String,
-    /// What a link to a step begins with.
+    /// The prefix of links to a step (`#key@step`), usually the seed.
     pub key: String,
-    /// The command that shows it again.
+    /// The command that reproduces the run.
     pub repeat: String,
-    /// What the run was about.
+    /// A description of the run.
     pub about: String,
     /// The one-way delay beyond which a message is called late, in microseconds.
     pub late_after: u64,
-    /// The nodes, a lane each; true for those that are only seen through their messages.
+    /// The name of each lane's node, and whether that node is known only from its messages.
     pub lanes: Vec<(String, bool)>,
-    /// How many steps are kept; of more, the last ones.
+    /// The maximum number of steps to keep. The oldest steps are dropped first.
     pub most_steps: usize,
 }
 
 impl About {
-    /// How many steps are kept by default: a page of them opens quickly.
+    /// The default for `most_steps`, small enough for the page to open quickly.
     pub const MOST_STEPS: usize = 100_000;
 }
 
-/// A step of a node that is under way.
+/// A step that has begun and not yet ended.
 #[derive(Debug)]
 struct Open {
     step: Step,
     touched: Touched,
     sent: bool,
-    /// What happened to its lane meanwhile: it comes after the step.
+    /// External events on the same lane during this step. They are recorded after it.
     after: Vec<Step>,
 }
 
-/// Keeps what happens.
+/// Builds a [`History`] from the inputs and effects of nodes.
 #[derive(Debug)]
 pub struct Recorder {
     history: History,
     values: Vec<Values>,
-    /// The hub that each node opened first: whatever is said of an instance is about one of its, unless another is named.
+    /// The hub that each node opened first. Steps and acts omit the name of this hub.
     first_hubs: Vec<String>,
     most_steps: usize,
     open: Option<Open>,
@@ -54,7 +54,7 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    /// Nothing has happened yet.
+    /// Creates a recorder with an empty history.
     #[must_use]
     pub fn new(about: About) -> Self {
         let lane = |(name, remote)| Lane { name, remote, ..Lane::default() };
@@ -74,7 +74,7 @@ impl Recorder {
         Self { history, values, first_hubs, most_steps: about.most_steps.max(1), open: None, arriving: None }
     }
 
-    /// The lane of a node of this name; one more where there is none: a node that is only seen through its messages.
+    /// Returns the lane of the named node. An unknown node gets a new lane, marked as known only from its messages.
     pub fn lane(&mut self, name: &str) -> u32 {
         let lanes = &mut self.history.lanes;
         let at = lanes.iter().position(|lane| lane.name == name).unwrap_or_else(|| {
@@ -86,20 +86,20 @@ impl Recorder {
         u32::try_from(at).unwrap_or(u32::MAX)
     }
 
-    /// One more node, whose lane is the last.
+    /// Appends a lane for a new node.
     pub fn join(&mut self, name: &str) {
         self.history.lanes.push(Lane { name: name.to_owned(), ..Lane::default() });
         self.values.push(Values::new());
         self.first_hubs.push(String::new());
     }
 
-    /// The number of the step under way, or else of the next one.
+    /// The number of the current step, or of the next step if none is in progress.
     #[must_use]
     pub fn next_step(&self) -> u64 {
         self.history.first_step + self.history.steps.len() as u64
     }
 
-    /// A part of the run begins.
+    /// Records the start of a named phase.
     pub fn phase(&mut self, t: u64, name: &str) {
         self.history.phases.push(Phase { t, name: name.to_owned() });
     }
@@ -120,7 +120,7 @@ impl Recorder {
         }
     }
 
-    /// Frames from one lane to another are held from here on, or flow again.
+    /// Records that the link from one lane to another was cut (`on`) or healed.
     pub fn cut(&mut self, t: u64, from: u32, to: u32, on: bool) {
         let what = if on { What::Cut } else { What::Heal };
         let name = &self.history.lanes[to as usize].name;
@@ -130,7 +130,7 @@ impl Recorder {
         self.push(Step { t, lane: from, what, text, message, peer, hub, seq, acts, state });
     }
 
-    /// A message is sent, in the step under way if there is one. Returns its number.
+    /// Records a sent message, as part of the sender's current step if there is one. Returns the message's number.
     pub fn add_packet(&mut self, t: u64, from: u32, to: u32, message: &Packet) -> u64 {
         let remote = self.history.lanes[to as usize].remote;
         let step = self.open.as_mut().filter(|open| open.step.lane == from).map(|open| {
@@ -158,19 +158,19 @@ impl Recorder {
         self.history.messages.get_mut(usize::try_from(at).ok()?)
     }
 
-    /// A message was lost.
+    /// Records that a message was lost.
     pub fn lost(&mut self, t: u64, number: u64, why: &str) {
         if let Some(sent) = self.message(number).filter(|sent| sent.fate == Fate::UnderWay) {
             (sent.fate, sent.until, sent.why) = (Fate::Lost, Some(t), Some(why.to_owned()));
         }
     }
 
-    /// The next step of a node handles this message.
+    /// Marks this message as the one that the next step handles.
     pub fn arriving(&mut self, number: u64) {
         self.arriving = Some(number);
     }
 
-    /// A node begins to handle an input.
+    /// Begins a step in which a node handles `input`.
     pub fn begin_step(&mut self, t: u64, lane: u32, input: &Input) {
         let (what, text) = words::input(input);
         let message = self.arriving.take().and_then(|number| self.arrive(t, number, lane, input));
@@ -189,7 +189,8 @@ impl Recorder {
         self.open = Some(Open { step, touched: Touched::default(), sent: false, after: Vec::new() });
     }
 
-    /// A message is handled in the step that begins; of one that was handled before, this is a copy.
+    /// Marks a message as handled by the new step, and returns its number. A message that was handled before is
+    /// recorded again as a duplicate.
     fn arrive(&mut self, t: u64, number: u64, lane: u32, input: &Input) -> Option<u64> {
         let (step, late_after) = (self.next_step(), self.history.late_after);
         let copied = match self.message(number) {
@@ -212,7 +213,7 @@ impl Recorder {
         u32::try_from(at).ok()
     }
 
-    /// What is still known of a message whose sending was too long ago, when a copy of it comes.
+    /// Builds the entry for a duplicate whose original was already dropped from the history.
     fn forgotten(t: u64, from: u32, to: u32, input: &Input) -> Option<Sent> {
         let Input::Message { message, .. } = input else { return None };
         let (chatter, sort, text) = (words::is_chatter(message), words::sort(message), words::message(message));
@@ -227,7 +228,7 @@ impl Recorder {
         }
     }
 
-    /// It wants something done.
+    /// Adds an effect to the current step.
     pub fn add_effect(&mut self, effect: &Effect) {
         if let Some(open) = &mut self.open {
             open.touched.note(effect);
@@ -251,7 +252,7 @@ impl Recorder {
         after.into_iter().for_each(|step| self.push(step));
     }
 
-    /// Something was seen that must not be, in the last step.
+    /// Records an invariant violation in the latest step.
     pub fn violation(&mut self, t: u64, lane: Option<u32>, rule: &str, child: Option<&str>, text: &str) {
         self.end(None);
         let step = self.next_step().saturating_sub(1);
@@ -259,7 +260,7 @@ impl Recorder {
         self.history.violations.push(Pin { t, step, lane, rule, child, text });
     }
 
-    /// All of it, as of the time `end`.
+    /// Returns the history, with `end` as its end time.
     #[must_use]
     pub fn finish(mut self, end: u64) -> History {
         self.end(None);
@@ -276,7 +277,7 @@ impl Recorder {
         }
     }
 
-    /// Forgets the first `count` steps; what they led to is what the lanes begin with.
+    /// Drops the first `count` steps and folds their results into the lanes' initial state.
     fn forget(&mut self, count: usize) {
         if count == 0 {
             return;
@@ -285,7 +286,7 @@ impl Recorder {
         steps.into_iter().for_each(|step| self.fold(step));
         let first = self.history.first_step + count as u64;
         self.history.first_step = first;
-        // Of messages, those are kept that a kept step has to do with, and all after the first of them.
+        // Keep all messages from the first one that is still in flight or belongs to a remaining step.
         let kept = |sent: &Sent| {
             sent.handled.is_some_and(|step| step >= first)
                 || sent.step.is_some_and(|step| step >= first)
@@ -352,7 +353,7 @@ impl Recorder {
     }
 }
 
-/// The name of a hub, or nothing where it is the first.
+/// Returns `hub`, or an empty string if it is the node's first hub.
 fn unless(first: &str, hub: String) -> String {
     if hub == first { String::new() } else { hub }
 }

@@ -1,4 +1,4 @@
-//! What of a node's state is shown, and what of it a step has changed.
+//! Extracts the displayed state of a node, and the changes that a step made to it.
 
 use std::collections::BTreeMap;
 
@@ -9,16 +9,16 @@ use process_hub_core::{Hub, Node};
 
 use crate::words;
 
-/// Name and value of each thing that is shown.
+/// The displayed state of a node, as names and values.
 pub(crate) type Values = BTreeMap<String, String>;
-/// The same of what is another now; nothing where a name is gone.
+/// The entries of `Values` that changed. `None` marks a removed entry.
 pub(crate) type Changes = BTreeMap<String, Option<String>>;
 
-/// What a step may have changed beside what is looked at after each.
+/// The state that a step may have changed, apart from the values that are refreshed after every step.
 #[derive(Debug, Default)]
 pub(crate) struct Touched {
     members: bool,
-    /// A hub was left.
+    /// Whether the step closed a hub.
     closed: bool,
     views: Vec<String>,
     rows: Vec<(String, ChildId)>,
@@ -36,10 +36,11 @@ impl Touched {
     }
 }
 
-/// Brings `values` up to date with a node after a step, and says what is another now.
+/// Updates `values` from the node after a step, and returns the changes.
 pub(crate) fn update(values: &mut Values, node: &Node, touched: Touched) -> Changes {
     let mut changes = Changes::new();
-    // With a second hub, all that is said of the first has another name.
+    // With several hubs, names are prefixed with the hub's id. Rebuild all entries when a second hub opens or a hub
+    // closes.
     let several = node.hubs().nth(1).is_some();
     let renamed = touched.closed || several && values.contains_key("quorum");
     if renamed {
@@ -94,7 +95,7 @@ fn hub_values(hub: &Hub, prefix: &str, set: &mut impl FnMut(String, Option<Strin
     set("instances", hub.local_len().to_string());
 }
 
-/// What a node says of a child.
+/// Describes where a child runs and which nodes own it, according to this hub.
 fn row(hub: &Hub, id: &ChildId, lookup: &Lookup) -> String {
     let copies = lookup.placements.iter();
     let copies = copies.map(|copy| format!("{} {} token {}", copy.pid, words::role(copy.role), copy.token));

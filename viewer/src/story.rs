@@ -8,7 +8,7 @@ use serde::Serialize;
 pub struct Story {
     /// The promise that the run broke.
     pub promise: String,
-    /// What led to that, in order.
+    /// The events that led to the failure, in order.
     pub lines: Vec<Line>,
 }
 
@@ -16,13 +16,13 @@ pub struct Story {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Line {
-    /// Its time in microseconds.
+    /// The time of the event in microseconds.
     pub t: u64,
-    /// The number of its step.
+    /// The number of the event's step.
     pub step: u64,
     /// The sentence.
     pub text: String,
-    /// Whether it is about a fault. The page highlights those.
+    /// Whether the line describes a fault. The page highlights such lines.
     pub fault: bool,
 }
 

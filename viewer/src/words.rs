@@ -1,4 +1,4 @@
-//! Inputs, effects and messages in the few words that a reader needs.
+//! Short descriptions of inputs, effects and messages.
 
 use std::fmt::Write;
 
@@ -11,10 +11,11 @@ use process_hub_core::{DialFailure, ExitReason};
 
 use crate::history::{Act, What};
 
-/// The most characters of one text.
+/// The maximum length of a description, in characters.
 const MOST: usize = 400;
 
-/// A value that has no sentence of its own, as its name and fields: `BatchAck { up_to: Some(3) }` is `batch ack (up to 3)`.
+/// The fallback description of a value, derived from its `Debug` output: `BatchAck { up_to: Some(3) }` becomes
+/// `batch ack (up to 3)`.
 fn plain(value: &dyn std::fmt::Debug) -> String {
     let debugged = format!("{value:?}");
     let (mut rest, mut words, mut closers) = (debugged.as_str(), String::new(), Vec::new());
@@ -43,7 +44,7 @@ fn plain(value: &dyn std::fmt::Debug) -> String {
             words += &name.replace('_', " ");
             &after[1..]
         } else {
-            // Any other word may be the name of a child or node.
+            // Leave other words unchanged: they may be names of children or nodes.
             words += &if name == "None" || name == debugged { spoken(name) } else { name.to_owned() };
             after
         };
@@ -77,7 +78,7 @@ pub(crate) fn role(role: Role) -> String {
     }
 }
 
-/// What an input is, in words. That of a message is told by [`message`].
+/// The kind and the description of an input. [`message`] describes the contents of a message.
 pub(crate) fn input(input: &Input) -> (What, String) {
     match input {
         Input::Tick => (What::Tick, "its timer ticks".to_owned()),
@@ -190,7 +191,7 @@ fn answered(reply: &Reply) -> String {
     }
 }
 
-/// What an effect is, in words; none for those that are told in other ways.
+/// Describes an effect. Returns `None` for effects that are recorded as messages or state changes.
 pub(crate) fn effect(effect: &Effect) -> Option<Act> {
     Some(match effect {
         Effect::Send { .. } | Effect::RegistryChanged { .. } | Effect::ViewChanged { .. } => return None,
@@ -207,7 +208,7 @@ pub(crate) fn effect(effect: &Effect) -> Option<Act> {
         Effect::SetRole { hub, id, sequence, role: part, token } => {
             plays(hub, id, *sequence, role(*part), token.to_string())
         }
-        // Only children of which one copy is to run are frozen, or stand by.
+        // Only children with a single copy are frozen or stand by, so a copy that begins to serve is active.
         Effect::Serve { hub, id, sequence, token } => plays(hub, id, *sequence, role(Role::Active), token.to_string()),
         Effect::TakeState { hub, id, sequence, .. } => plays(hub, id, *sequence, "frozen".to_owned(), String::new()),
         Effect::Reply { id, reply } => Act::Reply { text: format!("request {}: {}", id.0, answered(reply)) },
@@ -231,7 +232,7 @@ fn plays(hub: &HubId, id: &ChildId, seq: u64, role: String, token: String) -> Ac
     Act::Role { hub: hub.as_str().to_owned(), child: id.as_str().to_owned(), seq, role, token }
 }
 
-/// The sort of a message: its name in the alphabet, as words.
+/// The type of a message: its variant name in lowercase words.
 pub(crate) fn sort(message: &Packet) -> String {
     match message.contents() {
         Contents::Hub(body) => spoken(&format!("{body:?}")),
@@ -239,7 +240,7 @@ pub(crate) fn sort(message: &Packet) -> String {
     }
 }
 
-/// The name that a text printed for debugging begins with, in small letters: `BatchAck { .. }` is `batch ack`.
+/// The leading name of a `Debug` output in lowercase words: `BatchAck { .. }` becomes `batch ack`.
 fn spoken(debugged: &str) -> String {
     let name = debugged.split(|c: char| !c.is_alphanumeric()).next().unwrap_or_default();
     let mut words = String::with_capacity(name.len() + 2);
@@ -257,7 +258,7 @@ pub(crate) fn is_chatter(message: &Packet) -> bool {
     matches!(message.contents(), Contents::Keepalive | Contents::Datagram(_))
 }
 
-/// A message in words.
+/// Describes the contents of a message.
 pub(crate) fn message(message: &Packet) -> String {
     match message.contents() {
         Contents::Keepalive => String::new(),

@@ -17,10 +17,10 @@ use process_hub_viewer::{About, Act, Beside, Fate, History, HistoryError, Record
 use proptest::prelude::*;
 
 const EXAMPLE: &str = include_str!("fixtures/example.json");
-/// The same, with a run beside it.
+/// The example history with a comparison run.
 const BESIDE: &str = include_str!("fixtures/beside.json");
 
-/// One node under a recorder, each input a millisecond after the one before.
+/// A node whose steps are recorded. Its inputs are one millisecond apart.
 struct Watched {
     node: Node,
     recorder: Recorder,
@@ -94,14 +94,14 @@ fn the_example_is_read_and_written_as_it_is() {
     let history = History::read(EXAMPLE).unwrap();
     assert_eq!(History::read(&history.json().unwrap()).unwrap(), history);
     let fates = history.messages.iter().map(|message| message.fate).collect::<std::collections::BTreeSet<_>>();
-    assert_eq!(fates.len(), 5, "one of everything that a simulator tells, for the browser's test");
+    assert_eq!(fates.len(), 5, "the browser test needs every fate that a simulator reports");
 }
 
 #[test]
 fn a_history_from_before_there_were_runs_beside_is_read_and_stays_as_it_was() {
     let history = History::read(EXAMPLE).unwrap();
     assert_eq!(history.beside, None);
-    assert!(!history.json().unwrap().contains("beside"), "what is not there is not written");
+    assert!(!history.json().unwrap().contains("beside"), "an absent field is not written");
     let compared = History::read(BESIDE).unwrap();
     assert_eq!(History::read(&compared.json().unwrap()).unwrap(), compared);
 }
@@ -111,22 +111,22 @@ fn two_runs_part_at_the_first_step_that_is_not_the_same() {
     let history = History::read(BESIDE).unwrap();
     let Beside { parts, history: other, .. } = &**history.beside.as_ref().unwrap();
     assert_eq!((history.parts_from(other), other.parts_from(&history)), (*parts, *parts));
-    assert_eq!(history.parts_from(&history), history.steps.len() as u64, "a run does not part from itself");
+    assert_eq!(history.parts_from(&history), history.steps.len() as u64, "a run does not differ from itself");
 
     let mut shorter = history.clone();
     shorter.steps.truncate(20);
-    assert_eq!(history.parts_from(&shorter), 20, "only one of them goes on");
+    assert_eq!(history.parts_from(&shorter), 20, "one run is a prefix of the other");
     let mut forgetful = other.clone();
     (forgetful.first_step, forgetful.steps) = (10, forgetful.steps.split_off(10));
-    assert_eq!(history.parts_from(&forgetful), *parts, "whatever was forgotten");
+    assert_eq!(history.parts_from(&forgetful), *parts, "dropped steps do not matter");
 
-    // Step 6 does the same, but tells another node something else.
+    // Step 6 itself is unchanged, but it sends a different message.
     let mut said = history.clone();
     said.messages[1].text = "something else".to_owned();
     assert_eq!((said.messages[1].step, history.parts_from(&said)), (Some(6), 6));
     said.messages[1].clone_from(&history.messages[1]);
     said.messages[1].fate = Fate::Lost;
-    assert_eq!(history.parts_from(&said), history.steps.len() as u64, "what became of it is seen where it arrives");
+    assert_eq!(history.parts_from(&said), history.steps.len() as u64, "fates are not compared");
 }
 
 #[test]
@@ -156,12 +156,12 @@ fn a_page_asks_nobody_and_no_text_ends_its_script() {
     let page = history.page().unwrap();
     assert!(page.contains("<title>&lt;b>&amp;"));
     assert!(!page.contains("</script><script>alert"));
-    assert_eq!(page.matches("</script>").count(), 2, "its own two");
+    assert_eq!(page.matches("</script>").count(), 2, "only the template's two scripts");
     for outside in ["http://", "https://", "src=", "@import", "url("] {
         assert!(!page.contains(outside), "{outside}");
     }
     let data = page.split_once("id=\"history\">").unwrap().1.split_once("</script>").unwrap().0;
-    assert_eq!(History::read(data).unwrap(), history, "what is in the page is the history");
+    assert_eq!(History::read(data).unwrap(), history, "the page embeds the history unchanged");
 }
 
 #[test]
@@ -179,7 +179,7 @@ fn steps_tell_what_a_node_did_and_what_changed() {
     assert!(history.steps.iter().any(|step| step.what == What::Started && step.seq == Some(1)));
 }
 
-/// Found by reading: what was said of the only hub stayed as it was once there was a second, which numbers its instances as the first.
+/// Opening a second hub must prefix the state of the first. Both hubs use the same instance numbers.
 #[test]
 fn two_hubs_of_a_node_are_told_apart() {
     let mut watched = Watched::new(1_000);
@@ -253,7 +253,7 @@ proptest! {
         trace_load::run(text.as_bytes());
     }
 
-    /// The example with one piece of it cut out, or said again.
+    /// Removes or duplicates a random slice of the example.
     #[test]
     fn no_change_of_a_good_history_can_do_harm(at in any::<prop::sample::Index>(), len in 1..40_usize, twice in any::<bool>()) {
         let at = at.index(BESIDE.len() - len);
