@@ -1,4 +1,5 @@
-//! Refuses to build a simulation without the flag that makes it one: its tests would be none, and green.
+//! Fails the build if simulations are requested without `--cfg madsim`. The tests would be compiled out, and the run
+//! would pass.
 
 fn main() {
     println!("cargo::rerun-if-env-changed=PROCESS_HUB_SIM");

@@ -1,5 +1,5 @@
-//! A cluster of one's own children, simulated: carts that move from node to node while customers fill them. One of the two
-//! kinds of cart has a bug that an ordinary test does not show, and the simulation finds it:
+//! Simulates a cluster of custom children: shopping carts that move between nodes while a customer fills them. One of
+//! the two cart variants has a bug that an ordinary test misses and the simulation finds:
 //!
 //! ```sh
 //! cargo sim-example
@@ -22,7 +22,7 @@ fn main() {
 
     println!("carts that forget what is not yet sorted in:");
     let careless = || simulation::<true>().run(carts_are_filled_while_they_move::<true>);
-    // The harness prints the seed, and the line that repeats it.
+    // The harness prints the failing seed and how to repeat the run.
     let found = std::panic::catch_unwind(careless).expect_err("the bug is found");
     let text = found.downcast_ref::<String>().map_or("a panic without words", String::as_str);
     println!("found: {text}");
@@ -43,7 +43,8 @@ mod simulated {
     use process_hub_madsim::{Cluster, Simulation};
     use serde::{Deserialize, Serialize};
 
-    /// Holds what was put into it. Sorting in is dear, so it does that three at a time.
+    /// A shopping cart. Sorting is expensive, so it sorts new items in batches of three. With `FORGETS`, a handover
+    /// omits the unsorted items.
     #[derive(Default)]
     pub(crate) struct Cart<const FORGETS: bool> {
         sorted: BTreeSet<u64>,
@@ -98,7 +99,8 @@ mod simulated {
             .seeds(0..20)
     }
 
-    /// Three carts, a customer who fills them, and an operator who drains a node meanwhile: what a cart has taken, it has.
+    /// A customer fills three carts while an operator drains a node. Every acknowledged item must still be in a cart at
+    /// the end.
     pub(crate) async fn carts_are_filled_while_they_move<const FORGETS: bool>(cluster: Arc<Cluster>) {
         let names = ["red", "green", "blue"].map(|name| ChildId::new(name).unwrap());
         let carts = names.iter().map(|name| ChildSpec::of::<Cart<FORGETS>>(name.as_str(), ()).unwrap());

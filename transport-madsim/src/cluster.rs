@@ -14,10 +14,10 @@ use crate::platform::{Machines, runtime};
 /// How long [`until`] waits, in simulated time.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Runs a simulation to its end, in a thread of its own: madsim keeps some of its determinism by thread.
+/// Runs a simulation to its end on a new thread, because madsim keeps some of its deterministic state in thread-locals.
 ///
 /// # Panics
-/// When the simulation does, or when it takes more than [`crate::LONGEST`]; the seed is printed.
+/// When the simulation panics or takes longer than [`crate::LONGEST`]. The seed is printed.
 pub fn simulate<F, T>(seed: u64, run: impl FnOnce() -> F + Send + 'static) -> T
 where
     F: Future<Output = T>,
@@ -47,8 +47,8 @@ pub async fn until(what: &str, mut done: impl FnMut() -> bool) {
     }
 }
 
-/// Starts `size` nodes that look for each other, each with the hub `sim` and the kinds that `kinds` registers. Returns
-/// once all are in each other's view. [`crate::Simulation`] does more.
+/// Starts `size` nodes that join each other, each with the hub `sim` and the kinds that `kinds` registers. Returns once
+/// all are in each other's view. For random faults and failure reports, use [`crate::Simulation`].
 pub async fn cluster(size: usize, kinds: fn(HubBuilder) -> HubBuilder) -> Cluster {
     Cluster::on(Machines::create(size), Handle::current().seed(), size, kinds).await
 }

@@ -1,10 +1,10 @@
 //! ProcessHub on madsim: the hub's own driver, links and children under a deterministic executor, clock and network.
 //!
-//! There is something in this crate only when it is compiled with `--cfg madsim`: run its tests with `cargo sim`, and
-//! set `MADSIM_TEST_SEED` to run them with another seed.
+//! The simulator is available only when this crate is compiled with `--cfg madsim`. Run its tests with `cargo sim`, and
+//! set `MADSIM_TEST_SEED` to choose another seed.
 //!
 //! Use `Simulation` to test your own children; `docs/simulate-your-cluster.md` is its guide. The same seed gives the
-//! same run. This crate simulates the driver around the pure core, which has a faster simulator of its own. `cluster`
+//! same run. This crate simulates the driver around the pure core; the core has a separate, faster simulator. `cluster`
 //! starts a cluster within a simulation:
 //!
 //! ```
@@ -48,10 +48,9 @@ pub use transport::{MadsimListener, MadsimTcp};
 #[cfg(madsim)]
 pub type Simulation = process_hub_harness::Simulation<Madsim>;
 
-/// Put this once into each file of simulated tests: it fails with an explanation if `--cfg madsim` is missing and the
-/// environment says that simulations are wanted (`PROCESS_HUB_SIM=1`) or that this is a CI (`CI`). Without it, such a
-/// file has no tests there, and is green. `PROCESS_HUB_SIM=0` says that a command is meant to run without simulations, in
-/// a CI too.
+/// Put this once into each file of simulated tests. Without `--cfg madsim`, such a file has no tests and passes
+/// silently. This macro adds a test that fails in that case, if `PROCESS_HUB_SIM=1` or `CI` is set. Set
+/// `PROCESS_HUB_SIM=0` to run a command without simulations on purpose, even in CI.
 ///
 /// ```
 /// process_hub_madsim::must_simulate!();

@@ -14,7 +14,7 @@ use crate::{Madsim, MadsimTcp};
 
 pub(crate) fn runtime(seed: u64) -> Runtime {
     let mut runtime = Runtime::with_seed_and_config(seed, Default::default());
-    // The nodes' timers keep a run going while its scenario waits for ever.
+    // Without a limit, the nodes' timers would keep the run going forever if its scenario hangs.
     runtime.set_time_limit(LONGEST);
     runtime
 }

@@ -15,7 +15,7 @@ pub struct Madsim {
 }
 
 impl Madsim {
-    /// The simulation that this is called in.
+    /// Returns a runtime for the current simulation.
     ///
     /// # Panics
     /// Outside of a simulation.
@@ -39,7 +39,7 @@ impl Runtime for Madsim {
     }
 
     fn wall_clock_ms(&self) -> u64 {
-        // The simulation answers this question, too.
+        // madsim intercepts `SystemTime::now`, so this is simulated time too.
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
     }

@@ -10,7 +10,7 @@ use process_hub::{Channel, ConnectError, Connection, Listener, Peer, Transport};
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MadsimTcp;
 
-/// Where simulated connections arrive.
+/// Accepts simulated TCP connections.
 #[derive(Debug)]
 pub struct MadsimListener(TcpListener);
 
@@ -41,7 +41,7 @@ impl Listener for MadsimListener {
     }
 
     fn local_addr(&self) -> Addr {
-        // A listener that is bound has an address.
+        // A bound listener always has an address, so the default is never used.
         self.0.local_addr().map_or_else(|_| Addr::default(), |addr| Addr::new(addr.to_string()))
     }
 }

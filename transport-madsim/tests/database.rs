@@ -1,4 +1,4 @@
-//! A child that keeps all it has in a database, written before it answers, moves while its node dies.
+//! A child that writes its state to a database before each reply migrates while its node crashes.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
@@ -20,7 +20,7 @@ mod simulated {
     use process_hub_madsim::Simulation;
     use serde::{Deserialize, Serialize};
 
-    /// What was paid, and by which payments: a customer who is not sure pays again under the same number.
+    /// The balance and the ids of its payments. A caller retries an unacknowledged payment under the same id.
     #[derive(Clone, Debug, Default, Serialize, Deserialize)]
     struct Book {
         balance: u64,
@@ -28,7 +28,7 @@ mod simulated {
     }
 
     thread_local! {
-        /// The database. Each simulation has a thread of its own, and with it an empty one.
+        /// The database. Each simulation runs on a new thread, so it starts empty.
         static BOOKS: RefCell<BTreeMap<String, Book>> = const { RefCell::new(BTreeMap::new()) };
     }
 
@@ -71,7 +71,7 @@ mod simulated {
         }
     }
 
-    /// The successor has read the database while the old instance still wrote.
+    /// The successor reads the database while the old instance is still writing, so its initial state is stale.
     #[test]
     fn what_was_acknowledged_is_kept_when_the_old_node_dies_before_it_hands_over() {
         let seeds = std::env::var("DATABASE_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(150);
@@ -81,7 +81,7 @@ mod simulated {
             let spec = ChildSpec::of::<Account>("anna", ()).unwrap();
             cluster.hub(0).start_child(spec).await.unwrap().unwrap();
             let [second, third] = [1, 2].map(|at| cluster.hub(at).member().node.clone());
-            // It may be there already.
+            // The move fails if the child is already on that node.
             let _ = cluster.hub(0).migrate(&anna, &second, Duration::from_secs(10)).await;
             let (hub, child) = (cluster.hub(0), anna.clone());
             madsim::task::spawn(async move { hub.migrate(&child, &third, Duration::from_secs(10)).await });
@@ -102,7 +102,7 @@ mod simulated {
             for payment in 0..30 {
                 pay(payment).await;
             }
-            assert_eq!(pay(0).await, 30, "acknowledged, and gone");
+            assert_eq!(pay(0).await, 30, "an acknowledged payment was lost");
         });
     }
 }

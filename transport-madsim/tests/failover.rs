@@ -1,4 +1,5 @@
-//! The driver that runs in production, in a simulation: start, kill, failover, restart, cut, heal; and the same again.
+//! Simulates the production driver through start, kill, failover, restart, cut and heal, and checks that a seed repeats
+//! exactly.
 
 #![cfg(madsim)]
 #![allow(clippy::unwrap_used, reason = "a test")]
@@ -56,7 +57,7 @@ fn agree(cluster: &Cluster, machines: &[usize]) -> bool {
     machines.iter().all(|index| cluster.hub(*index).registry_dump() == first)
 }
 
-/// Writes down what a machine's hub tells, and when.
+/// Records the events of a machine's hub in `trace`, with their times.
 fn listen(cluster: &Cluster, index: usize, trace: &Trace) {
     let (mut events, trace, began) = (cluster.hub(index).events(), trace.clone(), Instant::now());
     madsim::task::spawn(async move {
@@ -75,7 +76,7 @@ async fn story() -> Vec<String> {
     (0..3).for_each(|index| listen(&cluster, index, &trace));
     let started = cluster.hub(0).start_children(specs()).await.unwrap();
     assert_eq!(started.errors(), []);
-    until("all know all", || running(&cluster, &[0, 1, 2]) == CHILDREN && agree(&cluster, &[0, 1, 2])).await;
+    until("all registries agree", || running(&cluster, &[0, 1, 2]) == CHILDREN && agree(&cluster, &[0, 1, 2])).await;
     sleep(Duration::from_secs(1)).await;
     for index in 0..3 {
         for n in 0..CHILDREN {
@@ -96,7 +97,7 @@ async fn story() -> Vec<String> {
     let old = cluster.node(2).member().boot;
     cluster.restart(2);
     cluster.complete(3).await;
-    until("the new life has its share", || running(&cluster, &[2]) > 0 && agree(&cluster, &[0, 1, 2])).await;
+    until("the restarted node runs children", || running(&cluster, &[2]) > 0 && agree(&cluster, &[0, 1, 2])).await;
     assert!(cluster.node(2).member().boot > old);
     assert_eq!(running(&cluster, &[0, 1, 2]), CHILDREN);
 
@@ -111,13 +112,13 @@ async fn story() -> Vec<String> {
 fn a_killed_node_is_survived_and_the_same_seed_tells_the_same_story() {
     let seed = seed();
     let (once, again) = (simulate(seed, story), simulate(seed, story));
-    assert!(once.len() > 4 * CHILDREN, "the story was written down");
+    assert!(once.len() > 4 * CHILDREN, "the trace was recorded");
     for (line, (once, again)) in once.iter().zip(&again).enumerate() {
         assert_eq!(once, again, "line {line}; MADSIM_TEST_SEED={seed}");
     }
     assert_eq!(once.len(), again.len());
     let other = simulate(seed + 1, story);
-    assert_ne!(once, other, "another seed must tell another story, or the seed is not used");
+    assert_ne!(once, other, "another seed must give another trace, or the seed is not used");
 }
 
 #[test]
@@ -125,7 +126,7 @@ fn a_node_that_was_cut_off_serves_alone_and_comes_back_without_what_was_stopped(
     simulate(seed(), || async {
         let cluster = cluster(3, |hub| hub.child::<Counter>()).await;
         cluster.hub(0).start_children(specs()).await.unwrap();
-        until("all know all", || agree(&cluster, &[0, 1, 2])).await;
+        until("all registries agree", || agree(&cluster, &[0, 1, 2])).await;
         let all = [(0, 2), (2, 0), (1, 2), (2, 1)];
         for (from, to) in all {
             cluster.cut(from, to);
@@ -140,11 +141,11 @@ fn a_node_that_was_cut_off_serves_alone_and_comes_back_without_what_was_stopped(
         cluster.complete(3).await;
         until("one cluster again", || agree(&cluster, &[0, 1, 2]) && running(&cluster, &[0, 1, 2]) == CHILDREN - 1)
             .await;
-        assert_eq!(cluster.hub(2).child_lookup(&stopped), None, "what was stopped stays stopped");
+        assert_eq!(cluster.hub(2).child_lookup(&stopped), None, "a stopped child stays stopped");
     });
 }
 
-/// Found by reading: it waited for the dead one, in vain.
+/// `complete` must not wait for a machine that was killed.
 #[test]
 fn whoever_waits_after_a_kill_waits_for_the_others_alone() {
     simulate(seed(), || async {
@@ -155,7 +156,7 @@ fn whoever_waits_after_a_kill_waits_for_the_others_alone() {
     });
 }
 
-/// Found by reading: a machine that was killed just now still counted as complete, and the wait was over before it was down.
+/// `complete` must wait for the new incarnation, and not count the one that was just killed.
 #[test]
 fn whoever_waits_after_a_restart_meets_the_new_life() {
     simulate(seed(), || async {

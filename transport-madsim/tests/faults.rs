@@ -1,5 +1,5 @@
-//! The driver that runs in production, among machines that stand still, hear only some of the others, or come and go: once that is over
-//! there is one cluster again, and each child runs once.
+//! Simulates the production driver under pauses, partial connectivity and flapping links. After each fault the nodes
+//! must form one cluster again, and each child must run once.
 
 #![cfg(madsim)]
 #![allow(clippy::unwrap_used, reason = "a test")]
@@ -29,7 +29,7 @@ impl Child for Idle {
     async fn handle(&mut self, (): (), _: &mut Context<Self>) {}
 }
 
-/// Five machines with some children, and what happens to them; then all has to be well.
+/// Starts children on five machines, injects `fault`, and waits until the cluster has recovered.
 fn survives(fault: impl AsyncFn(&Cluster) + Copy + Send + 'static) {
     simulate(seed(), move || async move {
         let cluster = cluster(MACHINES, |hub| hub.child::<Idle>()).await;
@@ -77,7 +77,7 @@ fn a_link_that_is_cut_one_way() {
     });
 }
 
-/// Two sides that hear each other through one machine only are one cluster all the while.
+/// Two sides that are connected only through one machine remain one cluster throughout.
 #[test]
 fn a_bridge_between_two_sides() {
     survives(async |cluster| {

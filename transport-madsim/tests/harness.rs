@@ -1,4 +1,4 @@
-//! The harness, as a user meets it: a child of one's own, simulated under many seeds, with a bug and without.
+//! Tests the harness as a user would use it: a custom child, with and without a bug, simulated under many seeds.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test")]
 
@@ -21,7 +21,7 @@ mod simulated {
     use serde::{Deserialize, Serialize};
 
     thread_local! {
-        /// The database of the tills. Each simulation has a thread of its own, and with it an empty one.
+        /// The database of the tills. Each simulation runs on a new thread, so it starts empty.
         static SAVED: RefCell<BTreeMap<String, u64>> = const { RefCell::new(BTreeMap::new()) };
     }
 
@@ -29,7 +29,7 @@ mod simulated {
         SAVED.with_borrow(|saved| saved.get(till).copied().unwrap_or(0))
     }
 
-    /// Adds up what is paid in, and saves it: after so many payments each.
+    /// Adds up payments, and saves the sum after every `EVERY` payments.
     struct Till<const EVERY: u64> {
         name: String,
         sum: u64,
@@ -61,7 +61,7 @@ mod simulated {
         }
     }
 
-    /// Customers pay at four tills while a machine dies and comes back; whatever was acknowledged must be saved.
+    /// Customers pay at four tills while a machine crashes and restarts. Every acknowledged payment must be saved.
     async fn a_busy_day<const EVERY: u64>(cluster: Arc<Cluster>) {
         let names: Vec<String> = (0..4).map(|number| format!("till{number}")).collect();
         let tills = names.iter().map(|name| ChildSpec::of::<Till<EVERY>>(name, name.clone()).unwrap());
@@ -74,13 +74,13 @@ mod simulated {
                 cluster.restart(victim);
             }
             let name = &names[thread_rng().gen_range(0..names.len())];
-            // An error means: perhaps it was paid, perhaps not.
+            // After an error, the payment may or may not have been applied.
             if cluster.hub(0).call::<Till<EVERY>>(&ChildId::new(name).unwrap(), Pay(1)).await.is_ok() {
                 *acknowledged.entry(name).or_default() += 1;
             }
             sleep(Duration::from_millis(thread_rng().gen_range(0..200))).await;
         }
-        assert!(!acknowledged.is_empty(), "nobody could pay");
+        assert!(!acknowledged.is_empty(), "no payment was acknowledged");
         for (name, acknowledged) in acknowledged {
             let saved = saved(name);
             assert!(saved >= acknowledged, "{name}: {acknowledged} payments were acknowledged, {saved} are saved");
@@ -106,7 +106,8 @@ mod simulated {
         assert!(said.contains("payments were acknowledged"), "{said}");
     }
 
-    /// Its callers are told of an error, which a scenario may well take for one of the network's.
+    /// A child's panic must fail the run: callers only see an error, which a scenario could mistake for a network
+    /// error.
     #[test]
     fn a_child_that_panics_is_found_out() {
         struct Fragile;
@@ -127,7 +128,7 @@ mod simulated {
             let child = ChildSpec::of::<Fragile>("c", ()).unwrap();
             cluster.hub(0).start_child(child).await.unwrap().unwrap();
             assert!(cluster.hub(0).call::<Fragile>(&ChildId::new("c").unwrap(), ()).await.is_err());
-            // In lives that are over, too.
+            // Restart every node: panics of earlier incarnations must count too.
             for index in 0..cluster.size() {
                 cluster.kill(index);
                 sleep(Duration::from_secs(1)).await;
@@ -145,7 +146,7 @@ mod simulated {
         static RUNS: AtomicU64 = AtomicU64::new(0);
         let run = || {
             Simulation::of(|hub| hub).seeds(0..1).run(|_| async {
-                // Another time in each run: as a clock or a thread of one's own would be.
+                // Sleep for a different time in each run, as a real clock or thread would cause.
                 sleep(Duration::from_millis(100 * RUNS.fetch_add(1, Ordering::SeqCst))).await;
             })
         };

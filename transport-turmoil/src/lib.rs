@@ -1,7 +1,8 @@
-//! ProcessHub on turmoil: simulated clusters in which children can use `tokio::time`, `tokio::spawn` and `turmoil::net`.
+//! ProcessHub on turmoil: simulated clusters in which children can use `tokio::time`, `tokio::spawn` and
+//! `turmoil::net`.
 //!
-//! It needs no compiler flag. [`Simulation`] is the same harness as that of `process-hub-madsim`, and
-//! `docs/simulate-your-cluster.md` is its guide. To run nodes in a `turmoil::Sim` of your own, give [`Turmoil`] and
+//! This crate needs no compiler flag. [`Simulation`] is the same harness as in `process-hub-madsim`, and
+//! `docs/simulate-your-cluster.md` is its guide. To run nodes in your own `turmoil::Sim`, pass [`Turmoil`] and
 //! [`TurmoilTcp`] to [`process_hub::start`].
 //!
 //! ```

@@ -14,14 +14,14 @@ use rand_chacha::ChaCha8Rng;
 pub struct Turmoil(Arc<Mutex<ChaCha8Rng>>);
 
 impl Turmoil {
-    /// A runtime whose randomness comes from `seed`. Give all nodes clones of one.
+    /// A runtime whose randomness comes from `seed`. Create one, and give each node a clone.
     #[must_use]
     pub fn seeded(seed: u64) -> Self {
         Self(Arc::new(Mutex::new(ChaCha8Rng::seed_from_u64(seed))))
     }
 }
 
-/// Each host has its own `tokio::time::Instant`, but handles are used across hosts. This clock is common to all.
+/// The simulated time, common to all hosts. `tokio::time::Instant` is per host, but handles are used across hosts.
 pub(crate) fn now() -> Duration {
     turmoil::sim_elapsed().unwrap_or_default()
 }

@@ -11,7 +11,7 @@ use turmoil::net::{TcpListener, TcpStream};
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TurmoilTcp;
 
-/// Where simulated connections arrive.
+/// Accepts simulated TCP connections.
 pub struct TurmoilListener(TcpListener, Addr);
 
 impl Transport for TurmoilTcp {

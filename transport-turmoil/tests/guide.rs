@@ -1,4 +1,4 @@
-//! The code that `docs/simulate-your-cluster.md` shows. The last test holds the page to this file.
+//! The code that `docs/simulate-your-cluster.md` shows. The last test checks that the guide matches this file.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The harness's tests on turmoil, and what only turmoil can do.
+//! Runs the shared harness tests on turmoil, and tests the features specific to turmoil.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::sleep;
 use turmoil::net::{TcpListener, TcpStream};
 
-/// Counts seconds in a task of its own, and answers with what a server sends.
+/// Counts seconds in a background task, and replies with a byte that it reads from a server.
 struct Fetcher;
 
 impl Child for Fetcher {

@@ -1,4 +1,4 @@
-//! Children move under calls that take the direct path.
+//! Children migrate while they receive calls on the direct path, which skips encoding.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,17 +12,17 @@ use crate::sim::{Cluster, Faults, Simulation};
 static DIRECT: AtomicU64 = AtomicU64::new(0);
 static MOVES: AtomicU64 = AtomicU64::new(0);
 
-/// Each note, and whether it came the direct way.
+/// A child that stores each note's number, and whether the note arrived on the direct path.
 struct Notes(Vec<(u64, bool)>);
 
-/// The flag survives only unencoded.
+/// Encoding resets the flag, so it stays true only on the direct path.
 #[derive(Serialize, Deserialize)]
 struct Note(u64, #[serde(skip)] bool);
 
 impl Child for Notes {
     const KIND: &'static str = "notes";
     type Args = ();
-    /// Without a note, it replies with all that it has.
+    /// `None` requests all stored notes.
     type Message = Option<Note>;
     type Reply = Vec<(u64, bool)>;
 
@@ -32,7 +32,7 @@ impl Child for Notes {
 
     async fn handle(&mut self, note: Option<Note>, ctx: &mut Context<Self>) -> Self::Reply {
         let Some(Note(number, direct)) = note else { return self.0.clone() };
-        // Long enough that others queue behind it.
+        // Sleep long enough for other calls to queue behind this one.
         ctx.sleep(Duration::from_millis(2)).await;
         self.0.push((number, direct));
         Vec::new()
@@ -48,7 +48,7 @@ impl Child for Notes {
     }
 }
 
-/// No call is repeated, so each must be answered in time and handled exactly once.
+/// No call is retried, so each must be answered in time and handled exactly once.
 async fn moves_under_calls(cluster: Arc<Cluster>) {
     cluster.hub(0).get_or_start::<Notes>("c", ()).await.unwrap();
     cluster.quiet().await;
@@ -57,7 +57,7 @@ async fn moves_under_calls(cluster: Arc<Cluster>) {
         let [caller, to] = ["caller", "to"].map(|what| cluster.pick((what, number), &[0, 1, 2]));
         let (hub, child, notes) = (cluster.hub(to), child(caller), number * 100..number * 100 + 30);
         if number.is_multiple_of(3) {
-            // It fails where the child is there already, or a later move supersedes it.
+            // The move fails if the child is already on that node, or if a later move supersedes it.
             let _ = hub.migrate(child.id(), &hub.member().node, Duration::from_secs(5)).await;
         }
         for note in notes.clone() {
@@ -80,7 +80,7 @@ fn direct_calls_are_handled_once_while_their_child_moves() {
         |config| config.migration = Migration::cold_swap().with_handover(),
     ];
     let dense = Faults::none().between(Duration::from_secs(1)..Duration::from_secs(2));
-    // These seeds run without flight records, which turn the direct path off.
+    // Recording turns the direct path off, so use only seeds that run without flight records.
     for (migration, seed) in migrations.into_iter().cycle().zip((3..24).step_by(4)) {
         let simulation = Simulation::of(|hub| hub.child::<Notes>()).hub(migration).faults(dense.clone());
         simulation.seeds(seed..seed + 1).run(moves_under_calls);

@@ -49,7 +49,7 @@ pub(super) async fn start(cluster: &Cluster) {
     cluster.hub(0).start_children(NAMES.map(|name| ChildSpec::of::<Probe<1>>(name, ()).unwrap())).await.unwrap();
 }
 
-/// What a scenario can see of faults, over a few seeds.
+/// Collects the symptoms of faults that a scenario observes over a few seeds.
 fn symptoms(simulation: Simulation) -> BTreeSet<&'static str> {
     let all = Arc::new(Mutex::new(BTreeSet::new()));
     let seen = all.clone();

@@ -1,4 +1,4 @@
-//! A ledger whose callers retry their payments: correct, and with three bugs.
+//! A ledger whose callers retry their payments, in a correct variant and three buggy ones.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,11 +13,11 @@ use crate::sim::{Cluster, Database, Failure, Fault, Faults, Promise, Simulation}
 
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Bug {
-    /// It replies first and saves 5 ms later.
+    /// The ledger replies first and saves 5 ms later.
     RepliesEarly,
-    /// It does not hand over which payments it has seen.
+    /// The ledger omits the ids of processed payments from its handover.
     ForgetsIds,
-    /// It saves without checking that no other instance has written.
+    /// The ledger saves without checking that no other instance has written.
     Overwrites,
 }
 
@@ -114,7 +114,7 @@ async fn payday(cluster: Arc<Cluster>, bug: Option<Bug>) {
     cluster.assert_applied_once(acknowledged, booked);
 }
 
-/// Finds a bug, and checks that the report is small, repeats itself and has its page.
+/// Finds a bug, and checks that the failure is small, is reproducible and has an HTML page.
 fn find(bug: Bug, promise: Promise) -> Box<Failure> {
     let failure = simulation().try_run(move |cluster| payday(cluster, Some(bug))).unwrap_err();
     println!("{failure}");

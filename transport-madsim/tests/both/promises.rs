@@ -1,4 +1,4 @@
-//! What fails a run, what does not, and what the report says.
+//! Tests which conditions fail a run, and the contents of the failure report.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ enum Broken {}
 
 impl Child for Broken {
     const KIND: &'static str = "broken";
-    /// Whether its start hangs. Otherwise it fails.
+    /// Whether the child's start hangs. Otherwise the start fails.
     type Args = bool;
     type Message = ();
     type Reply = ();
@@ -78,7 +78,7 @@ fn a_bad_configuration_and_a_bad_directory_are_reported() {
     assert!(report.contains("concurrent_moves") && report.contains("give `record` a writable directory"), "{report}");
 }
 
-/// The fourth seed runs without flight records at first.
+/// Seed 3 runs without flight records, so the harness must repeat it with recording on.
 #[test]
 fn a_report_names_the_faults_and_calls_that_the_test_made_by_hand() {
     let scenario = |cluster: Arc<Cluster>| async move {
