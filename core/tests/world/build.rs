@@ -33,7 +33,7 @@ pub(crate) fn balanced() -> HubConfig {
     HubConfig { redundancy, distribution, ..HubConfig::new(hub_id()) }
 }
 
-/// The defaults with these settings.
+/// The default configuration with `settings` applied.
 pub(crate) fn config(settings: &[(&str, &str)]) -> HubConfig {
     let mut config = HubConfig::new(hub_id());
     settings.iter().for_each(|(field, value)| config.set(field, value).unwrap());
@@ -41,7 +41,7 @@ pub(crate) fn config(settings: &[(&str, &str)]) -> HubConfig {
     config
 }
 
-/// A migration that only nodes with its code can follow. It prints as `custom own v1`.
+/// A custom migration strategy, which only nodes that have its code can use. It prints as `custom own v1`.
 pub(crate) fn own_migration() -> Migration {
     struct Own;
 

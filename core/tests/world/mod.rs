@@ -1,5 +1,5 @@
-//! Whole hubs against each other, without membership and without time: messages arrive in order and at once unless a
-//! test says otherwise.
+//! A test cluster of hubs, without SWIM membership or network delay. Messages arrive immediately and in order, unless a
+//! test configures otherwise.
 
 #![allow(dead_code, reason = "each test file uses a part of it")]
 
@@ -26,24 +26,25 @@ pub(crate) struct World {
     pub(crate) wires: VecDeque<(Member, Member, HubMessage)>,
     pub(crate) events: VecDeque<(NodeId, HubInput)>,
     pub(crate) cut: BTreeSet<(NodeId, NodeId)>,
-    /// Whom each node joined as.
+    /// The latest incarnation of each node.
     joined: BTreeMap<NodeId, Member>,
-    /// Messages from one node to another that are lost.
+    /// Drops each message for which it returns true, given the sender, the receiver and the message.
     pub(crate) loses: Option<fn(&NodeId, &NodeId, &HubMessage) -> bool>,
-    /// The ways on which messages stay until [`World::release`], and those that do.
+    /// The links (from, to) whose messages are held back until [`World::release`]. The next field queues those
+    /// messages.
     pub(crate) waits: BTreeSet<(NodeId, NodeId)>,
     pub(crate) on_the_way: VecDeque<(Member, Member, HubMessage)>,
-    /// How long what is said in comparisons takes on some ways: behind much else.
+    /// The delay of anti-entropy messages on each link (from, to), as if they were queued behind a backlog.
     pub(crate) behind: BTreeMap<(NodeId, NodeId), Duration>,
-    /// How long after the one before each batch comes: a link that is slow.
+    /// The minimum interval between two batches on a link. Simulates a slow link.
     pub(crate) trickle: Duration,
-    /// When the next one can come on each way.
+    /// When the last batch queued on each link arrives.
     free: BTreeMap<(NodeId, NodeId), Time>,
-    /// How many more messages and events come, if not all do.
+    /// How many more steps `run` may take, or `None` for no limit.
     pub(crate) steps: Option<usize>,
-    /// The most that a hub has wanted done in one step.
+    /// The highest number of effects that a hub has emitted in one step.
     pub(crate) most_effects: usize,
-    /// Every live instance: child, node, sequence; and how often one was started.
+    /// The sequence number of every live instance, by child and node.
     pub(crate) live: BTreeMap<(ChildId, NodeId), u64>,
     pub(crate) starts: usize,
     pub(crate) replies: BTreeMap<RequestId, Reply>,
@@ -51,27 +52,27 @@ pub(crate) struct World {
     pub(crate) broken: BTreeSet<ChildId>,
     /// Nodes on which every start fails.
     pub(crate) failing: BTreeSet<NodeId>,
-    /// Children that never give their state.
+    /// Children whose snapshots always fail.
     pub(crate) refuses: BTreeSet<ChildId>,
-    /// Whether no copy takes the state of another.
+    /// Whether every instance rejects a state that is handed over to it.
     pub(crate) takes_no_state: bool,
-    /// Children that never end.
+    /// Children that ignore `Effect::Stop`.
     pub(crate) hangs: BTreeSet<ChildId>,
     pub(crate) messages: usize,
-    /// How long these are when they are encoded.
+    /// The total encoded size of the delivered messages.
     pub(crate) bytes: usize,
-    /// What the user of each node was told, in order.
+    /// The hook events that each node emitted, in order.
     pub(crate) hooks: Vec<(NodeId, HookEvent)>,
-    /// The roles that copies were told, in order.
+    /// The role changes that the hubs emitted, in order.
     pub(crate) roles: Vec<(ChildId, NodeId, Role)>,
     pub(crate) config: HubConfig,
     /// The highest protocol version of the nodes that join from now on.
     pub(crate) max_protocol: u16,
-    /// The state of each live instance, where children give and take theirs by themselves.
+    /// The state of each live instance. If `None`, the world does not answer `TakeState` and `GiveState`.
     pub(crate) states: Option<BTreeMap<(ChildId, NodeId), Bytes>>,
-    /// How often each instance was given one.
+    /// How many states each instance has received, by node and sequence number.
     pub(crate) given: BTreeMap<(NodeId, u64), usize>,
-    /// How long a child takes to come up, and those that have yet to.
+    /// How long a child takes to start. Its start event waits in `later` meanwhile.
     pub(crate) takes: Duration,
     pub(crate) later: Vec<(Time, NodeId, HubInput)>,
 }
@@ -92,14 +93,14 @@ pub(crate) fn hub_id() -> HubId {
     HubId::new("h").unwrap()
 }
 
-/// How many bytes a message takes on its way.
+/// The encoded size of a message in bytes.
 fn encoded(body: &HubMessage) -> usize {
     let mut bytes = Vec::new();
     encode(&Message::Hub { hub: hub_id(), body: body.clone() }, &mut bytes).unwrap();
     bytes.len()
 }
 
-/// Whether a message is part of a comparison.
+/// Whether a message belongs to an anti-entropy comparison.
 fn compares(body: &HubMessage) -> bool {
     use HubMessage::{Digests, Listing, Pull, PullRange, Same};
     matches!(body, Pull { .. } | Same { .. } | Digests { .. } | PullRange { .. } | Listing { .. })
@@ -152,7 +153,8 @@ impl World {
         world
     }
 
-    /// A node with a new boot; the first one knows that it is alone.
+    /// Adds a node with the given boot and connects it to all others. `alone` is for the cluster's first node, which
+    /// has no peers to wait for.
     pub(crate) fn join(&mut self, name: &str, boot: u64, alone: bool) {
         let me = Member { node: node(name), boot: Boot(boot) };
         let hub =
@@ -239,19 +241,19 @@ impl World {
 
     pub(crate) fn member(&self, name: &str) -> Option<Member> {
         let hub = self.hubs.get(name)?;
-        // Whoever serves nothing has no view.
+        // A hub that is not serving has no view, so fall back to the incarnation that joined.
         let joined = || self.joined.get(name).cloned();
         hub.view().into_iter().find(|member| member.node.as_str() == name).or_else(joined)
     }
 
-    /// What waits on its way comes.
+    /// Delivers the messages that were held back, and unblocks all links.
     pub(crate) fn release(&mut self) {
         self.waits.clear();
         self.wires.extend(std::mem::take(&mut self.on_the_way));
         self.run();
     }
 
-    /// Delivers until nothing moves any more at this moment.
+    /// Delivers events, messages and due ticks until the cluster is idle.
     pub(crate) fn run(&mut self) {
         let before = self.messages;
         loop {
@@ -301,7 +303,7 @@ impl World {
                 .map(|(name, _)| name.clone())
                 .collect();
             if due.is_empty() {
-                // What follows closely is told together, a moment later.
+                // Hubs batch updates for a moment before sending them, so also run the timers that are due within 1 ms.
                 let soon = self.hubs.values().filter_map(Hub::next_timeout).min();
                 match soon.filter(|at| at.since(self.now) <= Duration::from_millis(1)) {
                     Some(at) => self.now = at,
@@ -387,7 +389,7 @@ impl World {
         self.input(at, HubInput::MemberDown(gone.clone()));
     }
 
-    /// The boot of a node that was taken to be down, and has come back, is raised.
+    /// Raises a node's boot, as happens when a node that was considered down comes back.
     pub(crate) fn raise(&mut self, name: &str, boot: u64) {
         let Some(before) = self.member(name) else { return };
         let me = Member { boot: Boot(boot), ..before.clone() };
@@ -441,7 +443,7 @@ impl World {
         self.run();
     }
 
-    /// All agree, and what they agree on is what is.
+    /// Asserts that all registries are equal, have `declared` children, and match the live instances.
     pub(crate) fn assert_converged(&self, declared: usize) {
         let mut registries = Vec::new();
         for (name, hub) in &self.hubs {
@@ -467,13 +469,13 @@ impl World {
         assert_eq!(told, truth);
     }
 
-    /// What the user of a node was told of the kinds of event that are wanted.
+    /// The hook events of node `name` that match `wanted`.
     pub(crate) fn told(&self, name: &str, wanted: impl Fn(&HookEvent) -> bool) -> Vec<HookEvent> {
         let here = self.hooks.iter().filter(|(node, _)| node.as_str() == name);
         here.map(|(_, event)| event.clone()).filter(wanted).collect()
     }
 
-    /// Who was told of one kind of event, in order.
+    /// All hook events of one kind with their nodes, in order.
     pub(crate) fn hooks_of(&self, kind: HookKind) -> Vec<(NodeId, HookEvent)> {
         self.hooks.iter().filter(|(_, event)| event.kind() == kind).cloned().collect()
     }
