@@ -1,8 +1,8 @@
-//! The bytes are the decisions of a simulated cluster: what it is set up as, and what is done to it and when, by faults,
-//! callers and operators. All oracles watch while it lasts, and once the faults are over, until all has converged.
+//! Decodes the input into a cluster simulation: its setup, and a timed sequence of faults, requests and operator
+//! commands. All oracles check the run, until the cluster has converged after the last fault.
 //!
-//! What is decided keeps to the rules that drawn runs keep to: under a quorum with leases nodes stand still no longer than
-//! they are said to, and at the end all come back; else no oracle could hold.
+//! The decisions obey the same rules as seeded runs, because the oracles rely on them: under a quorum with leases, no
+//! pause exceeds `pause_bound`, and all nodes come back at the end.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,13 +17,13 @@ use process_hub_simtests::{Report, replay};
 use serde_json::json;
 
 const SECOND: u64 = 1_000_000;
-/// The most decisions in one run.
+/// The maximum number of decisions in one run.
 const MOST: usize = 40;
 const CHILDREN: usize = 5;
-/// How long a node may stand still under leases.
+/// The longest pause of a node under leases, in microseconds.
 const PAUSE: u64 = SECOND / 3;
 
-/// One run.
+/// Simulates one fuzz input, and panics on a violation.
 pub(crate) fn run(bytes: &[u8]) {
     let decisions = decisions(bytes);
     let report = replay_of(&decisions);
@@ -32,12 +32,12 @@ pub(crate) fn run(bytes: &[u8]) {
     }
 }
 
-/// What becomes of such decisions.
+/// Simulates the decisions and returns the report.
 pub(crate) fn replay_of(decisions: &Decisions) -> Report {
-    replay(decisions, false).expect("what is drawn can be simulated")
+    replay(decisions, false).expect("drawn decisions can be simulated")
 }
 
-/// The decisions that bytes come to.
+/// Decodes a fuzz input into decisions.
 pub(crate) fn decisions(bytes: &[u8]) -> Decisions {
     let mut draw = Draw::new(bytes);
     let mut setup = setup(&mut draw);
@@ -57,10 +57,10 @@ pub(crate) fn decisions(bytes: &[u8]) -> Decisions {
     let heal = Act::Heal { core, crashed: others, silenced };
     done.push(Decision { at: setup.faults_until, fault: 0, act: heal });
     let written = json!({ "format": 1, "violates": null, "setup": setup, "decisions": done, "quirks": quirks });
-    Decisions::from_json(&written.to_string()).expect("what is drawn can be written down")
+    Decisions::from_json(&written.to_string()).expect("drawn decisions are valid")
 }
 
-/// What can go out of the ordinary with a child.
+/// The ways in which a child can deviate from normal behaviour.
 const QUIRKS: [&str; 8] = [
     "start_fails",
     "start_slow",
@@ -72,7 +72,7 @@ const QUIRKS: [&str; 8] = [
     "take_refused",
 ];
 
-/// Something out of the ordinary: with a child, or a frame that breaks its link.
+/// Draws a quirk: a misbehaving child, or a corrupted frame that breaks its link.
 fn quirk(draw: &mut Draw<'_>, nodes: usize) -> serde_json::Value {
     let (host, nth) = (draw.below(nodes), draw.below(4));
     match draw.below(4) {
@@ -88,7 +88,7 @@ fn quirk(draw: &mut Draw<'_>, nodes: usize) -> serde_json::Value {
 fn setup(draw: &mut Draw<'_>) -> Setup {
     let hub = strategies(draw);
     let leased = hub.partition.is_leased();
-    // Of an even number without a memory nobody knows whether they are all.
+    // Use odd sizes under leases: an even number of nodes that lost their state cannot tell whether all are present.
     let nodes = if leased { draw.one(&[3, 3, 5]) } else { draw.one(&[3, 2, 4, 5]) };
     let spans = [("stop_timeout", 500), ("barrier_timeout", 1_000), ("restart_window", 1_000), ("lease", 600)];
     let mut settings: BTreeMap<String, String> =
@@ -141,14 +141,14 @@ fn setup(draw: &mut Draw<'_>) -> Setup {
         prompt: false,
         calm: false,
         faults_until: 0,
-        // It takes many times as long.
+        // A long quiet period makes the run many times slower, so it is rare.
         long_quiet: seed % 19 == 18,
         brief: seed % 19 != 18,
         sabotage: None,
     }
 }
 
-/// Those of drawn runs, with short spans.
+/// Draws the same strategies as seeded runs do, with short timeouts.
 fn strategies(draw: &mut Draw<'_>) -> HubConfig {
     let span = Duration::from_millis;
     let mut hub = HubConfig::new(HubId::new("hub").expect("a name"));
@@ -181,7 +181,7 @@ fn strategies(draw: &mut Draw<'_>) -> HubConfig {
     hub
 }
 
-/// Decisions as they are drawn.
+/// Builds the list of decisions from the fuzz input.
 struct Acts<'d, 'a> {
     draw: &'d mut Draw<'a>,
     nodes: usize,
@@ -195,7 +195,7 @@ struct Acts<'d, 'a> {
 }
 
 impl<'d, 'a> Acts<'d, 'a> {
-    /// At first all nodes start.
+    /// Begins the list with a boot of every node.
     fn new(draw: &'d mut Draw<'a>, setup: &Setup) -> Self {
         let hub = |field: &str| setup.hub.get(field).map_or("", String::as_str);
         let guided = hub("distribution") == Distribution::Guided.to_string();
@@ -283,7 +283,7 @@ impl<'d, 'a> Acts<'d, 'a> {
         }
     }
 
-    /// Two groups are parted, or meet again.
+    /// Splits the nodes into two random groups, and cuts or heals all links between them.
     fn groups(&mut self, cut: bool) {
         let sides = self.draw.byte();
         for from in 0..self.nodes {

@@ -1,6 +1,6 @@
-//! Handlers of hook events are registered and cancelled, in groups, and children are started: which handlers run, in which
-//! order, what each alter handler is given, who is refused and what is declared is what a reference says, whatever some
-//! of them do wrong.
+//! Registers and cancels groups of hook handlers, starts children, and compares the hub with a reference model: which
+//! handlers run and in which order, the spec that each alter handler receives, and which registrations are rejected.
+//! The declared spec must not change. Some handlers hang, panic or return a wrong spec.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,22 +11,22 @@ use process_hub::core::hook::HookKind;
 use process_hub::core::spec::{ChildSpec, MetaValue};
 use process_hub::{HandlerInfo, HookError, HookHandler, Hub};
 
-/// The kinds of one start, in the order in which it tells them.
+/// The hook kinds that one start triggers, in order.
 const KINDS: [HookKind; 4] =
     [HookKind::PreChildrenStart, HookKind::ChildDataAlter, HookKind::PostChildrenStart, HookKind::ChildRegistered];
 
-/// What a handler does once it has noted that it runs.
+/// A handler's behaviour after it has recorded its call.
 #[derive(Clone, Copy, Debug)]
 enum Deed {
-    /// What it should. An alter handler puts its id behind those before it.
+    /// Returns normally. An alter handler appends its id to the spec's `by` metadata.
     Ends,
     Hangs,
     Panics,
-    /// An alter handler answers with another child's recipe.
+    /// An alter handler returns another child's spec.
     Swaps,
 }
 
-/// A handler, as the reference knows it.
+/// A handler in the reference model.
 #[derive(Clone, Debug)]
 struct Known {
     id: String,
@@ -35,7 +35,7 @@ struct Known {
     deed: Deed,
 }
 
-/// Who ran, and of an alter handler what it was given.
+/// One entry per handler call: the kind, the handler's id and, for an alter handler, the `by` metadata it received.
 type Notes = Arc<Mutex<Vec<String>>>;
 
 fn by(spec: &ChildSpec) -> String {
@@ -109,7 +109,7 @@ impl Reference {
         }
         let all = self.0.entry(kind).or_default();
         for known in group {
-            // Behind all of its own priority and above.
+            // Insert after all handlers of equal or higher priority.
             let at = all.iter().position(|other| other.priority < known.priority).unwrap_or(all.len());
             all.insert(at, known.clone());
         }
@@ -126,7 +126,7 @@ impl Reference {
         infos.collect()
     }
 
-    /// What one start has the handlers note.
+    /// The notes that the handlers should record during one start.
     fn start(&self) -> Vec<String> {
         let mut given = String::new();
         let mut notes = Vec::new();
@@ -142,7 +142,8 @@ impl Reference {
     }
 }
 
-/// One run, on a hub of its own; `child` makes the recipe of a child by this name. With `panics`, some handlers do.
+/// Checks one fuzz input on a fresh hub. `child` builds the spec for a child name. If `panics` is set, some handlers
+/// panic.
 pub(crate) async fn run(hub: &Hub, bytes: &[u8], panics: bool, child: impl Fn(&str) -> ChildSpec) {
     let mut bytes = Unstructured::new(bytes);
     let (notes, mut reference) = (Notes::default(), Reference::default());
@@ -162,19 +163,19 @@ pub(crate) async fn run(hub: &Hub, bytes: &[u8], panics: bool, child: impl Fn(&s
             }
             3 => {
                 let ids: Vec<_> = (0..2).map(|_| format!("h{}", bytes.int_in_range(0..=7).unwrap_or(0))).collect();
-                hub.cancel_hook_handlers(kind, ids.iter().map(String::as_str)).await.expect("it runs");
+                hub.cancel_hook_handlers(kind, ids.iter().map(String::as_str)).await.expect("the hub runs");
                 reference.cancel(kind, &ids);
             }
             _ => {
                 let spec = child(&format!("c{turn}"));
                 let declared = spec.clone();
-                hub.start_child(spec).await.expect("it runs").expect("it is started");
-                // Time passes only while nobody has anything to do.
+                hub.start_child(spec).await.expect("the hub runs").expect("the child starts");
+                // Paused time advances only when all tasks are idle, so this sleep lets all handlers finish.
                 tokio::time::sleep(Duration::from_secs(10)).await;
                 let noted = std::mem::take(&mut *notes.lock().unwrap_or_else(PoisonError::into_inner));
                 assert_eq!(noted, reference.start(), "{:?}", reference.0);
-                let is = hub.child_lookup(&declared.id).and_then(|lookup| lookup.spec).expect("it is declared");
-                assert_eq!(*is, declared, "what is declared stays as it is");
+                let is = hub.child_lookup(&declared.id).and_then(|lookup| lookup.spec).expect("the child is declared");
+                assert_eq!(*is, declared, "the declared spec is unchanged");
             }
         }
         let listed = |info: HandlerInfo| (info.kind, info.id.to_string(), info.priority);

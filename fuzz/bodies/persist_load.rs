@@ -1,12 +1,13 @@
-//! Any bytes are a flight record or are refused with words: nothing panics, no claim makes room, and what is read can be
-//! replayed or says why not.
+//! Reads arbitrary bytes as a flight record and replays it. Both steps may return an error, but must not panic or
+//! allocate memory based on an unchecked length field.
 
 use process_hub::core::config::NodeConfig;
 use process_hub::core::id::{Boot, NodeId};
 use process_hub::core::wire::record::Beginning;
 use process_hub::record::{Head, Replay, Segment, SegmentWriter};
 
-/// One run. After an odd first byte, the rest stands in a block with a checksum that matches; else it is a whole file.
+/// Checks one fuzz input. If the first byte is odd, the rest is wrapped in a block with a valid checksum. Otherwise the
+/// input is a whole file.
 pub(crate) fn run(bytes: &[u8]) {
     let Some((sort, rest)) = bytes.split_first() else { return };
     if sort % 2 == 0 {

@@ -1,5 +1,5 @@
-//! Any bytes are what a hub has saved or are refused with words: nothing panics, what is read is written the same, and a node
-//! that restores it keeps all that [`Host`] asks, and comes to rest.
+//! Reads arbitrary bytes as a hub's saved children. Reading must not panic, and parsed parts must survive a round trip.
+//! A node that restores them must pass the checks of [`Host`] and settle.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,8 +10,8 @@ use process_hub::core::driver::testing::{Host, hub, name};
 use process_hub::core::id::ChildId;
 use process_hub::saved::{SavedFile, SavedPart, SavedWriter};
 
-/// One run. After an odd first byte, the rest is a part, which stands in a file with a checksum that matches; else all is a
-/// whole file.
+/// Checks one fuzz input. If the first byte is odd, the rest is decoded as one part, which needs no checksum. Otherwise
+/// the input is a whole file.
 pub(crate) fn run(bytes: &[u8]) {
     let Some((sort, rest)) = bytes.split_first() else { return };
     let parts = match sort % 2 {
@@ -22,7 +22,7 @@ pub(crate) fn run(bytes: &[u8]) {
         return;
     }
     let mut writer = SavedWriter::begin(Vec::new(), "c").expect("room in memory");
-    parts.iter().for_each(|part| writer.part(part).expect("what was read can be written"));
+    parts.iter().for_each(|part| writer.part(part).expect("a parsed part can be written"));
     if let Ok(file) = SavedFile::read(&writer.into_inner()) {
         assert_eq!(file.parts, parts);
     }
@@ -35,7 +35,7 @@ fn restore(parts: Vec<SavedPart>) {
     for part in parts {
         host.ask(Request::Restore { hub: hub(), part: Box::new(part) });
     }
-    // The grace, and some time for what is started then.
+    // Run through the recovery grace period, plus some time for the children that start after it.
     for _ in 0..60 {
         host.run_to(host.now + Duration::from_millis(250));
         while let Some(due) = host.due.pop_front() {
@@ -43,13 +43,13 @@ fn restore(parts: Vec<SavedPart>) {
         }
     }
     assert_eq!(host.open_requests(), 0);
-    let hub = host.node.hub(&hub()).expect("it is open");
+    let hub = host.node.hub(&hub()).expect("the hub is open");
     assert!(hub.is_settled(), "{} moves", hub.migrations());
     let mut saving = hub.begin_saving();
     let parts: Vec<SavedPart> = std::iter::from_fn(|| hub.save_part(&mut saving)).collect();
     let names: BTreeSet<&ChildId> = parts.iter().flat_map(SavedPart::children).map(|spec| &spec.id).collect();
     assert!(
         names.into_iter().eq(hub.registry().iter().map(|(id, _)| id).collect::<BTreeSet<_>>()),
-        "what is declared is saved"
+        "exactly the declared children are saved"
     );
 }

@@ -1,4 +1,4 @@
-//! See the body, which the driver's tests run as well.
+//! Fuzzes hook handlers. The logic is in `bodies/hooks.rs`, which the driver's tests also run.
 
 #![no_main]
 
@@ -18,7 +18,7 @@ fuzz_target!(|bytes: &[u8]| {
         let node = support::node(&support::Network::default(), "n1", &[]).await;
         let hub = support::hub(&node).await;
         let child = |name: &str| ChildSpec::of::<support::Counter>(name, 0).expect("a name");
-        // A panic, be it caught or not, is what libFuzzer looks for.
+        // libFuzzer treats even a caught panic as a crash, so handlers must not panic here.
         body::run(&hub, bytes, false, child).await;
     });
 });
