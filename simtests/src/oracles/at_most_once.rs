@@ -1,4 +1,4 @@
-//! Messages to children: carried out at most once, by the child that they are for, and carried out if a caller was told so.
+//! AMO: a message is handled at most once, by the right child, and its caller gets a true answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,19 +11,19 @@ use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
 use crate::base::HostId;
 
-/// At most once: no operation is applied twice, nor by another child than it was for; a call that was answered Ok was
-/// applied, and has the answer to itself; and one that is said not to have been handled was not, and never will be.
+/// AMO: no operation is applied twice or by the wrong child. A call that returns `Ok` was applied and gets its own
+/// reply. A call that is reported as not handled is never applied.
 #[derive(Debug, Default)]
 pub(super) struct AtMostOnce {
     applied: BTreeMap<u64, u32>,
     open: BTreeMap<(HostId, RequestId), u64>,
-    /// Whom each operation is for.
+    /// The target child of each operation.
     meant: BTreeMap<u64, ChildId>,
-    /// Operations of which a caller was told that nobody has handled them.
+    /// Operations that were reported to their caller as not handled.
     refused: BTreeSet<u64>,
 }
 
-/// Whether a caller is told that his message was not handled.
+/// Whether this error promises the caller that the message was not handled.
 fn was_not_handled(error: &CallError) -> bool {
     use CallError::{Locked, NotFound, Overloaded, TooLarge, UnknownHub};
     matches!(error, NotFound(_) | UnknownHub(_) | Overloaded(_) | Locked(_) | TooLarge { .. })

@@ -1,4 +1,4 @@
-//! How long a hub may take for what, by `INVARIANTS.md` 1.1: worked out from its settings.
+//! Derives a hub's time bounds and guarantees from its settings.
 
 use process_hub_core::config::{Distribution, HubConfig, MembershipConfig, Migration, Model, Partition, Redundancy};
 use process_hub_core::quorum::majority;
@@ -6,7 +6,7 @@ use process_hub_core::quorum::majority;
 use super::truth::Bounds;
 use crate::base::{SECOND, custom, micros};
 
-/// Intervals until all members have compared with somebody who knows: the `r` of `INVARIANTS.md` 1.1.
+/// The number of anti-entropy intervals until a change has reached all members.
 fn rounds(hub: &HubConfig, nodes: usize) -> u64 {
     let Some(recipients) = hub.synchronization.recipients() else { return 1 };
     let (mut reached, mut rounds) = (1, 0);
@@ -17,11 +17,11 @@ fn rounds(hub: &HubConfig, nodes: usize) -> u64 {
     rounds + 3
 }
 
-/// The most children that a profile draws.
+/// The maximum number of children in any profile.
 const MOST_CHILDREN: u64 = 100;
 
 impl Bounds {
-    /// The time from the last fault to convergence where there are no more children than so many.
+    /// The time from the last fault to convergence with at most `children` children.
     pub(crate) fn converge_with(&self, children: usize) -> u64 {
         let turns = |children: u64| children.div_ceil(self.at_a_time).saturating_sub(1);
         let children = u64::try_from(children).unwrap_or(MOST_CHILDREN).min(MOST_CHILDREN);
@@ -29,7 +29,7 @@ impl Bounds {
     }
 }
 
-/// The convergence bound and the others, by `INVARIANTS.md` 1.1: `B = F + 2H + r*S + ceil(n_moves/par)*(M + X) + 6D + C`.
+/// Computes all bounds. Convergence allows for failure detection, anti-entropy, regaining a quorum and migrations.
 pub(crate) fn bounds(
     hub: &HubConfig,
     membership: &MembershipConfig,
@@ -39,39 +39,40 @@ pub(crate) fn bounds(
 ) -> Bounds {
     let sync = micros(hub.synchronization.sync_interval());
     let repair = sync * rounds(hub, nodes);
-    // A relayed frame takes two ways.
+    // A relayed frame takes two hops.
     let delay = 2 * delay;
     let keepalive = micros(membership.keepalive);
     let probe = micros(membership.probe_period);
     let stop = micros(hub.stop_timeout);
     let barrier = micros(hub.barrier_timeout);
     let detect = micros(membership.suspicion) + 3 * keepalive + 2 * probe;
-    // To find a heal: the longest wait before a dial is tried again, and a dial that was under way in vain. A child
-    // that failed too often waits for its window. The rest is for the work itself.
+    // Noticing a heal takes the longest redial back-off plus one failed dial. A child that failed too often waits for
+    // its restart window. One more second covers the work itself.
     let constant = micros(membership.redial_max) + dial_timeout + micros(hub.restart_window) + SECOND;
-    // A restarted member waits, then reads, then what it was granted before has to be over for the others.
+    // A restarted member waits, consults a quorum, and then the leases of its earlier incarnation must expire.
     let leased = matches!(hub.partition, Partition::StaticQuorum { .. } | Partition::MajorityQuorum { .. });
     let fence = micros(hub.lease + hub.pause_bound) + stop;
     let quorum_takes = match hub.partition {
-        // A side unlocks at the latest when its losses are forgotten.
+        // A side unlocks at the latest when its lost members no longer count.
         Partition::DynamicQuorum { threshold_time, .. } => micros(threshold_time),
         _ if leased => 3 * fence + 2 * micros(hub.lease),
         _ => 0,
     };
     let ways = custom::ways(hub);
     let moves = ways.iter().map(custom::moving).max().unwrap_or(0);
-    // All children of a node at most, so many at a time, each until its old copy has ended and the new one is heard of.
+    // At worst all children move, in batches. A batch ends when the old copies have ended and the new ones are
+    // announced.
     let at_a_time = u64::from(hub.concurrent_moves);
     let turn = stop + 4 * delay + SECOND / 2;
     let waits = (MOST_CHILDREN.div_ceil(at_a_time) - 1) * turn;
-    // Handlers that alter a child take time, and so do rumours, and what a strategy of one's own tells nobody at first.
+    // Allows for alter handlers, for gossip, and for custom strategies that delay a broadcast.
     let answers = SECOND / 4 + 12 * delay + if hub.synchronization.passes_on() { SECOND } else { 0 };
     let (quorum, mutex) = promises(&hub.partition, nodes);
-    // Of several copies that are all to serve, both sides of a cut may have some until the one without a quorum has ended them.
+    // With several serving copies, both sides of a partition may serve until the side without a quorum has stopped.
     let mutex = mutex && (hub.redundancy.copies(usize::MAX) == 1 || hub.redundancy.model() == Model::ActivePassive);
     Bounds {
         delay,
-        // Each member that has no link to the other one, either, is tried for a second.
+        // Each candidate relay that also lacks a link to the target is tried for a second.
         relays: detect + nodes as u64 * SECOND,
         overlap: 2 * delay + keepalive + stop + repair + barrier + moves,
         barrier,
@@ -114,7 +115,7 @@ pub(crate) fn bounds(
         all_hand_over: ways.iter().all(Migration::hands_over) && hub.redundancy == Redundancy::Singularity,
         merges: hub.partition == Partition::Divergence,
         overlaps: ways.iter().any(|way| match way {
-            // Under replication a way of one's own hands nothing over, even where the copies are one.
+            // Under replication a custom hot swap hands no state over, even with a single copy.
             Migration::HotSwap { handover, .. } => !handover || hub.redundancy != Redundancy::Singularity,
             way => *way == Migration::Autonomous,
         }),
@@ -123,7 +124,7 @@ pub(crate) fn bounds(
     }
 }
 
-/// How many members a side of a cluster of this size needs, if that is a number, and whether one side alone serves.
+/// The quorum size for a cluster of `nodes` (zero if it is not fixed), and whether at most one side serves.
 fn promises(partition: &Partition, nodes: usize) -> (usize, bool) {
     match partition {
         Partition::StaticQuorum { quorum_size, startup_confirm: true } => {
@@ -138,7 +139,7 @@ fn promises(partition: &Partition, nodes: usize) -> (usize, bool) {
 }
 
 impl Bounds {
-    /// These promises, with the time that the slower of two settings takes.
+    /// Keeps the guarantees of `self`, but takes the more lenient time bounds of the two.
     pub(crate) fn with_times_of(self, other: &Self) -> Self {
         Self {
             overlap: self.overlap.max(other.overlap),
@@ -153,7 +154,7 @@ impl Bounds {
         }
     }
 
-    /// The promises that hold where some nodes have one of two settings, and some the other.
+    /// The guarantees that hold while the nodes run a mix of two settings.
     pub(crate) fn either(self, other: &Self) -> Self {
         Self {
             copies: self.copies.max(other.copies),

@@ -1,4 +1,4 @@
-//! What hubs hold in the end.
+//! Takes a snapshot of a hub's state for the final checks.
 
 use process_hub_core::config::Distribution;
 use process_hub_core::id::ChildId;
@@ -8,9 +8,9 @@ use process_hub_core::{Hub, Phase};
 
 use super::seen::Census;
 
-/// The children that belong to fewer nodes than there are copies of them, although more nodes could take one. Of those that
-/// callers map, or that users distribute by themselves, nobody can say; nodes that are locked, or
-/// were never let in for want of a quorum, have nobody who gives anything.
+/// The children that have fewer owners than copies although more nodes could take one, with the actual and expected
+/// counts. Empty under guided or custom distribution, where the count is unknown, and on a locked or unready hub, which
+/// places nothing.
 fn lacking(hub: &Hub) -> Vec<(ChildId, usize, usize)> {
     let gives = !hub.is_locked() && hub.phase() == Phase::Ready;
     if !gives || matches!(hub.config().distribution, Distribution::Guided | Distribution::Custom(_)) {
@@ -30,7 +30,7 @@ fn lacking(hub: &Hub) -> Vec<(ChildId, usize, usize)> {
     hub.registry().iter().filter_map(lacks).collect()
 }
 
-/// All that a hub holds, but for its size.
+/// Takes a snapshot of the hub's state, leaving `size` unset.
 pub(crate) fn take_census(hub: &Hub) -> Census {
     let registry = hub.registry();
     Census {
@@ -52,9 +52,9 @@ pub(crate) fn take_census(hub: &Hub) -> Census {
     }
 }
 
-/// How large all that a hub holds is when it is written out, in bytes: every field of it, whatever it is for.
+/// The length of the hub's `Debug` output in bytes, as a measure of its memory use.
 pub(crate) fn state_size(hub: &Hub) -> usize {
-    /// Counts what is written.
+    /// Counts the bytes written.
     struct Counter(usize);
     impl std::fmt::Write for Counter {
         fn write_str(&mut self, text: &str) -> std::fmt::Result {
@@ -63,7 +63,7 @@ pub(crate) fn state_size(hub: &Hub) -> usize {
         }
     }
     let mut counter = Counter(0);
-    // A counter takes everything.
+    // Writing to a `Counter` cannot fail.
     let _ = std::fmt::Write::write_fmt(&mut counter, format_args!("{hub:?}"));
     counter.0
 }

@@ -1,4 +1,4 @@
-//! What children keep in a database: READ.
+//! READ: a standby never serves with stale data from the child's database.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +9,13 @@ use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::{Key, Truth};
 use crate::base::HostId;
 
-/// READ: a child writes to a database whatever it handles, and reads that when it starts. A copy that stood by meanwhile, and was given
-/// no state, does not serve if its predecessor has written since.
+/// READ: a simulated child writes each message to a database and reads the database when it starts. A standby that
+/// received no state must not serve if its predecessor has written since that read.
 #[derive(Debug, Default)]
 pub(super) struct NoneOutdated {
-    /// How often each child has written, and which copy did last.
+    /// The number of writes of each child, and the copy that wrote last.
     written: BTreeMap<ChildId, (u64, Key)>,
-    /// How much of that each copy that stands by has read; nothing matters to one that was given the state.
+    /// The number of writes that each standby saw at its start; `None` once it has received a handed-over state.
     read: BTreeMap<Key, Option<u64>>,
 }
 

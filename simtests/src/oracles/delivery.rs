@@ -1,4 +1,4 @@
-//! Messages that arrive where a child runs: HEARD.
+//! HEARD: a node does not silently drop messages for its children.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,17 +10,17 @@ use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::{Key, Truth};
 use crate::base::HostId;
 
-/// HEARD: a message that comes from a member for the first time is handed to the copy that it is for, in that very step, or its
-/// caller is answered. It may wait for a copy that was asked for its state.
+/// HEARD: when a member's message first arrives, the node delivers it to the target copy or answers the caller in the
+/// same step. The message may wait if the copy was asked for its state.
 #[derive(Debug, Default)]
 pub(super) struct NoneUnheard {
-    /// The numbers that came from each member, in each life of a host.
+    /// The messages that have arrived: receiving host, its incarnation, sender and message number.
     came: BTreeSet<(HostId, u32, Member, u64)>,
     /// When each message was sent.
     sent: BTreeMap<(HostId, u32, u64), u64>,
-    /// What has come in this step: its number, and whether its caller waits.
+    /// The message that arrived in this step: host, number, target copy, and whether the caller awaits a reply.
     now: Option<(HostId, u64, Key, bool)>,
-    /// Copies that were asked for their state and have not been told to serve since.
+    /// Copies that were asked for their state and have not been ordered to serve since.
     asked: BTreeSet<Key>,
 }
 
@@ -38,14 +38,15 @@ impl Oracle for NoneUnheard {
         match *seen {
             Seen::Input { host, input: Input::Message { from, message: Packet(message) } } => {
                 self.now = None;
-                // Of a member that is taken to be down nothing is passed on.
+                // Relays forward nothing from a member that is considered down, so relayed messages count only in a
+                // settled view.
                 let (from, body, certain) = match message {
                     Message::Hub { body, .. } => (from, body, true),
                     Message::Relayed { origin, body, .. } => (origin, body, truth.hosts[host].settled.is_some()),
                     _ => return,
                 };
                 let HubMessage::Call { number, sequence, reply, .. } = body else { return };
-                // Whoever loses its caller takes all that was on its way for what has come already.
+                // A node that loses the caller from its view treats all messages then in flight as duplicates.
                 let caller = truth.host_of(from).filter(|_| truth.hosts[host].view.contains(from));
                 let of_view = caller.is_some_and(|caller| {
                     let sent = self.sent.get(&(caller, truth.hosts[caller].lives, *number));
@@ -74,7 +75,7 @@ impl Oracle for NoneUnheard {
             Seen::Step { .. } => {
                 let Some((host, number, copy, waits)) = self.now.take() else { return };
                 let Some(instance) = truth.instances.get(&copy) else { return };
-                // Nobody is told what became of a cast.
+                // A cast gets no reply, so it counts only if its target copy is up.
                 let there = instance.known_up && instance.stopping.is_none() && instance.gone.is_none();
                 if (waits || there) && !self.asked.contains(&copy) {
                     verdict.fails(

@@ -1,4 +1,4 @@
-//! What nothing stood in the way of is done: DROP.
+//! DROP: a handover is not abandoned without a reason.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -12,29 +12,28 @@ use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::{Key, Truth};
 use crate::base::HostId;
 
-/// The longest time from one try to send a state to the next.
+/// The longest interval between two attempts to send a state, in microseconds.
 const AGAIN: u64 = 600_000;
 
-/// DROP: the state of a copy is not given up, nor a move of it, while the copy that it was offered to is up and waits for
-/// it, both nodes are in one settled view, and all that the two said of it has arrived: whatever was lost before that is
-/// said again in time.
+/// DROP: a node does not abandon a state or its move while the target copy is up and waiting, both nodes share a
+/// settled view, and all recent handover messages have arrived. Messages lost earlier must have been resent by then.
 #[derive(Debug, Default)]
 pub(super) struct Dropped {
-    /// Instances that were asked for their state and have not given it.
+    /// Instances that were asked for their state and have not returned it.
     asked: BTreeMap<Key, ChildId>,
-    /// When each instance was frozen, and when its node was told that it is up.
+    /// When each instance was frozen, and (`ready`) when its node learned that it is up.
     frozen: BTreeMap<Key, u64>,
     ready: BTreeMap<Key, u64>,
-    /// Instances that were given a state and have not taken it, or have refused one: a child may take its time.
+    /// Instances that were given a state and have not accepted it: a child may be slow, or refuse.
     giving: BTreeMap<Key, ChildId>,
-    /// When an instance that had not taken one in time was given the next.
+    /// When each instance was last given a state while the previous one was still pending.
     slow: BTreeMap<Key, u64>,
-    /// Whom the state of an instance was offered to, and when first.
+    /// For each source instance, the targets that its state was offered to, with the time of the first offer.
     offered: BTreeMap<Key, BTreeMap<Key, u64>>,
     said: BTreeMap<ChildId, Vec<Said>>,
 }
 
-/// A word about a child's state.
+/// A handover message that was sent.
 #[derive(Debug)]
 struct Said {
     at: u64,
@@ -97,7 +96,7 @@ impl Dropped {
             long(**since) && ready && lives && together && !slow && instance.stopping.is_none()
         };
         let Some((taker, _)) = self.offered.get(source).and_then(|to| to.iter().find(waits)) else { return };
-        // What was said last is still on its way.
+        // The most recent messages may still be in flight, so they do not count as lost.
         let recent = |said: &&Said| (truth.bounds.delay..=window(truth)).contains(&(truth.now - said.at));
         let between = |said: &&Said| [said.from, said.to].iter().all(|end| [host, taker.0].contains(end));
         let lost = self.said.get(id).into_iter().flatten().filter(recent).filter(between).any(|said| !said.arrived);
@@ -108,7 +107,7 @@ impl Dropped {
     }
 }
 
-/// How long nothing may have been in the way: for one try more, and for the words and answers of one transfer.
+/// How long a handover must have been unobstructed: one more attempt plus the round trips of one transfer.
 fn window(truth: &Truth) -> u64 {
     AGAIN + 8 * truth.bounds.delay
 }

@@ -22,14 +22,13 @@ fn others<'a>(truth: &'a Truth, key: Key, id: &'a ChildId) -> impl Iterator<Item
     truth.instances.iter().filter(move |(other, instance)| **other != key && instance.id == *id)
 }
 
-/// The present key of an instance.
+/// The key of an instance in the host's current incarnation.
 fn key_of(truth: &Truth, host: HostId, sequence: u64) -> Key {
     (host, truth.hosts[host].lives, sequence)
 }
 
-/// S15: under HotSwap a copy that moves is ended only when another one serves, or has come to since; and of two copies of
-/// one move one serves. A child whose declaration is being stopped needs no other: the copy that it would go to may have
-/// been ended for that.
+/// S15: under hot swap a moving copy is ended only if another copy serves or has come up since, and only one of the two
+/// copies of a handover serves. A child that is being stopped is exempt: the stop may have ended the successor.
 #[derive(Debug, Default)]
 pub(super) struct Continuity {
     /// The copies of a child that the registry of a host shows.
@@ -46,7 +45,7 @@ impl Oracle for Continuity {
     }
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
-        // Other settings may come to promise it, so what registries show is noted meanwhile.
+        // A change of settings may turn hot swap on, so keep tracking registry rows while the settings are mixed.
         if !(truth.bounds.hot || truth.mixed && matches!(seen, Seen::Row { .. })) {
             return;
         }
@@ -58,13 +57,13 @@ impl Oracle for Continuity {
             Seen::Effect { host, effect: Effect::Stop { id, sequence, why: StopReason::Moved, .. } } => {
                 let key = key_of(truth, host, *sequence);
                 let Some(instance) = truth.instances.get(&key).filter(|instance| !instance.frozen) else { return };
-                // One that its node takes to be on its way up has served nobody that found it there.
+                // Skip a copy that its node still considers starting: no caller can have been routed to it.
                 let Some(since) = instance.up.filter(|_| instance.serves() && instance.known_up) else { return };
                 if truth.ledger.starts.get(&instance.version).is_some_and(|start| !start.is_wanted()) {
                     return;
                 }
                 let mut others = others(truth, key, id);
-                // Of one that has ended since, this host may not have heard yet: it is shown as running here.
+                // The other copy may have ended without this host knowing: its registry still shows it as running.
                 let shown = self.shown.get(&(host, id.clone()));
                 let unnoticed = |other: &Instance| {
                     other.up.is_some() && !other.frozen && shown.is_some_and(|shown| shown.contains(&other.pid))
@@ -90,11 +89,11 @@ impl Oracle for Continuity {
     }
 }
 
-/// LAST: a node that stays in a hub that serves ends no copy for want of a node that takes it. Where callers named the nodes, or
-/// the recipe does, a child may have to wait.
+/// LAST: a node that stays in a serving hub does not end a copy just because no node can take it. Guided and custom
+/// distributions are exempt, since a child may have to wait there.
 #[derive(Debug, Default)]
 pub(super) struct Last {
-    /// Children that ask for labels: one that its node has no more may be nobody else's.
+    /// Children that require labels. They are exempt: once their node loses a label, no node may qualify.
     ask: BTreeSet<ChildId>,
 }
 
@@ -121,17 +120,17 @@ impl Oracle for Last {
     }
 }
 
-/// S16: a copy that takes over has all that the one before it has done, no state is taken twice, and none goes without a word.
+/// S16: a successor has all the work of its predecessor, no state is adopted twice, and none is dropped silently.
 #[derive(Debug, Default)]
 pub(super) struct StateMoves {
-    /// How much each instance has done, that of its predecessors included.
+    /// The number of operations that each instance has applied, including those of its predecessors.
     values: BTreeMap<Key, u64>,
-    /// What each instance has taken over, and what it has merged.
+    /// The state that each instance has adopted, and (`merged`) the sources of the states that it has merged.
     taken: BTreeMap<Key, SimState>,
     merged: BTreeMap<Key, BTreeSet<Key>>,
     /// Copies that have ended and left a state.
     left: BTreeMap<ChildId, Left>,
-    /// Until when hosts that leave have time.
+    /// The deadline of each leaving host.
     leaving: BTreeMap<HostId, u64>,
     owed: Owed,
 }
@@ -141,7 +140,7 @@ pub(super) struct StateMoves {
 struct Left {
     of: Key,
     at: u64,
-    /// Who has it, and has not served yet.
+    /// The copy that has adopted the state but does not serve yet.
     taker: Option<Key>,
 }
 
@@ -159,8 +158,8 @@ impl StateMoves {
             self.taken.get(other).is_some_and(|taken| taken.of == state.of && !merge)
                 || self.merged.get(other).is_some_and(|merged| merged.contains(&state.of))
         };
-        // Whoever loses the other one from its view before that has said that it has the state cannot know that, and goes on
-        // from what it has; both have it until they meet. Where a quorum decides, the other one serves no more by then.
+        // A node that loses the target from its view before the acknowledgement resumes from its own state, so both
+        // have it until they meet. Under a quorum the other node has stopped serving by then.
         let sees = |other: HostId| {
             let member = truth.hosts[other].member.as_ref();
             member.is_some_and(|member| truth.hosts[host].view.contains(member))
@@ -183,7 +182,7 @@ impl StateMoves {
         match self.taken.get(&key) {
             Some(state) => {
                 let source = truth.instances.get(&state.of);
-                // One that was ended for its state has left its last: what it gave when it was asked before, and went on, is not it.
+                // A copy that was ended for a move must pass on its final snapshot, not one from an earlier attempt.
                 let ended = |source: &Instance| {
                     source.gone.is_some() && source.frozen && source.stopping == Some(StopReason::Moved)
                 };
@@ -197,14 +196,15 @@ impl StateMoves {
                 self.left.remove(id);
             }
             None => {
-                // One that was asked for before is no successor, but a copy of its own from before the two nodes met: it
-                // merges the state, and how long the two may be is S3's.
+                // A copy started before the state was left is no successor: it dates from before the two nodes met. It
+                // merges the state, and S3 limits the overlap.
                 let left = self.left.get(id).filter(|left| instance.asked >= left.at);
                 let left = left.filter(|Left { of, at, taker }| {
                     let (other, life, _) = of;
                     let settled = match taker {
                         None => truth.settled_together(host, *other).is_some_and(|since| since <= *at),
-                        // Whoever had it is gone, and that may be a node: the others have seen each other throughout.
+                        // The adopting copy is gone, perhaps with its node. These two hosts must have stayed in each
+                        // other's view.
                         Some(taker) => {
                             let stays = |one: HostId, two: HostId| {
                                 truth.hosts[one].met[two] <= *at && truth.hosts[one].lost[two] <= *at
@@ -213,9 +213,10 @@ impl StateMoves {
                             gone && stays(host, *other) && stays(*other, host)
                         }
                     };
-                    // As for S14: what was its own all along, a node starts without a look at whom it has just met.
+                    // As in S14: a node may start a child that it already owned without waiting for a newly met member.
                     let settled = settled && mutual(truth, host, *of);
-                    // Where the stop of the child is known, the state is thrown away; here it has yet to be heard of.
+                    // The old node drops the state once it knows that the child was stopped, which this node may not
+                    // know yet.
                     let declared = truth.ledger.shown(*other, id) == Some(instance.version);
                     *life == truth.hosts[*other].lives && settled && declared && truth.now - at < truth.bounds.keeps
                 });
@@ -226,7 +227,7 @@ impl StateMoves {
         }
     }
 
-    /// A host says that it has left: nobody can take what it kept any more.
+    /// Checks a host that reports that it has left. Any state that it still keeps is now lost.
     fn gone_away(&mut self, host: HostId, truth: &Truth, verdict: &mut Verdict<'_>) {
         let in_time = self.leaving.remove(&host).is_some_and(|until| truth.now + truth.bounds.slack < until);
         let here = truth.hosts[host].lives;
@@ -237,7 +238,7 @@ impl StateMoves {
         }
         let kept = |left: &Left| {
             let instance = &truth.instances[&left.of];
-            // Nobody takes the state of a start that another one of the same name has outranked.
+            // No copy adopts the state of a start that lost to another start of the same id.
             let carried_out = truth.ledger.shown(host, &instance.id) == Some(instance.version);
             let wanted =
                 carried_out && truth.ledger.starts.get(&instance.version).is_some_and(|start| start.is_wanted());
@@ -246,14 +247,14 @@ impl StateMoves {
                 && wanted
                 && truth.now - left.at < truth.bounds.keeps
         };
-        // A hub that is locked has ended what it ran, with all states.
+        // A locked hub has stopped its children and dropped their states.
         let open = !truth.hosts[host].locked;
-        // Where all leave nobody is there to take it.
+        // If all members leave, none can adopt the state.
         let stays = |member: &Member| {
             truth.host_of(member).is_some_and(|other| other != host && truth.hosts[other].phase != Some(Phase::Leaving))
         };
         let open = open && truth.hosts[host].view.iter().any(stays);
-        // Whoever had lost this host meanwhile has begun anew, and only `Divergence` merges the two.
+        // A node that lost this host meanwhile started the child afresh, and only `Divergence` merges the two states.
         let begun_apart = |id: &ChildId, left: &Left| {
             let apart = |key: &Key| truth.instances[key].serves() && truth.hosts[key.0].lost[host] >= left.at;
             !truth.bounds.merges && truth.live(id).iter().any(apart)
@@ -300,7 +301,8 @@ impl Oracle for StateMoves {
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         self.owed.see(seen, truth, verdict);
         match *seen {
-            // Whoever has it heard of another declaration of the child, which may be stopped again: the state went with its own.
+            // The node that keeps the state now shows another start of the child, so the state was dropped with the old
+            // start.
             Seen::Row { host, id, lookup: Some(Lookup { spec: Some(spec), .. }), .. } => {
                 let other = super::ledger::version(spec);
                 let outranked = |left: &Left| left.of.0 == host && truth.instances[&left.of].version != other;
@@ -327,24 +329,24 @@ impl Oracle for StateMoves {
             } => {
                 let deadline = u64::try_from(deadline.as_micros()).unwrap_or(u64::MAX);
                 let until = truth.now.saturating_add(deadline);
-                // Whoever asks again gives no more time.
+                // A repeated request to leave does not extend the deadline.
                 self.leaving.entry(host).and_modify(|former| *former = until.min(*former)).or_insert(until);
             }
             Seen::Died { host } => drop(self.leaving.remove(&host)),
             Seen::Effect { host, effect: Effect::Reply { reply: Reply::Left(_) | Reply::HubLeft(Ok(_)), .. } } => {
                 self.gone_away(host, truth, verdict);
             }
-            // A copy that is let serve has the state. It may have failed by then, of which its node has yet to hear.
+            // The state counts as delivered once the copy is ordered to serve, even if it has failed unnoticed by then.
             Seen::Effect { host, effect: Effect::Serve { id, sequence, .. } }
                 if self.left.get(id).is_some_and(|left| left.taker == Some(key_of(truth, host, *sequence))) =>
             {
                 self.left.remove(id);
             }
-            // A hub that is locked ends what it runs, with all states.
+            // A locked hub stops its children and drops their states.
             Seen::Effect { host, effect: Effect::Hook { event: HookEvent::QuorumLost { .. }, .. } } => {
                 self.left.retain(|_, left| left.of.0 != host);
             }
-            // It was given up, and said so; or the child is another by now.
+            // The node abandoned the state and reported that, so the loss is not silent.
             Seen::Effect { effect: Effect::Hook { event: HookEvent::MigrationFailed { id, .. }, .. }, .. } => {
                 self.left.remove(id);
             }
@@ -360,12 +362,12 @@ impl Oracle for StateMoves {
     }
 }
 
-/// S17: a copy that was frozen for a move is ended only when another one has come to serve since; and in a settled component
-/// it does not stay frozen.
+/// S17: a copy that was frozen for a move is ended only if another copy has begun to serve since. In a settled
+/// component no copy stays frozen.
 #[derive(Debug, Default)]
 pub(super) struct Abort {
     frozen: BTreeMap<Key, u64>,
-    /// When a node has let a copy serve last. That may have failed by then, of which the node has yet to hear.
+    /// When a copy of each child was last ordered to serve. That copy may have failed without its node knowing.
     let_serve: BTreeMap<ChildId, u64>,
 }
 
@@ -416,12 +418,12 @@ impl Oracle for Abort {
     }
 }
 
-/// S18: nodes that act by themselves say nothing of moves, and undo nothing while the view is the same.
+/// S18: autonomous nodes exchange no handover messages, and undo no move while the view stays the same.
 #[derive(Debug, Default)]
 pub(super) struct Autonomous {
-    /// The view in which a host has ended its copy last.
+    /// The hash of the view in which each host last ended its copy for a move.
     ended: BTreeMap<(HostId, u32, ChildId), u64>,
-    /// Children that belong where somebody has said, and all of them if anybody may have.
+    /// Children exempt because a request changed their placement. `all_given` exempts all children.
     given: BTreeSet<ChildId>,
     all_given: bool,
 }
@@ -437,7 +439,7 @@ impl Oracle for Autonomous {
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         if !truth.bounds.autonomous {
-            // What operators do under other settings goes unnoticed.
+            // Operator actions are not tracked under other settings, so exempt all children.
             self.all_given = true;
             return;
         }
@@ -446,7 +448,7 @@ impl Oracle for Autonomous {
                 Request::Steer { act: Steer::Migrate { id, .. } | Steer::Unreadable { id, .. }, .. } => {
                     self.given.insert(id.clone());
                 }
-                // What undoes something changes nothing where nothing was done.
+                // These actions only restore defaults, so by themselves they move no child.
                 Request::Steer { act: Steer::Undrain | Steer::Uncordon | Steer::Resume | Steer::Weight(1), .. } => {}
                 Request::Steer { .. } => self.all_given = true,
                 Request::Start { options, .. } => self.all_given |= options.child_mapping.is_some(),

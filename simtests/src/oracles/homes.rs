@@ -1,4 +1,4 @@
-//! Homes at rest: L11.
+//! L11: no grants are pending after convergence.
 
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;

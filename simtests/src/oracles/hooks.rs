@@ -1,4 +1,4 @@
-//! What the user of a node is told: S23 and S24.
+//! Hook events: S23 and S24.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,24 +13,24 @@ use crate::base::HostId;
 /// The stages of a change of the view, in their order.
 const STAGES: [&str; 4] = ["pre_node", "pre_redistribution", "post_redistribution", "post_node"];
 
-/// What one life of a host was told about starts and changes of the view.
+/// The hook events about starts and view changes that one incarnation of a host has emitted.
 #[derive(Debug, Default)]
 struct Told {
-    /// Starts announced and not given out yet.
+    /// Starts announced by `pre_children_start` and not yet carried out.
     announced: BTreeMap<ChildId, u32>,
-    /// Instances whose recipe may be altered, not given out yet.
+    /// Instances that were passed to the alter handlers and have not started yet.
     asked: BTreeSet<u64>,
     given: BTreeSet<u64>,
     posted: BTreeSet<u64>,
-    /// Starts that were announced, and of which no end was told.
+    /// Announced starts that have had no `post_children_start` yet.
     open: BTreeMap<ChildId, u32>,
-    /// How often each stage of a node's coming or going was told.
+    /// How often each stage was emitted for a node's join (`true`) or leave (`false`).
     stages: BTreeMap<(NodeId, bool), [u32; 4]>,
 }
 
-/// S23: pre_children_start, child_data_alter, post_children_start, child_registered; and pre_node, pre_redistribution,
-/// post_redistribution, post_node: each in this order. Once nothing is left to do, every change of the view and every start
-/// that was told to begin has been told to be over.
+/// S23: hooks fire in order. For a start: pre_children_start, child_data_alter, post_children_start, child_registered.
+/// For a view change: pre_node, pre_redistribution, post_redistribution, post_node. Once the node is idle, every
+/// sequence that began has finished.
 #[derive(Debug, Default)]
 pub(super) struct Order {
     told: BTreeMap<HostId, Told>,
@@ -102,7 +102,7 @@ impl Told {
         }
     }
 
-    /// Nothing is left to do: what was to follow has followed.
+    /// Checks that an idle node has finished every hook sequence that it began.
     fn all_over(&self, host: HostId, verdict: &mut Verdict<'_>) {
         for ((node, up), stages) in &self.stages {
             verdict.checked();
@@ -157,18 +157,19 @@ impl Oracle for Order {
     }
 }
 
-/// What one life of a host was told, folded.
+/// The state that results from applying all hook events of one incarnation of a host.
 #[derive(Debug, Default)]
 struct Folded {
     registered: BTreeSet<(ChildId, Pid)>,
     posted: BTreeSet<Pid>,
     updated: BTreeSet<Pid>,
     present: BTreeSet<Member>,
-    /// Whether it was told of any row at all: hand-made traces need not tell all of it.
+    /// Whether any `ChildRegistered` was emitted. Hand-written traces may omit these events.
     any: bool,
 }
 
-/// S24: every event is told once on each node, and that a state was delivered only once it was taken. At the end, what was told adds up to what the registry lists.
+/// S24: each node emits every event once, and reports a state as delivered only after it was adopted. At the end, the
+/// events add up to the contents of the registry.
 #[derive(Debug, Default)]
 pub(super) struct Once {
     told: BTreeMap<HostId, Folded>,

@@ -1,7 +1,7 @@
-//! What clients asked for, which start is which, and which lives may know of which start.
+//! Tracks the starts and stops that clients requested, and which node incarnations may know of each start.
 //!
-//! Every simulated start carries a number of its own in its arguments, its *version*, so that instances, registries
-//! and acknowledgements can be matched with the very start they belong to.
+//! Every simulated start carries a unique number in its arguments, its *version*. It links instances, registry rows and
+//! acknowledgements to their start.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,40 +23,40 @@ pub(crate) fn args(version: u64) -> Bytes {
     Bytes::copy_from_slice(&version.to_le_bytes())
 }
 
-/// The version of a recipe; zero when it has none.
+/// The version in a spec's arguments; zero if there is none.
 #[must_use]
 pub(crate) fn version(spec: &ChildSpec) -> u64 {
     spec.args.first_chunk::<8>().map_or(0, |bytes| u64::from_le_bytes(*bytes))
 }
 
-/// A node in one of its lives.
+/// A host and the number of one of its incarnations.
 pub(crate) type LifeKey = (HostId, u32);
 
-/// What became of one start.
+/// The outcome of one start.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Start {
-    /// Of which child.
+    /// The child to start.
     pub(crate) id: Option<ChildId>,
-    /// At which node in which life.
+    /// The node incarnation that received the request.
     pub(crate) by: LifeKey,
-    /// It was refused: nothing of it may ever run.
+    /// The start was refused, so it must never run.
     pub(crate) refused: bool,
-    /// It was accepted.
+    /// The start was accepted.
     pub(crate) accepted: bool,
-    /// It was awaited and answered Ok: when, how many lives had ended by then, and how many members the view had.
+    /// Set if an awaited start succeeded: the time, the number of node deaths so far, and the size of the view.
     pub(crate) acked: Option<(u64, u32, usize)>,
-    /// Somebody who may have known of it stopped the child, or it may have been given up.
+    /// A node that may have known of this start stopped the child, or the start may have been abandoned.
     pub(crate) maybe_stopped: bool,
-    /// Somebody who knew of it for sure stopped it.
+    /// The stops that certainly observed this start.
     pub(crate) stopped: Vec<Stop>,
-    /// Its batch was rolled back, at that time.
+    /// When the start's batch was rolled back.
     pub(crate) rolled_back: Option<u64>,
-    /// Lives whose registry once showed it as declared.
+    /// The node incarnations whose registry has ever shown this start as declared.
     pub(crate) holders: Vec<LifeKey>,
 }
 
 impl Start {
-    /// Whether nobody can have stopped it.
+    /// Whether the start was accepted and cannot have been stopped.
     #[must_use]
     pub(crate) fn is_wanted(&self) -> bool {
         self.accepted && !self.refused && !self.maybe_stopped && self.stopped.is_empty() && self.rolled_back.is_none()
@@ -66,11 +66,11 @@ impl Start {
 /// A stop that observed a start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stop {
-    /// Where it was accepted.
+    /// The node incarnation that accepted the stop.
     pub(crate) by: LifeKey,
-    /// When it was answered as confirmed, how many lives had ended by then, and how many members the view had.
+    /// Set if the stop was confirmed: the time, the number of node deaths so far, and the size of the view.
     pub(crate) acked: Option<(u64, u32, usize)>,
-    /// Its time was over, and it may have yet to be carried out there, too.
+    /// The stop timed out, so even the accepting node may not have applied it yet.
     pub(crate) late: bool,
 }
 
@@ -88,7 +88,7 @@ struct OpenStop {
 
 #[derive(Clone, Debug, Default)]
 struct LifeLedger {
-    /// What it was asked to stop while it joined: it does so once it knows what is declared.
+    /// Stops requested while the node was joining. It applies them once it knows the declared children.
     early_stops: BTreeSet<ChildId>,
     known: BTreeMap<ChildId, Vec<u64>>,
     shown: BTreeMap<ChildId, u64>,
@@ -101,9 +101,9 @@ struct LifeLedger {
 pub(crate) struct Ledger {
     /// Every start by its version.
     pub(crate) starts: BTreeMap<u64, Start>,
-    /// How many lives have ended.
+    /// The number of node deaths so far.
     pub(crate) deaths: u32,
-    /// What the last answer to a start has acknowledged.
+    /// The versions that the last reply to a start acknowledged.
     pub(crate) just_acked: Vec<u64>,
     hosts: Vec<LifeLedger>,
 }
@@ -123,15 +123,14 @@ impl Ledger {
         self.hosts[host].shown.get(id).copied()
     }
 
-    /// Whether a host declared this start in its present life, or was told of it.
+    /// Whether the host's current incarnation declared or received this start.
     #[must_use]
     pub(crate) fn knows(&self, host: HostId, id: &ChildId, version: u64) -> bool {
         self.hosts[host].known.get(id).is_some_and(|known| known.contains(&version))
     }
 
-    /// Whether two starts are of two declarations of a child, one of which somebody stops who was not told yet that all its copies
-    /// have ended: the former one, or the later one of two that did not know of each other. What was started on purpose before that may come up beside what the stop has yet
-    /// to reach: whoever must not have that waits for the answer to the stop.
+    /// Whether these are two different starts, one of which is being stopped without confirmation so far. Their copies
+    /// may then overlap: a caller that must avoid this waits for the reply to the stop.
     #[must_use]
     pub(crate) fn stop_under_way(&self, one: u64, other: u64) -> bool {
         let stops = |version: &u64| {
@@ -171,7 +170,7 @@ pub(crate) fn see(truth: &mut Truth, seen: &Seen<'_>) {
             let ledger = &mut truth.ledger;
             ledger.deaths += 1;
             let lost = std::mem::take(&mut ledger.hosts[host]);
-            // It may have given some of them up, and died before it could say so.
+            // The node may have abandoned some of its open starts and died before reporting that.
             for (_, version) in lost.starts.values().flat_map(|open| &open.versions) {
                 if let Some(start) = ledger.starts.get_mut(version) {
                     start.maybe_stopped = true;
@@ -229,7 +228,7 @@ fn input_seen(truth: &mut Truth, host: HostId, input: &Input) {
                 ledger.starts.insert(*version, start);
                 ledger.learn(host, id, *version);
             }
-            // One that nobody waits for may be rolled back without anybody being told.
+            // A start that is not awaited may be rolled back without notice.
             let silent = !options.wait && options.on_failure == OnFailure::Rollback;
             ledger.hosts[host].starts.insert(*id, OpenStart { versions, silent });
         }
@@ -252,7 +251,7 @@ fn input_seen(truth: &mut Truth, host: HostId, input: &Input) {
             ended(truth, host, *sequence, reason, by);
         }
         Input::Child { sequence, event: ChildEvent::StartFailed { .. }, .. } => {
-            // Whoever started it may give it up for that, unless it was told already that it runs.
+            // The requesting node may abandon a failed start, unless it has already acknowledged it.
             let version = truth.instance(host, *sequence).map(|instance| instance.version);
             if let Some(start) = version.and_then(|version| truth.ledger.starts.get_mut(&version)) {
                 start.maybe_stopped |= start.acked.is_none();
@@ -262,13 +261,13 @@ fn input_seen(truth: &mut Truth, host: HostId, input: &Input) {
     }
 }
 
-/// An instance that ended by itself, and whose rule says that this stops the child, is a stop at that node.
+/// Records an instance's exit as a stop on its node, if the restart rule ends the child.
 fn ended(truth: &mut Truth, host: HostId, sequence: u64, reason: &ExitReason, by: LifeKey) {
     let Some(instance) = truth.instance(host, sequence) else { return };
     if !instance.ends_its_child(reason) {
         return;
     }
-    // One that has given its state away goes on in its successor; where that state is refused, its end is its child's.
+    // A frozen instance continues in its successor. Its exit ends the child only if the state is refused.
     let goes_on = instance.frozen;
     let (id, version, asked) = (instance.id.clone(), instance.version, instance.stopping.is_some());
     truth.ledger.observe_all(host, &id);
@@ -291,7 +290,7 @@ fn entries(message: &Message) -> &[WireEntry] {
 
 fn reply_seen(truth: &mut Truth, host: HostId, id: RequestId, reply: &Reply) {
     let by = (host, truth.hosts[host].lives);
-    // A member that has died and is still in the view is one that the answer may rest on: its loss comes after the answer.
+    // The reply may rely on a dead member that is still in the view, so count that death as after the reply.
     let unnoticed = truth.hosts[host].view.iter().filter(|member| truth.has_died(member)).count();
     let deaths = truth.ledger.deaths.saturating_sub(u32::try_from(unnoticed).unwrap_or(u32::MAX));
     let stamp = (truth.now, deaths, truth.hosts[host].view.len());

@@ -89,7 +89,7 @@ impl Oracle for NoOscillation {
     }
 }
 
-/// L8: once converged, nodes send no more than probes, keep-alives and anti-entropy take.
+/// L8: after convergence, nodes send only probes, keep-alives, lease renewals and anti-entropy messages.
 #[derive(Debug, Default)]
 pub(super) struct Quiet {
     since: Option<u64>,
@@ -124,7 +124,7 @@ impl Oracle for Quiet {
                 let bounds = &truth.bounds;
                 let others = truth.hosts.len() as u64 - 1;
                 let each = |period: u64| span / period.max(1) + 1;
-                // An asking and a grant a round of a lease.
+                // One request and one grant per lease round.
                 let leases = if bounds.lease > 0 { 2 * each(bounds.lease) } else { 0 };
                 // A probe, its acknowledgement and one indirect try each way; a keep-alive; a pull and its answer.
                 let bound = 6 * each(bounds.probe)
@@ -147,7 +147,7 @@ impl Oracle for Quiet {
     }
 }
 
-/// L9: whatever has happened, a new node can join, and a child can be started.
+/// L9: after any faults, a new node can join and a child can be started.
 #[derive(Debug)]
 pub(super) struct Joins;
 
@@ -169,7 +169,7 @@ impl Oracle for Joins {
     }
 }
 
-/// PROMPT: where nothing is wrong, what is asked for is done at once.
+/// PROMPT: a healthy cluster carries out every request at once.
 #[derive(Debug)]
 pub(super) struct Prompt;
 
@@ -191,16 +191,16 @@ impl Oracle for Prompt {
     }
 }
 
-/// L10: what a node holds grows with nodes and live children, not with history.
+/// L10: a node's memory grows with nodes and live children, not with history.
 #[derive(Debug)]
 pub(super) struct Memory;
 
-/// Bytes of written-out state that are allowed for each host, each life of one, and each child.
+/// The allowed bytes of `Debug` output per host, per incarnation, per child, and as a fixed base.
 const BYTES_A_HOST: usize = 8_192;
 const BYTES_A_LIFE: usize = 1_024;
 const BYTES_A_CHILD: usize = 2_048;
 const BYTES_IN_ALL: usize = 65_536;
-/// And for each removed start that a node remembers: those of all names, up to a fixed number.
+/// The allowed bytes per tombstone, for at most `MOST_REMOVED` tombstones.
 const BYTES_A_REMOVED: usize = 512;
 const MOST_REMOVED: usize = 4_096;
 

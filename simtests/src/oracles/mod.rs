@@ -1,4 +1,4 @@
-//! What must hold: one small oracle each, fed from what the simulator sees, with the ground truth beside it.
+//! The oracles. Each checks one invariant, using the simulator's events and the ground truth.
 
 mod at_most_once;
 pub(crate) mod bounds;
@@ -38,15 +38,15 @@ use truth::{Bounds, Truth};
 /// The ground truth and all oracles.
 #[derive(Debug)]
 pub(crate) struct Watch {
-    /// What the oracles see beside each event.
+    /// The ground truth, passed to the oracles with each event.
     pub(crate) truth: Truth,
     oracles: Vec<Watcher>,
     wanted: Vec<Vec<usize>>,
-    /// What must not be and was.
+    /// The violations found so far.
     pub(crate) violations: Vec<Violation>,
 }
 
-/// An oracle, which it is, and how often it had something real to check.
+/// An oracle with its id and the number of checks that it has made.
 #[derive(Debug)]
 struct Watcher {
     id: &'static str,
@@ -54,9 +54,9 @@ struct Watcher {
     oracle: Box<dyn Oracle>,
 }
 
-/// What honest members keep whatever one of them is told by another.
+/// The invariants that honest members keep even if a malicious member sends arbitrary messages.
 pub(crate) const DESPITE_INSIDER: [&str; 4] = ["S1", "S10", "S26", "S27"];
-/// And what they keep besides where it speaks in its own name only.
+/// Further invariants that hold if the malicious member does not impersonate others.
 pub(crate) const OF_OTHERS: [&str; 4] = ["S9", "S11", "L1", "L6"];
 
 /// One of each oracle.
@@ -117,7 +117,7 @@ fn all() -> Vec<Box<dyn Oracle>> {
 }
 
 impl Watch {
-    /// Over so many hosts.
+    /// Creates all oracles for a cluster of `hosts` hosts.
     #[must_use]
     pub(crate) fn new(hosts: usize, bounds: Bounds) -> Self {
         let watcher = |oracle: Box<dyn Oracle>| Watcher { id: oracle.id(), checked: 0, oracle };
@@ -137,7 +137,7 @@ impl Watch {
         all().iter().map(|oracle| oracle.id()).collect()
     }
 
-    /// Tells the truth and then the oracles what was seen at `now`.
+    /// Passes an event at time `now` to the ground truth, and then to the oracles.
     pub(crate) fn see(&mut self, now: u64, seen: &Seen<'_>) {
         self.truth.now = now;
         self.truth.see(seen);
@@ -146,7 +146,7 @@ impl Watch {
             let mut verdict = Verdict { now, oracle: id, checked, violations: &mut self.violations };
             oracle.see(seen, &self.truth, &mut verdict);
         }
-        // Where a member says anything, less is asked, and of the others only.
+        // With a malicious member, only some invariants apply, and only to the honest members.
         if self.truth.insider.is_some() && !self.violations.is_empty() {
             let insider = self.truth.insider;
             let of_others = !self.truth.in_all_names;
@@ -158,12 +158,12 @@ impl Watch {
         }
     }
 
-    /// Something that must not be, found by other means than an oracle's.
+    /// Records a violation that was found outside the oracles.
     pub(crate) fn fail(&mut self, oracle: &'static str, now: u64, text: String) {
         self.violations.push(Violation { oracle, time: now, host: None, child: None, text });
     }
 
-    /// How often each oracle had something real to check.
+    /// The number of checks that each oracle has made.
     #[must_use]
     pub(crate) fn checked(&self) -> BTreeMap<&'static str, u64> {
         self.oracles.iter().map(|watcher| (watcher.id, watcher.checked)).collect()

@@ -1,4 +1,4 @@
-//! Where children go: S14 and S20.
+//! Placement of children: S14, S19 and S20.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,22 +11,22 @@ use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::{Key, Truth};
 use crate::base::HostId;
 
-/// S14: under ColdSwap a copy is started only after the former one has ended, as long as the node of the former one
-/// is in the view: with several copies, only where fewer than all of them live elsewhere. Copies of a declaration that is
-/// being stopped do not count for the next one.
+/// S14: under cold swap a copy starts only after its predecessor has ended, if the predecessor's node is in the view.
+/// With replication, a copy starts only while fewer than the wanted number run elsewhere. Copies of a start that is
+/// being stopped do not count against the next start.
 #[derive(Debug)]
 pub(super) struct ColdOrder;
 
-/// Whether a host has to reckon with a copy on another one: the two have each other in their views, and it is none from the time
-/// when they were apart, of which the host may act on older news for a while.
+/// Whether host `one` must take `copy` into account: the two hosts are in each other's view, and the copy does not date
+/// from a recent partition between them.
 pub(super) fn mutual(truth: &Truth, one: HostId, copy: Key) -> bool {
     let other = copy.0;
     let sees = |from: HostId, to: HostId| {
         let member = truth.hosts[to].member.as_ref();
         member.is_some_and(|member| truth.hosts[from].view.contains(member))
     };
-    // Whoever took part before it met the other may start at once what was its own all along: the other has its copy
-    // from the time when they were apart, and the two are S3's. So it is until both have agreed on the view.
+    // A node that served before meeting the other may at once start a child that it already owned, until both agree on
+    // the view. S3 limits the resulting overlap.
     let asked = truth.instances.get(&copy).map_or(0, |instance| instance.asked);
     let of_then = |time: u64| {
         time > 0 && truth.now - time <= truth.overlap() && asked <= time + truth.bounds.barrier + truth.bounds.delay
@@ -54,7 +54,7 @@ impl Oracle for ColdOrder {
         let counts = |key: &&Key| {
             mutual(truth, host, **key) && !truth.ledger.stop_under_way(version(spec), truth.instances[*key].version)
         };
-        // Where others are left out it is not known whether this one had to wait.
+        // Count the check only if no other copy is exempt. Otherwise it is unknown whether this start had to wait.
         if truth.hosts[host].view.len() > 1 && others().all(|key| counts(&key)) {
             verdict.checked();
         }
@@ -66,17 +66,16 @@ impl Oracle for ColdOrder {
     }
 }
 
-/// S20: by consistent hashing, or by a strategy of one's own that does so, the owners of a child are a function of the set
-/// of members and the child's id, and of nothing else. Children that were given to nodes are not placed by it.
+/// S20: under consistent hashing, built-in or custom, a child's owners depend only on its id and the set of members.
+/// Pinned children are exempt.
 #[derive(Debug, Default)]
 pub(super) struct PureOwner {
-    /// Children that somebody gave to a node, where the assignment decides from then on, and those that ask for labels.
+    /// Exempt children: those that are pinned, unreadable on some node, or require labels.
     given: BTreeSet<ChildId>,
-    /// All may be given to nodes: by a load balancer, by their callers, or to spare or empty a node; or else owners are a
-    /// matter of the members' weights, too, since an operator has changed one.
+    /// All children are exempt, because of a load balancer, a caller's mapping, a cordon, a drain or a changed weight.
     all_given: bool,
     owners: BTreeMap<(Vec<NodeId>, ChildId), Vec<NodeId>>,
-    /// The settings by which these are the owners.
+    /// The generation of the settings under which `owners` was recorded.
     settings: u32,
 }
 
@@ -87,14 +86,14 @@ impl PureOwner {
                 Request::Steer { act: Steer::Migrate { id, .. } | Steer::Unreadable { id, .. }, .. } => {
                     self.given.insert(id.clone());
                 }
-                // All weigh 1 until somebody says another weight.
+                // 1 is the default weight, so setting it changes nothing.
                 Request::Steer { act: Steer::Weight(1), .. } => {}
                 Request::Steer { act: Steer::Cordon | Steer::Drain { .. } | Steer::Weight(_), .. } => {
                     self.all_given = true
                 }
                 Request::Start { children, options, .. } => {
                     self.all_given |= options.child_mapping.is_some();
-                    // Operators may change what nodes have.
+                    // Operators may change the labels of nodes.
                     let asks = children.iter().filter(|spec| !spec.requires.is_empty());
                     self.given.extend(asks.map(|spec| spec.id.clone()));
                 }
@@ -106,18 +105,18 @@ impl PureOwner {
     }
 }
 
-/// S19: under Guided a child never runs off the nodes that it was mapped to, by the caller of its start or later by an
-/// operator; and at rest it runs on all of these that are there.
+/// S19: under `Guided` a child runs only on the nodes that its caller or an operator mapped it to. After convergence it
+/// runs on all of those that are available.
 #[derive(Debug, Default)]
 pub(super) struct Guided {
-    /// By the version of a start.
+    /// The nodes that each start was mapped to, by version.
     mapped: BTreeMap<u64, Vec<NodeId>>,
     migrated: BTreeMap<ChildId, BTreeSet<NodeId>>,
 }
 
 impl Guided {
-    /// Whether each child has as many copies as callers have named nodes, but for those that are away or take none. Where an operator has
-    /// moved one, it is mapped to as many of those nodes and of the ones that it was moved to.
+    /// Checks that each child has one copy per mapped node, except for nodes that are absent or take no children. The
+    /// targets of an operator's moves count as candidates, but add no copies.
     fn rests(&self, truth: &Truth, verdict: &mut Verdict<'_>) {
         let Some((first, census)) = truth.census.first_key_value() else { return };
         if !truth.bounds.guided || census.locked || truth.joins(*first) {
@@ -203,7 +202,7 @@ impl Oracle for PureOwner {
             return;
         }
         let here = &truth.hosts[host];
-        // Members that are still joining or already leaving own nothing, which is not a matter of the set alone.
+        // Joining and leaving members own nothing, so the member set decides only in a settled view.
         if here.settled.is_none() || here.view.len() < 2 {
             return;
         }

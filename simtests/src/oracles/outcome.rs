@@ -1,4 +1,4 @@
-//! What is left when all is over: L1, L2, L3, S8 and R6.
+//! The state after convergence: L1, L2, L3, S8 and R6.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ fn reference(truth: &Truth) -> Option<(&HostId, &Census)> {
     truth.census.first_key_value()
 }
 
-/// The version that the core declares for each child.
+/// The version of each child that the surviving hosts declare.
 fn declared(truth: &Truth) -> BTreeMap<ChildId, u64> {
     let Some((_, census)) = reference(truth) else { return BTreeMap::new() };
     let version =
@@ -26,12 +26,12 @@ fn declared(truth: &Truth) -> BTreeMap<ChildId, u64> {
     census.rows.iter().filter_map(version).collect()
 }
 
-/// Whether this life still goes on, in the core.
+/// Whether this incarnation still runs on one of the hosts that must converge.
 fn survives(truth: &Truth, life: LifeKey) -> bool {
     truth.core.contains(&life.0) && truth.hosts[life.0].lives == life.1
 }
 
-/// Whether what was acknowledged then must have outlived the lives that were lost since: R6 promises one.
+/// Whether an acknowledged request must have survived the node losses since. R6 covers one loss.
 fn outlives(truth: &Truth, acked: Option<(u64, u32, usize)>) -> bool {
     let Some((_, deaths, view)) = acked else { return false };
     let cut_off = (0..truth.hosts.len()).filter(|host| !truth.core.contains(host));
@@ -40,7 +40,7 @@ fn outlives(truth: &Truth, acked: Option<(u64, u32, usize)>) -> bool {
     view >= 2 && lost <= 1
 }
 
-/// L1: the registries of the core are equal, and equal to what really runs.
+/// L1: the registries of the surviving hosts are equal, and match the instances that really run.
 #[derive(Debug)]
 pub(super) struct Agreement;
 
@@ -60,7 +60,7 @@ impl Oracle for Agreement {
         let Some((first, one)) = reference(truth) else { return };
         for (host, census) in &truth.census {
             verdict.checked();
-            // To look for each among all is dear where there are many, and needless where they are the same.
+            // The search for a differing row is quadratic, so skip it if the lists are equal.
             let odd = if census.rows == one.rows {
                 None
             } else {
@@ -141,21 +141,22 @@ impl Oracle for NoneLost {
             let places: Vec<_> = live.iter().map(|key| &truth.instances[*key]).collect();
             let runs_on = |node: &NodeId| places.iter().any(|place| place.pid.node == *node);
             let said = |node: &NodeId| census.steering.nodes.get(node);
-            // A cordoned owner is given no copy, and an emptied node keeps what nobody takes.
+            // A cordoned owner gets no new copy, and a draining node keeps the copies that no other node takes.
             let owed = owners.iter().filter(|owner| !runs_on(owner));
             let spares = owed.clone().all(|owner| said(owner).is_some_and(|node| node.cordoned));
             let odd = || places.iter().filter(|place| !owners.contains(&place.pid.node));
             let empties = |node: &NodeSteering| node.draining || node.weight == 0;
             let stays = odd().all(|place| owed.clone().count() > 0 || said(&place.pid.node).is_some_and(empties));
             if owners.is_empty() && truth.bounds.guided {
-                // None of the nodes it was mapped to takes it: it waits. In a pause it stays where it ran before an operator moved it.
+                // No mapped node takes the child, so it waits. While rebalancing is paused, it may stay on its old
+                // node.
                 let rests = census.steering.paused && places.len() <= truth.bounds.copies.max(1);
                 verdict.check(stays || rests, *first, id, || format!("{live:?} run off their nodes"));
                 continue;
             }
-            // Once on each owner that runs it.
+            // No owner runs more than one copy.
             let once = places.len() + owed.clone().count() == owners.len() + odd().count();
-            // In a pause copies stay wherever they are.
+            // While rebalancing is paused, copies stay where they are.
             let placed = census.steering.paused || once && spares && stays;
             let right = places.iter().all(|place| place.version == version)
                 && placed
@@ -186,18 +187,18 @@ fn found_text(found: Vec<(&Pid, u64)>) -> String {
     if found.is_empty() { "nothing".to_owned() } else { format!("{found:?}") }
 }
 
-/// R6: what was acknowledged to a caller who waited survives the loss of any one node: others were told of it before he was, and
-/// it is there in the end.
+/// R6: an acknowledged start or stop survives the loss of any one node. Other members know of a start before its caller
+/// gets the reply, and the result still holds after convergence.
 #[derive(Debug)]
 pub(super) struct Acknowledged;
 
 impl Acknowledged {
-    /// A start is answered: some other member of the view knows of it by then, and where a number of them is needed to serve, as
-    /// many with the one that answers.
+    /// Checks the reply to a start: another member of the view must know of the start by then. Under a quorum, a whole
+    /// quorum must know, counting the replying node.
     fn answered(host: HostId, truth: &Truth, verdict: &mut Verdict<'_>) {
         let here = &truth.hosts[host];
         let others = here.view.iter().filter(|member| here.member.as_ref() != Some(member));
-        // One that has died since may have been the one that knew. That is the loss that is allowed for.
+        // A member that has since died may have been the one that knew. R6 allows for that one loss.
         let Some(others) = others.map(|member| truth.host_of(member)).collect::<Option<Vec<HostId>>>() else { return };
         if others.is_empty() {
             return;
@@ -247,7 +248,7 @@ impl Oracle for Acknowledged {
     }
 }
 
-/// L3: nothing runs that was stopped, and nothing that no registry declares.
+/// L3: no stopped or undeclared child runs.
 #[derive(Debug)]
 pub(super) struct NoZombie;
 
@@ -282,7 +283,7 @@ impl Oracle for NoZombie {
     }
 }
 
-/// S8: a stop removes only what it observed; a start that nobody who stopped the child knew of survives.
+/// S8: a stop removes only the starts that it observed. A start unknown to every stopping node survives.
 #[derive(Debug)]
 pub(super) struct StopScope;
 

@@ -1,4 +1,4 @@
-//! How many copies: S2, S3 and S12.
+//! Limits on the number of copies: S2, S3 and S12.
 
 use std::collections::BTreeSet;
 
@@ -14,16 +14,16 @@ fn serving<'a>(truth: &'a Truth, id: &ChildId) -> Vec<(Key, &'a Instance)> {
     known.filter(|(_, instance)| instance.serves()).collect()
 }
 
-/// Since when two instances were within one settled component, both of them there.
+/// The time since which two instances have coexisted in one settled component.
 fn together(truth: &Truth, one: &(Key, &Instance), other: &(Key, &Instance)) -> Option<u64> {
     let settled = truth.settled_together(one.0.0, other.0.0)?;
-    // Where the old copy goes on until the new one is up, a slow start is no overlap.
+    // If the old copy serves until the new one is up, a slow start does not count as overlap.
     let there = |copy: &Instance| copy.up.filter(|_| truth.bounds.overlaps).unwrap_or(copy.asked);
     Some(settled.max(there(one.1)).max(there(other.1)))
 }
 
-/// S2: in a component that has been settled for longer than the overlap bound, no copy comes up beside as many as there
-/// may be. Copies of a declaration that is being stopped do not count for the next one: S3 says how long they may last.
+/// S2: no surplus copy comes up in a component that has been settled for longer than the overlap bound. Copies of a
+/// start that is being stopped do not count against the next start; S3 limits how long they last.
 #[derive(Debug)]
 pub(super) struct SettledSingleton;
 
@@ -47,8 +47,8 @@ impl Oracle for SettledSingleton {
         let beside =
             others.iter().filter(|(key, _)| key.0 != host && truth.settled_together(host, key.0).is_some_and(long));
         let mut beside = beside.filter(|(_, other)| !truth.ledger.stop_under_way(instance.version, other.version));
-        // Hot swap without handover has both serve for a moment, each copy and the one before it, and so may nodes that act by
-        // themselves: S3 says how long.
+        // Under hot swap without handover, and with autonomous nodes, a copy and its predecessor briefly both serve. S3
+        // limits for how long.
         let most = truth.copies(host) * (1 + usize::from(truth.bounds.overlaps));
         let other = beside.nth(most - 1);
         verdict.check(other.is_none(), host, &instance.id, || {
@@ -58,7 +58,8 @@ impl Oracle for SettledSingleton {
     }
 }
 
-/// For each instance that is too many in a settled component: since when that is so, and beside which other one.
+/// For each instance that shares a settled component with others: for how long there has been a surplus, the instance,
+/// and the copy that made it a surplus, if any.
 fn surplus<'a>(truth: &'a Truth, copies: &'a [(Key, &'a Instance)]) -> Vec<(u64, &'a Instance, Option<&'a Instance>)> {
     let mut found = Vec::new();
     for one in copies {
@@ -66,7 +67,7 @@ fn surplus<'a>(truth: &'a Truth, copies: &'a [(Key, &'a Instance)]) -> Vec<(u64,
         let mut beside: Vec<_> =
             others.filter_map(|other| Some((together(truth, one, other)?, &other.0, other.1))).collect();
         beside.sort_unstable_by_key(|(since, key, _)| (*since, **key));
-        // With a first few it may be; together with the next it was too many.
+        // The oldest overlaps are within the allowed number of copies. The surplus begins with the next one.
         match beside.get(truth.copies(one.0.0) - 1) {
             Some((since, _, other)) => found.push((truth.now - since, one.1, Some(*other))),
             None if !beside.is_empty() => found.push((0, one.1, None)),
@@ -76,8 +77,7 @@ fn surplus<'a>(truth: &'a Truth, copies: &'a [(Key, &'a Instance)]) -> Vec<(u64,
     found
 }
 
-/// S3: copies on nodes that share a settled view do not overlap for longer than the bound, but for as many as there may
-/// be.
+/// S3: on nodes that share a settled view, surplus copies last no longer than the overlap bound.
 #[derive(Debug, Default)]
 pub(super) struct DuplicateWindow {
     twice: BTreeSet<ChildId>,
@@ -118,9 +118,9 @@ impl Oracle for DuplicateWindow {
     }
 }
 
-/// S12: in a component settled for longer than the overlap bound, a child has no more instances than it may have copies,
-/// in whatever state, and a registry never places two copies on one node. Where a copy goes on until the next one is up, that
-/// one counts from then: how long its start takes is the child's own affair.
+/// S12: in a component settled for longer than the overlap bound, a child has no more instances, in any state, than
+/// allowed copies. A registry never places two copies on one node. Except under cold swap, a copy counts only once it
+/// is up, since the hub does not control how long a start takes.
 #[derive(Debug, Default)]
 pub(super) struct Copies {
     suspects: BTreeSet<ChildId>,
@@ -149,7 +149,7 @@ impl Oracle for Copies {
                 let live = truth.live(id).iter().map(|key| (*key, &truth.instances[key]));
                 let live: Vec<_> = live.filter(|(_, copy)| truth.bounds.cold || copy.known_up).collect();
                 let mut still = live.len() > 1;
-                // One that was told to end has its stop limit on top.
+                // A copy that was ordered to stop also gets its stop timeout.
                 let bound = truth.overlap() + truth.bounds.stop;
                 for (lasts, one, other) in surplus(truth, &live) {
                     verdict.checked();

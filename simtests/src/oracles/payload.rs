@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::truth::Key;
 
-/// What a simulated child hands over: how much it has done in all, and which instance it is. The rest is filling.
+/// The state that a simulated child hands over: its count of operations and its instance. The encoding is padded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SimState {
     pub(crate) value: u64,
@@ -35,7 +35,7 @@ pub(crate) fn operation_of(payload: &[u8]) -> u64 {
     payload.first_chunk::<8>().map_or(0, |bytes| u64::from_le_bytes(*bytes))
 }
 
-/// What a child answers: how much it has done, and what it was asked for.
+/// Encodes a child's reply: its count of operations, and the operation that it answers.
 pub(crate) fn reply_to(operation: u64, value: u64) -> Bytes {
     [value.to_le_bytes(), operation.to_le_bytes()].concat().into()
 }

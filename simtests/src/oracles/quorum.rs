@@ -1,4 +1,4 @@
-//! One side serves: S4, S5, S6 and L5.
+//! Quorums and fencing tokens: S4, S5, S6 and L5.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::{Instance, Key, Truth};
 use crate::base::HostId;
 
-/// S4: two nodes that are not in each other's view never both serve a child, but where two copies serve while it moves: a
-/// cut in that moment leaves both until the one without a quorum loses its lease. Of several copies the active one serves.
+/// S4: two nodes outside each other's view never both serve a child. With several copies, only the active one counts.
+/// Moves with overlapping copies are exempt: a partition then leaves both serving until a lease expires.
 #[derive(Debug, Default)]
 pub(super) struct Mutex {
     /// Children of which two copies serve.
@@ -19,7 +19,7 @@ pub(super) struct Mutex {
 }
 
 impl Mutex {
-    /// Whether an instance is the one that serves, should it be up.
+    /// Whether an instance counts as serving once it is up: it is the only copy, or the active one.
     fn counts(instance: &Instance, truth: &Truth) -> bool {
         truth.bounds.copies == 0 || instance.role == Role::Active
     }
@@ -80,9 +80,11 @@ impl Oracle for Mutex {
     }
 }
 
-/// S5: as long as somebody remembers, the tokens handed to instances of a child only grow, and a resource that remembers the highest it was shown never
-/// has to turn down whoever serves it, but one that has stood still for too long, and the old one of two copies that serve while the child moves. Under every strategy, a copy that is
-/// started, promoted or told to serve has a token above all that its node knows of.
+/// S5: under a quorum a child's tokens only grow, as long as a node or disk remembers them. A resource that tracks the
+/// highest token never has to reject the serving copy, except after an excessive stall or during an overlapping move.
+///
+/// Under every strategy, a copy that is started, promoted or ordered to serve has a higher token than any that its node
+/// knows.
 #[derive(Debug, Default)]
 pub(super) struct TokenOrder {
     /// The highest token that a host has shown for a copy elsewhere.
@@ -91,8 +93,8 @@ pub(super) struct TokenOrder {
     shown: BTreeMap<ChildId, Token>,
 }
 
-/// Whether whoever fences with tokens takes one to be later than another: by `<`, as programs do, and by its two numbers, which are what a
-/// database has columns for.
+/// Whether `token` is later than `before`, both by `<`, as programs compare, and by lineage and counter alone, as a
+/// database would.
 fn is_later(token: &Token, before: &Token) -> bool {
     let numbers = |token: &Token| (token.lineage, token.counter);
     before < token && numbers(before) < numbers(token)
@@ -106,7 +108,7 @@ impl TokenOrder {
         verdict.check(grows, host, id, || format!("token {token} is handed out after {before}"));
     }
 
-    /// An instance shows its token to a resource.
+    /// Models an instance presenting its token to a fenced resource.
     fn shows(&mut self, host: HostId, sequence: u64, truth: &Truth, verdict: &mut Verdict<'_>) {
         let Some(instance) = truth.instance(host, sequence) else { return };
         if truth.bounds.copies > 0 && instance.role != Role::Active {
@@ -123,7 +125,7 @@ impl TokenOrder {
         }
     }
 
-    /// What a host knows of the tokens of others, and what it hands out beside that.
+    /// Tracks the tokens that a host knows from other nodes, and checks that it issues only higher ones.
     fn chain(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         let (host, id, token, done) = match *seen {
             Seen::Booted { host, .. } => return self.known.retain(|(other, _), _| *other != host),
@@ -142,13 +144,13 @@ impl TokenOrder {
             {
                 (host, id, token, "promoted")
             }
-            // A copy whose move has failed goes on with the token that it had, unless another one may have served.
+            // Check only the first `Serve`: a copy that resumes after a failed move may keep its token.
             Seen::Effect { host, effect: Effect::Serve { id, sequence, token, .. } }
                 if truth.instance(host, *sequence).is_some_and(|instance| instance.up.is_none()) =>
             {
                 (host, id, token, "told to serve")
             }
-            // What alter handlers looked at first has had its token since then.
+            // Skip a start that went through alter handlers: its token was issued before they ran.
             Seen::Effect { host, effect: Effect::Start { spec, pid, token, .. } }
                 if !truth.claimed.contains_key(&(host, truth.hosts[host].lives, pid.sequence)) =>
             {
@@ -176,25 +178,25 @@ impl Oracle for TokenOrder {
             self.chain(seen, truth, verdict);
         }
         if !truth.bounds.tokens {
-            // Other settings may promise it later, from then on.
+            // A later change of settings may guarantee token order, but only from that point on.
             self.handed.clear();
             self.shown.clear();
             return;
         }
         match *seen {
-            // Nothing that a node can know says how high tokens were.
+            // No node or disk remembers the earlier tokens, so they may start over.
             Seen::Died { .. } if truth.all_have_forgotten() => *self = Self::default(),
             Seen::Effect { host, effect: Effect::Start { spec, token, .. } } if truth.bounds.copies == 0 => {
                 self.handed(host, &spec.id, token, verdict);
             }
-            // Copies that stand by have tokens of their own, in any order; the next one to serve is given a later one.
-            // It may be told once more that it serves.
+            // Passive copies have tokens in any order, but a promoted copy gets a higher one. A repeated promotion with
+            // the same token is allowed.
             Seen::Effect { host, effect: Effect::SetRole { id, role: Role::Active, token, .. } }
                 if self.handed.get(id) != Some(token) =>
             {
                 self.handed(host, id, token, verdict);
             }
-            // Whoever fences writes as it begins to serve, too.
+            // A child that uses fencing also writes to the resource when it begins to serve.
             Seen::Applied { host, sequence, .. } | Seen::Serving { host, sequence }
                 if truth.bounds.mutex && !truth.bounds.overlaps =>
             {
@@ -205,11 +207,11 @@ impl Oracle for TokenOrder {
     }
 }
 
-/// S6: a node whose view has no quorum starts nothing, in the step included in which it has lost it; and
-/// none whose hub is locked, for want of a lease or by a rule of its user's, and that ends what it runs.
+/// S6: a node starts nothing without a quorum in its view, even in the step that loses the quorum. A hub that is
+/// locked, by an expired lease or a custom rule, starts nothing and stops its children.
 #[derive(Debug, Default)]
 pub(super) struct NoStartWhenLocked {
-    /// Since when each host is locked and handles what it is handed.
+    /// Since when each host has been locked and not stalled.
     locked: BTreeMap<HostId, u64>,
 }
 

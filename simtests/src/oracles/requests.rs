@@ -1,4 +1,4 @@
-//! What callers are told: S21 and S22.
+//! Replies to requests: S21 and S22.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,14 +17,14 @@ use crate::base::HostId;
 #[derive(Debug, Default)]
 pub(super) struct Once {
     open: BTreeMap<(HostId, RequestId), Due>,
-    /// For each host, how long it was stalled in all, and since when it is.
+    /// For each host, the total time of its past stalls, and the start of the current stall.
     stalled: BTreeMap<HostId, (u64, Option<u64>)>,
 }
 
 #[derive(Debug)]
 struct Due {
     at: u64,
-    /// By when it is answered where the hub was locked meanwhile: what it declares waits for that to be over.
+    /// The deadline that applies if the hub is locked meanwhile, since starts and stops wait for the unlock.
     locked: u64,
     stalled: u64,
     told: bool,
@@ -38,7 +38,7 @@ fn deadline(request: &Request) -> Duration {
         Request::Leave { deadline } | Request::LeaveHub { deadline, .. } => *deadline,
         Request::Steer { act: Steer::Migrate { timeout, .. }, .. } => *timeout,
         Request::Steer { act: Steer::Drain { deadline }, .. } => *deadline,
-        // It waits a while for its child to come up.
+        // A cast waits a while for its child to come up.
         Request::Cast { .. } => Duration::from_secs(5),
         _ => Duration::ZERO,
     }
@@ -78,7 +78,7 @@ impl Oracle for Once {
                 let stalled = self.stalled.get(&host).map_or(0, |stalled| stalled.0);
                 let waits = truth.joins(host) || truth.window.is_some();
                 let deadline = match request {
-                    // It is looked at once the node knows what is declared, and others can be told.
+                    // The request waits until the node has joined and the send window has room.
                     Request::Start { options, .. } if waits => options.timeout,
                     Request::Stop { options, .. } if waits => options.timeout,
                     request => deadline(request),
@@ -115,8 +115,8 @@ impl Oracle for Once {
     }
 }
 
-/// S22: what is reported as started was live meanwhile, what was refused never runs, what was confirmed as stopped has
-/// ended there, and of a batch that was rolled back nothing is left.
+/// S22: replies are true. A child reported as started did run, a refused start never runs, a confirmed stop has ended
+/// the instance, and a rolled-back batch leaves nothing behind.
 #[derive(Debug, Default)]
 pub(super) struct Honest {
     starts: BTreeMap<(HostId, RequestId), (u64, BTreeMap<ChildId, u64>)>,

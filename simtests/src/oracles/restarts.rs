@@ -1,4 +1,4 @@
-//! S25: what happens when an instance ends by itself.
+//! S25: restarts of instances that exit by themselves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,26 +15,26 @@ use crate::base::HostId;
 /// S25: restart rules, the back-off and the intensity limit are honoured.
 #[derive(Debug, Default)]
 pub(super) struct RestartRule {
-    /// Starts that are over for good, as each host knows.
+    /// For each host, the starts that have ended there and must not restart.
     done: BTreeMap<HostId, BTreeSet<u64>>,
-    /// Children whose instance failed, by the user's start they belong to.
+    /// The failures of each start, by host, child and version.
     failed: BTreeMap<(HostId, ChildId, u64), Failed>,
 }
 
-/// When an instance failed that has not been started again, when those before it failed, and when they were.
+/// The times of the failure that awaits a restart, of earlier failures, and of recent restarts.
 #[derive(Debug, Default)]
 struct Failed {
     at: Option<u64>,
     before: Vec<u64>,
     restarts: Vec<u64>,
-    /// It was told to wait until the window has room, which may be soon.
+    /// The intensity limit was reached, so the restart waits for room in the window instead of the back-off.
     limited: bool,
 }
 
 impl RestartRule {
     fn exited(&mut self, host: HostId, sequence: u64, reason: &ExitReason, truth: &Truth) {
         let Some(instance) = truth.instance(host, sequence) else { return };
-        // One that has given its state away goes on in its successor, which may come to run here.
+        // A frozen instance continues in its successor, which may later run on this host.
         if instance.stopping.is_some() || instance.frozen {
             return;
         }
@@ -56,11 +56,11 @@ impl RestartRule {
         // A clock that runs fast sees a shorter window.
         let fast = |span: u64| span - span / 1_000;
         let window = fast(truth.bounds.restart_window);
-        // It ran elsewhere meanwhile, or could not be started: no limit has anything to do with a start so much later.
+        // No limit applies to a start this late: the child ran elsewhere meanwhile, or could not be started.
         if truth.now - at >= truth.bounds.restart_window {
             return;
         }
-        // A restart that was held up for longer than the window, by a quorum say, is the first again: failures count.
+        // The back-off counts only the failures within one window before this one.
         failed.before.retain(|time| at - time < window);
         if let Some(doublings) = failed.before.len().min(20).checked_sub(1).filter(|_| !limited) {
             let least = fast((truth.bounds.restart_backoff << doublings).min(window));

@@ -1,4 +1,4 @@
-//! Who is active: S13 and L4.
+//! Active and passive copies: S13 and L4.
 
 use std::collections::BTreeSet;
 
@@ -16,9 +16,9 @@ fn active<'a>(truth: &'a Truth, id: &ChildId) -> Vec<(Key, &'a Instance)> {
     known.filter(|(_, instance)| instance.role == Role::Active).collect()
 }
 
-/// S13: where one copy of a child is active, no second one is promoted while the first lives on a member of the view, and
-/// of two that a partition has made one steps back within the overlap bound. A copy of a declaration that is being
-/// stopped may be beside one of the next.
+/// S13: under active-passive, no copy is promoted while another is active on a member of the view. If a partition left
+/// two active, one steps down within the overlap bound. A copy of a start that is being stopped may overlap with a copy
+/// of the next start.
 #[derive(Debug, Default)]
 pub(super) struct OneActive {
     twice: BTreeSet<ChildId>,
@@ -63,7 +63,7 @@ impl Oracle for OneActive {
                         let Some(settled) = truth.settled_together(one.0.0, other.0.0) else { continue };
                         verdict.checked();
                         let lasts = truth.now - settled.max(one.1.asked).max(other.1.asked);
-                        // One that does not belong there is told to end, and has its stop limit on top.
+                        // A misplaced copy is stopped instead of demoted, so it also gets its stop timeout.
                         if lasts > truth.overlap() + truth.bounds.stop && still {
                             still = false;
                             let text = format!("{} and {} are both active for {lasts} us", one.1.pid, other.1.pid);
@@ -78,7 +78,7 @@ impl Oracle for OneActive {
     }
 }
 
-/// L4: where one copy of a child is active, one is in the end.
+/// L4: under active-passive, exactly one copy of each child is active after convergence.
 #[derive(Debug)]
 pub(super) struct AnActive;
 
@@ -98,8 +98,7 @@ impl Oracle for AnActive {
         let Some((first, census)) = truth.census.first_key_value() else { return };
         for (id, ..) in census.rows.iter().filter(|(_, row, _)| row.spec.is_some()) {
             let count = active(truth, id).iter().filter(|(key, _)| truth.core.contains(&key.0)).count();
-            // A child that belongs to nobody, or to nodes that take nothing new, may have no copy; whether it should is L2's to say,
-            // and LAST's.
+            // A child without owners, or with only cordoned ones, may have no copy. L2 and LAST check that case.
             if !truth.live(id).iter().any(|key| truth.core.contains(&key.0)) {
                 continue;
             }

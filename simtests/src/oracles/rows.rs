@@ -1,4 +1,4 @@
-//! What registries say: S9, S10, S11, and that a mirror of them is complete.
+//! The contents of registries and views: S9, S10, S11, MIR and CFG.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,13 +12,13 @@ use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
 use crate::base::HostId;
 
-/// S9: within one view, what a registry shows of a member's row never goes back to an older instance. And in one life, a hub takes
-/// its cluster to be smaller than before only where an operator has said so.
+/// S9: within one view, a registry never goes back to an older instance of a member. Within one incarnation, a hub's
+/// cluster size shrinks only on an operator's request.
 #[derive(Debug, Default)]
 pub(super) struct Monotonic {
     newest: BTreeMap<HostId, BTreeMap<(ChildId, NodeId), Pid>>,
     sizes: BTreeMap<HostId, u32>,
-    /// Whether an operator has said how large the cluster is, or that a node is gone for good.
+    /// Whether an operator has reset the cluster size or made the hub forget a node.
     told: bool,
     views: BTreeMap<HostId, u64>,
 }
@@ -47,7 +47,7 @@ impl Oracle for Monotonic {
             Seen::Size { host, size } => {
                 let before = self.sizes.insert(host, size).unwrap_or_default();
                 verdict.checked();
-                // Who says anything says that as well. Another partition strategy begins with its own size.
+                // A malicious member can forge a reset, and a new partition strategy starts with its own size.
                 if size < before && !self.told && !truth.switched && truth.insider.is_none() {
                     let text = format!("it took the cluster to be of {before} nodes, now of {size}");
                     verdict.fails(Some(host), None, text);
@@ -75,7 +75,7 @@ impl Oracle for Monotonic {
     }
 }
 
-/// S10: only a node itself says that it runs a child, and only of what it was really started with.
+/// S10: only a node itself reports that it runs a child, and only for instances that it really started.
 #[derive(Debug, Default)]
 pub(super) struct OwnRows {
     relayed: BTreeMap<HostId, BTreeSet<Member>>,
@@ -86,7 +86,7 @@ impl OwnRows {
         for row in &batch.rows {
             let key = (host, truth.hosts[host].lives, row.sequence);
             let instance = truth.instances.get(&key).map(|instance| &instance.id).or_else(|| truth.claimed.get(&key));
-            // A claim without a token waits for a restart: the last instance of that child here has ended unasked.
+            // A claim without a token awaits a restart, so the child's last instance here must have exited by itself.
             let restarts = || {
                 let mut earlier = truth.instances.range((key.0, key.1, 0)..key).map(|(_, instance)| instance);
                 earlier.rfind(|one| one.id == row.id).is_some_and(|last| last.gone.is_some() && last.stopping.is_none())
@@ -164,13 +164,13 @@ impl Oracle for NoPhantom {
     }
 }
 
-/// Whether the member of `pid` is in the view of `host` under a boot that it was raised to in that same life.
+/// Whether the incarnation that owns `pid` is in the view of `host` under another boot number, after a raise.
 fn raised(truth: &Truth, host: HostId, pid: &Pid) -> bool {
     let Some((there, life, _)) = truth.pids.get(pid) else { return false };
     truth.hosts[host].view.iter().any(|member| truth.members.get(member) == Some(&(*there, *life)))
 }
 
-/// Whoever mirrors the registry from the effects alone has all of it, and nothing else.
+/// MIR: a mirror of the registry that is built from the effects alone equals the registry.
 #[derive(Debug, Default)]
 pub(super) struct Mirror {
     hosts: BTreeMap<HostId, BTreeMap<ChildId, Lookup>>,
@@ -214,7 +214,7 @@ impl Oracle for Mirror {
     }
 }
 
-/// CFG: no view is complete with a member that has never had its settings, and none has a member with another encoding.
+/// CFG: a complete view has no member that never had the node's settings. No view has a member with another encoding.
 #[derive(Debug)]
 pub(super) struct Alike;
 

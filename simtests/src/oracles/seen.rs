@@ -1,4 +1,4 @@
-//! What oracles are told, and how they answer.
+//! The events that oracles observe, and the verdicts that they return.
 
 use std::fmt;
 
@@ -12,80 +12,80 @@ use super::payload::SimState;
 use super::truth::Truth;
 use crate::base::HostId;
 
-/// One thing that the simulator saw. Oracles know nothing else, so a bad trace can be written by hand.
+/// An event in the simulation. Oracles get no other input, so tests can write a bad trace by hand.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Seen<'a> {
-    /// A node came to life.
+    /// A node started.
     Booted { host: HostId, member: &'a Member },
-    /// From its next life on, a host speaks this encoding: those of different ones never hear each other.
+    /// A host uses this encoding from its next incarnation on. Hosts with different encodings cannot communicate.
     Speaks { host: HostId, encoding: i8 },
-    /// A node's life is over, with all its instances.
+    /// A node died, with all its instances.
     Died { host: HostId },
-    /// A host handles nothing from now on, or does so again.
+    /// A host stalls (`on`) or resumes.
     Stalled { host: HostId, on: bool },
     /// Frames from one host to another are held from now on, or flow again.
     Cut { from: HostId, to: HostId, on: bool },
-    /// A fault touched this host's links or speed: what is called settled starts anew.
+    /// A fault affected this host's links or speed, which resets the time since which it counts as settled.
     Disturbed { host: HostId },
     /// A node is handed an input.
     Input { host: HostId, input: &'a Input },
     /// A node is about to carry out a stop, and knows of these starts of the children.
     Observed { host: HostId, id: RequestId, starts: &'a [(ChildId, u64)] },
-    /// A node begins to save what it knows of the declared children.
+    /// A node begins to save its declared children.
     Saving { host: HostId },
-    /// What it knew of them as it began is on its disk from now on.
+    /// The save is complete: the disk holds the declarations as of its beginning.
     Saved { host: HostId },
-    /// A node wants something done.
+    /// A node emits an effect.
     Effect { host: HostId, effect: &'a Effect },
     /// An instance handles nothing from here on, until it serves again.
     Frozen { host: HostId, sequence: u64 },
     /// An instance has taken over this state, or merged it into its own.
     Took { host: HostId, sequence: u64, state: SimState, merge: bool },
-    /// An instance serves: it is up, or stood by or was frozen until now.
+    /// An instance begins to serve: after its start, after standing by, or after being frozen.
     Serving { host: HostId, sequence: u64 },
     /// An instance is up no longer (its node may not know yet).
     Ended { host: HostId, sequence: u64 },
     /// An instance carried out an operation of a client.
     Applied { host: HostId, sequence: u64, operation: u64 },
-    /// A hub's view or phase, or a node's own boot, is another than before.
+    /// A hub's view or phase, or the node's boot number, has changed.
     View { host: HostId, member: &'a Member, view: &'a [Member], hash: u64, phase: Phase },
-    /// How large a hub takes its cluster to be is another than before.
+    /// The cluster size that a hub assumes has changed.
     Size { host: HostId, size: u32 },
-    /// What a hub answers about a child, after a step that may have changed it.
+    /// A hub's lookup result for a child, after a step that may have changed it.
     Row { host: HostId, id: &'a ChildId, lookup: Option<&'a Lookup>, owners: &'a [NodeId] },
     /// A step is over.
     Step { host: HostId, size: StepSize },
-    /// A hub has worked out anew what its registry counts as it goes, and what is wrong, if anything.
+    /// A hub has recomputed its registry's running counters. `wrong` describes any mismatch.
     Audited { host: HostId, wrong: Option<&'a str> },
     /// Some time has passed.
     Probe,
-    /// The faults are over; these hosts are whole and connected from now on, the others are gone for good.
+    /// The faults are over. The hosts in `core` stay healthy and connected; the others are gone for good.
     Healed { core: &'a [HostId] },
-    /// All that a node of the core holds.
+    /// A snapshot of the state of a surviving host.
     Census { host: HostId, census: &'a Census },
-    /// The convergence bound has passed; a census of every host of the core came before.
+    /// The convergence bound has passed. A census of every surviving host precedes this event.
     Converged,
     /// Three times the convergence bound has passed.
     Finished,
-    /// After all that, a host that nobody had heard of joined, and a child was started: what of it is not done within the
-    /// convergence bound.
+    /// At the end of the run, a new host joined and a child was started. `lacks` describes any part that did not finish
+    /// within the convergence bound.
     Joined { host: HostId, lacks: Option<&'a str> },
-    /// Something was asked for where nothing was wrong: why it was not done at once, if it was not.
+    /// A request was made on a healthy cluster. `lacks` gives the reason if it was not carried out at once.
     Asked { host: HostId, what: &'a str, lacks: Option<&'a str> },
 }
 
-/// The sorts of [`Seen`], as bits, so that an oracle is told only what it wants.
+/// The kinds of [`Seen`] as bits, so that an oracle can subscribe to only some events.
 pub(crate) mod kind {
     pub(crate) const BOOTED: u32 = 1;
     pub(crate) const DIED: u32 = 1 << 1;
     pub(crate) const FAULT: u32 = 1 << 2;
-    /// Inputs: messages, requests, what children say, and all others.
+    /// Inputs: messages, requests, child events, and all others.
     pub(crate) const MESSAGE: u32 = 1 << 3;
     pub(crate) const REQUEST: u32 = 1 << 4;
     pub(crate) const CHILD_EVENT: u32 = 1 << 5;
     pub(crate) const OTHER_INPUT: u32 = 1 << 6;
     pub(crate) const INPUT: u32 = MESSAGE | REQUEST | CHILD_EVENT | OTHER_INPUT;
-    /// Effects: messages, what is done to children, replies, hooks, and all others.
+    /// Effects: messages, commands to children, replies, hooks, and all others.
     pub(crate) const SENT: u32 = 1 << 7;
     pub(crate) const CHILD_EFFECT: u32 = 1 << 8;
     pub(crate) const REPLY: u32 = 1 << 9;
@@ -104,7 +104,7 @@ pub(crate) mod kind {
     pub(crate) const AUDITED: u32 = 1 << 22;
     pub(crate) const COUNT: usize = 23;
 
-    /// The sort of an input.
+    /// The kind of an input.
     pub(super) fn of_input(input: &super::Input) -> u32 {
         match input {
             super::Input::Message { .. } => MESSAGE,
@@ -114,7 +114,7 @@ pub(crate) mod kind {
         }
     }
 
-    /// The sort of an effect.
+    /// The kind of an effect.
     pub(super) fn of_effect(effect: &super::Effect) -> u32 {
         use super::Effect;
         match effect {
@@ -131,7 +131,7 @@ pub(crate) mod kind {
 }
 
 impl Seen<'_> {
-    /// Which sort it is, one of the bits of [`kind`].
+    /// The kind of this event, one of the bits of [`kind`].
     #[must_use]
     pub(crate) fn kind(&self) -> u32 {
         match self {
@@ -158,68 +158,68 @@ impl Seen<'_> {
     }
 }
 
-/// How much one step did, and what it left.
+/// The work that one step did, and the backlog that it left.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StepSize {
-    /// Children that the input tells of, and changes that waited for it.
+    /// The number of children named in the input, plus the changes that waited for that input.
     pub(crate) input: usize,
-    /// Effects.
+    /// The number of effects emitted.
     pub(crate) effects: usize,
-    /// Children that callers and members are told of.
+    /// The number of children named in replies and outgoing messages.
     pub(crate) tells: usize,
     /// Records and instances that the step looked at.
     pub(crate) looked: usize,
     /// Requests open afterwards.
     pub(crate) open: usize,
-    /// Bytes sent to one member and not acknowledged, and messages that wait for one child: the most of each.
+    /// The largest count of unacknowledged bytes for one member, and of queued messages for one child.
     pub(crate) waiting: (usize, usize),
-    /// Bytes sent to one member that were not acknowledged before the step: the most.
+    /// The largest count of unacknowledged bytes for one member before the step.
     pub(crate) unacknowledged: usize,
     /// Ticks in a row without any time passing.
     pub(crate) spins: u32,
 }
 
-/// All that a node holds at one time.
+/// A snapshot of a node's state.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Census {
     /// Everything its registry lists, each child with its owners.
     pub(crate) rows: Vec<(ChildId, Lookup, Vec<NodeId>)>,
-    /// How many copies of each child it wants, if there are nodes for them.
+    /// The wanted number of copies of each child, given enough nodes.
     pub(crate) copies: usize,
-    /// Children that belong to fewer nodes than they should and could: how many, and how many it should be.
+    /// Children with too few owners, each with the actual and the expected number.
     pub(crate) lacking: Vec<(ChildId, usize, usize)>,
-    /// What this node would grant for each child of which it is the home.
+    /// The grants that this node would issue for each child of which it is the home.
     pub(crate) decides: Vec<(ChildId, Vec<Grant>)>,
-    /// What operators have said about nodes.
+    /// The operators' settings: cordons, drains, weights, labels and the pause.
     pub(crate) steering: Steering,
-    /// The digest over what is declared.
+    /// The digest of the declared children.
     pub(crate) digest: u64,
-    /// Whether it thinks that nothing is left to do.
+    /// Whether the hub reports that it has no work left.
     pub(crate) settled: bool,
-    /// Whether it has no quorum.
+    /// Whether the hub lacks its quorum.
     pub(crate) locked: bool,
     /// Requests that are open.
     pub(crate) open: usize,
     /// Moves of children that are under way.
     pub(crate) moves: usize,
-    /// The instances it thinks it has.
+    /// The local instances that the hub lists.
     pub(crate) local: Vec<(ChildId, u64)>,
-    /// How large its state is when written out, in bytes; not where it was not given the time to forget what is over.
+    /// The size of the hub's `Debug` output in bytes; `None` if the hub had no time to discard expired state.
     pub(crate) size: Option<usize>,
 }
 
-/// Something that must not be.
+/// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Violation {
-    /// Which invariant, as `INVARIANTS.md` numbers it.
+    /// The id of the invariant, as listed in `docs/simulation.md`.
     pub oracle: &'static str,
     /// When, in simulated microseconds.
     pub time: u64,
-    /// Where, if at one place.
+    /// The host concerned, if there is a single one.
     pub host: Option<HostId>,
-    /// Of which child, if of one.
+    /// The child concerned, if there is a single one.
     pub child: Option<String>,
-    /// What is wrong.
+    /// A description of the violation.
     pub text: String,
 }
 
@@ -236,7 +236,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Where an oracle puts what it found.
+/// Collects an oracle's checks and violations.
 #[derive(Debug)]
 pub(crate) struct Verdict<'a> {
     pub(crate) now: u64,
@@ -246,18 +246,18 @@ pub(crate) struct Verdict<'a> {
 }
 
 impl Verdict<'_> {
-    /// There was something real to check.
+    /// Counts one check, which shows that the run exercised the oracle.
     pub(crate) fn checked(&mut self) {
         *self.checked += 1;
     }
 
-    /// It does not hold.
+    /// Records a violation.
     pub(crate) fn fails(&mut self, host: Option<HostId>, child: Option<&ChildId>, text: impl Into<String>) {
         let child = child.map(|id| id.as_str().to_owned());
         self.violations.push(Violation { oracle: self.oracle, time: self.now, host, child, text: text.into() });
     }
 
-    /// [`Verdict::checked`], and [`Verdict::fails`] unless `holds`.
+    /// Counts one check, and records a violation unless `holds`.
     pub(crate) fn check(&mut self, holds: bool, host: HostId, child: &ChildId, text: impl FnOnce() -> String) {
         self.checked();
         if !holds {
@@ -266,14 +266,14 @@ impl Verdict<'_> {
     }
 }
 
-/// Watches for one thing that must hold.
+/// Checks one invariant.
 pub(crate) trait Oracle: fmt::Debug {
-    /// Which, as `INVARIANTS.md` numbers it.
+    /// The id of the invariant, as listed in `docs/simulation.md`.
     fn id(&self) -> &'static str;
 
-    /// Which sorts of [`Seen`] it wants to be told, bits of [`kind`].
+    /// The events that this oracle subscribes to, as bits of [`kind`].
     fn wants(&self) -> u32;
 
-    /// Is told what was seen; `truth` includes it already.
+    /// Handles an event. `truth` already reflects it.
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>);
 }

@@ -1,4 +1,4 @@
-//! What may be started: S1, S7, and that no pid or token is used twice.
+//! Checks on starting instances: S1, S7 and PID.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,13 +30,13 @@ impl Oracle for OnePerNode {
     }
 }
 
-/// S7: once a node knows that a start was stopped, it never carries it out or declares it again in that life, nor in one that
-/// has restored what that life had saved.
+/// S7: once a node knows that a start was stopped, it never runs or declares it again. This also holds for a later
+/// incarnation that restores the node's saved state.
 #[derive(Debug, Default)]
 pub(super) struct NoResurrection {
-    /// For each host: what its registry showed, and what it stopped showing although nothing took its place.
+    /// For each host, the starts that its registry shows and those that it knows to be stopped.
     hosts: BTreeMap<usize, Known>,
-    /// Starts that each host knew to be stopped as it began to save, and when it began what is on its disk.
+    /// The starts that each host knew to be stopped when its current save began, and (`saved`) its last complete save.
     saving: BTreeMap<usize, BTreeSet<u64>>,
     saved: BTreeMap<usize, BTreeSet<u64>>,
     names: Names,
@@ -46,18 +46,18 @@ pub(super) struct NoResurrection {
 struct Known {
     shown: BTreeMap<ChildId, u64>,
     gone: BTreeSet<u64>,
-    /// Starts of which it has acknowledged that they were stopped.
+    /// Starts whose stop this host has acknowledged.
     told: BTreeSet<u64>,
-    /// Stops that came from members, each in a batch that is yet to be acknowledged.
+    /// Stops received from members, by the batch that is yet to be acknowledged.
     came: BTreeMap<(Member, u32, u64), Vec<u64>>,
 }
 
-/// Which start is called what in messages.
+/// Maps between the version of a start and its name on the wire (origin and counter).
 #[derive(Debug, Default)]
 struct Names {
     versions: BTreeMap<(Member, u64), u64>,
     names: BTreeMap<u64, (Member, u64)>,
-    /// Those that got another name: what is said of the former one is not about them any more.
+    /// Starts that were declared again under another name. A stop of the old name no longer applies to them.
     renamed: BTreeSet<u64>,
 }
 
@@ -83,7 +83,7 @@ fn name(batch: &Batch, dot: WireDot) -> Option<(Member, u64)> {
 }
 
 impl NoResurrection {
-    /// What a member has acknowledged it knows, also of starts that it has yet to hear of.
+    /// Records the stops in acknowledged batches as known, even for starts that the host has not received yet.
     fn acknowledged(&mut self, host: usize, to: &Member, epoch: u32, number: u64) {
         let Some(known) = self.hosts.get_mut(&host) else { return };
         let (from, upto) = ((to.clone(), epoch, 0), (to.clone(), epoch, number));
@@ -132,7 +132,7 @@ impl Oracle for NoResurrection {
                 let gone = self.saving.remove(&host).unwrap_or_default();
                 self.saved.insert(host, gone);
             }
-            // What was on the disk is known once all of it is restored.
+            // The saved stops count as known once the last part is restored.
             Seen::Input { host, input: Input::Request { request: Request::Restore { part, .. }, .. } }
                 if part.is_last() =>
             {
@@ -180,7 +180,7 @@ impl Oracle for NoResurrection {
     }
 }
 
-/// No pid and no token is ever used for two instances.
+/// PID: no pid and no token is ever used for two instances.
 #[derive(Debug, Default)]
 pub(super) struct Unique {
     pids: BTreeSet<Pid>,

@@ -1,4 +1,4 @@
-//! Whether a state arrives at all: a part of S16.
+//! Checks that a handed-over state is not lost silently: a part of S16.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,13 +12,14 @@ use super::seen::{Seen, Verdict};
 use super::truth::{Key, Truth};
 use crate::base::HostId;
 
-/// Where all states are handed over, no copy that serves is ended for a move without being asked for its own; and what one that was
-/// ended has left is taken, or its node says that it is not. A state goes with its node, its quorum, and the start that it
-/// belongs to; and but under `Divergence`, which merges what two sides have done, that of a copy that another one outranks, which
-/// has come up apart from it.
+/// If all children hand over their state, a serving copy is asked for its state before it is ended for a move. That
+/// state is then adopted, or its node reports the failure.
+///
+/// A state may be lost with its node, its quorum or its start. Except under `Divergence`, it may also be dropped in
+/// favour of a copy that came up independently.
 #[derive(Debug, Default)]
 pub(super) struct Owed {
-    /// Copies that have ended with a state that nobody has taken.
+    /// Copies that have ended and whose state has not been adopted.
     states: BTreeMap<Key, ChildId>,
     taken: BTreeSet<Key>,
 }
@@ -36,7 +37,7 @@ impl Owed {
         match *seen {
             Seen::Effect { host, effect: Effect::Stop { id, sequence, why: StopReason::Moved, .. } } => {
                 let Some(instance) = truth.instance(host, *sequence) else { return };
-                // One that its node takes to be on its way up has done nothing that it knows of.
+                // A copy that its node still considers starting has no state worth handing over.
                 let unasked = instance.serves() && instance.known_up;
                 verdict.check(!unasked, host, id, || format!("{} moves and was not asked for its state", instance.pid));
             }
@@ -75,7 +76,7 @@ impl Owed {
                 });
             }
             Seen::Converged => {
-                // Whoever is cut off for good keeps what it has until its time is up.
+                // A host that is cut off for good keeps its states until they expire.
                 for (key, id) in self.states.iter().filter(|(key, _)| truth.core.contains(&key.0)) {
                     let text = format!("the state of {} was not taken, and nobody was told", truth.instances[key].pid);
                     verdict.fails(Some(key.0), Some(id), text);

@@ -1,4 +1,4 @@
-//! What operators have said about nodes, held against where children run in the end: a part of L2.
+//! Checks the final placement against cordons, drains, weights and labels: a part of L2.
 
 use process_hub_core::id::NodeId;
 use process_hub_core::spec::ChildSpec;
@@ -6,10 +6,11 @@ use process_hub_core::spec::ChildSpec;
 use super::seen::Census;
 use super::truth::{Instance, Truth};
 
-/// Why a child should run elsewhere, or in more places, by what operators have said. A node that could take it is neither cordoned
-/// nor drained, has a share and the labels that the child requires, and runs no copy yet. While there is one, no node that
-/// drains keeps a copy, and as many run as are wanted. A pause changes neither. Callers and users who choose the nodes
-/// themselves are not overruled.
+/// The reason why a child should run elsewhere or on more nodes, if any.
+///
+/// A node is eligible if it is neither cordoned nor draining, has a positive weight and the required labels, and runs
+/// no copy yet. While such a node exists, no draining node may keep a copy and all wanted copies must run, even during
+/// a pause. Guided and custom distributions are exempt.
 pub(super) fn misplaced(spec: &ChildSpec, places: &[&Instance], census: &Census, truth: &Truth) -> Option<String> {
     if truth.bounds.guided || truth.bounds.by_recipe || census.locked {
         return None;

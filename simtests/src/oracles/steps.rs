@@ -1,5 +1,4 @@
-//! How much one step may do, S26 and S27, whether a hub's books are right: SELF, and whether anything is said twice without need:
-//! TWICE.
+//! Limits on one step (S26, S27), the registry's counters (SELF), and needless retransmissions (TWICE).
 
 use std::collections::BTreeMap;
 
@@ -12,14 +11,15 @@ use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
 use crate::base::HostId;
 
-/// S26: what one step emits, what one message lists, what is open, and what waits for a member or a child is bounded.
+/// S26: the effects of a step, the lists in a message, the open requests, and the queues for members and children are
+/// bounded.
 #[derive(Debug)]
 pub(super) struct BoundedQueues;
 
-/// The most effects that one child that is looked at can cause: a start or stop, hooks, a change, a reply.
+/// The most effects that processing one child can cause: a start or stop, hooks, a change, a reply.
 const EFFECTS_A_CHILD: usize = 8;
 
-/// Bytes that a batch counts for at the least while it is not acknowledged.
+/// The minimum number of bytes that an unacknowledged batch counts for.
 const SMALLEST_BATCH: usize = 16;
 
 fn longest(batch: &Batch) -> usize {
@@ -40,7 +40,7 @@ impl Oracle for BoundedQueues {
         match *seen {
             Seen::Step { host, size } => {
                 let (bytes, messages) = size.waiting;
-                // What others have yet to acknowledge goes to them once more when a way to them is open again.
+                // Unacknowledged batches are resent when a route to the member opens again.
                 let again = truth.hosts.len() * size.unacknowledged / SMALLEST_BATCH;
                 let bound = EFFECTS_A_CHILD * (truth.slices + size.input) + 64 * truth.hosts.len() + again;
                 verdict.checked();
@@ -80,15 +80,15 @@ impl Oracle for BoundedQueues {
     }
 }
 
-/// S27: a node does not keep itself busy without time passing, and one step does no more than what it is told and tells of give
-/// reason for, however many children there are. (A panic is caught outside and counts as S27.)
+/// S27: a node does not spin without time passing. The work of a step is proportional to its input and output, not to
+/// the total number of children. A panic is caught elsewhere and also counts as S27.
 #[derive(Debug)]
 pub(super) struct NoLoop;
 
-/// Steps within one and the same moment; large batches are sliced into a few, a loop makes any number.
+/// The limit on steps at one instant. A large batch takes a few steps, a loop takes any number.
 const SPINS: u32 = 20_000;
 
-/// How often a step may look at each child that it has to do with, and how many others it may look at beside.
+/// How often a step may visit each child that it concerns, and (`LOOKS_BESIDE`) how many extra visits it may make.
 const LOOKS_A_CHILD: usize = 16;
 const LOOKS_BESIDE: usize = 300;
 
@@ -115,8 +115,8 @@ impl Oracle for NoLoop {
     }
 }
 
-/// SELF: what a registry counts and folds as it changes is what it would find if it counted anew. What is wrong there shows
-/// elsewhere much later, or only as memory that nobody gives back.
+/// SELF: the counters that a registry updates incrementally equal a fresh count. Otherwise an error would show only
+/// much later, or as a memory leak.
 #[derive(Debug)]
 pub(super) struct Books;
 
@@ -138,11 +138,11 @@ impl Oracle for Books {
     }
 }
 
-/// For how long a node waits for an acknowledgement, in microseconds, less than the clocks may drift.
+/// How long a node waits for an acknowledgement, in microseconds, minus an allowance for clock drift.
 const PATIENCE: u64 = 499_000;
 
-/// Where nothing goes wrong nobody waits in vain for a change to be acknowledged, and sends it again. (Over another link it does, and after
-/// a hello that says how far its stream has come.)
+/// TWICE: in a run without faults, no node resends a batch because its acknowledgement timed out. Resending over a new
+/// link, or after a hello that reports the stream's position, is allowed.
 #[derive(Debug, Default)]
 pub(super) struct NothingTwice {
     /// The last batch that each host has sent to each member: epoch, number, and when.
@@ -160,7 +160,7 @@ impl Oracle for NothingTwice {
     }
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
-        // Even the calmest run ends with a part of its nodes cut off for good, and with one that joins and may be one too many.
+        // Even a calm run ends by cutting off some nodes and adding a new one, so stop checking there.
         self.over |= matches!(seen, Seen::Cut { .. } | Seen::Died { .. } | Seen::Converged);
         if !truth.calm || self.over {
             return;

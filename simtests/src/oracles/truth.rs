@@ -1,4 +1,4 @@
-//! The ground truth: which instances really live, who is connected to whom, and since when all is settled.
+//! The ground truth: which instances really run, which hosts are connected, and since when views are settled.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +12,12 @@ use super::ledger::Ledger;
 use super::seen::{Census, Seen};
 use crate::base::{HostId, widened};
 
-/// The spans that the oracles judge by, in microseconds.
+/// The time bounds (in microseconds) and guarantees that the oracles check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub(crate) struct Bounds {
-    /// The longest way of a frame while no fault slows it, relays included.
+    /// The longest delay of a frame without faults, including relays.
     pub(crate) delay: u64,
-    /// The longest time until messages between members whose link was cut go through another one.
+    /// The longest time until members whose link was cut communicate through a relay.
     pub(crate) relays: u64,
     /// The longest overlap of two copies after two sides share a settled view.
     pub(crate) overlap: u64,
@@ -25,27 +25,27 @@ pub(crate) struct Bounds {
     pub(crate) barrier: u64,
     /// The longest time from the last fault to convergence.
     pub(crate) converge: u64,
-    /// How many children move at a time, and how long those after them wait for it.
+    /// How many children move at a time, and (`turn`) how long one such batch takes.
     pub(crate) at_a_time: u64,
     pub(crate) turn: u64,
-    /// The longest time until what is asked for is done, and until a node has left, where nothing is wrong.
+    /// The longest time for a request, and (`leaves`) for a node's leave, in a healthy cluster.
     pub(crate) answers: u64,
     pub(crate) leaves: u64,
     /// The longest time that an instance takes to end.
     pub(crate) stop: u64,
-    /// What a deadline may be missed by.
+    /// The margin by which a deadline may be missed.
     pub(crate) slack: u64,
-    /// How many copies of a child there may be at the most; 0 is one.
+    /// The maximum number of copies of a child; 0 stands for a single copy.
     pub(crate) copies: usize,
     /// Whether one copy of a child is active and the others are not.
     pub(crate) one_active: bool,
     /// Whether children wait for the nodes that their callers named.
     pub(crate) guided: bool,
-    /// Whether owners are found by the recipe of a child, so that one that is not declared has none.
+    /// Whether owners are computed from a child's spec, so that an undeclared child has none.
     pub(crate) by_recipe: bool,
     /// The window of the restart intensity.
     pub(crate) restart_window: u64,
-    /// The restarts allowed in it.
+    /// The number of restarts allowed in `restart_window`.
     pub(crate) max_restarts: u32,
     /// How long the second restart in the window waits; each one after it waits for twice as long.
     pub(crate) restart_backoff: u64,
@@ -61,74 +61,74 @@ pub(crate) struct Bounds {
     pub(crate) quorum: usize,
     /// Whether the quorum promises that tokens only grow.
     pub(crate) tokens: bool,
-    /// Whether it promises that one side serves, too: no process stands still for longer than is allowed for.
+    /// Whether the quorum also guarantees that only one side serves. This needs all stalls to be within the pause
+    /// bound.
     pub(crate) mutex: bool,
     /// Whether a copy that moves is started after the former one has ended.
     pub(crate) cold: bool,
-    /// Whether it is started before.
+    /// Whether a copy that moves is started before the former one has ended.
     pub(crate) hot: bool,
-    /// Whether its state moves with it.
+    /// Whether a moving child may hand over its state.
     pub(crate) hands_over: bool,
-    /// Whether that is so for every child.
+    /// Whether every child hands over its state.
     pub(crate) all_hand_over: bool,
-    /// Whether what two sides have done is merged.
+    /// Whether the states of two sides of a partition are merged.
     pub(crate) merges: bool,
-    /// Whether two copies serve for a moment where a child moves: hot swap without handover says so, and so do nodes that act
-    /// by themselves.
+    /// Whether two copies briefly serve during a move, as under hot swap without handover or with autonomous nodes.
     pub(crate) overlaps: bool,
     /// The shortest time for which the state of a copy that has ended is kept.
     pub(crate) keeps: u64,
-    /// Whether each node acts by itself.
+    /// Whether the migration strategy is `Autonomous`.
     pub(crate) autonomous: bool,
 }
 
-/// Which instance: the host, how-manieth life of it, and the sequence there.
+/// Identifies an instance: its host, the host's incarnation, and its sequence number there.
 pub(crate) type Key = (HostId, u32, u64);
 
-/// An instance that the driver of some node was told to run.
+/// An instance that a node ordered its driver to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Instance {
-    /// Its child.
+    /// The id of the child.
     pub(crate) id: ChildId,
-    /// Its name.
+    /// The id of this instance.
     pub(crate) pid: Pid,
-    /// Its ownership token.
+    /// Its fencing token.
     pub(crate) token: Token,
-    /// Which start it carries out.
+    /// The version of the start that it runs.
     pub(crate) version: u64,
-    /// The part it plays.
+    /// Whether it is active or passive.
     pub(crate) role: Role,
     /// Its restart rule.
     pub(crate) restart: Restart,
     /// It was started to stand by.
     pub(crate) standby: bool,
-    /// When it was asked for.
+    /// When its node ordered the start.
     pub(crate) asked: u64,
     /// When it first served.
     pub(crate) up: Option<u64>,
-    /// Its node was told that it is up.
+    /// Whether its node has learned that it is up.
     pub(crate) known_up: bool,
-    /// It handles nothing until it is told to serve.
+    /// Whether it is frozen: it handles no messages until it is ordered to serve.
     pub(crate) frozen: bool,
-    /// When it was up no longer.
+    /// When it really ended.
     pub(crate) down: Option<u64>,
-    /// When its node was told of its end, or died.
+    /// When its node learned of its end, or died.
     pub(crate) gone: Option<u64>,
-    /// Why it was told to end, if it was.
+    /// The reason why it was ordered to stop, if it was.
     pub(crate) stopping: Option<StopReason>,
 }
 
 impl Instance {
-    /// Whether it is up at this moment, and handles what it is handed.
+    /// Whether the instance is up and handles messages.
     #[must_use]
     pub(crate) fn serves(&self) -> bool {
         self.up.is_some() && !self.frozen && self.down.is_none() && self.gone.is_none()
     }
 
-    /// Whether its rule says that its child is done with it, once it has ended by itself.
+    /// Whether an exit for `reason` ends the child for good under its restart rule.
     pub(crate) fn ends_its_child(&self, reason: &ExitReason) -> bool {
         match self.restart {
-            // It has never served: another copy does, or its state waits, and the child goes on.
+            // An instance that never served does not end the child: another copy serves, or its state is kept.
             _ if self.up.is_none() => false,
             Restart::Permanent => false,
             Restart::Transient => *reason == ExitReason::Normal,
@@ -137,91 +137,92 @@ impl Instance {
     }
 }
 
-/// What is known of one host.
+/// The ground truth about one host.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HostTruth {
-    /// How many lives it had.
+    /// How often the host has booted, which numbers its current incarnation.
     pub(crate) lives: u32,
-    /// Digests of the shared settings that this life has followed, in order; empty while all hosts have those of the setup.
+    /// Digests of the shared settings that this incarnation has used, in order; empty while all hosts have the initial
+    /// ones.
     pub(crate) settings: Vec<u64>,
     /// Whether its view is complete and it has nothing left to do. Kept up to date together with `settings`.
     pub(crate) is_settled: bool,
-    /// The encoding that its lives speak.
+    /// The wire encoding that the host uses.
     pub(crate) encoding: i8,
-    /// Who it is, while it lives.
+    /// The host's current identity; `None` while it is down.
     pub(crate) member: Option<Member>,
     /// The view of its hub.
     pub(crate) view: Vec<Member>,
-    /// Its hash.
+    /// The hash of the view.
     pub(crate) view_hash: u64,
-    /// When it was installed.
+    /// When the view was installed.
     pub(crate) view_since: u64,
-    /// How far it is with the hub.
+    /// The phase of its hub.
     pub(crate) phase: Option<Phase>,
     /// Whether its hub was locked after its last step.
     pub(crate) locked: bool,
-    /// Whether it handles nothing.
+    /// Whether the host is stalled.
     pub(crate) stalled: bool,
     /// When a fault last touched it.
     pub(crate) disturbed: u64,
-    /// Since when all of its view have the same view and nothing is pending.
+    /// Since when all members of its view have been ready and connected, with that same view.
     pub(crate) settled: Option<u64>,
     /// When its view last lost each of the hosts.
     pub(crate) lost: Vec<u64>,
-    /// When its view last gained each of the hosts while it took part already: sides that had diverged meet.
+    /// When its view last gained each host while it was already `Ready`, as when a partition heals.
     pub(crate) met: Vec<u64>,
 }
 
 /// The ground truth.
 #[derive(Debug, Default)]
 pub(crate) struct Truth {
-    /// What the oracles judge by.
+    /// The bounds and guarantees that the oracles check.
     pub(crate) bounds: Bounds,
     /// The present, in microseconds.
     pub(crate) now: u64,
-    /// Whether what a node knew as it died comes back with its next life.
+    /// Whether nodes restore their state from disk after a restart.
     pub(crate) disks: bool,
-    /// The member that says anything, if there is one.
+    /// The malicious member, which sends arbitrary messages, if there is one.
     pub(crate) insider: Option<HostId>,
-    /// Nothing ever goes wrong.
+    /// Whether the run has no faults.
     pub(crate) calm: bool,
-    /// What members pass on for others comes in time.
+    /// Whether relayed messages arrive in time.
     pub(crate) relays: bool,
-    /// Whether it does so in the names of others, too.
+    /// Whether the malicious member also impersonates other members.
     pub(crate) in_all_names: bool,
-    /// How often all nodes came to other settings.
+    /// How often the whole cluster has changed its settings.
     pub(crate) settings: u32,
     /// Several settings are in effect, or were a moment ago.
     pub(crate) mixed: bool,
     /// Some node has changed its settings while it ran.
     pub(crate) switched: bool,
-    /// How many bytes a member can be sent at one time, where that is few: requests may wait for that.
+    /// The send window per member in bytes, if the run uses a small one. Requests may then wait for room.
     pub(crate) window: Option<usize>,
-    /// How many children one step may look at, of all that waits to be looked at.
+    /// How many children of the backlog one step may process.
     pub(crate) slices: usize,
     /// Every host.
     pub(crate) hosts: Vec<HostTruth>,
     /// Every instance there ever was.
     pub(crate) instances: BTreeMap<Key, Instance>,
-    /// Those whose nodes have not been told of an end.
+    /// The instances of each child whose end their node has not seen yet.
     pub(crate) live: BTreeMap<ChildId, Vec<Key>>,
-    /// Every name of every life there ever was: a life can be raised to a higher boot.
+    /// The host and incarnation of every member so far. One incarnation can have several, since its boot can be raised.
     pub(crate) members: BTreeMap<Member, (HostId, u32)>,
-    /// Instances whose recipe may be altered before they start, and their children.
+    /// Instances that were passed to the alter handlers before their start, with their child ids.
     pub(crate) claimed: BTreeMap<Key, ChildId>,
     /// Every pid there ever was.
     pub(crate) pids: BTreeMap<Pid, Key>,
     /// Starts and stops, and who knows of them.
     pub(crate) ledger: Ledger,
-    /// The hosts that are to converge, once the faults are over.
+    /// The surviving hosts, which must converge once the faults are over.
     pub(crate) core: Vec<HostId>,
-    /// What the nodes of the core hold, when they should have converged.
+    /// The state of each surviving host at the time when it should have converged.
     pub(crate) census: BTreeMap<HostId, Census>,
     cuts: Vec<bool>,
 }
 
 impl Truth {
-    /// Of so many hosts, none alive yet.
+    /// Creates the ground truth for `hosts` hosts, none of which has booted yet.
     #[must_use]
     pub(crate) fn new(hosts: usize, bounds: Bounds) -> Self {
         let host = HostTruth { lost: vec![0; hosts], met: vec![0; hosts], ..HostTruth::default() };
@@ -234,7 +235,7 @@ impl Truth {
         }
     }
 
-    /// One more host, which was never alive.
+    /// Adds a host that has not booted yet.
     pub(crate) fn add_host(&mut self) {
         let hosts = self.hosts.len();
         self.cuts = widened(&self.cuts, hosts, &false);
@@ -252,7 +253,7 @@ impl Truth {
         self.hosts.iter().position(|host| host.member.as_ref() == Some(member))
     }
 
-    /// Whether the life that this was a name of is over.
+    /// Whether the incarnation that this member belongs to has died.
     #[must_use]
     pub(crate) fn has_died(&self, member: &Member) -> bool {
         let over =
@@ -260,18 +261,18 @@ impl Truth {
         self.members.get(member).is_some_and(over)
     }
 
-    /// Whether a node has yet to hear what is declared.
+    /// Whether the host is down or still joining, and so does not know the declared children yet.
     pub(crate) fn joins(&self, host: HostId) -> bool {
         self.hosts[host].phase.is_none_or(|phase| phase == Phase::Joining)
     }
 
-    /// Whether nobody is left who knows what was before: all are dead, or have yet to learn it from others.
+    /// Whether the cluster has lost all its history: there are no disks, and every node is dead or still joining.
     #[must_use]
     pub(crate) fn all_have_forgotten(&self) -> bool {
         !self.disks && !self.hosts.iter().any(|host| host.phase.is_some_and(|phase| phase >= Phase::Ready))
     }
 
-    /// Whether it is not the member that says anything that says what this is.
+    /// Whether `pid` belongs to a node other than the malicious member.
     #[must_use]
     pub(crate) fn is_honest(&self, pid: &Pid) -> bool {
         self.insider.is_none_or(|host| crate::base::names::node_name(host) != pid.node)
@@ -289,7 +290,7 @@ impl Truth {
         self.bounds.copies.max(1).min(self.hosts[host].view.len().max(1))
     }
 
-    /// The present instance of a host under this sequence.
+    /// The instance with this sequence number in the host's current incarnation.
     #[must_use]
     pub(crate) fn instance(&self, host: HostId, sequence: u64) -> Option<&Instance> {
         self.instances.get(&(host, self.hosts[host].lives, sequence))
@@ -301,8 +302,8 @@ impl Truth {
         self.cuts[from * self.hosts.len() + to] || self.hosts[from].encoding != self.hosts[to].encoding
     }
 
-    /// The longest overlap of two copies after two sides share a settled view. Where one step looks at few children, those that have to
-    /// move go a few at a time, each after a word to another node and back.
+    /// The longest overlap of two copies after two sides share a settled view. If a step processes few children, they
+    /// move in small batches, each of which needs an exchange with another node.
     pub(crate) fn overlap(&self) -> u64 {
         let words = (self.live.len() / self.slices.max(1)) as u64 * self.bounds.delay;
         // A node may learn the winning start only from the last member that it compares with. A listing holds half of `slices`, and
@@ -388,7 +389,7 @@ impl Truth {
             }
             Seen::Healed { core } => {
                 self.core = core.to_vec();
-                // A script may ask for several: who was there at an earlier one may be gone.
+                // A script may heal several times, and a host of an earlier census may be gone by now.
                 self.census.clear();
             }
             Seen::Census { host, census } => {
@@ -428,7 +429,7 @@ impl Truth {
                 self.pids.insert(pid.clone(), key);
                 self.live.entry(spec.id.clone()).or_default().push(key);
             }
-            // It is a claim from here on, although there is nothing to run yet.
+            // The node claims the child from here on, although no instance runs yet.
             Effect::Alter { pid, spec, .. } => drop(self.claimed.insert((host, life, pid.sequence), spec.id.clone())),
             Effect::Stop { sequence, why, .. } => {
                 if let Some(instance) = self.instance_mut(host, *sequence) {
@@ -512,13 +513,14 @@ impl Truth {
         !self.is_cut(one, other) && !self.is_cut(other, one)
     }
 
-    /// Whether one of these can pass on what two others say to each other.
+    /// Whether one of the hosts in `by` can relay between `one` and `other`.
     fn is_relayed(&self, one: HostId, other: HostId, by: &[HostId]) -> bool {
         self.relays && by.iter().any(|relay| self.is_linked(one, *relay) && self.is_linked(*relay, other))
     }
 
-    /// Finds out for each host whether, and since when, its component is settled: pairwise connected both ways, with
-    /// the same view, nobody stalled, and nobody else within reach. That may be in the future, where others have yet to stand in for a link.
+    /// Computes for each host since when its component is settled: all members are connected both ways, share a view
+    /// and are not stalled, and no other node is within reach. The time may be in the future if relays must first
+    /// replace a link.
     fn settle(&mut self) {
         let settled: Vec<Option<u64>> = (0..self.hosts.len()).map(|host| self.settled_since(host)).collect();
         for (host, since) in self.hosts.iter_mut().zip(settled) {
@@ -549,7 +551,7 @@ impl Truth {
         }
         let outside = (0..self.hosts.len()).filter(|other| !inside.contains(other));
         for other in outside.filter(|other| self.hosts[*other].member.is_some()) {
-            // Whoever can reach the component, if only one way, may be about to join it or to disturb it.
+            // A node that can reach the component, even one way, may be about to join or disturb it.
             if inside.iter().any(|one| !self.is_cut(*one, other) || !self.is_cut(other, *one)) {
                 return None;
             }

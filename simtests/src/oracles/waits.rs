@@ -13,14 +13,14 @@ use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::{Key, Truth};
 use crate::base::HostId;
 
-/// WAIT: no call waits at its caller until its time is up while its child serves within reach. One that is on its way, or that
-/// a child was handed, may be lost: it is sent once.
+/// WAIT: no call times out in its caller's queue while the child serves within reach. A call that was already sent or
+/// delivered may be lost, since it is sent only once.
 #[derive(Debug, Default)]
 pub(super) struct NoneWaitsInVain {
     open: BTreeMap<(HostId, RequestId), Asked>,
-    /// Calls that are with their callers, by what they say, and since when.
+    /// The calls that are queued on their caller's node: since when, by operation.
     here: BTreeMap<u64, u64>,
-    /// What a call that was sent said.
+    /// The operation of each call that was sent, by host and call number.
     sent: BTreeMap<(HostId, u64), u64>,
     /// Since when each instance has served without a break.
     serving: BTreeMap<Key, u64>,
@@ -36,7 +36,7 @@ fn operation(payload: &Bytes) -> u64 {
     payload.first_chunk::<8>().map_or(0, |bytes| u64::from_le_bytes(*bytes))
 }
 
-/// How long a child has to have been there for its caller.
+/// How long a child must have been reachable before a timeout counts as a violation.
 fn patience(truth: &Truth) -> u64 {
     truth.overlap() + truth.bounds.slack
 }
@@ -67,7 +67,7 @@ impl Oracle for NoneWaitsInVain {
                     Message::Relayed { origin, body, .. } => (origin, body),
                     _ => return,
                 };
-                // What comes ahead of a member's hello is not listened to: the call is as good as lost.
+                // A node ignores messages that arrive before the member's hello, so the call counts as lost.
                 if !truth.hosts[host].view.contains(from) {
                     return;
                 }

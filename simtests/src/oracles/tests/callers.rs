@@ -1,4 +1,4 @@
-//! What callers are told.
+//! Tests of the oracles for requests and replies.
 
 use bytes::Bytes;
 use process_hub_core::driver::Packet;
@@ -94,7 +94,7 @@ fn an_operation_that_is_applied_twice() {
     bench.assert_fired("AMO");
 }
 
-/// A child that runs, and a call of operation 5 for the child of that number.
+/// Child 1 runs, and a caller sends operation 5 to the child `number`.
 fn called(number: usize) -> Bench {
     let mut bench = Bench::settled(1);
     bench.run(0, 1, 10);
@@ -155,7 +155,7 @@ fn a_call_that_is_handled_although_its_caller_is_told_that_it_was_not() {
     }
 }
 
-/// A call that finds no copy, and is answered at its deadline; the child comes up meanwhile.
+/// A call finds no copy and waits until its deadline. If `up`, the child comes up meanwhile.
 fn call_that_waits(up: bool) -> Bench {
     let mut bench = Bench::settled(2);
     let call = Request::Call {
@@ -200,7 +200,7 @@ fn heard_a_message_that_nobody_hands_over() {
         effect: &Effect::Deliver { hub: hub_id(), id: child(), sequence: 1, call: None, payload: Bytes::new() },
     });
     bench.see(&over);
-    // It comes again.
+    // A duplicate of the message may be dropped.
     comes(&mut bench);
     bench.see(&over);
     bench.assert_quiet();

@@ -110,8 +110,8 @@ fn s14_a_start_before_the_former_copy_has_ended() {
     bench.assert_quiet();
 }
 
-/// Two nodes have met just now. What one of them ran before, the other may start, too, for it had it all along; what comes up
-/// later is known to both.
+/// Right after two nodes meet, one may start a child that the other already runs. A copy that comes up later is known
+/// to both, so it gets no such exemption.
 #[test]
 fn s14_excuses_only_copies_from_before_two_nodes_met() {
     for (before, after, fires) in [(true, 0, false), (false, 0, false), (false, SECOND / 2, true)] {
@@ -198,7 +198,7 @@ fn s25_more_restarts_than_allowed() {
 
 #[test]
 fn s25_a_restart_that_does_not_wait() {
-    // One that has given its state away goes on in its successor: that it fails is no reason to wait.
+    // A frozen instance continues in its successor, so its failure causes no back-off.
     for (waits, given, fires) in [(SECOND / 10, false, false), (SECOND / 20, false, true), (SECOND / 20, true, false)] {
         let mut bench = Bench::settled(2);
         for (sequence, waits) in [(1, 0), (2, waits)] {
@@ -227,7 +227,7 @@ fn s26_too_much_waits() {
     }
 }
 
-/// A window that is smaller than usual bounds what waits, too.
+/// A smaller send window also lowers the limit on unacknowledged bytes.
 #[test]
 fn s26_more_waits_than_two_windows() {
     for (bytes, fires) in [(20_000, false), (20_001, true)] {

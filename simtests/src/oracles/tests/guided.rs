@@ -1,4 +1,4 @@
-//! Children stay on the nodes that they were given to.
+//! Children stay on the nodes that they were mapped to.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ fn s19_a_child_runs_off_its_nodes() {
     bench.assert_fired("S19");
 }
 
-/// A copy for each node that was named and is there: one that is away, or that an operator spares, has none.
+/// Each mapped node must run a copy, unless it is absent or cordoned.
 #[test]
 fn s19_a_copy_is_missing_at_rest() {
     for (away, spared, fires) in [(false, false, true), (true, false, false), (false, true, false)] {
@@ -51,7 +51,7 @@ fn s19_a_copy_is_missing_at_rest() {
     }
 }
 
-/// What undoes nothing, and a weight that is the usual one, moves no child.
+/// Operator actions that only restore defaults do not exempt children from the check.
 #[test]
 fn s20_and_s18_hold_after_operators_who_change_nothing() {
     let acts = [

@@ -65,7 +65,7 @@ impl Bench {
     }
 }
 
-/// A copy at host 0 that has done two things and is frozen, and one at host 1 that has taken its state.
+/// Host 0 has a frozen copy that applied two operations. A copy on host 1 has adopted its state.
 fn half_way() -> Bench {
     let mut bench = bench(hot);
     bench.run(0, 1, 10);
@@ -88,7 +88,7 @@ fn nothing_is_wrong_with_a_hot_move() {
     bench.assert_quiet();
 }
 
-/// The predecessor is lost before it has handed over: fine as long as it had written nothing since the other one read.
+/// The predecessor dies before the handover. The standby may serve only if nothing was written since it read.
 #[test]
 fn read_a_copy_that_serves_with_what_it_read_while_another_one_wrote() {
     for writes in [false, true] {
@@ -123,7 +123,7 @@ fn s15_a_copy_that_is_ended_before_another_serves() {
     }
 }
 
-/// The other one has ended: whoever has heard of that goes on.
+/// The other copy has ended. A node that knows this must keep its own copy.
 #[test]
 fn s15_a_copy_that_is_ended_for_one_that_is_known_to_have_ended() {
     for heard in [false, true] {
@@ -177,7 +177,7 @@ fn s16_a_state_that_is_merged_twice() {
     bench.assert_fired("S16");
 }
 
-/// Whoever took it may not have said so before it was lost: then its giver goes on from it, too.
+/// If the adopting node is lost before it acknowledges the state, the source may resume from that state too.
 #[test]
 fn s16_a_state_that_goes_on_at_two_nodes_that_see_each_other() {
     for apart in [false, true] {
@@ -206,7 +206,7 @@ fn s16_a_state_that_nobody_asks_for() {
         let mut bench = left();
         bench.wait_by(1, 1, 10);
         if stopped {
-            // It hears that the child is stopped, and throws its state away; the other has yet to hear of it.
+            // Host 0 learns that the child is stopped and drops the state. Host 1 does not know yet.
             bench.show(0, None, 0);
         }
         bench.assert_quiet();
@@ -215,7 +215,7 @@ fn s16_a_state_that_nobody_asks_for() {
     }
 }
 
-/// It was asked before, went on, did one thing more, and was asked again: its first state is not what it has left.
+/// The copy resumed after its first snapshot and applied another operation, so only the second snapshot is valid.
 #[test]
 fn s16_a_state_of_an_earlier_attempt() {
     for value in [1, 2] {
@@ -249,7 +249,7 @@ fn s16_a_copy_that_moves_and_is_not_asked_for_its_state() {
     }
 }
 
-/// What became of a state by the time that all is over.
+/// The fate of a state by the end of the run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Nothing,
@@ -293,7 +293,7 @@ fn s16_a_state_that_goes_without_a_word() {
     }
 }
 
-/// It keeps it for as long as it may, and nobody of the others can know.
+/// A host that is cut off keeps the state until it expires, and the others cannot know of it.
 #[test]
 fn s16_asks_for_no_state_of_whoever_is_cut_off_for_good() {
     let mut bench = left();
@@ -302,7 +302,7 @@ fn s16_asks_for_no_state_of_whoever_is_cut_off_for_good() {
     bench.assert_quiet();
 }
 
-/// Another copy served when it ended: only `Divergence` merges the two.
+/// Another copy was serving when this one ended. Only `Divergence` must merge the two states.
 #[test]
 fn s16_a_state_that_is_not_merged() {
     for merges in [false, true] {
@@ -320,7 +320,7 @@ fn s16_a_state_that_is_not_merged() {
     }
 }
 
-/// One node leaves, with so many seconds for it.
+/// Asks host 0 to leave within `seconds`.
 fn leaves(bench: &mut Bench, seconds: u64) {
     let request = Request::Leave { deadline: Duration::from_secs(seconds) };
     bench.input(0, &Input::Request { id: RequestId(7), request });
@@ -343,7 +343,7 @@ fn s16_a_node_that_leaves_in_time_and_runs_something() {
     }
 }
 
-/// The next owner had lost the node that leaves, and has begun anew: only `Divergence` merges the state.
+/// The next owner had lost the leaving node and started the child afresh. Only `Divergence` must merge the state.
 #[test]
 fn s16_a_node_that_leaves_with_a_state_that_nobody_merges() {
     for (apart, merges) in [(true, false), (true, true), (false, false)] {
@@ -363,7 +363,7 @@ fn s16_a_node_that_leaves_with_a_state_that_nobody_merges() {
     }
 }
 
-/// Under a quorum with leases, too, but where the hub is locked.
+/// Leaving with a state is also a violation under a quorum with leases, unless the hub is locked.
 #[test]
 fn s16_a_node_that_leaves_with_a_state() {
     for locked in [false, true] {
@@ -378,7 +378,7 @@ fn s16_a_node_that_leaves_with_a_state() {
     }
 }
 
-/// The state of a copy goes with its declaration, though the one that outranked that is stopped again.
+/// A state is dropped when another start outranks its own, even if that other start is later stopped.
 #[test]
 fn s16_asks_for_no_state_of_a_child_that_was_another_one_meanwhile() {
     let mut bench = left();
@@ -443,7 +443,7 @@ fn s18_a_copy_that_comes_back_in_the_same_view() {
     bench.assert_fired("S18");
 }
 
-/// The cluster heals, and operators undo what they may have done: that gives nobody a child back.
+/// Operator actions that only restore defaults, as after a heal, do not allow a move to be undone.
 #[test]
 fn s18_a_copy_that_comes_back_after_a_heal() {
     for (act, moves) in [(Steer::Weight(1), false), (Steer::Undrain, false), (Steer::Cordon, true)] {
@@ -474,7 +474,7 @@ fn l6_a_move_that_does_not_end() {
     bench.assert_fired("L6");
 }
 
-/// A copy that has ended and left its state, and has offered it to one that waits for it.
+/// A copy on host 0 has ended, and its state was offered to a standby on host 1.
 fn offered(ready: bool) -> Bench {
     let mut bench = bench(cold);
     bench.run(0, 1, 10);
@@ -496,7 +496,7 @@ fn offer() -> Message {
 }
 
 impl Bench {
-    /// Says something to the other one of two.
+    /// Sends a message from `host` to the other of the two hosts.
     fn say(&mut self, host: HostId, message: &Message) {
         self.effect(host, &Effect::Send { to: member(1 - host), lane: Lane::Bulk, message: Packet(message.clone()) });
     }
@@ -526,7 +526,7 @@ fn drop_a_state_that_is_not_offered_again() {
     }
 }
 
-/// What was said again has arrived, and still it is given up.
+/// The repeated offer has arrived, and the source still abandons the state.
 #[test]
 fn drop_a_state_that_has_arrived() {
     let mut bench = offered(true);

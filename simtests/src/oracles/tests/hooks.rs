@@ -1,4 +1,4 @@
-//! What the user of a node is told.
+//! Tests of the oracles for hook events.
 
 use process_hub_core::hook::{HookEvent, StartedChild, TopologyChange};
 

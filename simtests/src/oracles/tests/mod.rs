@@ -114,7 +114,7 @@ fn result(pids: &[Pid]) -> StartResult {
 }
 
 impl Bench {
-    /// Hosts that are all up, in one view, and have been for long.
+    /// Creates hosts that are all up and have long shared one view.
     fn settled(hosts: usize) -> Self {
         let mut bench = Self { watch: Watch::new(hosts, bounds()), now: 1 };
         for host in 0..hosts {
@@ -159,13 +159,13 @@ impl Bench {
         self.give_out(host, sequence, version, restart);
     }
 
-    /// A start is about to be given out.
+    /// Emits the `PreChildrenStart` hook that precedes a start.
     fn announce(&mut self, host: HostId) {
         let event = HookEvent::PreChildrenStart { children: vec![child()] };
         self.effect(host, &Effect::Hook { hub: hub_id(), event });
     }
 
-    /// A start that was not announced.
+    /// Starts an instance without the `PreChildrenStart` hook.
     fn bare_start(&mut self, host: HostId, sequence: u64, version: u64) {
         self.give_out(host, sequence, version, Restart::Permanent);
     }
@@ -218,7 +218,7 @@ impl Bench {
         self.reply(host, id, Reply::Start(Ok(StartOutcome::Done(result(pids)))));
     }
 
-    /// All is over: what each host holds.
+    /// Ends the trace: heals the cluster, reports one census per host, and signals convergence.
     fn converged(&mut self, censuses: &[Census]) {
         let core: Vec<_> = (0..censuses.len()).collect();
         self.see(&Seen::Healed { core: &core });
@@ -246,7 +246,7 @@ impl Bench {
     }
 }
 
-/// What a host holds that knows of the given rows of the one child.
+/// The census of a host whose registry has the given rows of the test child.
 fn census(rows: &[(u64, Pid)], owner: HostId, local: &[u64]) -> Census {
     Census {
         copies: 1,

@@ -1,4 +1,4 @@
-//! What is left when all is over.
+//! Tests of the oracles for the state after convergence.
 
 use process_hub_core::driver::Packet;
 use process_hub_core::internals::{Act, HubMessage, Message};
@@ -24,7 +24,7 @@ fn good() -> [Census; 2] {
     [census(&rows, 0, &[1]), census(&rows, 0, &[])]
 }
 
-/// The child is gone from everywhere, as if it had never been.
+/// Removes the child from all hosts without a stop request.
 fn vanish(bench: &mut Bench) -> [Census; 2] {
     bench.stop(0, 1);
     bench.exit(0, 1, ExitReason::Shutdown);
@@ -114,7 +114,7 @@ fn r6_survives_one_loss_and_not_two() {
     assert!(!bench.fired().contains(&"R6") && !bench.fired().contains(&"L2"));
 }
 
-/// Of three, some know of a start when it is answered: one other is enough, but where a quorum is more.
+/// One other node must know of a start when it is answered, or more if the quorum is larger than two.
 #[test]
 fn r6_an_answer_before_enough_others_know() {
     for (quorum, others, enough) in [(0, 0, false), (0, 1, true), (2, 1, true), (3, 1, false), (3, 2, true)] {
@@ -129,7 +129,7 @@ fn r6_an_answer_before_enough_others_know() {
     }
 }
 
-/// Whoever answered had not noticed yet that the other one, who has it too, was gone: that is the one loss.
+/// The replying node had not noticed that its peer was dead. That death counts as the one loss that R6 covers.
 #[test]
 fn r6_a_loss_that_the_answer_did_not_know_of_counts() {
     for both in [false, true] {
@@ -161,7 +161,7 @@ fn s8_a_stop_that_removes_what_it_did_not_observe() {
     bench.exit(0, 1, ExitReason::Shutdown);
     bench.reply(0, 2, Reply::Stop(Ok(StopOutcome::Done(result))));
     bench.ask_start(1, 3, 11, true);
-    // Its token is higher than that of the copy before.
+    // Sequence 2 gives this copy a higher token than the previous one.
     bench.run(1, 2, 11);
     for host in 0..2 {
         bench.show(host, Some(&row(11, &[pid(1, 2)])), 0);

@@ -1,4 +1,4 @@
-//! One side serves.
+//! Tests of the oracles for quorums and fencing tokens.
 
 use super::*;
 
@@ -11,7 +11,7 @@ impl Bench {
         bench
     }
 
-    /// The same, and two copies of each child, of which one is active.
+    /// Like `quorate`, with two passive copies under active-passive replication.
     fn with_an_active_one() -> Self {
         let mut bench = Self::quorate();
         (bench.watch.truth.bounds.copies, bench.watch.truth.bounds.one_active) = (2, true);
@@ -107,7 +107,7 @@ fn s5_a_token_that_does_not_grow() {
     }
 }
 
-/// Who remembers keeps tokens in order; where nobody does, they begin anew, unless disks do.
+/// Tokens may start over only if no node and no disk remembers them.
 #[test]
 fn s5_begins_anew_once_all_have_forgotten() {
     for (dead, disks, fires) in [(2, false, true), (3, false, false), (3, true, true)] {
@@ -144,7 +144,7 @@ fn s6_a_start_without_a_quorum() {
     bench.assert_fired("S6");
 }
 
-/// A locked hub has the stop limit, and some more, to tell what it runs to end, and so long as it stands still it need not.
+/// A locked hub must stop its children within the stop timeout plus slack, unless the host is stalled.
 #[test]
 fn s6_a_copy_that_goes_on_under_a_lock() {
     for (told, stalled) in [(false, false), (true, false), (false, true)] {
@@ -194,7 +194,7 @@ fn s5_a_promotion_below_what_its_node_knows_of() {
     }
 }
 
-/// Whatever the strategy: whoever knows of a former owner hands out a later token.
+/// Under every strategy, a node that knows of a former owner must issue a higher token.
 #[test]
 fn s5_a_start_below_what_its_node_knows_of() {
     for (counter, altered) in [(6, false), (7, false), (8, false), (6, true)] {
@@ -213,7 +213,7 @@ fn s5_a_start_below_what_its_node_knows_of() {
     }
 }
 
-/// A resource is shown a token as soon as somebody serves, not only with a message.
+/// A copy presents its token as soon as it serves, not only when it handles a message.
 #[test]
 fn s5_an_older_copy_serves_after_a_later_one() {
     let mut bench = Bench::quorate();

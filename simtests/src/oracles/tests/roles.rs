@@ -72,7 +72,7 @@ fn stop_of_the_former(bench: &mut Bench, acked: bool) {
     }
 }
 
-/// What a stop has yet to reach may be beside what was started after it, until whoever stops it is told that it has ended.
+/// Copies of the old and the new start may overlap until the stop of the old one is confirmed.
 #[test]
 fn a_child_declared_anew_while_it_is_being_stopped() {
     for acked in [false, true] {

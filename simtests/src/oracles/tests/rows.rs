@@ -1,4 +1,4 @@
-//! What registries say.
+//! Tests of the oracles for the contents of registries.
 
 use process_hub_core::config::HubConfig;
 use process_hub_core::driver::Packet;
@@ -30,7 +30,7 @@ fn s7_what_was_stopped_is_declared_again() {
     bench.assert_fired("S7");
 }
 
-/// What was stopped before a saving began stays stopped once that is restored. What was stopped while it was written may be back.
+/// A child stopped before a save began stays stopped after the restore. One stopped during the save may return.
 #[test]
 fn s7_what_was_stopped_as_it_was_saved_is_back() {
     for stopped_before in [false, true] {
@@ -53,7 +53,7 @@ fn s7_what_was_stopped_as_it_was_saved_is_back() {
     }
 }
 
-/// The stop came before the start that it removes: whoever has acknowledged it runs that no more.
+/// The stop arrives before the start that it removes. A node that acknowledged the stop must not run that start.
 #[test]
 fn s7_a_stop_that_was_acknowledged_counts_for_a_start_that_comes_later() {
     for acknowledged in [false, true] {

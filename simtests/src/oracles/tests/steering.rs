@@ -1,11 +1,11 @@
-//! What operators have said, and members that have no link to each other.
+//! Tests of the oracles under operator actions, and for members without a direct link.
 
 use process_hub_core::spec::Labels;
 use process_hub_core::steering::NodeSteering;
 
 use super::*;
 
-/// Operators have said this of the nodes, from the first on.
+/// Builds the steering state from one keyword per node.
 fn said(nodes: &[&str]) -> Steering {
     let node = |(host, said): (HostId, &&str)| {
         let (cordoned, draining) = (*said == "cordoned", *said == "draining");
@@ -15,7 +15,7 @@ fn said(nodes: &[&str]) -> Steering {
     Steering { paused: false, nodes: nodes.iter().enumerate().map(node).collect() }
 }
 
-/// Whether L2 is content with a child that runs on these hosts and belongs to one, given what was said of the nodes.
+/// Whether L2 accepts a child that runs on `runs` and belongs to `owner`, given the steering keywords in `nodes`.
 fn rests(nodes: &[&str], runs: Option<HostId>, owner: HostId) -> bool {
     let mut bench = Bench::settled(nodes.len());
     let host = runs.unwrap_or(0);
@@ -41,12 +41,12 @@ fn rests(nodes: &[&str], runs: Option<HostId>, owner: HostId) -> bool {
 
 #[test]
 fn l2_a_child_that_a_drained_or_cordoned_node_keeps_from_where_it_could_run() {
-    // It runs on its owner, or beside an owner that takes nothing new.
+    // The child runs on its owner, or elsewhere because the owner is cordoned.
     assert!(rests(&["", "", ""], Some(0), 0));
     assert!(rests(&["", "cordoned", ""], Some(0), 1));
-    assert!(rests(&["draining", "cordoned", "cordoned"], Some(0), 1), "nobody takes it");
+    assert!(rests(&["draining", "cordoned", "cordoned"], Some(0), 1), "no other node can take the child");
     assert!(!rests(&["draining", "cordoned", ""], Some(0), 1), "the third could take it");
-    // It runs nowhere, since its owner takes nothing new.
+    // The child runs nowhere, because its owner is cordoned.
     assert!(rests(&["cordoned", "cordoned", "cordoned"], None, 0));
     assert!(rests(&["cordoned", "weighs nothing", "draining"], None, 0));
     assert!(!rests(&["cordoned", "", "cordoned"], None, 0), "the second could take it");
@@ -72,7 +72,7 @@ fn l2_in_a_pause_a_child_runs_anywhere_and_somewhere() {
     }
 }
 
-/// Two copies run for long on nodes of which each hears the other through a third only.
+/// Two copies run for a long time on nodes that are connected only through a relay.
 #[test]
 fn s3_two_copies_on_nodes_without_a_link() {
     for (relays, third_hears, fires) in [(true, true, true), (false, true, false), (true, false, false)] {
