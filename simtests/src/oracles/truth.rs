@@ -306,8 +306,8 @@ impl Truth {
     /// move in small batches, each of which needs an exchange with another node.
     pub(crate) fn overlap(&self) -> u64 {
         let words = (self.live.len() / self.slices.max(1)) as u64 * self.bounds.delay;
-        // A node may learn the winning start only from the last member that it compares with. A listing holds half of `slices`, and
-        // takes a round trip.
+        // A node may learn the winning start only from the last member that it compares with.
+        // A listing holds half of `slices`, and takes a round trip.
         let comparisons = 4 * words * (self.hosts.len() as u64).saturating_sub(1);
         (self.bounds.overlap + words).max(comparisons)
     }
