@@ -13,7 +13,8 @@ use process_hub_simtests::{
 };
 use process_hub_viewer::About;
 
-/// In place of the standard one, which panics once a reader such as `head` has had enough. The exit status still tells the outcome.
+/// Replaces the standard `println!`, which panics when a reader such as `head` closes the pipe. The exit status still
+/// reports the outcome.
 macro_rules! println {
     ($($what:tt)*) => {{
         use std::io::Write as _;
@@ -21,17 +22,17 @@ macro_rules! println {
     }};
 }
 
-/// A simulation allocates all the time: this takes a tenth off a sweep.
+/// The simulation allocates heavily: mimalloc makes a sweep about 10 % faster.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// What this was built from, where whoever built it has said so.
+/// The commit that this program was built from, if the build set `PROCESS_HUB_COMMIT`.
 const COMMIT: Option<&str> = option_env!("PROCESS_HUB_COMMIT");
 
 /// Simulates clusters of ProcessHub nodes under faults, and checks what must hold.
 ///
-/// What runs something (`run`, `sweep`, `replay`, `shrink`) ends with a line `violations: N`. Exit status: 0 when N is 0, 1
-/// when it is not, or when a file is not what `--check` asks for, 2 on wrong usage.
+/// `run`, `sweep`, `replay` and `shrink` end with a line `violations: N`. Exit status: 0 when N is 0; 1 when it is not,
+/// or when the file given to `--check` differs; 2 on wrong usage.
 #[derive(Debug, Parser)]
 #[command(name = "process-hub-sim", version)]
 struct Cli {
@@ -41,7 +42,7 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Runs one seed and tells what happened.
+    /// Runs one seed and prints a report.
     Run {
         /// The seed that everything is drawn from.
         #[arg(long)]
@@ -81,7 +82,8 @@ enum Command {
         #[command(flatten)]
         view: View,
     },
-    /// Makes a failing run smaller, and writes what is left: as decisions, which also serve as a regression test, and in words.
+    /// Shrinks a failing run. Prints the result in words and writes its decisions, which can serve as a regression
+    /// test.
     Shrink {
         /// The seed of the run.
         #[arg(long, required_unless_present = "trace", conflicts_with = "trace")]
@@ -91,7 +93,7 @@ enum Command {
         trace: Option<PathBuf>,
         #[command(flatten)]
         fixed: Fixed,
-        /// Where the decisions go.
+        /// The file to write the remaining decisions to.
         #[arg(long, value_name = "FILE", default_value = "shrunk.json")]
         out: PathBuf,
     },
@@ -109,9 +111,9 @@ enum Command {
     },
     /// Runs a range of seeds and adds up what happened.
     ///
-    /// A sweep of 200 seeds or more also fails when an oracle had nothing to check or a fault never happened; one of 1000 when
-    /// two strategies were never drawn together; one of 5000 when one of the rarest faults never happened. Where strategies are
-    /// fixed with `--with`, pairs and the faults that take certain strategies are not asked for; oracles are.
+    /// A sweep of 200 seeds or more also fails when an oracle had nothing to check or a fault never happened; one of
+    /// 1000 when two strategies were never drawn together; one of 5000 when one of the rarest faults never happened.
+    /// With `--with`, strategy pairs and strategy-specific faults are not required; oracles still are.
     Sweep {
         /// The seeds, as A..B: from A to below B.
         #[arg(long, value_parser = range)]
@@ -138,13 +140,15 @@ struct Fixed {
     /// How long the faults last, in simulated seconds. Default: drawn from the seed.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     seconds: Option<u64>,
-    /// What sort of life: calm, swarm, hell, permanent, production or insider.
+    /// The fault profile: calm, swarm, hell, permanent, production or insider.
     #[arg(long, default_value_t)]
     profile: Profile,
-    /// What the runs dwell on. Default: one thing or another in most of them. Of `calm`, `production` and `insider` none does.
+    /// The topic that the runs focus on. Default: drawn for most seeds, but never under `calm`, `production` or
+    /// `insider`.
     #[arg(long, value_enum)]
     focus: Option<Focus>,
-    /// A strategy that the hub must have, such as `pubsub`; may be given several times. Default: all drawn from the seed.
+    /// A strategy that the hub must have, such as `pubsub`; may be given several times. Default: all drawn from the
+    /// seed.
     #[arg(long = "with", value_name = "STRATEGY")]
     with: Vec<String>,
     /// A deliberate defect of every hub, to see it caught, such as `IgnoreClaims`.
@@ -160,20 +164,20 @@ fn defect(text: &str) -> Result<process_hub_core::config::Sabotage, String> {
     found.ok_or_else(|| format!("there is no defect `{text}`; there are {all:?}"))
 }
 
-/// Where the history of a run goes.
+/// Options for writing the history of a run.
 #[derive(Clone, Debug, Args)]
 #[command(group = ArgGroup::new("shown").args(["html", "history"]).multiple(true))]
 struct View {
     /// Writes a page that shows the run: open it in a browser.
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
-    /// Writes what the page shows as JSON.
+    /// Writes the page's data as JSON.
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
-    /// How many steps the page and the JSON hold; of more, the last ones.
+    /// How many steps the page and the JSON hold. A longer run keeps its last steps.
     #[arg(long, value_name = "N", default_value_t = About::MOST_STEPS, value_parser = steps)]
     history_steps: usize,
-    /// Shows beside a run that violates something the nearest one that does not, and where they part.
+    /// Shows the most similar passing run beside a failing one, and where they diverge.
     #[arg(long, requires = "shown")]
     beside: bool,
 }
@@ -259,7 +263,8 @@ fn main() -> ExitCode {
     verdict(violations, json)
 }
 
-/// The last line, which is no part of what programs read.
+/// Prints the final `violations: N` line and returns the exit code. With `json` it goes to stderr, to keep stdout
+/// parseable.
 fn verdict(violations: u64, json: bool) -> ExitCode {
     let line = format!("violations: {violations}");
     if json {
@@ -270,7 +275,7 @@ fn verdict(violations: u64, json: bool) -> ExitCode {
     ExitCode::from(u8::from(violations > 0))
 }
 
-/// Wrong usage that only shows while it is carried out.
+/// Reports a usage error that was found after argument parsing.
 fn wrong(problem: impl Display) -> ExitCode {
     eprintln!("error: {problem}");
     ExitCode::from(2)
@@ -281,7 +286,7 @@ fn read(file: &Path) -> Result<Decisions, String> {
     Decisions::from_json(&text).map_err(|error| format!("{}: {error}", file.display()))
 }
 
-/// Makes a failing run smaller and writes what is left.
+/// Shrinks a failing run and writes the result to `out`.
 fn smaller(decisions: &Decisions, out: &Path) -> Result<(), String> {
     let Shrunk { decisions, violation, events: (before, after), tries } = shrink(decisions)?;
     write(out, &decisions.to_regression())?;
@@ -313,7 +318,7 @@ fn again(file: &Path, json: bool, trace: bool, view: &View) -> ExitCode {
     }
 }
 
-/// Prints what a command shows, or says whether a file has it.
+/// Prints a command's output or, with `check`, compares it with that file.
 fn known(command: &str, shown: &str, check: Option<&Path>) -> ExitCode {
     let Some(path) = check else {
         print!("{shown}");
@@ -349,7 +354,7 @@ fn write(path: &Path, text: &str) -> Result<(), String> {
     std::fs::write(path, text).map_err(|error| format!("{} cannot be written: {error}", path.display()))
 }
 
-/// Writes the history of a run that these decisions make.
+/// Writes a run's history to the files that `view` names. `decisions` is called only for `--beside`.
 fn keep(mut history: History, view: &View, quiet: bool, decisions: impl FnOnce() -> Decisions) -> Result<(), String> {
     if view.beside && !history.violations.is_empty() {
         let other = beside(&decisions(), &history, view.history_steps)?;
@@ -422,7 +427,7 @@ fn print_report(report: &Report) {
     report.violations.iter().for_each(|violation| println!("VIOLATION {violation}"));
 }
 
-/// A seed stands for another run after the next change: so the commit is told, or else what the tree is at now in which this was built.
+/// The commit to print, since a seed's run changes with the code. Falls back to the current state of the source tree.
 fn commit() -> Option<String> {
     let of_tree = || {
         let args = ["-C", env!("CARGO_MANIFEST_DIR"), "describe", "--always", "--dirty"];
@@ -444,7 +449,7 @@ fn pairs(counts: &std::collections::BTreeMap<&'static str, u64>) -> String {
 
 fn many(seeds: Range<u64>, options: &Options, jobs: Option<usize>, json: bool) -> u64 {
     let jobs = jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
-    // Before anybody goes on working in the tree.
+    // Read the commit first: the source tree may change during a long sweep.
     let commit = commit();
     let summary = sweep(seeds, options, jobs, |report| {
         if !json && let Some(violation) = report.violations.first() {

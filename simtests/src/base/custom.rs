@@ -1,4 +1,4 @@
-//! Strategies of one's own that a sweep draws, all of them well behaved, and their text, which the core has none for.
+//! Well-behaved custom strategies that a sweep can draw, and their text form, which the core does not provide.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use process_hub_core::strategy::{Candidate, Distribute, Migrate, Replicate, Sync
 
 use super::{SECOND, micros};
 
-/// A distribution of one's own: each member draws a number for each child, and the highest have it.
+/// A custom distribution: rendezvous hashing. The members with the highest hash for a child own it.
 #[derive(Debug)]
 pub(crate) struct Rendezvous;
 
@@ -27,12 +27,12 @@ impl Distribute for Rendezvous {
         let takes = members.iter().filter(|member| member.weight > 0);
         let mut ranked: Vec<_> = takes.map(|member| (drawn(member), &member.node)).collect();
         ranked.sort_unstable();
-        // All of them: some may lack a label.
+        // Return all members, not only `_copies`: some may lack a required label.
         ranked.into_iter().rev().map(|(_, node)| node.clone()).collect()
     }
 }
 
-/// A redundancy of one's own: a copy on every second member, from one to three.
+/// A custom redundancy: one copy per two members, at least one and at most three.
 #[derive(Debug)]
 pub(crate) struct EverySecond {
     pub(crate) model: Model,
@@ -43,7 +43,7 @@ const MODELS: [Model; 2] = [Model::ActiveActive, Model::ActivePassive];
 const SIGNALS: [Signal; 4] = [Signal::None, Signal::Active, Signal::Passive, Signal::All];
 
 impl EverySecond {
-    /// That of a version.
+    /// The strategy with this version number, if there is one.
     fn numbered(version: usize) -> Option<Self> {
         let (model, signal) = (MODELS.get(version / SIGNALS.len())?, SIGNALS[version % SIGNALS.len()]);
         Some(Self { model: *model, signal })
@@ -74,7 +74,7 @@ impl Replicate for EverySecond {
     }
 }
 
-/// A rule of one's own: a side serves while it is larger than what it has lost.
+/// A custom partition rule: a side serves while it has more members than it has lost.
 #[derive(Debug)]
 pub(crate) struct MoreThanLost;
 
@@ -88,7 +88,7 @@ impl Tolerate for MoreThanLost {
     }
 }
 
-/// A synchronization of one's own: each member tells some of those that come after it in the alphabet, or the first ones.
+/// A custom synchronization: each member forwards changes to the next `most` members by name, wrapping around.
 #[derive(Debug)]
 pub(crate) struct InLine {
     pub(crate) sync_interval: Duration,
@@ -110,22 +110,22 @@ impl Synchronize for InLine {
 
     fn recipients(&self, teller: &Candidate, change: u64, open: &[Candidate]) -> Vec<NodeId> {
         let after = open.iter().skip_while(|other| other.node < teller.node);
-        // Now and then nobody is told: the repair has to do it.
+        // Every fifth change is sent to no member, so anti-entropy has to repair it.
         let most = if change % 5 == 4 { 0 } else { self.most };
         after.chain(open).take(most).map(|other| other.node.clone()).collect()
     }
 }
 
-/// A migration of one's own: every second child moves in one way, the others in another.
+/// A custom migration: the parity of a child's hash selects one of two migration modes.
 #[derive(Debug)]
 pub(crate) struct ByParity {
     pub(crate) ways: [usize; 2],
 }
 
-/// What it is called.
+/// The strategy name of [`ByParity`].
 const NAME: &str = "by-parity";
 
-/// The ways of [`ByParity`].
+/// The migration modes that [`ByParity`] chooses from.
 const WAYS: [Migration; 4] = [
     Migration::ColdSwap { handover: false, state_ttl: TTL, state_query_timeout: QUERY },
     Migration::ColdSwap { handover: true, state_ttl: TTL, state_query_timeout: QUERY },
@@ -142,10 +142,10 @@ const QUERY: Duration = Duration::from_millis(400);
 const LIMIT: Duration = Duration::from_millis(1_500);
 
 impl ByParity {
-    /// How many there are.
+    /// The number of distinct `ByParity` strategies.
     pub(crate) const ALL: usize = WAYS.len() * WAYS.len();
 
-    /// That of a number below [`ByParity::ALL`].
+    /// The strategy with this number, which must be below [`ByParity::ALL`].
     pub(crate) fn numbered(number: usize) -> Option<Self> {
         (number < Self::ALL).then_some(Self { ways: [number / WAYS.len(), number % WAYS.len()] })
     }
@@ -169,7 +169,7 @@ impl Migrate for ByParity {
     }
 }
 
-/// The ways in which the children of a hub move; all that there are where a strategy is not known here.
+/// The migration modes that a hub's children may use. For an unknown custom strategy, all of [`WAYS`].
 pub(crate) fn ways(hub: &HubConfig) -> Vec<Migration> {
     let Migration::Custom(own) = &hub.migration else { return vec![hub.migration.clone()] };
     let known = Some(own).filter(|own| own.name() == NAME);
@@ -177,13 +177,13 @@ pub(crate) fn ways(hub: &HubConfig) -> Vec<Migration> {
     known.map_or(WAYS.to_vec(), |own| own.ways.map(|way| WAYS[way].clone()).to_vec())
 }
 
-/// How long the state of a copy that has ended is kept at the least, by the clock of whoever keeps it.
+/// The minimum time in microseconds for which a cold handover keeps an ended copy's state, allowing for clock drift.
 pub(crate) fn kept(migration: &Migration) -> Option<u64> {
     let Migration::ColdSwap { handover: true, state_ttl, .. } = migration else { return None };
     Some(micros(*state_ttl) - micros(*state_ttl) / 1_000)
 }
 
-/// The longest that the move of one child takes: the `M` of `INVARIANTS.md` 1.1. One that fails is tried again.
+/// The longest time that one child's handover takes, in microseconds, including the wait before a retry.
 pub(crate) fn moving(migration: &Migration) -> u64 {
     const AGAIN: u64 = SECOND;
     match migration {
@@ -197,7 +197,7 @@ pub(crate) fn moving(migration: &Migration) -> u64 {
     }
 }
 
-/// The fields of a hub that are strategies of one's own, as text that [`read`] reads.
+/// The hub's custom strategies as (field, text) pairs that [`read`] parses.
 pub(crate) fn texts(hub: &HubConfig) -> Vec<(&'static str, String)> {
     let mut texts = Vec::new();
     if let Distribution::Custom(own) = &hub.distribution {
@@ -219,7 +219,7 @@ pub(crate) fn texts(hub: &HubConfig) -> Vec<(&'static str, String)> {
     texts
 }
 
-/// Reads what [`texts`] wrote of one field; false if it is no strategy of one's own.
+/// Parses one field written by [`texts`]. Returns false if the text names no custom strategy.
 pub(crate) fn read(hub: &mut HubConfig, field: &str, text: &str) -> bool {
     let words: Vec<&str> = text.split(' ').collect();
     match (field, &words[..]) {

@@ -1,4 +1,4 @@
-//! Hosts as they are called: `n1` is the first.
+//! Serializes host indices as names: host 0 is `n1`.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -28,7 +28,7 @@ pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<
     number(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
 }
 
-/// Several of them.
+/// Serializes a list of hosts as names.
 pub(crate) mod list {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

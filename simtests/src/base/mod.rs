@@ -17,7 +17,7 @@ pub(crate) fn micros(span: Duration) -> u64 {
     u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// A matrix of so many hosts, as it is with one more.
+/// Grows a row-major `hosts` × `hosts` matrix by one row and one column of `fill`.
 pub(crate) fn widened<T: Clone>(matrix: &[T], hosts: usize, fill: &T) -> Vec<T> {
     let wide = hosts + 1;
     let cell = |at: usize| {

@@ -29,7 +29,7 @@ pub(crate) fn alias(address: &str) -> String {
     format!("alias-of-{address}")
 }
 
-/// The name of the one hub.
+/// The name of the hub under test.
 pub(crate) fn hub_id() -> HubId {
     match HubId::new("hub") {
         Ok(id) => id,

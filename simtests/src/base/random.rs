@@ -1,6 +1,6 @@
 //! Randomness in independent streams, so that a draw for one purpose does not shift the draws for another.
 
-/// What a stream of random numbers is for.
+/// The purpose of a stream of random numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u64)]
 pub(crate) enum Purpose {
@@ -20,8 +20,8 @@ pub(crate) enum Purpose {
     Trial = 14,
 }
 
-/// The streams of which a seed has exactly one. The discriminant holds the stream's purpose and key, so two streams with the same
-/// numbers do not compile. Changing a number changes the run of every seed.
+/// The streams of which a seed has exactly one. The discriminant holds the stream's purpose and key, so two streams
+/// with the same numbers do not compile. Changing a number changes the run of every seed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u128)]
 pub(crate) enum Stream {
@@ -69,11 +69,11 @@ pub(crate) enum Stream {
     Faults = unkeyed(Purpose::Faults),
     /// When the cluster is reconfigured.
     Reconfigure = keyed(Purpose::Faults, 0),
-    /// Which moments faults aim at.
+    /// Which protocol steps faults are timed to hit.
     Moments = unkeyed(Purpose::Moments),
     /// How the faults end.
     Heal = unkeyed(Purpose::Heal),
-    /// The trial at rest, or the change of a setting that replaces it.
+    /// The final trial on the calm cluster, or the change of a setting that replaces it.
     Trial = unkeyed(Purpose::Trial),
     /// The trial of steering that has outlasted the faults.
     SteeredTrial = keyed(Purpose::Trial, 1),
@@ -92,15 +92,14 @@ const fn keyed(purpose: Purpose, key: u64) -> u128 {
     unkeyed(purpose) | HAS_KEY | key as u128
 }
 
-/// One stream of random numbers: a counter, mixed (SplitMix64). It costs nothing to begin one, so that each decision can
-/// have its own.
+/// A stream of random numbers (SplitMix64). Creating one is cheap, so each decision can use a separate stream.
 #[derive(Clone, Debug)]
 pub(crate) struct Random(u64);
 
-/// What the counter grows by: the golden ratio, odd.
+/// The counter's increment: an odd number derived from the golden ratio.
 const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// Every bit of the outcome depends on every bit of `word`.
+/// SplitMix64's mixing function: every bit of the result depends on every bit of `word`.
 fn mixed(word: u64) -> u64 {
     let word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -114,7 +113,8 @@ impl Random {
         Self::begin(seed, (number >> 65) as u64, (number & HAS_KEY != 0).then_some(number as u64))
     }
 
-    /// One of many streams of `seed` for `purpose`, such as one per host or per frame. A constant key belongs in [`Stream`].
+    /// One of many streams of `seed` for `purpose`, such as one per host or per frame. A constant key belongs in
+    /// [`Stream`].
     pub(crate) fn keyed<const N: usize>(seed: u64, purpose: Purpose, key: [u64; N]) -> Self {
         Self::begin(seed, purpose as u64, key)
     }
@@ -125,13 +125,13 @@ impl Random {
         Self(mixed(key.into_iter().fold(begin, fold)))
     }
 
-    /// Any number.
+    /// A uniformly distributed `u64`.
     pub(crate) fn any(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(STEP);
         mixed(self.0)
     }
 
-    /// A number below `end`, which is not zero: the share of `end` that any number is of all numbers.
+    /// A number below `end`, obtained by scaling a random `u64`. Zero if `end` is zero.
     fn share(&mut self, end: u64) -> u64 {
         let share = (u128::from(self.any()) * u128::from(end)) >> 64;
         u64::try_from(share).unwrap_or(0)
@@ -153,7 +153,7 @@ impl Random {
         }
     }
 
-    /// A number from `low` to `high`, small ones as likely as large ones by order of magnitude.
+    /// A log-uniform number from `low` to `high`: each order of magnitude is equally likely.
     pub(crate) fn log_between(&mut self, low: u64, high: u64) -> u64 {
         let (low, high) = (low.max(1), high.max(1));
         if low >= high {
@@ -167,7 +167,7 @@ impl Random {
         self.between(first, last)
     }
 
-    /// True in `millionths` of a million cases.
+    /// True with a probability of `millionths` / 1,000,000.
     pub(crate) fn chance(&mut self, millionths: u32) -> bool {
         millionths > 0 && self.share(1_000_000) < u64::from(millionths)
     }
@@ -177,12 +177,12 @@ impl Random {
         self.any() >> 63 == 1
     }
 
-    /// One of `from`, if there is any.
+    /// A random element of `from`, or `None` if it is empty.
     pub(crate) fn pick<T: Copy>(&mut self, from: &[T]) -> Option<T> {
         from.get(self.below(from.len())).copied()
     }
 
-    /// `list` in random order.
+    /// Shuffles `list` in place.
     pub(crate) fn shuffle<T>(&mut self, list: &mut [T]) {
         for at in (1..list.len()).rev() {
             let other = self.below(at + 1);
@@ -190,7 +190,7 @@ impl Random {
         }
     }
 
-    /// A wait around `mean`, memoryless enough: from a tenth to twice of it.
+    /// A random wait, uniform between a tenth of `mean` and twice `mean`.
     pub(crate) fn wait(&mut self, mean: u64) -> u64 {
         self.between((mean / 10).max(1), mean.saturating_mul(2).max(1))
     }

@@ -1,5 +1,5 @@
-//! A failing run is made smaller: whatever the failure does not need is left out, piece by piece, as long as the same
-//! oracle still fails. What is likely to be needed least goes first, in large pieces, so that what follows is quick to try.
+//! Shrinks a failing run by removing pieces for as long as the same oracle still fails. Large pieces that are unlikely
+//! to matter go first, so that later tries run faster.
 
 mod pieces;
 mod search;
@@ -19,40 +19,40 @@ use crate::world::act::{Act, Decision};
 use pieces::Together;
 use search::Likely;
 
-/// How many inputs of nodes all tries together may take: about a minute on one core. It does not depend on the machine,
-/// so that neither does the outcome.
+/// The total number of node inputs that all tries may use: about a minute on one core. Counting inputs instead of time
+/// makes the result the same on every machine.
 const BUDGET: u64 = 8_000_000;
 
-/// What each try costs besides, in inputs: even a run that fails at once takes some time to set up.
+/// The fixed cost of each try, in inputs: even a run that fails at once takes some time to set up.
 const SETUP: u64 = 200;
 
 /// How much later than before a violation may come in a smaller run, in microseconds.
 const LATER: u64 = 1_000_000;
 
-/// Of more events than so many it is tried whether fewer do with other delays, so many times at the most.
+/// If more than `MANY` events remain, the shrinker retries with other delays, at most `OTHER_DELAYS` times.
 const MANY: usize = 12;
 const OTHER_DELAYS: u64 = 12;
 
-/// Of so few events it is tried to do without any two.
+/// With at most this many decisions left, the shrinker also tries to remove them in pairs.
 const FEW: usize = 30;
 
-/// What is left of a run.
+/// The result of shrinking a run.
 #[derive(Clone, Debug)]
 pub struct Shrunk {
     /// The smallest run that was found.
     pub decisions: Decisions,
-    /// What it violates.
+    /// The violation that the smallest run causes.
     pub violation: Violation,
-    /// How many events the run had, and has.
+    /// The number of events before and after shrinking.
     pub events: (usize, usize),
     /// How many smaller runs were tried.
     pub tries: u64,
 }
 
-/// Makes a run smaller that violates something.
+/// Shrinks a failing run.
 ///
 /// # Errors
-/// When it violates nothing, or nothing can be simulated that way.
+/// If the run has no violation, or its decisions cannot be simulated.
 pub fn shrink(decisions: &Decisions) -> Result<Shrunk, String> {
     let (stage, violation, _) = try_out(decisions, Stage::Join)?;
     let violation = violation.ok_or("the run violates nothing: there is nothing to shrink")?;
@@ -73,7 +73,7 @@ pub fn shrink(decisions: &Decisions) -> Result<Shrunk, String> {
     if stage == Stage::Faults {
         best.setup.faults_until = violation.time;
     }
-    // What is left is numbered anew.
+    // Renumber the remaining decisions.
     for (number, decision) in best.decisions.iter_mut().enumerate() {
         decision.fault = u32::try_from(number).unwrap_or(u32::MAX);
     }
@@ -86,11 +86,11 @@ struct Shrinker {
     violation: Violation,
     /// How far a run has to go to show the violation.
     stage: Stage,
-    /// What was tried in vain.
+    /// Hashes of the runs that were already tried.
     failed: BTreeSet<u64>,
     tries: u64,
     inputs: u64,
-    /// The seed of the run at first, and how many others were tried.
+    /// The original seed. `others` counts the alternative seeds tried.
     seed: u64,
     others: u64,
 }
@@ -100,7 +100,7 @@ impl Shrinker {
         self.inputs >= BUDGET
     }
 
-    /// What every round must make smaller: events, then children named, then nodes and settings.
+    /// The size that each round must reduce: events, references to children, nodes, and seconds of faults.
     fn size(&self) -> (usize, usize, usize, u64) {
         let named = |decision: &Decision| match &decision.act {
             Act::Heal { core, .. } => core.len(),
@@ -110,9 +110,9 @@ impl Shrinker {
         (self.best.len(), named, self.best.setup.nodes, self.best.setup.faults_until / 1_000_000)
     }
 
-    /// Takes a smaller run if it still violates the same.
+    /// Runs `smaller` and keeps it as the best run if it causes the same violation. Returns whether it was kept.
     fn take(&mut self, smaller: Decisions) -> bool {
-        // What cannot be read again is of no use to anybody.
+        // Skip runs that fail `check`: they could not be loaded from a file again.
         if self.is_spent() || smaller == self.best || smaller.check().is_err() {
             return false;
         }
@@ -139,7 +139,7 @@ impl Shrinker {
         self.take(smaller)
     }
 
-    /// What was to happen after the violation was not its cause: up to there the run is the same without.
+    /// Drops the decisions after the violation, which cannot have caused it.
     fn truncate(&mut self) {
         if self.stage == Stage::Faults {
             end_at(&mut self.best, self.violation.time);
@@ -172,12 +172,12 @@ impl Shrinker {
         self.sooner();
     }
 
-    /// All that is left out changes when later messages arrive, and with that whether the same is violated. Where nothing more can be left out
-    /// the same events may still do it with other delays, and then fewer of them.
+    /// Looks for another seed, and so other delays, with which the same events still fail. Removing an event shifts
+    /// later messages and can hide the violation, so other delays may allow further shrinking.
     fn with_other_delays(&mut self) -> bool {
         while self.best.len() > MANY && self.others < OTHER_DELAYS && !self.is_spent() {
             self.others += 1;
-            // What depends on the last bits of a seed stays as it is.
+            // Keep the seed's low bits, because some choices depend on them.
             let seed = self.seed.wrapping_add(self.others << 20);
             if self.change(|run| run.setup.seed = seed) {
                 return true;
@@ -186,7 +186,7 @@ impl Shrinker {
         false
     }
 
-    /// Most violations are about one child, and all others only take time.
+    /// Tries to remove all children except the one in the violation. Most violations involve only one child.
     fn alone(&mut self) {
         let Some(child) = self.violation.child.clone() else { return };
         self.change(|run| {
@@ -196,14 +196,15 @@ impl Shrinker {
         });
     }
 
-    /// Whether the violation speaks of the host or the child of a decision.
+    /// Whether the violation names the host or a child of `act`.
     fn is_spoken_of(&self, act: &Act) -> bool {
         let child = self.violation.child.as_deref();
         pieces::children(act).into_iter().any(|named| child == Some(child_id(named).as_str()))
             || self.violation.host.is_some_and(|host| act.hosts().first() == Some(&host))
     }
 
-    /// Leaves out what it can of so many pieces. What leaves out some of them begins with the same run each time.
+    /// Removes as many of the `pieces` as possible. Each call of `leave_out` gets a copy of the same original run, so
+    /// piece indices stay valid.
     fn without(
         &mut self,
         pieces: usize,
@@ -232,7 +233,7 @@ impl Shrinker {
         }
     }
 
-    /// Leaves out decisions and what was out of the ordinary, at first together what is alike.
+    /// Removes decisions and quirks, in the groups that `together` defines.
     fn without_events(&mut self, together: Together) {
         let mut pieces: BTreeMap<_, (BTreeSet<usize>, bool)> = BTreeMap::new();
         let run = &self.best;
@@ -287,7 +288,7 @@ impl Shrinker {
         );
     }
 
-    /// Starts and stops of many children are made starts and stops of fewer.
+    /// Removes individual children from requests.
     fn without_names(&mut self) {
         let named = |(at, decision): (usize, &Decision)| {
             pieces::children(&decision.act).into_iter().map(move |child| (at, child))
@@ -307,7 +308,8 @@ impl Shrinker {
         );
     }
 
-    /// A cut and its end, a crash and the start after it, a start and its stop: neither can be left out alone.
+    /// Removes pairs of decisions that cannot go alone: a cut and its end, a crash and the restart, a start and its
+    /// stop.
     fn without_two(&mut self) {
         let mut one = 0;
         while one < self.best.decisions.len() && self.best.decisions.len() <= FEW {
@@ -327,7 +329,7 @@ impl Shrinker {
     }
 }
 
-/// Nothing is done in a run after a time before its faults are over, and it ends soon after that.
+/// Drops the decisions after `time`, and ends the fault phase at most [`LATER`] after it.
 fn end_at(run: &mut Decisions, time: u64) {
     run.decisions.retain(|decision| decision.at <= time);
     run.setup.faults_until = run.setup.faults_until.min(time + LATER);

@@ -1,4 +1,4 @@
-//! What a run consists of, as far as it can be left out, joined or moved to another node.
+//! Edits to a run: grouping, removing and merging decisions, and moving them to another node.
 
 use std::collections::BTreeSet;
 
@@ -9,23 +9,23 @@ use crate::base::names::node_name;
 use crate::plan::decisions::Decisions;
 use crate::world::act::{Act, Decision, Declared};
 
-/// What is tried to be left out together.
+/// How events are grouped for removal.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Together {
-    /// All cuts, all pauses, all starts.
+    /// By type: all cuts, all pauses, all starts.
     OfASort,
-    /// All within one part in sixteen of the run.
+    /// By time: all events in one sixteenth of the run.
     OfATime,
-    /// The same between the same hosts.
+    /// By type and by the hosts involved.
     OfASortThere,
-    /// What one fault did.
+    /// By the fault that caused them.
     OfAFault,
-    /// Each by itself.
+    /// No grouping: each event alone.
     Nothing,
 }
 
 impl Together {
-    /// What a decision is left out with; nothing for those that are kept.
+    /// The group key of the decision at index `at`, or `None` if this grouping never removes it.
     pub(super) fn decision(self, run: &Decisions, at: usize) -> Option<(u8, u64, u64)> {
         let Decision { fault, act, .. } = &run.decisions[at];
         let there = || act.hosts().iter().fold(0, |place, host| place * 100 + *host as u64 + 1);
@@ -42,7 +42,7 @@ impl Together {
         }
     }
 
-    /// What an oddity is left out with.
+    /// The group key of the quirk at index `at`.
     pub(super) fn quirk(self, run: &Decisions, at: usize) -> (u8, u64, u64) {
         let quirk = &run.quirks[at];
         let (what, host) = (100 + quirk.what as u8, quirk.host as u64);
@@ -71,7 +71,7 @@ pub(super) fn children(act: &Act) -> Vec<usize> {
     }
 }
 
-/// Keeps only some children of a request; false if there is none left of those it named.
+/// Removes the children that `keep` rejects from a request. Returns false if the request is left with none.
 pub(super) fn keep_children(act: &mut Act, keep: impl Fn(usize) -> bool) -> bool {
     match act {
         Act::Start { children, .. } => {
@@ -89,14 +89,14 @@ pub(super) fn keep_children(act: &mut Act, keep: impl Fn(usize) -> bool) -> bool
     }
 }
 
-/// As if nobody had ever spoken of some children.
+/// Removes these children from all decisions and quirks.
 pub(super) fn without_children(run: &mut Decisions, out: &BTreeSet<usize>) {
     run.decisions.retain_mut(|decision| keep_children(&mut decision.act, |child| !out.contains(&child)));
     let names: BTreeSet<String> = out.iter().map(|child| format!("c{child}")).collect();
     run.quirks.retain(|quirk| !names.contains(quirk.of.as_str()));
 }
 
-/// As if a host had never been there.
+/// Removes a host from all decisions and quirks.
 pub(super) fn without_host(run: &mut Decisions, host: HostId) {
     for decision in &mut run.decisions {
         match &mut decision.act {
@@ -111,7 +111,7 @@ pub(super) fn without_host(run: &mut Decisions, host: HostId) {
     run.quirks.retain(|quirk| quirk.host != host && quirk.of != node_name(host).as_str());
 }
 
-/// What sort of thing a decision is. The first start of a node is none.
+/// The type of a decision, for grouping. `None` for a node's first boot.
 fn sort(run: &Decisions, at: usize) -> Option<u8> {
     let act = &run.decisions[at].act;
     let boots = |other: &Decision, of| matches!(other.act, Act::Boot { host, .. } if host == of);
@@ -153,7 +153,7 @@ pub(super) fn belong(one: &Act, other: &Act) -> bool {
             || other.hosts().iter().any(|host| hosts.contains(host)))
 }
 
-/// Makes one of two decisions that are of a kind and at one host, if they can be: the later one is over.
+/// Merges decision `other` into the earlier decision `one`, if both are pauses, starts or stops on the same host.
 pub(super) fn join(run: &mut Decisions, one: usize, other: usize) {
     let later = run.decisions[other].clone();
     let first = &mut run.decisions[one];
@@ -181,7 +181,7 @@ pub(super) fn join(run: &mut Decisions, one: usize, other: usize) {
     }
 }
 
-/// What callers asked one host they ask another.
+/// Redirects the requests about children from host `from` to host `to`.
 pub(super) fn ask_there(run: &mut Decisions, from: HostId, to: HostId) {
     for decision in &mut run.decisions {
         if !children(&decision.act).is_empty()
@@ -193,7 +193,7 @@ pub(super) fn ask_there(run: &mut Decisions, from: HostId, to: HostId) {
     }
 }
 
-/// Leaves out the hosts of which nothing is said: the others move up.
+/// Removes the hosts that no decision mentions, and renumbers the others.
 pub(super) fn close_ranks(run: &mut Decisions) {
     let named: BTreeSet<HostId> = run.decisions.iter().flat_map(|decision| decision.act.hosts()).collect();
     let place = |host: HostId| named.iter().position(|other| *other == host);

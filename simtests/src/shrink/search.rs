@@ -1,26 +1,26 @@
-//! Which of many pieces a failure needs, found in few tries: each piece has a likelihood of being needed, those are left out
-//! together that promise most, and what comes of it says more about each. After Wang et al., *Probabilistic Delta
-//! Debugging* (2021), in whole numbers.
+//! Finds the pieces that a failure needs in few tries. Each piece has a probability of being needed. A try removes the
+//! set with the highest expected gain, and its result updates the probabilities. Follows Wang et al., *Probabilistic
+//! Delta Debugging* (2021), in integer arithmetic.
 
-/// The likelihood of what is needed for sure.
+/// Probability 1 in fixed point.
 const SURE: u64 = 1 << 30;
 
-/// The pieces of which it is not known yet whether they are needed.
+/// The pieces that are still undecided.
 #[derive(Debug)]
 pub(super) struct Likely {
-    /// Each by its number, with how likely it is to be needed.
+    /// Each piece's index and its probability of being needed.
     open: Vec<(usize, u64)>,
 }
 
 impl Likely {
-    /// Pieces of which some few are needed: by number, those that `stands_out` says rather than the others.
+    /// Assumes that about five pieces are needed. Those for which `stands_out` is true get a higher probability.
     pub(super) fn new(pieces: usize, stands_out: impl Fn(usize) -> bool) -> Self {
         let few = (5 * SURE / (pieces as u64).max(1)).clamp(1 << 10, SURE / 3);
         let likelihood = |piece| if stands_out(piece) { (4 * few).min(SURE / 2) } else { few };
         Self { open: (0..pieces).map(|piece| (piece, likelihood(piece))).collect() }
     }
 
-    /// What to leave out next; nothing once all is known.
+    /// The pieces to remove in the next try. Empty once all are decided.
     pub(super) fn next(&mut self) -> Vec<usize> {
         self.open.retain(|(_, likelihood)| *likelihood < SURE);
         self.open.sort_by_key(|(_, likelihood)| *likelihood);
@@ -36,12 +36,12 @@ impl Likely {
         self.open[..best].iter().map(|(piece, _)| *piece).collect()
     }
 
-    /// It does without the first so many of what there is.
+    /// Records that the run still fails without the first `count` open pieces.
     pub(super) fn are_not_needed(&mut self, count: usize) {
         self.open.drain(..count);
     }
 
-    /// Some of the first so many is needed.
+    /// Records that at least one of the first `count` open pieces is needed.
     pub(super) fn are_needed(&mut self, count: usize) {
         let none_is = self.open[..count].iter().fold(SURE, |none_is, (_, one)| none_is * (SURE - one) / SURE);
         for (_, likelihood) in &mut self.open[..count] {
@@ -55,7 +55,7 @@ impl Likely {
 mod tests {
     use super::*;
 
-    /// What is left, and after how many tries.
+    /// Returns the remaining pieces and the number of tries.
     fn reduce(pieces: usize, needed: &[usize]) -> (Vec<usize>, usize) {
         let mut left: Vec<usize> = (0..pieces).collect();
         let (mut likely, mut tries) = (Likely::new(pieces, |_| false), 0);

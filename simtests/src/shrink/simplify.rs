@@ -1,4 +1,4 @@
-//! What is not left out is made plainer: fewer nodes, usual settings, shorter waits, several requests as one.
+//! Simplifies the remaining run: fewer nodes, default settings, shorter waits, merged requests.
 
 use std::collections::BTreeSet;
 
@@ -11,11 +11,11 @@ use crate::plan::decisions::{ClockSetup, Decisions};
 use crate::run::Stage;
 use crate::world::act::Act;
 
-/// Of so few decisions each is looked at by itself.
+/// Limits the passes that try each decision separately to this many decisions.
 const FEW: usize = 60;
 
 impl Shrinker {
-    /// What is violated after the faults may be so without their end, too.
+    /// For a violation after the faults: tries to remove the heal, or else to shorten the later phases.
     pub(super) fn without_heal(&mut self) {
         if self.stage > Stage::Faults {
             let time = self.violation.time;
@@ -30,7 +30,7 @@ impl Shrinker {
         }
     }
 
-    /// What makes a run longer to simulate, and seldom matters.
+    /// Turns off features that slow the simulation down and seldom matter.
     pub(super) fn cheaper(&mut self) {
         self.change(|run| run.setup.neighbour = false);
         self.change(|run| run.setup.seeds = 0);
@@ -60,7 +60,7 @@ impl Shrinker {
         }
     }
 
-    /// Without the nodes of which nothing is said: all of them, or else the last ones.
+    /// Removes the nodes that no decision mentions: all of them, or else only the highest-numbered ones.
     pub(super) fn fewer_nodes(&mut self) {
         let named: BTreeSet<HostId> = self.best.decisions.iter().flat_map(|decision| decision.act.hosts()).collect();
         if named.is_empty() || named.len() == self.best.setup.nodes || self.change(pieces::close_ranks) {
@@ -76,7 +76,7 @@ impl Shrinker {
         });
     }
 
-    /// A quorum of many nodes needs many of them, so none can be left out alone. Tries each three under a quorum of two.
+    /// Tries each set of three nodes under a quorum of two. A large quorum prevents removing nodes one by one.
     pub(super) fn smaller_quorum(&mut self) {
         let (nodes, mut hub) = (self.best.setup.nodes, HubConfig::new(hub_id()));
         let rule = self.best.setup.hub.get("partition").filter(|_| nodes > 3 && self.best.len() <= FEW);
@@ -107,7 +107,8 @@ impl Shrinker {
         }
     }
 
-    /// A quirk of a child's third stop needs two stops before it. Tries it at the first, without the earlier requests.
+    /// Tries to move each quirk to its first occasion and drop earlier requests. Otherwise a quirk of a child's third
+    /// stop keeps two stops before it in the run.
     pub(super) fn earlier_quirks(&mut self) {
         for quirk in 0..self.best.quirks.len().min(FEW) {
             for from in (1..self.best.decisions.len().min(FEW)).rev() {
@@ -125,7 +126,7 @@ impl Shrinker {
         }
     }
 
-    /// Whatever callers ask for they ask one and the same host.
+    /// Tries to send all requests about children to the same host.
     pub(super) fn at_one_host(&mut self) {
         let asked = self.best.decisions.iter().filter(|decision| !pieces::children(&decision.act).is_empty());
         let asked: BTreeSet<HostId> = asked.filter_map(|decision| decision.act.hosts().first().copied()).collect();
@@ -135,7 +136,7 @@ impl Shrinker {
         }
     }
 
-    /// Two pauses, starts or stops of one host become one.
+    /// Tries to merge two pauses, starts or stops on the same host.
     pub(super) fn joined(&mut self) {
         let mut at = 0;
         while at < self.best.decisions.len() && self.best.decisions.len() <= FEW && !self.is_spent() {
@@ -155,7 +156,7 @@ impl Shrinker {
         }
     }
 
-    /// No wait between two decisions is longer than so much.
+    /// Tries to cap all waits between decisions at once, smallest cap first.
     pub(super) fn sooner_in_all(&mut self) {
         for most in [1_000, 100_000, 1_000_000, 3_000_000] {
             let sooner = |run: &mut Decisions| {
@@ -173,7 +174,7 @@ impl Shrinker {
         }
     }
 
-    /// Waits between two decisions are made shorter, and times round.
+    /// Tries to shorten each wait between two decisions, to a whole number of milliseconds.
     pub(super) fn sooner(&mut self) {
         for at in 0..self.best.decisions.len().min(FEW) {
             let Some(decision) = self.best.decisions.get(at) else { return };
@@ -193,7 +194,7 @@ impl Shrinker {
     }
 }
 
-/// The faults end when they are said to, or so much sooner.
+/// Moves the end of the faults to the heal decision or, without one, `by` microseconds earlier.
 fn end_sooner(run: &mut Decisions, by: u64) {
     let heal = run.decisions.iter().find(|decision| pieces::is_heal(&decision.act));
     run.setup.faults_until = heal.map_or(run.setup.faults_until.saturating_sub(by), |heal| heal.at);

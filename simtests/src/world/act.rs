@@ -1,4 +1,4 @@
-//! One thing that is done to a simulated cluster from outside, and how it is done.
+//! External actions on a simulated cluster (faults and requests), and their execution.
 
 use std::time::Duration;
 
@@ -17,30 +17,30 @@ use crate::base::{HostId, host_name};
 use crate::oracles::ledger;
 use crate::oracles::seen::Seen;
 
-/// What it counts as where two nodes stay cut off from each other.
+/// The name of the counter for cuts that are made after the faults and never heal.
 pub(crate) const PARTED_FOR_GOOD: &str = "parted_for_good";
 
-/// What operators say that a node has.
+/// The labels that operators can give a node.
 const LABELS: [&str; 2] = ["fast", "near"];
 
-/// One thing that is done at a certain time. Spans are in microseconds, hosts are written as `n1`, children as `c0`.
+/// An action and its time. Durations are in microseconds, hosts are written as `n1`, children as `c0`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decision {
-    /// When, in simulated microseconds.
+    /// The time of the action, in simulated microseconds.
     pub at: u64,
-    /// Decisions with the same number belong to one fault, and are left out together first.
+    /// Decisions with the same number belong to one fault. The shrinker first tries to remove them together.
     pub fault: u32,
-    /// What.
+    /// The action.
     #[serde(flatten)]
     pub act: Act,
 }
 
-/// What is done.
+/// A fault, or a request by a caller or an operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "act", rename_all = "snake_case")]
 #[expect(missing_docs, reason = "the names of the fields say it all, and one variant a line is easier to read")]
 pub enum Act {
-    /// The process of a host starts in a new life, with a boot below the last one if `lower`.
+    /// A host starts a new incarnation. If `lower`, its boot number is below the previous one.
     Boot {
         #[serde(with = "host_name")]
         host: HostId,
@@ -52,47 +52,48 @@ pub enum Act {
         host: HostId,
         silent: bool,
     },
-    /// The process of a host ends and starts again at once, in a new life and with other settings of the hub.
+    /// A host crashes and restarts at once with different hub settings.
     Skew {
         #[serde(with = "host_name")]
         host: HostId,
     },
-    /// The process of a host ends and starts again at once, with types that cannot read the arguments of some children.
+    /// A host crashes and restarts at once with child types that cannot read some children's arguments.
     Retype {
         #[serde(with = "host_name")]
         host: HostId,
     },
-    /// A host speaks an encoding so much newer than the first one: its process starts anew, if it spoke another one or is down.
+    /// A host switches to the encoding at this offset from the initial one. It restarts if that is a change or if it is
+    /// down.
     Upgrade {
         #[serde(with = "host_name")]
         host: HostId,
         encoding: i8,
     },
-    /// An operator restarts hosts one after the other, the next one as soon as the one before is ready. They come back with another
-    /// setting of those in which nodes may differ, if one is given.
+    /// An operator restarts hosts in order, each as soon as the previous one is ready. If `setting` is given, they come
+    /// back with that per-node setting changed.
     RollOut {
         #[serde(with = "host_name::list")]
         order: Vec<HostId>,
         deadline: u64,
         setting: Option<u8>,
     },
-    /// From its next start on, a host has this value of a setting.
+    /// Configures a host with this value of a setting from its next start on.
     Wish {
         #[serde(with = "host_name")]
         host: HostId,
         field: String,
         value: String,
     },
-    /// An operator changes a shared setting for all, through a host.
+    /// An operator changes a shared setting for the whole cluster, through `host`.
     Set {
         #[serde(with = "host_name")]
         host: HostId,
         field: String,
         value: String,
     },
-    /// All processes end, and the next ones have other settings of the hub.
+    /// All processes end. Later incarnations use different hub settings.
     Reconfigure,
-    /// A host saves what is declared, as it knows it.
+    /// A host saves its declared children to disk.
     Save {
         #[serde(with = "host_name")]
         host: HostId,
@@ -108,21 +109,21 @@ pub enum Act {
         host: HostId,
         span: u64,
     },
-    /// One fault more holds the frames of a direction.
+    /// Cuts one direction between two hosts: its frames are held back. Cuts are counted and may overlap.
     Cut {
         #[serde(with = "host_name")]
         from: HostId,
         #[serde(with = "host_name")]
         to: HostId,
     },
-    /// One fault less does.
+    /// Ends one [`Act::Cut`] of this direction.
     Uncut {
         #[serde(with = "host_name")]
         from: HostId,
         #[serde(with = "host_name")]
         to: HostId,
     },
-    /// Frames of a direction take so many times as long.
+    /// Multiplies the delay of one direction by `factor`.
     SlowLink {
         #[serde(with = "host_name")]
         from: HostId,
@@ -130,7 +131,7 @@ pub enum Act {
         to: HostId,
         factor: u64,
     },
-    /// A host is busy for so long with each input.
+    /// A host takes `service` microseconds to handle each input.
     SlowNode {
         #[serde(with = "host_name")]
         host: HostId,
@@ -158,7 +159,7 @@ pub enum Act {
         deadline: u64,
         hub_only: bool,
     },
-    /// All faults end. The core is whole and connected from now on; of the others some die, some are cut off for good.
+    /// All faults end. The `core` hosts are up and connected from now on; the others are dead or cut off permanently.
     Heal {
         #[serde(with = "host_name::list")]
         core: Vec<HostId>,
@@ -167,7 +168,7 @@ pub enum Act {
         #[serde(with = "host_name::list")]
         silenced: Vec<HostId>,
     },
-    /// An operator says how large the cluster is.
+    /// An operator resets the cluster size.
     ResetSize {
         #[serde(with = "host_name")]
         host: HostId,
@@ -182,7 +183,7 @@ pub enum Act {
         timeout: u64,
         check_existing: bool,
         rollback: bool,
-        /// How many nodes each child is mapped to; 0 where callers map none.
+        /// How many nodes the caller maps each child to; 0 for no mapping.
         mapped: usize,
     },
     /// A caller stops children.
@@ -208,7 +209,7 @@ pub enum Act {
         child: usize,
         operation: u64,
     },
-    /// An operator gives a child to a node.
+    /// An operator moves a child to a node.
     Migrate {
         #[serde(with = "host_name")]
         host: HostId,
@@ -217,37 +218,37 @@ pub enum Act {
         to: HostId,
         timeout: u64,
     },
-    /// An operator empties a node.
+    /// An operator drains a node.
     Drain {
         #[serde(with = "host_name")]
         host: HostId,
         deadline: u64,
     },
-    /// An operator changes a node's share.
+    /// An operator changes a node's weight.
     Weight {
         #[serde(with = "host_name")]
         host: HostId,
         weight: u32,
     },
-    /// An operator says that a node has the first few of the labels that there are.
+    /// An operator gives a node the first `labels` of the simulator's labels.
     Labels {
         #[serde(with = "host_name")]
         host: HostId,
         labels: usize,
     },
-    /// An operator does or asks something without further details.
+    /// An operator issues a command that has no arguments.
     Operate {
         #[serde(with = "host_name")]
         host: HostId,
         what: Operation,
     },
-    /// An operator asks why a child is where it is.
+    /// An operator asks for an explanation of a child's placement.
     Explain {
         #[serde(with = "host_name")]
         host: HostId,
         child: usize,
     },
-    /// An operator asks what it would mean if a node left.
+    /// An operator asks which children would move if a node left.
     Plan {
         #[serde(with = "host_name")]
         host: HostId,
@@ -256,32 +257,32 @@ pub enum Act {
     },
 }
 
-/// What an operator does to a node or a hub.
+/// An operator's command without arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Operation {
-    /// The node is given nothing new.
+    /// Stops placing new children on the node.
     Cordon,
-    /// Undoes that.
+    /// Undoes a cordon.
     Uncordon,
     /// Undoes a drain.
     Undrain,
-    /// Copies stay where they are.
+    /// Pauses rebalancing: copies stay where they are.
     Pause,
-    /// Undoes that.
+    /// Resumes rebalancing.
     Resume,
 }
 
-/// A child in a start.
+/// A child in a start request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Declared {
-    /// Its number.
+    /// The child's number: 0 is `c0`.
     pub child: usize,
-    /// The number of this start of it, never used twice.
+    /// A number that identifies this start of the child. Never reused.
     pub version: u64,
-    /// When it is restarted.
+    /// The child's restart rule.
     pub restart: Restarts,
-    /// Whether it has metadata.
+    /// Whether the child's spec has metadata.
     pub tagged: bool,
 }
 
@@ -313,8 +314,8 @@ fn payload(operation: u64) -> bytes::Bytes {
     bytes::Bytes::copy_from_slice(&operation.to_le_bytes())
 }
 
-/// The nodes that callers map a child to. All callers of a child name the same, or else two starts at once would be of
-/// one child in two places, which no strategy undoes before they know of each other.
+/// The nodes that callers map each child to. All callers use the same nodes for a child. Otherwise two concurrent
+/// starts would place it twice, which no strategy can resolve before the nodes learn of each other's start.
 fn mapping(world: &World, children: &[Declared], copies: usize) -> Option<ChildMapping> {
     let nodes = world.config.nodes.len();
     let place = |id: &ChildId| usize::try_from(stable_hash(id.as_str().as_bytes()) >> 32).unwrap_or(0);
@@ -324,7 +325,7 @@ fn mapping(world: &World, children: &[Declared], copies: usize) -> Option<ChildM
 }
 
 impl Act {
-    /// Does it.
+    /// Applies the action to `world`.
     pub(crate) fn carry_out(&self, world: &mut World) {
         if matches!(self, Act::Pause { .. } | Act::SlowNode { .. }) {
             world.note_stall();
@@ -357,7 +358,7 @@ impl Act {
                 }
             }
             Act::Pause { host, span } => world.pause(host, world.now + span),
-            // Once the faults have ended there must be somebody who passes on what the two say.
+            // After the faults, a cut needs a third node that can relay between the two.
             Act::Cut { .. } if world.healed && world.watch.truth.core.len() < 3 => {}
             Act::Cut { from, to } => {
                 if world.healed {
@@ -386,7 +387,7 @@ impl Act {
         }
     }
 
-    /// A caller or an operator asks a node for something, if it is up.
+    /// Sends this action's request to its node, if that node is up.
     fn ask(&self, world: &mut World) {
         let Some((host, request)) = self.request(world) else { return };
         if !world.is_up(host) {
@@ -475,7 +476,7 @@ fn boot(world: &mut World, host: HostId, lower: bool) {
     world.boot(host, lower);
 }
 
-/// Ends all faults. The core is whole and connected from now on; the others stay dead or cut off for good.
+/// Ends all faults. The `core` hosts are up and connected from now on; the others stay dead or cut off.
 fn heal(world: &mut World, core: &[HostId], crashed: &[HostId], silenced: &[HostId]) {
     world.healed = true;
     world.rollout = None;
@@ -506,7 +507,7 @@ fn heal(world: &mut World, core: &[HostId], crashed: &[HostId], silenced: &[Host
             world.boot(host, false);
         }
     }
-    // The oracles judge by one set of settings in the end.
+    // The final checks need a single set of settings, so crash the hosts outside the core.
     if world.settings_differ() {
         (0..hosts).filter(|host| !core.contains(host)).for_each(|host| world.crash(host, false));
     }

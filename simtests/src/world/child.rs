@@ -15,45 +15,45 @@ use crate::base::HostId;
 use crate::base::names::{child_id, hub_id};
 use crate::oracles::seen::Seen;
 
-/// How often a child does what it does by nature: end soon after it has come up, or take long over its state. In millionths.
+/// The fault rate of children that are chronically failing or slow, in millionths.
 pub(super) const NEARLY_ALWAYS: u32 = 800_000;
 
-/// What goes wrong with children, in millionths of the cases.
+/// The rates of child faults, in millionths.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ChildFaults {
     pub(crate) start_fails: u32,
     pub(crate) start_slow: u32,
-    /// A child that takes seconds to start, as far as the faults last.
+    /// A child takes seconds to start. The hang ends when the faults do.
     pub(crate) start_hangs: u32,
     pub(crate) ends_in_error: u32,
-    /// How many children do that nearly always, soon after each start.
+    /// The share of children that nearly always fail soon after each start.
     pub(crate) sick: u32,
     pub(crate) ends_content: u32,
     pub(crate) hangs_on_stop: u32,
     pub(crate) call_fails: u32,
-    /// The user of each node has alter handlers, and this is how often one changes something.
+    /// An alter handler changes the spec.
     pub(crate) altered: u32,
-    /// How often what it gives back is no recipe of that child.
+    /// An alter handler that changes the spec returns one with another child's id.
     pub(crate) altered_badly: u32,
-    /// How often such a handler does not come to an end.
+    /// An alter handler never returns.
     pub(crate) alter_lost: u32,
-    /// A copy that is asked for its state refuses, never answers, takes long, or gives a large one.
+    /// A copy refuses to snapshot its state. The next three: it never answers, is slow, or returns a large state.
     pub(crate) state_refused: u32,
     pub(crate) state_hangs: u32,
     pub(crate) state_slow: u32,
     pub(crate) state_big: u32,
-    /// How many children nearly always take long over their states.
+    /// The share of children that are nearly always slow to snapshot or adopt a state.
     pub(crate) slow_states: u32,
-    /// A copy that was asked and told to go on gives what it had prepared all the same.
+    /// A copy delivers its snapshot although it has been resumed in the meantime.
     pub(crate) state_stale: u32,
-    /// A copy that is given a state refuses it, or never answers.
+    /// A copy refuses a state that is handed over. `take_hangs`: it never answers.
     pub(crate) take_refused: u32,
     pub(crate) take_hangs: u32,
-    /// It takes long.
+    /// A copy is slow to adopt a state.
     pub(crate) take_slow: u32,
-    /// How often a handler of a hook asks for something in the very event.
+    /// A hook handler sends a request while it handles the event.
     pub(crate) hook_asks: u32,
-    /// How often what an instance says waits in its driver, and all that others say there behind it.
+    /// The driver delays an instance's event, and all later child events on that host.
     pub(crate) told_late: u32,
 }
 
@@ -82,7 +82,7 @@ impl World {
         self.queue.push(self.now + takes, Event::Child { host, life, sequence, step });
     }
 
-    /// Children that hang as they start come up, or fail.
+    /// Lets the children that hang in their start come up, or fail if `starts_fail` is set.
     pub(crate) fn end_hangs(&mut self, host: HostId) {
         let fails = self.hosts[host].starts_fail;
         let Some(life) = &self.hosts[host].life else { return };
@@ -93,7 +93,7 @@ impl World {
         }
     }
 
-    /// The user's alter handlers are asked what an instance is to be started with.
+    /// Simulates the user's alter handlers, which may change the spec before an instance starts.
     pub(crate) fn alter_child(&mut self, host: HostId, life: u32, sequence: u64, spec: Arc<ChildSpec>) {
         let mut roll = self.dice.roll(Occasion::Alter, host, spec.id.as_str());
         if self.dice.is_odd(&roll, Oddity::AlterHangs, self.child_faults.alter_lost) {
@@ -129,7 +129,7 @@ impl World {
             Stage::Starting if gives_up => (ChildStep::Fail, takes.min(deadline)),
             Stage::Starting => {
                 running.doomed = true;
-                // As a driver does with one that is still not up by then.
+                // Like the real driver, kill an instance that is still starting at the deadline.
                 let killed = Event::Child { host, life, sequence, step: ChildStep::Killed };
                 return self.queue.push(self.now + deadline, killed);
             }
@@ -145,9 +145,9 @@ impl World {
 
     pub(crate) fn child_step(&mut self, host: HostId, life: u32, sequence: u64, step: ChildStep) {
         let Some(this) = self.hosts[host].life.as_mut().filter(|this| this.number == life) else { return };
-        // A paused host runs its children no more than its node.
+        // A pause stops the host's children as well as its node.
         if self.watch.truth.hosts[host].stalled {
-            // Looked at now and then: a pause may be cut short.
+            // Check again within 10 ms, because the pause may end early.
             let until = self.hosts[host].busy_until.clamp(self.now + 1, self.now + 10_000);
             return self.queue.push(until, Event::Child { host, life, sequence, step });
         }
@@ -174,7 +174,7 @@ impl World {
             }
             (ChildStep::Stopped, Stage::Stopping) => self.child_exits(host, sequence, ExitReason::Shutdown),
             (ChildStep::Killed, Stage::Stopping) => self.child_exits(host, sequence, ExitReason::Killed),
-            // A child that was to fail some day does not once the faults are over.
+            // A scheduled exit is skipped once the faults are over.
             (ChildStep::Done, Stage::Up) if !self.healed => {
                 self.count("child_ends_content");
                 self.child_exits(host, sequence, ExitReason::Normal);
@@ -214,7 +214,7 @@ impl World {
         self.say(host, Arrival::Child { hub, sequence, event: ChildEvent::Started });
     }
 
-    /// One more occasion of an instance.
+    /// Rolls the dice for an instance's next `occasion`. `None` if the instance does not exist.
     pub(crate) fn roll(&mut self, occasion: Occasion, host: HostId, sequence: u64) -> Option<Roll> {
         let running = self.hosts[host].life.as_ref()?.instances.get(&sequence)?;
         Some(self.dice.roll(occasion, host, running.id.as_str()))
@@ -231,7 +231,7 @@ impl World {
         self.say(host, Arrival::Child { hub: running.hub, sequence, event });
     }
 
-    /// An instance of a child ends in error by itself, as if it had failed just now. False if none is up there.
+    /// Makes an instance exit with an error now. Returns false if it is not up.
     pub(crate) fn fail_child(&mut self, host: HostId, sequence: u64) -> bool {
         let Some(this) = &self.hosts[host].life else { return false };
         if this.instances.get(&sequence).is_none_or(|running| running.stage != Stage::Up) {

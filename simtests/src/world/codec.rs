@@ -1,15 +1,15 @@
-//! Messages through their bytes and back.
+//! Encodes messages and decodes them again.
 
 use process_hub_core::internals::{Message, decode, encode};
 
-/// What `message` is after it was encoded and decoded.
+/// Encodes `message` and decodes the result.
 pub(crate) fn round_trip(message: &Message) -> Result<Message, String> {
     let mut bytes = Vec::new();
     encode(message, &mut bytes).map_err(|error| error.to_string())?;
     decode(&bytes).map_err(|error| error.to_string())
 }
 
-/// What comes of reading `message` after its bytes were changed.
+/// Encodes `message`, applies `change` to the bytes, and decodes the result.
 pub(crate) fn changed(message: &Message, change: impl FnOnce(&mut Vec<u8>)) -> Result<Message, String> {
     let mut bytes = Vec::new();
     encode(message, &mut bytes).map_err(|error| error.to_string())?;

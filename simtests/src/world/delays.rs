@@ -1,5 +1,5 @@
-//! Drivers that are slow to say what they have to: one frame after the other, acknowledgements long after their time, and what
-//! became of children when their node has decided something else.
+//! Delays in the driver: frames that are spaced apart, very late acknowledgements, and child events that reach the node
+//! after it has made another decision.
 
 use process_hub_core::internals::{HandoverStep, HubMessage, Message};
 
@@ -11,9 +11,10 @@ use super::net::Letter;
 use crate::base::HostId;
 use crate::base::names::node_name;
 
-/// The longest that an acknowledgement waits, in microseconds: longer than what it is about is kept.
+/// The longest delay of an acknowledgement, in microseconds. It exceeds the time for which the peer keeps the matching
+/// state.
 const LONGEST: u64 = 20_000_000;
-/// The longest that what an instance says waits in its driver, in microseconds.
+/// The longest delay of a child event in the driver, in microseconds.
 const LATE: u64 = 300_000;
 
 fn acknowledges(body: &HubMessage) -> bool {
@@ -25,8 +26,8 @@ fn acknowledges(body: &HubMessage) -> bool {
 }
 
 impl World {
-    /// Whether a message is an acknowledgement that will come much later. It comes as one that was passed on: what else is
-    /// said meanwhile overtakes it.
+    /// Occasionally delays an acknowledgement, and returns true if so. It then arrives as a relayed message, so later
+    /// messages overtake it.
     pub(super) fn is_acknowledged_late(&mut self, host: HostId, peer: HostId, letter: &Letter) -> bool {
         let Message::Hub { hub, body } = &letter.message else { return false };
         if self.healed || !acknowledges(body) {
@@ -45,7 +46,7 @@ impl World {
         true
     }
 
-    /// What an instance says to its node: it comes in its turn, and now and then all of it comes late.
+    /// Delivers a child event to its node. Events keep their order, so a delayed one also holds back those behind it.
     pub(super) fn say(&mut self, host: HostId, said: Arrival) {
         let rate = if self.healed { 0 } else { self.child_faults.told_late };
         let odd =
@@ -71,7 +72,7 @@ impl World {
         }
     }
 
-    /// Where frames come one by one, the longest that one waits for those before it: no longer than a frame may take.
+    /// The latest arrival time that spacing frames `apart` may cause, so that they stay within the delay bound.
     pub(super) fn latest(&self) -> u64 {
         if self.apart == 0 { 0 } else { self.now + self.config.bounds.delay / 2 }
     }

@@ -1,5 +1,5 @@
-//! What the network and the children do out of the ordinary: each time is decided by a key of its own, so that one thing
-//! less does not change the others, and is noted, so that it can be repeated from the notes or left out.
+//! Random faults of the network and the children. Each draw has a separate key, so removing one fault does not change
+//! the others. Faults are recorded, so a run can be replayed with all or some of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use smol_str::SmolStr;
 use crate::base::HostId;
 use crate::base::random::{Purpose, Random};
 
-/// Something out of the ordinary.
+/// A type of random fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Oddity {
@@ -45,7 +45,7 @@ pub(crate) enum Oddity {
     SaveFails,
 }
 
-/// An occasion for something out of the ordinary; each is counted by itself.
+/// A point at which a random fault can occur. Each type is counted separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Occasion {
     Start,
@@ -72,19 +72,19 @@ pub(crate) enum Occasion {
     Part,
 }
 
-/// One time that something was out of the ordinary.
+/// One recorded occurrence of a random fault.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Quirk {
     pub(crate) what: Oddity,
-    /// Where: a host, from 0.
+    /// The index of the host where the fault occurred.
     pub(crate) host: HostId,
-    /// Of which child or host.
+    /// The name of the child or peer concerned.
     pub(crate) of: SmolStr,
-    /// At the how-manieth occasion there, from 0.
+    /// The index of the occasion for this host and name, from 0.
     pub(crate) nth: u32,
 }
 
-/// One occasion, with random numbers of its own.
+/// One occasion for a fault, with a separate random stream.
 #[derive(Clone, Debug)]
 pub(crate) struct Roll {
     host: HostId,
@@ -95,13 +95,13 @@ pub(crate) struct Roll {
 }
 
 impl Roll {
-    /// How long something takes, in microseconds.
+    /// A random duration from `low` to `high`, in microseconds. Always `low` if `least` is set.
     pub(crate) fn span(&mut self, low: u64, high: u64) -> u64 {
         let span = self.random.log_between(low, high);
         if self.least { low } else { span }
     }
 
-    /// How many of so many, fewer than all of them.
+    /// A random number below `all`.
     pub(crate) fn some(&mut self, all: usize) -> usize {
         self.random.below(all)
     }
@@ -114,35 +114,35 @@ impl Roll {
 
 #[derive(Debug)]
 enum Source {
-    /// Drawn by their rates, and noted.
+    /// Faults are drawn at their rates and recorded.
     Drawn(Vec<Quirk>),
-    /// Those that were noted, and no others.
+    /// Only these recorded faults occur.
     Noted(BTreeSet<Quirk>),
 }
 
-/// Where all that is out of the ordinary comes from.
+/// The source of all random faults.
 #[derive(Debug)]
 pub(crate) struct Dice {
     seed: u64,
     source: Source,
     counts: BTreeMap<(Occasion, HostId, SmolStr), u32>,
-    /// Whether everything takes the least time that it may take.
+    /// Whether every random duration takes its minimum.
     least: bool,
 }
 
 impl Dice {
-    /// By the rates that each occasion names.
+    /// Dice that draw faults at the rates that callers pass.
     pub(crate) fn drawn(seed: u64) -> Self {
         Self { seed, source: Source::Drawn(Vec::new()), counts: BTreeMap::new(), least: false }
     }
 
-    /// From notes.
+    /// Dice that replay the recorded `quirks`.
     pub(crate) fn noted(seed: u64, quirks: &[Quirk], least: bool) -> Self {
         let source = Source::Noted(quirks.iter().cloned().collect());
         Self { seed, source, counts: BTreeMap::new(), least }
     }
 
-    /// What was out of the ordinary so far.
+    /// The faults recorded so far.
     pub(crate) fn notes(&self) -> Vec<Quirk> {
         match &self.source {
             Source::Drawn(noted) => noted.clone(),
@@ -150,7 +150,8 @@ impl Dice {
         }
     }
 
-    /// One more occasion of something that most runs never see: they do not even count it.
+    /// Rolls for a rare fault, and returns the roll if the fault occurs. Runs in which it cannot occur do not count the
+    /// occasion.
     pub(crate) fn roll_for(
         &mut self,
         what: Oddity,
@@ -167,7 +168,7 @@ impl Dice {
         self.is_odd(&roll, what, rate).then_some(roll)
     }
 
-    /// One more occasion.
+    /// Counts an occasion and returns its roll.
     pub(crate) fn roll(&mut self, occasion: Occasion, host: HostId, of: &str) -> Roll {
         let of = SmolStr::new(of);
         let count = self.counts.entry((occasion, host, of.clone())).or_default();
@@ -178,12 +179,12 @@ impl Dice {
         Roll { host, of, nth, random, least: self.least }
     }
 
-    /// Whether a child or host is one of the few that are out of the ordinary throughout: `rate` of a million are.
+    /// Whether a child or host is faulty throughout the run. `rate` in a million are.
     pub(crate) fn is_marked(&self, of: &str, rate: u32) -> bool {
         rate > 0 && Random::keyed(self.seed, Purpose::Quirks, [u64::MAX, stable_hash(of.as_bytes())]).chance(rate)
     }
 
-    /// Whether this time it is out of the ordinary: in `rate` of a million cases, or because it was noted so.
+    /// Whether the fault occurs on this roll: at `rate` in a million, or in a replay if it was recorded.
     pub(crate) fn is_odd(&mut self, roll: &Roll, what: Oddity, rate: u32) -> bool {
         let quirk = || Quirk { what, host: roll.host, of: roll.of.clone(), nth: roll.nth };
         match &mut self.source {

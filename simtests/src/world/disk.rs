@@ -1,4 +1,4 @@
-//! What hosts keep of what is declared while their processes do not run.
+//! Simulated disks, which keep the declared children across restarts.
 
 use std::collections::VecDeque;
 
@@ -12,30 +12,30 @@ use super::moment::Moment;
 use crate::base::HostId;
 use crate::oracles::seen::Seen;
 
-/// How long a part takes to be written, or all of it to be put in its place, in microseconds: a disk may be busy.
+/// The range of times to write one part or to commit the save, in microseconds. It allows for a busy disk.
 const WRITES: (u64, u64) = (1_000, 1_000_000);
 /// How long a part takes to be restored.
 const READS: (u64, u64) = (10, 5_000);
 
-/// What is written beside what was saved before, and takes its place once it is whole.
+/// A save in progress. It replaces the previous save only once it is complete.
 #[derive(Debug)]
 pub(crate) struct Unfinished {
     saving: Saving,
-    /// What is saved, by its print.
+    /// The fingerprint of the state being saved.
     print: u64,
     parts: Vec<SavedPart>,
 }
 
 impl World {
-    /// A host begins to save what is declared, as it knows it: where something has changed since this life has done so last, as a
-    /// driver does. Where disks take their time the node goes on meanwhile.
+    /// Starts to save a host's declared children if they have changed since this incarnation's last save, as the real
+    /// driver does. With slow disks the node keeps running during the save.
     pub(crate) fn save(&mut self, host: HostId) {
         if self.begin_saving(host) {
             self.write(host);
         }
     }
 
-    /// An orderly end: what was begun is finished, and what has changed since is saved, too.
+    /// On an orderly exit: finishes the save in progress, then saves any later changes.
     pub(super) fn save_last(&mut self, host: HostId) {
         while self.write_part(host) {}
         if self.begin_saving(host) {
@@ -43,7 +43,7 @@ impl World {
         }
     }
 
-    /// The process of a host is no more, and with it what it was about to write.
+    /// Discards the save in progress when a host's process ends.
     pub(super) fn cut_short(&mut self, host: HostId) {
         let Some(unfinished) = self.hosts[host].unfinished.take() else { return };
         let is_whole = unfinished.parts.last().is_some_and(SavedPart::is_last);
@@ -51,12 +51,12 @@ impl World {
     }
 
     fn begin_saving(&mut self, host: HostId) -> bool {
-        // One after the other, and nothing before all that was saved is restored.
+        // Only one save runs at a time, and none before the restore is complete.
         if self.restores(host) || self.hosts[host].unfinished.is_some() {
             self.count("saves_already");
             return false;
         }
-        // A disk that is full, or gives an error: what it had before is there still.
+        // A full or failing disk keeps the previous save.
         let rate = self.disk_fails / 4;
         if !self.healed && self.dice.roll_for(Oddity::SaveFails, rate, Occasion::Save, host, "").is_some() {
             self.count("save_failed");
@@ -74,7 +74,7 @@ impl World {
         true
     }
 
-    /// Writes one part, and the next ones by and by.
+    /// Writes the remaining parts. A slow disk writes one and schedules the next.
     fn write(&mut self, host: HostId) {
         while self.write_part(host) {
             if self.slow_disks {
@@ -99,10 +99,10 @@ impl World {
         self.write(host);
     }
 
-    /// Writes the next part of what is being saved, or puts all of it in its place after the last. Says whether there is more to do.
+    /// Writes the next part, or commits the save after the last one. Returns whether there is more to do.
     fn write_part(&mut self, host: HostId) -> bool {
         let Some(mut unfinished) = self.hosts[host].unfinished.take() else { return false };
-        // A hub that was left is not saved any more.
+        // Stop saving if the node has left the hub.
         let Some(hub) = self.hub(host) else { return false };
         if let Some(part) = hub.save_part(&mut unfinished.saving) {
             if !unfinished.parts.last().map_or(part.is_first(), |before| part.follows(before)) {
@@ -124,14 +124,14 @@ impl World {
         self.count("saved");
         self.tell(&Seen::Saved { host });
         if self.slow_disks && self.want_moments {
-            // It has parts from different times, which the next saving would hide.
+            // Invite a crash now: this save has parts from different times, and the next one would hide that.
             self.moments.push((host, Moment::Part));
         }
         false
     }
 
-    /// Hands a node what was saved, unless its disk has failed: then it begins with nothing. Where disks take their time, what is due and
-    /// what is urgent comes between two parts, as a driver has it.
+    /// Restores a node from its disk. If the disk has failed, the node starts empty. With slow disks, timers and urgent
+    /// messages are handled between parts, as in the real driver.
     pub(super) fn restore(&mut self, host: HostId) {
         if self.has_failed(host) {
             (self.hosts[host].disk, self.hosts[host].saved) = (Vec::new(), None);
@@ -153,7 +153,7 @@ impl World {
             let (hub, is_last) = (self.hub_id().clone(), part.is_last());
             let request = Request::Restore { hub, part };
             self.count("restored");
-            // Whoever ends in order has had the time to restore all of it.
+            // Only slow, lagging disks restore gradually. An orderly exit assumes a complete restore.
             if !self.slow_disks || !self.disks_lag {
                 self.request(host, request);
                 continue;
@@ -181,13 +181,13 @@ impl World {
         self.restore_part(host);
     }
 
-    /// Whether a host is yet to restore some of what was saved.
+    /// Whether a host still has parts to restore.
     pub(super) fn restores(&self, host: HostId) -> bool {
         self.hosts[host].life.as_ref().is_some_and(|life| !life.to_restore.is_empty())
     }
 
-    /// Whether what was saved is gone, cut short or changed. A checksum tells that to the driver; whoever reads it all the same is
-    /// to get words, or something, and no more.
+    /// Draws whether the saved data is lost, truncated or corrupted. A real driver detects that by checksum. Decoding
+    /// the damaged bytes anyway must give a value or a non-empty error, and never panic.
     fn has_failed(&mut self, host: HostId) -> bool {
         let parts = self.hosts[host].disk.len();
         if self.healed || parts == 0 {

@@ -1,4 +1,4 @@
-//! The simulated driver: carries out a node's effects, and hands it what comes in.
+//! The simulated driver: carries out a node's effects and feeds it inputs.
 
 use process_hub_core::driver::{Effect, Input, LinkEvent, Packet, Reply};
 use process_hub_core::id::{ChildId, HubId, Member};
@@ -13,7 +13,7 @@ use crate::base::HostId;
 use crate::base::random::{Purpose, Random};
 
 impl World {
-    /// Carries out one effect of a step that is under way.
+    /// Carries out one effect of the current step.
     pub(crate) fn carry(&mut self, host: HostId, life: u32, effect: Effect, changed: &mut Vec<ChildId>) {
         if self.want_moments {
             self.note_moment(host, &effect);
@@ -27,7 +27,7 @@ impl World {
             }
             Effect::Alter { pid, spec, .. } => self.alter_child(host, life, pid.sequence, spec),
             Effect::Stop { sequence, deadline, .. } => self.stop_child(host, life, sequence, deadline),
-            // A role is the child's own affair; the oracles see that it was told.
+            // Simulated children ignore roles. The oracles see the effect itself.
             Effect::SetRole { .. } => {}
             Effect::TakeState { sequence, attempt, .. } => self.take_state(host, life, sequence, attempt),
             Effect::GiveState { sequence, state, why, .. } => self.give_state(host, life, sequence, state, &why),
@@ -46,14 +46,14 @@ impl World {
                 self.check_spec(host, &id);
                 changed.push(id);
             }
-            // The host ends with the answer that follows.
+            // Nothing to do: after `HubClosed`, the reply that follows ends the process.
             Effect::ViewChanged { .. } | Effect::HubClosed { .. } => {}
             Effect::SampleLoad { hub } => self.sample_load(host, hub),
             other => panic!("the simulator does not know the effect {other:?}"),
         }
     }
 
-    /// Nodes are of different sizes and more or less busy: a quarter does not even answer.
+    /// Answers a load request with a random sample. A quarter of the requests get no answer.
     fn sample_load(&mut self, host: HostId, hub: HubId) {
         let mut random = Random::keyed(self.config.seed, Purpose::Load, [self.now, host as u64]);
         if random.chance(250_000) {
@@ -78,7 +78,7 @@ impl World {
         }
     }
 
-    /// Something for the driver of a host that it finds once the step under way is over.
+    /// Queues an arrival that the host handles after the current step.
     pub(crate) fn defer(&mut self, host: HostId, arrival: Arrival) {
         self.hosts[host].inbox.push_back(arrival);
         let at = self.hosts[host].busy_until.max(self.now);
@@ -108,19 +108,19 @@ impl World {
         }
     }
 
-    /// A message will not arrive.
+    /// Records a lost message in the history, if one is kept.
     pub(crate) fn lose(&mut self, number: u64, why: &str) {
         if let Some(history) = &mut self.history {
             history.lost(self.now, number, why);
         }
     }
 
-    /// A node is handed a message that was sent to it.
+    /// Delivers a message to a node.
     fn hand_over(&mut self, host: HostId, from: Member, letter: Letter) {
         if !self.reads(host, &letter) {
             return self.lose(letter.number, "it was in another encoding");
         }
-        // That may be a step of its own.
+        // This may run an extra step, so it comes before the history records the arrival.
         self.misdeliver(host, &from, &letter.message);
         if let Some(history) = &mut self.history {
             history.arriving(letter.number);
@@ -129,7 +129,7 @@ impl World {
         self.step(host, Input::Message { from, message: Packet(letter.message) });
     }
 
-    /// A share of the runs sends every message through its bytes.
+    /// Encodes and decodes a message, in runs that have `codec` enabled.
     fn code(&mut self, message: Message) -> Option<Message> {
         if !self.net_faults.codec {
             return Some(message);
@@ -149,7 +149,7 @@ impl World {
         }
     }
 
-    /// Hands an arrival to the node of a host, if it still means anything.
+    /// Passes an arrival to the host's node, unless it is stale.
     pub(crate) fn take(&mut self, host: HostId, arrival: Arrival) {
         match arrival {
             Arrival::Frame { link, dir, letter } => {
@@ -163,7 +163,7 @@ impl World {
             Arrival::Fin { link, dir } => self.end_of_link(host, link, dir),
             Arrival::DialFailed { dial, reason } => self.dial_failed(host, dial, reason),
             Arrival::Late { from, letter } => {
-                // It comes on whatever link there is to the relay by now.
+                // A late message arrives on the current link to the relay.
                 let Some(link) = self.net.slot(host, from) else { return };
                 let Some(member) = self.net.links.get(&link).map(|link| {
                     let dir = usize::from(link.ends[0].host != from);
@@ -191,7 +191,7 @@ impl World {
         }
     }
 
-    /// Who is at the sending end of a direction, if `host` holds that link open at the other end.
+    /// The member at the sending end of a direction, if `host` holds that link open at the other end.
     fn peer_of(&self, host: HostId, link: u32, dir: usize) -> Option<Member> {
         let ends = &self.net.links.get(&link)?.ends;
         let held = self.net.slot(host, ends[dir].host) == Some(link);
@@ -205,7 +205,7 @@ impl World {
             }
             other => matches!(other, Effect::Serve { .. }),
         };
-        // Each of the three steps of a move is to be hit as often.
+        // Aim at a third of the receipts, so that faults hit each of a move's three steps equally often.
         if is_receipt && self.inputs.is_multiple_of(3) {
             self.moments.push((host, Moment::Receipt));
         }

@@ -1,5 +1,5 @@
-//! Hosts whose encodings are too far apart, as when an upgrade skips a version: the handshake keeps them apart, and what
-//! reaches one of them all the same is refused by the decoder.
+//! Hosts with incompatible encodings, as when an upgrade skips a version. The handshake keeps them apart, and the
+//! decoder rejects any message that arrives anyway.
 
 use process_hub_core::wire::ENCODING;
 
@@ -9,7 +9,7 @@ use crate::base::HostId;
 use crate::oracles::seen::Seen;
 
 impl World {
-    /// From its next life on a host speaks this encoding. Whoever runs there and speaks another one ends.
+    /// Sets a host's encoding. If that is a change, its running process crashes.
     pub(crate) fn speak(&mut self, host: HostId, encoding: i8) {
         if self.hosts[host].encoding != encoding {
             self.crash(host, false);
@@ -18,14 +18,14 @@ impl World {
         }
     }
 
-    /// What most hosts speak, and all do once the faults are over.
+    /// The encoding of most hosts. All hosts use it once the faults are over.
     pub(crate) fn common_encoding(&self) -> i8 {
         let speakers = |encoding| self.hosts.iter().filter(|host| host.encoding == encoding).count();
         let encodings = self.hosts.iter().map(|host| host.encoding);
         encodings.max_by_key(|encoding| (speakers(*encoding), *encoding)).unwrap_or_default()
     }
 
-    /// Whether a host starts anew when the faults end: its hub has other settings or types, or it speaks what most do not.
+    /// Whether a host restarts when the faults end, because its settings, release, child types or encoding differ.
     pub(crate) fn is_odd(&self, host: HostId) -> bool {
         self.hosts[host].skewed
             || self.is_held_back(host)
@@ -33,14 +33,14 @@ impl World {
             || self.hosts[host].encoding != self.common_encoding()
     }
 
-    /// Whether a host speaks the encoding that a message was written in. If not, its decoder has to refuse it.
+    /// Whether a host uses the message's encoding. If not, checks that its decoder rejects the message.
     pub(super) fn reads(&mut self, host: HostId, letter: &Letter) -> bool {
         let newer = letter.encoding.wrapping_sub(self.hosts[host].encoding);
         if newer == 0 {
             return true;
         }
         self.count("frame_of_other_encoding");
-        // Neighbouring protocol versions read each other, so each step is two of them.
+        // Adjacent protocol versions are compatible, so each encoding step is two versions.
         let first = ENCODING.wrapping_add_signed(newer.saturating_mul(2));
         if super::codec::changed(&letter.message, |bytes| bytes[0] = first).is_ok() {
             let text = format!("n{} takes a message in another encoding for one in its own", host + 1);

@@ -1,4 +1,4 @@
-//! The queue of what is to happen, in the order of (time, sequence).
+//! The event queue, ordered by time and then by insertion.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -7,59 +7,59 @@ use process_hub_core::Lane;
 
 use crate::base::HostId;
 
-/// One thing that is to happen in the simulated world. Small and `Copy`: what it carries waits elsewhere.
+/// A scheduled event. It is small and `Copy`, because payloads are stored elsewhere.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
-    /// The timer of a node, if it still wants it.
+    /// A node's timer fires, unless it has been rescheduled.
     Tick { host: HostId },
-    /// A host that was busy or stopped looks at its inbox.
+    /// A host that was busy or paused processes its inbox.
     Wake { host: HostId },
-    /// The first frame of a queue is at the other end.
+    /// The first frame of a lane reaches the other end.
     Frame { link: u32, dir: usize, lane: Lane },
-    /// The news that an end was closed is at the other end.
+    /// The close of one end of a link reaches the other end.
     Fin { link: u32, dir: usize },
-    /// The opening of a connection is at the host that was dialled.
+    /// A connection attempt reaches the dialled host.
     Syn { dial: u32 },
-    /// "Nobody listens here" is back at the dialler.
+    /// "Connection refused" reaches the dialler.
     Refuse { dial: u32 },
     /// The dialler gives up.
     DialTimeout { dial: u32 },
-    /// A step in the life of an instance.
+    /// An instance makes its next scheduled step.
     Child { host: HostId, life: u32, sequence: u64, step: ChildStep },
-    /// The driver of a host comes to what an instance has said.
+    /// The driver delivers a delayed child event to its node.
     Told { host: HostId, life: u32 },
-    /// A relayed frame that went astray arrives after all.
+    /// A delayed or duplicated relayed frame arrives.
     Late { index: usize },
     /// A congested queue has drained.
     Drain { link: u32, dir: usize },
-    /// The disk of a host takes the next part of what is being saved.
+    /// A host's disk writes the next part of a save.
     Save { host: HostId, life: u32 },
-    /// It gives the next part of what is being restored.
+    /// A host's disk reads the next part of a restore.
     Restore { host: HostId, life: u32 },
 }
 
-/// What happens to an instance at a planned time.
+/// A scheduled step of an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ChildStep {
-    /// It is up.
+    /// The instance has started.
     Up,
-    /// It could not be started.
+    /// The instance failed to start.
     Fail,
-    /// It ended because it was told to.
+    /// The instance stopped on request.
     Stopped,
-    /// It did not end in time.
+    /// The instance did not stop in time and is killed.
     Killed,
-    /// It ended by itself, content.
+    /// The instance exits normally by itself.
     Done,
-    /// It ended by itself, in error.
+    /// The instance exits with an error.
     Error,
-    /// The message in hand is handled.
+    /// The instance finishes handling its current message.
     Handle,
-    /// Its state is prepared.
+    /// The instance's snapshot is ready.
     Prepared { attempt: u32 },
-    /// It has taken a state over.
+    /// The instance has adopted a handed-over state.
     Took,
-    /// The alter handlers have come to an end with what it is to be started with.
+    /// The alter handlers have returned the instance's spec.
     Altered,
 }
 
@@ -82,7 +82,7 @@ impl PartialOrd for Entry {
     }
 }
 
-/// What is to happen, earliest first; at the same time, first planned first.
+/// Scheduled events, earliest first. Events with equal times keep their insertion order.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     heap: BinaryHeap<Reverse<Entry>>,

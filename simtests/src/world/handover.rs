@@ -1,4 +1,4 @@
-//! Children that are given away and take over: their mailboxes, their states, and what goes wrong with them.
+//! The mailboxes and states of simulated children, their handovers, and the faults of both.
 
 use bytes::Bytes;
 use process_hub_core::driver::ChildEvent;
@@ -20,7 +20,7 @@ impl World {
         this.instances.get_mut(&sequence).filter(|running| running.stage == Stage::Up)
     }
 
-    /// A message for an instance: it waits in its mailbox until its turn comes.
+    /// Queues a message in an instance's mailbox. A call is rejected if the instance is not up or the mailbox is full.
     pub(crate) fn deliver(
         &mut self,
         host: HostId,
@@ -45,7 +45,7 @@ impl World {
         self.attend(host, life, sequence);
     }
 
-    /// An instance takes the next message in hand, unless it has one, or may not.
+    /// Starts to handle the next message, unless the instance is busy, snapshotting, frozen or on standby.
     pub(crate) fn attend(&mut self, host: HostId, life: u32, sequence: u64) {
         let Some(running) = self.up_child(host, life, sequence) else { return };
         let may = !running.in_hand && running.taking.is_none() && !running.frozen && !running.standby;
@@ -56,7 +56,7 @@ impl World {
         }
     }
 
-    /// The message in hand is handled, and answered.
+    /// Finishes the current message, and replies if it is a call.
     pub(crate) fn handle_message(&mut self, host: HostId, life: u32, sequence: u64) {
         let Some(roll) = self.roll(Occasion::Call, host, sequence) else { return };
         let fails = self.dice.is_odd(&roll, Oddity::CallFails, self.child_faults.call_fails);
@@ -78,7 +78,7 @@ impl World {
         self.attend(host, life, sequence);
     }
 
-    /// An instance is asked for its state.
+    /// Asks an instance for a snapshot of its state.
     pub(crate) fn take_state(&mut self, host: HostId, life: u32, sequence: u64, attempt: u32) {
         let faults = self.child_faults;
         let Some(mut roll) = self.roll(Occasion::Freeze, host, sequence) else { return };
@@ -98,7 +98,7 @@ impl World {
         self.queue.push(self.now + takes, Event::Child { host, life, sequence, step });
     }
 
-    /// An instance has prepared its state, and handles nothing from here on.
+    /// Completes a snapshot. The instance is then frozen and handles no messages.
     pub(crate) fn prepared(&mut self, host: HostId, life: u32, sequence: u64, attempt: u32) {
         let faults = self.child_faults;
         let Some(mut roll) = self.roll(Occasion::State, host, sequence) else { return };
@@ -118,7 +118,7 @@ impl World {
             return;
         }
         if running.in_hand {
-            // After the message in hand.
+            // Wait until the current message is handled.
             let step = ChildStep::Prepared { attempt };
             return self.queue.push(self.now + 100, Event::Child { host, life, sequence, step });
         }
@@ -138,7 +138,7 @@ impl World {
         self.say(host, Arrival::Child { hub, sequence, event: ChildEvent::State { attempt, state, queued } });
     }
 
-    /// An instance that stood by, or was frozen, serves.
+    /// Lets a standby or frozen instance serve.
     pub(crate) fn serve_child(&mut self, host: HostId, life: u32, sequence: u64) {
         let Some(running) = self.up_child(host, life, sequence) else { return };
         let served = !running.standby && !running.frozen && running.taking.is_none();
@@ -149,7 +149,7 @@ impl World {
         self.attend(host, life, sequence);
     }
 
-    /// An instance is given the state of another.
+    /// Hands another instance's state to this instance.
     pub(crate) fn give_state(&mut self, host: HostId, life: u32, sequence: u64, state: Bytes, why: &StateUse) {
         let Some(mut roll) = self.roll(Occasion::Give, host, sequence) else { return };
         let hangs = self.dice.is_odd(&roll, Oddity::TakeHangs, self.child_faults.take_hangs);
@@ -168,7 +168,7 @@ impl World {
         self.queue.push(self.now + takes, Event::Child { host, life, sequence, step: ChildStep::Took });
     }
 
-    /// An instance has taken a state over.
+    /// Completes a handover: the instance adopts, merges or refuses the state.
     pub(crate) fn took(&mut self, host: HostId, life: u32, sequence: u64) {
         let Some(roll) = self.roll(Occasion::Take, host, sequence) else { return };
         let refuses = self.dice.is_odd(&roll, Oddity::TakeRefused, self.child_faults.take_refused);

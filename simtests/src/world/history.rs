@@ -1,4 +1,4 @@
-//! The tap through which a run tells its history. Without one, nothing of this costs more than a look whether there is.
+//! Records a run's history for the viewer. When disabled, it costs only an `Option` check.
 
 use process_hub_core::Node;
 use process_hub_core::driver::{Effect, Input, Packet};
@@ -8,11 +8,11 @@ use process_hub_viewer::{About, History, Recorder, What};
 use crate::base::HostId;
 use crate::oracles::seen::{Seen, Violation};
 
-/// Turns what the simulator sees into a history.
+/// Turns the simulator's observations into a history.
 #[derive(Debug)]
 pub(crate) struct Tap(Recorder);
 
-/// The lane of a host: they are in the same order.
+/// The viewer lane of a host, which has the same index.
 fn lane(host: HostId) -> u32 {
     u32::try_from(host).unwrap_or(u32::MAX)
 }
@@ -22,7 +22,7 @@ impl Tap {
         Self(Recorder::new(about))
     }
 
-    /// What happens outside of the steps of nodes.
+    /// Records an event outside the nodes' steps.
     pub(crate) fn see(&mut self, now: u64, seen: &Seen<'_>) {
         let tap = &mut self.0;
         match *seen {
@@ -51,7 +51,7 @@ impl Tap {
         }
     }
 
-    /// There is one more host.
+    /// Adds a lane for a new host.
     pub(crate) fn join(&mut self, name: &str) {
         self.0.join(name);
     }
@@ -80,7 +80,7 @@ impl Tap {
         self.0.lost(now, number, why);
     }
 
-    /// All of it, with what was found.
+    /// Adds the violations and returns the complete history.
     pub(crate) fn finish(mut self, now: u64, violations: &[Violation]) -> History {
         for violation in violations {
             let (host, child) = (violation.host.map(lane), violation.child.as_deref());

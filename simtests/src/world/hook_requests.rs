@@ -1,4 +1,4 @@
-//! Handlers of hooks that ask for something in the very event: the request is the next thing that the node is handed.
+//! Hook handlers that send a request while they handle an event. The node receives it right after that step.
 
 use process_hub_core::config::Distribution;
 use process_hub_core::hook::HookEvent;
@@ -10,13 +10,13 @@ use super::dice::{Occasion, Oddity};
 use super::host::Arrival;
 use crate::base::HostId;
 
-/// The versions of starts that handlers ask for: callers never come that far.
+/// The first version number for starts from hook handlers. Ordinary callers never reach it.
 const VERSIONS: u64 = 1 << 48;
 
-/// How long such a request waits at the most, in microseconds.
+/// The timeout of a hook handler's request, in microseconds.
 const TIMEOUT: u64 = 5_000_000;
 
-/// The child that an event is about, if it is about children: the first.
+/// The first child that an event mentions, if any.
 fn child(event: &HookEvent) -> Option<&ChildId> {
     match event {
         HookEvent::PreChildrenStart { children }
@@ -34,7 +34,8 @@ fn child(event: &HookEvent) -> Option<&ChildId> {
 }
 
 impl World {
-    /// A handler is told of something, and may start, stop or look up that child or the one beside it.
+    /// Simulates a hook handler, which may start, stop or explain the event's child or the child with the adjacent
+    /// number.
     pub(super) fn ask_in_hook(&mut self, host: HostId, event: &HookEvent) {
         let rate = self.child_faults.hook_asks;
         let Some(id) = child(event) else { return };

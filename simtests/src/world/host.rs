@@ -1,4 +1,4 @@
-//! One simulated host: its clock, and the life that runs on it, if one does.
+//! One simulated host: its clock and its current incarnation, if any.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -15,33 +15,34 @@ use super::net::Letter;
 use crate::base::HostId;
 use crate::oracles::payload::SimState;
 
-/// The clock of a host's process: it starts anywhere, in later lives near zero, and runs a little fast or slow.
+/// The clock of a host's process. It runs slightly fast or slow, and starts at an arbitrary offset (near zero after a
+/// restart).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Clock {
-    /// When it began.
+    /// The true time at which the clock started.
     pub(crate) began: u64,
-    /// What it showed then, in microseconds.
+    /// The clock's reading at `began`, in microseconds.
     pub(crate) offset: u64,
-    /// How fast it runs, in millionths more than the true rate.
+    /// The clock's drift, in parts per million. Positive is fast.
     pub(crate) ppm: i64,
 }
 
 const MILLION: i128 = 1_000_000;
 
 impl Clock {
-    /// What it shows at the true time `now`.
+    /// The clock's reading at the true time `now`.
     pub(crate) fn at(self, now: u64) -> Time {
         let run = i128::from(now.saturating_sub(self.began)) * (MILLION + i128::from(self.ppm)) / MILLION;
         Time(self.offset.saturating_add(u64::try_from(run).unwrap_or(0)))
     }
 
-    /// How long it truly takes until it shows so much more.
+    /// The true time, in microseconds, that the clock takes to advance by `span`.
     pub(crate) fn lasts(self, span: Duration) -> u64 {
         let span = i128::try_from(span.as_micros()).unwrap_or(i128::MAX >> 32);
         u64::try_from(span * MILLION / (MILLION + i128::from(self.ppm))).unwrap_or(u64::MAX)
     }
 
-    /// The first true time at which it shows `time` or more.
+    /// The first true time at which the clock shows `time` or more.
     pub(crate) fn when(self, time: Time) -> u64 {
         let run = i128::from(time.0.saturating_sub(self.offset));
         let rate = MILLION + i128::from(self.ppm);
@@ -49,7 +50,7 @@ impl Clock {
     }
 }
 
-/// Something that waits to be handed to a node by its driver.
+/// An event that the driver has yet to pass to its node.
 #[derive(Clone, Debug)]
 pub(crate) enum Arrival {
     Frame {
@@ -105,7 +106,7 @@ pub(crate) enum Arrival {
     },
 }
 
-/// How far an instance is, as its driver sees it.
+/// The lifecycle stage of an instance, as its driver sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
     Starting,
@@ -119,22 +120,22 @@ pub(crate) struct Running {
     pub(crate) hub: HubId,
     pub(crate) id: ChildId,
     pub(crate) stage: Stage,
-    /// It takes seconds to start.
+    /// The instance takes seconds to start.
     pub(crate) hangs: bool,
-    /// Told to stop while it was still starting.
+    /// The instance was asked to stop while it was still starting.
     pub(crate) doomed: bool,
-    /// The sum of what it was told to add: a counter child.
+    /// The child's state: a counter of handled messages.
     pub(crate) value: u64,
     pub(crate) mailbox: VecDeque<Queued>,
-    /// It is at work on the first message of its mailbox.
+    /// The instance is handling the first message of its mailbox.
     pub(crate) in_hand: bool,
-    /// It stands by.
+    /// The instance is a standby and does not serve yet.
     pub(crate) standby: bool,
-    /// It is frozen.
+    /// The instance has delivered a snapshot and handles no messages.
     pub(crate) frozen: bool,
-    /// It was asked for its state, under that mark, and has not given it.
+    /// The attempt number of a pending snapshot request.
     pub(crate) taking: Option<u32>,
-    /// The state it was given and has not taken over, and whether to merge it.
+    /// A received state that is not yet adopted, and whether to merge it.
     pub(crate) given: Option<(Option<SimState>, bool)>,
 }
 
@@ -157,24 +158,24 @@ impl Running {
     }
 }
 
-/// One life of a node.
+/// One incarnation of a node.
 #[derive(Debug)]
 pub(crate) struct Life {
     pub(crate) number: u32,
     pub(crate) node: Node,
     pub(crate) instances: BTreeMap<u64, Running>,
-    /// How large its hub takes the cluster to be.
+    /// The cluster size that the hub last reported.
     pub(crate) size: u32,
-    /// What alter handlers will answer.
+    /// The specs that pending alter handlers will return, by instance.
     pub(crate) altering: BTreeMap<u64, std::sync::Arc<process_hub_core::spec::ChildSpec>>,
     /// The view hash that was last seen, so that a change is noticed cheaply.
     pub(crate) view_hash: u64,
     pub(crate) phase: Option<process_hub_core::Phase>,
     pub(crate) leaving: Option<RequestId>,
-    /// What instances have said and the node has yet to hear, and when it hears the last of it.
+    /// Delayed child events. The last one is delivered at `told_until`.
     pub(crate) told: VecDeque<Arrival>,
     pub(crate) told_until: u64,
-    /// What was saved by earlier lives and is yet to be restored.
+    /// Parts saved by earlier incarnations that are yet to be restored.
     pub(crate) to_restore: VecDeque<Vec<u8>>,
 }
 
@@ -185,40 +186,40 @@ pub(crate) struct Host {
     pub(crate) clock: Clock,
     pub(crate) life: Option<Life>,
     pub(crate) lives: u32,
-    /// Whether its last life ended in peace.
+    /// Whether the last incarnation left gracefully.
     pub(crate) has_left: bool,
-    /// The one before this life did: its goodbye may come late.
+    /// Whether the incarnation before this one left gracefully. Its leave message may arrive late.
     pub(crate) left_before: bool,
     /// Whether the machine answers at all when its process does not run.
     pub(crate) powered: bool,
-    /// Whether its hub has other settings than those of the others.
+    /// Whether this host's hub has different settings from the other hosts.
     pub(crate) skewed: bool,
-    /// Which setting its hub has changed, of those in which nodes may differ.
+    /// Which per-node setting is changed on this host, if any.
     pub(crate) setting: Option<u8>,
-    /// How much newer the encoding is that it speaks than what all do at first.
+    /// The host's encoding, as an offset from the one that all hosts start with.
     pub(crate) encoding: i8,
     /// The highest protocol version of each of its incarnations.
     pub(crate) protocols: Vec<u16>,
-    /// The last incarnation that had other types of children, and the start of each child that it has found unreadable.
+    /// The last incarnation with changed child types, and the version of each child that it found unreadable.
     pub(crate) retyped: Option<(u32, BTreeMap<ChildId, u64>)>,
-    /// Whether no instance comes up here.
+    /// Whether every child start fails on this host.
     pub(crate) starts_fail: bool,
-    /// What no earlier life used as a boot.
+    /// The boot numbers of all incarnations so far, so that none is reused.
     pub(crate) boots: Vec<Boot>,
-    /// What its last lives have saved of what was declared: the bytes of parts.
+    /// The encoded parts of the last complete save.
     pub(crate) disk: Vec<Vec<u8>>,
-    /// Which life has saved last, and the print of what it saved.
+    /// The incarnation that saved last, and the fingerprint of that save.
     pub(crate) saved: Option<(u32, u64)>,
-    /// What is being saved.
+    /// The save in progress.
     pub(crate) unfinished: Option<Unfinished>,
     pub(crate) inbox: VecDeque<Arrival>,
-    /// Until when it handles nothing: paused, or slow and still at work.
+    /// The host handles nothing until this time, because it is paused or slow.
     pub(crate) busy_until: u64,
-    /// How long it works on one input, in microseconds.
+    /// The time that the host takes for one input, in microseconds.
     pub(crate) service: u64,
     pub(crate) wake_at: Option<u64>,
     pub(crate) tick_at: Option<u64>,
-    /// How many ticks in a row came at one and the same true time.
+    /// The true time of the last step, and how many consecutive steps came at that time.
     pub(crate) spins: (u64, u32),
 }
 
@@ -252,14 +253,14 @@ impl Host {
     }
 }
 
-/// Has a hub wish for shared settings that differ slightly from the others', and from those of any other host.
+/// Changes a hub's shared settings slightly, in a way that is unique to `host`.
 pub(crate) fn change_shared_settings(hub: &mut HubConfig, which: u64, host: HostId) {
     let tick = Duration::from_micros(1);
     let own = 1 + u32::try_from(host).unwrap_or(0);
     match &mut hub.partition {
         Partition::DynamicQuorum { quorum_size, .. } if *quorum_size > 50 => *quorum_size -= own.min(50),
         Partition::DynamicQuorum { quorum_size, .. } => *quorum_size += own.min(50),
-        // Under leases the spans are shared.
+        // With leases, these timing settings are shared.
         partition if partition.is_leased() => match which / 8 % 4 {
             0 => hub.stop_timeout += tick * own,
             1 => hub.pause_bound += tick * own,

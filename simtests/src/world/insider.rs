@@ -1,5 +1,5 @@
-//! A member that says anything: of what its node sends some is changed on the way, and what it was told is said once more, as
-//! its own or in the name of another. The links are its own, so that whoever is told takes it for a member's word.
+//! A malicious member. Some of its outgoing messages are corrupted, or replaced by messages that it received earlier,
+//! under its name or another's. It uses its real links, so receivers trust the messages.
 
 use process_hub_core::internals::{HubMessage, Message, WireContext};
 
@@ -8,13 +8,13 @@ use super::dice::{Occasion, Oddity, Roll};
 use crate::base::HostId;
 use crate::base::names::node_name;
 
-/// How many of its messages are forged, in millionths.
+/// The share of the insider's messages that are forged, in millionths.
 const FORGED: u32 = 200_000;
-/// How much of what it was told is remembered.
+/// How many received messages the insider keeps for replay.
 const REMEMBERED: usize = 64;
 
 impl World {
-    /// Remembers what the member was told that says anything.
+    /// Keeps a message that the insider received, for later replay.
     pub(super) fn overhear(&mut self, host: HostId, message: &Message) {
         let (Message::Hub { body, .. } | Message::Relayed { body, .. } | Message::Relay { body, .. }) = message else {
             return;
@@ -28,7 +28,7 @@ impl World {
         self.overheard.push_back(body.clone());
     }
 
-    /// What a host really says where its node says `message`.
+    /// The message that a host really sends: `message`, or sometimes a forgery if the host is the insider.
     pub(super) fn forge(&mut self, host: HostId, peer: HostId, message: Message) -> Message {
         if self.insider != Some(host) || self.healed {
             return message;
@@ -59,8 +59,8 @@ impl World {
         forged.unwrap_or(message)
     }
 
-    /// Whoever passes on what others say can say anything in their names, and nobody knows better: less is asked of the others
-    /// where it does.
+    /// Whether the insider may forge this message. Receivers cannot verify data that is forwarded for other members, so
+    /// it is forged only in `in_all_names` runs, where the oracles check less.
     fn may_forge(&self, body: &HubMessage) -> bool {
         self.watch.truth.in_all_names || !speaks_for_others(body)
     }
@@ -71,7 +71,7 @@ impl World {
     }
 }
 
-/// A message of which some bits are other ones, if that is a message.
+/// Flips a few bits of a message. `None` unless the result is a different, permitted hub message.
 fn changed(message: &Message, roll: &mut Roll) -> Option<Message> {
     let changed = super::codec::changed(message, |bytes| {
         for _ in 0..=roll.some(3) {
@@ -88,8 +88,8 @@ fn changed(message: &Message, roll: &mut Roll) -> Option<Message> {
     changed.ok().filter(|changed| same(changed) && changed != message)
 }
 
-/// Whether a message holds what is another's: what it tells, the recipes that it has declared, or an operator's word that a name
-/// is to be forgotten, which only a new start of that node undoes.
+/// Whether a message carries data on behalf of others: their changes, their specs, or an operator's order to forget a
+/// name, which only a restart of that node undoes.
 fn speaks_for_others(body: &HubMessage) -> bool {
     let forgets = |context: &WireContext| context.names.iter().any(|life| life.forgotten);
     match body {

@@ -1,4 +1,4 @@
-//! Connections: opened by dialling, carrying frames in order, and ending with the loss of whatever was last.
+//! Simulated connections. They are dialled, carry frames in order, and may lose the last frames when they close.
 
 use process_hub_core::driver::{Input, LinkEvent};
 use process_hub_core::id::{Addr, Member};
@@ -14,14 +14,14 @@ use crate::base::HostId;
 use crate::base::names::{address, alias, node_name};
 use crate::base::random::{Purpose, Random};
 
-/// How long a refused opening waits before it is tried again beneath the driver, in microseconds.
+/// The retransmission interval of a connection attempt that gets no answer, in microseconds.
 const RETRANSMIT: u64 = 200_000;
 
-/// How often a link that is closed loses some of what was sent last, in millionths.
+/// How often closing a link loses some of the frames in flight, in millionths.
 const TAILS_LOST: u32 = 800_000;
 
 impl World {
-    /// What a frame that is sent now takes.
+    /// Draws the latency of a frame that is sent now, including jitter.
     fn way(&mut self, from: HostId, to: HostId) -> u64 {
         let delay = self.net.delay(from, to);
         let jitter = delay.saturating_mul(self.net_faults.jitter) / 1_000_000;
@@ -67,16 +67,16 @@ impl World {
         let end = &this.ends[1 - dir];
         let gone = self.hosts[to].life.as_ref().is_none_or(|life| life.number != end.life);
         if gone && this.dirs[1 - dir].told {
-            // It has closed the connection, and says so: what comes after that is nobody's.
+            // The receiver has closed the connection and its FIN is sent, so later frames are dropped.
             let frame = this.dirs[dir].lanes[index].pop_front();
             if let Some(Frame::Message(letter)) = &frame {
-                // If it came to the next life all the same, that would have to tell what it can read.
+                // Check that the next incarnation would reject the frame if its encoding differs.
                 self.reads(to, letter);
             }
             return self.lose_frames(Vec::from_iter(frame), "its link was closed");
         }
         if gone {
-            // A machine that runs answers that nobody holds this connection; a silent one answers nothing.
+            // A running machine resets the unknown connection; a silent one does not answer.
             let silent = !self.hosts[to].powered;
             return self.close_end(link, to, silent);
         }
@@ -102,8 +102,8 @@ impl World {
         }
     }
 
-    /// Whether a frame comes with bits flipped, cut short, or in another order. What then fails to decode has to fail in good order;
-    /// the rest is caught by the checksums beneath.
+    /// Draws whether a frame is corrupted: bits flipped, truncated or reordered. Decoding may fail, but must do so
+    /// cleanly. The transport's checksums would catch corruption that still decodes.
     fn is_corrupted(&mut self, from: HostId, to: HostId, letter: &Letter) -> bool {
         let rate = if self.healed { 0 } else { self.net_faults.corrupted };
         let of = node_name(from);
@@ -118,7 +118,7 @@ impl World {
             flip(&mut bytes[at], &mut roll);
             match roll.some(4) {
                 0 | 1 => bytes.truncate(at + 1),
-                // Parts of it come in another order.
+                // Reorder the bytes.
                 2 => bytes.rotate_left(at),
                 _ => {}
             }
@@ -130,7 +130,7 @@ impl World {
         true
     }
 
-    /// A driver cannot read on: it closes its end.
+    /// The driver closes its end of a link after a corrupt frame.
     fn break_off(&mut self, host: HostId, peer: HostId, link: u32) {
         if self.net.slot(host, peer) != Some(link) {
             return self.close_end(link, host, false);
@@ -142,7 +142,7 @@ impl World {
         self.arrive(host, Arrival::Hungup { member });
     }
 
-    /// Frames that will not arrive: told to whoever keeps the history.
+    /// Records lost frames in the history, if one is kept.
     fn lose_frames(&mut self, frames: impl IntoIterator<Item = Frame>, why: &str) {
         if self.history.is_none() {
             return;
@@ -154,13 +154,13 @@ impl World {
         }
     }
 
-    /// What is still on its way on a link that is no more.
+    /// Records the frames in flight on a removed link as lost.
     fn lose_link(&mut self, link: Link) {
         let frames = link.dirs.into_iter().flat_map(|direction| direction.lanes).flatten();
         self.lose_frames(frames, "its link broke");
     }
 
-    /// Relayed frames may come twice, or late; true if this one will not come now.
+    /// Draws whether a relayed frame is duplicated or delayed. Returns true if it is delayed.
     fn goes_astray(&mut self, from: HostId, to: HostId, letter: &Letter) -> bool {
         self.count("relayed_frame");
         let mut roll = self.dice.roll(Occasion::Relay, to, node_name(from).as_str());
@@ -173,7 +173,8 @@ impl World {
         late
     }
 
-    /// A message comes by itself, and a while later. It is for the life that there is now: a relay knows whom it is linked to.
+    /// Delivers a message after `wait`, outside the link's order. Only the receiver's current incarnation gets it,
+    /// because a relay knows which one it is linked to.
     pub(super) fn arrives_after(&mut self, wait: u64, to: HostId, from: HostId, letter: Letter) {
         let index = self.late.len();
         self.late.push(Some((to, self.hosts[to].lives, from, letter)));
@@ -197,7 +198,7 @@ impl World {
         match to {
             Some(to) if to == host => self.defer(host, Arrival::DialFailed { dial, reason: DialFailure::Myself }),
             Some(to) => {
-                // Three ways: hello, hello back, proof.
+                // The handshake takes three trips: hello, hello back, proof.
                 let at = self.now + self.way(host, to) + self.way(to, host) + self.way(host, to);
                 self.queue.push(at, Event::Syn { dial });
             }
@@ -238,7 +239,7 @@ impl World {
         if std::mem::replace(&mut this.done, true) || !current {
             return;
         }
-        // Who keeps an older link has told who it is.
+        // A peer that rejects a duplicate link has identified itself.
         let answered = this.to.filter(|_| reason == DialFailure::Duplicate);
         let (addr, node) = (this.addr.clone(), answered.map(node_name));
         self.step(host, Input::Link(LinkEvent::Failed { addr, reason, node }));
@@ -248,7 +249,7 @@ impl World {
         self.net.dials.iter_mut().filter(|dial| dial.from == host).for_each(|dial| dial.done = true);
     }
 
-    /// The host that was dialled takes the connection, or keeps the one it has.
+    /// The dialled host accepts the connection, or rejects it as incompatible or as a duplicate.
     pub(crate) fn answer(&mut self, host: HostId, dial: u32) {
         let Dial { from, life, done, ref member, .. } = self.net.dials[dial as usize];
         let member = member.clone();
@@ -286,7 +287,7 @@ impl World {
         link.ends[end].member == *member && (link.is_preferred() || !preferred)
     }
 
-    /// Whether the link that `host` holds to `peer` was dialled by `peer`: who dials again has lost it.
+    /// Whether `peer` dialled the link that `host` holds to it. If it dials again, it has lost that link.
     fn dialled_by(&self, host: HostId, peer: HostId) -> bool {
         let link = self.net.slot(host, peer).and_then(|link| self.net.links.get(&link));
         link.is_some_and(|link| link.ends[0].host == peer)
@@ -315,7 +316,7 @@ impl World {
         self.install(host, peer, link, member, known, Some(addr));
     }
 
-    /// A driver holds a new link, in place of any older one to the same name.
+    /// Installs a new link in the host's driver, replacing any older link to the same peer.
     fn install(
         &mut self,
         host: HostId,
@@ -348,8 +349,8 @@ impl World {
         self.defer(host, Arrival::Hungup { member: member.clone() });
     }
 
-    /// A driver lets go of its end: the tail of what it sent last is lost, and the other end learns of it, unless the
-    /// machine fell silent.
+    /// Closes a host's end of a link. Its last frames may be lost. The peer sees the close unless the machine is
+    /// `silent`.
     pub(crate) fn close_end(&mut self, link: u32, host: HostId, silent: bool) {
         self.close(link, host, silent, true);
     }
@@ -368,7 +369,8 @@ impl World {
             let mut roll = self.dice.roll(Occasion::Close, from, node_name(to).as_str());
             let loses = self.dice.is_odd(&roll, Oddity::TailLost, TAILS_LOST);
             for lane in this.dirs[dir].lanes.iter_mut().filter(|lane| loses && !lane.is_empty()) {
-                // A reset loses data only if the other end has sent some, and a dialler sends none before it is accepted.
+                // After the faults, keep a pending `Accept`: a reset loses data only if the other end has sent some,
+                // and a dialler sends none before it is accepted.
                 let arrives = usize::from(self.healed && matches!(lane.front(), Some(Frame::Accept(_))));
                 lost.extend(lane.split_off(roll.some(lane.len()).max(arrives)));
             }
@@ -417,7 +419,7 @@ impl World {
         }
     }
 
-    /// A process ends by itself: its sockets close in good order.
+    /// Ends a process gracefully: its sockets close without losing frames.
     pub(crate) fn exit(&mut self, host: HostId) {
         for (peer, link) in self.net.open_links(host) {
             self.close(link, host, false, false);
@@ -442,7 +444,7 @@ impl World {
             }
             self.net.set_slot(host, peer, None);
         }
-        // What had arrived by then was handed over; all that was still on its way is lost.
+        // Frames that have arrived are already delivered; those in flight are lost.
         if let Some(gone) = self.net.links.remove(&link) {
             self.lose_link(gone);
         }
@@ -452,7 +454,7 @@ impl World {
         true
     }
 
-    /// One direction between two hosts holds its frames from now on.
+    /// Cuts one direction between two hosts. Its frames are held back until the cut ends.
     pub(crate) fn cut(&mut self, from: HostId, to: HostId) {
         if self.net.cut(from, to) {
             self.tell(&crate::oracles::seen::Seen::Cut { from, to, on: true });
@@ -460,14 +462,14 @@ impl World {
         }
     }
 
-    /// One fault less holds the frames of a direction; the last one lets them flow.
+    /// Ends one cut of a direction. Frames flow again after the last one.
     pub(crate) fn uncut(&mut self, from: HostId, to: HostId) {
         if self.net.uncut(from, to) {
             self.flow(from, to);
         }
     }
 
-    /// No fault holds the frames of a direction any more.
+    /// Ends all cuts of a direction.
     pub(crate) fn mend(&mut self, from: HostId, to: HostId) {
         if self.net.open(from, to) {
             self.flow(from, to);

@@ -1,6 +1,6 @@
-//! Messages that are for somebody else. Sessions rule out a frame at the wrong node beneath the core; what could reach it is a
-//! word for a hub that is not there, one to be passed on to an earlier life of the node itself, or its own word, come back.
-//! None of them may change anything.
+//! Misaddressed messages, which must not change any state. Sessions keep frames from reaching the wrong node, so the
+//! core can see only three kinds: a message for an unknown hub, a relay request for an earlier incarnation of this
+//! node, and a relayed message from this node itself.
 
 use process_hub_core::Hub;
 use process_hub_core::driver::{Input, Packet};
@@ -11,7 +11,7 @@ use super::World;
 use super::dice::{Occasion, Oddity};
 use crate::base::HostId;
 
-/// A hub that nobody has.
+/// The id of a hub that no node has opened.
 fn nowhere() -> HubId {
     match HubId::new("nowhere") {
         Ok(id) => id,
@@ -20,7 +20,7 @@ fn nowhere() -> HubId {
 }
 
 impl World {
-    /// Now and then a node is handed a message once more before its time, in an envelope that is not for it.
+    /// Occasionally delivers a misaddressed copy ahead of a message, and checks that it changes no hub.
     pub(super) fn misdeliver(&mut self, host: HostId, from: &Member, message: &Message) {
         let Message::Hub { hub, body } = message else { return };
         let rate = if self.healed { 0 } else { self.net_faults.misdelivered };

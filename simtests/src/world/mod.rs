@@ -1,4 +1,4 @@
-//! The simulated world: hosts, the network between them, virtual time, and one loop that moves all of it on.
+//! The simulated world: hosts, the network between them, virtual time, and the event loop.
 
 pub(crate) mod act;
 pub(crate) mod child;
@@ -55,19 +55,19 @@ use crate::oracles::Watch;
 use crate::oracles::seen::{Seen, StepSize};
 use crate::oracles::truth::Bounds;
 
-/// What the network does to frames besides cuts.
+/// Network faults other than cuts.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NetFaults {
-    /// How much longer than its delay a frame may take, in millionths of it.
+    /// The maximum extra latency of a frame, in millionths of its delay.
     pub(crate) jitter: u64,
-    /// Relayed frames that come once more later, and that come later instead, in millionths.
+    /// Relayed frames that are duplicated, and (`relayed_late`) that are delayed, in millionths.
     pub(crate) relayed_twice: u32,
     pub(crate) relayed_late: u32,
     /// Frames that come with bits flipped, in millionths.
     pub(crate) corrupted: u32,
-    /// Messages that come once more for somebody else, in millionths.
+    /// Messages that also arrive as a misaddressed copy, in millionths.
     pub(crate) misdelivered: u32,
-    /// Acknowledgements that come long after their time, in millionths.
+    /// Acknowledgements that arrive very late, in millionths.
     pub(crate) acknowledged_late: u32,
     /// Timers that go off twice, in millionths.
     pub(crate) timer_twice: u32,
@@ -75,12 +75,12 @@ pub(crate) struct NetFaults {
     pub(crate) codec: bool,
 }
 
-/// How long a driver handles what arrives before it does what is due, in microseconds: as that of real nodes.
+/// How long arrivals may delay an expired timer, in microseconds. The real driver uses the same limit.
 const TURN: u64 = 5_000;
-/// Every so many steps it is looked at whether the books of a node are right.
+/// The number of steps between audits of a registry's counters.
 const AUDIT: u64 = 1_024;
 
-/// What a world is made of.
+/// The configuration of a world.
 #[derive(Clone, Debug)]
 pub(crate) struct WorldConfig {
     pub(crate) seed: u64,
@@ -91,7 +91,7 @@ pub(crate) struct WorldConfig {
     pub(crate) delay: u64,
     pub(crate) dial_timeout: u64,
     pub(crate) bounds: Bounds,
-    /// What hub and bounds are once all nodes start with other settings, if they ever do.
+    /// The hub settings and bounds that apply after a reconfiguration, if the run has one.
     pub(crate) later: Option<Box<(HubConfig, Bounds)>>,
 }
 
@@ -108,43 +108,43 @@ pub(crate) struct World {
     pub(crate) dice: Dice,
     /// Whether the faults are over.
     pub(crate) healed: bool,
-    /// Whether users have handlers that may alter what is started.
+    /// Whether nodes have alter handlers, which may change a spec before its start.
     pub(crate) altering: bool,
-    /// Whether hosts save what is declared, and restore it.
+    /// Whether hosts save and restore their declared children.
     pub(crate) disks: bool,
-    /// Whether they do so now and then, rather than as they crash.
+    /// Whether hosts save only now and then. Otherwise they also save just before a crash.
     pub(crate) disks_lag: bool,
-    /// Whether it takes time to write and to read them, part by part.
+    /// Whether writing and reading each saved part takes time.
     pub(crate) slow_disks: bool,
-    /// How often what is on a disk cannot be read when a process starts, in millionths.
+    /// How often a disk is unreadable when a process starts, in millionths.
     pub(crate) disk_fails: u32,
     pub(crate) clocks_jump: bool,
     /// Whether some incarnations run the previous release.
     pub(crate) two_releases: bool,
     /// How many messages a child's mailbox holds.
     pub(crate) mailbox: usize,
-    /// How long after another a frame comes on the same link, in microseconds.
+    /// The minimum gap between two frames in a lane of a link, in microseconds.
     pub(crate) apart: u64,
     /// Whether drains, cordons and pauses outlast the faults.
     pub(crate) steered: bool,
-    /// Whether the step under way is about a message that is for somebody else: nobody may have heard it.
+    /// Whether the current step handles a misaddressed message. The oracles do not count it as received.
     pub(crate) astray: bool,
-    /// A member that says anything, if there is one, and what it was told last.
+    /// The malicious member, if any. `overheard` holds the last messages that it received.
     pub(crate) insider: Option<HostId>,
     pub(crate) overheard: VecDeque<HubMessage>,
-    /// Whether each node has a second hub, and who asked for something there.
+    /// Whether each node has a second hub. `of_neighbour` holds the requests sent to that hub.
     pub(crate) has_neighbour: bool,
     pub(crate) of_neighbour: BTreeSet<RequestId>,
     pub(crate) watch: Watch,
     pub(crate) trace: Trace,
-    /// Keeps what a viewer shows, if anybody wants to see it.
+    /// Records the history for the viewer, if requested.
     pub(crate) history: Option<Box<Tap>>,
-    /// Relayed frames on their way by themselves: to whom and which life of it, from whom, what.
+    /// Delayed relayed frames: receiver, its incarnation, sender and message.
     pub(crate) late: Vec<Option<(HostId, u32, HostId, Letter)>>,
     pub(crate) replies: BTreeMap<(HostId, RequestId), Reply>,
     pub(crate) keep_replies: bool,
     pub(crate) hooks: Vec<(u64, HostId, HookEvent)>,
-    /// What happened that a fault might aim at; drained by whoever wants it.
+    /// Recent protocol steps that a fault may be timed to hit. The fault injector drains them.
     pub(crate) moments: Vec<(HostId, Moment)>,
     pub(crate) want_moments: bool,
     pub(crate) counts: BTreeMap<&'static str, u64>,
@@ -230,7 +230,7 @@ impl World {
         (0..self.hosts.len()).filter(|host| self.is_up(*host)).collect()
     }
 
-    /// One more of a kind of fault that really happened.
+    /// Counts one occurrence of a fault or event.
     pub(crate) fn count(&mut self, what: &'static str) {
         *self.counts.entry(what).or_default() += 1;
     }
@@ -245,7 +245,7 @@ impl World {
         self.watch.see(self.now, seen);
     }
 
-    /// Has a host handle nothing until `until`; what comes in waits.
+    /// Pauses a host until `until`. Arrivals queue up meanwhile.
     pub(crate) fn pause(&mut self, host: HostId, until: u64) {
         if !self.is_up(host) || self.hosts[host].busy_until >= until {
             return;
@@ -256,7 +256,7 @@ impl World {
         self.wake_at(host, until);
     }
 
-    /// A number for a request that no other has.
+    /// Allocates a unique request id.
     pub(crate) fn next_request_id(&mut self) -> RequestId {
         self.next_request += 1;
         RequestId(self.next_request)
@@ -275,12 +275,12 @@ impl World {
         id
     }
 
-    /// The time of what happens next.
+    /// The time of the next event.
     pub(crate) fn next_time(&self) -> Option<u64> {
         self.queue.next_time()
     }
 
-    /// Lets happen all that is planned before or at `until`, and moves time there.
+    /// Runs all events up to and including `until`, and advances the time to it.
     pub(crate) fn run_until(&mut self, until: u64) {
         while self.next_time().is_some_and(|time| time <= until) {
             self.run_one();
@@ -288,7 +288,7 @@ impl World {
         self.now = self.now.max(until);
     }
 
-    /// Lets the next thing happen.
+    /// Runs the next event.
     pub(crate) fn run_one(&mut self) {
         let Some((time, event)) = self.queue.pop() else { return };
         self.now = self.now.max(time);
@@ -310,7 +310,7 @@ impl World {
         self.go_on_rolling();
     }
 
-    /// Something arrived for the driver of a host: it is handled now, or once the host is not busy.
+    /// Handles an arrival now, or queues it if the host is busy.
     pub(crate) fn arrive(&mut self, host: HostId, arrival: Arrival) {
         if !self.is_up(host) {
             return;
@@ -374,7 +374,7 @@ impl World {
         self.wake_at(host, until);
     }
 
-    /// Whether a slow host has handled what arrives for so long that its driver first does what is due.
+    /// Whether a slow host's timer is so overdue that its driver handles it before further arrivals.
     fn is_overdue(&self, host: HostId) -> bool {
         let this = &self.hosts[host];
         this.service > 0
@@ -405,11 +405,11 @@ impl World {
         self.work(host);
     }
 
-    /// Plans the timer of a node as it wants it now.
+    /// Schedules a tick for the node's next timeout.
     pub(crate) fn plan_tick(&mut self, host: HostId) {
         let this = &self.hosts[host];
         let Some(wanted) = self.node(host).and_then(Node::next_timeout) else { return };
-        // What is wanted at once comes a microsecond later: real drivers take time as well.
+        // An expired timeout fires a microsecond later, because real drivers also take time.
         let at = this.clock.when(wanted).max(self.now + 1);
         if this.tick_at.is_none_or(|planned| planned > at) {
             self.hosts[host].tick_at = Some(at);
@@ -417,7 +417,7 @@ impl World {
         }
     }
 
-    /// One step of a node: an input in, its effects carried out, everybody told.
+    /// Runs one step of a node: feeds it the input, carries out the effects, and notifies the oracles.
     pub(crate) fn step(&mut self, host: HostId, input: Input) {
         let time = self.hosts[host].clock.at(self.now);
         let Some(number) = self.hosts[host].life.as_ref().map(|life| life.number) else { return };
@@ -484,11 +484,11 @@ impl World {
     }
 
     pub(crate) fn hub(&self, host: HostId) -> Option<&Hub> {
-        // Several calls an input: among one or two hubs, equality is quicker than a search.
+        // Called several times per input. With one or two hubs, a linear scan beats a map lookup.
         self.node(host)?.hubs().find(|hub| hub.config().id == self.config.hub.id)
     }
 
-    /// The member that a host is at present.
+    /// The member identity of a host's current incarnation.
     pub(crate) fn member(&self, host: HostId) -> Option<Member> {
         self.node(host).map(|node| node.member().clone())
     }

@@ -1,6 +1,6 @@
-//! When a fault or a request is worth more than at other times.
+//! Protocol steps at which a fault or a request is most likely to expose a bug.
 
-/// A moment at which a fault is worth more than at others.
+/// A protocol step that a fault can be timed to hit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Moment {
     Batch,
@@ -13,9 +13,9 @@ pub(crate) enum Moment {
     Answer,
     Boot,
     Leave,
-    /// A member is told of a new start. No fault waits for it but those that are about starts.
+    /// A node sends a new start to a member. Only faults that concern starts wait for this.
     Declaration,
-    /// The first of several parts is done, sent or written, and the others are not.
+    /// An operation with several parts has done, sent or written some of them, but not all.
     Part,
     /// A node has sent that it has taken a state, has committed a move, or has let the successor serve.
     Receipt,
@@ -36,7 +36,7 @@ impl Moment {
         Moment::Part,
     ];
 
-    /// For how long it stays interesting, in microseconds.
+    /// How long after this step a fault may strike, in microseconds.
     pub(crate) fn lasts(self) -> u64 {
         match self {
             Moment::Boot | Moment::Leave => 2_000_000,

@@ -1,4 +1,4 @@
-//! Who is in the middle of something that takes several parts.
+//! Detects hosts that are in the middle of a multi-part transfer.
 
 use process_hub_core::Node;
 use process_hub_core::config::limits;
@@ -10,7 +10,7 @@ use super::World;
 use super::moment::Moment;
 use crate::base::HostId;
 
-/// Who says a listing, if the input is a part of one.
+/// The sender, if the input is part of a listing.
 pub(super) fn lister(input: &Input) -> Option<Member> {
     match input {
         Input::Message { from, message: Packet(Message::Hub { body: HubMessage::Listing { .. }, .. }) } => {
@@ -21,7 +21,8 @@ pub(super) fn lister(input: &Input) -> Option<Member> {
 }
 
 impl World {
-    /// After a step: whether this host has said the first of several parts, or has been told that of a listing by `lister` and asks for the next one.
+    /// Records a [`Moment::Part`] after a step: for `host` if it sent one of several parts, and for `lister` if `host`
+    /// asks it for the next part of a listing.
     pub(super) fn look_for_parts(&mut self, host: HostId, lister: Option<&Member>, effects: &Effects) {
         let mut told: Vec<&Member> = Vec::new();
         let (mut says, mut asks) = (false, false);
@@ -39,7 +40,7 @@ impl World {
                 _ => {}
             }
         }
-        // It has said something, and goes on at once.
+        // The node has sent a batch and has more work due at once.
         let goes_on = |node: &Node| node.next_timeout().is_some_and(|at| at <= self.hosts[host].clock.at(self.now));
         if says || !told.is_empty() && self.node(host).is_some_and(goes_on) {
             self.moments.push((host, Moment::Part));

@@ -1,4 +1,4 @@
-//! The network: which directions are cut, how long a frame takes, and the links with what is in flight on them.
+//! The network: cuts, latencies, and the links with their frames in flight.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,21 +8,21 @@ use process_hub_core::internals::Message;
 
 use crate::base::{HostId, widened};
 
-/// What a link carries.
+/// A frame on a link.
 #[derive(Debug)]
 pub(crate) enum Frame {
-    /// The responder's last word of the opening; always the first frame to the dialler.
+    /// The responder's last handshake message; always the first frame to the dialler.
     Accept(u32),
     Message(Letter),
 }
 
-/// A message on its way.
+/// A message in flight.
 #[derive(Clone, Debug)]
 pub(crate) struct Letter {
-    /// Its number in the history of the run, where one is kept.
+    /// The message's number in the run's history, if one is kept.
     pub(crate) number: u64,
     pub(crate) message: Message,
-    /// What it is written in, as [`Host::encoding`](super::host::Host::encoding) counts.
+    /// The sender's [`Host::encoding`](super::host::Host::encoding).
     pub(crate) encoding: i8,
 }
 
@@ -31,7 +31,7 @@ pub(crate) struct Letter {
 pub(crate) struct End {
     pub(crate) host: HostId,
     pub(crate) life: u32,
-    /// Who it said it was when the link was opened.
+    /// The identity that this end announced in the handshake.
     pub(crate) member: Member,
     /// The highest boot that the *other* end knew of this end's name.
     pub(crate) known: Option<Boot>,
@@ -42,13 +42,13 @@ pub(crate) struct End {
 #[derive(Debug, Default)]
 pub(crate) struct Direction {
     pub(crate) lanes: [VecDeque<Frame>; 2],
-    /// When the last frame of each lane arrives: the next one not before it.
+    /// The arrival time of each lane's last frame. Later frames cannot arrive before it.
     pub(crate) last: [u64; 2],
     /// Frames that were due while the direction was cut.
     pub(crate) stalled: [u32; 2],
-    /// Nothing more is sent.
+    /// The sender has closed this direction.
     pub(crate) fin: bool,
-    /// And the other end will learn of it.
+    /// The other end will be notified of the close.
     pub(crate) told: bool,
     pub(crate) fin_stalled: bool,
     /// The queue is full: bulk frames are dropped.
@@ -63,7 +63,7 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    /// Whether the smaller name dialled.
+    /// Whether the node with the smaller name dialled.
     pub(crate) fn is_preferred(&self) -> bool {
         self.ends[0].member.node < self.ends[1].member.node
     }
@@ -75,7 +75,7 @@ pub(crate) struct Dial {
     pub(crate) from: HostId,
     pub(crate) life: u32,
     pub(crate) to: Option<HostId>,
-    /// What was dialled: it may be another name for where `to` says that it listens.
+    /// The dialled address. It may be an alias of the address that `to` advertises.
     pub(crate) addr: Addr,
     pub(crate) member: Member,
     pub(crate) done: bool,
@@ -91,7 +91,7 @@ pub(crate) struct Net {
     delay: Vec<u64>,
     /// How many times slower each direction is at present.
     slow: Vec<u64>,
-    /// How many ways were taken in each direction so far.
+    /// How many latencies were drawn for each direction. The count keys the next draw.
     ways: Vec<u64>,
     pub(crate) links: BTreeMap<u32, Link>,
     next_link: u32,
@@ -127,7 +127,7 @@ impl Net {
         from * self.hosts + to
     }
 
-    /// One more host. Nothing is between it and the others.
+    /// Adds a host, with no cuts between it and the others.
     pub(crate) fn add_host(&mut self, delay: u64) {
         let hosts = self.hosts;
         self.cuts = widened(&self.cuts, hosts, &0);
@@ -142,14 +142,14 @@ impl Net {
         self.cuts[self.at(from, to)] > 0
     }
 
-    /// One fault more cuts the direction. True if it was open.
+    /// Adds a cut to the direction. Returns true if it was open.
     pub(crate) fn cut(&mut self, from: HostId, to: HostId) -> bool {
         let at = self.at(from, to);
         self.cuts[at] += 1;
         self.cuts[at] == 1
     }
 
-    /// One fault less cuts the direction. True if it is open now and was not.
+    /// Removes one cut from the direction. Returns true if that opened it.
     pub(crate) fn uncut(&mut self, from: HostId, to: HostId) -> bool {
         let at = self.at(from, to);
         let was = self.cuts[at];
@@ -157,7 +157,7 @@ impl Net {
         was == 1
     }
 
-    /// No fault cuts the direction. True if one did.
+    /// Removes all cuts from the direction. Returns true if there were any.
     pub(crate) fn open(&mut self, from: HostId, to: HostId) -> bool {
         let at = self.at(from, to);
         std::mem::take(&mut self.cuts[at]) > 0
@@ -173,13 +173,13 @@ impl Net {
         self.slow[at] = factor.max(1);
     }
 
-    /// What a frame takes at present, before jitter, in microseconds.
+    /// The direction's current latency before jitter, in microseconds.
     pub(crate) fn delay(&self, from: HostId, to: HostId) -> u64 {
         let at = self.at(from, to);
         self.delay[at].saturating_mul(self.slow[at])
     }
 
-    /// One way more in a direction; gives how many there were before.
+    /// Counts a latency draw for the direction, and returns the previous count.
     pub(crate) fn count_way(&mut self, from: HostId, to: HostId) -> u64 {
         let at = self.at(from, to);
         self.ways[at] += 1;
@@ -201,7 +201,7 @@ impl Net {
         self.next_link
     }
 
-    /// The host at the sending end of a direction, and that at the receiving end.
+    /// The sending and the receiving host of a direction.
     pub(crate) fn direction(&self, link: u32, dir: usize) -> Option<(HostId, HostId)> {
         let link = self.links.get(&link)?;
         Some((link.ends[dir].host, link.ends[1 - dir].host))

@@ -1,4 +1,4 @@
-//! Who finds whom, and a host that nobody has heard of.
+//! Adds new hosts, and predicts which hosts can discover each other.
 
 use process_hub_core::config::NodeConfig;
 use process_hub_core::{MemberInfo, MemberState};
@@ -9,7 +9,7 @@ use crate::base::HostId;
 use crate::base::names::{address, alias, node_name};
 
 impl World {
-    /// One more host, which looks for these and reaches nobody else.
+    /// Adds a host that joins through the `core` hosts and is cut off from all others.
     pub(crate) fn add_host(&mut self, core: &[HostId]) -> HostId {
         let host = self.hosts.len();
         let mut config = NodeConfig::new(node_name(host), address(host));
@@ -30,15 +30,15 @@ impl World {
         host
     }
 
-    /// Whether one of these hosts has yet to find out that somebody else is gone.
+    /// Whether any of these hosts still counts more live members than `hosts` has.
     pub(crate) fn misses_somebody(&self, hosts: &[HostId]) -> bool {
         let is_up = |info: &MemberInfo| matches!(info.state, MemberState::Up | MemberState::Suspect);
         let lives = hosts.iter().filter_map(|host| self.hosts[*host].life.as_ref());
         lives.into_iter().any(|life| life.node.members().iter().filter(|info| is_up(info)).count() > hosts.len())
     }
 
-    /// Whether each of these hosts, restarted alone, finds the others or is found by one of them: those that have left are looked for
-    /// only where a configuration names them.
+    /// Whether each of these hosts, if restarted alone, can rejoin the others. A node that has left is dialled only if
+    /// it is a join address, so the host must list another one or be listed by one.
     pub(crate) fn finds_back(&self, hosts: &[HostId]) -> bool {
         let told = |one: HostId, other: HostId| {
             let (addr, join) = (address(other), &self.hosts[one].config.join);
@@ -48,10 +48,11 @@ impl World {
         hosts.iter().all(|one| others(*one).any(|other| told(*one, other) || told(other, *one)))
     }
 
-    /// Whether these hosts can all find each other once nothing is in their way: each looks for those that it was told of, and
-    /// for those that it has met in this life, but for who says that it leaves. Whoever meets one of them hears of all.
+    /// Whether these hosts can all discover each other on a healthy network. Each dials its join addresses and the
+    /// members that its incarnation has met, except those that announced a leave. Meeting one member reveals all that
+    /// it knows.
     pub(crate) fn can_meet(&self, hosts: &[HostId]) -> bool {
-        // Who takes it to have left tells those that took it to be lost.
+        // If one host knows that a member has left, it informs those that considered the member lost.
         let has_left = |host: HostId| {
             let lives = hosts.iter().filter_map(|one| self.hosts[*one].life.as_ref());
             let mut infos = lives.flat_map(|life| life.node.members());

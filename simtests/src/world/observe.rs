@@ -1,4 +1,4 @@
-//! What the oracles are shown of a node after a step, and before a stop.
+//! Shows the oracles a node's state after each step and before a stop request.
 
 use process_hub_core::id::{ChildId, NodeId, RequestId};
 
@@ -9,7 +9,7 @@ use crate::oracles::ledger;
 use crate::oracles::seen::Seen;
 
 impl World {
-    /// How many steps a host has done in a row at one moment.
+    /// Counts a host's consecutive steps at the same time, to detect busy loops.
     pub(super) fn spin(&mut self, host: HostId) -> u32 {
         let this = &mut self.hosts[host];
         let (time, spins) = this.spins;
@@ -18,7 +18,7 @@ impl World {
         this.spins.1
     }
 
-    /// Shows the oracles the view that a step's effects were decided on, if it is another than before.
+    /// Shows the oracles the view that a step's effects are based on, if it has changed. Returns whether it has.
     pub(super) fn look_at_view(&mut self, host: HostId) -> bool {
         let Some(life) = self.hosts[host].life.as_mut() else { return false };
         let Some(hub) = life.node.hub(&self.config.hub.id) else { return false };
@@ -46,7 +46,7 @@ impl World {
         viewed
     }
 
-    /// Shows the oracles which starts a node knows of as it is asked to stop these children.
+    /// Shows the oracles which starts of these children a node knows when it receives a stop request.
     pub(super) fn look_at_starts(&mut self, host: HostId, id: RequestId, ids: &[ChildId]) {
         let Some(hub) = self.hub(host) else { return };
         let of = |id: &ChildId| -> Vec<_> {
@@ -56,14 +56,14 @@ impl World {
         self.watch.see(self.now, &Seen::Observed { host, id, starts: &starts });
     }
 
-    /// Has a hub go over its books.
+    /// Has the hub's registry check its counters, and reports the result to the oracles.
     pub(crate) fn audit(&mut self, host: HostId) {
         let Some(audited) = self.hub(host).map(|hub| hub.registry().audit()) else { return };
         let seen = Seen::Audited { host, wrong: audited.as_ref().err().map(String::as_str) };
         self.watch.see(self.now, &seen);
     }
 
-    /// Shows the oracles what a step changed in the registry of a node.
+    /// Shows the oracles the registry rows that a step changed, or all rows if the view changed.
     pub(super) fn look_at_rows(&mut self, host: HostId, viewed: bool, mut changed: Vec<ChildId>) {
         let Some(life) = self.hosts[host].life.as_ref() else { return };
         let Some(hub) = life.node.hub(&self.config.hub.id) else { return };

@@ -1,4 +1,4 @@
-//! The process of a host starts and ends.
+//! Starts and crashes the process of a host.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,12 +15,12 @@ use crate::base::random::{Purpose, Random};
 use crate::oracles::seen::Seen;
 
 impl World {
-    /// Starts the process of a host in a new life: with a boot above all former ones, or below the last.
+    /// Starts a new incarnation. Its boot number comes from the clock or, if `lower`, is below the previous one.
     pub(crate) fn boot(&mut self, host: HostId, lower: bool) {
         self.boot_with(host, lower, false);
     }
 
-    /// The same, and with other settings of the hub than all others have if `skewed`.
+    /// Like [`Self::boot`]. If `skewed`, the hub's settings differ from those of all other hosts.
     pub(crate) fn boot_with(&mut self, host: HostId, lower: bool, skewed: bool) {
         if self.is_up(host) {
             return;
@@ -33,7 +33,7 @@ impl World {
             boot = Boot(former.0.saturating_sub(random.between(1, 1_000_000)));
         }
         if self.clocks_jump && random.chance(200_000) {
-            // By a second to a day. The next life is named below this one, unless its clock is ahead, too.
+            // The clock is a second to a day ahead. The next boot number is lower, unless its clock is ahead too.
             boot.0 += random.log_between(1_000_000, 86_400_000_000);
             self.count("clock_ahead");
         }

@@ -18,8 +18,8 @@ use crate::oracles::ledger;
 const DEPLOYMENT: u64 = 12_000_000;
 
 impl World {
-    /// Chooses the protocol version of a node that has just booted, before it opens a hub. First incarnations are mixed; later ones
-    /// get the release that is being deployed, so every restart may roll forward or back.
+    /// Chooses the protocol version of a node that has just booted, before it opens a hub. First incarnations are
+    /// mixed; later ones get the release that is being deployed, so every restart may roll forward or back.
     pub(super) fn install_release(&mut self, host: HostId) {
         let former = self.hosts[host].protocols.last().copied();
         let key = if former.is_some() { [u64::MAX, self.now / DEPLOYMENT] } else { [u64::MAX - 1, host as u64] };
@@ -38,7 +38,8 @@ impl World {
         self.step(host, input.into());
     }
 
-    /// What arrives of a message on a link. One of the previous version always has it go through that version's bytes.
+    /// The message as it arrives over `link`. On a link of the previous version it is always encoded and decoded in
+    /// that version.
     pub(super) fn in_version_of(&mut self, link: u32, message: Message) -> Option<Message> {
         let ends = &self.net.links.get(&link)?.ends;
         let version = ends.iter().map(|end| self.hosts[end.host].protocols[end.life as usize - 1]).min()?;
@@ -56,7 +57,7 @@ impl World {
         read.ok()
     }
 
-    /// A hub knows the version of each member of its view, and uses the lowest.
+    /// Checks that a hub knows the version of each member of its view, and uses the lowest.
     pub(super) fn check_protocols(&mut self, host: HostId) {
         let Some(hub) = self.hub(host).filter(|_| self.two_releases && self.insider.is_none()) else { return };
         let (known, used) = (hub.protocols(), hub.protocol());
@@ -71,7 +72,7 @@ impl World {
         }
     }
 
-    /// The process of a host ends, and starts again at once with types that cannot read the arguments of half of the children.
+    /// Crashes a host and restarts it with child types that cannot read the arguments of half of the children.
     pub(crate) fn retype(&mut self, host: HostId) {
         self.count("other_types");
         self.crash(host, false);
@@ -80,7 +81,7 @@ impl World {
         self.boot(host, false);
     }
 
-    /// Whether the node of a host has such types.
+    /// Whether a host's current incarnation was started by [`Self::retype`].
     pub(crate) fn is_retyped(&self, host: HostId) -> bool {
         self.hosts[host].retyped.as_ref().is_some_and(|(life, _)| *life == self.hosts[host].lives)
     }

@@ -1,4 +1,4 @@
-//! An operator who restarts nodes one after the other, each as soon as the one before it says that it is ready.
+//! A rolling restart: an operator restarts each node as soon as the previous one is ready.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,13 +15,13 @@ const PATIENCE: u64 = 120_000_000;
 /// Nodes that are yet to be restarted.
 #[derive(Clone, Debug)]
 pub(crate) struct Rollout {
-    /// The first one is at it.
+    /// The remaining hosts. The first one is being restarted.
     order: VecDeque<HostId>,
-    /// How long each may take to leave, in microseconds.
+    /// How long each node may take to leave, in microseconds.
     deadline: u64,
-    /// Which setting the restarted nodes have changed, of those in which nodes may differ.
+    /// Which per-node setting the restarted nodes change, if any.
     setting: Option<u8>,
-    /// Whether the first one has been asked to leave, and has been started again.
+    /// The progress of the first host's restart.
     step: Step,
     /// When the operator gives up.
     until: u64,
@@ -35,7 +35,7 @@ enum Step {
 }
 
 impl World {
-    /// Ends all processes, and sets the hub up for the next ones as it is to be from then on.
+    /// Ends all processes, and switches to the `later` hub settings for all future incarnations.
     pub(crate) fn reconfigure(&mut self) {
         let Some(later) = self.config.later.take() else { return };
         self.count("reconfigured");
@@ -54,7 +54,7 @@ impl World {
         self.go_on_rolling();
     }
 
-    /// Does what the operator would do now.
+    /// Advances the rolling restart as far as it can go now.
     pub(super) fn go_on_rolling(&mut self) {
         while let Some(mut rollout) = self.rollout.take() {
             let Some(host) = rollout.order.front().copied() else {
@@ -98,7 +98,7 @@ impl World {
     }
 }
 
-/// Changes one of the settings in which nodes may differ, by so little that nothing takes noticeably longer.
+/// Changes one per-node setting, by so little that nothing takes noticeably longer.
 pub(crate) fn change_own_setting(hub: &mut HubConfig, which: u8) {
     let tick = Duration::from_micros(1);
     match which % 5 {
@@ -106,7 +106,7 @@ pub(crate) fn change_own_setting(hub: &mut HubConfig, which: u8) {
         1 => hub.restart_window += tick,
         2 => hub.restart_backoff += tick,
         3 => hub.concurrent_moves += 1,
-        // Fewer: more than the others are told of would count as too many.
+        // Lower the limit: restarts beyond the configured one would count as a violation.
         _ => hub.max_restarts = (hub.max_restarts - 1).max(1),
     }
 }

@@ -1,5 +1,5 @@
-//! A second hub on every node, beside the one that is looked at: it shares links, membership and clock with it, has children of its
-//! own, and neither may be of any concern to the other. Its children do nothing and never fail.
+//! A second hub on every node, to check that hubs do not affect each other. It shares links, membership and clock with
+//! the hub under test. Its children do nothing and never fail.
 
 use bytes::Bytes;
 use process_hub_core::config::HubConfig;
@@ -16,7 +16,7 @@ use crate::base::HostId;
 use crate::base::names::counter;
 use crate::oracles::ledger;
 
-/// How many children it has.
+/// The number of children in the second hub.
 const CHILDREN: usize = 6;
 
 fn name() -> HubId {
@@ -26,7 +26,7 @@ fn name() -> HubId {
     }
 }
 
-/// Its children, each a little different to a hub of the same strategies.
+/// The specs of the second hub's children.
 fn children() -> Vec<ChildSpec> {
     let id = |number: usize| match ChildId::new(format!("neighbour-{number}")) {
         Ok(id) => id,
@@ -36,7 +36,7 @@ fn children() -> Vec<ChildSpec> {
 }
 
 impl World {
-    /// Opens it on a node that has just come up, and has its children started, unless they are.
+    /// Opens the second hub on a node that has just booted, and starts its children.
     pub(super) fn open_neighbour(&mut self, host: HostId, config: HubConfig) {
         if !self.has_neighbour {
             return;
@@ -45,12 +45,12 @@ impl World {
         self.start_neighbours_children(host);
     }
 
-    /// Has its children started, where they are not; a hub that is locked, or wants to be told where they go, refuses.
+    /// Starts the second hub's children. The hub rejects the request if it is locked or guided.
     pub(crate) fn start_neighbours_children(&mut self, host: HostId) {
         if !self.has_neighbour {
             return;
         }
-        // Who was lost may have told of some of them only.
+        // Do not check for existing children: a lost node may have announced only some of them.
         let options = StartOptions { wait: false, check_existing: false, ..StartOptions::default() };
         self.ask_neighbour(host, Request::Start { hub: name(), children: children(), options });
     }
@@ -66,7 +66,7 @@ impl World {
         self.node(host)?.hub(&name())
     }
 
-    /// Whether an input is the second hub's, and of no concern to whoever looks at the first.
+    /// Whether an input belongs to the second hub. The oracles ignore such inputs.
     pub(super) fn is_for_neighbour(&self, input: &Input) -> bool {
         self.has_neighbour
             && match input {
@@ -77,7 +77,7 @@ impl World {
             }
     }
 
-    /// The same of an effect.
+    /// Whether an effect belongs to the second hub.
     pub(super) fn is_by_neighbour(&self, effect: &Effect) -> bool {
         self.has_neighbour
             && match effect {
@@ -113,14 +113,14 @@ impl World {
             effect @ (Effect::Send { .. } | Effect::SampleLoad { .. }) => {
                 return self.carry(host, life, effect, &mut Vec::new());
             }
-            // Its children have no mailboxes, and nobody calls them.
+            // The second hub's children have no mailboxes and receive no calls.
             _ => return,
         };
         self.count("second_hub");
         self.defer(host, Arrival::Child { hub: name(), sequence, event });
     }
 
-    /// Why the second hub has not converged in the core, if there is one and it has not.
+    /// Describes why the second hub has not converged on the `core` hosts. `None` if it has, or does not exist.
     pub(crate) fn neighbour_lacks(&self, core: &[HostId]) -> Option<String> {
         if !self.has_neighbour {
             return None;
@@ -128,7 +128,7 @@ impl World {
         let hubs: Option<Vec<&Hub>> = core.iter().map(|host| self.neighbour(*host)).collect();
         let Some(hubs) = hubs else { return Some("some node does not have it".to_owned()) };
         let first = hubs.first()?;
-        // Nobody resets its size where all have forgotten what a quorum knew.
+        // The second hub may stay locked: no operator resets its cluster size after the quorum's state is lost.
         if hubs.iter().any(|hub| hub.is_locked()) {
             return None;
         }
@@ -144,7 +144,7 @@ impl World {
         }
         let wanted: usize = first.registry().iter().map(|(id, _)| first.owners(id).len()).sum();
         let runs: usize = hubs.iter().map(|hub| hub.local_len()).sum();
-        // None, where it was locked or wanted to be told where they go whenever it was asked.
+        // No children are declared if the hub was locked or guided at every start request.
         let declared = first.registry().iter().count();
         let at_rest = hubs.iter().all(|hub| hub.is_settled());
         let right = at_rest && runs == wanted && (declared == 0 || declared == CHILDREN);

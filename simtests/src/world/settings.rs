@@ -1,5 +1,6 @@
-//! Nodes that wish for other shared settings, and operators who change them. While several are in effect, the oracles ask
-//! for what all of them promise; once the cluster rests under one, for all that this one promises.
+//! Changes of shared settings, by node configuration (a *wish*) or by an operator. While several settings are in
+//! effect, the oracles check only the guarantees common to all. Once the cluster settles on one, they check all of its
+//! guarantees.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,18 +15,18 @@ use crate::base::HostId;
 use crate::oracles::bounds::bounds;
 use crate::oracles::truth::Bounds;
 
-/// The settings of a world beside those that it was set up with.
+/// Tracks settings that differ from the world's initial ones.
 #[derive(Debug, Default)]
 pub(crate) struct Settings {
-    /// The bounds of the setup, once some node may have other settings. Until then nothing here is kept up to date.
+    /// The initial bounds, set once any node may have other settings. Until then settings are not tracked.
     base: Option<Bounds>,
-    /// What each host's next process is started with instead.
+    /// The setting overrides for each host's next process.
     flags: BTreeMap<HostId, BTreeMap<String, String>>,
     /// The effective configuration of each host when it was last looked at.
     last: BTreeMap<HostId, HubConfig>,
     /// The digests of the settings that the oracles allow for.
     covered: BTreeSet<u64>,
-    /// A host may have stood still for longer than leases allow, since the setup has none.
+    /// Whether a host has stalled. If the setup has no leases, the stall may have exceeded `pause_bound`.
     stalled: bool,
 }
 
@@ -34,7 +35,7 @@ fn digest(config: &HubConfig) -> u64 {
 }
 
 impl World {
-    /// From its next start on, a host has this value of a setting.
+    /// Configures a host with this value of a setting from its next start on.
     pub(crate) fn wish(&mut self, host: HostId, field: &str, value: &str) {
         self.settings.flags.entry(host).or_default().insert(field.to_owned(), value.to_owned());
         self.expect(field, value);
@@ -47,7 +48,8 @@ impl World {
         self.steer(host, Steer::Set { name: field.into(), value: value.into() });
     }
 
-    /// A value may take effect later, after the faults too. With leases these then end with a quorum left.
+    /// Prepares the oracles for a value that may take effect later, even after the faults. If it enables leases, the
+    /// faults must end with a quorum left.
     fn expect(&mut self, field: &str, value: &str) {
         self.watch_settings();
         let mut config = self.config.hub.clone();
@@ -56,21 +58,21 @@ impl World {
         }
     }
 
-    /// The operator brings all wishes and flags in line with what is in effect, so that no restart changes it again.
+    /// Sets all hosts' wishes and flags to the settings in effect, so that no restart changes them again.
     pub(crate) fn align_wishes(&mut self, host: HostId) {
         let in_effect = |world: &World| -> BTreeMap<String, String> {
             let fields = world.hub_in_effect().shared_fields().into_iter();
             let fields = fields.filter(|(_, value)| !value.starts_with("custom "));
             fields.map(|(field, value)| (field.to_string(), value.to_string())).collect()
         };
-        // An order may make the remaining wishes equal, which then take effect: so each value is read anew.
+        // Read each value again: one change may make the remaining wishes equal, and these then take effect.
         for field in in_effect(self).keys() {
             if let Some(value) = in_effect(self).get(field).filter(|_| self.settings_differ()) {
                 self.set(host, field, value);
                 self.run_until(self.now + 10 * self.config.bounds.delay + 1_000);
             }
         }
-        // Two more, for newcomers.
+        // Include two more hosts, which may join later.
         self.settings.flags = (0..self.hosts.len() + 2).map(|host| (host, in_effect(self))).collect();
     }
 
@@ -88,7 +90,7 @@ impl World {
         }
     }
 
-    /// A process starts with this configuration.
+    /// Notes the configuration that a process starts with, and widens the time bounds if it differs from the setup.
     pub(super) fn note_wish(&mut self, host: HostId, wish: &HubConfig) {
         self.settings.last.remove(&host);
         let may_differ = self.hosts[host].skewed || self.settings.flags.contains_key(&host);
@@ -99,7 +101,7 @@ impl World {
         }
     }
 
-    /// A host stands still or is slow. Faults keep that within `pause_bound` only where the setup has leases.
+    /// Notes that a host is paused or slow. Such faults stay within `pause_bound` only if the setup has leases.
     pub(crate) fn note_stall(&mut self) {
         self.settings.stalled = true;
         if self.settings.base.is_some_and(|base| !base.mutex) {
@@ -115,7 +117,7 @@ impl World {
         }
     }
 
-    /// After each step of a host. Its settings change only with its view.
+    /// Updates the oracles' record of a host's settings after a step. Settings change only with the view.
     pub(super) fn look_at_settings(&mut self, host: HostId, viewed: bool) {
         let Some(hub) = self.settings.base.and_then(|_| self.hub(host)) else { return };
         let (is_settled, takes_part) = (hub.is_settled(), hub.phase() != Phase::Joining);
@@ -140,7 +142,7 @@ impl World {
         }
     }
 
-    /// Has the oracles judge by one set of settings again, if all hosts rest under it.
+    /// Returns the oracles to a single set of settings, if all hosts have settled on it.
     pub(super) fn narrow_promises(&mut self, should_rest: bool) {
         if !self.watch.truth.mixed {
             return;
@@ -152,7 +154,7 @@ impl World {
         let mut instances = truth.live.values().flatten().map(|key| &truth.instances[key]);
         let is_calm = hubs.iter().all(rests) && instances.all(|copy| copy.serves() && copy.stopping.is_none());
         let digests: BTreeSet<_> = up.iter().filter_map(|host| truth.hosts[*host].settings.last().copied()).collect();
-        // Grants and rows are still on their way for a moment after the last view.
+        // Grants and rows are still in flight for a moment after the last view change.
         let is_old = up.iter().all(|host| truth.hosts[*host].view_since + truth.overlap() < self.now);
         if digests.len() != 1 || !(should_rest || is_calm && is_old) {
             return;
@@ -174,7 +176,7 @@ impl World {
         let (nodes, membership) = (self.config.nodes.len(), MembershipConfig::default());
         let plain = |config| bounds(config, &membership, nodes, base.delay / 2, self.config.dial_timeout);
         let mut bounds = plain(config);
-        // What the setup allows for disks and handlers.
+        // Add the setup's extra time for disks and handlers.
         bounds.converge += base.converge.saturating_sub(plain(&self.config.hub).converge);
         bounds.mutex &= base.mutex || !self.settings.stalled;
         bounds
@@ -186,7 +188,7 @@ impl World {
         self.up().iter().find_map(takes_part).map_or(&self.config.hub, Hub::config)
     }
 
-    /// Whether a host runs the previous release, whose settings are fixed, where others may have other ones.
+    /// Whether a host runs the previous release, which cannot change settings, in a run where settings may differ.
     pub(crate) fn is_held_back(&self, host: HostId) -> bool {
         self.may_have_other_settings() && self.hosts[host].protocols.last().is_some_and(|version| *version < PROTOCOL)
     }
@@ -195,13 +197,14 @@ impl World {
         self.settings.base.is_some()
     }
 
-    /// Whether the hosts that are up differ in what they follow or wish for.
+    /// Whether the running hosts differ in their effective or wished settings.
     pub(crate) fn settings_differ(&self) -> bool {
         let hubs = self.settings.base.iter().flat_map(|_| self.up()).filter_map(|host| self.hub(host));
         hubs.flat_map(|hub| [digest(hub.config()), digest(hub.wish())]).collect::<BTreeSet<_>>().len() > 1
     }
 
-    /// What is wrong with the settings of hosts that have converged: they differ, or a wish waits without a true reason.
+    /// Describes a settings error on converged hosts: their settings differ, or a wish is pending without a valid
+    /// reason.
     pub(crate) fn settings_lack(&self, core: &[HostId]) -> Option<String> {
         let hubs: Vec<&Hub> = core.iter().filter_map(|host| self.hub(*host)).collect();
         let first = self.settings.base.and(hubs.first())?;

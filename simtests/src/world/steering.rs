@@ -1,4 +1,4 @@
-//! What operators have said about nodes, and how it is undone.
+//! Sends operators' steering commands, and undoes them.
 
 use process_hub_core::driver::Request;
 use process_hub_core::steering::Steer;
@@ -7,19 +7,19 @@ use super::World;
 use crate::base::HostId;
 
 impl World {
-    /// An operator asks a node for something.
+    /// Sends an operator's command to a node.
     pub(crate) fn steer(&mut self, host: HostId, act: Steer) {
         let hub = self.hub_id().clone();
         self.request(host, Request::Steer { hub, act });
     }
 
-    /// Operators undo all that they did about these nodes, so that children are where their strategy wants them.
+    /// Undoes all drains, cordons, weights and pauses on these hosts, so that the strategy alone places children.
     pub(crate) fn undo_steering(&mut self, hosts: &[HostId]) {
         for host in hosts {
             [Steer::Undrain, Steer::Uncordon, Steer::Weight(1)].into_iter().for_each(|act| self.steer(*host, act));
         }
         if let Some(host) = hosts.first() {
-            // This is said once, and for all.
+            // A pause applies to the whole hub, so one resume is enough.
             self.steer(*host, Steer::Resume);
         }
     }

@@ -1,20 +1,20 @@
-//! How many children a step is told of, and tells of: what the work that it does is held against.
+//! Counts the children in a step's input and replies. The oracles bound the step's work by these counts.
 
 use process_hub_core::driver::{Effect, Input, Packet, Reply, Request};
 use process_hub_core::internals::{HubMessage, Message};
 use process_hub_core::request::{StartOutcome, StopOutcome};
 
-/// More arcs than the rings of so few nodes have.
+/// The size allowed for a plan request: more than the arcs on any simulated cluster's ring.
 const PLAN: usize = 10_000;
 
-/// Those that an input tells of.
+/// The number of children that an input concerns.
 pub(super) fn of_input(input: &Input) -> usize {
     match input {
         Input::Request { request, .. } => match request {
             Request::Start { children, .. } => children.len(),
             Request::Stop { ids, .. } => ids.len(),
             Request::Restore { part, .. } => part.children().count(),
-            // A question what would move is answered at once, and costs what would move.
+            // A plan is answered in one step, at a cost that grows with the children that would move.
             Request::Plan { .. } => PLAN,
             _ => 1,
         },
@@ -29,8 +29,8 @@ pub(super) fn of_input(input: &Input) -> usize {
     }
 }
 
-/// Those that callers are told of: a request is as large when its time is over as it was when it came. What members are told is gathered in
-/// slices, however much it is.
+/// The number of children in a reply, which covers its whole request even on a timeout. Messages to members count as
+/// zero, because they are always built in bounded slices.
 pub(super) fn of_effect(effect: &Effect) -> usize {
     match effect {
         Effect::Reply { reply: Reply::Start(Ok(StartOutcome::Done(result))), .. } => {

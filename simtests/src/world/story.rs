@@ -1,4 +1,4 @@
-//! What led to a violation, in the few lines that concern it.
+//! Collects the last trace lines that concern a violation.
 
 use std::collections::VecDeque;
 
@@ -7,7 +7,7 @@ use crate::oracles::seen::Violation;
 /// The most lines a story has.
 const LINES: usize = 60;
 
-/// Keeps the last lines that concern one child, or that concern no child at all.
+/// Keeps the last lines about the violation's child or, if it names none, its host.
 #[derive(Debug, Default)]
 pub(crate) struct Story {
     child: Option<String>,
@@ -25,7 +25,7 @@ impl Story {
         self.lines.into()
     }
 
-    /// One line more, if it concerns the story.
+    /// Adds a line if it concerns the violation or if `always` is set.
     pub(crate) fn tell(&mut self, line: String, always: bool) {
         let concerns = match (&self.child, &self.host) {
             (Some(child), _) => mentions(&line, child),
@@ -41,7 +41,7 @@ impl Story {
     }
 }
 
-/// Whether `line` names `child`, and not one whose name only begins like it.
+/// Whether `line` contains `child` as a whole word.
 fn mentions(line: &str, child: &str) -> bool {
     let word = |c: char| c.is_alphanumeric() || c == '_';
     line.match_indices(child).any(|(at, _)| {

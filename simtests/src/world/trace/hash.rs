@@ -1,7 +1,8 @@
 //! The hash of a node's observable behaviour: encoded frames, and the fields of inputs and effects.
 //!
-//! Each variant has an explicit tag and lists its fields. Nothing depends on `Debug`, on a derived `Hash` or on a node's internal
-//! state, so renaming or reordering types leaves the hash unchanged. A variant that is not listed here hashes as tag 255.
+//! Each variant has an explicit tag and lists its fields. Nothing depends on `Debug`, on a derived `Hash` or on a
+//! node's internal state, so renaming or reordering types leaves the hash unchanged. A variant that is not listed here
+//! hashes as tag 255.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +25,8 @@ use process_hub_core::steering::{
 use process_hub_core::{CallKey, DialFailure, ExitReason, Lane, LoadSample, Queued, StateUse, StopReason, wire};
 use smol_str::SmolStr;
 
-/// A rolling 64-bit hash that is the same on every machine. It works word by word, because most values are only a few words long.
+/// A rolling 64-bit hash that is the same on every machine. It works word by word, because most values are only a few
+/// words long.
 pub(super) struct Rolling {
     state: u64,
     /// Reused for encoding.

@@ -1,4 +1,5 @@
-//! The trace of a run: a rolling hash of every input and effect, which is equal for two runs exactly if the nodes behaved the same.
+//! The trace of a run: a rolling hash of every input and effect. Two runs have equal hashes exactly if the nodes
+//! behaved the same.
 
 mod hash;
 
