@@ -12,7 +12,8 @@ use crate::world::moment::Moment;
 /// How many of the requests are followed by one that waits for an interesting moment, in millionths.
 const AIMED: u32 = 200_000;
 
-/// In a flurry: how often a request is an operator's, in millionths, and the weights of start, stop, call and cast.
+/// In a flurry (a quick series of requests for the same children): the share of operator requests, in millionths, and
+/// the weights of start, stop, call and cast.
 const FLURRY_STEERS: u32 = 200_000;
 const FLURRY: [u64; 4] = [4, 4, 2, 0];
 
@@ -27,16 +28,17 @@ pub(crate) struct Client {
     mapped: usize,
     /// Whether some requests come at interesting moments.
     aims: bool,
-    /// The numbers of the request that is being drawn: each has its own.
+    /// The random stream of the request that is being drawn. Each request has a separate stream.
     random: Random,
     drawn: u64,
     next: u64,
     /// The number of the last start, or of the last operation.
     last: u64,
-    /// The moment at which the next request comes instead, and once that was there, when and where.
+    /// The moment that the next aimed request waits for. Once it has occurred, `sooner` has the request's time and
+    /// host.
     awaits: Option<Moment>,
     sooner: Option<(u64, HostId)>,
-    /// The children that several callers are busy with, and how many more requests come of that.
+    /// The children that the current flurry targets, and how many of its requests remain.
     flurry: (Vec<usize>, u64),
 }
 
@@ -76,7 +78,7 @@ impl Client {
         self.awaits.is_some()
     }
 
-    /// A request that waits for an interesting moment comes where and soon after there is one.
+    /// If the awaited moment has just occurred, schedules a request on that host shortly afterwards.
     pub(crate) fn aim(&mut self, now: u64, moments: &[(HostId, Moment)]) {
         let Some((host, moment)) = moments.iter().find(|(_, moment)| Some(*moment) == self.awaits) else { return };
         self.awaits = None;
@@ -106,7 +108,7 @@ impl Client {
         (0..times).filter_map(|_| self.one(&up)).collect()
     }
 
-    /// Now and then several callers want something of the same one or two children, here and there within moments.
+    /// Occasionally starts a flurry: a quick series of requests for the same one or two children, from random hosts.
     fn flurry(&mut self, world: &mut World) {
         let mut random = Random::keyed(self.seed, Purpose::Clients, [self.drawn, 2]);
         if self.flurry.1 == 0 && random.chance(self.plan.flurries) {
@@ -158,7 +160,8 @@ impl Client {
             }
             Some(2) => {
                 let operation = self.number();
-                // Some are as patient as may be: how long a child may need that serves is but little less.
+                // Some calls use the longest timeout, since the bound for a serving child's answer is only slightly
+                // shorter.
                 let timeout = if operation.is_multiple_of(4) { self.plan.timeout } else { timeout };
                 Act::Call { host, child: self.child(), operation, timeout }
             }
@@ -166,14 +169,14 @@ impl Client {
         }
     }
 
-    /// An operator gives a child to a node, or spares, empties or asks one.
+    /// Draws an operator's request, such as a migration, a cordon, a drain or a query.
     fn steer(&mut self, host: HostId) -> Act {
         let timeout = self.random.log_between(50_000, self.plan.timeout);
         let (child, to) = (self.child(), self.random.below(self.nodes));
         if self.plan.moves > 0 && self.random.chance(self.plan.moves) {
             return Act::Migrate { host, child, to, timeout };
         }
-        // An operator who is at work on nodes mostly spares, empties and weighs them.
+        // With `plan.operators`, cordons, drains, weights and labels replace the migrations.
         let which = self.random.below(18);
         let what = match if self.plan.operators && which < 8 { [8, 8, 8, 10, 10, 9, 14, 15][which] } else { which } {
             0..=7 => return Act::Migrate { host, child, to, timeout },
@@ -217,7 +220,7 @@ impl Client {
         if self.flurry.1 > 0 { self.flurry.0[0] } else { any }
     }
 
-    /// A number that was never given before.
+    /// Returns a number that is unique within the run.
     fn number(&mut self) -> u64 {
         self.last += 1;
         self.last

@@ -1,4 +1,4 @@
-//! Draws a plan from a seed. The order of the draws within a stream is fixed: changing it changes the run of every seed.
+//! Draws a plan from a seed. The order of draws within a stream is fixed: changing it changes every seed's run.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,14 +21,15 @@ use crate::world::{NetFaults, WorldConfig};
 /// How many of the faults wait for an interesting moment, in millionths.
 const AIMED: u32 = 200_000;
 
-/// One seed in so many is given all the time to converge that the bound says, and watched for long after that, where only a
-/// sample is: others go on once all has agreed for an eighth of the bound.
+/// In profiles that sample, one seed in this many waits for the full convergence bound and has the long quiet stage.
+/// The others move on once the nodes have agreed for an eighth of the bound.
 const QUIET_SAMPLE: u64 = 20;
 
-/// The longest time from one comparison to the next, where that is long.
+/// The longest anti-entropy interval, in seeds that stretch it.
 const SELDOM: Duration = Duration::from_secs(30);
 
-/// How often a cluster with disks starts anew with other settings of the hub, in millionths; and where a seed dwells on disks.
+/// How often a cluster with disks restarts with other hub settings, in millionths: in general, and under
+/// `Focus::Disks`.
 const RECONFIGURED: u32 = 60_000;
 const RECONFIGURED_DISKS: u32 = 300_000;
 
@@ -40,7 +41,7 @@ impl Plan {
         }
         let mut options = *options;
         if options.profile == Profile::Insider {
-            // Who inflates the size of a cluster locks it, which an operator has to undo.
+            // Under a quorum the insider could lock the hub by inflating the cluster size, until an operator resets it.
             strategies::want(&mut options.wanted, "divergence").unwrap_or_default();
         }
         let is_fixed = options.fixed().next().is_some();
@@ -177,7 +178,7 @@ impl Plan {
 
     fn draw_faults(&mut self, random: &mut Random, profile: Profile) {
         let hell = profile == Profile::Hell;
-        // Where everybody is always down nothing happens: some hells leave time for a cluster to form in between.
+        // If nodes are always down, nothing is tested. So some `Hell` seeds leave time for a cluster to form.
         let hotter = if hell { 1 << random.between(0, 3) } else { 1 };
         for family in Family::ALL {
             let (on, every) = (random.coin(), random.log_between(SECOND / 2, 30 * SECOND));
@@ -187,7 +188,7 @@ impl Plan {
                 self.families.insert(family, every);
             }
         }
-        // What ends a fault may be missing, too.
+        // In some seeds, crashes and cuts last until the faults are over.
         (self.restarts, self.heals) = (!random.chance(100_000), !random.chance(100_000));
         self.aim = AIMED;
         let mut rate = |most: u32| {
@@ -230,7 +231,7 @@ impl Plan {
         if self.world.bounds.hands_over && random.coin() {
             self.child_faults.take_slow = u32::try_from(random.log_between(30_000, 500_000)).unwrap_or(0);
         }
-        // Nodes that nobody has heard of join while all else goes on.
+        // Some nodes join for the first time in the middle of the run.
         let late = if random.chance(250_000) { self.world.nodes.len() / 2 } else { 0 };
         self.late = random.between(0, late as u64) as usize;
         self.neighbour = random.chance(100_000) && self.insider.is_none();
@@ -250,7 +251,7 @@ impl Plan {
         self.draw_parts(hell);
     }
 
-    /// In some seeds nodes look for others where those do not say that they listen.
+    /// In some seeds, nodes dial others at an alias instead of their advertised address.
     fn draw_aliases(&mut self, random: &mut Random) {
         let share = if random.chance(300_000) { 500_000 } else { 0 };
         let nodes = self.world.nodes.len();
@@ -288,7 +289,7 @@ impl Plan {
         self.child_faults.start_hangs = rate(300_000, 1_000, 100_000);
         self.conditions.clocks_jump = random.chance(200_000);
         if random.chance(60_000) {
-            // Hardly a link lasts: what is left of such a run is long.
+            // At this rate few links last long, so few seeds have it.
             self.net.corrupted *= 10;
         }
         // Nodes with incompatible encodings.
@@ -301,18 +302,18 @@ impl Plan {
         let mut random = Random::new(self.world.seed, Stream::Slices);
         self.conditions.slice = random.chance(200_000).then(|| random.log_between(1, 16) as usize);
         if self.conditions.slice.is_some() && random.chance(100_000) {
-            // Among so many the few that a step may look at are few indeed.
+            // Use many children, so that the limit per step is small in comparison.
             self.children = self.children.max(random.log_between(300, 600) as usize);
             self.client.batch = self.children / 2;
         }
     }
 
-    /// In some seeds processes stand still for so long that others take over what they run.
+    /// In some seeds, processes stall for so long that other nodes take over their children.
     fn draw_overlong(&mut self, seconds: Option<u64>) {
         let mut random = Random::new(self.world.seed, Stream::Overlong);
         if self.world.bounds.mutex && !self.calm && random.chance(100_000) {
             self.conditions.overlong = true;
-            // Beside much else there would hardly be a quorum.
+            // Drop all other faults: with them there would seldom be a quorum.
             self.families = [(Family::Pause, random.log_between(5 * SECOND, 15 * SECOND))].into();
             if seconds.is_none() {
                 self.faults_until = random.log_between(20 * SECOND, 60 * SECOND);
@@ -320,8 +321,8 @@ impl Plan {
         }
     }
 
-    /// In some seeds operators have yet to undo what they did when the faults end: rather where they are at work anyway. And a load
-    /// balancer's leader is lost now and then.
+    /// Draws whether cordons, drains and pauses outlast the faults, which is likelier in seeds with operator requests.
+    /// Also draws whether the load balancer's leader crashes occasionally.
     fn draw_lasting_steering(&mut self) {
         let mut random = Random::new(self.world.seed, Stream::LastingSteering);
         let share = if self.client.steering > 0 { 300_000 } else { 60_000 };
@@ -332,8 +333,8 @@ impl Plan {
         }
     }
 
-    /// Half of the seeds have two releases, and half have nodes with other types of children for a while. Seeds that keep to few
-    /// faults on purpose have no such nodes, so the others have them more often.
+    /// Half of the seeds mix two releases, and half have nodes with other child types for a while. Seeds with
+    /// deliberately few faults never have such nodes, so the remaining seeds have them more often.
     fn draw_releases(&mut self) {
         let mut random = Random::new(self.world.seed, Stream::Releases);
         self.conditions.two_releases = random.coin();
@@ -352,8 +353,8 @@ impl Plan {
         }
     }
 
-    /// In few seeds all nodes go down, and start with other strategies: what is on the disks was written by a hub unlike theirs.
-    /// Children stay placed by the same rule, since callers map them or do not.
+    /// In a few seeds, all nodes restart with other strategies and read disks written under the old ones. The
+    /// distribution stays the same, because it determines whether callers map children to nodes.
     fn draw_hub_before(&mut self, profile: Profile) {
         let mut random = Random::new(self.world.seed, Stream::HubBefore);
         let share = if self.focus == Some(Focus::Disks) { RECONFIGURED_DISKS } else { RECONFIGURED };
@@ -369,7 +370,7 @@ impl Plan {
         }
     }
 
-    /// In a third of the seeds in which states move, unless they keep to other faults on purpose.
+    /// Enables lost handover answers in a third of the seeds with handover, unless the seed focuses on other faults.
     fn draw_receipts(&mut self) {
         let mut random = Random::new(self.world.seed, Stream::Receipts);
         let fits =
@@ -388,7 +389,7 @@ impl Plan {
             return;
         }
         self.families.insert(Family::Midway, every);
-        // What fits into one batch, or is done in one look, has no parts.
+        // Work is split into parts only if it exceeds the send window or the limit per step, so make those small.
         let (window, slice) = (random.log_between(4 << 10, 16 << 10), random.log_between(1, 16));
         let which = random.below(3);
         if which != 0 {
@@ -400,7 +401,7 @@ impl Plan {
     }
 }
 
-/// The hub of a seed: its strategies, each axis drawn by itself, and the numbers that all hubs have.
+/// Draws the hub's configuration: its strategies, each axis independently, and its general timeouts and limits.
 fn draw_hub(random: &mut Random, options: &Options, nodes: usize) -> (HubConfig, Names) {
     let mut span = |low: u64, high: u64| Duration::from_millis(random.log_between(low, high));
     let mut hub = HubConfig::new(hub_id());
@@ -438,7 +439,7 @@ fn draw_client(random: &mut Random, bounds: &Bounds) -> ClientPlan {
     }
 }
 
-/// In few seeds members compare what they have a hundred times less often: nothing hides what was lost.
+/// In a few seeds, anti-entropy runs up to a hundred times less often, so that it cannot mask lost updates.
 fn sync_interval(seed: u64, profile: Profile, usual: Duration) -> Duration {
     let mut random = Random::new(seed, Stream::SyncInterval);
     if profile.draws_strategies() && profile != Profile::Calm && random.chance(40_000) {
@@ -454,7 +455,7 @@ mod tests {
 
     #[test]
     fn a_seed_has_one_plan_and_options_do_not_shift_the_rest() {
-        // The options of a quorum depend on how many nodes there are, and are to.
+        // Avoid quorums: their options depend on the number of nodes by design.
         fn plan(nodes: Option<usize>) -> Plan {
             let mut options = Options::default().with("divergence").unwrap();
             (options.seed, options.nodes) = (11, nodes);

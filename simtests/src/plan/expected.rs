@@ -1,4 +1,4 @@
-//! The faults that a sweep must have seen, so that none is drawn in vain.
+//! The faults that a large sweep must produce, to show that none is dead code.
 
 /// The faults that a sweep must have seen, by the names under which they are counted.
 pub(crate) const EXPECTED: [&str; 73] = [
@@ -77,7 +77,7 @@ pub(crate) const EXPECTED: [&str; 73] = [
     "trial_shutdown",
 ];
 
-/// The same for those that take strategies of their own to happen: where these are drawn.
+/// Expected faults that need particular strategies. They are required only if the sweep draws its strategies.
 pub(crate) const EXPECTED_OF_STRATEGIES: [&str; 16] = [
     "child_altered",
     "compares_seldom",
@@ -97,7 +97,7 @@ pub(crate) const EXPECTED_OF_STRATEGIES: [&str; 16] = [
     "trial_lost_leader",
 ];
 
-/// The same for those that come up in one seed in some hundred.
+/// Expected faults that occur in only one of several hundred seeds. They are required only in long sweeps.
 pub(crate) const EXPECTED_AT_LENGTH: [&str; 26] = [
     "alter_handler_hangs",
     "call_fails",
@@ -127,5 +127,5 @@ pub(crate) const EXPECTED_AT_LENGTH: [&str; 26] = [
     "trial_setting",
 ];
 
-/// The same for a member that says anything, where there is one.
+/// Expected faults of the `insider` profile.
 pub(crate) const EXPECTED_OF_INSIDERS: [&str; 1] = ["forged"];

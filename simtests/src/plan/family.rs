@@ -17,29 +17,29 @@ pub(crate) enum Family {
     Leave,
     SlowNode,
     Congest,
-    /// A host saves what is declared.
+    /// A host saves its declared children to disk.
     Save,
-    /// A host comes back with other settings, and later with its own.
+    /// A host restarts with other settings, and later with its original ones.
     Skew,
-    /// All hosts lose their power.
+    /// All hosts lose power.
     Blackout,
-    /// One part after the other is cut off, and those that are always there may restart in between.
+    /// Three parts are cut off in turn. The part that stays connected across a switch may restart.
     Rotate,
     /// Two majorities, one after the other, that share one host only.
     Hinge,
-    /// One host after the other leaves and starts anew, as in an upgrade.
+    /// Hosts leave and restart one by one, as in an upgrade.
     Rolling,
-    /// Hosts come back with another encoding, and later with the former one, unless all have the new one.
+    /// Hosts restart with another encoding. They are rolled back unless the upgrade reaches all hosts.
     Version,
-    /// A host is cut off, and all that its lease allows for happens to it.
+    /// A host is cut off, and stalls for as long as allowed when its lease expires.
     Lease,
-    /// For long, a host has links to a few of the others only.
+    /// For a long time, a host has links to only a few of the others.
     Detour,
     /// The load balancer's leader is lost while children wait for it.
     Leader,
-    /// A host is lost after the first of several parts of what it says, or saves.
+    /// A host is lost after the first part of a multi-part transfer or save.
     Midway,
-    /// A host comes back with other types of children, and later with its own.
+    /// A host restarts with other child types, and later with its original ones.
     Types,
     /// Shared settings change while the hub runs.
     Settings,

@@ -1,7 +1,7 @@
-//! What a seed dwells on: in ten of sixteen one part of the protocol is used far more often than chance would have it.
+//! The focus of a seed. Ten of sixteen seeds exercise one part of the protocol far more often than usual.
 //!
-//! A run in which a bit of everything happens has little of what is rare: a state that is refused twice in a row, the third restart
-//! in a window, a start that is stopped while another side starts it again.
+//! A run with a bit of everything seldom reaches rare cases: a state that is refused twice in a row, the third restart
+//! in a window, or a child that is stopped while another side starts it again.
 
 use std::time::Duration;
 
@@ -13,41 +13,42 @@ use crate::base::SECOND;
 use crate::base::random::{Random, Stream};
 use crate::world::child::ChildFaults;
 
-/// What a seed dwells on.
+/// The part of the protocol that a seed exercises most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Focus {
-    /// Children that move, with their states, to and fro.
+    /// Children move back and forth with their state.
     Moves,
-    /// Parts that go their own ways, meet again, and merge what children have done on each side.
+    /// The cluster splits, heals, and merges the children's state from each side.
     Sides,
     /// Children that fail, and are restarted.
     Restarts,
-    /// A few names, which are started and stopped on all sides at once.
+    /// A few child ids are started and stopped on all sides at once.
     Names,
-    /// Machines that all go down together, and what is on their disks.
+    /// All machines go down together and restore from their disks.
     Disks,
-    /// Copies, of which one is active.
+    /// Replicas, of which one is active.
     Roles,
-    /// Cuts that last for minutes.
+    /// Partitions that last for minutes.
     Age,
-    /// Nodes that are cut off while a lease of theirs lasts, and others that would take over.
+    /// Nodes are cut off while they hold a lease, and others try to take over.
     Leases,
     /// Nodes that leave under a quorum, and whose children take long to end.
     Leavers,
     /// Two majorities, one after the other, that share one node.
     Majorities,
-    /// An upgrade: one node after the other leaves and starts anew, and nothing may be lost.
+    /// A rolling upgrade: nodes leave and restart one by one, and nothing may be lost.
     Upgrades,
-    /// Operators who spare, empty and weigh nodes, while nodes are lost.
+    /// Operators cordon, drain and weigh nodes while others are lost.
     Operators,
-    /// Nodes that are cut off and use up all that a lease allows for: its time, a pause, slow clocks, and children that are slow to end.
+    /// Worst-case pauses, clock drift and stop times as the lease of a cut-off node expires.
     Margins,
-    /// Nodes that lack links for long, and all that is done meanwhile through others.
+    /// A node lacks direct links for a long time, so others relay its messages.
     Relays,
 }
 
 impl Focus {
-    /// That of a seed, if it has one; where nothing was asked for by name it chooses the strategies that it needs.
+    /// Draws the seed's focus, if it has one. Unless the caller fixed a strategy, also adds the strategies that the
+    /// focus needs to `options`.
     pub(crate) fn draw(options: &mut Options) -> Option<(Focus, Random)> {
         if !matches!(options.profile, Profile::Swarm | Profile::Permanent | Profile::Hell) {
             return None;
@@ -72,14 +73,14 @@ impl Focus {
             Focus::Moves | Focus::Sides | Focus::Upgrades if random.coin() => &["hot-handover"][..],
             Focus::Moves | Focus::Sides | Focus::Upgrades => &["cold-handover"],
             Focus::Roles => &["active-passive"],
-            // Whether two sides serve is asked where a child never has two copies on purpose.
+            // The check that two sides never both serve needs cold swap, where copies never overlap on purpose.
             Focus::Leases | Focus::Leavers | Focus::Majorities => [
                 &["static-quorum", "cold-swap"][..],
                 &["majority-quorum", "cold-swap"],
                 &["static-quorum"],
                 &["majority-quorum"],
             ][random.below(if focus == Focus::Leavers { 2 } else { 4 })],
-            // Callers who map children to nodes would have nobody take them over.
+            // Avoid guided placement: no other node would take over a child that its caller mapped to a node.
             Focus::Margins => [
                 &["static-quorum", "cold-swap", "consistent-hashing"][..],
                 &["majority-quorum", "cold-swap", "consistent-hashing"],
@@ -96,22 +97,23 @@ impl Focus {
         Some((focus, random))
     }
 
-    /// The numbers of the hub that matter for it.
+    /// Adjusts the hub settings that matter for this focus.
     pub(crate) fn shape_hub(self, hub: &mut HubConfig, nodes: usize, random: &mut Random) {
         if self == Focus::Restarts {
             hub.max_restarts = u32::try_from(random.between(1, 6)).unwrap_or(3);
         }
         if self == Focus::Leases && hub.partition.is_leased() {
-            // Longer than it takes to notice a loss.
+            // The lease outlasts the time that it takes to detect a lost node.
             hub.lease = Duration::from_millis(random.between(3_000, 8_000));
         }
         if self == Focus::Margins && hub.partition.is_leased() {
-            // The lease ends before a node that is cut off notices its losses, and each part of the time is long enough to be missed.
+            // The lease expires before a cut-off node detects that its peers are gone. Each part of the takeover delay
+            // is long enough for the checks to notice if a node skips it.
             let mut span = |low, high| Duration::from_millis(random.between(low, high));
             (hub.lease, hub.stop_timeout, hub.pause_bound) =
                 (span(1_000, 2_000), span(1_000, 3_000), span(1_000, 2_000));
             hub.clock_drift_ppm = [200, 1_000, 10_000][random.below(3)];
-            // A quorum that is sure of the size from the start: others promise less.
+            // The quorum must know the cluster size from the start. Otherwise it guarantees less.
             match &mut hub.partition {
                 Partition::MajorityQuorum { initial_cluster_size, .. } => {
                     *initial_cluster_size = u32::try_from(nodes).unwrap_or(u32::MAX);
@@ -125,9 +127,9 @@ impl Focus {
         }
     }
 
-    /// What callers do, and what goes wrong more often than elsewhere.
+    /// Adjusts the mix of requests and the fault rates for this focus.
     pub(crate) fn shape(self, plan: &mut Plan, options: &Options, random: &mut Random) {
-        // Where something else is always wrong, little comes of it.
+        // Drop most other faults: they would keep the run from reaching the cases of interest.
         plan.families.retain(|_, _| random.chance(400_000));
         let mut often = |most: u64| {
             if random.coin() { u32::try_from(random.log_between(30_000, most)).unwrap_or(0) } else { 0 }
@@ -188,19 +190,19 @@ impl Focus {
             }
             Focus::Leavers => {
                 (client.weights, faults.hangs_on_stop) = ([4, 1, 1, 0], 600_000);
-                // One at a time, or no quorum is left.
+                // Nodes must leave one at a time, or the quorum is lost.
                 plan.families.retain(|family, _| *family == Family::Save);
                 plan.families.insert(Family::Leave, 8 * SECOND);
             }
             Focus::Upgrades => {
                 client.weights = [3, 1, 6, 1];
                 plan.families.clear();
-                // The new version may not speak with the former one.
+                // The new version's encoding may be incompatible with the old one.
                 let apart = random.chance(300_000);
                 plan.families.insert(if apart { Family::Version } else { Family::Rolling }, 4 * SECOND);
                 plan.conditions.seeds = random.below(3);
                 if random.coin() {
-                    // Only what is taken in hand goes wrong, if anything does.
+                    // Without child faults, any failure comes from the upgrade itself.
                     *faults = ChildFaults::default();
                 }
             }
@@ -218,7 +220,7 @@ impl Focus {
                 *faults = ChildFaults { hangs_on_stop: 900_000, ..ChildFaults::default() };
                 plan.families = [(Family::Lease, 2 * SECOND)].into();
                 (plan.world.delay, plan.conditions.apart) = (random.log_between(100, 1_000), 0);
-                // One clock is as slow as it may be, and all others as fast.
+                // One clock is as slow as the drift bound allows, and all others are as fast.
                 let drift = i64::from(plan.world.hub.clock_drift_ppm);
                 let slow = random.below(plan.world.clocks.len());
                 for (host, clock) in plan.world.clocks.iter_mut().enumerate() {
@@ -249,7 +251,7 @@ impl Focus {
             plan.client.every = random.log_between(SECOND, 10 * SECOND);
             return;
         }
-        // Little time, and much in it.
+        // Focused runs are short and have many requests.
         plan.client.every = random.log_between(SECOND / 50, SECOND / 4);
         let longest = match self {
             Focus::Majorities | Focus::Upgrades | Focus::Margins | Focus::Relays => 80,
@@ -261,7 +263,7 @@ impl Focus {
             plan.client.every *= 4;
         }
         let most = match self {
-            // What is saved in several parts.
+            // Enough children for a save to need several parts.
             Focus::Disks if random.coin() => 30,
             Focus::Names | Focus::Disks => 3,
             Focus::Sides if random.coin() => 60,

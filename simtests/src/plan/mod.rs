@@ -27,31 +27,32 @@ use crate::world::{NetFaults, WorldConfig};
 /// Unusual conditions of the hub, the links and the hosts that last for a whole run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Conditions {
-    /// How many bytes a member can be sent at one time, where that is little.
+    /// A small send window per member, in bytes; `None` for the default.
     pub(crate) window: Option<usize>,
-    /// How many children one step looks at, where that is few.
+    /// A small limit on the children that one step examines; `None` for the default.
     pub(crate) slice: Option<usize>,
-    /// How many starts a part of what is saved has, where disks take time for each.
+    /// How many starts each part of a save holds, if disks are slow and write part by part.
     pub(crate) part: Option<usize>,
-    /// How long after another a frame comes on the same link, in microseconds.
+    /// The gap between two frames on the same link, in microseconds.
     pub(crate) apart: u64,
-    /// How many of the nodes, from the first on, all others look for; 0 where everybody looks for everybody.
+    /// How many nodes, counted from the first, are seed nodes that the others join through; 0 means all.
     pub(crate) seeds: usize,
-    /// How often what is on a disk cannot be read when a process starts, in millionths.
+    /// How often a disk is unreadable when its process starts, in millionths.
     pub(crate) disk_fails: u32,
     /// Whether wall clocks are far ahead now and then.
     pub(crate) clocks_jump: bool,
-    /// Whether processes stand still for longer than a quorum allows for: two sides may serve then, and tokens tell which one counts.
+    /// Whether processes stall for longer than the quorum allows. Two sides may then serve, and fencing tokens decide
+    /// which one counts.
     pub(crate) overlong: bool,
     /// Whether drains, cordons and pauses outlast the faults.
     pub(crate) steered: bool,
-    /// Whether what members pass on for others comes in time, so that such others are judged as those with a link are.
+    /// Whether relayed messages arrive on time, so that the oracles treat relayed peers like directly linked ones.
     pub(crate) relays: bool,
     /// Whether some incarnations run the previous release.
     pub(crate) two_releases: bool,
 }
 
-/// What clients do.
+/// The rates and the mix of the callers' requests.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientPlan {
     /// The mean wait between two requests, in microseconds.
@@ -62,11 +63,11 @@ pub(crate) struct ClientPlan {
     pub(crate) weights: [u64; 4],
     /// How often a request is an operator's, in millionths.
     pub(crate) steering: u32,
-    /// How many of those give a child to a node, beside the usual ones, in millionths.
+    /// The extra share of operator requests that are migrations, in millionths.
     pub(crate) moves: u32,
-    /// Whether operators are at work on nodes, rather than on children.
+    /// Whether operators mostly act on nodes (cordon, drain, weight) instead of migrating children.
     pub(crate) operators: bool,
-    /// How often a request is followed by others, soon and of the same children, in millionths.
+    /// How often a request starts a flurry, a quick series of requests for the same children, in millionths.
     pub(crate) flurries: u32,
     /// How often a burst of requests comes at once, in millionths of the requests.
     pub(crate) storms: u32,
@@ -74,13 +75,13 @@ pub(crate) struct ClientPlan {
     pub(crate) timeout: u64,
 }
 
-/// What one seed is about.
+/// Everything that is drawn from a seed before the run starts.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) world: WorldConfig,
-    /// The strategies of its hub, one an axis.
+    /// The hub's strategies, one per axis.
     pub(crate) strategies: Names,
-    /// What it dwells on.
+    /// The part of the protocol that the run exercises most.
     pub(crate) focus: Option<Focus>,
     pub(crate) children: usize,
     /// How long the faults last, in microseconds.
@@ -91,38 +92,38 @@ pub(crate) struct Plan {
     pub(crate) families: BTreeMap<Family, u64>,
     /// How many of the faults wait for an interesting moment, in millionths.
     pub(crate) aim: u32,
-    /// Whether what has crashed starts again before the faults are over.
+    /// Whether crashed hosts restart before the faults are over.
     pub(crate) restarts: bool,
     /// Whether cuts are healed before the faults are over.
     pub(crate) heals: bool,
-    /// Nothing ever goes wrong.
+    /// Whether the run has no faults.
     pub(crate) calm: bool,
     /// Whether some nodes are lost for good.
     pub(crate) permanent: bool,
-    /// Whether the run goes on after the faults, until all has converged.
+    /// Whether the run continues after the faults, until the cluster has converged.
     pub(crate) converges: bool,
-    /// Whether it is watched for long after that, for nothing to happen any more.
+    /// Whether a long quiet stage follows convergence, to check that nothing more happens.
     pub(crate) long_quiet: bool,
-    /// Whether the time to converge is cut short where all has agreed for an eighth of it.
+    /// Whether the convergence stage ends early once the nodes have agreed for an eighth of its bound.
     pub(crate) brief: bool,
-    /// The nodes that look for another one where it does not say that it listens.
+    /// Pairs of nodes in which the first dials the second at an address other than its advertised one.
     pub(crate) aliases: Vec<(usize, usize)>,
     /// How often a restart comes with a lower boot, in millionths.
     pub(crate) lower_boots: u32,
-    /// Whether what is declared outlives processes.
+    /// Whether declared children are saved to disk and survive restarts.
     pub(crate) disks: bool,
-    /// Whether it is saved now and then only.
+    /// Whether saves happen only occasionally, so that a disk may be out of date.
     pub(crate) disks_lag: bool,
-    /// How many messages the mailbox of a child holds, where that is few.
+    /// The capacity of a child's mailbox, in messages; `None` for no limit.
     pub(crate) mailbox: Option<usize>,
     /// Whether each node has a second hub.
     pub(crate) neighbour: bool,
-    /// The node that says anything, if there is one.
+    /// The node that forges messages, if any.
     pub(crate) insider: Option<usize>,
     /// How many of the nodes come up some time later than the others.
     pub(crate) late: usize,
     pub(crate) conditions: Conditions,
-    /// The hub as it is set up until all nodes start with other settings, if they ever do.
+    /// The hub's initial settings, if all nodes later restart with those of `world.hub`.
     pub(crate) hub_before: Option<HubConfig>,
     pub(crate) client: ClientPlan,
 }
@@ -131,7 +132,7 @@ pub(crate) struct Plan {
 pub(crate) const ALTER_PATIENCE: u64 = 5 * SECOND;
 
 impl Plan {
-    /// The longest that a host may stand still in this run, where what a quorum promises depends on it.
+    /// The longest that a host may stall in this run, if the quorum's guarantees depend on such a bound.
     pub(crate) fn pause_bound(&self) -> Option<u64> {
         let before = self.hub_before.as_ref().filter(|hub| hub.partition.is_leased());
         let after = Some(&self.world.hub).filter(|_| self.world.bounds.mutex);
@@ -139,7 +140,7 @@ impl Plan {
         bound.filter(|_| !self.conditions.overlong)
     }
 
-    /// All of it in one line, for the reader of a failing seed.
+    /// Summarises the plan in one line, for the report of a failing seed.
     pub(crate) fn describe(&self) -> String {
         let families: Vec<_> =
             self.families.iter().map(|(family, every)| format!("{family:?}/{}ms", every / 1_000)).collect();
@@ -179,7 +180,7 @@ impl Plan {
     }
 }
 
-/// Nodes that all look for each other.
+/// Returns the configurations of `nodes` nodes, each with all others in its join list.
 pub(crate) fn node_configs(nodes: usize, membership: &MembershipConfig) -> Vec<NodeConfig> {
     let config = |host: usize| {
         let mut config = NodeConfig::new(node_name(host), address(host));

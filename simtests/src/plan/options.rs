@@ -9,7 +9,7 @@ use super::profile::Profile;
 use super::strategies::{self, Frame, Wanted};
 use crate::base::names::hub_id;
 
-/// What to simulate. Whatever is not given is drawn from the seed.
+/// The options of a simulated run. Options that are not set are drawn from the seed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Options {
     /// The seed that everything is drawn from.
@@ -20,11 +20,11 @@ pub struct Options {
     pub children: Option<usize>,
     /// How long the faults last, in simulated seconds. Drawn: 5 to 40.
     pub seconds: Option<u64>,
-    /// What sort of life it is.
+    /// Which faults the run has, and how severe they are.
     pub profile: Profile,
-    /// What it dwells on. Drawn: one thing or another in half of the seeds.
+    /// The part of the protocol to exercise most. Drawn: ten of sixteen seeds have a focus.
     pub focus: Option<Focus>,
-    /// Strategies the hub must have, one an axis; see [`Options::with`].
+    /// Strategies that the hub must have, at most one per axis; see [`Options::with`].
     pub wanted: Wanted,
     /// A deliberate defect of every hub, to show that an oracle catches it.
     #[cfg(feature = "sabotage")]
@@ -32,10 +32,10 @@ pub struct Options {
 }
 
 impl Options {
-    /// Fixes one strategy by its name, such as `pubsub`. Of two on one axis the last counts.
+    /// Fixes one strategy by its name, such as `pubsub`. It replaces an earlier one on the same axis.
     ///
     /// # Errors
-    /// When there is no such strategy, or it cannot go with those that are fixed already. Nothing is changed then.
+    /// If there is no such strategy, or it is incompatible with those already fixed. Nothing is changed then.
     pub fn with(mut self, strategy: &str) -> Result<Options, String> {
         strategies::want(&mut self.wanted, strategy)?;
         let frame = Frame { nodes: 3, sync_interval: Duration::from_secs(1) };

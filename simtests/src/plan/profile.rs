@@ -1,4 +1,4 @@
-//! What sort of life a seed is about.
+//! Profiles: which faults a run has, and how severe they are.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,31 +6,32 @@ use std::str::FromStr;
 use super::expected::{EXPECTED, EXPECTED_AT_LENGTH, EXPECTED_OF_INSIDERS, EXPECTED_OF_STRATEGIES};
 use crate::oracles::{DESPITE_INSIDER, OF_OTHERS};
 
-/// What sort of life a seed is about.
+/// Selects which faults a run has, and how severe they are.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Profile {
-    /// No faults at all: nothing is ever lost, late or in doubt, and no node may do as if.
+    /// No faults: nothing is lost or late, and no node may act as if it were.
     Calm,
-    /// Each family of faults off in about half of the seeds, rates of every order of magnitude.
+    /// Each family of faults is off in about half of the seeds, and rates differ by orders of magnitude.
     #[default]
     Swarm,
-    /// More faults than anybody survives, until the end: only what must always hold is checked.
+    /// More faults than a cluster can survive, until the end of the run. Only safety is checked.
     Hell,
-    /// As swarm, but some nodes never come back: what is left must get on without them.
+    /// Like `Swarm`, but some nodes never come back, and the rest must converge without them.
     Permanent,
     /// One fixed cluster with default settings and the faults of a usual month, in a minute.
     Production,
-    /// As swarm, and one member says anything; the others keep what does not depend on its word, and agree without it.
+    /// Like `Swarm`, and one member forges messages. The others must keep the guarantees that do not depend on that
+    /// member, and converge once it is removed.
     Insider,
 }
 
 impl Profile {
-    /// All of them.
+    /// All profiles.
     pub const ALL: [Profile; 6] =
         [Profile::Calm, Profile::Swarm, Profile::Hell, Profile::Permanent, Profile::Production, Profile::Insider];
 
-    /// What it is called.
+    /// The profile's name on the command line.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -43,10 +44,10 @@ impl Profile {
         }
     }
 
-    /// Whether a large sweep of it must give this oracle something to check, or see this fault happen.
+    /// Whether a large sweep of this profile must exercise the given oracle or fault.
     #[must_use]
     pub(crate) fn must_see(self, oracle_or_fault: &str) -> bool {
-        /// What happens to a cluster with the usual strategies, and what that gives oracles to check.
+        /// The oracles and faults that a cluster with the default strategies exercises.
         const USUAL: [&str; 36] = [
             "S1",
             "S2",
@@ -85,7 +86,7 @@ impl Profile {
             "roll_out",
             "aimed",
         ];
-        /// What is asked once all has converged.
+        /// The checks that run only after convergence.
         const AFTERWARDS: [&str; 16] = [
             "rests_steered",
             "S8",
@@ -109,30 +110,30 @@ impl Profile {
         }
         match self {
             Profile::Swarm | Profile::Permanent => true,
-            // Nor is the size of a cluster reset before that.
+            // `Hell` ends with its faults, so it has no size reset and no trials either.
             Profile::Hell => {
                 let later = oracle_or_fault == "reset_size" || oracle_or_fault.starts_with("trial_");
                 !AFTERWARDS.contains(&oracle_or_fault) && !later
             }
-            // There are no faults, and so no child that is restarted for one.
+            // Without faults no child fails, so `S25` has no restart to check.
             Profile::Calm => {
                 let faults = [&EXPECTED[..], &EXPECTED_OF_STRATEGIES, &EXPECTED_AT_LENGTH];
                 !faults.concat().contains(&oracle_or_fault) && oracle_or_fault != "S25"
             }
-            // Nothing else is asked there.
+            // No other oracles apply with an insider.
             Profile::Insider => DESPITE_INSIDER.iter().chain(&OF_OTHERS).any(|oracle| *oracle == oracle_or_fault),
-            // What one cluster with the usual strategies has, in a usual month.
+            // Only the default strategies and the common faults occur.
             Profile::Production => USUAL.contains(&oracle_or_fault),
         }
     }
 
-    /// Whether its clusters have all sorts of strategies.
+    /// Whether this profile draws the hub's strategies at random.
     #[must_use]
     pub(crate) fn draws_strategies(self) -> bool {
         !matches!(self, Profile::Production | Profile::Insider)
     }
 
-    /// Whether only a sample of its seeds is watched for long after all has converged: half the time of such a seed.
+    /// Whether only a sample of the seeds has the long quiet stage after convergence, which takes half of a run's time.
     #[must_use]
     pub(crate) fn samples_quiet(self) -> bool {
         matches!(self, Profile::Swarm | Profile::Permanent | Profile::Insider)

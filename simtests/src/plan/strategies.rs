@@ -1,7 +1,7 @@
-//! Which strategies the hub of a seed has. Each axis is drawn by itself, so that a sweep covers every pair of options;
-//! what the core refuses together is drawn again.
+//! Draws the strategies of a seed's hub. Each axis is drawn independently, so that a sweep covers every pair of
+//! options. A combination that the core rejects is drawn again.
 //!
-//! A strategy is drawn from the moment it has a line in [`AXES`]; nothing else has to know of it.
+//! To have a new strategy drawn, add it to [`AXES`]. No other change is needed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,12 +15,12 @@ use crate::base::custom::{ByParity, EverySecond, InLine, MoreThanLost, Rendezvou
 use crate::base::names::hub_id;
 use crate::base::random::{Purpose, Random};
 
-/// What a choice may depend on besides chance.
+/// The facts about a run that a strategy's options may depend on.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Frame {
-    /// How many nodes the cluster has at the most.
+    /// The maximum number of nodes in the cluster.
     pub(crate) nodes: usize,
-    /// The interval of repairs, whoever makes them.
+    /// The anti-entropy interval, for any synchronization strategy.
     pub(crate) sync_interval: Duration,
 }
 
@@ -31,15 +31,16 @@ struct Choice {
     name: &'static str,
     /// How often it is drawn, relative to the others of its axis.
     weight: u64,
-    /// Writes it into a configuration, its own options drawn.
+    /// Writes the strategy into a configuration, and draws its options.
     set: fn(&mut HubConfig, &mut Random, Frame),
 }
 
-/// One of the things in which hubs differ.
+/// One kind of strategy, such as distribution or migration.
 #[derive(Debug)]
 struct Axis {
     choices: &'static [Choice],
-    /// Those that came later: now and then one is drawn, from a stream of its own, and takes the place of what was drawn.
+    /// Choices that occasionally replace the one drawn from `choices`. They use a separate random stream, so they do
+    /// not shift the other draws.
     later: &'static [Choice],
 }
 
@@ -49,10 +50,10 @@ impl Axis {
     }
 }
 
-/// How often a choice that came later is drawn, in millionths.
+/// How often a choice from [`Axis::later`] is drawn, in millionths.
 const LATER: u32 = 150_000;
 
-/// All that is drawn. The first choice of an axis is its default.
+/// All axes. The first choice of an axis is its default.
 const AXES: [Axis; 5] = [
     Axis {
         choices: &[
@@ -188,7 +189,7 @@ const AXES: [Axis; 5] = [
     },
 ];
 
-/// Replication with so many copies as make sense in a small cluster.
+/// Draws a replication strategy with a factor that suits a small cluster.
 fn replication(random: &mut Random, model: Model) -> Redundancy {
     let factor = match random.between(0, 5) {
         0 => Factor::ClusterSize,
@@ -210,7 +211,7 @@ fn draw_model(random: &mut Random) -> Model {
     if random.coin() { Model::ActivePassive } else { Model::ActiveActive }
 }
 
-/// Cold swap with handover, its spans short enough to be over within a run.
+/// Draws a cold swap with handover. Its timeouts are short enough to expire within a run.
 fn cold(random: &mut Random) -> Migration {
     Migration::ColdSwap {
         handover: true,
@@ -219,7 +220,7 @@ fn cold(random: &mut Random) -> Migration {
     }
 }
 
-/// Hot swap, likewise.
+/// Draws a hot swap. Its timeouts are short enough to expire within a run.
 fn hot(random: &mut Random, handover: bool) -> Migration {
     Migration::HotSwap {
         handover,
@@ -229,24 +230,24 @@ fn hot(random: &mut Random, handover: bool) -> Migration {
     }
 }
 
-/// The spans of a quorum with leases.
+/// Draws the lease duration and the pause bound of a quorum.
 fn draw_lease(hub: &mut HubConfig, random: &mut Random) {
     hub.lease = Duration::from_millis(random.log_between(300, 3_000));
     hub.pause_bound = Duration::from_millis(random.log_between(200, 1_000));
 }
 
-/// Draws options that came later than their strategies.
+/// Draws further options of the chosen strategies. They use a separate random stream.
 fn draw_later_options(hub: &mut HubConfig, random: &mut Random, frame: Frame) {
     if let Distribution::CentralizedLoadBalancer(options) = &mut hub.distribution {
         options.max_history_size = u32::try_from(random.log_between(1, 60)).unwrap_or(30);
         options.weight_decay_permille = u32::try_from(random.between(1, 1_000)).unwrap_or(900);
     }
     hub.concurrent_moves = [1, 2, 8, 256, 256][random.below(5)];
-    // Leases that outlast the time in which a loss is noticed: a side may take over long before the other has to end.
+    // Some leases outlast failure detection, so one side is ready to take over long before the other must stop.
     if hub.partition.is_leased() && random.chance(300_000) {
         hub.lease = Duration::from_millis(random.log_between(3_000, 12_000));
     }
-    // A cluster that admits no further members is to be whole without them.
+    // Without `track_max_size` no further members are admitted, so the initial size must cover all nodes.
     if let Partition::MajorityQuorum { initial_cluster_size, track_max_size } = &mut hub.partition
         && *initial_cluster_size as usize >= frame.nodes
     {
@@ -257,16 +258,16 @@ fn draw_later_options(hub: &mut HubConfig, random: &mut Random, frame: Frame) {
 /// How often a combination that the core refuses is drawn again.
 const TRIES: u64 = 1_000;
 
-/// The names of the options that a hub has, one an axis; where nothing is asked for, `None`.
+/// The strategy that the caller requires on each axis, or `None` to draw it.
 pub(crate) type Wanted = [Option<&'static str>; AXES.len()];
 
-/// The names of the options that a hub has, one an axis.
+/// The names of a hub's strategies, one per axis.
 pub(crate) type Names = [&'static str; AXES.len()];
 
-/// Draws the strategies of a seed into `hub`. What is `wanted` is taken; all else is drawn.
+/// Draws the strategies of a seed into `hub`. Axes that `wanted` fixes keep that strategy.
 ///
 /// # Errors
-/// When what is wanted is refused together, whatever else is drawn.
+/// If the core rejects the `wanted` strategies in every combination that was tried.
 pub(crate) fn draw(hub: &mut HubConfig, seed: u64, wanted: &Wanted, frame: Frame) -> Result<Names, String> {
     let mut refused = String::new();
     for attempt in 0..TRIES {
@@ -317,10 +318,10 @@ fn pick(choices: &'static [Choice], random: &mut Random) -> &'static Choice {
     &choices[0]
 }
 
-/// Adds the name of an option to what is wanted.
+/// Fixes the strategy called `name` on its axis in `wanted`.
 ///
 /// # Errors
-/// When no axis has it; the text names those there are.
+/// If no axis has that strategy. The error lists the valid names.
 pub(crate) fn want(wanted: &mut Wanted, name: &str) -> Result<(), String> {
     for (axis, wanted) in AXES.iter().zip(wanted) {
         if let Some(choice) = axis.all().find(|choice| choice.name == name) {
@@ -332,7 +333,7 @@ pub(crate) fn want(wanted: &mut Wanted, name: &str) -> Result<(), String> {
     Err(format!("there is no strategy `{name}`; there are {}", names.join(", ")))
 }
 
-/// What is wanted, and the default of each axis of which nothing is.
+/// Returns `wanted` with every open axis set to its default.
 pub(crate) fn usual(wanted: &Wanted) -> Wanted {
     let mut usual = *wanted;
     for (axis, name) in AXES.iter().zip(&mut usual) {
@@ -341,7 +342,7 @@ pub(crate) fn usual(wanted: &Wanted) -> Wanted {
     usual
 }
 
-/// Two options of different axes, as one word.
+/// Returns every pair of the given strategies, formatted as `one+other`.
 pub(crate) fn pairs_of(names: &[&'static str]) -> impl Iterator<Item = String> {
     let pairs = names.iter().enumerate().flat_map(|(at, one)| names[at + 1..].iter().map(move |other| (one, other)));
     pairs.map(|(one, other)| format!("{one}+{other}"))
@@ -384,8 +385,8 @@ mod tests {
     fn what_is_wanted_is_had_and_what_nobody_has_is_refused() {
         for choice in AXES.iter().flat_map(Axis::all) {
             let mut wanted = Wanted::default();
-            want(&mut wanted, choice.name).expect("it is there");
-            let names = draw(&mut HubConfig::new(hub_id()), 7, &wanted, FRAME).expect("not refused by itself");
+            want(&mut wanted, choice.name).expect("the strategy exists");
+            let names = draw(&mut HubConfig::new(hub_id()), 7, &wanted, FRAME).expect("a single strategy is valid");
             assert!(names.contains(&choice.name));
         }
         assert!(want(&mut Wanted::default(), "hope").is_err());
@@ -401,13 +402,13 @@ mod tests {
         assert_eq!(all, seen);
     }
 
-    /// The options that came later are not left at their defaults.
+    /// The options of `draw_later_options` vary between seeds.
     #[test]
     fn later_options_are_drawn_too() {
         let hubs: Vec<HubConfig> = (0..400)
             .map(|seed| {
                 let mut hub = HubConfig::new(hub_id());
-                draw(&mut hub, seed, &Wanted::default(), FRAME).expect("something is not refused");
+                draw(&mut hub, seed, &Wanted::default(), FRAME).expect("some combination is valid");
                 hub
             })
             .collect();
@@ -421,7 +422,7 @@ mod tests {
             match hub.partition {
                 Partition::MajorityQuorum { initial_cluster_size, track_max_size } => {
                     tracked.insert(track_max_size);
-                    assert!(track_max_size || initial_cluster_size >= 5, "nobody could ever join");
+                    assert!(track_max_size || initial_cluster_size >= 5, "some nodes could never join");
                 }
                 Partition::StaticQuorum { startup_confirm, .. } => drop(confirmed.insert(startup_confirm)),
                 _ => {}

@@ -1,5 +1,5 @@
-//! A run as the list of the decisions that make it what it is: what it is set up as, what is done to it and when, and what
-//! went out of the ordinary. It can be written down as JSON, repeated exactly, and made smaller.
+//! A run as a list of decisions: its setup, its timed actions, and its quirks (single random mishaps, such as a failed
+//! start). The list can be saved as JSON, replayed exactly, and shrunk.
 
 mod prose;
 mod regression;
@@ -14,23 +14,23 @@ pub use setup::{ClockSetup, Setup};
 pub use crate::world::act::{Act, Decision, Declared, Operation, Restarts};
 use crate::world::dice::Quirk;
 
-/// The version of the form below.
+/// The version of the JSON format of [`Decisions`].
 const FORMAT: u32 = 1;
 
-/// All the decisions of a run. Together with the program, they are the run.
+/// All decisions of a run. With the same program, they reproduce the run exactly.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decisions {
     format: u32,
     /// The behaviour that the run guards as a regression test, in one line. Empty in other runs.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub guards: String,
-    /// The oracle that the run violates, if one.
+    /// The oracle that the run violates, if any.
     pub violates: Option<String>,
-    /// What is simulated.
+    /// The simulated cluster and its settings.
     pub setup: Setup,
-    /// What is done, in order.
+    /// The actions, in order of time.
     pub decisions: Vec<Decision>,
-    /// What was out of the ordinary.
+    /// The single random mishaps, such as a failed start or a corrupted frame.
     pub(crate) quirks: Vec<Quirk>,
 }
 
@@ -42,7 +42,8 @@ impl Decisions {
     /// Reads the text of [`Decisions::to_json`] or [`Decisions::to_regression`].
     ///
     /// # Errors
-    /// When it is something else, of another version, or speaks of hosts that are not there; the text says what.
+    /// If the text is not such JSON, has another format version, or describes an invalid run, such as one with unknown
+    /// hosts.
     pub fn from_json(text: &str) -> Result<Self, String> {
         let read: Self =
             serde_json::from_str(text).map_err(|error| format!("this is no trace of decisions: {error}"))?;
@@ -53,26 +54,26 @@ impl Decisions {
         Ok(read)
     }
 
-    /// All of it as JSON.
+    /// Serialises the run as JSON.
     #[must_use]
     pub fn to_json(&self) -> String {
-        // Nothing in it can fail to be written: no maps but those with text as keys.
+        // Serialising cannot fail: all maps have string keys.
         serde_json::to_string_pretty(self).unwrap_or_default()
     }
 
-    /// How many events it has: decisions, and what was out of the ordinary.
+    /// The number of events: decisions plus quirks.
     #[must_use]
     pub fn len(&self) -> usize {
         self.decisions.len() + self.quirks.len()
     }
 
-    /// Whether its faults end, so that all can converge.
+    /// Whether the run has a heal, which ends the faults so that the cluster can converge.
     #[must_use]
     pub fn heals(&self) -> bool {
         self.decisions.iter().any(|decision| matches!(decision.act, Act::Heal { .. }))
     }
 
-    /// Whether nothing happens in it.
+    /// Whether the run has no events.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -92,13 +93,13 @@ impl Decisions {
 }
 
 impl Act {
-    /// The hosts that it names.
+    /// The hosts that this action refers to.
     #[must_use]
     pub fn hosts(&self) -> Vec<usize> {
         self.clone().hosts_mut().into_iter().map(|host| *host).collect()
     }
 
-    /// The same, to be changed.
+    /// Mutable references to the hosts that this action refers to.
     pub(crate) fn hosts_mut(&mut self) -> Vec<&mut usize> {
         match self {
             Act::Boot { host, .. }

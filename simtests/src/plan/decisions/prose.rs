@@ -1,4 +1,4 @@
-//! Decisions in words.
+//! Formats decisions as readable text.
 
 use std::fmt;
 
@@ -123,12 +123,12 @@ impl fmt::Display for Quirk {
 }
 
 impl Decisions {
-    /// All of it in one line.
+    /// Describes the whole run in one line.
     #[must_use]
     pub fn prose(&self) -> String {
         let boots = self.decisions.iter().filter(|decision| matches!(decision.act, Act::Boot { .. })).count();
         let first = |at: usize| matches!(self.decisions[at].act, Act::Boot { .. });
-        // That the nodes start goes without saying, as long as nothing else happens before.
+        // Omit the initial boots, which every run has.
         let skipped = (0..boots).take_while(|at| first(*at)).count();
         let mut parts = vec![format!("{} nodes", self.setup.nodes)];
         parts.extend(self.quirks.iter().map(Quirk::to_string));

@@ -30,7 +30,8 @@ fn setup(setup: &Setup) -> String {
 }
 
 impl Decisions {
-    /// The run as a file for `simtests/tests/regressions`: JSON with one event per line, and [`Decisions::guards`] first.
+    /// The run as a file for `simtests/tests/regressions`: JSON with one event per line, and [`Decisions::guards`]
+    /// first.
     #[must_use]
     pub fn to_regression(&self) -> String {
         let mut fields = vec![("guards", line(&self.guards)), ("format", line(&self.format))];

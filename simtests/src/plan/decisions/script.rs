@@ -1,4 +1,4 @@
-//! A run written by hand: line by line what is done and when.
+//! A builder for hand-written runs: a list of actions and their times.
 //!
 //! ```
 //! use process_hub_simtests::decisions::Script;
@@ -20,7 +20,7 @@ use crate::base::{HostId, host_name};
 use crate::world::act::{Act, Decision, Declared, Operation, Restarts};
 use crate::world::dice::Quirk;
 
-/// A run that is being written.
+/// A builder for a hand-written run.
 #[derive(Clone, Debug)]
 pub struct Script {
     made: Decisions,
@@ -45,13 +45,13 @@ fn children(names: &[&str]) -> Vec<usize> {
     names.iter().copied().map(child).collect()
 }
 
-/// How long requests wait where a script does not say.
+/// The timeout of a script's starts and stops, in microseconds.
 const TIMEOUT: u64 = 5_000_000;
 
 impl Script {
-    /// A run of so many nodes with default settings; the seed decides on delays and the like.
+    /// Creates a run of `nodes` nodes with default settings. The seed determines delays and similar details.
     ///
-    /// All methods panic on names that are none, and on settings that make no sense.
+    /// All methods panic on invalid names. Invalid settings cause a panic when the script runs.
     #[must_use]
     pub fn new(seed: u64, nodes: usize) -> Self {
         let setup = Setup {
@@ -92,7 +92,7 @@ impl Script {
         Self { made: Decisions::new(setup, Vec::new(), Vec::new()), now: 0, last: 0 }
     }
 
-    /// Changes what is simulated besides the hub.
+    /// Changes the setup, for options other than the hub's settings.
     pub fn setup(&mut self, change: impl FnOnce(&mut Setup)) -> &mut Self {
         change(&mut self.made.setup);
         self
@@ -110,17 +110,17 @@ impl Script {
         self
     }
 
-    /// What follows happens at this time, in microseconds, not before what was written already.
+    /// Sets the time of the following actions, in microseconds. Panics if it is earlier than the current one.
     pub fn at(&mut self, time: u64) -> &mut Self {
         assert!(time >= self.now, "{time} lies before {}", self.now);
         self.now = time;
         self
     }
 
-    /// Does something.
+    /// Adds an action at the current time.
     pub fn act(&mut self, act: Act) -> &mut Self {
         let fault = u32::try_from(self.made.decisions.len()).unwrap_or(0);
-        // What comes after the heal belongs to the time in which all converges.
+        // Actions after the heal belong to the convergence stage, so they do not extend the faults.
         if !self.made.heals() {
             self.made.setup.faults_until = self.now;
         }
@@ -143,7 +143,7 @@ impl Script {
         self.act(Act::Crash { host: host(node), silent: false })
     }
 
-    /// A machine is switched off: nobody is told.
+    /// Switches a machine off, without closing its connections.
     pub fn switch_off(&mut self, node: &str) -> &mut Self {
         self.act(Act::Crash { host: host(node), silent: true })
     }
@@ -163,7 +163,7 @@ impl Script {
         self.act(Act::Retype { host: host(node) })
     }
 
-    /// The process of a node ends, and starts again at once with an encoding so much newer than the first one.
+    /// Restarts a node with another wire encoding. `encoding` is the offset from the initial version.
     pub fn upgrade(&mut self, node: &str, encoding: i8) -> &mut Self {
         self.act(Act::Upgrade { host: host(node), encoding })
     }
@@ -173,17 +173,17 @@ impl Script {
         self.act(Act::Wish { host: host(node), field: field.to_owned(), value: value.to_owned() })
     }
 
-    /// An operator changes a shared setting for all, through a node.
+    /// An operator changes a shared setting for the whole hub, through `node`.
     pub fn order(&mut self, node: &str, field: &str, value: &str) -> &mut Self {
         self.act(Act::Set { host: host(node), field: field.to_owned(), value: value.to_owned() })
     }
 
-    /// All processes end; those that start from now on have the settings that are the hub's in the end.
+    /// Ends all processes. Later boots use the settings of [`Script::set`] instead of those of [`Script::set_before`].
     pub fn reconfigure(&mut self) -> &mut Self {
         self.act(Act::Reconfigure)
     }
 
-    /// A node saves what is declared, as it knows it.
+    /// A node saves the declared children that it knows of.
     pub fn save(&mut self, node: &str) -> &mut Self {
         self.act(Act::Save { host: host(node) })
     }
@@ -193,27 +193,27 @@ impl Script {
         self.act(Act::KillLeaver { host: host(node) })
     }
 
-    /// A node handles nothing for so many microseconds.
+    /// Stalls a node for `span` microseconds.
     pub fn pause(&mut self, node: &str, span: u64) -> &mut Self {
         self.act(Act::Pause { host: host(node), span })
     }
 
-    /// Frames of a direction are held.
+    /// Holds back all frames from `from` to `to`.
     pub fn cut(&mut self, from: &str, to: &str) -> &mut Self {
         self.act(Act::Cut { from: host(from), to: host(to) })
     }
 
-    /// They flow again.
+    /// Lets frames flow from `from` to `to` again.
     pub fn uncut(&mut self, from: &str, to: &str) -> &mut Self {
         self.act(Act::Uncut { from: host(from), to: host(to) })
     }
 
-    /// Frames of a direction take so many times as long.
+    /// Multiplies the delay of frames from `from` to `to` by `factor`.
     pub fn slow_link(&mut self, from: &str, to: &str, factor: u64) -> &mut Self {
         self.act(Act::SlowLink { from: host(from), to: host(to), factor })
     }
 
-    /// A node is busy for so many microseconds with each input.
+    /// Makes a node spend `service` microseconds on each input.
     pub fn slow_node(&mut self, node: &str, service: u64) -> &mut Self {
         self.act(Act::SlowNode { host: host(node), service })
     }
@@ -223,23 +223,23 @@ impl Script {
         self.act(Act::Disconnect { from: host(from), to: host(to) })
     }
 
-    /// The queue of a direction is full for so many microseconds.
+    /// Keeps the queue from `from` to `to` full for `span` microseconds.
     pub fn congest(&mut self, from: &str, to: &str, span: u64) -> &mut Self {
         self.act(Act::Congest { from: host(from), to: host(to), span })
     }
 
-    /// All faults end; these nodes are whole and connected from now on, the others cut off for good.
+    /// Ends all faults. The nodes in `core` are up and connected from now on; the others are cut off for good.
     pub fn heal(&mut self, core: &[&str]) -> &mut Self {
         self.heal_without(core, &[], &[])
     }
 
-    /// The same, and some others crash, or are switched off.
+    /// Like [`Script::heal`], but also crashes the nodes in `crashed` and switches off those in `silenced`.
     pub fn heal_without(&mut self, core: &[&str], crashed: &[&str], silenced: &[&str]) -> &mut Self {
         let (core, crashed, silenced) = (hosts(core), hosts(crashed), hosts(silenced));
         self.act(Act::Heal { core, crashed, silenced })
     }
 
-    /// A caller starts permanent children and waits; each start has a number of its own.
+    /// A caller starts permanent children and waits. Each start has a unique version.
     pub fn start(&mut self, node: &str, names: &[&str]) -> &mut Self {
         let declared = |child| {
             self.last += 1;
@@ -255,22 +255,22 @@ impl Script {
         self.act(Act::Stop { host: host(node), children: children(names), wait: true, timeout: TIMEOUT })
     }
 
-    /// An operator gives a child to a node.
+    /// An operator migrates a child to the node `to`.
     pub fn migrate(&mut self, node: &str, name: &str, to: &str, timeout: u64) -> &mut Self {
         self.act(Act::Migrate { host: host(node), child: child(name), to: host(to), timeout })
     }
 
-    /// An operator empties a node.
+    /// An operator drains a node.
     pub fn drain(&mut self, node: &str, deadline: u64) -> &mut Self {
         self.act(Act::Drain { host: host(node), deadline })
     }
 
-    /// An operator does something to a node or to the hub.
+    /// An operator applies an operation, such as a cordon or a pause, at a node.
     pub fn operate(&mut self, node: &str, what: Operation) -> &mut Self {
         self.act(Act::Operate { host: host(node), what })
     }
 
-    /// Something goes out of the ordinary, under its name in recorded decisions.
+    /// Adds a quirk: a single mishap, such as a failed start. `what` is its name in recorded decisions.
     pub fn quirk(&mut self, what: &str, node: &str, of: &str, nth: u32) -> &mut Self {
         let what = serde_json::from_value(serde_json::Value::from(what));
         let what = what.unwrap_or_else(|error| panic!("nothing goes out of the ordinary like that: {error}"));
@@ -278,7 +278,7 @@ impl Script {
         self
     }
 
-    /// For how long the run goes on after its last decision, if it has no heal.
+    /// Sets the time at which a run without a heal ends.
     pub fn until(&mut self, time: u64) -> &mut Self {
         self.at(time).made.setup.faults_until = time;
         self

@@ -1,4 +1,4 @@
-//! What a run simulates: the full set of its options, whatever they were drawn from.
+//! The complete options of a run, whether drawn from a seed, recorded or scripted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,22 +18,22 @@ use crate::world::{NetFaults, World, WorldConfig};
 /// A host's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockSetup {
-    /// What it shows at the beginning, in microseconds.
+    /// The clock's initial reading, in microseconds.
     pub offset: u64,
-    /// How fast it runs, in millionths more than the true rate.
+    /// The clock's drift from the true rate, in parts per million.
     pub ppm: i64,
 }
 
-/// What is simulated. Spans are in microseconds.
+/// The simulated cluster and its settings. Durations are in microseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Setup {
-    /// What delays, names of lives and the like are drawn from.
+    /// The seed for delays, boot numbers and similar details.
     pub seed: u64,
     /// How many nodes.
     pub nodes: usize,
     /// The settings of the hub, as `process-hub` reads them.
     pub hub: BTreeMap<String, String>,
-    /// Those that it has before [`Act::Reconfigure`](super::Act::Reconfigure), where all nodes start with others.
+    /// The hub's settings before [`Act::Reconfigure`](super::Act::Reconfigure), if the run has one.
     #[serde(default)]
     pub hub_before: Option<BTreeMap<String, String>>,
     /// The clock of each node.
@@ -46,72 +46,72 @@ pub struct Setup {
     pub dial_timeout: u64,
     /// Whether each message is encoded and decoded on its way.
     pub codec: bool,
-    /// The pairs of nodes of which the first looks for the second where that does not say that it listens.
+    /// Pairs of nodes in which the first dials the second at an address other than its advertised one.
     pub aliases: Vec<(usize, usize)>,
-    /// How many of the nodes, from the first on, all others look for; 0 where everybody looks for everybody.
+    /// How many nodes, counted from the first, are seed nodes that the others join through; 0 means all.
     #[serde(default)]
     pub seeds: usize,
-    /// Whether the users of the nodes have handlers that may alter what is started.
+    /// Whether nodes have alter handlers, which may change a child's spec before it starts.
     pub altering: bool,
-    /// Whether what is declared is saved when a process ends, and restored when it is back.
+    /// Whether declared children are saved when a process ends, and restored when it restarts.
     #[serde(default)]
     pub disks: bool,
-    /// Whether it is saved now and then instead, so that what came last is missing.
+    /// Whether saves happen only occasionally, so that a disk may lack the latest changes.
     #[serde(default)]
     pub disks_lag: bool,
-    /// Whether disks fail now and then, and a process begins with nothing.
+    /// Whether disks fail occasionally, so that a process starts without saved data.
     #[serde(default)]
     pub disks_fail: bool,
-    /// Whether the wall clocks, which lives are named by, are far ahead now and then.
+    /// Whether wall clocks, from which boot numbers derive, are occasionally far ahead.
     #[serde(default)]
     pub clocks_jump: bool,
-    /// Whether processes stand still for longer than a quorum allows for.
+    /// Whether processes stall for longer than the quorum allows.
     #[serde(default)]
     pub overlong: bool,
     /// Whether drains, cordons and pauses outlast the faults.
     #[serde(default)]
     pub steered: bool,
-    /// Whether what members pass on for others comes in time, so that such others are judged as those with a link are.
+    /// Whether relayed messages arrive on time, so that the oracles treat relayed peers like directly linked ones.
     #[serde(default)]
     pub relays: bool,
     /// Whether some incarnations run the previous release.
     #[serde(default)]
     pub two_releases: bool,
-    /// How many messages the mailbox of a child holds; `None` for as many as come.
+    /// The capacity of a child's mailbox, in messages; `None` for no limit.
     #[serde(default)]
     pub mailbox: Option<usize>,
     /// Whether each node has a second hub.
     #[serde(default)]
     pub neighbour: bool,
-    /// How many bytes a member can be sent at one time, where that is little.
+    /// A small send window per member, in bytes; `None` for the default.
     #[serde(default)]
     pub window: Option<usize>,
-    /// How many children one step of a node looks at, where that is few.
+    /// A small limit on the children that one step of a node examines; `None` for the default.
     #[serde(default)]
     pub slice: Option<usize>,
-    /// How many starts a part of what is saved has, where disks take time for each; `None` where all of it is saved, and restored, at once.
+    /// How many starts each part of a save holds on slow disks; `None` if saves and restores happen at once.
     #[serde(default)]
     pub part: Option<usize>,
-    /// How long after another a frame comes on the same link.
+    /// The gap between two frames on the same link.
     #[serde(default)]
     pub apart: u64,
-    /// The node that says anything, if there is one.
+    /// The node that forges messages, if any.
     #[serde(default)]
     pub insider: Option<usize>,
-    /// Whether children take the least time for everything.
+    /// Whether children always take the minimum time to respond.
     pub prompt: bool,
-    /// Whether nothing ever goes wrong, so that nobody has to say anything twice.
+    /// Whether the run has no faults, so that no node should need to resend anything.
     #[serde(default)]
     pub calm: bool,
     /// When the faults are over.
     pub faults_until: u64,
-    /// Whether it goes on for long after all has converged, for nothing to happen any more.
+    /// Whether a long quiet stage follows convergence, to check that nothing more happens.
     #[serde(default = "yes")]
     pub long_quiet: bool,
-    /// Whether the time to converge is cut short where all has agreed for an eighth of it.
+    /// Whether the convergence stage ends early once the nodes have agreed for an eighth of its bound.
     #[serde(default)]
     pub brief: bool,
-    /// A deliberate defect of the core, if the program has it.
+    /// The name of a deliberate defect in the core. It needs the `sabotage` feature.
     pub sabotage: Option<String>,
 }
 
@@ -123,7 +123,7 @@ fn yes() -> bool {
 }
 
 impl Setup {
-    /// What a plan comes down to.
+    /// Extracts the setup from a plan.
     pub(crate) fn of(plan: &Plan) -> Self {
         let world = &plan.world;
         let clock = |clock: &Clock| ClockSetup { offset: clock.offset, ppm: clock.ppm };
@@ -165,7 +165,7 @@ impl Setup {
     }
 
     /// # Errors
-    /// When nothing can be simulated that way; the text says why.
+    /// If the setup cannot be simulated. The error gives the reason.
     pub(crate) fn check(&self) -> Result<(), String> {
         if !(1..=host_name::MAX).contains(&self.nodes) || self.clocks.len() != self.nodes {
             let (nodes, clocks) = (self.nodes, self.clocks.len());
@@ -187,7 +187,7 @@ impl Setup {
         self.world_config().map(drop)
     }
 
-    /// A hub with these settings, and how long it may take for what.
+    /// Builds the hub's configuration from `settings`, and computes its time bounds.
     fn hub(&self, settings: &BTreeMap<String, String>) -> Result<(HubConfig, Bounds), String> {
         let mut hub = HubConfig::new(hub_id());
         for (field, value) in settings {
@@ -201,8 +201,8 @@ impl Setup {
         let longest = self.delay + self.delay.saturating_mul(self.jitter) / 1_000_000;
         let mut bounds = bounds(&hub, &MembershipConfig::default(), self.nodes, longest, self.dial_timeout);
         if self.altering {
-            // What a handler that hangs holds up starts after the core's patience with it, and once more if its node
-            // is another by then.
+            // A hanging alter handler delays a start until the core's timeout, and once more if the child has changed
+            // its node by then.
             bounds.converge += 2 * ALTER_PATIENCE;
         }
         bounds.mutex &= !self.overlong;
@@ -212,7 +212,7 @@ impl Setup {
         Ok((hub, bounds))
     }
 
-    /// What the world is made of.
+    /// Builds the configuration of the simulated world.
     pub(crate) fn world_config(&self) -> Result<WorldConfig, String> {
         let (mut hub, mut bounds) = self.hub(&self.hub)?;
         let mut later = None;
@@ -225,7 +225,8 @@ impl Setup {
         if self.seeds > 0 {
             let seeds: Vec<_> = (0..self.seeds).map(address).collect();
             nodes.iter_mut().for_each(|node| node.join.retain(|addr| seeds.iter().any(|seed| addr.as_str() == seed)));
-            // One that is given nobody takes itself to be the first; or it waits to be found, as `process-hub` has it.
+            // A node with an empty join list considers itself the first. In half of the runs the only seed node lists
+            // itself instead and waits to be found, as with `process-hub`.
             if self.seeds == 1 && self.seed.is_multiple_of(2) {
                 nodes[0].join = vec![address(0).into()];
             }
@@ -242,7 +243,7 @@ impl Setup {
         Ok(WorldConfig { seed, nodes, clocks, hub, delay, dial_timeout, bounds, later })
     }
 
-    /// What is set in a new world besides its configuration.
+    /// Applies the options that are not part of [`WorldConfig`] to a new world.
     pub(crate) fn prepare(&self, world: &mut World) {
         for from in 0..self.nodes {
             for to in 0..self.nodes {

@@ -1,4 +1,4 @@
-//! Faults in the middle of an exchange: a node is lost after the first of several parts, or an answer is lost with its link.
+//! Faults in the middle of an exchange: a node is lost between two parts, or an answer is lost with its link.
 
 use super::Chaos;
 use crate::base::HostId;
@@ -8,7 +8,7 @@ use crate::world::act::Act;
 use crate::world::moment::Moment;
 
 impl Chaos {
-    /// Has a fault wait for the next such moment.
+    /// Arms a fault of `family` to fire at the next `moment`, unless one is already armed.
     pub(super) fn await_moment(&mut self, family: Family, moment: Moment) {
         if !self.armed.contains(&(family, moment)) {
             self.armed.push((family, moment));
@@ -36,7 +36,7 @@ impl Chaos {
         }
     }
 
-    /// A host crashes, or its links do.
+    /// Crashes a host or cuts its links in the middle of a multi-part exchange.
     pub(super) fn midway(&mut self, world: &mut World, now: u64, host: HostId, until: u64) {
         world.count("midway");
         if self.random.chance(700_000) {

@@ -1,4 +1,4 @@
-//! Faults that take all the time they may: a lease and everything that follows it, and links that others have to stand in for.
+//! Long faults: worst-case timing around a lease's expiry, and missing links that force other nodes to relay.
 
 use process_hub_core::Hub;
 
@@ -9,8 +9,8 @@ use crate::world::World;
 use crate::world::act::Act;
 
 impl Chaos {
-    /// A host is cut off while it holds a lease, and stands still for as long as it may just when that runs out. Its children may take all
-    /// their time to end then: nobody may take over a moment sooner.
+    /// Cuts off a host that holds a lease, and stalls it for the longest allowed time just as the lease expires. Its
+    /// children may then use their whole stop timeout, so no other node may take over early.
     pub(super) fn use_up_lease(&mut self, world: &mut World, now: u64) {
         let serves = |host: &HostId| {
             let runs = world.hosts[*host].life.as_ref().is_some_and(|life| !life.instances.is_empty());
@@ -34,7 +34,7 @@ impl Chaos {
         }
     }
 
-    /// The others are given a shorter lease while a host that is cut off still holds its long one.
+    /// Shortens the lease setting on the other hosts while the cut-off host still holds its long lease.
     fn shorten_lease(&mut self, world: &mut World, now: u64, away: HostId, until: u64) {
         let others: Vec<_> = world.up().into_iter().filter(|host| *host != away).collect();
         let Some(host) = self.random.pick(&others) else { return };
@@ -45,7 +45,7 @@ impl Chaos {
         }
     }
 
-    /// Has a host stand still from shortly before its lease runs out.
+    /// Stalls a host from `sooner` microseconds before its lease expires.
     pub(super) fn stand_still(&mut self, world: &World, now: u64, host: HostId, sooner: u64) {
         let until = world.hub(host).and_then(Hub::leased_until).map(|until| world.hosts[host].clock.when(until));
         if let (Some(until), Some(span)) = (until, self.pause_bound) {
@@ -53,7 +53,7 @@ impl Chaos {
         }
     }
 
-    /// One host has links to some of the others only, at times to a single one, and that for long: all that is done meanwhile is passed on.
+    /// Cuts some of one host's links, sometimes all but one, for a long time. Its peers must relay its messages.
     pub(super) fn detour(&mut self, world: &mut World, now: u64) {
         let order = self.in_any_order(world);
         let [host, _, others @ ..] = &order[..] else { return };
@@ -76,7 +76,7 @@ impl Chaos {
         }
     }
 
-    /// The member that chooses nodes for children is lost, which some may wait for just now.
+    /// Crashes the load balancer's leader, possibly while children wait for it to assign their nodes.
     pub(super) fn lose_leader(&mut self, world: &mut World, now: u64, until: u64) {
         let leaders = world.up().into_iter().filter_map(|host| world.host_named(world.hub(host)?.leader()?));
         let leaders: Vec<_> = leaders.filter(|host| world.is_up(*host)).collect();

@@ -1,4 +1,4 @@
-//! The faults: drawn at random, a share of them kept for interesting moments, and all undone at the end.
+//! Fault injection. Faults are drawn at random, some wait for a protocol step, and a final heal ends them.
 
 use std::collections::BTreeMap;
 
@@ -28,27 +28,27 @@ enum Planned {
         aimed: Option<HostId>,
     },
     Do(Act),
-    /// A host stands still from so many microseconds before its lease runs out.
+    /// Stalls a host from `sooner` microseconds before its lease expires.
     StandStill {
         host: HostId,
         sooner: u64,
     },
 }
 
-/// Where the faults come from.
+/// Draws and schedules the faults of a run.
 #[derive(Debug)]
 pub(crate) struct Chaos {
     seed: u64,
     plan: BTreeMap<(u64, u64), (u32, Planned)>,
     sequence: u64,
-    /// The number of the fault that is being drawn, and where its random numbers come from.
+    /// The number of the fault that is being drawn. `random` is that fault's random stream.
     fault: u32,
     random: Random,
     moments: Random,
     /// How often each family was drawn.
     drawn: BTreeMap<Family, u64>,
     families: BTreeMap<Family, u64>,
-    /// Faults that wait for a moment of their kind.
+    /// Faults that fire when the given moment next occurs.
     armed: Vec<(Family, Moment)>,
     aim: u32,
     restarts: bool,
@@ -56,19 +56,19 @@ pub(crate) struct Chaos {
     permanent: bool,
     lower_boots: u32,
     delay: u64,
-    /// How many of the nodes others look for; 0 for all.
+    /// How many nodes are seed nodes, which the others join through; 0 means all.
     seeds: usize,
-    /// Until when two majorities take turns, or hosts start anew one after the other.
+    /// When the current long fault, such as a rolling restart, ends. Most other long faults are skipped until then.
     busy: u64,
-    /// The encoding that hosts have, but for those that are being upgraded.
+    /// The encoding of all hosts except those that are being upgraded.
     encoding: i8,
-    /// The longest that a host may stand still without breaking what a quorum promises.
+    /// The longest that a host may stall without breaking the quorum's guarantees.
     pause_bound: Option<u64>,
-    /// Whether hosts stand still for longer than anybody waits for them.
+    /// Whether hosts stall for longer than the hub's `pause_bound`.
     overlong: bool,
 }
 impl Chaos {
-    /// The faults of a plan; hosts come up one after the other at first.
+    /// Schedules the hosts' first boots and the first fault of each family in the plan.
     pub(crate) fn new(plan: &Plan) -> Self {
         let seed = plan.world.seed;
         let mut chaos = Self {
@@ -111,7 +111,7 @@ impl Chaos {
         chaos
     }
 
-    /// Once in the run all nodes go down, and start with other settings.
+    /// Schedules one shutdown of all nodes, after which they restart with other settings.
     fn reconfigure(&mut self, plan: &Plan) {
         self.random = Random::new(self.seed, Stream::Reconfigure);
         self.fault += 1;
@@ -137,7 +137,7 @@ impl Chaos {
         self.plan.first_key_value().map(|((time, _), _)| *time)
     }
 
-    /// Faults that wait for an interesting moment strike where and when there is one.
+    /// Schedules the armed faults whose moment has just occurred, each on the host where it occurred.
     pub(crate) fn aim(&mut self, now: u64, moments: &[(HostId, Moment)]) {
         for (host, moment) in moments {
             let Some(at) = self.armed.iter().position(|(_, awaited)| awaited == moment) else { continue };
@@ -152,7 +152,7 @@ impl Chaos {
         !self.armed.is_empty()
     }
 
-    /// Comes to the next thing that is planned: something to do now, or a fault to be drawn, which plans more.
+    /// Takes the next planned item. Returns its decision if it is an action; other items only schedule further ones.
     pub(crate) fn run_one(&mut self, world: &mut World) -> Option<Decision> {
         let ((time, _), (fault, planned)) = self.plan.pop_first()?;
         match planned {
@@ -190,7 +190,7 @@ impl Chaos {
         }
     }
 
-    /// A host starts again by and by, unless nothing does in this run.
+    /// Schedules a host's restart, unless this run has no restarts.
     fn restart(&mut self, at: u64, host: HostId) {
         if self.restarts {
             let lower = self.random.chance(self.lower_boots);
@@ -209,7 +209,7 @@ impl Chaos {
                 let silent = family == Family::Silence;
                 world.count(if silent { "silent_crash" } else { "crash" });
                 self.at(now, Act::Crash { host, silent });
-                // A supervisor may have it back before anybody has noticed.
+                // A supervisor may restart the process before any peer notices the crash.
                 let at_once = self.random.chance(100_000);
                 self.restart(if at_once { now } else { until }, host);
             }
@@ -243,7 +243,7 @@ impl Chaos {
             }
             Family::Disconnect => self.at(now, Act::Disconnect { from: host, to: peer }),
             Family::Leave => self.leave(world, now, host, until),
-            // A slow host is late by any amount: no quorum is safe then.
+            // A slow host's delay is unbounded, which would break the quorum's `pause_bound`.
             Family::SlowNode if self.pause_bound.is_some() => {}
             Family::SlowNode => {
                 world.count("slow_node");
@@ -299,7 +299,7 @@ impl Chaos {
         self.cut_until(now, other, one, until);
     }
 
-    /// Two or three groups that do not hear each other.
+    /// Splits the hosts into two or three groups that cannot reach each other.
     fn partition(&mut self, world: &mut World, now: u64, until: u64) {
         world.count("partition");
         let groups = self.random.between(2, 3) as usize;
@@ -307,8 +307,8 @@ impl Chaos {
         self.cut_pairs(world, now, until, |one, other| group[one] != group[other]);
     }
 
-    /// Of three parts one after the other is cut off, as the former comes back. What two of them have agreed on, the one that
-    /// both halves share has to remember: it may restart just then.
+    /// Splits the hosts into three parts and cuts off each in turn, as the previous one returns. The part that stays
+    /// connected across a switch must remember the last agreement, and may restart at that very moment.
     fn rotate(&mut self, world: &mut World, now: u64) {
         world.count("rotation");
         let mut parts = [0, 1, 2];
@@ -330,8 +330,9 @@ impl Chaos {
         }
     }
 
-    /// Two majorities share one host at the least, and here no more. One side is away while that host and the other side go on,
-    /// which lose and find each other now and then. Then that host starts anew, and meets the side that knows nothing of it all.
+    /// Forms two successive majorities that share exactly one host, the hinge. First one side is cut off, while the
+    /// hinge and the other side continue and occasionally lose contact. Then the hinge restarts and joins the stale
+    /// side, which missed all of that.
     fn hinge(&mut self, world: &mut World, now: u64) {
         world.count("hinge");
         let mut order: Vec<_> = (0..world.hosts.len()).collect();
@@ -361,7 +362,7 @@ impl Chaos {
         self.cut_pairs(world, turns, turns + until, |one, other| fresh(one) != fresh(other));
     }
 
-    /// A bridge, a ring or a star: what is left is connected, but not every pair.
+    /// Cuts links to form a bridge, a ring or a star. The network stays connected, but some pairs have no direct link.
     fn graph(&mut self, world: &mut World, now: u64, until: u64) {
         let hosts = world.hosts.len();
         let mut order: Vec<_> = (0..hosts).collect();
@@ -371,7 +372,7 @@ impl Chaos {
         match self.random.below(3) {
             0 => {
                 world.count("bridge");
-                // The first place connects two halves.
+                // The host at place 0 connects the two halves.
                 let side = |host: HostId| place[host] > hosts / 2;
                 self.cut_pairs(world, now, until, |one, other| {
                     side(one) != side(other) && place[one] != 0 && place[other] != 0
@@ -401,7 +402,7 @@ impl Chaos {
         }
     }
 
-    /// A link that comes and goes.
+    /// Cuts and restores one link several times.
     fn flap(&mut self, world: &mut World, now: u64, one: HostId, other: HostId) {
         world.count("flap");
         let period = self.random.log_between(100_000, 4_000_000);
@@ -438,28 +439,29 @@ impl Chaos {
         } else {
             self.random.between(5_000_000, 12_000_000)
         };
-        // A process that leaves the hub and then ends without a word is gone for the hub as well as for the cluster.
+        // A process may leave only the hub, and then exit without notice. The cluster must find it gone, too.
         let hub_only = self.random.chance(300_000);
         self.at(now, Act::Leave { host, deadline, hub_only });
         if self.random.chance(300_000) {
             let at = now + self.random.log_between(1, 2_000_000);
             self.at(at, Act::KillLeaver { host });
         } else if self.random.coin() {
-            // Nobody hears how it goes on.
+            // Cut the host off, so that its peers miss the rest of the leave.
             let at = now + self.random.log_between(100, 2_000_000);
             self.cut_pairs(world, at, until.max(at), |one, other| (one == host) != (other == host));
         }
         self.restart(until.max(now + deadline + 500_000), host);
     }
 
-    /// The end of all faults. A random core is whole and connected from then on; the others stay dead or cut off for good.
+    /// Ends all faults. A random set of hosts, the core, is up and connected from then on. The other hosts stay dead or
+    /// cut off for good.
     pub(crate) fn heal(&mut self, world: &World) -> Act {
         let mut random = Random::new(self.seed, Stream::Heal);
         self.plan.clear();
         self.armed.clear();
         let hosts = world.hosts.len();
-        // Who has forgotten what a quorum knew is let in again only where all are there, and a rule of one's own forgets
-        // no loss.
+        // A node that lost its quorum state is readmitted only if all nodes are present, and the custom partition rule
+        // never forgets a lost node.
         let needs_all = world.config.bounds.lease > 0 || matches!(world.config.hub.partition, Partition::Custom(_));
         let whole = random.coin() || needs_all;
         let mut core: Vec<_> = (0..hosts).filter(|_| random.chance(800_000) || whole).collect();
@@ -473,7 +475,7 @@ impl Chaos {
             }
             core = part;
         }
-        // Who says anything is put out.
+        // The insider is removed from the cluster.
         core.retain(|host| Some(*host) != world.insider);
         if core.is_empty() {
             let one = random.below(hosts);
@@ -489,7 +491,8 @@ impl Chaos {
         Act::Heal { core, crashed, silenced }
     }
 
-    /// Where others look for few nodes only, whoever starts needs one of these. Those that know each other get on without.
+    /// Adjusts `core` so that its hosts can find each other. A starting host needs a seed node, but hosts that already
+    /// know each other do not.
     fn keep_seeds(&self, world: &World, core: &mut Vec<HostId>, needs_all: bool, random: &mut Random) {
         if self.seeds == 0 {
             return;

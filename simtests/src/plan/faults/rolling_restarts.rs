@@ -1,4 +1,4 @@
-//! Hosts that start anew one after the other, and those that speak another encoding from then on.
+//! Rolling restarts, and upgrades that change a host's wire encoding.
 
 use super::Chaos;
 use crate::base::HostId;
@@ -6,8 +6,8 @@ use crate::world::World;
 use crate::world::act::Act;
 
 impl Chaos {
-    /// One host after the other leaves in peace, and is back soon after: the next one goes when the one before says that it is ready,
-    /// or after some time, ready or not.
+    /// Has the hosts leave gracefully and restart, one by one. The next host leaves either when the previous one
+    /// reports ready, or after a fixed time.
     pub(super) fn restart_all(&mut self, world: &mut World, now: u64) {
         let order = self.in_any_order(world);
         if self.random.coin() {
@@ -20,8 +20,8 @@ impl Chaos {
         self.busy = self.roll(now, &order, |host| Act::Boot { host, lower: false });
     }
 
-    /// One host comes back with another encoding and later with the former one, or one after the other does: until all have it,
-    /// or those that do are taken back.
+    /// Changes the encoding of one host for a while, or rolls a new encoding out host by host. A rollout that does not
+    /// reach all hosts is rolled back.
     pub(super) fn upgrade(&mut self, world: &mut World, now: u64, host: HostId, until: u64) {
         if self.random.coin() {
             return self.other_version(now, host, until);
@@ -40,7 +40,7 @@ impl Chaos {
         }
     }
 
-    /// A host has another encoding for a while.
+    /// Gives a host another encoding until `until`.
     pub(super) fn other_version(&mut self, now: u64, host: HostId, until: u64) {
         let encoding = self.other_encoding();
         self.at(now, Act::Upgrade { host, encoding });
@@ -49,7 +49,7 @@ impl Chaos {
         }
     }
 
-    /// A newer encoding than the present one, or an older one.
+    /// Draws the encoding just above or just below the current one.
     fn other_encoding(&mut self) -> i8 {
         let step = if self.random.coin() { 1 } else { -1 };
         self.encoding.wrapping_add(step)
@@ -61,7 +61,8 @@ impl Chaos {
         order
     }
 
-    /// Has these leave one after the other, each to be back by what `back` says before the next one goes. Gives when that is over.
+    /// Has the hosts leave one by one. The action from `back` restarts each before the next leaves. Returns the end
+    /// time.
     fn roll(&mut self, now: u64, order: &[HostId], back: impl Fn(HostId) -> Act) -> u64 {
         let mut at = now;
         for host in order.iter().copied() {

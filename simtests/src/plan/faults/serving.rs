@@ -6,12 +6,12 @@ use process_hub_core::quorum::grants;
 use crate::base::HostId;
 use crate::world::World;
 
-/// Under a quorum with leases: the members of a part of the cluster that serves now, where nobody in it is about to go, and how many of
-/// them are a quorum. So many remember all that one has to, and can do without the others for good.
+/// Under a quorum with leases, returns the hosts of a part that serves now and has no leaving member, and the size of a
+/// quorum. That many of them hold all the quorum's state, so the others may be lost for good.
 pub(crate) fn serving_part(world: &World) -> Option<(Vec<HostId>, usize)> {
     let serves = |host: &HostId| {
         let goes_on = world.hosts[*host].life.as_ref().is_some_and(|life| life.leaving.is_none());
-        // Whoever stands still may have yet to read that there are more nodes than it knows of.
+        // A stalled host may have unread messages which show that the cluster has grown.
         let reads = !world.watch.truth.hosts[*host].stalled;
         let hub = world.hub(*host).filter(|_| goes_on && reads && !world.is_odd(*host))?;
         (hub.phase() == Phase::Ready && !hub.is_locked()).then_some(hub)

@@ -49,7 +49,7 @@ impl Chaos {
     }
 }
 
-/// Values for some shared settings: newly drawn ones, or those of the setup again.
+/// Returns new values for some shared settings: either freshly drawn, or the run's original ones.
 pub(crate) fn other_settings(world: &World, random: &mut Random) -> Vec<(String, String)> {
     let base = &world.config.hub;
     let mut other = base.clone();
@@ -60,7 +60,8 @@ pub(crate) fn other_settings(world: &World, random: &mut Random) -> Vec<(String,
         }
         other.lease = Duration::from_millis(random.between(2_000, 4_000));
     }
-    // Callers are drawn for a guided hub and its number of copies, or for none. No text names a custom strategy.
+    // The callers depend on whether the hub is guided and, if so, on its number of copies, so neither may change.
+    // Custom strategies cannot be set from text.
     let is_guided = |hub: &HubConfig| hub.distribution == Distribution::Guided;
     let is_custom = |name: &str| {
         let fields = [base.shared_fields(), other.shared_fields()].concat();
