@@ -1,4 +1,4 @@
-//! The end of the faults: who is to converge, and what is done about it.
+//! Ends the faults, and chooses the core: the hosts that must converge afterwards.
 
 use process_hub_core::config::Partition;
 use process_hub_core::quorum::{grants, most_names};
@@ -8,11 +8,11 @@ use crate::base::HostId;
 use crate::plan::faults::serving_part;
 use crate::world::act::{Act, Decision, Operation};
 
-/// In one seed of so many two nodes stay cut off from each other.
+/// In one seed in this many, two nodes stay cut off from each other.
 const PARTED: u64 = 17;
 
 impl Run {
-    /// The faults end; who is to converge from then on.
+    /// Ends the faults. Returns the hosts that must converge, or `None` if they cannot.
     pub(super) fn heal(&mut self) -> Option<Vec<HostId>> {
         let end = self.setup.faults_until;
         match &mut self.source {
@@ -22,10 +22,10 @@ impl Run {
                 self.decide(end, act);
                 self.reset_size(end, serves);
                 self.part_two();
-                // What follows at this very moment counts where it is noted, too.
+                // Also process the events due at this very instant, as a replay does.
                 self.world.run_until(self.world.now);
             }
-            // What else was to be done at the very end comes first. The time to converge begins once the size is reset, if it is.
+            // Carry out the remaining decisions first. If a size reset follows, the convergence time starts after it.
             Source::Noted(_) => {
                 self.run_until(end);
                 if let Source::Noted(decisions) = &self.source
@@ -38,8 +38,8 @@ impl Run {
         self.core().filter(|_| self.can_meet).cloned()
     }
 
-    /// Whether those that are to converge can have a quorum: of what the shrinker leaves of a run, without some nodes or an operator's
-    /// word, not all can.
+    /// Whether `core` can regain a quorum. In a shrunk run it may not, because nodes or an operator's reset were
+    /// removed.
     pub(super) fn can_recover(&self, core: &[HostId]) -> bool {
         let Source::Noted(next) = &self.source else { return true };
         if let Some((part, needed)) = serving_part(&self.world)
@@ -58,7 +58,7 @@ impl Run {
         let size = u32::try_from(size).unwrap_or(u32::MAX);
         let (Some(needed), Some(most)) = (grants(partition, size), most_names(partition, size)) else { return true };
         let (needed, most) = (needed as usize, most as usize);
-        // All there can be are there; or those that never restarted remember; or an operator says how many there are.
+        // Recovery needs all possible nodes, or a quorum of nodes that never restarted, or an operator's size reset.
         let remembers = |host: &&HostId| self.world.is_up(**host) && self.world.hosts[**host].boots.len() == 1;
         let boots = |act: &Act| matches!(act, Act::Boot { .. });
         let resets = |act: &Act| matches!(act, Act::ResetSize { .. });
@@ -69,7 +69,7 @@ impl Run {
             && (has_no_leases || core.len() >= most || core.iter().filter(remembers).count() >= needed || is_told())
     }
 
-    /// Who is to converge, once the faults have ended.
+    /// The hosts that must converge, once the faults have ended.
     fn core(&self) -> Option<&Vec<HostId>> {
         self.done.iter().rev().find_map(|decision| match &decision.act {
             Act::Heal { core, .. } => Some(core),
@@ -77,14 +77,14 @@ impl Run {
         })
     }
 
-    /// In some runs two nodes of the core never hear each other again: the others pass on what they say. How much is said in
-    /// peace is not asked there.
+    /// In some runs, cuts the link between two nodes of the core for good, so that others must relay their messages.
+    /// Runs with a quiet stage are exempt, because it checks idle traffic.
     fn part_two(&mut self) {
         let Some(core) = self
             .core()
             .filter(|core| core.len() > 2 && self.until != Stage::Quiet)
             .filter(|_| self.setup.relays || self.setup.seed.is_multiple_of(PARTED))
-            // Whoever looks for one other only has to reach that.
+            // With few seed nodes, the cut could separate a node from its only seed.
             .filter(|_| self.setup.seeds == 0)
         else {
             return;
@@ -96,8 +96,8 @@ impl Run {
         }
     }
 
-    /// Where all have forgotten what a quorum knew and there are fewer of them than there could be, an operator has to
-    /// say how many there are. Now and then one does so without need.
+    /// Resets the cluster size, as an operator must if all nodes have lost their quorum state and fewer exist than the
+    /// quorum allows. Some seeds reset it needlessly.
     fn reset_size(&mut self, healed: u64, serves: bool) {
         let nodes = self.setup.nodes;
         let needless = serves || !nodes.is_multiple_of(2);
@@ -113,13 +113,13 @@ impl Run {
         self.decide(healed + self.bounds().converge / 4, Act::ResetSize { host, size });
     }
 
-    /// An operator who has resumed what was paused finds that it was paused elsewhere at the same time, and resumes it once
-    /// more, when all have heard of that.
+    /// Resumes rebalancing again at time `at` if all of `core` is still paused. A concurrent pause on another node may
+    /// have overridden the operator's first resume.
     pub(super) fn resume(&mut self, core: &[HostId], at: u64) {
         let due = (at..at + PROBE).contains(&self.world.now) && !self.world.steered;
         let paused = |host: &HostId| self.world.hub(*host).is_some_and(|hub| hub.steering().paused);
         if let Some(host) = core.first().copied().filter(|_| due && core.iter().all(paused)) {
-            // It is no decision: what is left of a run when others are left out ends so, too.
+            // Not recorded as a decision, so that a shrunk run resumes in the same way.
             Act::Operate { host, what: Operation::Resume }.carry_out(&mut self.world);
         }
     }

@@ -1,4 +1,4 @@
-//! L9: whatever has happened, a child can be started and a new node can join.
+//! L9: after any faults, a child can be started and a new node can join.
 
 use std::time::Duration;
 
@@ -14,18 +14,18 @@ use crate::base::names::{child_id, node_name};
 use crate::oracles::seen::Seen;
 use crate::world::act::{Declared, Restarts};
 
-/// The child that is started; no caller starts it before.
+/// The number of the child that this check starts. The random callers never use it.
 pub(super) const NEW_CHILD: usize = 1_000;
 
 impl Run {
-    /// How long all may take to agree, by what is declared.
+    /// The convergence bound for the current number of declared children, in microseconds.
     pub(super) fn converges_within(&self, core: &[HostId]) -> u64 {
         let declared = core.iter().filter_map(|host| self.world.hub(*host)).map(|hub| hub.registry().len());
-        // A stop that is under way may leave a few that come back.
+        // Allow for a few more children: a stop in progress may hide some that return.
         self.bounds().converge_with(declared.max().unwrap_or(0) + 10)
     }
 
-    /// Leaves the core with one wish, which is in effect.
+    /// Makes all nodes of `core` want the same shared settings, and waits until these are in effect.
     pub(super) fn align_wishes(&mut self, core: &[HostId]) {
         if !self.world.may_have_other_settings() {
             return;
@@ -38,8 +38,8 @@ impl Run {
         }
     }
 
-    /// Has a child started on a node of the core, and a node join that nobody has heard of, and looks what came of it. Where
-    /// the core is locked there is nothing to ask for. Gives who is there then, and serves.
+    /// Starts a child on a node of `core`, adds a brand-new node, and checks that both succeed. Returns the hosts that
+    /// serve afterwards: none if `core` is locked.
     pub(super) fn join(&mut self, core: Vec<HostId>) -> Vec<HostId> {
         let Some(first) = core.first().copied() else { return core };
         let serves = |host: &HostId| self.world.hub(*host).is_some_and(|hub| !hub.is_locked());
@@ -49,7 +49,7 @@ impl Run {
         if !self.has_room() {
             return core;
         }
-        // Things happen again.
+        // Notify the oracles that the quiet period is over.
         self.world.tell(&Seen::Healed { core: &core });
         let bound = self.converges_within(&core);
         let request = self.start_new_child(first, &core, Duration::from_micros(bound));
@@ -80,7 +80,7 @@ impl Run {
         self.world.request(at, start)
     }
 
-    /// The start of a child that no caller starts, at one of the core.
+    /// Builds the request that host `at` uses to start a child which the random callers never use.
     pub(super) fn start_of(&self, child: usize, at: HostId, core: &[HostId], timeout: Duration) -> Request {
         let guided = self.world.config.hub.distribution == Distribution::Guided;
         let copies = self.world.hub(at).map_or(1, Hub::copies);
@@ -93,7 +93,7 @@ impl Run {
         Request::Start { hub: self.world.hub_id().clone(), children: vec![declared.spec()], options }
     }
 
-    /// Why a start has not been answered well, if so.
+    /// Describes the problem if a start has failed or has no answer yet.
     fn refused(&self, host: HostId, request: RequestId) -> Option<String> {
         match self.world.replies.get(&(host, request)) {
             None => Some("the start of a child is not answered".to_owned()),
@@ -102,7 +102,8 @@ impl Run {
         }
     }
 
-    /// Whether a cluster with a quorum of a certain size admits one name more: beyond, two parts of it could both have one.
+    /// Whether the quorum admits one more node name. Beyond its limit, two parts of the cluster could both have a
+    /// quorum.
     pub(super) fn has_room(&self) -> bool {
         let names = self.setup.nodes + 1;
         match self.world.hub_in_effect().partition {

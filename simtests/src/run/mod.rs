@@ -1,4 +1,4 @@
-//! One seed from the beginning to the verdict.
+//! Runs one seed through all its stages and reports the result.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -37,19 +37,19 @@ mod trial_steering;
 
 pub use nearest_pass::beside;
 
-/// How often the oracles that wait for time to pass are asked, in microseconds.
+/// How often the time-based oracles are polled, in microseconds.
 const PROBE: u64 = 100_000;
 
-/// What came of one seed.
+/// The result of one run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Report {
     /// The seed.
     pub seed: u64,
     /// The command that repeats it.
     pub repeat: String,
-    /// What it was about.
+    /// A one-line summary of the run's plan.
     pub about: String,
-    /// The strategies of its hub, one an axis.
+    /// The hub's strategies, one per axis.
     pub strategies: Vec<&'static str>,
     /// The rolling hash over all that happened. Empty in most runs of a sweep.
     pub trace_hash: String,
@@ -57,17 +57,17 @@ pub struct Report {
     pub inputs: u64,
     /// Messages that nodes sent.
     pub sent: u64,
-    /// The simulated time in all, in microseconds.
+    /// The total simulated time, in microseconds.
     pub simulated: u64,
     /// The convergence bound, in microseconds.
     pub bound: u64,
-    /// How long after the last fault all had converged, in microseconds; `None` if they never had.
+    /// The time from the last fault to convergence, in microseconds; `None` if the cluster never converged.
     pub converged_after: Option<u64>,
     /// How often each oracle had something real to check.
     pub checked: BTreeMap<&'static str, u64>,
     /// How often each fault really happened.
     pub faults: BTreeMap<&'static str, u64>,
-    /// What must not be and was.
+    /// The violations that the oracles found.
     pub violations: Vec<Violation>,
 }
 
@@ -76,9 +76,9 @@ pub struct Report {
 pub(crate) enum Stage {
     /// The faults, and the callers.
     Faults,
-    /// The time in which all converges, and the verdict on that.
+    /// The cluster converges, and the oracles check the result.
     Convergence,
-    /// The time in which nothing happens any more.
+    /// The converged cluster must stay idle.
     Quiet,
     /// A new node joins.
     Join,
@@ -87,33 +87,33 @@ pub(crate) enum Stage {
 /// Where the decisions of a run come from.
 #[derive(Debug)]
 enum Source {
-    /// They are drawn as it goes on.
+    /// Drawn from the seed during the run.
     Drawn { chaos: Box<Chaos>, client: Box<Client> },
-    /// They are repeated.
+    /// Replayed from a recording.
     Noted(VecDeque<Decision>),
 }
 
-/// Everything of one run.
+/// The state of one run.
 #[derive(Debug)]
 struct Run {
     setup: Setup,
     about: String,
     strategies: Vec<&'static str>,
-    /// How far it goes.
+    /// How far the run goes: `Faults` stops after the faults, `Convergence` skips the quiet stage, `Quiet` runs all.
     until: Stage,
-    /// How far it has come.
+    /// The current stage.
     stage: Stage,
-    /// When it is broken off.
+    /// The time at which the run is cut short.
     ends: u64,
     world: World,
     source: Source,
-    /// What was decided so far.
+    /// The decisions carried out so far.
     done: Vec<Decision>,
     probed: u64,
-    /// Whether those that are to converge can find each other: of what is left of a run when decisions are left out, not all can.
+    /// Whether the hosts that must converge can find each other. In a shrunk run they may not.
     can_meet: bool,
     converged_after: Option<u64>,
-    /// How long that may take.
+    /// The convergence bound, in microseconds.
     bound: u64,
     /// How many children were started in trials.
     asked: usize,
@@ -128,7 +128,7 @@ pub fn run(options: &Options, print: bool) -> Report {
     run.report(options.seed, repeat(options)).0
 }
 
-/// Runs a seed of which nobody wants to know the trace hash: that is empty.
+/// Runs a seed without computing the trace hash, which is empty in the report.
 pub(crate) fn run_unhashed(options: &Options) -> Report {
     let mut run = Run::draw(options);
     run.world.trace.hashes = false;
@@ -136,7 +136,7 @@ pub(crate) fn run_unhashed(options: &Options) -> Report {
     Report { trace_hash: String::new(), ..run.report(options.seed, repeat(options)).0 }
 }
 
-/// Runs a seed and keeps its history, the last `most_steps` of it. The run is the same as without.
+/// Runs a seed and records the last `most_steps` steps of its history. Recording does not change the run.
 #[must_use]
 pub fn run_with_history(options: &Options, most_steps: usize) -> (Report, History) {
     let mut run = Run::draw(options);
@@ -145,7 +145,7 @@ pub fn run_with_history(options: &Options, most_steps: usize) -> (Report, Histor
     (run.report(options.seed, repeat(options)).0, history)
 }
 
-/// Runs a seed, and gives all the decisions that made it what it was.
+/// Runs a seed, and also returns the decisions that reproduce the run.
 #[must_use]
 pub fn record(options: &Options) -> (Report, Decisions) {
     let mut run = Run::draw(options);
@@ -156,7 +156,7 @@ pub fn record(options: &Options) -> (Report, Decisions) {
 /// Repeats a run from its decisions. With `print` every step is printed as it happens.
 ///
 /// # Errors
-/// When nothing can be simulated that way; the text says why.
+/// If the setup cannot be simulated. The error gives the reason.
 pub fn replay(decisions: &Decisions, print: bool) -> Result<Report, String> {
     let mut run = Run::repeat(decisions)?;
     run.world.trace.print = print;
@@ -164,10 +164,10 @@ pub fn replay(decisions: &Decisions, print: bool) -> Result<Report, String> {
     Ok(run.report(decisions.setup.seed, "process-hub-sim replay FILE".to_owned()).0)
 }
 
-/// Repeats a run from its decisions and keeps its history, the last `most_steps` of it. `repeat` is the command that does it.
+/// Replays a run and records the last `most_steps` steps of its history. `repeat` is the command that reproduces it.
 ///
 /// # Errors
-/// When nothing can be simulated that way; the text says why.
+/// If the setup cannot be simulated. The error gives the reason.
 pub fn replay_with_history(
     decisions: &Decisions,
     repeat: &str,
@@ -180,10 +180,11 @@ pub fn replay_with_history(
     Ok((run.report(seed, repeat.to_owned()).0, history))
 }
 
-/// Repeats a run as far as a stage: at which it ended, its first violation, and how many inputs nodes handled.
+/// Replays a run up to the stage `until`. Returns the stage in which it ended, its first violation, and the number of
+/// inputs that nodes handled.
 ///
 /// # Errors
-/// When nothing can be simulated that way; the text says why.
+/// If the setup cannot be simulated. The error gives the reason.
 pub(crate) fn try_out(decisions: &Decisions, until: Stage) -> Result<(Stage, Option<Violation>, u64), String> {
     let mut run = Run::repeat(decisions)?;
     run.until = run.until.min(until);
@@ -290,14 +291,14 @@ impl Run {
         }
     }
 
-    /// From the beginning to the end; a panic of a node is a finding.
+    /// Executes the whole run. A node's panic counts as a violation of `S27`.
     fn through(&mut self) {
         if let Err(panic) = panics::caught(|| self.all()) {
             self.world.watch.fail("S27", self.world.now, panic);
         }
     }
 
-    /// As [`Run::through`], and gives the history of it.
+    /// Like [`Run::through`], but records and returns the history.
     fn watched(&mut self, about: About) -> History {
         self.world.history = Some(Box::new(Tap::new(about)));
         self.through();
@@ -305,14 +306,14 @@ impl Run {
         tap.map(|tap| tap.finish(now, &self.world.watch.violations)).unwrap_or_default()
     }
 
-    /// What its history is of.
+    /// Builds the metadata of the run's history.
     fn about(&self, title: String, key: String, repeat: String) -> About {
         let lanes = self.world.hosts.iter().map(|host| (host.config.name.as_str().to_owned(), false)).collect();
         let (about, late_after) = (self.about.clone(), self.bounds().delay);
         About { title, key, repeat, about, late_after, lanes, most_steps: About::MOST_STEPS }
     }
 
-    /// Whether there is nothing more to see.
+    /// Whether the run has found a violation or reached its time limit.
     fn is_over(&self) -> bool {
         !self.world.watch.violations.is_empty() || self.world.now >= self.ends
     }
@@ -353,7 +354,8 @@ impl Run {
         self.trial(&core);
     }
 
-    /// Gives all as long as they may take to agree, and looks closely then. Gives when they did, if they do.
+    /// Waits up to `bound` for `core` to agree, then runs the convergence checks. Returns the time that convergence
+    /// took, or `None` if it failed.
     fn converge(&mut self, core: &[HostId], bound: u64) -> Option<u64> {
         let healed = self.world.now;
         let mut last_bad = None;
@@ -366,7 +368,7 @@ impl Run {
                 last_bad = Some(self.world.now);
             }
             let agreed_for = self.world.now - last_bad.unwrap_or(healed);
-            // Whoever is cut off for good takes a while to find that out.
+            // Nodes take a while to detect that a link is cut for good.
             let enough = if self.world.counts.contains_key(PARTED_FOR_GOOD) { bound / 3 } else { bound / 8 };
             let is_done = self.setup.brief && agreed_for >= enough && !self.has_more_to_do();
             // A dead member that no view has is listed with its settings until it is found dead.
@@ -382,7 +384,7 @@ impl Run {
         (last_bad != Some(self.world.now)).then(|| last_bad.map_or(0, |time| time - healed))
     }
 
-    /// Lets time pass and does what was decided for then.
+    /// Advances time to `until`, and carries out the recorded decisions that fall due.
     fn run_until(&mut self, until: u64) {
         while let Some(decision) = self.noted(until) {
             self.world.run_until(decision.at);
@@ -391,7 +393,7 @@ impl Run {
         self.world.run_until(until);
     }
 
-    /// What is to be repeated next, if that is due by then.
+    /// Takes the next recorded decision, if it is due by `until`.
     fn noted(&mut self, until: u64) -> Option<Decision> {
         let Source::Noted(decisions) = &mut self.source else { return None };
         decisions.pop_front_if(|decision| decision.at <= until)
@@ -409,13 +411,13 @@ impl Run {
         self.done.push(decision);
     }
 
-    /// Decides something now that was not planned.
+    /// Advances time to `at`, then carries out and records an unplanned action.
     fn decide(&mut self, at: u64, act: Act) {
         self.world.run_until(at);
         self.carry_out(Decision { at, fault: 0, act });
     }
 
-    /// The faults and the clients, side by side.
+    /// Runs the fault stage, interleaving faults, requests and the nodes' steps.
     fn faults(&mut self) {
         let end = self.setup.faults_until;
         while !self.is_over() {
@@ -480,7 +482,7 @@ impl Run {
         decisions.into_iter().for_each(|decision| self.carry_out(decision));
     }
 
-    /// Whether all of the core seems to agree. Cheap; the oracles look closely later.
+    /// Whether all hosts of `core` seem to agree. This is a cheap test; the oracles check thoroughly later.
     fn has_converged(&self, core: &[HostId]) -> bool {
         let hubs: Option<Vec<&Hub>> = core.iter().map(|host| self.world.hub(*host)).collect();
         let Some(hubs) = hubs else { return false };
@@ -489,28 +491,28 @@ impl Run {
             hub.view_hash() == first.view_hash()
                 && hub.registry().declared_digest() == first.registry().declared_digest()
                 && hub.open_requests() == 0
-                // Whoever takes time to forget whom it has lost is locked until then.
+                // A hub that takes time to forget lost members stays locked until then.
                 && !hub.is_locked()
                 && (!hub.steering().paused || self.world.steered)
         };
-        // What is passed on may come late: nobody can tell by the owners alone that all have heard of a copy.
+        // Relayed messages may be late, so equal owners do not prove that every node knows of a copy.
         let is_parted = self.world.counts.contains_key(PARTED_FOR_GOOD);
         if is_parted && !hubs.iter().all(|hub| hub.registry().iter().eq(first.registry().iter())) {
             return false;
         }
         if self.world.steered {
-            // Children may wait, or be where they do not belong.
+            // Under cordons, drains or a pause, children may wait or run away from their owners.
             return hubs.iter().all(|hub| same(hub) && hub.is_settled()) && first.view().len() == core.len();
         }
         let truth = &self.world.watch.truth;
         let live = truth.live.values().flatten().filter(|key| core.contains(&key.0));
-        // One that is told to end may take long over it.
+        // Do not count stopping instances: they may take long to end.
         let live = live.map(|key| &truth.instances[key]);
         let live = live.filter(|instance| instance.serves() && instance.stopping.is_none()).count();
         hubs.iter().all(same) && first.view().len() == core.len() && live == wanted(first)
     }
 
-    /// What all hold, by `bound` at the latest, or soon after.
+    /// Waits for the hubs to settle, until `bound` or slightly longer, then passes each hub's state to the oracles.
     fn census(&mut self, core: &[HostId], bound: u64) {
         let patience = (self.world.now + 20 * self.bounds().delay + PROBE).max(bound);
         while self.world.now < patience && self.world.neighbour_lacks(core).is_some() {
@@ -519,13 +521,13 @@ impl Run {
         if let Some(lacks) = self.world.neighbour_lacks(core) {
             self.world.watch.fail("L1", self.world.now, format!("the second hub: {lacks}"));
         }
-        // Whoever was restarted may have to wait before it counts again, and the others have more to do then.
+        // A restarted node may have to wait before it counts again, which then causes more work for the others.
         let settled = |world: &World| core.iter().all(|host| world.hub(*host).is_some_and(Hub::is_settled));
         while self.world.now < patience && !settled(&self.world) {
             while self.world.now < patience && !settled(&self.world) {
                 self.world.run_until(self.world.now + 1_000);
             }
-            // What was done last has to be heard of.
+            // Let the last changes reach all nodes.
             self.world.run_until(self.world.now + 20 * self.bounds().delay + PROBE);
         }
         if let Some(lacks) = self.world.settings_lack(core) {
@@ -562,7 +564,7 @@ impl Run {
     }
 }
 
-/// How many copies are to run: none of a child that waits for the nodes that it is mapped to.
+/// How many copies should run. A child that waits for its mapped nodes counts as none.
 fn wanted(hub: &Hub) -> usize {
     hub.registry().iter().filter(|(_, row)| row.spec.is_some()).map(|(id, _)| hub.owners(id).len()).sum()
 }

@@ -1,5 +1,5 @@
-//! The nearest run that violates nothing: one in which as little as possible was left out, and that as late as possible.
-//! Next to the run that fails, it shows where things take their bad turn.
+//! Finds the passing run that is closest to a failing one: it omits as few events as possible, as late as possible.
+//! Comparing the two shows where the failing run goes wrong.
 
 use std::collections::BTreeMap;
 
@@ -9,22 +9,22 @@ use super::{PROBE, Run, Stage};
 use crate::plan::decisions::Decisions;
 use crate::world::act::Act;
 
-/// How many inputs of nodes the tries may take, of one thing left out and of several: half a minute on one core each.
+/// How many node inputs each of the two searches (one piece omitted, or several) may use: about 30 s on one core.
 const BUDGET: u64 = 4_000_000;
 
-/// Looks for the run that is nearest to a failing one and violates nothing. `history` is that of the failing run; of the
-/// other, the last `most_steps` steps are kept. Nothing where the run violates nothing, or no such run was found.
+/// Searches for the passing run that is closest to a failing one. `history` belongs to the failing run; the passing run
+/// keeps its last `most_steps` steps. Returns `None` if the given run passes, or no passing run was found.
 ///
 /// # Errors
-/// When nothing can be simulated that way; the text says why.
+/// If the setup cannot be simulated. The error gives the reason.
 pub fn beside(decisions: &Decisions, history: &History, most_steps: usize) -> Result<Option<Beside>, String> {
     let mut failing = Run::repeat(decisions)?;
     let log = failing.log();
     let Some(time) = failing.world.watch.violations.first().map(|violation| violation.time) else { return Ok(None) };
     let mut run = decisions.clone();
     if failing.stage == Stage::Faults {
-        // What came after the violation did not lead to it. It must not just come later: for as long as everything that is
-        // under way may take, nothing more is done, and nothing may be violated.
+        // Drop the decisions after the violation, which cannot have caused it. Then run for a full convergence bound,
+        // so that a violation that is merely delayed does not count as a pass.
         run.decisions.retain(|decision| decision.at <= time && !is_heal(&decision.act));
         run.setup.faults_until = time + failing.bounds().converge;
     }
@@ -33,7 +33,7 @@ pub fn beside(decisions: &Decisions, history: &History, most_steps: usize) -> Re
     let (without, rest) = (search.words(&out), search.without(&out));
     let parted = search.log.get(same).map_or(time, |(at, _)| *at);
     let mut run = Run::repeat(&rest)?;
-    // As long after the violation as it took to come about.
+    // Continue past the time of the violation for as long as it took to develop after the runs diverged.
     run.ends = time + PROBE.max(time.saturating_sub(parted));
     let about = run.about(format!("without {}", without.join(", ")), format!("{}-beside", history.key), String::new());
     let other = run.watched(About { most_steps, ..about });
@@ -45,7 +45,7 @@ fn is_heal(act: &Act) -> bool {
 }
 
 impl Run {
-    /// As [`Run::through`], and gives when each thing happened, and the hash of the trace as of then.
+    /// Like [`Run::through`], but returns the time of each trace entry and the trace hash up to it.
     fn log(&mut self) -> Vec<(u64, u64)> {
         self.world.trace.log = Some(Vec::new());
         self.through();
@@ -53,7 +53,7 @@ impl Run {
     }
 }
 
-/// Events have numbers: first the decisions, then the quirks. Those that are left out together are a piece.
+/// The indices of events that are omitted together. Decisions are numbered first, then quirks.
 type Piece = Vec<usize>;
 
 struct Search {
@@ -65,7 +65,8 @@ struct Search {
 }
 
 impl Search {
-    /// What is to be left out, and how many things happen as before then.
+    /// Returns how many trace entries the closest passing run shares with the failing one, and the events that it
+    /// omits.
     fn nearest(&mut self) -> Option<(usize, Piece)> {
         let pieces = self.pieces();
         self.left = BUDGET;
@@ -79,7 +80,8 @@ impl Search {
         best.or_else(|| self.several(&pieces))
     }
 
-    /// Where no single piece is enough: the last few, and then ever more of them; of these, what need not be left out comes back.
+    /// The fallback if omitting one piece is not enough. Omits ever more of the last pieces until the run passes, then
+    /// restores those that make no difference.
     fn several(&mut self, pieces: &[Piece]) -> Option<(usize, Piece)> {
         self.left = BUDGET;
         let mut count = 1;
@@ -107,13 +109,14 @@ impl Search {
         Some((same, out.concat()))
     }
 
-    /// The decisions of one fault go together. Quirks have no times: they are taken to be spread evenly.
+    /// Groups the events into pieces, ordered by time. The decisions of one fault form one piece. Quirks have no time,
+    /// so they are assumed to be spread evenly.
     fn pieces(&self) -> Vec<Piece> {
         let (decisions, quirks) = (self.run.decisions.len(), self.run.quirks.len());
         let mut pieces: Vec<(usize, Piece)> = (0..quirks).map(|at| (at * decisions, vec![decisions + at])).collect();
         let mut faults: BTreeMap<u32, Piece> = BTreeMap::new();
         for (at, decision) in self.run.decisions.iter().enumerate().filter(|(_, decision)| !is_heal(&decision.act)) {
-            // Zero is the number of all that belongs to no fault.
+            // Fault number 0 marks decisions that belong to no fault.
             if decision.fault == 0 {
                 pieces.push((at * quirks.max(1), vec![at]));
             } else {
@@ -138,7 +141,8 @@ impl Search {
         rest
     }
 
-    /// How many things happen as in the failing run before something else does, if nothing is violated without these events.
+    /// Replays the run without the events in `out`. If it passes, returns how many leading trace entries it shares with
+    /// the failing run.
     fn try_without(&mut self, out: &[usize]) -> Option<usize> {
         if self.left == 0 {
             return None;

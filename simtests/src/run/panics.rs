@@ -1,4 +1,4 @@
-//! A panic of a simulated node is a finding, with its place.
+//! Turns a panic of a simulated node into a violation with its source location.
 
 use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind, set_hook, take_hook};
@@ -10,7 +10,8 @@ thread_local! {
     static PLACE: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// From here on, panics within a simulated run are not printed, and their places are remembered. All others are printed as before.
+/// Installs a panic hook that records the location of panics within a simulated run instead of printing them. Other
+/// panics are printed as before.
 pub fn remember_panics() {
     let usual = take_hook();
     set_hook(Box::new(move |panic| {
@@ -22,7 +23,7 @@ pub fn remember_panics() {
     }));
 }
 
-/// Runs something, and says how it panicked if it did.
+/// Calls `run`. If it panics, returns the panic's location and message.
 pub(crate) fn caught(run: impl FnOnce()) -> Result<(), String> {
     let before = IS_EXPECTED.replace(true);
     let outcome = catch_unwind(AssertUnwindSafe(run));
@@ -35,12 +36,12 @@ pub(crate) fn caught(run: impl FnOnce()) -> Result<(), String> {
     })
 }
 
-/// Where a node panicked, if that is what was found.
+/// The source location of the panic, if the violation is one.
 fn place(violation: &Violation) -> Option<&str> {
     violation.text.strip_prefix("panic at ")?.split(' ').next()
 }
 
-/// Whether both are the same flaw, as far as can be told: of the same oracle, and of panics the same one.
+/// Whether two violations appear to be the same defect: the same oracle and, for panics, the same location.
 pub(crate) fn is_same(one: &Violation, other: &Violation) -> bool {
     one.oracle == other.oracle && place(one) == place(other)
 }

@@ -8,13 +8,13 @@ use process_hub_core::config::{HubConfig, Partition};
 
 use super::scenario::Cluster;
 
-/// How long a cluster is cut.
+/// How long a partition lasts.
 const CUT: Duration = Duration::from_secs(30);
-/// How closely is looked at what runs.
+/// How often the running instances are sampled.
 const LOOK: Duration = Duration::from_millis(10);
 const CHILDREN: usize = 24;
-/// How many clusters are cut for one line of the table, each so much later after its start than the one before: who notices
-/// a cut first depends on whom it was about to probe.
+/// How many clusters are simulated for one row of the table. Each is cut `LATER` later than the previous one, because
+/// the probe schedule determines which node notices the cut first.
 const CUTS: u32 = 12;
 const LATER: Duration = Duration::from_millis(130);
 
@@ -63,7 +63,7 @@ fn strategies(nodes: usize) -> Vec<(String, Partition)> {
     ]
 }
 
-/// What one strategy did under one shape.
+/// The behaviour of one strategy under one shape of partition.
 struct Outcome {
     serving: BTreeSet<String>,
     locked: BTreeSet<String>,
@@ -72,7 +72,7 @@ struct Outcome {
     healed: Duration,
 }
 
-/// The worst of all cuts.
+/// Simulates all `CUTS` partitions and returns the worst times.
 fn worst(shape: &Shape, partition: &Partition) -> Outcome {
     let cut = |number| simulate(shape, partition.clone(), LATER * number);
     (1..CUTS).map(cut).fold(cut(0), |worst, next| {
@@ -109,7 +109,7 @@ fn simulate(shape: &Shape, partition: Partition, later: Duration) -> Outcome {
     Outcome { serving, locked, twice: twice.longest, healed }
 }
 
-/// For how long each child has been served twice.
+/// Tracks how long two copies of a child serve at the same time.
 #[derive(Default)]
 struct Twice {
     since: BTreeMap<String, Duration>,
@@ -142,7 +142,7 @@ fn list(nodes: &BTreeSet<String>, all: usize) -> String {
     }
 }
 
-/// In whole seconds, rounded up, so that the table changes only where something really does.
+/// Formats a duration in whole seconds, rounded up, so that small timing differences do not change the table.
 fn time(span: Duration, zero: &str) -> String {
     if span.is_zero() { zero.to_owned() } else { format!("≤ {} s", span.as_millis().div_ceil(1_000)) }
 }

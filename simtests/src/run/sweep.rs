@@ -1,4 +1,4 @@
-//! Many seeds, on many threads, and what they add up to.
+//! Runs many seeds on several threads, and sums up their reports.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -10,29 +10,29 @@ use crate::oracles::Watch;
 use crate::plan::expected::{EXPECTED, EXPECTED_AT_LENGTH, EXPECTED_OF_INSIDERS, EXPECTED_OF_STRATEGIES};
 use crate::plan::{Options, strategies};
 
-/// A sweep over so many seeds must have seen every fault, and every oracle must have had something to check.
+/// A sweep of at least this many seeds must produce every common fault and exercise every common oracle.
 const MUST_SEE_ALL: u64 = 200;
 
-/// The rarest pair of strategies comes up in one seed in about a hundred and fifty: so many must have seen each.
+/// A sweep of at least this many seeds must draw every pair of strategies. The rarest occurs in about one seed in 150.
 const MUST_SEE_PAIRS: u64 = 1_000;
 
-/// The rarest faults come up in one seed in some hundred, several in one: so many must have seen each.
+/// A sweep of at least this many seeds must also produce the rare faults, which occur once in several hundred seeds.
 const MUST_SEE_RARE: u64 = 5_000;
 
-/// What oracles judge in one seed in some hundred, or a few thousand: so many must have given them something to check.
+/// Oracles that seldom have anything to check, each with the number of seeds from which a sweep must exercise it.
 const RARELY_CHECKED: [(&str, u64); 2] = [("DROP", 20_000), ("WAIT", 2_000)];
 
-/// One seed in so many is run twice, and the two traces are compared.
+/// One seed in this many is run twice, and the two traces are compared.
 const TWICE: u64 = 64;
 
-/// What came of many seeds.
+/// The combined results of a sweep.
 #[derive(Debug, Default, serde::Serialize)]
 pub struct Summary {
     /// How many seeds ran.
     pub seeds: u64,
-    /// Inputs that nodes handled in all.
+    /// The total number of inputs that nodes handled.
     pub inputs: u64,
-    /// Simulated time in all, in microseconds.
+    /// The total simulated time, in microseconds.
     pub simulated: u64,
     /// How often each oracle had something real to check.
     pub checked: BTreeMap<&'static str, u64>,
@@ -59,7 +59,7 @@ pub fn oracles() -> Vec<&'static str> {
     oracles
 }
 
-/// Runs `seeds` with what `options` fixes, on `jobs` threads. `done` is told of each report, in no certain order.
+/// Runs `seeds` with the given options on `jobs` threads. Calls `done` with each report, in no particular order.
 pub fn sweep(seeds: Range<u64>, options: &Options, jobs: usize, done: impl Fn(&Report) + Sync) -> Summary {
     let next = AtomicU64::new(seeds.start);
     let summary = Mutex::new(Summary::default());

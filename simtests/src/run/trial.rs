@@ -1,4 +1,4 @@
-//! One thing more is done to a cluster at rest. Nothing else is wrong there, so that it can be asked strictly what comes of it.
+//! Trials: one more operation or fault on a converged cluster. Nothing else is wrong, so the checks can be strict.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,17 +19,17 @@ use crate::oracles::seen::Seen;
 use crate::world::World;
 use crate::world::act::PARTED_FOR_GOOD;
 
-/// The first of the operations that are asked for here; no caller gets so far.
+/// The first operation number of a trial's calls. The random callers never reach it.
 const OPERATION: u64 = u64::MAX / 2;
 /// How often a child refuses to give or to take a state, in one trial in four, in millionths.
 const REFUSED: u32 = 300_000;
-/// One seed in so many is tried: a trial takes as long as a third of a run.
+/// One seed in this many has a trial, because a trial takes a third as long as a run.
 const SAMPLE: u64 = 4;
-/// How long a caller waits, and how long somebody who leaves has.
+/// The timeout of a trial's requests, and the deadline of its leaves.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 
 impl Run {
-    /// Does one thing, drawn from the seed, to a cluster that has converged.
+    /// Runs one trial, drawn from the seed, on a converged cluster.
     pub(super) fn trial(&mut self, core: &[HostId]) {
         if self.world.counts.contains_key(PARTED_FOR_GOOD) {
             return self.pass_on(core);
@@ -39,7 +39,7 @@ impl Run {
         }
         let is_balanced = matches!(self.world.hub_in_effect().distribution, Distribution::CentralizedLoadBalancer(_));
         let drawn = self.setup.seed.is_multiple_of(if is_balanced { SAMPLE / 2 } else { SAMPLE });
-        // A quorum that has lost some for good may not outlive one more.
+        // A quorum that has lost nodes for good may not survive another loss.
         let spare = self.bounds().lease == 0 || (0..self.setup.nodes).all(|host| core.contains(&host));
         if !drawn || !spare || core.len() < 2 || self.is_over() {
             return;
@@ -64,8 +64,8 @@ impl Run {
         }
     }
 
-    /// Waits for the rest that a trial presumes. The newcomer's view may still be incomplete, and a node that was switched off
-    /// while it joined is in no view, so its loss may still be news.
+    /// Waits until the cluster is idle, as a trial requires. The newcomer's view may still be incomplete. Also, a node
+    /// that was switched off while joining is in no view, so its loss may not have been detected yet.
     pub(super) fn come_to_rest(&mut self, core: &[HostId]) {
         let until = self.world.now + self.converges_within(core);
         let is_busy = |world: &World| core.iter().any(|host| world.hub(*host).is_some_and(|hub| !hub.is_settled()));
@@ -74,7 +74,7 @@ impl Run {
         }
     }
 
-    /// All agree again, and what is asked for is done at once.
+    /// Checks that the cluster converges again and then answers requests promptly.
     fn recovers(&mut self, core: &[HostId], random: &mut Random) {
         self.agree(core);
         if !self.is_over() {
@@ -89,7 +89,7 @@ impl Run {
         self.converge(core, bound);
     }
 
-    /// A child is started, answers and is stopped at once, whoever is asked.
+    /// Starts, calls and stops a child through a random host. Each request must succeed promptly.
     pub(super) fn ask(&mut self, core: &[HostId], random: &mut Random) {
         let Some(host) = random.pick(core) else { return };
         self.asked += 1;
@@ -113,7 +113,7 @@ impl Run {
         );
     }
 
-    /// Asks a node, and waits for the answer, for as long as it may take at rest.
+    /// Sends a request to `host`. The reply must satisfy `good` and arrive within the bound for an idle cluster.
     pub(super) fn answered(
         &mut self,
         host: HostId,
@@ -132,7 +132,7 @@ impl Run {
         }
     }
 
-    /// Waits until nothing is lacking, which is to be soon.
+    /// Waits up to `within` microseconds for `lacks` to return `None`, and reports the outcome to the oracles.
     fn comes_about(&mut self, host: HostId, what: &'static str, within: u64, lacks: impl Fn(&Run) -> Option<String>) {
         let until = self.world.now + within;
         while lacks(self).is_some() && self.world.now < until && !self.is_over() {
@@ -144,7 +144,8 @@ impl Run {
         }
     }
 
-    /// All leave within moments, some of them cordoned: there is nobody to hand anything to, so that nobody has to wait.
+    /// Has all nodes leave almost at once, some of them cordoned. No node remains to take over children, so none should
+    /// wait for a handover.
     fn shut_down(&mut self, core: &[HostId], random: &mut Random) {
         self.world.count("trial_shutdown");
         let cordoned: Vec<_> = core.iter().copied().filter(|_| random.chance(250_000)).collect();
@@ -163,7 +164,7 @@ impl Run {
         });
     }
 
-    /// As an orchestrator does: all leave, and all start anew.
+    /// Shuts all nodes down and starts them again, as an orchestrator does.
     fn restart_all(&mut self, core: &[HostId], random: &mut Random) {
         self.shut_down(core, random);
         if self.is_over() {
@@ -179,8 +180,8 @@ impl Run {
         }
     }
 
-    /// One node after the other is restarted, the next as soon as the one before says that it is ready: nothing that is declared may be
-    /// lost by that, however few nodes there are.
+    /// Restarts the nodes one by one, each as soon as the previous one reports ready. No declared child may be lost,
+    /// however few nodes there are.
     fn roll_out(&mut self, core: &[HostId], random: &mut Random) {
         if !self.world.finds_back(core) {
             return;
@@ -228,7 +229,7 @@ impl Run {
         }
     }
 
-    /// Children are given to a node that is lost just then, and comes back.
+    /// Migrates children to a node that crashes at that moment and later restarts.
     fn lose_target(&mut self, core: &[HostId], random: &mut Random) {
         self.world.count("trial_lost_target");
         let (Some(target), Some(by)) = (random.pick(core), random.pick(core)) else { return };
@@ -241,13 +242,13 @@ impl Run {
         self.recovers(core, random);
     }
 
-    /// The load balancer's leader is lost while children wait to be given to nodes: the next one gives them, without a further change of the
-    /// members.
+    /// Crashes the load balancer's leader while children wait for a node. The next leader must assign them without a
+    /// further membership change.
     fn lose_leader(&mut self, core: &[HostId], random: &mut Random) {
         let leader = self.world.hub(core[0]).and_then(|hub| self.world.host_named(hub.leader()?));
         let Some(leader) = leader else { return };
         let stay: Vec<_> = core.iter().copied().filter(|host| *host != leader).collect();
-        // What is left must serve, whatever it takes for a quorum.
+        // The remaining nodes must still have a quorum, if one is needed.
         let serves = match self.world.hub_in_effect().partition {
             Partition::Divergence => true,
             _ => self.bounds().quorum > 0 && stay.len() >= self.bounds().quorum,
@@ -272,7 +273,7 @@ impl Run {
         self.recovers(core, random);
     }
 
-    /// Operators spare, empty and weigh nodes within moments, and leave it at that.
+    /// Cordons, drains and weighs nodes in quick succession. The cluster must converge with these still in effect.
     fn operate(&mut self, core: &[HostId], random: &mut Random) {
         self.world.count("trial_operators");
         for _ in 0..random.between(2, 8) {
@@ -289,7 +290,7 @@ impl Run {
         self.agree(core);
     }
 
-    /// While rebalancing is paused children are given away, and a node is lost: each child runs all the same.
+    /// Migrates children and crashes a node while rebalancing is paused. Every child must still run.
     fn lose_while_paused(&mut self, core: &[HostId], random: &mut Random) {
         self.world.count("trial_paused");
         let Some(lost) = random.pick(core) else { return };
@@ -317,7 +318,7 @@ impl Run {
         core.iter().any(|host| self.world.hub(*host).is_some_and(process_hub_core::Hub::is_locked))
     }
 
-    /// A child that is declared, belongs to somebody, and has no copy that serves, or no active one.
+    /// Describes a declared child that has an owner but no serving copy, or no active one where one is required.
     fn unserved(&self, core: &[HostId]) -> Option<String> {
         let hub = core.first().and_then(|host| self.world.hub(*host))?;
         let truth = &self.world.watch.truth;
@@ -329,7 +330,7 @@ impl Run {
         wanted.find(|(id, _)| !leads(id)).map(|(id, _)| format!("child {id} is not served"))
     }
 
-    /// A node asks to be let in where no more are admitted: that disturbs nobody.
+    /// Boots a new node although the quorum admits no more. Its rejection must not disturb the cluster.
     fn refuse_one(&mut self, core: &[HostId], random: &mut Random) {
         self.world.count("trial_refused_newcomer");
         let newcomer = self.world.add_host(core);

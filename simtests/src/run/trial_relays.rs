@@ -1,4 +1,5 @@
-//! A cluster at rest in which some never hear each other: others pass on all that they say, and nothing is late for it.
+//! A trial on a converged cluster in which two nodes have no link. Others relay their messages, and requests must still
+//! be answered promptly.
 
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::steering::{Steer, SteerError, Steered};
@@ -15,7 +16,7 @@ const ASKED: usize = 8;
 const MOVED: u64 = 4;
 
 impl Run {
-    /// Children are started, called, moved and stopped, whoever is asked and wherever they run.
+    /// Starts, calls, stops and moves children through random hosts, and checks the answers.
     pub(super) fn pass_on(&mut self, core: &[HostId]) {
         if core.len() < 3 || self.is_over() {
             return;
@@ -25,7 +26,7 @@ impl Run {
         self.world.tell(&Seen::Healed { core });
         let mut random = Random::new(self.setup.seed, Stream::RelayedTrial);
         (0..ASKED).for_each(|_| self.ask(core, &mut random));
-        // Each is moved once: who has yet to hear of a move would be told that it was overruled.
+        // Move each child only once: a second move through a node that missed the first could return `Superseded`.
         for id in self.some_children(core[0], MOVED, &mut random) {
             let (Some(by), Some(to)) = (random.pick(core), random.pick(core).filter(|_| !self.is_over())) else {
                 return;

@@ -15,7 +15,7 @@ impl Run {
         self.come_to_rest(core);
         let Some(by) = random.pick(core).filter(|_| !self.is_over()) else { return };
         let before = self.world.hub_in_effect().shared_fields();
-        // A quorum is drawn for all nodes.
+        // A drawn quorum size assumes that all nodes are present.
         let is_whole = core.len() == self.world.hosts.len();
         let mut changes = other_settings(&self.world, &mut random);
         changes.retain(|(field, value)| {
@@ -33,8 +33,8 @@ impl Run {
         self.agree(core);
         let Some(hub) = self.world.hub(by).filter(|_| !self.is_over()) else { return };
         let truth = &self.world.watch.truth;
-        // Once states are handed over, the home cannot tell replicas from the two ends of a move. The active or later one has the
-        // state, so the owner's copy makes room for a standby.
+        // Once states are handed over, the home cannot tell replicas from the two ends of a move. The active or later
+        // one has the state, so the owner's copy makes room for a standby.
         let makes_room = |key: &Key| {
             let instance = &truth.instances[key];
             let succeeds = |next: &Key| next != key && next.0 == key.0 && truth.instances[next].standby;

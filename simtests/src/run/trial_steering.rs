@@ -1,4 +1,4 @@
-//! Rest while drains, cordons and pauses last, and what comes of their end.
+//! Checks that the cluster converges while drains, cordons and pauses last, and again after they are undone.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,14 +16,15 @@ use crate::base::random::{Random, Stream};
 use crate::base::{HostId, SECOND};
 use crate::oracles::seen::Seen;
 
-/// How many children are started beside nodes that are spared.
+/// How many children are started while nodes are cordoned or draining.
 const STARTED: usize = 4;
-/// How long whoever drains a node waits for it.
+/// The deadline of a drain.
 const DRAINED_WITHIN: Duration = Duration::from_secs(5);
 
 impl Run {
-    /// The core has come to rest with what operators had said when the faults ended. They say more, and all comes to rest once more; new
-    /// children go where they may; and once all of it is undone, everything is where the strategies want it.
+    /// Runs after `core` has converged with operators' commands still in effect. Issues more commands and waits for
+    /// convergence, then checks that new children start only on eligible nodes. Finally undoes all commands and checks
+    /// that every child is where the strategies place it.
     pub(super) fn rest_steered(&mut self, core: &[HostId]) {
         if !self.setup.steered || self.is_over() {
             return;
@@ -32,7 +33,7 @@ impl Run {
             return self.open_to_mappings(core);
         }
         self.world.count("rests_steered");
-        // Things happen again.
+        // Notify the oracles that the quiet period is over.
         self.world.tell(&Seen::Healed { core });
         let mut random = Random::new(self.setup.seed, Stream::SteeredTrial);
         for host in core {
@@ -65,8 +66,8 @@ impl Run {
         self.agree(core);
     }
 
-    /// A lone node stays as operators left it, so a newcomer must take the next child. A guided child can only run where it is
-    /// mapped, and would wait for as long as that node is drained.
+    /// A lone node stays as operators left it, so a newcomer must take the next child. A guided child can only run
+    /// where it is mapped, and would wait for as long as that node is drained.
     fn open_to_mappings(&mut self, core: &[HostId]) {
         let Some(hub) = core.first().and_then(|host| self.world.hub(*host)) else { return };
         let is_drained = hub.steering().nodes.values().any(|node| node.draining);
@@ -76,8 +77,8 @@ impl Run {
         }
     }
 
-    /// A new child is started on nodes that are neither cordoned nor drained, where there are as many as it has copies, whoever
-    /// is asked for it.
+    /// Starts a child through a random host, and checks that it avoids cordoned and draining nodes. Does nothing if too
+    /// few other nodes remain for its copies.
     fn start_beside_spared(&mut self, core: &[HostId], random: &mut Random) {
         let Some(host) = random.pick(core).filter(|_| !self.is_over()) else { return };
         let Some(hub) = self.world.hub(host) else { return };

@@ -1,4 +1,4 @@
-//! How much work a script has made.
+//! Counters of the work that a scenario has caused.
 
 use super::Cluster;
 

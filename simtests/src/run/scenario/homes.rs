@@ -1,4 +1,4 @@
-//! Scripts that ask what homes would decide.
+//! Scenario helpers that inspect the pending decisions of homes.
 
 use std::time::Duration;
 
@@ -6,11 +6,12 @@ use process_hub_core::Hub;
 
 use super::Cluster;
 
-/// Longer than two nodes take to compare what they know.
+/// Longer than one round of anti-entropy between two nodes.
 const AWHILE: Duration = Duration::from_secs(5);
 
 impl Cluster {
-    /// Lets time pass until nothing has been under way for a while, and gives what the homes of children would grant then.
+    /// Runs until the cluster has been idle for a while, and returns the grants that the children's homes would then
+    /// issue.
     ///
     /// # Panics
     /// When something is still under way after two minutes.
@@ -20,7 +21,7 @@ impl Cluster {
         while !lasts {
             self.run_until(until.saturating_sub(self.now()), Self::rests);
             assert!(self.rests() && self.now() < until, "something is under way: {}", self.unsettled());
-            // A child may wait for a comparison with another node, which nobody counts.
+            // A child may be waiting for anti-entropy, which does not count as pending work.
             let before = self.placed();
             self.run_for(AWHILE);
             lasts = self.rests() && self.placed() == before;
@@ -44,7 +45,7 @@ impl Cluster {
                 && hub.registry().declared_digest() == first.registry().declared_digest()
                 && hub.registry().iter().eq(first.registry().iter())
         };
-        // Whoever has an instance that is starting or ending has something under way, too.
+        // An instance that is starting or stopping also counts as pending work.
         let serves = |hub: &Hub| hub.registry().iter().map(|(_, row)| row.placements.len()).sum::<usize>();
         let instances = hubs.iter().flatten().map(|hub| hub.local_len()).sum::<usize>();
         let rests = |hub: &&Hub| {

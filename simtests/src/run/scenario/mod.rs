@@ -54,7 +54,7 @@ pub struct Cluster {
     version: u64,
 }
 
-/// A child's name, or a panic: tests choose valid ones.
+/// Parses a child id. Panics if it is invalid, since tests choose valid ones.
 fn id(text: &str) -> ChildId {
     ChildId::new(text).unwrap_or_else(|error| panic!("{text:?}: {error}"))
 }
@@ -68,13 +68,14 @@ fn micros(span: Duration) -> u64 {
 }
 
 impl Cluster {
-    /// So many nodes, all up, in one settled hub with default settings but a sync interval of 2 s.
+    /// Boots `nodes` nodes and waits until their hub has settled. It has default settings, except for a sync interval
+    /// of 2 s.
     #[must_use]
     pub fn new(nodes: usize) -> Self {
         Self::with(nodes, |_| {})
     }
 
-    /// The same with other settings of the hub.
+    /// Like [`Cluster::new`], but `settings` can change the hub's configuration.
     #[must_use]
     pub fn with(nodes: usize, settings: impl FnOnce(&mut HubConfig)) -> Self {
         let mut cluster = Self::unbooted(nodes, settings);
@@ -85,7 +86,7 @@ impl Cluster {
         cluster
     }
 
-    /// So many nodes, none of them up.
+    /// Creates `nodes` nodes without booting them.
     #[must_use]
     pub fn unbooted(nodes: usize, settings: impl FnOnce(&mut HubConfig)) -> Self {
         let mut hub = HubConfig::new(hub_id());
@@ -126,22 +127,22 @@ impl Cluster {
         Duration::from_micros(self.world.now)
     }
 
-    /// Starts the process of a node, in a new life.
+    /// Starts a new incarnation of a node.
     pub fn boot(&mut self, node: &str) {
         self.world.boot(self.host(node), false);
     }
 
-    /// Starts the process of a node with a boot below that of its last life: its wall clock stepped back.
+    /// Starts a node with a lower boot than its last incarnation, as if its wall clock had stepped back.
     pub fn boot_with_older_clock(&mut self, node: &str) {
         self.world.boot(self.host(node), true);
     }
 
-    /// Writes down what is declared, as a node knows it: its later lives restore that.
+    /// Saves the declared children that a node knows of. Its later incarnations restore them.
     pub fn save(&mut self, node: &str) {
         self.world.save(self.host(node));
     }
 
-    /// Forgets what a node has written down.
+    /// Erases a node's disk.
     pub fn wipe(&mut self, node: &str) {
         let host = self.host(node);
         self.world.hosts[host].disk.clear();
@@ -153,14 +154,14 @@ impl Cluster {
         self.world.crash(self.host(node), false);
     }
 
-    /// Has a node start anew with an encoding so much newer than what all speak at first.
+    /// Restarts a node with another wire encoding. `encoding` is the offset from the initial version.
     pub fn upgrade(&mut self, node: &str, encoding: i8) {
         let host = self.host(node);
         self.world.speak(host, encoding);
         self.world.boot(host, false);
     }
 
-    /// Switches a machine off: nobody is told.
+    /// Switches a machine off, without closing its connections.
     pub fn switch_off(&mut self, node: &str) {
         self.world.crash(self.host(node), true);
     }
@@ -174,15 +175,15 @@ impl Cluster {
         assert!(!self.world.is_up(host), "{node} does not leave");
     }
 
-    /// From its next start on a node looks for these others only.
+    /// Sets a node's join list, from its next start on.
     pub fn joins(&mut self, node: &str, others: &[&str]) {
         let host = self.host(node);
         let others = others.iter().map(|other| address(self.host(other)).into()).collect();
         self.world.hosts[host].config.join = others;
     }
 
-    /// Restarts nodes one after the other, the next as soon as the one before says that it is ready, and waits until all are back.
-    /// They come back with another setting of those in which nodes may differ, if one is given.
+    /// Restarts nodes one by one, each as soon as the previous one reports ready, and waits until all are back.
+    /// `setting` optionally selects a per-node setting that changes with the restart.
     pub fn roll_out(&mut self, nodes: &[&str], setting: Option<u8>) {
         let order: Vec<_> = nodes.iter().map(|node| self.host(node)).collect();
         self.world.roll_out(&order, micros(Duration::from_secs(15)), setting);
@@ -190,7 +191,7 @@ impl Cluster {
         assert!(self.counted("rolled_out") > 0, "not all of {nodes:?} are back: {}", self.unsettled());
     }
 
-    /// Has nodes leave, each so much later than the one before, and waits until their processes have ended: how long that took.
+    /// Has nodes leave at intervals of `apart`, and waits until their processes have ended. Returns how long that took.
     pub fn leave_together(&mut self, nodes: &[&str], apart: Duration) -> Duration {
         let began = self.now();
         let hosts: Vec<_> = nodes.iter().map(|node| self.host(node)).collect();
@@ -205,13 +206,13 @@ impl Cluster {
         self.now() - began
     }
 
-    /// A node is busy for so long with each input, from here on.
+    /// Makes a node spend `service` on each input from now on.
     pub fn slow(&mut self, node: &str, service: Duration) {
         let host = self.host(node);
         self.world.hosts[host].service = micros(service);
     }
 
-    /// Has a node handle nothing for a while.
+    /// Stalls a node for `span`.
     pub fn pause(&mut self, node: &str, span: Duration) {
         let until = self.world.now + micros(span);
         self.world.pause(self.host(node), until);
@@ -247,13 +248,13 @@ impl Cluster {
         }
     }
 
-    /// Every relayed frame comes twice from here on, the second time much later, if `twice`; or only late.
+    /// With `twice`, every relayed frame arrives again much later. With `late`, half of the relayed frames are delayed.
     pub fn relays_misbehave(&mut self, twice: bool, late: bool) {
         self.world.net_faults.relayed_twice = if twice { 1_000_000 } else { 0 };
         self.world.net_faults.relayed_late = if late { 500_000 } else { 0 };
     }
 
-    /// Prints every step from here on, or no more.
+    /// Sets whether every step is printed.
     pub fn trace(&mut self, on: bool) {
         self.world.trace.print = on;
     }
@@ -326,7 +327,7 @@ impl Cluster {
             && self.is_shown_everywhere(&up)
     }
 
-    /// What keeps the cluster from being called settled.
+    /// Describes each hub's state, to explain why the cluster has not settled.
     fn unsettled(&self) -> String {
         let hubs = self.world.up().into_iter().filter_map(|host| Some((host, self.world.hub(host)?)));
         let lines = hubs.map(|(host, hub)| {
@@ -352,7 +353,7 @@ impl Cluster {
                 && live.iter().all(|instance| instance.serves() && placed(instance))
                 && active == if one_active { 1 } else { owners }
         };
-        // A child that belongs to nobody runs nowhere.
+        // A child without an owner must not run.
         let right = |id: &ChildId, row: &Lookup, owners: usize| match owners {
             0 => truth.live(id).is_empty() && row.placements.is_empty(),
             owners => shown(id, row, owners),
@@ -363,8 +364,8 @@ impl Cluster {
         })
     }
 
-    /// Asks the oracles for what must hold at the end: registries equal and true, each child once on its owner,
-    /// nothing half way.
+    /// Runs the convergence checks: all registries are equal and match reality, each child runs once on its owner, and
+    /// no operation is unfinished.
     pub fn assert_converged(&mut self) {
         let core = self.world.up();
         self.world.tell(&Seen::Healed { core: &core });
@@ -374,27 +375,27 @@ impl Cluster {
             self.world.tell(&Seen::Census { host: *host, census: &census });
         }
         self.world.tell(&Seen::Converged);
-        // The script may go on.
+        // Let the oracles accept further activity, since the script may continue.
         self.world.tell(&Seen::Healed { core: &core });
         if let Some(violation) = self.world.watch.violations.first() {
             panic!("{violation}");
         }
     }
 
-    /// The recipe of a permanent counter.
+    /// The spec of a permanent counter.
     #[must_use]
     pub fn spec(&mut self, child: &str) -> ChildSpec {
         self.version += 1;
         ChildSpec::new(id(child), counter(), ledger::args(self.version))
     }
 
-    /// The recipe of a counter with another restart rule.
+    /// The spec of a counter with the given restart rule.
     #[must_use]
     pub fn spec_with(&mut self, child: &str, restart: Restart) -> ChildSpec {
         self.spec(child).restart(restart)
     }
 
-    /// Children take long to come up from now on (20 us to 0.4 s), or do not any more.
+    /// Sets whether children start slowly (20 us to 0.4 s).
     pub fn children_start_slowly(&mut self, on: bool) {
         self.world.child_faults.start_slow = if on { 1_000_000 } else { 0 };
     }
@@ -410,7 +411,7 @@ impl Cluster {
         self.ask(node, Request::Start { hub: hub_id(), children, options })
     }
 
-    /// Asks and does not wait.
+    /// Sends a request to a node without waiting for the answer.
     pub fn ask(&mut self, node: &str, request: Request) -> RequestId {
         self.world.request(self.host(node), request)
     }
@@ -422,7 +423,7 @@ impl Cluster {
         self.world.replies.remove(&key).unwrap_or_else(|| panic!("{node} does not answer"))
     }
 
-    /// Starts permanent counters, awaited, and gives the result.
+    /// Starts permanent counters, waits for them, and returns the result.
     pub fn start<S: AsRef<str>>(&mut self, node: &str, children: &[S]) -> StartResult {
         let children = children.iter().map(|child| self.spec(child.as_ref())).collect();
         match self.start_specs(node, children, StartOptions::default()) {
@@ -445,7 +446,7 @@ impl Cluster {
         }
     }
 
-    /// Stops children, awaited, and gives the result.
+    /// Stops children, waits for them, and returns the result.
     pub fn stop<S: AsRef<str>>(&mut self, node: &str, children: &[S]) -> StopResult {
         let options = StopOptions::default();
         let request = self.ask(node, Request::Stop { hub: hub_id(), ids: ids(children), options });
@@ -455,10 +456,10 @@ impl Cluster {
         }
     }
 
-    /// Adds one to a counter, and gives what it shows.
+    /// Increments a counter and returns its value.
     ///
     /// # Errors
-    /// Those of a call.
+    /// If the call fails or times out.
     pub fn call(&mut self, node: &str, child: &str) -> Result<u64, CallError> {
         self.version += 1;
         let payload = Bytes::copy_from_slice(&self.version.to_le_bytes());
@@ -470,7 +471,7 @@ impl Cluster {
         }
     }
 
-    /// What a node's registry answers about a child.
+    /// Looks a child up in a node's registry.
     #[must_use]
     pub fn lookup(&self, node: &str, child: &str) -> Option<Lookup> {
         self.world.hub(self.host(node))?.registry().lookup(&id(child))
@@ -482,7 +483,7 @@ impl Cluster {
         self.world.hub(self.host(node)).is_some_and(process_hub_core::Hub::is_locked)
     }
 
-    /// Has an operator say at a node how large the cluster is.
+    /// Resets the cluster size through `node`, as an operator would.
     pub fn reset_size(&mut self, node: &str, size: u32) {
         let request = self.ask(node, Request::ResetClusterSize { hub: hub_id(), size });
         match self.answer(node, request) {
@@ -491,10 +492,10 @@ impl Cluster {
         }
     }
 
-    /// Has an operator say at a node that another one will not come back as it was.
+    /// Asks `node` to forget the node `name`, as an operator would for a node that is gone for good.
     ///
     /// # Errors
-    /// Those of the node that is asked.
+    /// If `node` rejects the request.
     pub fn forget(&mut self, node: &str, name: &str) -> Result<(), SteerError> {
         let Ok(name) = NodeId::new(name) else { panic!("{name} is no name of a node") };
         let request = self.ask(node, Request::Steer { hub: hub_id(), act: Steer::Forget { node: name } });
@@ -504,7 +505,7 @@ impl Cluster {
         }
     }
 
-    /// How many lives of nodes a node's registry remembers.
+    /// How many incarnations a node's registry remembers.
     #[must_use]
     pub fn lives(&self, node: &str) -> usize {
         self.world.hub(self.host(node)).map_or(0, |hub| hub.registry().lives())
@@ -548,7 +549,7 @@ impl Cluster {
         live.map(|instance| (instance.pid.node.as_str().to_owned(), instance.role)).collect()
     }
 
-    /// Has every start on a node fail from here on, or no more.
+    /// Sets whether every child start on a node fails.
     pub fn starts_fail_on(&mut self, node: &str, fail: bool) {
         let host = self.host(node);
         self.world.hosts[host].starts_fail = fail;
@@ -561,7 +562,7 @@ impl Cluster {
         assert!(failed, "{child} does not run");
     }
 
-    /// The events that a node's hub has told so far.
+    /// The hook events that a node's hub has emitted so far.
     pub fn hooks(&self, node: &str) -> impl Iterator<Item = &HookEvent> {
         let host = self.host(node);
         self.world.hooks.iter().filter(move |(_, other, _)| *other == host).map(|(_, _, event)| event)

@@ -1,4 +1,4 @@
-//! Scripts of moves: operators that steer, and children that are bad at handing over.
+//! Scenario helpers for migrations and failing handovers.
 
 use std::time::Duration;
 
@@ -11,16 +11,16 @@ use crate::base::names::hub_id;
 const ALWAYS: u32 = 1_000_000;
 
 impl Cluster {
-    /// Has an operator at a node give a child to another one, and waits for the answer.
+    /// Asks `node` to migrate a child to `to`, and waits for the answer.
     ///
     /// # Errors
-    /// Those of the request.
+    /// If the node rejects the request or the migration fails.
     pub fn migrate(&mut self, node: &str, child: &str, to: &str) -> Result<Steered, SteerError> {
         let to = crate::base::names::node_name(self.host(to));
         self.steer(node, Steer::Migrate { id: id(child), to, timeout: Duration::from_secs(20) })
     }
 
-    /// Has an operator at a node give children to another one, all at once, and does not wait.
+    /// Asks `node` to migrate all `children` to `to` at once, without waiting.
     pub fn migrate_all<S: AsRef<str>>(&mut self, node: &str, children: &[S], to: &str) {
         let to = crate::base::names::node_name(self.host(to));
         for child in children {
@@ -29,10 +29,10 @@ impl Cluster {
         }
     }
 
-    /// Has an operator steer at a node, and waits for the answer.
+    /// Sends an operator's command to `node`, and waits for the answer.
     ///
     /// # Errors
-    /// Those of the request.
+    /// If the node rejects the command or it fails.
     pub fn steer(&mut self, node: &str, act: Steer) -> Result<Steered, SteerError> {
         let request = self.ask(node, Request::Steer { hub: hub_id(), act });
         match self.answer(node, request) {
@@ -41,32 +41,32 @@ impl Cluster {
         }
     }
 
-    /// Copies that are asked for their state refuse from now on, or do not any more.
+    /// Sets whether copies refuse requests for their state.
     pub fn states_are_refused(&mut self, on: bool) {
         self.world.child_faults.state_refused = if on { ALWAYS } else { 0 };
     }
 
-    /// Copies that are asked for their state never answer from now on, or do again.
+    /// Sets whether copies hang when asked for their state.
     pub fn states_never_come(&mut self, on: bool) {
         self.world.child_faults.state_hangs = if on { ALWAYS } else { 0 };
     }
 
-    /// States are large from now on (0.3 to 3 MB), or are not any more.
+    /// Sets whether states are large (0.3 to 3 MB).
     pub fn states_are_large(&mut self, on: bool) {
         self.world.child_faults.state_big = if on { ALWAYS } else { 0 };
     }
 
-    /// Copies that are given a state refuse it from now on, or do not any more.
+    /// Sets whether copies reject a state that is handed over to them.
     pub fn states_are_not_taken(&mut self, on: bool) {
         self.world.child_faults.take_refused = if on { ALWAYS } else { 0 };
     }
 
-    /// Copies that are given a state never answer from now on, or do again.
+    /// Sets whether copies hang when a state is handed over to them.
     pub fn takers_hang(&mut self, on: bool) {
         self.world.child_faults.take_hangs = if on { ALWAYS } else { 0 };
     }
 
-    /// The node where a child serves. Panics unless it serves once.
+    /// The node where a child serves. Panics unless exactly one copy serves.
     #[must_use]
     pub fn host_of(&self, child: &str) -> String {
         match self.placed().get(child).map(Vec::as_slice) {
@@ -85,7 +85,7 @@ impl Cluster {
         assert!(on(self), "{child} does not come to {node} within {span:?}: {:?}", self.placed().get(child));
     }
 
-    /// Lets time pass until the simulator has counted something such as `state_taken` once more, at most `span`.
+    /// Runs until the simulator's counter `what`, such as `state_taken`, increases. Panics if that takes over `span`.
     pub fn run_until_counted(&mut self, what: &str, span: Duration) {
         let before = self.counted(what);
         self.run_until(span, |cluster| cluster.counted(what) > before);
