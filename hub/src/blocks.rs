@@ -1,25 +1,25 @@
-//! Files as a row of blocks: the length of a body, its checksum, and the body. A block is whole or it is refused.
+//! Files as a sequence of blocks: the length of a body, its checksum, and the body. A partial block is rejected.
 
 use std::io::{self, Write};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The length and the checksum.
+/// The size of a block's header in bytes: the length and the checksum.
 const FRAME: usize = 12;
-/// A block is at most this long, so that a damaged length is found out early. One input of a record may be a whole batch of
-/// starts.
+/// The maximum length of a block's body, so that a damaged length is detected early. It is large because one recorded
+/// input may be a whole batch of starts.
 const MOST: usize = 256 << 20;
 
-/// A block cannot be read.
+/// Why a block cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BadBlock {
-    /// The file ends within it.
+    /// The file ends in the middle of the block.
     Torn,
-    /// It is not what was written.
+    /// The block's length or checksum is wrong.
     Damaged(&'static str),
 }
 
-/// Writes a block. Returns how many bytes it has.
+/// Writes a block. Returns its size in bytes, header included.
 pub(crate) fn write(to: &mut impl Write, body: &[u8]) -> io::Result<u64> {
     let length = u32::try_from(body.len()).map_err(io::Error::other)?;
     let mut frame = Vec::with_capacity(FRAME + body.len());
@@ -30,7 +30,7 @@ pub(crate) fn write(to: &mut impl Write, body: &[u8]) -> io::Result<u64> {
     Ok(frame.len() as u64)
 }
 
-/// The body of the block at `at`, and where the next one begins; none at the end.
+/// Returns the body of the block at `at`, and the offset of the next block; `None` at the end of the file.
 pub(crate) fn read(bytes: &[u8], at: usize) -> Result<Option<(&[u8], usize)>, BadBlock> {
     let rest = &bytes[at..];
     if rest.is_empty() {

@@ -1,4 +1,4 @@
-//! What a user writes: a child, as a typed server with asynchronous callbacks.
+//! The trait that users implement: a child, as a typed server with asynchronous callbacks.
 
 use std::fmt;
 use std::future::Future;
@@ -56,15 +56,17 @@ pub trait Child: Sized + Send + 'static {
     const KIND: &'static str;
     /// The arguments of [`Child::start`].
     type Args: Serialize + DeserializeOwned + Send + 'static;
-    /// The messages that it handles.
+    /// The messages that the child handles.
     type Message: Serialize + DeserializeOwned + Send + 'static;
-    /// Its reply to a call.
+    /// The child's reply to a call.
     type Reply: Serialize + DeserializeOwned + Send + 'static;
-    /// How its arguments, messages and replies are written. The default lets these types change between releases.
+    /// The encoding of the child's arguments, messages and replies. The default lets these types change between
+    /// releases.
     const ENCODING: Encoding = Encoding::MessagePack;
 
-    /// Converts stored arguments that `Args` cannot read, usually by [`OldArgs::read`] with an earlier type. The stored arguments
-    /// stay as they are, so an earlier release can still start the child. With `None`, the default, the start fails on this node.
+    /// Converts stored arguments that `Args` cannot read, usually by [`OldArgs::read`] with an earlier type. The stored
+    /// arguments stay as they are, so an earlier release can still start the child. With `None`, the default, the start
+    /// fails on this node.
     #[must_use]
     fn migrate_args(old: OldArgs<'_>) -> Option<Self::Args> {
         let _ = old;
@@ -77,10 +79,11 @@ pub trait Child: Sized + Send + 'static {
     /// Any error fails the start, and goes to the caller that awaits it.
     fn start(args: Self::Args, ctx: &mut Context<Self>) -> impl Future<Output = Result<Self, ChildError>> + Send;
 
-    /// Handles one message. The reply to a cast, or to a message of its own timers, is dropped.
+    /// Handles one message. The reply to a cast, or to a message from one of the child's timers, is dropped.
     fn handle(&mut self, message: Self::Message, ctx: &mut Context<Self>) -> impl Future<Output = Self::Reply> + Send;
 
-    /// The resources that this kind gets from [`Context::resource`]. A hub that lacks one of them does not start. Default: none.
+    /// The resources that this kind gets from [`Context::resource`]. A hub that lacks one of them does not start.
+    /// Default: none.
     fn needs() -> Needs {
         Needs::default()
     }
@@ -96,15 +99,16 @@ pub trait Child: Sized + Send + 'static {
     /// `None`, or the limit has passed since the move was first due. The node asks after each callback, so keep it
     /// cheap. Default: `None`.
     ///
-    /// It holds back rebalancing, [`Operator::migrate`](crate::Operator::migrate), a drain, and a leave up to the leave's deadline. It does
-    /// not hold back a stop, a lost quorum, or a move that has begun. It has no effect where the successor does not wait for this
-    /// instance: under hot swap without handover, and under autonomous migration.
+    /// A deferral holds back rebalancing, [`Operator::migrate`](crate::Operator::migrate), a drain, and a leave up to
+    /// the leave's deadline. It does not hold back a stop, a lost quorum, or a move that has begun. It has no effect
+    /// where the successor does not wait for this instance: under hot swap without handover, and under autonomous
+    /// migration.
     fn defer_move(&self) -> Option<Duration> {
         None
     }
 
-    /// How long a handover waits for the replies of [`Context::reply_later`], up to half of the migration's query timeout. Timers
-    /// and the results of tasks are handled meanwhile; new messages wait for the successor.
+    /// How long a handover waits for the replies of [`Context::reply_later`], up to half of the migration's query
+    /// timeout. Timers and the results of tasks are handled meanwhile; new messages wait for the successor.
     const REPLY_GRACE: Duration = Duration::from_secs(1);
 
     /// Returns the state for the instance that is about to replace this one. After this call the instance handles no
@@ -159,15 +163,16 @@ pub trait Child: Sized + Send + 'static {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum StartCause {
-    /// It replaces no instance: the child was just started, or gets one more replica.
+    /// The instance has no predecessor: the child was just started, or gets one more replica.
     New,
     /// The previous instance ran on this node and has ended.
     Restarted,
     /// The node of the previous instance was lost. That instance had no chance to save anything.
     TakenOver,
-    /// The child moves here from a node that is alive or has left in order.
+    /// The child moves here from a node that is alive or has left gracefully.
     Moved,
-    /// The child existed before this node joined, and this node has seen no instance of it: as after a restart from disk.
+    /// The child existed before this node joined, and this node has seen no instance of it, for example after a restart
+    /// from disk.
     Recovered,
 }
 
@@ -175,11 +180,11 @@ pub enum StartCause {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StopCause {
-    /// The hub stops it.
+    /// The hub stops the instance.
     Told(StopReason),
-    /// It called [`Context::stop`].
+    /// The instance called [`Context::stop`].
     Done,
-    /// It called [`Context::fail`].
+    /// The instance called [`Context::fail`].
     Failed(ChildError),
 }
 
@@ -208,7 +213,7 @@ impl ChildError {
     }
 }
 
-/// As much of a text as may travel in place of a reply.
+/// Truncates an error text to [`ChildError::MAX_LEN`] bytes, at a character boundary.
 pub(crate) fn shortened(text: &str) -> SmolStr {
     SmolStr::new(&text[..text.floor_char_boundary(ChildError::MAX_LEN)])
 }

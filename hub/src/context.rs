@@ -1,4 +1,4 @@
-//! What a child can know and do from within its callbacks.
+//! The context that a child's callbacks receive: its identity, timers, tasks and deferred replies.
 
 use std::any::Any;
 use std::fmt;
@@ -26,7 +26,7 @@ pub struct Context<C: Child> {
     role: Role,
     cause: StartCause,
     end: Option<Box<StopCause>>,
-    // Most children have none, so they pay a pointer for it.
+    // Boxed, because most children have no timers, tasks or deferred replies.
     pub(crate) background: Option<Box<Background<C>>>,
 }
 
@@ -48,13 +48,13 @@ impl<C: Child> Context<C> {
         &self.spec.id
     }
 
-    /// The spec it was started from.
+    /// The spec that this instance was started from.
     #[must_use]
     pub fn spec(&self) -> &ChildSpec {
         &self.spec
     }
 
-    /// The metadata of its spec.
+    /// The metadata of the child's spec.
     #[must_use]
     pub fn metadata(&self) -> &Metadata {
         &self.spec.metadata
@@ -67,14 +67,14 @@ impl<C: Child> Context<C> {
         Pid { node: member.node.clone(), boot: member.boot, sequence: self.sequence }
     }
 
-    /// Its fencing token: greater than that of any earlier owner known to this node. Pass it to a resource that must
-    /// reject a replaced owner.
+    /// This instance's fencing token: greater than that of any earlier owner known to this node. Pass it to a resource
+    /// that must reject a replaced owner.
     #[must_use]
     pub fn token(&self) -> &Token {
         &self.token
     }
 
-    /// Its role among the child's copies.
+    /// This instance's role among the child's copies.
     #[must_use]
     pub fn role(&self) -> Role {
         self.role
@@ -86,14 +86,14 @@ impl<C: Child> Context<C> {
         self.cause
     }
 
-    /// Its hub on this node, to look up and call other children. A child that *calls itself* waits for its own mailbox
-    /// and gets a timeout.
+    /// The child's hub on this node, to look up and call other children. A child that *calls itself* waits for its own
+    /// mailbox and gets a timeout.
     #[must_use]
     pub fn hub(&self) -> &Hub {
         &self.hub
     }
 
-    /// The value of the type `T` that [`HubBuilder::resource`](crate::HubBuilder::resource) was given on this node.
+    /// The value of type `T` that was passed to [`HubBuilder::resource`](crate::HubBuilder::resource) on this node.
     ///
     /// # Errors
     /// When there is none. That cannot happen for a type that [`Child::needs`] lists.
@@ -107,7 +107,7 @@ impl<C: Child> Context<C> {
         self.hub.runtime().now()
     }
 
-    /// Waits. No message is handled meanwhile: to be called back instead, use [`Context::send_after`].
+    /// Waits for `span`. No message is handled meanwhile: to be called back instead, use [`Context::send_after`].
     pub fn sleep(&self, span: Duration) -> impl Future<Output = ()> + Send + 'static + use<C> {
         let runtime = self.hub.runtime();
         runtime.sleep_until(runtime.now() + span)
@@ -154,8 +154,8 @@ impl<C: Child> Context<C> {
         }
     }
 
-    /// Runs `work` as a task of the hub's runtime, then runs `then` on the child with its result, between two messages. Results
-    /// arrive in the order in which their tasks finish.
+    /// Runs `work` as a task of the hub's runtime, then runs `then` on the child with its result, between two messages.
+    /// Results arrive in the order in which their tasks finish.
     ///
     /// The task is dropped when the instance ends, before the hub learns of that end. A panic in it fails the instance.
     pub fn spawn<T: Send + 'static>(
@@ -189,10 +189,11 @@ impl<C: Child> Context<C> {
         self.background.get_or_insert_default().tasks.get_or_insert_with(|| Tasks::new(capacity))
     }
 
-    /// Takes over the reply to the call that [`Child::handle`] is handling: the value that `handle` returns is dropped, and the
-    /// caller waits for the responder while the child handles other messages. See also [`Child::REPLY_GRACE`].
+    /// Takes over the reply to the call that [`Child::handle`] is handling: the value that `handle` returns is dropped,
+    /// and the caller waits for the responder while the child handles other messages. See also [`Child::REPLY_GRACE`].
     ///
-    /// Outside a call the responder does nothing. Of two responders for one call, the second counts.
+    /// Outside a call the responder does nothing. If this is called twice for one call, only the second responder
+    /// replies.
     pub fn reply_later(&mut self) -> Responder<C::Reply> {
         let deferred = &mut self.background.get_or_insert_default().deferred;
         deferred.get_or_insert_with(|| Arc::new(Deferred::new(self.hub.clone(), self.sequence))).responder()
@@ -227,7 +228,7 @@ impl<C: Child> Context<C> {
         self.token = token;
     }
 
-    /// Reports what [`Child::defer_move`] returns, if that has changed.
+    /// Reports the result of [`Child::defer_move`] to the driver, if it has changed.
     pub(crate) fn note_deferral(&mut self, child: &C) {
         let limit = child.defer_move();
         let deferral = match limit {
@@ -251,7 +252,7 @@ impl<C: Child> Context<C> {
         self.background.as_ref()?.tasks.as_ref()?.ended()
     }
 
-    /// A timer that is due, or the result of a task.
+    /// Polls for a timer that is due, or the result of a spawned task.
     pub(crate) fn poll_event(&mut self, cx: &mut task::Context<'_>) -> Poll<Event<C>> {
         match &mut self.background {
             Some(background) => background.poll_event(self.hub.runtime(), cx),

@@ -1,4 +1,4 @@
-//! What can go wrong, one enum per operation.
+//! Error types, one enum per operation.
 
 use std::{fmt, io};
 
@@ -34,7 +34,7 @@ pub enum StartNodeError {
     /// The listen address cannot be bound.
     #[error("cannot listen at {addr}: {source}; choose an address of this machine and a port that is free")]
     Listen {
-        /// Which address.
+        /// The address that could not be bound.
         addr: Addr,
         /// The transport's error.
         source: io::Error,
@@ -50,7 +50,7 @@ pub enum NodeFailure {
         "the name `{node}` belongs to another process, at {addr}: give this node another name, or stop that process first"
     )]
     NameTaken {
-        /// The name.
+        /// The node name that both processes use.
         node: NodeId,
         /// Where the other process is reached.
         addr: Addr,
@@ -67,13 +67,13 @@ pub enum OpenHubError {
     /// A kind's name is invalid.
     #[error(transparent)]
     KindName(#[from] IdError),
-    /// Two kinds have one name.
+    /// Two kinds have the same name.
     #[error("the kind `{0}` was registered twice: give each its own name")]
     DuplicateKind(Kind),
     /// A kind needs a resource that the hub was not given.
     #[error(transparent)]
     MissingResource(#[from] MissingResource),
-    /// Two handlers have one id, or one cannot handle what it is registered for.
+    /// Two hook handlers have the same id, or a handler cannot handle the kind of event that it is registered for.
     #[error(transparent)]
     Hook(#[from] HookError),
     /// The node runs a hub of that name already.
@@ -84,7 +84,7 @@ pub enum OpenHubError {
     Closed(#[from] Closed),
 }
 
-/// A start was refused as a whole. Nothing changed, unless it was initiated and timed out, or was not saved.
+/// A start failed as a whole. Nothing changed, unless the start was initiated and timed out, or was not saved.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
@@ -99,7 +99,7 @@ pub enum StartError {
     NotSaved(#[from] SaveError),
 }
 
-/// A stop was refused as a whole. Nothing changed, unless it was initiated and timed out, or was not saved.
+/// A stop failed as a whole. Nothing changed, unless the stop was initiated and timed out, or was not saved.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StopError {
@@ -195,7 +195,7 @@ pub enum SaveError {
     /// The node has no store, or could not restore the hub from it.
     #[error("this node does not save hub `{0}`: give it a data directory that it can read")]
     NoStore(HubId),
-    /// The node keeps trying.
+    /// The save did not finish in time. The node keeps trying.
     #[error("hub `{0}` was not saved in time: check whether the disk is slow or full")]
     Timeout(HubId),
     /// The node was shut down or has left the hub.
@@ -215,7 +215,7 @@ pub enum GetOrStartError {
     OtherKind {
         /// The child.
         id: ChildId,
-        /// Its kind.
+        /// The kind of the existing child.
         found: Kind,
         /// The kind that the caller named.
         expected: &'static str,
@@ -225,7 +225,7 @@ pub enum GetOrStartError {
     Failed {
         /// The child.
         id: ChildId,
-        /// Why.
+        /// Why the start failed.
         reason: String,
     },
     /// The child did not run in time. It may be declared, and come up later.
@@ -269,9 +269,9 @@ pub enum JsonError {
     Mismatch {
         /// The kind.
         kind: Kind,
-        /// Arguments, message or reply.
+        /// Which value does not fit: the arguments, a message or a reply.
         what: &'static str,
-        /// Where and why.
+        /// Where and why the JSON does not fit.
         problem: String,
     },
     /// The kind's type could not be encoded or decoded.
@@ -279,7 +279,7 @@ pub enum JsonError {
     Codec {
         /// The kind.
         kind: Kind,
-        /// Why.
+        /// The codec's error.
         source: CodecError,
     },
 }

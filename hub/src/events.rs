@@ -1,4 +1,4 @@
-//! What happens in a hub, as a stream.
+//! The stream of a hub's events.
 
 use process_hub_core::Phase;
 use process_hub_core::hook::{HookEvent, HookKind};
@@ -19,11 +19,11 @@ pub enum HubEvent {
     View(Vec<Member>),
     /// A hook handler panicked, timed out, or returned an invalid spec; it stays registered.
     HandlerFailed {
-        /// What it handles.
+        /// The kind of event that the handler is registered for.
         kind: HookKind,
-        /// Its id.
+        /// The handler's id.
         id: SmolStr,
-        /// What happened.
+        /// Why the handler failed.
         why: SmolStr,
     },
     /// This many events were dropped because this receiver was slow: read the registry again.
@@ -49,7 +49,7 @@ impl Events {
 
     /// The next event; `None` once the node was shut down or has left the hub. Dropping the future loses nothing.
     pub async fn next(&mut self) -> Option<HubEvent> {
-        // Who holds the hub holds the sending end: that it is over is seen elsewhere.
+        // Any `Hub` handle keeps the sender alive, so the end of the hub or node must be detected separately.
         let left = async { drop(self.phase.wait_for(Option::is_none).await) };
         let Ok(Ok(event)) = unless(self.node.closed(), unless(left, self.events.recv())).await else {
             return self.try_next();
@@ -61,7 +61,7 @@ impl Events {
         }
     }
 
-    /// The next event, if one is there already.
+    /// The next event, if one is already queued. Never waits.
     pub fn try_next(&mut self) -> Option<HubEvent> {
         match self.events.try_recv() {
             Ok(event) => Some(event),

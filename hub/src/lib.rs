@@ -2,8 +2,8 @@
 //! the pure core of `process-hub-core`.
 //!
 //! Everything here is generic over a [`Runtime`] (tasks, clock, randomness) and a [`Transport`] (streams of bytes);
-//! `process-hub-tcp` supplies both for tokio and TCP, `process-hub-madsim` for a deterministic simulation. The loop that
-//! runs in production is the very loop that runs in the simulation.
+//! `process-hub-tcp` supplies both for tokio and TCP, `process-hub-madsim` for a deterministic simulation. The loop
+//! that runs in production is the very loop that runs in the simulation.
 //!
 //! A program starts a node with [`start`] or its transport's builder, opens hubs with [`NodeHandle::hub`], registers
 //! its [`Child`] types, and then uses the returned [`Hub`].
@@ -93,14 +93,15 @@ pub use process_hub_core::id::{ChildId, HubId, IdError, NodeId, Pid, Token};
 pub use process_hub_core::request::{ChildFailure, Failure, Target};
 pub use process_hub_core::spec::{ChildSpec, MetaValue, Metadata, Restart, Role};
 
-// What the `Refused` variants of this crate's errors hold, under names that differ from those errors.
+// The payloads of the `Refused` variants of this crate's errors, renamed so that they do not clash with those errors.
 pub use process_hub_core::request::{
     CallError as CallRefusal, LeaveHubError as LeaveHubRefusal, ResetError as ResetRefusal, StartError as StartRefusal,
     StopError as StopRefusal,
 };
 pub use process_hub_core::steering::SteerError as SteerRefusal;
 
-/// What most programs need, for `use process_hub::prelude::*`. Unlike a glob of the crate's root, it does not hide Rust's `core`.
+/// The items that most programs need, for `use process_hub::prelude::*`. Unlike a glob of the crate's root, it does not
+/// hide Rust's `core`.
 pub mod prelude {
     pub use crate::{
         CallError, CallRefusal, Child, ChildError, ChildId, ChildRef, ChildSpec, Context, Hub, HubConfig, HubId,

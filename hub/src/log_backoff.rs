@@ -1,14 +1,14 @@
-//! When to log a trouble that lasts.
+//! Rate limiting for log lines about a lasting problem.
 
 use std::time::Duration;
 
 use process_hub_core::Time;
 
-/// How long after the first line the second may come; each further one waits twice as long as the one before.
+/// The minimum interval between the first two log lines. Each further interval is twice as long.
 const FIRST: Duration = Duration::from_secs(10);
-/// The longest such wait.
+/// The longest interval between two log lines.
 const LONGEST: Duration = Duration::from_secs(600);
-/// A trouble that comes back after a rest of this length is a new one.
+/// A problem that returns this long after it ended counts as a new problem.
 const CALM: Duration = Duration::from_secs(60);
 
 /// Limits the logging of a lasting problem, such as a full disk: at once, then at growing intervals of up to ten
@@ -27,18 +27,18 @@ const CALM: Duration = Duration::from_secs(60);
 /// ```
 #[derive(Clone, Debug, Default)]
 pub struct Trouble {
-    /// Since when it lasts.
+    /// When the problem began; `None` while it is absent.
     since: Option<Time>,
-    /// When it happened last.
+    /// The time of the last occurrence.
     last: Time,
-    /// When it was over last.
+    /// When the problem ended; `None` while it lasts.
     ended: Option<Time>,
-    /// How long the present wait is, and when it ends.
+    /// The current interval between log lines. It ends at `next`.
     wait: Duration,
     next: Time,
-    /// How often it happened since it was logged last.
+    /// Occurrences since the last log line.
     times: u64,
-    /// Whether it was logged since it was over last.
+    /// Whether the problem was logged since it last ended.
     said: bool,
 }
 
@@ -79,7 +79,7 @@ impl Trouble {
 mod tests {
     use super::*;
 
-    /// The seconds at which a trouble that happens in each of `from..to` is logged.
+    /// Records one occurrence in each of `seconds`, and returns the seconds in which it is logged.
     fn lines(trouble: &mut Trouble, seconds: std::ops::Range<u64>) -> Vec<u64> {
         seconds.filter(|second| trouble.happened(Time::from_millis(second * 1_000)).is_some()).collect()
     }
@@ -100,7 +100,7 @@ mod tests {
             ends += usize::from(trouble.over(Time::from_millis(second * 1_000 + 500)).is_some());
         }
         assert_eq!((begins, ends), (5, 5));
-        assert_eq!(lines(&mut trouble, 370..400), [370, 380], "it had rested for a minute");
+        assert_eq!(lines(&mut trouble, 370..400), [370, 380], "the problem was absent for a minute");
         assert_eq!(lines(&mut trouble, 5_000..5_001), [5_000], "it was never ended, but has not happened for long");
     }
 }

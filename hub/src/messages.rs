@@ -5,21 +5,22 @@ use crate::child::Child;
 /// A message to children of the kind `C` that has its own reply type: for [`ChildRef::ask`](crate::ChildRef::ask).
 /// [`messages!`](crate::messages!) implements it.
 pub trait MessageFor<C: Child> {
-    /// What the child answers to this message.
+    /// The type of the child's reply to this message.
     type Reply;
 
-    /// Wraps it in the kind's message type.
+    /// Wraps this message in the kind's message type.
     fn into_message(self) -> C::Message;
 
-    /// Unwraps the reply; `None` if that belongs to another message.
+    /// Unwraps the reply; `None` if it is the reply to another type of message.
     fn from_reply(reply: C::Reply) -> Option<Self::Reply>;
 }
 
 /// Declares a kind's messages, each with its reply type and the method that handles it.
 ///
-/// It generates the two enums for [`Child::Message`] and [`Child::Reply`], with a variant named after each message type, a
-/// method `dispatch` to call from [`Child::handle`], and [`MessageFor`] for each message. A method marked `later` gets a
-/// [`Responder`](crate::Responder) instead of returning the reply. The calling crate must depend on `serde` with `derive`.
+/// It generates the two enums for [`Child::Message`] and [`Child::Reply`], with a variant named after each message
+/// type, a method `dispatch` to call from [`Child::handle`], and [`MessageFor`] for each message. A method marked
+/// `later` gets a [`Responder`](crate::Responder) instead of returning the reply. The calling crate must depend on
+/// `serde` with `derive`.
 ///
 /// ```
 /// use process_hub::prelude::*;
@@ -89,7 +90,7 @@ macro_rules! messages {
         #[allow(missing_docs)]
         $(#[$attribute])*
         $vis enum $response {
-            /// What `handle` returns when a responder replies. No caller receives it.
+            /// The placeholder that `handle` returns when a responder replies later. No caller receives it.
             RepliesLater,
             $($message($reply),)+
         }

@@ -1,4 +1,4 @@
-//! What a node is told at its start, beyond what the core needs to know.
+//! Node options: the settings for starting a node, including those that the core does not use.
 
 use std::time::Duration;
 
@@ -15,11 +15,11 @@ use crate::saved::Store;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct NodeOptions {
-    /// Its name, unique in the cluster.
+    /// The node's name, unique in the cluster.
     pub name: NodeId,
-    /// Where it accepts links, in the transport's notation.
+    /// The address at which the node accepts links, in the transport's notation.
     pub listen: Addr,
-    /// Where other nodes reach it. Default: the address it is bound to.
+    /// The address at which other nodes reach this node. Default: the address it is bound to.
     pub advertise: Option<Addr>,
     /// Addresses of other nodes; retried for ever.
     pub join: Vec<Addr>,
@@ -27,24 +27,24 @@ pub struct NodeOptions {
     /// to be found before it starts anything; otherwise it assumes at once that it is the first node. A hub with
     /// [`first_start`](process_hub_core::config::HubConfig::first_start) does not wait. Default false.
     pub awaits_others: bool,
-    /// The cluster it belongs to; nodes of other clusters are refused. Default `default`.
+    /// The name of the node's cluster; nodes of other clusters are refused. Default `default`.
     pub cluster: SmolStr,
-    /// The secrets that members prove to each other. The first is the current one. The second, if there is one, is accepted as well,
-    /// so that the secret can be changed node by node. Further ones are ignored.
+    /// The secrets that members prove to each other. The first is the current one. The second, if there is one, is
+    /// accepted as well, so that the secret can be changed node by node. Further ones are ignored.
     pub cookies: Vec<Cookie>,
     /// The timing of failure detection.
     pub membership: MembershipConfig,
-    /// Its share of the children under consistent hashing; 0 is none. Default 1, at most
+    /// The node's share of the children under consistent hashing; 0 is none. Default 1, at most
     /// [`process_hub_core::hashing::MAX_WEIGHT`].
     pub weight: u32,
     /// Labels that children can require. Default none.
     pub labels: Labels,
-    /// The highest protocol version that it speaks, one of [`wire::VERSIONS`]. Give an upgraded node that of the previous release
-    /// for as long as you may go back. Default [`wire::PROTOCOL`].
+    /// The highest protocol version that the node uses, one of [`wire::VERSIONS`]. After an upgrade, keep it at the
+    /// previous release's version for as long as you may want to roll back. Default [`wire::PROTOCOL`].
     pub max_protocol: u16,
     /// Limits on unauthenticated connections and slow peers.
     pub limits: LinkLimits,
-    /// Messages that may wait for one child. Default 1,024.
+    /// How many messages may be queued for one child. Default 1,024.
     pub mailbox_capacity: usize,
     /// The node's incarnation: higher than any earlier one of its name. Default: from the wall clock and randomness.
     pub boot: Option<Boot>,
@@ -81,12 +81,12 @@ impl NodeOptions {
 }
 
 impl NodeOptions {
-    /// What the core does not look at.
+    /// Validates the options that the core does not check.
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         wire::versions_up_to(self.max_protocol)?;
         let at_least = [
             ("mailbox_capacity", self.mailbox_capacity, 1),
-            // The listing that opens a stream has to fit in, with room to spare: it holds itself back at half of this.
+            // The registry listing that opens a stream must fit with room to spare: it pauses at half of this minimum.
             ("outbound_bytes", self.limits.outbound_bytes, limits::WINDOW),
         ];
         for (field, value, least) in at_least {
@@ -126,7 +126,7 @@ pub struct LinkLimits {
     pub hello_timeout: Duration,
     /// How long a write may stall before the link is closed. Default 10 s.
     pub write_timeout: Duration,
-    /// Bytes that may wait to be sent to one peer, at least 4 MiB. Beyond, messages are dropped and later repaired.
+    /// Bytes that may be queued for one peer, at least 4 MiB. Further messages are dropped and later repaired.
     /// Default 8 MiB.
     pub outbound_bytes: usize,
 }

@@ -1,4 +1,4 @@
-//! What the hub needs of an async runtime: tasks, a clock, a wait, randomness. Nothing else of one is ever used.
+//! The hub's only interface to an async runtime: tasks, clocks, sleeping and randomness.
 
 use std::fmt;
 use std::future::Future;
@@ -12,7 +12,7 @@ use process_hub_core::{LoadSample, Time};
 /// A deterministic runtime (a simulator) makes everything above it deterministic: the hub takes time and randomness
 /// from nowhere else.
 pub trait Runtime: Clone + Send + Sync + 'static {
-    /// Runs `future` as a task of its own. It is never joined and never aborted from outside; it ends by itself.
+    /// Runs `future` as a separate task. The task is never joined or aborted; it ends by itself.
     fn spawn<F>(&self, future: F)
     where
         F: Future<Output = ()> + Send + 'static;
@@ -20,7 +20,7 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     /// The monotonic clock, in microseconds since an origin of the runtime's choosing.
     fn now(&self) -> Time;
 
-    /// Ends when [`Runtime::now`] has reached `at`; at once if it has already.
+    /// Completes when [`Runtime::now`] has reached `at`, at once if that time has passed.
     fn sleep_until(&self, at: Time) -> impl Future<Output = ()> + Send + 'static;
 
     /// Milliseconds since 1970. Used for a node's boot and for timestamps shown to operators; may jump.
@@ -46,7 +46,7 @@ pub trait Runtime: Clone + Send + Sync + 'static {
 
 pub(crate) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// A [`Runtime`] without its type, so that a child's context and a hub's handle need none.
+/// A type-erased [`Runtime`], so that a child's context and a hub's handle need no type parameter for it.
 #[derive(Clone)]
 pub(crate) struct AnyRuntime(Arc<dyn Erased>);
 

@@ -1,4 +1,4 @@
-//! Recipes written with types.
+//! Typed construction of specs.
 
 use process_hub_core::id::{ChildId, Kind};
 use process_hub_core::spec::ChildSpec;

@@ -1,4 +1,4 @@
-//! What a child hands over to its successor.
+//! The state that a child hands over to its successor.
 
 use bytes::Bytes;
 use process_hub_core::config::limits;
@@ -11,8 +11,8 @@ use crate::codec::{self, Encoding};
 /// The state that a child hands to its successor: any serde value, or raw bytes. At most [`State::MAX_LEN`] bytes
 /// encoded.
 ///
-/// A successor may run a newer program. Fields are matched by name, so its type may have new ones with defaults. After a larger
-/// change it tries [`State::read`] with one type after the other, the newest first.
+/// A successor may run a newer program. Fields are matched by name, so its state type may add fields with defaults.
+/// After a larger change, the successor can try [`State::read`] with each version of the type, the newest first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct State(Bytes);
 
@@ -28,7 +28,7 @@ impl State {
         Self::encoded(value, Encoding::default())
     }
 
-    /// The same in the given encoding. [`State::read`] reads either.
+    /// Like [`State::of`], but in the given encoding. [`State::read`] reads either encoding.
     ///
     /// # Errors
     /// As [`State::of`].
@@ -66,7 +66,7 @@ impl State {
         self.0
     }
 
-    /// What came from another copy, within the limit by then.
+    /// Wraps a state received from another copy. Its size has already been checked.
     pub(crate) fn received(bytes: Bytes) -> State {
         State(bytes)
     }

@@ -1,8 +1,8 @@
-//! What a node counts: for metrics, and for tests that must know that something really happened.
+//! A node's counters: for metrics, and for tests that must confirm that something happened.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The name of a counter as a metric: its own, or the one that it is given there, with its unit at the end.
+/// The metric name of a counter: the counter's own name, or the one after `as`, which puts the unit at the end.
 #[cfg(feature = "metrics")]
 macro_rules! metric {
     ($name:ident) => {
@@ -21,7 +21,8 @@ macro_rules! counters {
             $(pub(crate) $name: Counter,)*
         }
 
-        /// The counters of a node at one moment. All count up from its start, but for `timeout_factor`, which rises and falls.
+        /// The counters of a node at one moment. All count up from the node's start, except `timeout_factor`, which
+        /// rises and falls.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
         #[non_exhaustive]
         pub struct StatsSnapshot {
@@ -41,7 +42,7 @@ macro_rules! counters {
             }
         }
 
-        /// The same counters as metrics, in the same order: name and meaning.
+        /// The name and description of each counter as a metric, in the order of [`StatsSnapshot::iter`].
         #[cfg(feature = "metrics")]
         pub(crate) const METRICS: &[(&str, &str)] =
             &[$((metric!($name $($metric)?), concat!($($doc),*).trim_ascii()),)*];
@@ -77,13 +78,13 @@ counters! {
     children_ended,
     /// Panics in callbacks and tasks of children.
     children_panicked,
-    /// Instances that still ran after their time to stop, because they blocked their thread.
+    /// Instances that still ran after their stop timeout, because they blocked their thread.
     children_blocked,
     /// Messages refused because a mailbox was full.
     mailbox_full,
     /// Hook handlers that panicked, timed out, or returned an invalid spec.
     hook_handlers_failed,
-    /// Panics among these.
+    /// Hook handlers that panicked.
     hook_handlers_panicked,
     /// Hook events that were dropped, and children that started unaltered, because handlers are too slow.
     hook_events_dropped,
@@ -91,12 +92,12 @@ counters! {
     inputs,
     /// Effects carried out.
     effects,
-    /// How many times longer than usual this node waits before it takes another for dead, since its own timers fire late or answers to
-    /// its probes come late: 1 on a calm machine, at most 8.
+    /// The factor by which this node extends its failure detection timeouts, because its own timers or the answers to
+    /// its probes are late: 1 on an unloaded machine, at most 8.
     timeout_factor,
-    /// The longest time in which the node was at work and did not get to its timers and links, in microseconds.
+    /// The longest time for which the node was too busy to serve its timers and links, in microseconds.
     longest_turn_us,
-    /// Keep-alives that links sent by themselves, because the node did not get to it.
+    /// Keep-alives that links sent by themselves, because the node was too busy to send them in time.
     keepalives_late,
 }
 

@@ -1,4 +1,4 @@
-//! Strategies of users' own, kept from taking the node down with them.
+//! Wrappers that keep a panic in a custom strategy from ending the node.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -11,8 +11,8 @@ use process_hub_core::id::{Member, NodeId};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::strategy::{Candidate, Distribute, Migrate, Replicate, Synchronize, Tolerate};
 
-/// The same configuration, of which a strategy that panics is as one that knows no answer: its child belongs to nobody,
-/// or has one copy, or moves without its state, or nothing is served, or nobody is told.
+/// Wraps each custom strategy of `config`, so that a panic yields a fallback. Depending on the strategy, the child then
+/// has no owner, has one copy, or moves by cold swap; the hub does not serve; or a change has no recipients.
 pub(crate) fn contained(mut config: HubConfig) -> HubConfig {
     if let Distribution::Custom(strategy) = config.distribution {
         config.distribution =
@@ -35,7 +35,7 @@ pub(crate) fn contained(mut config: HubConfig) -> HubConfig {
     config
 }
 
-/// What members compare after where a strategy cannot say.
+/// The sync interval to use if the strategy's `sync_interval` panics.
 const USUAL_INTERVAL: Duration = Duration::from_secs(15);
 
 struct Contained<S: ?Sized> {
@@ -45,7 +45,7 @@ struct Contained<S: ?Sized> {
 }
 
 impl<S: ?Sized> Contained<S> {
-    /// With its name and version, which hold from here on.
+    /// Wraps a strategy. Its name and version are read once, here, and cached.
     fn new(strategy: Arc<S>, known_by: impl FnOnce(&S) -> (String, u32)) -> Arc<Self> {
         let unnamed = Self { strategy, name: "without a name".to_owned(), version: 0 };
         let known_by = unnamed.ask("name and version", None, |strategy| Some(known_by(strategy)));
@@ -53,7 +53,8 @@ impl<S: ?Sized> Contained<S> {
         Arc::new(Self { name, version, ..unnamed })
     }
 
-    /// What the strategy answers, or `otherwise` where it panics. It is told nothing that it could leave half done.
+    /// Calls the strategy; returns `otherwise` if it panics. Strategies get no mutable state that a panic could
+    /// corrupt.
     fn ask<T>(&self, what: &str, otherwise: T, ask: impl FnOnce(&S) -> T) -> T {
         catch_unwind(AssertUnwindSafe(|| ask(&self.strategy))).unwrap_or_else(|_| {
             tracing::error!(what, "a strategy panicked: its fallback is used");
@@ -218,14 +219,14 @@ mod tests {
         assert_eq!(contained, config);
         assert_eq!(contained.digest(), config.digest());
         assert_eq!(contained.redundancy.copies(3), 1);
-        let Distribution::Custom(strategy) = &contained.distribution else { panic!("it is one's own") };
+        let Distribution::Custom(strategy) = &contained.distribution else { panic!("not a custom strategy") };
         let spec = ChildSpec::new(ChildId::new("c").unwrap(), Kind::new("k").unwrap(), Vec::new());
         assert_eq!(strategy.owners(&spec, &[], 1), []);
-        let Migration::Custom(strategy) = &contained.migration else { panic!("it is one's own") };
+        let Migration::Custom(strategy) = &contained.migration else { panic!("not a custom strategy") };
         assert_eq!(strategy.way(&spec), Migration::cold_swap());
-        let Partition::Custom(strategy) = &contained.partition else { panic!("it is one's own") };
-        assert!(!strategy.holds(&[], &[]), "who cannot say whether it may serve does not");
-        let Synchronization::Custom(strategy) = &contained.synchronization else { panic!("it is one's own") };
+        let Partition::Custom(strategy) = &contained.partition else { panic!("not a custom strategy") };
+        assert!(!strategy.holds(&[], &[]), "a panicking rule must not let the hub serve");
+        let Synchronization::Custom(strategy) = &contained.synchronization else { panic!("not a custom strategy") };
         let me = Candidate { node: NodeId::new("n1").unwrap(), weight: 1, labels: Labels::new() };
         assert_eq!(strategy.recipients(&me, 1, std::slice::from_ref(&me)), []);
         assert_eq!(contained.synchronization.sync_interval(), USUAL_INTERVAL);

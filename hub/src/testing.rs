@@ -1,4 +1,4 @@
-//! A hub without a driver, for the tests of the parts around one.
+//! A hub without a driver, for unit tests of instances and other parts that need a hub.
 
 #[path = "../tests/support/mod.rs"]
 pub(crate) mod support;
@@ -36,7 +36,7 @@ pub(crate) fn token(counter: u64) -> Token {
     Token { lineage: 0, counter, node: NodeId::new("n1").unwrap(), boot: Boot(1) }
 }
 
-/// A hub of node `n1/1` and what would reach its driver.
+/// A hub of node `n1/1`, with the receiving ends of the channels that its driver would read.
 pub(crate) struct Alone {
     pub(crate) hub: Hub,
     pub(crate) reports: mpsc::UnboundedReceiver<ChildReport>,
@@ -86,12 +86,12 @@ impl Alone {
         Self { hub, reports: from_children, _commands: from_handles }
     }
 
-    /// Runs an instance of `C` and hands back its mailbox.
+    /// Runs an instance of `C` and returns its mailbox.
     pub(crate) fn run<C: Child>(&self, sequence: u64, args: C::Args) -> Arc<Mailbox> {
         self.run_or_stand_by::<C>(sequence, args, false)
     }
 
-    /// The same for one that stands by.
+    /// Runs a standby instance of `C` and returns its mailbox.
     pub(crate) fn stand_by<C: Child>(&self, sequence: u64, args: C::Args) -> Arc<Mailbox> {
         self.run_or_stand_by::<C>(sequence, args, true)
     }
@@ -105,7 +105,7 @@ impl Alone {
         mailbox
     }
 
-    /// The bytes that the task and the mailbox of an instance of `C` take.
+    /// The size in bytes of the task and the mailbox of an instance of `C`.
     pub(crate) fn size<C: Child>(&self, args: C::Args) -> usize {
         let spec = Arc::new(ChildSpec::of::<C>("c1", args).unwrap());
         let (hub, mailbox) = (self.hub.clone(), Arc::new(Mailbox::default()));
@@ -122,7 +122,7 @@ impl Alone {
         size_of_val(&crate::instance::run::<C>(job)) + size_of::<Mailbox>()
     }
 
-    /// What the next report says.
+    /// Waits for the next report from an instance, which must be an event.
     pub(crate) async fn event(&mut self) -> ChildEvent {
         match self.reports.recv().await.unwrap().report {
             Report::Event(event) => event,
@@ -130,7 +130,7 @@ impl Alone {
         }
     }
 
-    /// A call of `message` with this number, put into a mailbox.
+    /// Puts a call of `message` with this call number into a mailbox.
     pub(crate) fn call<C: Child>(&self, mailbox: &Mailbox, number: u64, message: &C::Message) {
         let call = Some(process_hub_core::CallKey { caller: member("n1", 1), number });
         let payload = crate::codec::encode_state(message, crate::Encoding::default()).unwrap();
@@ -138,7 +138,7 @@ impl Alone {
     }
 }
 
-/// Tells an instance to stop, as a user would.
+/// Stops an instance, as a user's stop request would.
 pub(crate) fn stop(mailbox: &Mailbox) {
     mailbox.stop(StopReason::Stopped);
 }

@@ -1,4 +1,4 @@
-//! How long things take, for the recorder of the `metrics` crate. Without the feature of that name there is nothing here to keep or to do.
+//! Duration metrics for the `metrics` crate. Without the `metrics` feature, all of this compiles to nothing.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use process_hub_core::id::{HubId, NodeId};
 
 use crate::runtime::AnyRuntime;
 
-/// The durations of one hub on one node.
+/// The duration metrics of one hub on one node.
 pub(crate) struct Timing {
     #[cfg(feature = "metrics")]
     calls: metrics::Histogram,
@@ -31,7 +31,7 @@ impl Timing {
         }
     }
 
-    /// A call, from its sending to its reply.
+    /// Records the duration of a call, from sending to the reply.
     pub(crate) fn called(&self, runtime: &AnyRuntime, began: Time, succeeded: bool) {
         self.calls.record(runtime.now().since(began));
         if !succeeded {
@@ -39,12 +39,12 @@ impl Timing {
         }
     }
 
-    /// For how long a child stood still while its state was taken elsewhere.
+    /// Records how long a child was paused during the handover of its state.
     pub(crate) fn paused(&self, span: Duration) {
         self.pauses.record(span);
     }
 
-    /// How long it took until all had moved that a change of the nodes, or an operator, has moved.
+    /// Records how long it took to finish all moves caused by a membership change or an operator.
     pub(crate) fn moved(&self, span: Duration) {
         self.moves.record(span);
     }

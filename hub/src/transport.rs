@@ -1,4 +1,4 @@
-//! What the hub needs of a network: streams of bytes in both directions, and nothing about what is in them.
+//! The hub's interface to a network: bidirectional byte streams, independent of their content.
 
 use std::fmt;
 use std::future::Future;
@@ -10,11 +10,11 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 /// A way to open streams to other nodes. Framing, authentication, queues and limits lie above it, in this crate.
 pub trait Transport: Send + Sync + 'static {
-    /// A stream of bytes in both directions, secured already if this transport secures any.
+    /// A bidirectional byte stream, already secured if this transport has a security layer.
     type Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static;
     /// A connection that was accepted and on which nothing was read or written yet.
     type Incoming: Send + 'static;
-    /// Where connections arrive.
+    /// The listener that accepts connections.
     type Listener: Listener<Incoming = Self::Incoming>;
 
     /// Starts accepting connections at `addr`, in this transport's own notation.
@@ -39,8 +39,8 @@ pub trait Transport: Send + Sync + 'static {
     /// See [`ConnectError`]; nothing is left open.
     fn connect(&self, addr: &Addr) -> impl Future<Output = Result<Connection<Self::Stream>, ConnectError>> + Send;
 
-    /// Makes a stream of an accepted connection: where a transport has a security layer, its handshake happens here,
-    /// after the limits on strangers were applied. The caller limits the time.
+    /// Turns an accepted connection into a stream. If the transport has a security layer, its handshake happens here,
+    /// after the limits on unauthenticated connections were applied. The caller limits the time.
     ///
     /// # Errors
     /// When the connection cannot be secured; it is closed then. Return `PermissionDenied` if the peer's credentials
@@ -48,17 +48,17 @@ pub trait Transport: Send + Sync + 'static {
     /// health checks do; its address then gets no back-off.
     fn establish(&self, incoming: Self::Incoming) -> impl Future<Output = io::Result<Connection<Self::Stream>>> + Send;
 
-    /// Why a stream that was opened has broken, where a security layer knows more than the error's own words: the other end may refuse
-    /// this one after [`Transport::connect`] has returned. Default: nothing.
+    /// Explains why an open stream has broken, if the security layer knows more than the error's text. For example, the
+    /// peer may reject this node's credentials after [`Transport::connect`] has returned. Default: `None`.
     fn explain(&self, broken: &io::Error) -> Option<String> {
         let _ = broken;
         None
     }
 }
 
-/// Where connections arrive.
+/// Accepts incoming connections.
 pub trait Listener: Send + 'static {
-    /// What arrives.
+    /// An accepted connection.
     type Incoming: Send + 'static;
 
     /// The next connection. Must return quickly: slow work belongs in [`Transport::establish`].
@@ -78,11 +78,11 @@ pub struct Connection<S> {
     pub stream: S,
     /// The peer's network address.
     pub peer: Peer,
-    /// The facts from its security layer, if it has one.
+    /// Information from the stream's security layer, if it has one.
     pub channel: Channel,
 }
 
-/// The facts that a stream's security layer provides. The default is that of a stream without one.
+/// Information from a stream's security layer. The default describes a stream without a security layer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Channel {
     /// 32 bytes that both ends of this stream share and no intermediary can choose (RFC 9266 under TLS); zeros without
@@ -96,9 +96,9 @@ pub struct Channel {
 /// The other end of a connection, as the network sees it: for limits and logs, never for identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
-    /// As text.
+    /// The peer's address, as text.
     pub addr: Addr,
-    /// Its IP address, where it has one: limits are counted by it.
+    /// The peer's IP address, if it has one. Connection limits are counted per IP address.
     pub ip: Option<IpAddr>,
 }
 

@@ -1,4 +1,4 @@
-//! Limits on how long something may take.
+//! Timeouts and cancellation for futures.
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -10,7 +10,7 @@ use tokio::io::AsyncWrite;
 
 use crate::runtime::Runtime;
 
-/// What `future` gives, or `None` if it takes longer than `limit`.
+/// Returns the output of `future`, or `None` if it takes longer than `limit`.
 pub(crate) async fn within<R: Runtime, F: Future>(runtime: &R, limit: Duration, future: F) -> Option<F::Output> {
     let mut future = pin!(future);
     let mut sleep = pin!(runtime.sleep_until(runtime.now() + limit));
@@ -21,7 +21,7 @@ pub(crate) async fn within<R: Runtime, F: Future>(runtime: &R, limit: Duration, 
     .await
 }
 
-/// What `future` gives, or what `cut` gives if that comes first.
+/// Returns the output of `future`, or that of `cut` as an error if `cut` completes first.
 pub(crate) async fn unless<F: Future, C: Future>(cut: C, future: F) -> Result<F::Output, C::Output> {
     let mut future = pin!(future);
     let mut cut = pin!(cut);
@@ -35,7 +35,7 @@ pub(crate) async fn unless<F: Future, C: Future>(cut: C, future: F) -> Result<F:
 /// Writes and flushes all of `bytes`.
 ///
 /// # Errors
-/// Those of the stream, and `TimedOut` when a single write makes no headway for `limit`.
+/// The stream's errors, and `TimedOut` when a single write makes no progress for `limit`.
 pub(crate) async fn write_all<R: Runtime, W: AsyncWrite + Unpin>(
     runtime: &R,
     limit: Duration,
@@ -43,7 +43,7 @@ pub(crate) async fn write_all<R: Runtime, W: AsyncWrite + Unpin>(
     bytes: &[u8],
 ) -> io::Result<()> {
     let mut written = 0;
-    // Most writes are done at once: the sleep is made only for one that is not.
+    // Most writes complete at once, so the timer is created only when a write has to wait.
     let mut sleep = None;
     poll_fn(|cx| {
         loop {

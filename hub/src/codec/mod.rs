@@ -1,4 +1,4 @@
-//! How typed values become the bytes that the core carries, and back: bounded both ways.
+//! Encodes typed values to the bytes that the core carries, and decodes them. Both directions have size limits.
 //!
 //! A value is either [`MARK`] and one MessagePack value, or bincode without a mark. Every reader takes both.
 
@@ -13,27 +13,30 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::child::Child;
 
-/// Bincode starts no length, variant, option, bool, char or integer wider than a byte with `0xff`. Only a leading `u8`, `i8` or float
-/// can, so one byte is not enough: such a value would have to begin with all four and continue as well-formed MessagePack to its end.
+/// The prefix of a MessagePack value, chosen so that bincode is unlikely to produce it. In bincode only a leading `u8`,
+/// `i8` or float can start with `0xff`; a length, variant, option, bool, char or wider integer cannot. To be misread,
+/// such a value would have to begin with all four bytes and continue as well-formed MessagePack to its end.
 const MARK: [u8; 4] = [0xff, 0xc1, 0xfe, 0xff];
 
-/// How much of a spec its arguments may take while there is certainly room for its metadata, id and kind.
+/// The size of arguments that always leaves room in a spec for its metadata, id and kind.
 const ARGS_ROOM: usize = limits::SPEC - limits::METADATA - 1_024;
 
 /// How a kind writes its values: see [`Child::ENCODING`]. Nodes read both encodings, whichever the kind writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Encoding {
-    /// MessagePack with the names of fields and variants. Types can change between releases, and serde's `default`, `alias`, `tag`,
-    /// `untagged` and `flatten` work as with JSON. A value that is too large or too deeply nested for it is written as bincode.
+    /// MessagePack with the names of fields and variants. Types can change between releases, and serde's `default`,
+    /// `alias`, `tag`, `untagged` and `flatten` work as with JSON. A value that is too large or too deeply nested for
+    /// it is written as bincode.
     #[default]
     MessagePack,
-    /// Bincode 2 in its standard configuration. It is smaller and faster, but only the very type that wrote a value can read it.
+    /// Bincode 2 in its standard configuration. It is smaller and faster, but only the exact type that wrote a value
+    /// can read it.
     Bincode,
 }
 
 impl Encoding {
-    /// The encoding that `bytes` claim to have.
+    /// The encoding that the prefix of `bytes` indicates.
     pub(crate) fn of(bytes: &[u8]) -> Self {
         if bytes.starts_with(&MARK) { Self::MessagePack } else { Self::Bincode }
     }
@@ -60,7 +63,7 @@ pub enum CodecError {
     /// The value cannot be written in this format.
     #[error("the value cannot be encoded: {0}")]
     Encode(String),
-    /// The bytes are not such a value.
+    /// The bytes are not a value of the expected type.
     #[error("the bytes are not such a value: {0}")]
     Decode(String),
     /// The value is too large.
@@ -80,7 +83,7 @@ pub(crate) fn encode_args<C: Child>(args: &C::Args) -> Result<Bytes, CodecError>
 
 /// Decodes a child's arguments, which an earlier release may have written.
 pub(crate) fn decode_args<C: Child>(bytes: &[u8]) -> Result<C::Args, CodecError> {
-    // The error about the current type is the one that helps an operator.
+    // If migration fails too, report the error for the current type: it is the more useful one for an operator.
     decode(bytes).or_else(|error| C::migrate_args(OldArgs(bytes)).ok_or(error))
 }
 
@@ -89,7 +92,7 @@ pub(crate) fn encode<T: Serialize + DeserializeOwned>(value: &T, encoding: Encod
     within(write(value, encoding, limits::PAYLOAD, is_readable::<T>)?, limits::PAYLOAD)
 }
 
-/// Encodes a reply in the encoding of its message where it can: a caller of `call_raw` may know no other.
+/// Encodes a reply in the encoding of its message if possible, because a caller that sends raw bytes may know no other.
 pub(crate) fn encode_reply<C: Child>(reply: &C::Reply, asked_in: Encoding) -> Result<Bytes, CodecError> {
     match encode(reply, asked_in) {
         encoded if asked_in == C::ENCODING => encoded,
@@ -100,13 +103,14 @@ pub(crate) fn encode_reply<C: Child>(reply: &C::Reply, asked_in: Encoding) -> Re
 
 /// Decodes a value that must be all of `bytes`.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    // The limit counts numbers by their size in memory, which may be eight times that in the bytes.
+    // Bincode's limit counts numbers by their size in memory, which may be eight times their encoded size.
     read(bytes, bincode::config::standard().with_limit::<{ limits::PAYLOAD * 8 }>())
 }
 
 /// Encodes a child's state, of at most [`limits::STATE`] bytes.
 pub(crate) fn encode_state<T: Serialize + ?Sized>(value: &T, encoding: Encoding) -> Result<Bytes, CodecError> {
-    // The type that will read it is not known here. A successor that cannot read it refuses the handover.
+    // The reader's type is not known here, so skip the readability check. A successor that cannot read the state
+    // refuses the handover.
     within(write(value, encoding, limits::STATE, |_| true)?, limits::STATE)
 }
 
@@ -132,7 +136,8 @@ fn is_readable<T: DeserializeOwned>(bytes: &[u8]) -> bool {
     decode::<T>(bytes).is_ok()
 }
 
-/// Falls back to bincode where MessagePack fails or takes more than `room` bytes, so that names cost no kind its largest values.
+/// Encodes a value. Falls back to bincode if MessagePack fails or takes more than `room` bytes, so that the overhead of
+/// field names does not lower the size limit for values.
 fn write<T: Serialize + ?Sized>(
     value: &T,
     encoding: Encoding,

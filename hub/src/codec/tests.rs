@@ -165,7 +165,7 @@ fn a_value_that_only_bincode_can_hold_is_written_as_bincode() {
     assert_eq!(decode(&named(&large)), Ok(large));
     let deep = (0..130).fold(Tree::Leaf, |tree, _| Tree::List(vec![tree]));
     assert_eq!(decode(&named(&deep)), Ok(deep));
-    // Bincode would fit, but cannot read it back.
+    // As bincode this value would fit, but bincode cannot read a JSON value back.
     let json = json!("x".repeat(limits::PAYLOAD - 5));
     assert!(matches!(encode(&json, Encoding::MessagePack), Err(CodecError::TooLarge { .. })));
 }

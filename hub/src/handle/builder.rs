@@ -77,27 +77,30 @@ impl HubBuilder {
         self
     }
 
-    /// Whether messages to children on this node may go straight to the mailbox, unencoded. Default: yes, unless the node has a
-    /// flight recorder. Turn it off in a test on one node to find the messages that could not travel to another.
+    /// Whether messages to children on this node may go straight to the mailbox, unencoded. Default: yes, unless the
+    /// node has a flight recorder. Turn it off in a test on one node to find the messages that could not travel to
+    /// another.
     pub fn direct_messages(mut self, direct: bool) -> Self {
         self.direct = direct;
         self
     }
 
-    /// What this node does about a child that blocks its thread beyond `stop_timeout`. Default: [`OnBlocked::Abandon`].
+    /// Sets how this node treats a child that blocks its thread beyond `stop_timeout`. Default: [`OnBlocked::Abandon`].
     pub fn on_blocked(mut self, on_blocked: OnBlocked) -> Self {
         self.on_blocked = on_blocked;
         self
     }
 
-    /// Lets children of the kind `C` wait for their lost node, up to `delay` after its loss, before this node starts them. Use it
-    /// for children whose data lie on their node. Default: they start at once.
+    /// Lets children of the kind `C` wait for their lost node, up to `delay` after its loss, before this node starts
+    /// them. Use it for children whose data lie on their node. Default: they start at once.
     ///
-    /// If a node of that name returns in time, the children go where they belong, which under consistent hashing is that node.
-    /// Meanwhile messages to them wait until their deadlines, and [`Operator::explain`](crate::Operator::explain) on this node names the awaited node.
+    /// If a node of that name returns in time, the children start on their owner, which under consistent hashing is
+    /// that node. Meanwhile messages to them wait until their deadlines, and
+    /// [`Operator::explain`](crate::Operator::explain) on this node names the awaited node.
     ///
-    /// Children do not wait for a node that has left in order. A node that joins during the wait has not seen the loss, and starts
-    /// its share at once. So does a replica that is to become the active one among others that run.
+    /// Children do not wait for a node that has left gracefully. A node that joins during the wait has not seen the
+    /// loss, and starts its share at once. A replica that is to become the active copy while other copies run also
+    /// starts at once.
     pub fn takeover_delay<C: Child>(mut self, delay: Duration) -> Self {
         self.takeover_delays.insert(C::KIND, delay);
         self
@@ -119,8 +122,8 @@ impl HubBuilder {
         self
     }
 
-    /// Starts the static children only once the hub has so many nodes, so that a new cluster does not start all of them on its
-    /// first node and then move them. Unlike a quorum, it stops nothing when nodes are lost. Default 1.
+    /// Starts the static children only once the hub has this many nodes, so that a new cluster does not start all of
+    /// them on its first node and then move them. Unlike a quorum, it stops nothing when nodes are lost. Default 1.
     pub fn min_nodes(mut self, nodes: usize) -> Self {
         self.min_nodes = nodes;
         self
@@ -167,7 +170,8 @@ impl HubBuilder {
             answered(hub.commands(), opened).await??;
             return Ok(hub);
         }
-        // The hub is open from here on, also for who waits no longer. Who does can listen to its events first.
+        // The hub opens even if the caller cancels, so a task starts the static children. The task waits until this
+        // function returns or is dropped, which lets the caller subscribe to events first.
         let (opened_tx, outcome) = oneshot::channel();
         let (_waits, over) = oneshot::channel::<()>();
         let task_hub = hub.clone();

@@ -1,4 +1,4 @@
-//! Calls and casts: the [direct](crate::direct) way where a route is open, else through the driver.
+//! Calls and casts: sent [directly](crate::direct) if a route is open, otherwise through the driver.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::instance::yield_now;
 use crate::runtime::BoxFuture;
 use crate::shared::{Command, Hub, answered};
 
-/// How long a call waits for its reply unless it says otherwise.
+/// The default timeout of a call.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Hub {
@@ -44,7 +44,7 @@ impl Hub {
             let payload = codec::encode(&message, C::ENCODING)?;
             return Box::pin(self.cast_by_driver(Target::Pid(id.clone(), pid.clone()), payload, None)).await;
         }
-        // A full mailbox drops casts. From half of that on they go through the driver, which slows their sender down.
+        // A full mailbox drops casts. Once it is half full, casts go through the driver, which slows their sender down.
         let room = self.0.node.mailbox_capacity / 2;
         let sent = self.0.routes.send::<C, _>(id, self.runtime().now(), message, |mailbox, message| {
             mailbox.push_cast(Box::new(Cast::<C>(message)), room)
@@ -70,7 +70,7 @@ impl Hub {
 
     /// Calls a child, or its instance `pid` only.
     ///
-    /// One future for the whole direct call: each nested one would move the message and the reply once more.
+    /// The whole direct call is one future, because each nested future would copy the message and the reply once more.
     pub(crate) async fn call_child<C: Child>(
         &self,
         id: &ChildId,
@@ -117,7 +117,7 @@ impl Hub {
             Err((message, ticket)) => Ok((message, Some(ticket))),
         };
         let result = match outcome {
-            // Boxed, so that a direct call does not carry the room for it.
+            // Boxed, to keep the future of a direct call small.
             Ok((message, ticket)) => Box::pin(self.call_encoded::<C>(id, message, deadline, ticket)).await,
             Err(error) => Err(error),
         };

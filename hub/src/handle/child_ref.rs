@@ -54,7 +54,7 @@ impl<C: Child> ChildRef<C> {
         self.hub.child(&self.id).pid()
     }
 
-    /// Sets how long its calls wait for a reply, moves and retries included. Default 5 s.
+    /// Sets how long calls through this handle wait for a reply, moves and retries included. Default 5 s.
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }

@@ -17,10 +17,11 @@ use crate::spec::SpecExt;
 const OVERLOAD_PAUSE: Duration = Duration::from_millis(64);
 
 impl Hub {
-    /// Returns the child with this name once it runs, and starts it as a permanent child if it does not exist. Waits up to 10 s.
+    /// Returns the child with this name once it runs, and starts it as a permanent child if it does not exist. Waits up
+    /// to 10 s.
     ///
-    /// One node decides for each name, so of many concurrent callers on any nodes one starts the child and all get that instance.
-    /// The arguments of the others are dropped. For a child that runs, this costs one local lookup.
+    /// One node decides for each name, so of many concurrent callers on any nodes one starts the child and all get that
+    /// instance. The arguments of the others are dropped. For a child that runs, this costs one local lookup.
     ///
     /// # Errors
     /// See [`GetOrStartError`]. It is safe to try again.

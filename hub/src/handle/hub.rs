@@ -29,7 +29,7 @@ impl Hub {
     pub async fn start_child(&self, child: ChildSpec) -> Result<Result<Pid, Failure>, StartError> {
         let id = child.id.clone();
         let mut result = self.start_children([child]).await?;
-        // Other copies may have failed.
+        // One running copy counts as success, even if other copies have failed.
         if let Some(pid) = result.pid().filter(|_| !result.rollback) {
             return Ok(Ok(pid.clone()));
         }

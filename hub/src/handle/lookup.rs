@@ -78,7 +78,7 @@ impl ChildEntry<'_> {
 pub struct ChildQuery<'a> {
     hub: &'a Hub,
     local: bool,
-    /// Keys, each with the text that it must have.
+    /// Metadata filters: each key with the text that it must have.
     metadata: Vec<(&'a str, &'a str)>,
 }
 

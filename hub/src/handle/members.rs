@@ -1,4 +1,4 @@
-//! Who the members of a cluster are, as it changes.
+//! Watching the members of a cluster.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::error::Closed;
 use crate::shared::Command;
 use crate::wait::unless;
 
-/// Watches a node's list of members. A slow holder never delays the node.
+/// Watches a node's list of members. A slow watcher never delays the node.
 #[derive(Clone, Debug)]
 pub struct WatchMembers {
     members: watch::Receiver<Arc<[MemberInfo]>>,
@@ -31,7 +31,7 @@ impl WatchMembers {
     /// # Errors
     /// When the node has ended.
     pub async fn changed(&mut self) -> Result<Arc<[MemberInfo]>, Closed> {
-        // Who holds the node's handle holds the sending end: that the node has ended is seen elsewhere.
+        // Any `NodeHandle` keeps the sender alive, so the end of the node must be detected separately.
         match unless(self.node.closed(), self.members.changed()).await {
             Ok(Ok(())) => Ok(self.now()),
             _ => Err(Closed),

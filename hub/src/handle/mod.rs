@@ -1,4 +1,4 @@
-//! What a program holds: a node, its hubs, and the operations on them.
+//! The handles that a program holds for a node and its hubs, and the operations on them.
 
 mod builder;
 mod call;

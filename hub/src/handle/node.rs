@@ -31,25 +31,25 @@ impl NodeHandle {
         &self.0.member
     }
 
-    /// The cluster it belongs to.
+    /// The name of the node's cluster.
     #[must_use]
     pub fn cluster(&self) -> &str {
         &self.0.cluster
     }
 
-    /// The address it is bound to.
+    /// The address that the node is bound to.
     #[must_use]
     pub fn listens_at(&self) -> &Addr {
         &self.0.listens_at
     }
 
-    /// The address at which other nodes reach it.
+    /// The address at which other nodes reach this node.
     #[must_use]
     pub fn advertises(&self) -> &Addr {
         &self.0.advertises
     }
 
-    /// Every member it knows of, itself included, sorted by name.
+    /// Every member that the node knows of, itself included, sorted by name.
     #[must_use]
     pub fn members(&self) -> Arc<[MemberInfo]> {
         self.0.members.borrow().clone()
@@ -61,13 +61,13 @@ impl NodeHandle {
         WatchMembers::new(self.0.members.subscribe(), self.0.commands.clone())
     }
 
-    /// The hubs it runs, sorted by name.
+    /// The hubs that the node runs, sorted by name.
     #[must_use]
     pub fn hubs(&self) -> Vec<Hub> {
         self.0.hubs.read().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
     }
 
-    /// A hub it runs.
+    /// The hub with this name, if the node runs it.
     #[must_use]
     pub fn get_hub(&self, id: &HubId) -> Option<Hub> {
         self.0.hubs.read().unwrap_or_else(PoisonError::into_inner).get(id).cloned()
@@ -106,7 +106,8 @@ impl NodeHandle {
     /// incompatible settings, do not run the hub, or accept no children. The node then keeps running.
     ///
     /// # Errors
-    /// [`LeaveError::LastCopies`]: nothing changed. [`LeaveError::Closed`] when the node was shut down before or meanwhile.
+    /// [`LeaveError::LastCopies`]: nothing changed. [`LeaveError::Closed`] when the node was shut down before or
+    /// meanwhile.
     pub async fn try_leave(&self, deadline: Duration) -> Result<u64, LeaveError> {
         let last = self.last_copies().await?;
         if !last.is_empty() {

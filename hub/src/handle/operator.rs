@@ -101,8 +101,9 @@ impl Operator<'_> {
         self.steer(Steer::Labels(labels)).await.map(drop)
     }
 
-    /// Suspends rebalancing in the whole hub until [`Operator::resume`]. New children and those of lost nodes still start,
-    /// and nodes that drain or leave are still emptied. Returns once this node has paused; the others follow shortly.
+    /// Suspends rebalancing in the whole hub until [`Operator::resume`]. New children and those of lost nodes still
+    /// start, and nodes that drain or leave are still emptied. Returns once this node has paused; the others follow
+    /// shortly.
     ///
     /// # Errors
     /// As [`Operator::cordon`].
@@ -134,15 +135,16 @@ impl Operator<'_> {
         self.hub.shared().view.steering()
     }
 
-    /// The effective values of the [settings that members must agree on](crate::HubConfig::shared_fields), and the wishes
-    /// that wait. [`Hub::config`] is this node's wish. From a mirror that is at most a second old.
+    /// The effective values of the [settings that members must agree on](crate::HubConfig::shared_fields), and the
+    /// values that members want but that are not yet in effect. [`Hub::config`] has the values that this node wants.
+    /// Read from a copy that is at most a second old.
     #[must_use]
     pub fn settings(self) -> Arc<SharedSettings> {
         self.hub.shared().view.settings()
     }
 
-    /// Changes one of these settings on all members, such as `migration` to `hot:handover`. Returns once this node has
-    /// changed; the others follow within a round trip. No child restarts that need not move.
+    /// Changes a shared setting on all members, such as `migration` to `hot:handover`. Returns once this node has
+    /// changed; the others follow within a round trip. Only children that must move are restarted.
     ///
     /// The change is not saved. Put it into the nodes' configuration too, or it is undone once all have restarted.
     ///
@@ -152,9 +154,9 @@ impl Operator<'_> {
         self.steer(Steer::Set { name: name.into(), value: value.into() }).await.map(drop)
     }
 
-    /// The members that cannot agree with this node on the hub's settings, and what differs: one lacks the other's custom
-    /// strategy, or speaks an older protocol version. Neither takes over the other's children. Each is logged as an error
-    /// and reported by a hook when it is met. From a mirror, without waiting.
+    /// The members that cannot agree with this node on the hub's settings, and the differences: one side lacks the
+    /// other's custom strategy, or uses an older protocol version. Neither takes over the other's children. Each
+    /// mismatch is logged as an error and reported by a hook when it is detected. Never waits.
     #[must_use]
     pub fn mismatches(self) -> Arc<[Mismatch]> {
         self.hub.shared().view.mismatches()
@@ -184,7 +186,7 @@ impl Operator<'_> {
         }
     }
 
-    /// What a change of the members would move, as this node sees it. Changes nothing.
+    /// The moves that a change of the members would cause, as this node sees it. Changes nothing.
     ///
     /// # Errors
     /// `NotAMember` when the change is about a node that is not in the view (or, for a join, is).

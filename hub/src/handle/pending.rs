@@ -1,4 +1,4 @@
-//! An operation under way.
+//! The future of an operation in progress.
 
 use std::future::Future;
 use std::pin::Pin;

@@ -26,7 +26,7 @@ impl RawChildRef {
         Self { hub, id, pid: None, timeout: CALL_TIMEOUT }
     }
 
-    /// Sets how long its calls wait for a reply, moves and retries included. Default 5 s.
+    /// Sets how long calls through this handle wait for a reply, moves and retries included. Default 5 s.
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }

@@ -1,4 +1,4 @@
-//! Whether a node can be sent requests, and whether the next one can be restarted.
+//! Readiness: whether a node can accept requests, and whether a rolling restart can continue with the next node.
 
 use process_hub_core::NotReady;
 
@@ -12,7 +12,7 @@ impl Hub {
     /// requests, and another node can be restarted. A ready node stays ready until it loses its quorum or leaves.
     ///
     /// # Errors
-    /// The reason why not.
+    /// The reason why the node is not ready.
     pub fn readiness(&self) -> Result<(), NotReady> {
         if self.is_alive() { *self.shared().readiness.borrow() } else { Err(NotReady::Leaving) }
     }
@@ -32,7 +32,7 @@ impl Hub {
     /// The reason why the node is not ready by then.
     pub async fn readiness_when(&self, mut wanted: impl FnMut(Result<(), NotReady>) -> bool) -> Result<(), NotReady> {
         let mut readiness = self.shared().readiness.subscribe();
-        // Who holds the hub holds the sending end: that the node has ended is seen elsewhere.
+        // Any `Hub` handle keeps the sender alive, so the end of the node must be detected separately.
         let reached = unless(self.commands().closed(), readiness.wait_for(|now| wanted(*now))).await;
         match reached {
             Ok(Ok(now)) => *now,
@@ -45,7 +45,7 @@ impl NodeHandle {
     /// Whether this node is [ready](Hub::readiness) in every hub that it runs.
     ///
     /// # Errors
-    /// The reason why not, of the first hub in which it is not.
+    /// The reason from the first hub in which the node is not ready.
     pub fn readiness(&self) -> Result<(), NotReady> {
         if !self.is_alive() {
             return Err(NotReady::Leaving);
@@ -56,7 +56,7 @@ impl NodeHandle {
     /// Waits until this node is ready in every hub that it runs.
     ///
     /// # Errors
-    /// When it leaves one of them, or was shut down, before that.
+    /// When the node leaves one of its hubs, or is shut down, before it is ready.
     pub async fn ready(&self) -> Result<(), Closed> {
         while self.readiness().is_err() {
             if !self.is_alive() {

@@ -13,14 +13,15 @@ use crate::shared::{Command, Hub, answered, submit};
 use crate::wait::unless;
 
 impl Hub {
-    /// Saves the hub now, and waits until this node's store has written every start and stop that this node knew of at the call.
-    /// After that they survive a crash of all nodes. Each save writes the whole hub; concurrent callers share one.
+    /// Saves the hub now, and waits until this node's store has written every start and stop that this node knew of at
+    /// the call. After that they survive a crash of all nodes. Each save writes the whole hub; concurrent callers share
+    /// one.
     ///
     /// # Errors
     /// See [`SaveError`]. The starts and stops stay in effect.
     pub async fn save(&self, timeout: Duration) -> Result<(), SaveError> {
         let (answer, saved) = oneshot::channel();
-        // The lock makes this future `Sync`, which `Pending` is.
+        // The mutex only makes this future `Sync`, as `Pending` requires.
         let mut sleep = Mutex::new(self.runtime().sleep_until(self.runtime().now() + timeout));
         let deadline = poll_fn(move |cx| sleep.get_mut().unwrap_or_else(PoisonError::into_inner).as_mut().poll(cx));
         self.commands().send(Command::Save { hub: self.id().clone(), answer }).await.map_err(|_| Closed)?;
@@ -51,7 +52,7 @@ impl Durability {
     }
 }
 
-/// Submits a start or a stop. Its outcome then waits for the disk, if it is to be durable.
+/// Submits a start or a stop. If it is durable, the returned future also waits until it is saved.
 pub(super) async fn submit_durably<T, E>(
     hub: Hub,
     request: Request,

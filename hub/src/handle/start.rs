@@ -27,7 +27,7 @@ pub struct StartChildren {
     wait_for_quorum: bool,
 }
 
-/// How often a start that waits for a quorum looks for one.
+/// How often a start that waits for a quorum checks again.
 const QUORUM_POLL_PERIOD: Duration = Duration::from_millis(100);
 
 impl StartChildren {
@@ -35,7 +35,7 @@ impl StartChildren {
         Self { hub, children, options: StartOptions::default(), durable: false, silent: false, wait_for_quorum: false }
     }
 
-    /// Attaches this metadata to every child of the batch that has none of its own.
+    /// Attaches this metadata to every child of the batch that has no metadata yet.
     pub fn metadata(mut self, metadata: Metadata) -> Self {
         for child in self.children.iter_mut().filter(|child| child.metadata.is_empty()) {
             child.metadata = metadata.clone();
@@ -51,7 +51,7 @@ impl StartChildren {
         self
     }
 
-    /// What a failure means for the rest of the batch. Default: [`OnFailure::Continue`].
+    /// Sets how one child's failure affects the rest of the batch. Default: [`OnFailure::Continue`].
     pub fn on_failure(mut self, on_failure: OnFailure) -> Self {
         self.options.on_failure = on_failure;
         self
@@ -84,9 +84,9 @@ impl StartChildren {
         self
     }
 
-    /// Answers only once this node's store has written the start, so that it survives a crash of all nodes: see [`Hub::save`]. The
-    /// save has a timeout of its own, as long as the start's; after it the error is [`StartError::NotSaved`]. A node without a store
-    /// refuses the start. Default: no.
+    /// Answers only once this node's store has written the start, so that it survives a crash of all nodes: see
+    /// [`Hub::save`]. The save has a separate timeout, as long as the start's; after it the error is
+    /// [`StartError::NotSaved`]. A node without a store refuses the start. Default: no.
     pub fn durable(mut self, durable: bool) -> Self {
         self.durable = durable;
         self
@@ -144,7 +144,7 @@ impl StartChildren {
         (hub, Request::Start { hub: id, children, options })
     }
 
-    /// Hands the start over, and again where it waits until it is accepted.
+    /// Sends the start to the driver. With `wait_for_quorum`, retries while the hub is locked or overloaded.
     async fn ask(self) -> Result<Reply, Closed> {
         let hub = self.hub.clone();
         loop {

@@ -35,9 +35,9 @@ impl StopChildren {
         self
     }
 
-    /// Answers only once this node's store has written the stop, so that it survives a crash of all nodes: see [`Hub::save`]. The
-    /// save has a timeout of its own, as long as the stop's; after it the error is [`StopError::NotSaved`]. A node without a store
-    /// refuses the stop. Default: no.
+    /// Answers only once this node's store has written the stop, so that it survives a crash of all nodes: see
+    /// [`Hub::save`]. The save has a separate timeout, as long as the stop's; after it the error is
+    /// [`StopError::NotSaved`]. A node without a store refuses the stop. Default: no.
     pub fn durable(mut self, durable: bool) -> Self {
         self.durable = durable;
         self

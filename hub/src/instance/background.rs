@@ -1,4 +1,4 @@
-//! What an instance does beside handling messages: timers, spawned tasks and deferred replies.
+//! An instance's background work: timers, spawned tasks and deferred replies.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -21,7 +21,7 @@ use crate::wait::unless;
 
 type Closure<C> = Box<dyn FnOnce(&mut C, &mut Context<C>) + Send>;
 
-/// What an instance sends to itself. It is never encoded and never follows the child to another instance.
+/// An event that an instance sends to itself. It is never encoded and never follows the child to another instance.
 pub(crate) enum Event<C: Child> {
     Message(C::Message),
     Run(Closure<C>),
@@ -33,7 +33,7 @@ pub(crate) struct Background<C: Child> {
     pub(crate) timers: Timers<Event<C>>,
     pub(crate) tasks: Option<Tasks<C>>,
     pub(crate) deferred: Option<Arc<Deferred<C>>>,
-    /// A handover that waits for deferred replies, and the end of that wait.
+    /// A handover that waits for deferred replies, and the timer that limits the wait.
     pub(crate) handover: Option<Box<(Freeze, BoxFuture<()>)>>,
     pub(crate) deferral: Option<Deferral>,
     timers_next: bool,
@@ -66,7 +66,7 @@ impl<C: Child> Background<C> {
         Poll::Pending
     }
 
-    /// Takes the waiting handover once all deferred replies are sent or their time is over.
+    /// Takes the waiting handover once all deferred replies are sent or the wait has timed out.
     pub(crate) fn due_handover(&mut self, cx: &mut task::Context<'_>) -> Option<Freeze> {
         let deferred = self.deferred.as_ref()?;
         let due =
@@ -106,14 +106,15 @@ impl<C: Child> Tasks<C> {
                 Ok(event) => sender.send(event).await.err(),
                 Err(()) => None,
             };
-            // Only a task of an instance that has ended has something left here, so a panic has nothing to fail.
+            // `work` or its result is left over only if the instance has ended, so a panic while dropping them is
+            // ignored.
             let _ = caught(|| work.set(None));
             let _ = caught(|| drop(unsent));
             drop(running);
         })
     }
 
-    /// Ends when no task is left; `None` if none runs now.
+    /// A future that completes when all spawned tasks have ended; `None` if no task is running.
     pub(crate) fn ended(&self) -> Option<impl Future<Output = ()> + Send + use<C>> {
         let running = self.running.clone();
         (!running.is_closed()).then_some(async move { running.closed().await })
@@ -129,7 +130,8 @@ pub struct SelfSender<C: Child>(mpsc::Sender<Event<C>>);
 pub struct InstanceEnded;
 
 impl<C: Child> SelfSender<C> {
-    /// Queues a closure, which the instance runs between two messages. Waits while `mailbox_capacity` closures are queued.
+    /// Queues a closure, which the instance runs between two messages. Waits while `mailbox_capacity` closures are
+    /// queued.
     ///
     /// # Errors
     /// When the instance has ended. It also drops the closures that are queued at its end.

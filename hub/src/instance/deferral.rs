@@ -1,9 +1,10 @@
-//! Brings what [`Child::defer_move`](crate::Child::defer_move) returns to the driver.
+//! Reports the result of [`Child::defer_move`](crate::Child::defer_move) to the driver.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// The limit that the driver has yet to read. A newer one replaces it, so an instance has at most one such report under way.
+/// The deferral limit that the driver has not read yet. A newer limit replaces it, so an instance has at most one such
+/// report in flight.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PendingLimit(Arc<Mutex<Option<Duration>>>);
 
@@ -13,7 +14,7 @@ impl PendingLimit {
     }
 }
 
-/// For how long an instance puts a move off.
+/// How long an instance defers a move.
 #[derive(Debug, Default)]
 pub(crate) struct Deferral {
     limit: Duration,

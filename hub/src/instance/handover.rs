@@ -14,19 +14,19 @@ use crate::instance::mailbox::{Freeze, Mailbox, Take};
 use crate::instance::{Cut, Outcome, guarded_until, outcome, report, yield_now};
 use crate::state::State;
 
-/// Puts a handover off until the child has sent its deferred replies. Hands it back if the child defers none.
+/// Delays a handover until the child has sent its deferred replies. Returns `freeze` if there is no need to wait.
 pub(super) fn wait_for_replies<C: Child>(ctx: &mut Context<C>, freeze: Freeze) -> Option<Freeze> {
     if ctx.deferred().is_none() {
         return Some(freeze);
     }
-    // The other half is for `prepare_handover`.
+    // Wait at most half of the remaining time; the other half is for `prepare_handover`.
     let wait = ctx.sleep(C::REPLY_GRACE.min(freeze.until.since(ctx.now()) / 2));
     ctx.background.get_or_insert_default().handover = Some(Box::new((freeze, Box::pin(wait))));
     None
 }
 
-/// Has a child say what its successor is to go on from. The messages that wait are added by the driver, after which none
-/// is delivered any more.
+/// Calls [`Child::prepare_handover`] and reports the state. The driver then adds the queued messages, and delivers no
+/// further ones.
 pub(super) async fn prepare<C: Child>(
     child: &mut C,
     ctx: &mut Context<C>,
@@ -39,13 +39,13 @@ pub(super) async fn prepare<C: Child>(
     if matches!(cut, Some(Cut::Killed { .. })) {
         return outcome(ctx, cut);
     }
-    // No state travels as one of no bytes.
+    // A child without a state is reported as an empty state.
     let state = state.map(|state| state.flatten().map_or_else(Bytes::new, State::into_bytes));
     report(ctx, ChildEvent::State { attempt: freeze.attempt, state, queued: Vec::new() });
     outcome(ctx, cut)
 }
 
-/// Has a child go on from the state of another copy, or take it in.
+/// Passes another copy's state to [`Child::accept_handover`] or [`Child::merge`], and reports the result.
 pub(super) async fn take<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox: &Mailbox, take: Take) -> Outcome {
     let Take { state, why, until } = take;
     let until = ctx.hub().runtime().sleep_until(until);
@@ -68,7 +68,7 @@ pub(super) async fn take<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox:
     outcome(ctx, cut)
 }
 
-/// What is said of a callback, and what it means for the instance.
+/// Splits a callback's result into the result to report and the panic or kill, if any, that ends the instance.
 fn told<T>(called: Result<Option<Result<T, ChildError>>, Cut>) -> (Result<Option<T>, SmolStr>, Option<Cut>) {
     match called {
         Ok(Some(Ok(value))) => (Ok(Some(value)), None),

@@ -1,4 +1,4 @@
-//! The mailbox of one instance: bounded, in order, and no larger than what is in it.
+//! The mailbox of one instance: a bounded, ordered queue that allocates only for the messages it holds.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,10 +13,10 @@ use process_hub_core::{CallKey, Queued, StateUse, StopReason, Time};
 use crate::direct::message::{AnyCall, AnyCast};
 use crate::instance::caught;
 
-/// Direct casts to one mailbox after which their sender yields, so that the child gets a turn on the same thread.
+/// After this many direct casts to one mailbox the sender yields, so that the child can run on the same thread.
 const CASTS_IN_A_ROW: u8 = 32;
 
-/// An entry of the queue: a message from the driver, or one that came the [direct](crate::direct) way.
+/// An entry of the queue: an encoded message from the driver, or a [direct](crate::direct) call or cast.
 #[derive(Debug)]
 pub(crate) enum Letter {
     Encoded(Envelope),
@@ -31,33 +31,33 @@ pub(crate) struct Envelope {
     pub(crate) call: Option<CallKey>,
 }
 
-/// What an instance's task is to do next.
+/// The next action for an instance's task.
 #[derive(Debug)]
 pub(crate) enum Next {
-    /// End: before anything that still waits.
+    /// Stop, without handling queued messages.
     Stop(StopReason),
-    /// Handle messages from here on, and hold this token.
+    /// Start or resume handling messages, with this token.
     Serve(Token),
-    /// Tell the child its part, and hold this token from here on.
+    /// Notify the child of its new role, and use this token from now on.
     Role(Role, Token),
-    /// Prepare its state for a successor, and handle no more messages.
+    /// Prepare the child's state for a successor, and handle no more messages.
     Freeze(Freeze),
     /// Take the state of another copy.
     Take(Take),
     /// Handle a message.
     Message(Letter),
-    /// Drop everything.
+    /// The instance was killed: end without any further callback.
     Killed,
 }
 
-/// To prepare its state.
+/// A command to prepare the child's state for a handover, by the deadline `until`.
 #[derive(Debug)]
 pub(crate) struct Freeze {
     pub(crate) attempt: u32,
     pub(crate) until: Time,
 }
 
-/// To take a state.
+/// A command to adopt or merge another copy's state, by the deadline `until`.
 #[derive(Debug)]
 pub(crate) struct Take {
     pub(crate) state: Bytes,
@@ -65,12 +65,12 @@ pub(crate) struct Take {
     pub(crate) until: Time,
 }
 
-/// Written by the driver and by local callers, read by the instance's task. A queue of the runtime's own would reserve room for messages
-/// that most children never get; with a hundred thousand children that room is what counts.
+/// An instance's queue, written by the driver and by local callers, and read by the instance's task. A tokio channel
+/// would preallocate room for messages that most children never get, which adds up with a hundred thousand children.
 #[derive(Debug, Default)]
 pub(crate) struct Mailbox {
     state: Mutex<State>,
-    // Looked at before each step of a callback, so not under the lock.
+    // Checked before each poll of a callback, so it is kept outside the lock.
     killed: AtomicBool,
 }
 
@@ -78,9 +78,9 @@ pub(crate) struct Mailbox {
 struct State {
     queue: VecDeque<Letter>,
     stop: Option<StopReason>,
-    // Most children are never told any of it, so they pay a pointer for it.
+    // Boxed, because most children never receive any of these commands.
     commands: Option<Box<PendingCommands>>,
-    // Set only while the task waits for what comes next, or (for the kill) for a callback.
+    // Set only while the task waits for its next action, or waits in a callback that a kill must interrupt.
     waker: Option<Waker>,
     waits_for: WaitsFor,
     /// The direct call that the task is handling.
@@ -90,19 +90,19 @@ struct State {
     casts: u8,
 }
 
-/// What wakes the task; each of these does what those behind it do, too.
+/// The events that wake the task. Each variant also wakes it on the events of the later variants.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum WaitsFor {
     /// A message.
     #[default]
     Message,
-    /// Something that it is told: it handles no messages at present.
+    /// A command. The instance handles no messages at present.
     Order,
-    /// Only the kill: a callback is under way.
+    /// Only a kill, because a callback is running.
     Kill,
 }
 
-/// What the driver has told and the task has not heard. Of two of a sort the last counts: what was told before it is over.
+/// Commands from the driver that the task has not read yet. A newer command replaces an older one of the same type.
 #[derive(Debug, Default)]
 struct PendingCommands {
     serve: Option<Token>,
@@ -112,7 +112,7 @@ struct PendingCommands {
 }
 
 impl Mailbox {
-    /// Puts a message at the end; hands it back when `capacity` messages wait already.
+    /// Appends a message. Returns it as the error if `capacity` messages are already queued.
     pub(crate) fn push(&self, envelope: Envelope, capacity: usize) -> Result<(), Envelope> {
         let mut state = self.state();
         if state.queue.len() >= capacity {
@@ -123,7 +123,8 @@ impl Mailbox {
         Ok(())
     }
 
-    /// Appends a direct call, and says whether the watchdog has yet to be given this mailbox. `None` when it is full.
+    /// Appends a direct call. Returns whether the caller must add this mailbox to the watchdog; `None` if the mailbox
+    /// is full.
     pub(crate) fn push_call(&self, call: Arc<dyn AnyCall>, capacity: usize) -> Option<bool> {
         let mut state = self.state();
         if state.queue.len() >= capacity {
@@ -135,7 +136,8 @@ impl Mailbox {
         Some(!watched)
     }
 
-    /// Appends a direct cast, and says whether its sender should yield. Hands it back when `capacity` messages wait.
+    /// Appends a direct cast. Returns whether its sender should yield, or the cast as the error if `capacity` messages
+    /// are already queued.
     pub(crate) fn push_cast<T: AnyCast>(&self, cast: Box<T>, capacity: usize) -> Result<bool, Box<T>> {
         let mut state = self.state();
         if state.queue.len() >= capacity {
@@ -148,7 +150,7 @@ impl Mailbox {
         Ok(yields)
     }
 
-    /// Has the callers of all unanswered direct calls watch their deadlines.
+    /// Marks all unanswered direct calls as slow, so that their callers start timers for their deadlines.
     pub(crate) fn mark_calls_slow(&self) {
         let mut state = self.state();
         state.watched = false;
@@ -160,7 +162,7 @@ impl Mailbox {
         }
     }
 
-    /// The instance has ended and has no route: aborts its direct calls and drops the other messages.
+    /// Aborts the direct calls and drops the other messages. Called once the instance has ended and has no route.
     pub(crate) fn close(&self) {
         let mut state = self.state();
         let (in_hand, queue) = (state.in_hand.take(), std::mem::take(&mut state.queue));
@@ -173,29 +175,29 @@ impl Mailbox {
         }
     }
 
-    /// Has the instance end after the present callback.
+    /// Stops the instance after the current callback.
     pub(crate) fn stop(&self, why: StopReason) {
         let mut state = self.state();
         state.stop.get_or_insert(why);
         wake(state, WaitsFor::Order);
     }
 
-    /// Has the instance told its part, before any message that still waits.
+    /// Notifies the instance of its role, ahead of any queued message.
     pub(crate) fn set_role(&self, role: Role, token: Token) {
         self.command(|commands| commands.role = Some((role, token)));
     }
 
-    /// Has the instance prepare its state after the present callback, and handle no more messages.
+    /// Makes the instance prepare its state after the current callback, and handle no more messages.
     pub(crate) fn freeze(&self, freeze: Freeze) {
         self.command(|commands| commands.freeze = Some(freeze));
     }
 
-    /// Has the instance take the state of another copy after the present callback.
+    /// Makes the instance take the state of another copy after the current callback.
     pub(crate) fn take(&self, take: Take) {
         self.command(|commands| commands.take = Some(take));
     }
 
-    /// Has the instance handle messages, whatever kept it from that.
+    /// Makes a standby or frozen instance handle messages. Cancels a pending freeze.
     pub(crate) fn serve(&self, token: Token) {
         self.command(|commands| {
             commands.freeze = None;
@@ -209,7 +211,7 @@ impl Mailbox {
         wake(state, WaitsFor::Order);
     }
 
-    /// Has the instance's task drop whatever it is doing.
+    /// Kills the instance: its task drops the running callback, if any, and ends.
     pub(crate) fn kill(&self) {
         let state = self.state();
         self.killed.store(true, Ordering::Release);
@@ -221,16 +223,16 @@ impl Mailbox {
         self.killed.load(Ordering::Acquire)
     }
 
-    /// Takes the messages that wait, oldest first. Direct calls go back to their callers, who send them again.
+    /// Takes the queued messages, oldest first. Direct calls go back to their callers, which send them again.
     pub(crate) fn drain(&self) -> Vec<Queued> {
         let queue = std::mem::take(&mut self.state().queue);
         // This runs in the driver, which must survive a user's `Serialize` and `Drop`.
         queue.into_iter().filter_map(|letter| caught(|| letter.forward()).ok()?).collect()
     }
 
-    /// What comes next; pending until something does. Messages are kept back unless `serving`.
+    /// Polls for the task's next action. Messages stay queued unless `serving` is set.
     pub(crate) fn poll_next(&self, serving: bool, cx: &mut Context<'_>) -> Poll<Next> {
-        // Dropped after the lock: it may hold a user's reply.
+        // Declared first so that it is dropped after the lock is released: it may hold a user's reply.
         let _handled;
         let mut state = self.state();
         _handled = state.in_hand.take();
@@ -248,7 +250,7 @@ impl Mailbox {
             if let Letter::Call(call) = &letter {
                 state.in_hand = Some(call.clone());
             }
-            // An idle child keeps no room.
+            // Free the buffer, so that an idle child uses little memory.
             if state.queue.is_empty() && state.queue.capacity() > 4 {
                 state.queue = VecDeque::new();
             }
@@ -259,7 +261,8 @@ impl Mailbox {
         Poll::Pending
     }
 
-    /// Wakes the task as soon as there is something to do. A plain yield would wake it in any case, and an idle thread with it.
+    /// Registers the task's waker, and wakes it only if there is work. A plain yield would always wake the task, and an
+    /// idle thread with it.
     pub(crate) fn park(&self, cx: &Context<'_>) {
         let mut state = self.state();
         state.waits_for = WaitsFor::Message;
@@ -269,7 +272,7 @@ impl Mailbox {
         }
     }
 
-    /// Ready once the instance was killed. Whatever else arrives meanwhile does not wake the task.
+    /// Ready once the instance was killed. Messages and commands that arrive meanwhile do not wake the task.
     pub(crate) fn poll_killed(&self, cx: &mut Context<'_>) -> Poll<()> {
         let mut state = self.state();
         if self.is_killed() {
@@ -308,7 +311,7 @@ impl PendingCommands {
         if let Some((role, token)) = self.role.take() {
             return Some(Next::Role(role, token));
         }
-        // A state that is to be taken is part of what is handed on.
+        // Take before freezing, so that the state handed to a successor includes the state taken here.
         if let Some(take) = self.take.take() {
             return Some(Next::Take(take));
         }

@@ -31,7 +31,7 @@ use crate::instance::mailbox::{Envelope, Freeze, Letter, Mailbox, Next};
 use crate::instance::reply::Caller;
 use crate::shared::Hub;
 
-/// All it takes to run an instance.
+/// Everything needed to run an instance.
 #[derive(Debug)]
 pub(crate) struct Job {
     pub(crate) hub: Hub,
@@ -44,25 +44,25 @@ pub(crate) struct Job {
     pub(crate) cause: StartCause,
 }
 
-/// Messages handled without a wait before others get a turn.
+/// How many callbacks an instance runs without waiting before it yields to other tasks.
 const TURN: u8 = 64;
 
-/// What kept a callback from returning.
+/// Why a callback did not return.
 enum Cut {
     Panicked(SmolStr),
     Killed {
-        /// It panicked as it was let go.
+        /// Whether the callback's future panicked when it was dropped.
         panicked: bool,
     },
 }
 
-/// What is said of an instance that was killed before it was up.
+/// The failure reason of an instance that was killed during its start.
 pub(crate) const KILLED_EARLY: SmolStr = SmolStr::new_static("was stopped while it started");
 
 /// The task of one instance. Reports its start, its replies and its end.
 ///
-/// An idle child is little more than its own value: whatever a callback needs while it runs is on the heap only until
-/// the callback is done. With a hundred thousand children it is the idle ones that count.
+/// The future is little larger than the child's own value: each callback's future is boxed, and freed when it
+/// completes. With a hundred thousand children, the size of an idle child dominates memory use.
 pub(crate) fn run<C: Child>(job: Job) -> impl Future<Output = ()> + Send {
     let beginning = Box::pin(begin::<C>(job));
     async move {
@@ -71,7 +71,8 @@ pub(crate) fn run<C: Child>(job: Job) -> impl Future<Output = ()> + Send {
         report(&here.ctx, ChildEvent::Started);
         yield_now().await;
         let reason = {
-            // Whatever of the child's own runs between callbacks may panic, too: decoding, and the making of messages.
+            // User code also runs between callbacks and may panic there: decoding messages, and creating timer
+            // messages.
             let mut serving = pin!(here.serve());
             poll_fn(|cx| {
                 caught(|| serving.as_mut().poll(cx)).map_or_else(|text| Poll::Ready(Err(text)), |polled| polled.map(Ok))
@@ -91,11 +92,11 @@ struct Alive<C: Child> {
     child: C,
     ctx: Context<C>,
     mailbox: Arc<Mailbox>,
-    // Whether it handles messages and timers: not while it stands by, nor once it was frozen.
+    // Whether the instance handles messages and timers: false while it is a standby or frozen.
     serving: bool,
-    // The last thing that it did was to handle a message: a timer that is due comes next.
+    // Whether the last action was a message. If so, a due timer or a task's result goes next.
     has_heard: bool,
-    // Callbacks since it last waited or yielded.
+    // Callbacks since the task last waited or yielded.
     turn: u8,
     gives_way: bool,
 }
@@ -135,15 +136,15 @@ async fn begin<C: Child>(job: Job) -> Option<Alive<C>> {
     None
 }
 
-/// Lets go of an instance and of what its timers hold, then reports its end: another instance may need that.
+/// Drops an instance and its timers, and only then reports its end: a successor may need the resources that they hold.
 fn end<C: Child>(alive: Option<Alive<C>>, reason: ExitReason) {
     let Some(Alive { child, mut ctx, .. }) = alive else { return };
     let (hub, sequence, tasks) = (ctx.hub().clone(), ctx.sequence(), ctx.tasks_ended());
-    // First, so that callers learn that the instance is gone rather than that it has dropped their responders.
+    // Drop the deferred calls first, so that their callers get `Gone` rather than an error about a dropped responder.
     let_go(&hub, ctx.background.as_mut().and_then(|background| background.deferred.take()));
     let panicked = let_go(&hub, child).or(let_go(&hub, ctx));
     let reason = match (panicked, reason) {
-        // It was not this that ended it.
+        // A panic in `drop` does not turn a requested stop or a kill into a failure.
         (_, reason @ (ExitReason::Shutdown | ExitReason::Killed)) | (None, reason) => reason,
         (Some(text), _) => ExitReason::Error(text),
     };
@@ -160,7 +161,7 @@ fn report_end(hub: &Hub, sequence: u64, tasks: Option<impl Future<Output = ()> +
     }));
 }
 
-/// Drops something of a child's. The text of its panic, if it does.
+/// Drops a value that may run user code in its `drop`. Returns the panic's text if that panics.
 fn let_go<T>(hub: &Hub, its: T) -> Option<SmolStr> {
     let panicked = caught(move || drop(its)).err();
     if panicked.is_some() {
@@ -175,11 +176,11 @@ fn note_panic<C: Child>(ctx: &Context<C>) {
 
 /// How a callback ended.
 enum Outcome {
-    /// Go on.
+    /// Continue.
     Done,
-    /// Go on once the driver, which a reply has woken, has had a turn on this thread.
+    /// Continue after yielding to the driver, which a reply has woken and which may run on this thread.
     Reported,
-    /// The instance has ended like this.
+    /// The instance has ended for this reason.
     Ended(ExitReason),
 }
 
@@ -209,8 +210,9 @@ impl<C: Child> Alive<C> {
         }
     }
 
-    /// The next thing to do. Orders come first, so that nothing keeps a child from stopping; then messages and the child's own
-    /// events take turns. Unless it is serving, both wait, but events go on while a handover waits for deferred replies.
+    /// Polls for the next action. Commands come first, so that nothing keeps a child from stopping; then messages and
+    /// the child's own events alternate. While the instance is not serving, both wait, except that events still run
+    /// while a handover waits for deferred replies.
     fn poll_todo(&mut self, cx: &mut task::Context<'_>) -> Poll<Todo<C>> {
         let Self { ctx, mailbox, serving, has_heard, turn, gives_way, .. } = self;
         if std::mem::take(gives_way) {
@@ -243,7 +245,7 @@ impl<C: Child> Alive<C> {
         Poll::Pending
     }
 
-    /// What is to be done, being done.
+    /// Returns the future that carries out `todo`.
     fn callback(&mut self, todo: Todo<C>) -> Pin<Box<dyn Future<Output = Outcome> + Send + '_>> {
         let Self { child, ctx, mailbox, serving, .. } = self;
         match todo {
@@ -290,7 +292,7 @@ impl<C: Child> Alive<C> {
     }
 }
 
-/// The last callback.
+/// Runs [`Child::stop`], the last callback.
 async fn stop<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox: &Mailbox, cause: StopCause) -> Outcome {
     let told = matches!(cause, StopCause::Told(_));
     let reason = match &cause {
@@ -301,7 +303,7 @@ async fn stop<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox: &Mailbox, 
     let cut = guarded(mailbox, async { child.stop(cause, ctx).await }).await.err();
     match outcome(ctx, cut) {
         Outcome::Done => Outcome::Ended(reason),
-        // It was not this that ended it: of a child that goes on elsewhere nothing has failed.
+        // A panic in `stop` does not turn a requested stop into a failure: the child may be continuing elsewhere.
         Outcome::Ended(ExitReason::Error(error)) if told => {
             tracing::error!(hub = %ctx.hub().id(), id = %ctx.id(), %error, "a child panicked as it ended");
             Outcome::Ended(reason)
@@ -326,7 +328,7 @@ fn outcome<C: Child>(ctx: &Context<C>, cut: Option<Cut>) -> Outcome {
     }
 }
 
-/// What the task does next.
+/// The task's next action.
 enum Todo<C: Child> {
     Inbox(Next),
     Own(Event<C>),
@@ -366,11 +368,12 @@ async fn answer<C: Child>(
         deferred.discard_unbound();
     }
     let through_driver = matches!(caller, Some(Caller::Encoded(..)));
-    // Not the future's output: moving it out through the layers of `guarded` is a measurable part of a local call.
+    // The reply is not the future's output, because moving it through the layers of `guarded` measurably slows a local
+    // call.
     let mut reply = None;
     let handle = async {
         reply = Some(child.handle(message, ctx).await);
-        // Before the reply: a caller that hears "the job has begun" can rely on its deferral.
+        // Report before replying, so that a caller that receives "the job has begun" can rely on the deferral.
         ctx.note_deferral(child);
     };
     let outcome = match guarded(mailbox, handle).await {
@@ -386,7 +389,7 @@ async fn answer<C: Child>(
             Outcome::Done
         }
         Err(Cut::Panicked(text)) => {
-            // A panic counts by the time the caller hears of it.
+            // Count the panic in the node's statistics before the caller learns of it.
             let outcome = outcome(ctx, Some(Cut::Panicked(text.clone())));
             caller.into_iter().for_each(|caller| caller.reply(ctx.hub(), ctx.sequence(), Err(text.clone())));
             outcome
@@ -402,7 +405,7 @@ async fn answer<C: Child>(
     outcome
 }
 
-/// Answers a call that makes no sense to the kind.
+/// Answers a call whose message the kind cannot decode with an error.
 fn refuse<C: Child>(ctx: &Context<C>, envelope: Envelope, error: &CodecError) {
     if let Some(call) = envelope.call {
         let reply = Err(shortened(&format!("the message does not fit kind `{}`: {error}", C::KIND)));
@@ -410,8 +413,8 @@ fn refuse<C: Child>(ctx: &Context<C>, envelope: Envelope, error: &CodecError) {
     }
 }
 
-/// Runs a callback; ends early when it panics, and does no further step once the instance is killed. The callback is called in
-/// here, too: one that is no `async fn` may panic before there is a future.
+/// Runs a callback. Ends early if it panics, and stops polling it once the instance is killed. Call the callback inside
+/// the future passed here: a callback that is not an `async fn` may panic before it returns its future.
 async fn guarded<T>(mailbox: &Mailbox, callback: impl Future<Output = T>) -> Result<T, Cut> {
     let mut callback = pin!(Some(callback));
     let result = poll_fn(|cx| {
@@ -426,7 +429,7 @@ async fn guarded<T>(mailbox: &Mailbox, callback: impl Future<Output = T>) -> Res
         }
     })
     .await;
-    // What it had begun may not like to be given up.
+    // Dropping the callback's future runs user code, which may panic too.
     match (result, caught(|| callback.set(None))) {
         (Err(Cut::Killed { .. }), Err(_)) => Err(Cut::Killed { panicked: true }),
         (Ok(_), Err(text)) => Err(Cut::Panicked(text)),
@@ -434,7 +437,7 @@ async fn guarded<T>(mailbox: &Mailbox, callback: impl Future<Output = T>) -> Res
     }
 }
 
-/// The same for a callback that may take until `end`; `None` when it took longer and was dropped.
+/// Like [`guarded`], but drops the callback and returns `None` if `end` completes first.
 async fn guarded_until<T>(
     mailbox: &Mailbox,
     end: impl Future<Output = ()>,
@@ -459,7 +462,8 @@ fn report<C: Child>(ctx: &Context<C>, event: ChildEvent) {
     ctx.hub().shared().report(ctx.sequence(), event);
 }
 
-/// The text of a panic in `body`. What `body` touched is used no further, but for being dropped.
+/// Runs `body`, and returns the panic's text if it panics. After a panic, the values that `body` used must only be
+/// dropped.
 pub(crate) fn caught<T>(body: impl FnOnce() -> T) -> Result<T, SmolStr> {
     catch_unwind(AssertUnwindSafe(body)).map_err(|panic| panic_text(panic.as_ref()))
 }
@@ -469,8 +473,8 @@ fn panic_text(panic: &(dyn Any + Send)) -> SmolStr {
     shortened(&format!("panicked: {}", text.unwrap_or("(no text)")))
 }
 
-/// Lets other tasks of the runtime run. Where a report has woken the node, it may be next on this very thread, and no other takes it
-/// over: it would stand still for as long as the child goes on.
+/// Lets other tasks of the runtime run. A driver woken by a report may be scheduled next on this thread, where no other
+/// thread can steal it. Without a yield it would stall for as long as the child keeps running.
 pub(crate) async fn yield_now() {
     let mut yielded = false;
     poll_fn(|cx: &mut task::Context<'_>| {

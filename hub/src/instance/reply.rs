@@ -19,8 +19,8 @@ type Outcome<R> = Result<R, SmolStr>;
 
 /// Answers one call, from any task: see [`Context::reply_later`](crate::Context::reply_later).
 ///
-/// If it is dropped unused, the call fails with `Failed`. If the instance ends first, the call fails with `Gone` and the
-/// responder does nothing.
+/// If it is dropped unused, the call fails with `Failed`. If the instance ends first, the call fails with `Gone` and
+/// the responder does nothing.
 #[must_use = "the call fails if its responder is dropped"]
 pub struct Responder<R>(Option<Box<dyn FnOnce(Outcome<R>) + Send + Sync>>);
 
@@ -62,7 +62,7 @@ impl<R> fmt::Debug for Responder<R> {
     }
 }
 
-/// Where a reply goes.
+/// The recipient of a reply.
 pub(crate) enum Caller<C: Child> {
     /// Through the driver, to a caller that used this encoding.
     Encoded(CallKey, Encoding),
@@ -96,7 +96,8 @@ pub(crate) struct Deferred<C: Child> {
 struct State<C: Child> {
     /// The number of the newest responder.
     last: u64,
-    /// Set while the newest responder has no caller, which it gets when `handle` returns. Holds its reply if that came first.
+    /// Set while the newest responder has no caller; it gets the caller when `handle` returns. Holds the reply if that
+    /// was sent before then.
     unbound: Option<Option<Outcome<C::Reply>>>,
     callers: BTreeMap<u64, Caller<C>>,
     /// Woken when no caller is left.
@@ -128,7 +129,7 @@ impl<C: Child> Deferred<C> {
         drop(unbound);
     }
 
-    /// Gives the caller to the responder that `handle` has made. Returns the caller if there is none.
+    /// Binds the caller to the responder that `handle` has created. Returns the caller if `handle` created none.
     pub(crate) fn bind(&self, caller: Caller<C>) -> Option<Caller<C>> {
         let mut state = self.state();
         match state.unbound.take() {
@@ -180,7 +181,7 @@ impl<C: Child> Deferred<C> {
 }
 
 impl<C: Child> Drop for Deferred<C> {
-    /// The core answers the other callers when it learns that the instance has ended.
+    /// Aborts the direct calls. The core answers the other callers when it learns that the instance has ended.
     fn drop(&mut self) {
         for caller in self.state().callers.values() {
             if let Caller::Direct(call) = caller {

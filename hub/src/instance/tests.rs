@@ -1,4 +1,4 @@
-//! One instance at a time, without a driver.
+//! Tests of single instances, without a driver.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::codec;
 use crate::context::Context;
 use crate::testing::{Alone, stop};
 
-/// Does as it is told.
+/// A child whose messages select its behaviour.
 struct Puppet {
     log: Vec<u32>,
 }
@@ -211,7 +211,7 @@ async fn timers_fire_in_order_and_missed_periods_are_skipped() {
     assert_eq!(reply(alone.event().await), (6, Ok(vec![1, 2, 0, 0, 0])));
 }
 
-/// Timers waited until nothing else did: a child that always had messages never heard its own.
+/// Regression: timers fired only when the mailbox was empty, so a child that always had messages starved its timers.
 #[tokio::test(start_paused = true)]
 async fn timers_that_are_due_take_turns_with_messages_that_wait() {
     let mut alone = Alone::new();
@@ -228,7 +228,8 @@ async fn timers_that_are_due_take_turns_with_messages_that_wait() {
     assert_eq!(reply(alone.event().await), (4, Ok(vec![7, 8, 1, 2])));
 }
 
-/// What it waited for may have come at the same time: the write of a copy that counts as ended would go beside its successor's.
+/// The awaited event may arrive together with the kill. If the callback continued, an instance that counts as ended
+/// could write concurrently with its successor.
 #[tokio::test]
 async fn a_callback_of_a_killed_instance_does_no_further_step() {
     let mailbox = super::Mailbox::default();
@@ -243,7 +244,7 @@ async fn a_callback_of_a_killed_instance_does_no_further_step() {
     assert_eq!(steps, 1);
 }
 
-/// A child that was told to stop, as it moves, counted as one that had failed by itself: it was declared no more.
+/// Regression: a child that panicked while it was killed for a move counted as failed, and was no longer declared.
 #[tokio::test]
 async fn what_panics_as_it_is_given_up_was_killed_all_the_same() {
     struct MustEnd;
@@ -271,7 +272,7 @@ async fn a_full_mailbox_hands_the_message_back() {
     assert!(mailbox.push(envelope(), 2).is_err());
 }
 
-/// The budget of a child is 1.5 KB in all; this is the part of it that is made here.
+/// A child's total memory budget is 1.5 KB. This checks the share of its task and mailbox.
 #[test]
 fn a_minimal_child_is_small() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

@@ -23,7 +23,7 @@ enum Due<M> {
     Every(Duration, Make<M>),
 }
 
-/// Ordered by time, then by the order in which they were set.
+/// An instance's timers, ordered by due time, then by the order in which they were set.
 pub(crate) struct Timers<M> {
     due: BTreeMap<(Time, u64), Due<M>>,
     next: u64,
@@ -56,7 +56,7 @@ impl<M> Timers<M> {
         self.due.retain(|(_, number), _| *number != timer.number);
     }
 
-    /// The message whose time has come; pending until there is one. Wakes the task when it is to be asked again.
+    /// Returns the message of the first due timer. If none is due, wakes the task when the next one is.
     pub(crate) fn poll_due(&mut self, runtime: &AnyRuntime, cx: &mut Context<'_>) -> Poll<M> {
         loop {
             let Some((&(at, _), _)) = self.due.first_key_value() else {

@@ -19,7 +19,7 @@ pub(crate) trait AnyJson: Send + Sync {
     fn reply_to(&self, reply: &[u8]) -> Result<Value, Problem>;
 }
 
-/// What went wrong; the caller adds the kind.
+/// A conversion error, to which the caller adds the kind's name.
 pub(crate) enum Problem {
     Json(serde_json::Error),
     Codec(codec::CodecError),

@@ -1,4 +1,4 @@
-//! The kinds of children a hub knows on this node: how to run one, without knowing its types.
+//! The kinds of children registered in a hub on this node, type-erased so that the driver can run any of them.
 
 #[cfg(feature = "json")]
 pub(crate) mod json;
@@ -23,7 +23,7 @@ pub(crate) trait AnyKind: Send + Sync {
     /// The task of one instance, from its start to its end.
     fn task(&self, job: Job) -> BoxFuture<()>;
 
-    /// Why no instance could start with these arguments, if they cannot be read.
+    /// Checks that this kind can decode `args`. The error explains why no instance could start with them.
     fn check_args(&self, args: &[u8]) -> Result<(), SmolStr>;
 
     /// The type that implements [`Child`].
@@ -79,7 +79,7 @@ impl Kinds {
         self.0.get(kind).map(Arc::as_ref)
     }
 
-    /// The same, or why a child of that kind cannot start.
+    /// Like [`Kinds::get`], but an unknown kind is an error that lists the known kinds.
     pub(crate) fn find(&self, kind: &Kind) -> Result<&dyn AnyKind, SmolStr> {
         self.get(kind).ok_or_else(|| format_smolstr!("unknown kind `{kind}`, this node knows: {}", self.known()))
     }
@@ -92,7 +92,7 @@ impl Kinds {
         self.0.values().nth(position as usize).map(|kind| kind.child_type())
     }
 
-    /// The known kinds, as a list for people.
+    /// The known kinds, as a list for error messages.
     pub(crate) fn known(&self) -> String {
         if self.0.is_empty() {
             return "none".to_owned();

@@ -1,11 +1,12 @@
 //! Serde's data model as MessagePack, with the names of fields and variants.
 //!
-//! Structs are maps, a unit variant is its name, and any other variant is a map of one entry, as in `rmp-serde`. That crate is not
-//! used because it reads `Some(None)` and `Some(())` back as `None`, as CBOR libraries do: a child would receive another message
-//! than its caller sent. Here they are extension values, and so are integers of more than 64 bits.
+//! Structs are maps, a unit variant is its name, and any other variant is a map of one entry, as in `rmp-serde`. That
+//! crate is not used because it reads `Some(None)` and `Some(())` back as `None`, as CBOR libraries do: a child would
+//! receive a different message than its caller sent. Here those values are extension types, as are integers of more
+//! than 64 bits.
 //!
-//! The format calls itself human-readable. Serde buffers tagged enums and flattened fields and always reads them as such, so a type
-//! with two forms, like `IpAddr`, would not be read back in its compact one.
+//! The format declares itself human-readable. Serde buffers tagged enums and flattened fields and always reads them as
+//! human-readable, so a type with two forms, like `IpAddr`, could not be read back from its compact form.
 
 mod read;
 mod write;
@@ -15,7 +16,7 @@ use std::fmt::Display;
 pub(super) use read::read;
 pub(super) use write::write;
 
-/// Extension type: nil inside as many `Some` as its one byte says.
+/// Extension type: nil wrapped in `Some`s. Its one byte is the number of `Some`s.
 const SOME_NIL: u8 = 0;
 /// Extension type: a big-endian `u128`.
 const U128: u8 = 1;

@@ -1,4 +1,4 @@
-//! MessagePack to values. A claimed length reserves no more elements than bytes are left.
+//! Deserializes MessagePack. A length in the input never reserves more elements than there are bytes left.
 
 use rmp::Marker;
 use serde::de::value::{BorrowedStrDeserializer, MapAccessDeserializer};
@@ -8,7 +8,7 @@ use super::{DEPTH, Error, I128, SOME_NIL, U128};
 
 type Read<T> = Result<T, Error>;
 
-/// The value that is all of `bytes`.
+/// Reads one value, which must take up all of `bytes`.
 pub(crate) fn read<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Read<T> {
     let mut reader = Reader { rest: bytes, depth: 0, somes: 0 };
     let value = T::deserialize(&mut reader)?;
@@ -21,7 +21,8 @@ pub(crate) fn read<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Read<T> {
 struct Reader<'de> {
     rest: &'de [u8],
     depth: usize,
-    /// Options entered since the last token. They take no bytes, so a type that is an option of itself would recurse without end.
+    /// Options entered since the last token. `Some` takes no bytes, so without this count a type that is an option of
+    /// itself would recurse forever.
     somes: u8,
 }
 
@@ -53,7 +54,7 @@ impl<'de> Reader<'de> {
         Ok(*taken)
     }
 
-    /// A length of `N` bytes.
+    /// Reads a big-endian length of `N` bytes.
     fn length<const N: usize>(&mut self) -> Read<usize> {
         Ok(self.take::<N>()?.into_iter().fold(0, |length, byte| length << 8 | usize::from(byte)))
     }
@@ -131,7 +132,7 @@ impl<'de> Reader<'de> {
         }
     }
 
-    /// Lets `visit` read the `len` items of an array or a map, all of them.
+    /// Lets `visit` read the `len` items of an array or a map. Fails if it leaves any unread.
     fn items<T>(&mut self, len: usize, visit: impl FnOnce(&mut Items<'_, 'de>) -> Read<T>) -> Read<T> {
         if self.depth == DEPTH {
             return Err(Error::too_deep());
@@ -150,13 +151,13 @@ impl<'de> Reader<'de> {
     }
 }
 
-/// A hand-written visitor may accept only the very type that it asks for.
+/// Passes each integer as the exact type requested, because a hand-written visitor may accept no other.
 macro_rules! integers {
     ($($method:ident => $visit:ident,)*) => {$(
         #[inline]
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Read<V::Value> {
             let token = match *self.rest {
-                // The two forms of a byte, since a `Vec<u8>` comes here for each.
+                // Fast path for the two encodings of a byte, since a `Vec<u8>` comes here for each element.
                 [value @ ..0x80, ref rest @ ..] | [0xcc, value, ref rest @ ..] => {
                     (self.rest, self.somes) = (rest, 0);
                     Token::Unsigned(value.into())
@@ -261,7 +262,7 @@ impl<'de> MapAccess<'de> for Items<'_, 'de> {
     }
 }
 
-/// `None` or a unit, inside so many `Some`.
+/// `None` or a unit, wrapped in `somes` levels of `Some`.
 struct Nil {
     somes: u8,
 }

@@ -1,4 +1,4 @@
-//! Values to MessagePack.
+//! Serializes values to MessagePack.
 
 use rmp::encode::{self, ValueWriteError};
 use serde::ser::{self, Serialize};
@@ -96,7 +96,7 @@ impl Items<'_> {
     #[inline]
     fn close(self) -> Written {
         self.writer.depth = self.outer_depth;
-        // Flattened structs and iterators do not know their length beforehand.
+        // Flattened structs and iterators do not know their length beforehand, so correct the header.
         if self.count != self.announced {
             let mut header = Vec::new();
             self.shape.header(self.count, &mut header)?;

@@ -1,4 +1,4 @@
-//! One copy at a time, without a driver: what it does when it is frozen, given a state, told to serve.
+//! Tests of one copy without a driver: freezing it, passing it a state, and letting it serve.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::instance::mailbox::{Freeze, Mailbox, Take};
 use crate::state::State;
 use crate::testing::{Alone, TestRuntime, token};
 
-/// Adds up, and hands over as it is told.
+/// Sums its messages. Its `Mood` selects how it behaves in a handover.
 struct Sum {
     total: u64,
     mood: Mood,
@@ -107,7 +107,7 @@ async fn after_its_state_was_taken_it_handles_nothing_and_what_waits_is_handed_b
     assert_eq!(alone.event().await, Started);
     alone.call::<Sum>(&mailbox, 1, &5);
     assert_eq!(reply(alone.event().await), (1, 5));
-    // Both are there before the task runs: what waits is not handled any more.
+    // The call and the freeze both arrive before the task runs, so the call is not handled.
     alone.call::<Sum>(&mailbox, 2, &10);
     freeze(&mailbox, 7);
     assert_eq!(alone.event().await, prepared(7, Ok(5)));
@@ -117,7 +117,7 @@ async fn after_its_state_was_taken_it_handles_nothing_and_what_waits_is_handed_b
     let queued = mailbox.drain();
     let numbers = |queued: &[Queued]| queued.iter().map(|one| one.call.as_ref().unwrap().number).collect::<Vec<_>>();
     assert_eq!(numbers(&queued), [2, 3]);
-    // The move is called off: it goes on, with a new token, and can be asked again.
+    // The move is aborted: the instance resumes with a new token, and can be frozen again.
     for Queued { call, payload } in queued {
         mailbox.push(crate::instance::Envelope { payload, call }, 10).unwrap();
     }
