@@ -1,5 +1,6 @@
-//! What a child costs, counted: bytes it holds, processor time to start, look up, call and stop it. One node, and three
-//! over a network in memory. Processor time is what this process used, so that a busy machine changes little.
+//! Measures the cost of a child: its memory, and the processor time to start, look up, call and stop it. Runs with one
+//! node, then with three on an in-memory network. Counting this process's processor time keeps the results stable on a
+//! busy machine.
 //!
 //! `cargo bench -p process-hub [-- CHILDREN]`
 
@@ -22,7 +23,7 @@ static HELD: AtomicUsize = AtomicUsize::new(0);
 
 struct Counting;
 
-// SAFETY: every call is handed on unchanged; only sizes are counted beside it.
+// SAFETY: every call is forwarded unchanged to the system allocator; this wrapper only counts sizes.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         HELD.fetch_add(layout.size(), Ordering::Relaxed);
@@ -89,7 +90,7 @@ async fn nodes(size: usize) -> (Vec<NodeHandle>, Vec<Hub>) {
 async fn measure(size: usize, count: usize) {
     println!("-- {size} node(s), {count} children");
     let (nodes, hubs) = nodes(size).await;
-    // A node that is told to look for others waits a little for them before it begins.
+    // Warm-up: a node with addresses to join waits briefly for other nodes before it starts children.
     hubs[0].start_children(specs(count..count + 1)).await.unwrap();
     hubs[0].stop_child(id(&format!("c{count}"))).await.unwrap().unwrap();
     let before = HELD.load(Ordering::Relaxed);
@@ -167,7 +168,7 @@ async fn calls(hub: &Hub, count: usize) {
 }
 
 fn main() {
-    // Run as a test, it only shows that it still works.
+    // When run as a test, use few children: the run only checks that the benchmark still works.
     let usual = if std::env::args().any(|arg| arg == "--bench") { 100_000 } else { 1_000 };
     let count = std::env::args().filter_map(|arg| arg.parse().ok()).next().unwrap_or(usual);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();

@@ -1,4 +1,4 @@
-//! Deferred replies and spawned tasks, behind messages with their own reply types.
+//! Deferred replies and spawned tasks, driven by messages with their own reply types.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::support::{Network, cluster_of, config, id, node, until};
 
 struct Worker(Vec<u64>);
 
-/// Works for so many milliseconds, notes them, and replies with them.
+/// Asks the worker to work for this many milliseconds, then record the number and reply with it.
 #[derive(Serialize, Deserialize)]
 struct Work(u64);
 #[derive(Serialize, Deserialize)]
@@ -99,14 +99,14 @@ impl Child for Worker {
     }
 }
 
-/// A worker as its own node and another one see it, and the hub of the other.
+/// Returns handles of one worker from its own node and from a second node, and the second node's hub.
 async fn local_and_remote() -> (ChildRef<Worker>, ChildRef<Worker>, Hub) {
     let config = HubConfig { migration: Migration::hot_swap().with_handover(), ..config() };
     let mut nodes = cluster_of::<Worker>(&Network::default(), 2, config).await;
     let host = nodes[0].1.get_or_start::<Worker>("w", ()).await.unwrap().pid().unwrap().node;
     nodes.sort_by_key(|(node, _)| node.member().node != host);
     let remote = nodes[1].1.get_or_start("w", ()).await.unwrap();
-    // From the second message on, local ones go the direct way.
+    // The first message opens the route, so later local messages are sent directly.
     remote.ask(Read).await.unwrap();
     (nodes[0].1.child_ref("w").unwrap(), remote, nodes[1].1.clone())
 }

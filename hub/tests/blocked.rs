@@ -1,4 +1,4 @@
-//! A child that blocks its thread beyond its time to stop.
+//! A child that blocks its thread beyond its stop timeout.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Barrier};
@@ -10,7 +10,8 @@ use process_hub::{OnBlocked, Runtime};
 
 use crate::support::{Network, TestRuntime, config, id, log, options, until};
 
-/// Runs the next task on a thread of its own when it is told to, so that the task can block while the node's time is virtual.
+/// A runtime that runs the next task on a separate thread when its flag is set, so that the task can block while the
+/// node's time is virtual.
 #[derive(Clone)]
 struct OneThreadMore(TestRuntime, Arc<AtomicBool>);
 

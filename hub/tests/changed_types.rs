@@ -15,7 +15,7 @@ use crate::support::{Network, config, id, node, until};
 const SOON: Duration = Duration::from_secs(20);
 const HOT: Migration = Migration::hot_swap();
 
-/// The first release. Each release is its own arguments, reply and state.
+/// The first release. In each release, one type serves as the child, its arguments, its reply and its state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct First {
     total: u32,
@@ -159,7 +159,7 @@ async fn all_count_to(hub: &Hub, total: u32) {
     }
 }
 
-/// With labels a child's home is often not its owner, and has to be told.
+/// With labels a child's home is often not its owner, so the owner must inform the home that it cannot read the spec.
 #[tokio::test(start_paused = true)]
 async fn an_owner_that_cannot_read_the_arguments_leaves_the_child_where_it_runs_and_says_why() {
     let cold = Migration::cold_swap();

@@ -36,7 +36,7 @@ async fn three_nodes_share_the_children_and_each_can_call_all() {
     }
 }
 
-/// By child and by instance, from the node that runs it and from those that do not.
+/// Casts by child id and by pid, both from the child's node and from the other nodes.
 #[tokio::test(start_paused = true)]
 async fn each_node_can_cast_to_all() {
     let network = Network::default();
@@ -49,7 +49,7 @@ async fn each_node_can_cast_to_all() {
         for (_, hub) in &nodes {
             hub.child(&at).typed::<Counter>().cast(Ask::Add(1)).await.unwrap();
             hub.child(&at).typed::<Counter>().with_pid(pid.clone()).cast(Ask::Add(10)).await.unwrap();
-            // What is called after it on the same way is handled after it.
+            // A later call on the same route is handled after the casts.
             hub.child(&at).typed::<Counter>().call(Ask::Get).await.unwrap();
         }
         assert_eq!(
@@ -145,7 +145,7 @@ async fn a_wrong_cookie_or_cluster_gets_no_link() {
     assert_eq!(nodes[0].0.members().len(), 2);
 }
 
-/// As inside TLS: a certificate for another name, and somebody between the two with a channel to each.
+/// Simulates two TLS cases: a certificate for another name, and an intermediary with a separate channel to each node.
 #[tokio::test(start_paused = true)]
 async fn whoever_is_not_at_the_other_end_of_a_channel_gets_no_link() {
     let network = Network::default();
@@ -189,7 +189,7 @@ async fn garbage_and_silence_are_cut_and_harm_nobody() {
     assert!(nodes[0].1.members().len() == 2);
 }
 
-/// Found by reading: whoever looked at the members held up the node for as long as it did.
+/// Regression: a caller that held the list of members blocked the node.
 #[tokio::test(start_paused = true)]
 async fn who_watches_the_members_holds_up_nobody() {
     let network = Network::default();

@@ -1,5 +1,4 @@
-//! Strategies of one's own that panic, in a cluster: no node goes down with them, and what they are asked about is as if
-//! they knew no answer.
+//! Custom strategies that panic in a cluster: no node ends, and each strategy's fallback is used.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +11,7 @@ use process_hub::core::strategy::{Candidate, Distribute, Replicate, Tolerate};
 
 use crate::support::{Ask, Counter, Network, cluster_with, config, hub_with, id, node, until};
 
-/// Has no idea of what is called `x` something, of more than two members, and of losses.
+/// Panics for children whose id starts with `x`, for more than two members, and when a member is lost.
 struct Broken;
 
 impl Distribute for Broken {

@@ -1,4 +1,4 @@
-//! Defects of the original, set up as they happen there: `docs/conformance.md` names them by their numbers.
+//! Scenarios that trigger defects in the original ProcessHub. `docs/conformance.md` lists the defects by number.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ fn all(hub: &Hub) -> usize {
     hub.children().running().len()
 }
 
-/// Defect 2: the only host of a child is lost, and its new owner before it has told anybody that it runs it.
+/// Defect 2: a child's only host is lost, and then its new owner is lost before it has announced the new instance.
 #[tokio::test(start_paused = true)]
 async fn a_child_outlives_its_host_and_the_owner_that_was_starting_it() {
     let network = Network::default();
@@ -36,7 +36,7 @@ async fn a_child_outlives_its_host_and_the_owner_that_was_starting_it() {
     assert!(lost.len() > 5, "{}", lost.len());
     nodes[3].0.shutdown().await;
     until("its loss is known", || nodes[..3].iter().all(|(_, hub)| hub.members().len() == 3)).await;
-    // Some of them are n3's now, which is starting them: nobody was told of a copy.
+    // n3 now owns some of the lost children and is still starting them, so no other node knows of an instance.
     let third = NodeId::new("n3").unwrap();
     let mut between = 0;
     for child in &lost {
@@ -53,7 +53,7 @@ async fn a_child_outlives_its_host_and_the_owner_that_was_starting_it() {
     assert_eq!(left.iter().map(|(_, hub)| hub.children().local().running().len()).sum::<usize>(), 60);
 }
 
-/// Defect 8: what a node has told of itself before it started a child arrives after the start.
+/// Defect 8: sync data that a node sent before it started a child arrives after that start.
 #[tokio::test(start_paused = true)]
 async fn a_comparison_of_before_a_start_takes_nothing_away_that_came_after() {
     let network = Network::slow(Duration::from_millis(30));
@@ -61,7 +61,7 @@ async fn a_comparison_of_before_a_start_takes_nothing_away_that_came_after() {
     let nodes = cluster_with(&network, 3, HubConfig { synchronization, ..config() }).await;
     let mut events: Vec<_> = nodes.iter().map(|(_, hub)| hub.events()).collect();
     let mut most = [0; 3];
-    // So many at a time that any range that is compared has one that the other side has yet to hear of.
+    // Start enough children at a time that every compared range has one that the other side has not received yet.
     for batch in 0..40 {
         let children = (0..25).map(|n| ChildSpec::of::<Counter>(format!("c{batch}-{n}"), n).unwrap());
         nodes[batch % 3].1.start_children(children).initiate().await.unwrap();
@@ -76,7 +76,7 @@ async fn a_comparison_of_before_a_start_takes_nothing_away_that_came_after() {
     }
     until("all see all", || nodes.iter().all(|(_, hub)| all(hub) == 1_000)).await;
     events.iter_mut().for_each(nothing_is_lost);
-    // Had one of them been removed anywhere, it would be lost with its host.
+    // A child that had been removed from any registry would now be lost with its host.
     nodes[2].0.shutdown().await;
     let on_third = |hub: &Hub| hub.children().running().iter().any(|(_, pids)| pids[0].node.as_str() == "n3");
     until("the others run all", || nodes[..2].iter().all(|(_, hub)| all(hub) == 1_000 && !on_third(hub))).await;

@@ -1,4 +1,4 @@
-//! A busy child puts its move off, up to a limit.
+//! A busy child defers its move, up to a limit.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -16,17 +16,17 @@ const LIMIT: Duration = Duration::from_secs(30);
 const LONG: Duration = Duration::from_secs(600);
 
 thread_local! {
-    /// Jobs that have ended with their instance.
+    /// The number of jobs that were cut short because their instance stopped.
     static CUT: Cell<u32> = const { Cell::new(0) };
 }
 
-/// Has so many jobs.
+/// A child that counts its running jobs.
 struct Worker(u32);
 
 impl Child for Worker {
     const KIND: &'static str = "worker";
     type Args = ();
-    /// A job that takes so long.
+    /// Starts a job of this duration.
     type Message = Duration;
     type Reply = u32;
 
@@ -54,7 +54,7 @@ fn waiting_migrations() -> [Migration; 3] {
     [Migration::cold_swap(), Migration::cold_swap().with_handover(), Migration::hot_swap().with_handover()]
 }
 
-/// Two nodes, the child's first, and the child with a job.
+/// Returns two nodes, the child's host first, and the child, which is busy with a job that lasts `takes`.
 async fn busy(migration: Migration, takes: Duration) -> (Vec<(NodeHandle, Hub)>, ChildRef<Worker>) {
     let network = Network::slow(Duration::from_millis(2));
     let mut nodes = cluster_of::<Worker>(&network, 2, HubConfig { migration, ..config() }).await;

@@ -13,9 +13,9 @@ struct Probe(u32);
 
 #[derive(Serialize, Deserialize)]
 enum Do {
-    /// Replies 1 if the flag has survived, which it does only unencoded.
+    /// Replies 1 if the flag is still set. Encoding skips the flag, so 1 means that the message was sent directly.
     Flag(#[serde(skip)] bool),
-    /// Counts if this is its count, so that a message out of order stops it.
+    /// Increments the count only if it equals this number, so a message out of order stops the counting.
     Count(u32),
     Sleep(u64),
     Panic,
@@ -58,7 +58,7 @@ async fn routed() -> (NodeHandle, Hub, ChildRef<Probe>) {
 async fn casts_and_calls_arrive_in_order_without_the_driver() {
     let (node, _, child) = routed().await;
     let before = node.stats().inputs;
-    // More than the mailbox holds, without a pause.
+    // Send more casts than the mailbox holds, without a pause.
     for count in 0..5_000 {
         child.cast(Do::Count(count)).await.unwrap();
     }

@@ -1,4 +1,4 @@
-//! What ends when a child's own code panics or a node is shut down, and what is no failure.
+//! How instances, event streams and nodes end after a panic or a shutdown, and which closed links count as failures.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -83,11 +83,11 @@ async fn events_end_with_the_node_also_for_who_holds_the_hub() {
     let mut events = hub.events();
     let end = tokio::spawn(async move { while events.next().await.is_some() {} });
     node.shutdown().await;
-    tokio::time::timeout(Duration::from_secs(60), end).await.expect("they go on for ever").unwrap();
+    tokio::time::timeout(Duration::from_secs(60), end).await.expect("the event stream never ended").unwrap();
     drop(hub);
 }
 
-/// Found by reading.
+/// Regression: the event stream stayed open after the node left the hub, as long as a handle of the hub existed.
 #[tokio::test(start_paused = true)]
 async fn events_end_with_the_hub_also_for_who_holds_it() {
     let node = node(&Network::default(), "n1", &[]).await;
@@ -95,12 +95,12 @@ async fn events_end_with_the_hub_also_for_who_holds_it() {
     let mut events = hub.events();
     let end = tokio::spawn(async move { while events.next().await.is_some() {} });
     hub.leave(Duration::from_secs(1)).await.unwrap();
-    tokio::time::timeout(Duration::from_secs(60), end).await.expect("they go on for ever").unwrap();
+    tokio::time::timeout(Duration::from_secs(60), end).await.expect("the event stream never ended").unwrap();
     drop((hub, node));
 }
 
-/// A hub knows its node and the node its hubs, and a handler may hold either. Found by fuzzing: half a mebibyte was left of each node
-/// whose runtime had ended.
+/// A hub and its node refer to each other, and a handler may hold either. Regression: these cycles leaked half a
+/// mebibyte for each node whose runtime had ended.
 #[test]
 fn nothing_is_left_of_a_node_that_has_ended_or_whose_runtime_has() {
     for shut_down in [true, false] {
@@ -129,7 +129,7 @@ fn nothing_is_left_of_a_node_that_has_ended_or_whose_runtime_has() {
     }
 }
 
-/// A sink whose disk hangs for a while as it is let go; notes whether the children had ended by then.
+/// A sink whose `drop` blocks for a while, like a hanging disk. It records whether the child had ended by then.
 struct Hanging {
     child_ended: Arc<AtomicBool>,
     seen: Arc<Mutex<Option<bool>>>,
@@ -182,10 +182,10 @@ async fn children_end_with_the_node_whatever_the_record_waits_for() {
     hub.start_child(ChildSpec::of::<Noting>("c", ()).unwrap()).await.unwrap().unwrap();
     node.shutdown().await;
     let seen = *seen.lock().unwrap();
-    assert_eq!(seen, Some(true), "the node says that it has ended once its record is let go, and children end first");
+    assert_eq!(seen, Some(true), "children must end before the sink is dropped");
 }
 
-/// A network on which all nodes share one address, as behind a translation of addresses or on one host.
+/// A network on which all nodes share one IP address, as behind NAT or on one host.
 #[derive(Clone, Default)]
 struct OneHost(Network, Duration);
 
@@ -244,7 +244,7 @@ async fn a_link_of_two_that_is_not_kept_is_no_failure_of_its_node() {
     assert_eq!((failed, refused), (0, 0), "after {took:?}");
 }
 
-/// Found by reading: a health check had all nodes wait that came from the same address.
+/// Regression: a health check caused a back-off for all nodes that connected from the same address.
 #[tokio::test(start_paused = true)]
 async fn who_hangs_up_without_a_word_has_nobody_wait_and_who_talks_nonsense_does() {
     log::listen();
@@ -266,7 +266,7 @@ async fn who_hangs_up_without_a_word_has_nobody_wait_and_who_talks_nonsense_does
     assert_eq!(log::about("has to wait").len(), 1);
 }
 
-/// Found by reading: a node whose leaving nobody waited for any more said goodbye, and went on without a cluster.
+/// Regression: if the caller cancelled `leave`, the node left the cluster but kept running.
 #[tokio::test(start_paused = true)]
 async fn a_node_that_leaves_ends_though_nobody_waits_for_it() {
     let node = node(&Network::default(), "n1", &[]).await;

@@ -10,7 +10,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::support::{Ask, Counter, Network, Slow, cluster_of, config, hub_with, id, node};
 
-/// Has each hub get or start each child at the same instant and add 1. Every sum must be answered once, by one instance.
+/// All hubs get or start each child at the same instant and add 1. Each sum must occur once, which shows that all
+/// reached the same instance.
 async fn race(hubs: &[Hub], numbers: std::ops::Range<usize>) {
     let mut callers = JoinSet::new();
     for (number, hub) in numbers.flat_map(|number| hubs.iter().map(move |hub| (number, hub.clone()))) {

@@ -15,7 +15,7 @@ use crate::support::{Network, config, id, node, until};
 
 const SOON: Duration = Duration::from_secs(20);
 
-/// Remembers every number that it was told, in order.
+/// Records every number that it receives, in order.
 struct Ledger {
     told: Vec<u64>,
     mood: Mood,
@@ -24,9 +24,9 @@ struct Ledger {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 enum Mood {
     Willing,
-    /// Hands nothing over.
+    /// Fails `prepare_handover`.
     Stubborn,
-    /// Takes nothing over.
+    /// Fails `accept_handover`.
     Proud,
 }
 
@@ -49,7 +49,7 @@ impl Child for Ledger {
     async fn handle(&mut self, message: Tell, ctx: &mut Context<Self>) -> Vec<u64> {
         match message {
             Tell::Note(n) => {
-                // Long enough that others wait behind it.
+                // Take long enough that other messages queue behind this one.
                 ctx.sleep(Duration::from_millis(1)).await;
                 self.told.push(n);
                 Vec::new()
@@ -102,7 +102,7 @@ async fn read(hub: &Hub, child: &ChildId) -> Vec<u64> {
     hub.child(child).typed::<Ledger>().call(Tell::Read).await.unwrap()
 }
 
-/// What callers have sent, and what of it was acknowledged.
+/// The numbers that callers have sent, and those that were acknowledged.
 #[derive(Default)]
 struct Book {
     sent: BTreeMap<ChildId, BTreeSet<u64>>,
@@ -111,10 +111,10 @@ struct Book {
     over: bool,
 }
 
-/// So many call each child at a time: something waits in nearly every mailbox whenever its child moves.
+/// Concurrent callers per child: enough that nearly every mailbox has queued messages when its child moves.
 const CALLERS: usize = 4;
 
-/// Tells one child number after number until the book is closed.
+/// Sends numbers to one child until `Book::over` is set.
 async fn keep_telling(hub: Hub, child: ChildId, first: u64, book: Arc<Mutex<Book>>) {
     for number in (first..).step_by(CALLERS) {
         let child = child.clone();
@@ -146,7 +146,7 @@ async fn nothing_is_lost_or_done_twice(migration: Migration) {
     };
     let callers: Vec<_> = (0..24 * CALLERS).map(tell).collect();
 
-    // One joins, one is emptied and filled again, one leaves, one child is sent about.
+    // A node joins, a node is drained and undrained, a node leaves, and a child is migrated.
     let fourth = open(&node(&network, "n4", &["n1"]).await, &migration).await;
     until("the fourth has its share", || here(&fourth) > 2).await;
     assert_eq!(second.operator().drain(SOON).await, Ok(0));
@@ -161,13 +161,13 @@ async fn nothing_is_lost_or_done_twice(migration: Migration) {
         caller.await.unwrap();
     }
     let book = std::mem::take(&mut *book.lock().unwrap());
-    assert_eq!(book.refused, Vec::<String>::new(), "planned moves refuse nobody");
+    assert_eq!(book.refused, Vec::<String>::new(), "planned moves refuse no call");
     for (child, sent) in &book.sent {
         let told = read(&first, child).await;
         let once: BTreeSet<u64> = told.iter().copied().collect();
-        assert_eq!(once.len(), told.len(), "{child} was told twice: {told:?}");
+        assert_eq!(once.len(), told.len(), "{child} handled a number twice: {told:?}");
         assert!(book.acknowledged[child].is_subset(&once), "{child} has forgotten something");
-        assert!(once.is_subset(sent), "{child} was told what nobody sent");
+        assert!(once.is_subset(sent), "{child} has a number that was never sent");
     }
     let acknowledged: usize = book.acknowledged.values().map(BTreeSet::len).sum();
     assert!(acknowledged > 200, "{acknowledged}");

@@ -1,4 +1,4 @@
-//! Handlers of hook events: registered from the start and later, in order, cancelled, and failing on their own account.
+//! Hook handlers: registration before and after the hub starts, order, cancellation, and isolation of their failures.
 
 #[path = "../../fuzz/bodies/hooks.rs"]
 mod any_order;
@@ -16,7 +16,7 @@ use proptest::test_runner::RngSeed;
 
 use crate::support::{self, Ask, Counter, Network, cluster, id, node, until};
 
-/// What handlers write down, in the order in which they do.
+/// A log that handlers append to, in the order in which they run.
 #[derive(Clone, Default)]
 struct Notes(Arc<Mutex<Vec<String>>>);
 
@@ -29,7 +29,7 @@ impl Notes {
         self.0.lock().unwrap().clone()
     }
 
-    /// A handler that writes its id and the event's key down.
+    /// A handler that logs its id and the event's key.
     fn handler(&self, id: &str) -> HookHandler {
         let (notes, name) = (self.clone(), id.to_owned());
         HookHandler::new(id, move |_, event: HookEvent| {
@@ -141,7 +141,7 @@ async fn handlers_of_the_builder_miss_nothing() {
         .await
         .unwrap();
     until("the static child runs", || hub.child(&id("s")).pid().is_some()).await;
-    until("all were told", || notes.all().len() == 3).await;
+    until("all handlers have run", || notes.all().len() == 3).await;
     assert_eq!(notes.all(), ["pre_node_join", "child_data_alter", "child_registered"].map(|key| format!("a {key}")));
 }
 
@@ -156,7 +156,7 @@ async fn failing_and_slow_handlers_are_reported_and_hold_nothing_up() {
     let kind = HookKind::ChildRegistered;
     hub.hooks().register(kind, [panics, panics_at_once, hangs, notes.handler("last")]).await.unwrap();
     hub.start_child(counter("c")).await.unwrap().unwrap();
-    // The hub serves while they are at it.
+    // The hub keeps serving while the handlers run.
     hub.child(&id("c")).typed::<Counter>().call(Ask::Add(1)).await.unwrap();
     assert_eq!(notes.all(), [""; 0]);
     until("the last one has run", || notes.all().len() == 1).await;
@@ -190,7 +190,7 @@ async fn alter_handlers_pass_the_recipe_on_and_leave_what_is_declared() {
     assert_eq!(seen.all(), [r#"Some(Text("xy"))"#]);
     let declared = hub.child(&id("c")).lookup().unwrap().spec.unwrap();
     assert_eq!((declared.metadata.tag(), declared.metadata.get("by")), (Some("t"), None));
-    // A handler that hangs costs its time, and the start goes on without it.
+    // A hanging handler delays the start until its timeout; then the start continues without it.
     let hangs = HookHandler::alter("hangs", |_, _| std::future::pending()).timeout(Duration::from_secs(2));
     hub.hooks().register(kind, [hangs]).await.unwrap();
     hub.start_child(counter("d")).await.unwrap().unwrap();
@@ -210,7 +210,7 @@ async fn a_restart_is_told_on_every_node() {
     let pid = hub.start_child(counter("c")).await.unwrap().unwrap();
     hub.child(&id("c")).typed::<Counter>().call(Ask::Panic).await.unwrap_err();
     until("it is back", || hub.child(&id("c")).pid().is_some_and(|new| new != pid)).await;
-    until("all were told", || told.iter().all(|notes| notes.all() == ["h child_pid_updated"])).await;
+    until("all handlers have run", || told.iter().all(|notes| notes.all() == ["h child_pid_updated"])).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -224,7 +224,7 @@ async fn the_end_is_told_once() {
         } else {
             node.shutdown().await;
         }
-        until("it was told", || !notes.all().is_empty()).await;
+        until("the handler has run", || !notes.all().is_empty()).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(notes.all(), ["h coordinator_shutdown"]);
         let closed = hub.hooks().register(HookKind::PreNodeJoin, []).await;
@@ -246,7 +246,7 @@ proptest! {
     }
 }
 
-/// Found by reading: what a handler dropped as it was cancelled, or refused, ended the node's driver by its panic.
+/// Regression: a panic while dropping a cancelled or refused handler ended the node's driver.
 #[tokio::test(start_paused = true)]
 async fn what_a_handler_drops_is_its_own_affair() {
     struct Touchy;

@@ -1,4 +1,4 @@
-//! The tests of the hub from outside, as one program: each file by itself would be compiled and linked with all of the hub again.
+//! The hub's integration tests, as one program: separate programs would each compile and link the whole hub again.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 

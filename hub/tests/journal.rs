@@ -1,4 +1,4 @@
-//! What an operator reads in the log, and what `explain` says, of children that fail and that move.
+//! The log lines and `explain` output that an operator sees for children that fail or move.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ async fn run(hub: &Hub, count: usize) {
     assert!(hub.start_children(children).await.unwrap().errors.is_empty());
 }
 
-/// Counts to ten, and comes up only while it is told that it may.
+/// A child that starts only while `MAY` is set, and panics on every message.
 mod moody {
     use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -45,7 +45,8 @@ mod moody {
     }
 }
 
-/// It came up once, so that it stays declared; from then on it does not. The log says so ever more rarely, and once that it runs again.
+/// The child starts once, so it stays declared, and then fails every restart. The failures are logged at growing
+/// intervals, and the recovery once.
 #[tokio::test(start_paused = true)]
 async fn a_child_that_cannot_be_started_again_is_logged_with_its_reason_and_so_is_its_recovery() {
     use std::sync::atomic::Ordering::Relaxed;
@@ -83,7 +84,7 @@ async fn a_child_that_cannot_be_started_again_is_logged_with_its_reason_and_so_i
     assert_eq!(why.obstacles, [], "it is forgotten");
 }
 
-/// Who awaits a start is told what came of it. Who does not would never learn of it.
+/// An awaited start returns its failures. Without a waiting caller, only the log reports them.
 #[tokio::test(start_paused = true)]
 async fn a_start_that_nobody_waits_for_does_not_fail_in_silence() {
     log::listen();
@@ -111,7 +112,7 @@ async fn a_child_that_comes_up_and_fails_again_and_again_does_not_fill_the_log()
     assert_eq!(log::about("the child runs again").len(), 1);
 }
 
-/// One line on each node says how many came from whom, or went to whom.
+/// Each node logs one line with how many children came from, or went to, which nodes.
 #[tokio::test(start_paused = true)]
 async fn nodes_log_how_many_children_come_and_go() {
     log::listen();
@@ -138,7 +139,7 @@ async fn nodes_log_how_many_children_come_and_go() {
     assert_eq!(there.iter().map(|line| number(line, "went")).sum::<usize>(), share, "{there:#?}");
     assert!(there.iter().all(|line| line.contains("came=0") && line.contains(" n3\"")), "{there:#?}");
 
-    // It is lost, and the others say so, and what they took over.
+    // n3 is lost. The other nodes log the loss and how many children they took over.
     let before = [0, 1].map(|at| nodes[at].1.children().local().running().len());
     joined.shutdown().await;
     until("all run", || nodes[0].1.children().running().len() == 60).await;
@@ -151,7 +152,7 @@ async fn nodes_log_how_many_children_come_and_go() {
     }
     assert_eq!(lines.iter().filter(|line| line.contains("has lost a node") && line.contains("node=n3")).count(), 2);
 
-    // One that leaves says what it has given away before it ends.
+    // A leaving node logs how many children it has handed off before it ends.
     let (leaver, hub) = nodes.remove(1);
     let share = hub.children().local().running().len();
     assert_eq!(leaver.leave(Duration::from_secs(10)).await.unwrap(), 0);
@@ -160,7 +161,7 @@ async fn nodes_log_how_many_children_come_and_go() {
     assert!(lines.iter().any(|line| line.contains(&gone)), "{gone} is not in {lines:#?}");
 }
 
-/// With how many children end, and that they may run again.
+/// The log reports the lock with the number of children that it stops, and later the unlock.
 #[tokio::test(start_paused = true)]
 async fn a_hub_that_loses_its_quorum_and_finds_it_again_says_so() {
     log::listen();

@@ -1,4 +1,4 @@
-//! What ends with a node that leaves: nothing that others take over, and the rest not without a word.
+//! Leaving nodes: other nodes take over their children, and children that no node can take are reported.
 
 use std::sync::Arc;
 use std::time::Duration;

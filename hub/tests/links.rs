@@ -1,4 +1,4 @@
-//! Links in trouble: what cannot be read, and peers that take nothing for a while.
+//! Failing links: undecodable frames, and peers that stop reading for a while.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use process_hub::{CallError, Child, ChildError, Context, Hub, NodeHandle, NodeOp
 
 use crate::support::{Counter, Network, TestRuntime, config, options, until};
 
-/// Two nodes, of which each lets no more than `outbound` bytes wait for the other, and gives up writing after `patience`.
+/// Two nodes that each queue at most `outbound` bytes for the other, and have the given write timeout.
 async fn pair(network: &Network, outbound: usize, patience: Duration) -> [(NodeHandle, Hub); 2] {
     let mut nodes = Vec::new();
     for name in ["n1", "n2"] {
@@ -23,7 +23,7 @@ async fn pair(network: &Network, outbound: usize, patience: Duration) -> [(NodeH
     nodes.try_into().unwrap()
 }
 
-/// Children that are ten kibibytes each to tell of.
+/// Specs with 10 KiB of metadata each.
 fn large(batch: usize, count: usize) -> Vec<ChildSpec> {
     let pad = "x".repeat(10 << 10);
     let large = |n| {
@@ -55,7 +55,7 @@ async fn limits_that_nobody_could_work_with_are_refused() {
     }
 }
 
-/// Measures what it is told.
+/// Replies with the length of each message.
 #[derive(Debug)]
 struct Meter;
 
@@ -74,8 +74,8 @@ impl Child for Meter {
     }
 }
 
-/// What goes beyond the mark is dropped and counted, and who waits for it is told; the link stays, and works once the peer
-/// takes something again. What is declared meanwhile holds itself back, and is told then.
+/// Messages beyond the queue's limit are dropped and counted, and their callers get an error. The link stays up, and
+/// works once the peer reads again. Children declared meanwhile are held back and sent then.
 #[tokio::test(start_paused = true)]
 async fn what_waits_for_a_slow_peer_is_bounded() {
     let network = Network::slow(Duration::from_millis(1));
@@ -103,18 +103,18 @@ async fn what_waits_for_a_slow_peer_is_bounded() {
         match call.await.unwrap() {
             Ok(len) => answered += usize::from(len == 400 << 10),
             Err(CallError::Refused(request::CallError::Overloaded(_))) => refused += 1,
-            // It was on its way when the first was dropped.
+            // This call was already in flight when the first message was dropped.
             Err(error) => assert_eq!(error, CallError::Refused(request::CallError::Timeout(there.clone()))),
         }
     }
-    assert!(refused > 0, "who comes when it is known need not wait");
+    assert!(refused > 0, "calls after the overflow are refused at once");
     assert!((8..=12).contains(&answered), "those that fitted were answered, and no others: {answered}");
     agree(&nodes, 120).await;
     assert_eq!(nodes[0].1.child(&there).typed::<Meter>().call("x".into()).await, Ok(1));
     assert_eq!(nodes.each_ref().map(|(node, _)| node.stats().links_up), links, "no link was lost");
 }
 
-/// A peer that takes nothing for longer than that is not waited for: the link is made anew when it can be.
+/// A peer that reads nothing for longer than the write timeout loses its link. The nodes reconnect when they can.
 #[tokio::test(start_paused = true)]
 async fn a_peer_that_takes_nothing_loses_its_link_and_is_linked_again() {
     let network = Network::slow(Duration::from_millis(1));
@@ -128,7 +128,8 @@ async fn a_peer_that_takes_nothing_loses_its_link_and_is_linked_again() {
     assert!(nodes[0].0.stats().links_up > links);
 }
 
-/// Bytes on an authenticated link that are no frame, and a frame that is no message: each closes it, once, and it is made anew.
+/// Injects an undecodable frame and an oversized length into an authenticated link. Each closes the link once, and the
+/// nodes reconnect.
 #[tokio::test(start_paused = true)]
 async fn what_cannot_be_read_on_a_link_closes_it_and_nothing_is_lost() {
     let network = Network::slow(Duration::from_millis(1));

@@ -1,4 +1,4 @@
-//! Names that stand for several nodes, and nodes of one name.
+//! Host names that resolve to several nodes, and processes that share a node name.
 
 use std::collections::HashMap;
 use std::future::{Future, pending};
@@ -14,17 +14,17 @@ use process_hub::{ConnectError, Connection, NodeFailure, NodeHandle, SpecExt, Tr
 
 use crate::support::{Counter, Network, TestRuntime, config, log, options, until};
 
-/// A network with names for its addresses, which may change.
+/// A network with a name service, whose records may change.
 #[derive(Clone, Default)]
 struct Named {
     network: Network,
-    /// `None` is a name server that never answers.
+    /// The addresses of each name. `None` simulates a name server that never answers.
     names: Arc<Mutex<HashMap<Addr, Option<Vec<Addr>>>>>,
-    /// Look-ups of names, and connections.
+    /// The number of name lookups and of connection attempts.
     counts: Arc<[AtomicUsize; 2]>,
 }
 
-/// What listens there takes every connection, and says nothing.
+/// An address at which connection attempts hang forever.
 const SILENT: &str = "silent";
 
 impl Named {
@@ -33,12 +33,12 @@ impl Named {
         self.names.lock().unwrap().insert(Addr::new(name), Some(addrs));
     }
 
-    /// The look-ups and the connections since this was last asked.
+    /// The number of lookups and of connection attempts since the last call.
     fn counted(&self) -> [usize; 2] {
         self.counts.each_ref().map(|count| count.swap(0, Ordering::Relaxed))
     }
 
-    /// Looks nowhere but behind `join`.
+    /// Starts a node whose only address to join is `join`.
     async fn node(&self, name: &str, join: &str) -> NodeHandle {
         process_hub::start(options(name, &[join]), TestRuntime::current(), self.clone()).await.unwrap()
     }
@@ -83,7 +83,7 @@ fn sees(node: &NodeHandle, count: usize) -> bool {
     node.members().iter().filter(|info| info.state == MemberState::Up).count() == count
 }
 
-/// Each finds itself first behind the name.
+/// The name also resolves to each node's own address.
 #[tokio::test(start_paused = true)]
 async fn nodes_that_are_given_one_name_form_one_cluster() {
     for count in [2, 3, 5, 40] {
@@ -110,7 +110,7 @@ async fn nodes_that_are_given_one_name_form_one_cluster() {
     }
 }
 
-/// Two clusters that each know of themselves alone grow together once the name stands for both.
+/// Two separate clusters merge once a name resolves to nodes of both.
 #[tokio::test(start_paused = true)]
 async fn records_that_come_late_are_found() {
     log::listen();
@@ -118,7 +118,7 @@ async fn records_that_come_late_are_found() {
     network.name("all", &[]);
     let mut nodes = vec![network.node("a", "all").await];
     tokio::time::sleep(Duration::from_secs(60)).await;
-    // It is looked up every few seconds, and said ever more rarely.
+    // The name is looked up every few seconds, but the failure is logged at growing intervals.
     assert_eq!(log::about("no such name").len(), 3);
     network.name("all", &["a"]);
     tokio::time::sleep(Duration::from_secs(60)).await;
@@ -150,7 +150,7 @@ async fn an_address_that_is_silent_refuses_or_belongs_to_strangers_keeps_no_othe
     assert!(sees(&stranger, 1));
 }
 
-/// A look-up cannot always be cancelled, and takes a thread of the process until it ends.
+/// A lookup cannot always be cancelled, and occupies a thread of the process until it ends.
 #[tokio::test(start_paused = true)]
 async fn a_name_server_that_does_not_answer_is_asked_once_at_a_time() {
     log::listen();
@@ -162,31 +162,31 @@ async fn a_name_server_that_does_not_answer_is_asked_once_at_a_time() {
     assert!(node.is_alive());
 }
 
-/// A node of this name that listens at `addr`, in the life `boot`.
+/// Starts a node of this name that listens at `addr`, with the incarnation `boot`.
 async fn process(network: &Network, name: &str, addr: &str, boot: u64, join: &[&str]) -> NodeHandle {
     let mut options = options(name, join);
     (options.listen, options.boot) = (Addr::new(addr), Some(Boot(boot)));
     process_hub::start(options, TestRuntime::current(), network.clone()).await.unwrap()
 }
 
-/// Waits until this node has ended since its name is that of the process at `addr`.
+/// Waits until the node has ended because the process at `addr` has its name.
 async fn is_refused(node: &NodeHandle, addr: &str) {
     tokio::time::timeout(Duration::from_secs(20), node.closed()).await.unwrap();
     let failure = node.failure();
     assert!(matches!(&failure, Some(NodeFailure::NameTaken { addr: at, .. }) if at.as_str() == addr), "{failure:?}");
 }
 
-/// Whoever came later ends, whatever its clock says, and the first is not disturbed.
+/// The process that started later ends, even if its boot is higher, and the first process is not disturbed.
 #[tokio::test(start_paused = true)]
 async fn a_second_process_of_a_name_is_refused_by_those_that_know_the_first() {
-    // The second dials a third node; or it looks for nobody, and the third node dials both.
+    // Either the second process dials a third node, or it dials no node and the third node dials both.
     for (third, second) in [(&[][..], &["n1"][..]), (&["x1", "x2"], &[])] {
         for boots in [[1_000, 2_000], [2_000, 1_000]] {
             let network = Network::slow(Duration::from_millis(1));
             let n1 = process(&network, "n1", "n1", 5, third).await;
             let first = process(&network, "x", "x1", boots[0], &["n1"]).await;
             until("the first is known", || sees(&n1, 2) && sees(&first, 2)).await;
-            // Both may have dialled: one of two links stays.
+            // Both nodes may have dialled. Wait until only one of the two links is left.
             tokio::time::sleep(Duration::from_secs(5)).await;
             let links = [&n1, &first].map(|node| node.stats().links_up);
             let later = process(&network, "x", "x2", boots[1], second).await;
@@ -196,7 +196,7 @@ async fn a_second_process_of_a_name_is_refused_by_those_that_know_the_first() {
                 loop {
                     assert!(
                         second.is_empty() || hub.children().local().running().is_empty(),
-                        "it takes itself to be alone"
+                        "the duplicate started children as if it were alone"
                     );
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }
@@ -212,7 +212,7 @@ async fn a_second_process_of_a_name_is_refused_by_those_that_know_the_first() {
     }
 }
 
-/// Both look for each other, or only one does.
+/// Covers each process dialling the other, and both dialling.
 #[tokio::test(start_paused = true)]
 async fn of_two_processes_of_a_name_that_meet_the_younger_ends() {
     for joins in [[&[][..], &["x1"][..]], [&["x2"], &[]], [&["x2"], &["x1"]]] {
@@ -228,7 +228,7 @@ async fn of_two_processes_of_a_name_that_meet_the_younger_ends() {
     }
 }
 
-/// As where all replicas of a service are given one name: neither was first, as far as the others know.
+/// This happens when all replicas of a service get the same name. The other nodes cannot know which was first.
 #[tokio::test(start_paused = true)]
 async fn of_two_processes_of_a_name_that_start_at_once_one_goes_on() {
     for joins in [[&["n1"][..], &["n2"][..]], [&["n1", "x2"], &["x1", "n2"]], [&["x2", "n1"], &["n1"]]] {
@@ -249,7 +249,8 @@ async fn of_two_processes_of_a_name_that_start_at_once_one_goes_on() {
     }
 }
 
-/// The first has just been killed, or has fallen silent: whoever takes its place elsewhere is let in once that is found out.
+/// The first process has just been killed. Its replacement at another address is admitted once the others detect the
+/// loss.
 #[tokio::test(start_paused = true)]
 async fn a_node_can_be_restarted_at_another_address() {
     for boots in [[1_000, 2_000], [2_000, 1_000]] {
@@ -261,7 +262,7 @@ async fn a_node_can_be_restarted_at_another_address() {
         let (_, later) = tokio::join!(first.shutdown(), process(&network, "x", "x2", boots[1], &["n1"]));
         let is_there =
             |node: &NodeHandle| node.members().iter().any(|info| info.addr == "x2" && info.state == MemberState::Up);
-        until("the next life is known", || is_there(&n1) && is_there(&n2) && sees(&later, 3)).await;
+        until("the new incarnation is known", || is_there(&n1) && is_there(&n2) && sees(&later, 3)).await;
         tokio::time::sleep(Duration::from_secs(60)).await;
         assert!(later.is_alive() && sees(&n1, 3));
     }

@@ -1,4 +1,4 @@
-//! A node by itself: start, find, call, fail, stop.
+//! A single node: starting, finding, calling, failing and stopping children.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -152,7 +152,7 @@ async fn after_a_shutdown_everything_says_so() {
     assert!(matches!(hub.start_children(counters(3..4)).await, Err(StartError::Closed(_))));
     assert!(matches!(hub.child(&id("c0")).typed::<Counter>().call(Ask::Get).await, Err(CallError::Closed(_))));
     while events.try_next().is_some() {}
-    // Its address is free again.
+    // The node's address is free again.
     node(&network, "n1", &[]).await;
 }
 
@@ -195,8 +195,7 @@ impl Child for Busy {
     }
 }
 
-/// Found by reading: the node waited, and with it all callers and all other children, until a child had handled all that lay in its
-/// mailbox.
+/// Regression: the node, and with it all callers and other children, waited until a child had emptied its mailbox.
 #[tokio::test(start_paused = true)]
 async fn a_busy_child_does_not_keep_the_node_from_its_work() {
     let node = node(&Network::default(), "n1", &[]).await;

@@ -1,4 +1,4 @@
-//! What a hub does as it opens.
+//! Opening a hub: static children and configuration warnings.
 
 use std::time::Duration;
 

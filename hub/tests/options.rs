@@ -1,4 +1,4 @@
-//! What the options of strategies do, each by itself, through the handles.
+//! The effect of each strategy option, tested through the handles.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ fn replication(factor: Factor, model: Model, signal: Signal) -> HubConfig {
     HubConfig { redundancy: Redundancy::Replication { factor, model, signal }, ..config() }
 }
 
-/// The hook events that are there already.
+/// The hook events that are already queued.
 fn hooks(events: &mut Events) -> Vec<HookEvent> {
     let mut hooks = Vec::new();
     while let Some(event) = events.try_next() {
@@ -100,14 +100,14 @@ async fn a_guided_child_that_is_migrated_waits_for_its_new_node() {
     nodes[2].0.shutdown().await;
     until("its loss is known", || first.members().len() == 2).await;
     tokio::time::sleep(Duration::from_secs(20)).await;
-    assert_eq!(first.child(&child).pid(), None, "it has gone back to nobody");
+    assert_eq!(first.child(&child).pid(), None, "no other node takes the child over");
     let again = hub_with(&node(&network, "n3", &["n1"]).await, first.config().clone()).await;
     until("it is back with its node", || again.child(&child).pid().is_some_and(|pid| pid.node == name("n3"))).await;
 }
 
 // ---- redundancy
 
-/// Remembers the roles that it was told.
+/// Records the roles passed to `role_changed`.
 struct Player(Vec<Role>);
 
 impl Child for Player {
@@ -129,7 +129,7 @@ impl Child for Player {
     }
 }
 
-/// What each of two copies of a child was told, the active one first.
+/// Starts two copies of a child. Returns each copy's role and its `role_changed` calls, the active copy first.
 async fn told(model: Model, signal: Signal) -> Vec<(Role, Vec<Role>)> {
     let network = Network::default();
     let mut nodes = Vec::new();
@@ -153,14 +153,14 @@ async fn told(model: Model, signal: Signal) -> Vec<(Role, Vec<Role>)> {
 #[tokio::test(start_paused = true)]
 async fn copies_are_told_their_role_as_the_signal_says() {
     use Role::{Active, Passive};
-    // All are active as they start.
+    // Under active-active, all copies start as active.
     for (signal, expected) in
         [(Signal::None, vec![]), (Signal::Passive, vec![]), (Signal::Active, vec![Active]), (Signal::All, vec![Active])]
     {
         let each = (Active, expected);
         assert_eq!(told(Model::ActiveActive, signal).await, [each.clone(), each], "{signal:?}");
     }
-    // One is promoted as it comes up, which is told whatever the signal says; the other is passive as it starts.
+    // One copy is promoted after its start, which it is notified of under every signal. The other starts as passive.
     for (signal, first) in [
         (Signal::None, vec![]),
         (Signal::Active, vec![]),
@@ -183,7 +183,7 @@ async fn as_many_copies_run_as_the_factor_says() {
         .await;
 }
 
-/// Defect 22 of the original: it counts every node that is there.
+/// Defect 22 of the original ProcessHub: it counts every connected node, even those without the hub.
 #[tokio::test(start_paused = true)]
 async fn cluster_size_counts_only_nodes_that_take_part_in_the_hub() {
     let network = Network::default();
@@ -192,9 +192,9 @@ async fn cluster_size_counts_only_nodes_that_take_part_in_the_hub() {
     let other = bystander.hub(HubConfig::new(HubId::new("other").unwrap())).start().await.unwrap();
     until("all nodes have met", || bystander.members().len() == 3 && nodes[0].0.members().len() == 3).await;
     let started = nodes[0].1.start_children(counters(10)).await.unwrap();
-    assert_eq!(started.errors(), [], "nobody waits for a copy on a node without the hub");
+    assert_eq!(started.errors(), [], "no copy is expected on a node without the hub");
     assert!(started.started.iter().all(|(_, pids)| pids.len() == 2), "{started:?}");
-    // Once it takes part, it counts.
+    // Once the bystander opens the hub, it counts.
     let third = hub_with(&bystander, nodes[0].1.config().clone()).await;
     let full = |hub: &Hub| hub.children().copies_by_node().values().copied().collect::<Vec<_>>() == [10, 10, 10];
     until("a copy of each runs on each", || full(&third) && full(&nodes[0].1)).await;
@@ -203,7 +203,7 @@ async fn cluster_size_counts_only_nodes_that_take_part_in_the_hub() {
 
 // ---- synchronization
 
-/// How many frames a node sends in ten seconds in which nothing happens.
+/// How many frames a node sends in ten idle seconds.
 async fn chatter(synchronization: Synchronization, size: usize) -> u64 {
     let network = Network::default();
     let nodes = cluster_with(&network, size, HubConfig { synchronization, ..config() }).await;
@@ -234,7 +234,7 @@ async fn gossip_compares_with_so_many_recipients() {
 
 // ---- migration
 
-/// How long its callbacks take. On `n1` it is up at once, and takes what it is given at once.
+/// How many milliseconds each callback of a `Mover` takes. On `n1`, `start` and `accept_handover` take no time.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 struct Takes {
     start: u64,
@@ -280,8 +280,8 @@ impl Child for Mover {
     }
 }
 
-/// A child on `n1` that has counted to 7 is given to `n2`; where it serves ten seconds later, with what count, and why
-/// moves of it were put off or given up, each reason once.
+/// Migrates a child that has counted to 7 from `n1` to `n2`. Returns its node and its count ten seconds later, and the
+/// reasons, without repeats, why its moves were deferred or failed.
 async fn moved(migration: Migration, takes: Takes) -> (String, i64, Vec<String>) {
     let network = Network::default();
     let mut nodes: Vec<(NodeHandle, Hub)> = Vec::new();
@@ -314,7 +314,7 @@ async fn moved(migration: Migration, takes: Takes) -> (String, i64, Vec<String>)
     (at.map_or_else(String::new, |pid| pid.node.as_str().to_owned()), count, reasons)
 }
 
-/// The name of a child that belongs to a node.
+/// Finds a child id that `node` owns.
 async fn owned_by(hub: &Hub, node: &str) -> ChildId {
     let probes: Vec<ChildSpec> =
         (0..40).map(|n| ChildSpec::of::<Mover>(format!("p{n}"), Takes::default()).unwrap()).collect();
@@ -350,7 +350,7 @@ async fn the_state_of_an_ended_copy_is_kept_for_its_ttl() {
     let cold = |state_ttl| Migration::ColdSwap { handover: true, state_ttl, state_query_timeout: 5 * S };
     let takes = Takes { start: 3_000, ..Takes::default() };
     let late = vec!["its state was not taken over in time".to_owned()];
-    assert_eq!(moved(cold(S), takes).await, ("n2".to_owned(), 0, late), "it begins anew");
+    assert_eq!(moved(cold(S), takes).await, ("n2".to_owned(), 0, late), "the child restarts without its state");
     assert_eq!(moved(cold(5 * S), takes).await, ("n2".to_owned(), 7, vec![]));
 }
 
@@ -384,7 +384,7 @@ async fn without_startup_confirm_a_quorum_that_was_never_seen_is_not_missed() {
         tokio::time::sleep(10 * S).await;
         assert_eq!(hub.is_locked(), startup_confirm);
         assert_eq!(hub.start_children(counters(1)).await.is_ok(), !startup_confirm);
-        // Once it was seen, it is missed either way.
+        // Once the hub has had a quorum, losing it locks the hub with either setting.
         let second = node(&network, "n2", &["n1"]).await;
         let theirs = hub_with(&second, config).await;
         until("there is a quorum", || !hub.is_locked() && !theirs.is_locked() && hub.members().len() == 2).await;
@@ -407,7 +407,7 @@ async fn a_size_that_is_not_tracked_admits_nobody_beyond_it() {
         let seen = (theirs.is_locked(), nodes[0].1.members().len());
         assert_eq!(seen, if track_max_size { (false, 4) } else { (true, 3) }, "{track_max_size}");
         assert_eq!(nodes[0].1.start_children(counters(1)).await.unwrap().errors(), [], "the three go on");
-        // Two are no majority of four, and one of three.
+        // Two nodes are a majority of three, but not of four.
         nodes[2].0.shutdown().await;
         fourth.shutdown().await;
         tokio::time::sleep(20 * S).await;

@@ -28,7 +28,8 @@ impl Child for Slow {
     }
 }
 
-/// Calls beyond the mailbox are refused as such, wherever they come from, and not handled; the others are all answered.
+/// Local and remote calls that overflow the mailbox fail with `Overloaded` and are not handled. All others are
+/// answered.
 #[tokio::test(start_paused = true)]
 async fn calls_beyond_the_mailbox_are_refused_as_overload() {
     let network = Network::default();
@@ -56,7 +57,7 @@ async fn calls_beyond_the_mailbox_are_refused_as_overload() {
                 other => panic!("{other:?}"),
             }
         }
-        // Two wait, and one is handled if it was taken before all had come.
+        // Two calls fit in the mailbox. A third fits if the child took the first before all had arrived.
         assert!((2..=3).contains(&answered) && refused == 6 - answered, "{answered} were answered, {refused} refused");
         handled += answered;
     }

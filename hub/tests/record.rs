@@ -1,4 +1,4 @@
-//! The flight recorder: what a node was handed can be done again, to the last effect; and what cannot, says so.
+//! The flight recorder: replaying a node's inputs reproduces all of its effects, and a replay that cannot reports why.
 
 #[path = "../../fuzz/bodies/persist_load.rs"]
 mod persist_load;
@@ -21,7 +21,7 @@ use proptest::prelude::*;
 
 use crate::support::{Ask, Counter, Network, TestRuntime, hub, id, node, options, until};
 
-/// Keeps what it is given, while it takes anything.
+/// A sink that stores its pieces in memory, and rejects them while `full` is set.
 #[derive(Clone, Default)]
 struct Kept {
     pieces: Arc<Mutex<Vec<Piece>>>,
@@ -50,7 +50,7 @@ impl Kept {
     }
 }
 
-/// A file with these pieces, of which the first is the beginning.
+/// Writes a record file from these pieces. The first must be a `Piece::Beginning`.
 fn file(segment: u32, pieces: &[Piece]) -> Vec<u8> {
     let [Piece::Beginning(beginning), rest @ ..] = pieces else { panic!("{:?}", pieces.first()) };
     let head = Head { program: "a test".to_owned(), segment, first: 0, beginning: Beginning::clone(beginning) };
@@ -80,7 +80,7 @@ fn replay(bytes: &[u8]) -> Result<(Replayed, Option<RecordError>), ReplayError> 
     Ok((replay.progress(), None))
 }
 
-/// A cluster of three does this and that, one of them under the recorder.
+/// Runs starts, calls, stops and a leave on three nodes, of which the first is recorded.
 async fn life(kept: &Kept) -> Vec<process_hub::NodeHandle> {
     let network = Network::default();
     let recorded = process_hub::start(kept.options("n1", &[]), TestRuntime::current(), network.clone()).await.unwrap();
@@ -130,9 +130,9 @@ async fn a_sink_without_room_makes_a_gap_and_the_replay_ends_there() {
     until("the node has ended", || !nodes[0].is_alive()).await;
     let (progress, error) = replay(&kept.file()).unwrap();
     assert_eq!(error, None);
-    assert_eq!(progress.steps, before.steps, "what came before the gap is done again");
+    assert_eq!(progress.steps, before.steps, "steps before the gap are replayed");
     assert!(progress.missing > 0 && progress.beyond > 0, "{progress:?}");
-    assert_eq!(progress.steps + progress.missing + progress.beyond, nodes[0].stats().inputs, "nothing is lost unseen");
+    assert_eq!(progress.steps + progress.missing + progress.beyond, nodes[0].stats().inputs, "every input is counted");
 }
 
 #[tokio::test(start_paused = true)]
@@ -148,13 +148,13 @@ async fn what_was_changed_is_found_out() {
     let (progress, error) = replay(&wrong).unwrap();
     let Some(RecordError::Damaged { at: block, what }) = error else { panic!("{error:?}") };
     assert_eq!(what, "its checksum does not match");
-    assert!(block < at && progress.steps < whole.steps, "what stands before it is done again");
+    assert!(block < at && progress.steps < whole.steps, "steps before the damage are replayed");
 
     let torn = &good[..good.len() - 3];
     let (progress, error) = replay(torn).unwrap();
     assert!(matches!(error, Some(RecordError::Torn { .. })) && progress.steps < whole.steps, "{error:?}");
 
-    // A later step with an input that is another one, and a checksum that matches.
+    // Remove some steps and renumber the rest, so that the inputs differ but all checksums match.
     let mut pieces = kept.pieces.lock().unwrap().clone();
     let dropped = pieces.iter().position(|piece| matches!(piece, Piece::Steps { first, .. } if *first > 60)).unwrap();
     let Piece::Steps { count, .. } = pieces.remove(dropped) else { panic!("it was one") };
@@ -218,7 +218,7 @@ async fn a_strategy_of_ones_own_is_a_gap() {
     assert!(progress.beyond > 0, "{progress:?}");
 }
 
-/// The record of a short life of one node, by hand: no driver, no clock, no randomness.
+/// A short record of one node, built by hand without a driver, clock or randomness.
 fn small() -> Vec<u8> {
     let config = NodeConfig::new(NodeId::new("n1").unwrap(), "127.0.0.1:7401");
     let beginning = Beginning { config: config.clone(), boot: Boot(7), seed: 9 };
@@ -237,8 +237,8 @@ fn small() -> Vec<u8> {
     file(0, &[Piece::Beginning(Box::new(beginning)), steps, Piece::Gap { first: 2, count: 5 }])
 }
 
-/// A record of this format is read by every version that claims to. Where the format has to change, its version does,
-/// too, and this file with it: `UPDATE_GOLDEN=1 cargo test -p process-hub --test it record`.
+/// Every release that supports this format version must read the golden file. If the format changes, raise its version
+/// and update the file: `UPDATE_GOLDEN=1 cargo test -p process-hub --test it record`.
 #[test]
 fn the_format_is_what_it_was() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/small-1.4.phrec");

@@ -13,7 +13,7 @@ struct User(Arc<Pool>);
 
 impl Child for User {
     const KIND: &'static str = "user";
-    /// Whether it also asks for a resource that it does not list.
+    /// Whether the child also asks for a resource that `needs` does not list.
     type Args = bool;
     type Message = ();
     type Reply = String;

@@ -1,4 +1,4 @@
-//! What comes of starts and stops, entry by entry, and when: results, their accessors, deadlines, roll-backs, the log.
+//! The results of starts and stops: their entries and accessors, deadlines, rollbacks and logging.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::support::{Counter, Network, Slow, cluster_with, config, id, log, node, until};
 
-/// A node by itself whose hub knows children that take their time.
+/// A single node whose hub has the kinds `Slow` and `Counter`.
 async fn slow_hub() -> (NodeHandle, Hub) {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = node.hub(config()).child::<Slow>().child::<Counter>().start().await.unwrap();
@@ -65,14 +65,14 @@ async fn without_time_each_child_is_an_error_entry() {
 #[tokio::test(start_paused = true)]
 async fn one_deadline_is_for_the_whole_batch() {
     let (_node, hub) = slow_hub().await;
-    // A wait for each answer anew would never be over here.
+    // A timeout that restarted with each answer would never expire here.
     let batch: Vec<_> = (1..=5).map(|n| slow(&format!("c{n}"), n * 500)).collect();
     let begun = Instant::now();
     let started = hub.start_children(batch).timeout(Duration::from_millis(1_200)).await.unwrap();
     assert!((1_200..1_210).contains(&begun.elapsed().as_millis()), "{:?}", begun.elapsed());
     assert_eq!(ids(started.cids()), ["c1", "c2"]);
     assert_eq!(started.errors(), ["c3", "c4", "c5"].map(timed_out));
-    // What timed out stays declared, and comes up.
+    // Children that timed out stay declared, and start later.
     until("all run", || hub.children().running().len() == 5).await;
 
     let begun = Instant::now();
@@ -88,7 +88,7 @@ async fn each_child_that_fails_has_an_entry_of_its_own() {
     let two = hub.start_children([bad("x"), bad("y")]).await.unwrap();
     assert_eq!((two.errors(), two.cids().count()), (&[never("x"), never("y")][..], 0));
 
-    // One id twice in a batch, and one that runs: each is an error beside what started.
+    // A repeated id and an id that already runs each yield an error entry; the rest of the batch starts.
     let again = |name| Failure { id: id(name), node: None, reason: ChildFailure::AlreadyStarted };
     let before = hub.child(&id("a")).pid();
     let batch = [slow("b", 0), slow("b", 0), slow("a", 0)];
@@ -177,7 +177,7 @@ async fn lookups_name_every_copy_and_nothing_of_what_is_unknown() {
     }
 }
 
-/// The original stops what was reported in time, and what comes up later stays.
+/// The original ProcessHub rolls back only the children that started in time, and leaves later ones running.
 #[tokio::test(start_paused = true)]
 async fn late_starters_are_rolled_back_too() {
     let (_node, hub) = slow_hub().await;
@@ -188,7 +188,7 @@ async fn late_starters_are_rolled_back_too() {
     assert!(undone.rollback);
     assert_eq!((ids(undone.cids()), undone.errors()), (vec!["early"], &[timed_out("late"), never("bad")][..]));
     assert_eq!(hub.children().count(), 0, "undeclared at once");
-    // Long after the late one would have come up.
+    // Wait until long after the late child would have started.
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert_eq!((hub.children().count(), hub.children().running().len()), (0, 0));
     let mut registered = Vec::new();
@@ -200,7 +200,7 @@ async fn late_starters_are_rolled_back_too() {
     assert_eq!(registered, [id("early")]);
 }
 
-/// In the original it keeps the hub from starting.
+/// In the original ProcessHub, a failing static child keeps the hub from starting.
 #[tokio::test(start_paused = true)]
 async fn a_static_child_that_fails_is_told_and_the_hub_goes_on() {
     let node = node(&Network::default(), "n1", &[]).await;
@@ -228,7 +228,7 @@ async fn a_child_that_does_not_start_is_logged_unless_that_is_disabled() {
     let expected = format!("WARN message=a child was not started hub={hub_id} id=culprit reason=start_failed: never");
     assert_eq!(log::about("culprit"), [expected]);
     let silent = hub.start_children([bad("culprit")]).disable_logging(true).await.unwrap();
-    assert_eq!(silent.errors(), [never("culprit")], "it is told in the result all the same");
+    assert_eq!(silent.errors(), [never("culprit")], "the result still reports the failure");
     hub.start_children([slow("culprit", 60_000)]).disable_logging(true).timeout(Duration::ZERO).await.unwrap();
     assert_eq!(log::about("culprit"), [""; 0]);
     let explicit = hub.start_children([bad("other")]).disable_logging(false).await.unwrap();

@@ -1,4 +1,4 @@
-//! The hub takes its tasks, time and sockets from its caller: nothing in its sources names a runtime's own.
+//! The hub gets its tasks, time and sockets from its caller, so its sources must not use those of a specific runtime.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! What hubs have declared is kept in a store, and comes back from it.
+//! Hubs save their declared children in a store, and restore them from it.
 
 #[path = "../../fuzz/bodies/saved_load.rs"]
 mod saved_load;
@@ -26,11 +26,11 @@ struct Content {
     whole: BTreeMap<HubId, Vec<SavedPart>>,
     begun: BTreeMap<HubId, Vec<SavedPart>>,
     savings: usize,
-    /// How many parts it has yet to refuse, and how many savings to lose.
+    /// How many more parts the disk will refuse. `loses` is how many more saves it will lose.
     refuses: usize,
     loses: usize,
     lost: BTreeSet<HubId>,
-    /// Whether it is not done with anything.
+    /// Whether the disk reports every save as still pending.
     is_pending: bool,
 }
 
@@ -72,7 +72,7 @@ impl SavedStore for Disk {
 }
 
 impl Disk {
-    /// How many children are kept.
+    /// How many children are saved.
     fn kept(&self) -> usize {
         self.0.lock().unwrap().whole.values().flatten().map(SavedPart::len).sum()
     }
@@ -115,7 +115,7 @@ async fn a_cluster_that_has_ended_as_a_whole_comes_back() {
     assert_eq!(h1.child(&id("c8")).pid(), h2.child(&id("c8")).pid());
 }
 
-/// Each hub is saved and restored by itself, whatever becomes of the other.
+/// Each hub is saved and restored independently, even if a save of the other is lost.
 #[tokio::test(start_paused = true)]
 async fn two_hubs_do_not_meet_on_a_disk() {
     let disk = Disk::default();
@@ -158,7 +158,7 @@ async fn what_has_not_changed_is_not_saved_again_and_what_has_is_once_a_second()
     let savings = disk.savings();
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!((disk.savings(), disk.kept()), (savings, 50), "nothing has changed");
-    // What is last is saved at the end, too.
+    // A change just before the node ends is saved too.
     hub.stop_children([id("c3")]).await.unwrap();
     node.leave(Duration::from_secs(1)).await.unwrap();
     assert_eq!(disk.kept(), 49);
@@ -169,7 +169,7 @@ async fn a_slow_disk_and_a_full_one_lose_nothing_in_the_end() {
     let disk = Disk::default();
     let (_node, hub) = node_on(&Network::default(), "n1", &[], &disk).await;
     (disk.0.lock().unwrap().refuses, disk.0.lock().unwrap().loses) = (20, 2);
-    // More than one part.
+    // Large enough that the save has several parts.
     let large = |n| {
         ChildSpec::of::<Counter>(format!("c{n}"), n)
             .unwrap()
@@ -180,13 +180,13 @@ async fn a_slow_disk_and_a_full_one_lose_nothing_in_the_end() {
     assert!(disk.0.lock().unwrap().whole.values().all(|parts| parts.len() > 1));
 }
 
-/// Found by reading: nobody was told before the node ended.
+/// Regression: a hanging disk was not logged until the node ended.
 #[tokio::test(start_paused = true)]
 async fn a_disk_that_hangs_is_told_of_once_and_so_is_its_coming_back() {
     log::listen();
     let disk = Disk::default();
     let (_node, hub) = node_on(&Network::default(), "n1", &[], &disk).await;
-    // It takes nothing, or it takes what it never writes.
+    // The disk either refuses every part, or accepts parts and never writes them.
     let hangs: [fn(&mut Content, bool); 2] =
         [|disk, hangs| disk.refuses = if hangs { usize::MAX } else { 0 }, |disk, hangs| disk.is_pending = hangs];
     for (n, hang) in hangs.into_iter().enumerate() {
@@ -204,7 +204,7 @@ async fn a_disk_that_hangs_is_told_of_once_and_so_is_its_coming_back() {
     }
 }
 
-/// A node ends although its disk takes nothing.
+/// A node shuts down in time although its disk refuses every write.
 #[tokio::test(start_paused = true)]
 async fn a_disk_that_takes_nothing_does_not_hold_up_the_end() {
     let disk = Disk::default();
@@ -216,7 +216,7 @@ async fn a_disk_that_takes_nothing_does_not_hold_up_the_end() {
     assert!(begun.elapsed() < Duration::from_secs(3), "{:?}", begun.elapsed());
 }
 
-/// What a hub with some children saves, as bytes.
+/// The encoded save of a hub with four children.
 fn part() -> Vec<u8> {
     use process_hub_core::driver::Request;
     use process_hub_core::id::{Boot, Member, NodeId, RequestId};

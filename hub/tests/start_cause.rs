@@ -13,7 +13,7 @@ pub(crate) struct Why;
 impl Child for Why {
     const KIND: &'static str = "why";
     type Args = ();
-    /// Whether it fails after its reply.
+    /// Whether the child fails after its reply.
     type Message = bool;
     type Reply = String;
 

@@ -14,7 +14,7 @@ fn counters(names: &[&str]) -> Vec<ChildSpec> {
     names.iter().map(|name| ChildSpec::of::<Counter>(name, 0).unwrap()).collect()
 }
 
-/// Every node wants the same children: each runs once, and no node minds that they run already.
+/// Every node lists the same static children. Each child runs once, and finding it already running is no error.
 #[tokio::test(start_paused = true)]
 async fn static_children_tolerate_ids_that_run() {
     let network = Network::default();
@@ -35,7 +35,7 @@ async fn static_children_tolerate_ids_that_run() {
     }
 }
 
-/// Found by reading: the hub was open, and nobody started them.
+/// Regression: if the caller cancelled `start`, the hub opened but never started its static children.
 #[tokio::test(start_paused = true)]
 async fn static_children_are_started_though_nobody_waits_for_the_hub() {
     let node = node(&Network::default(), "n1", &[]).await;
@@ -47,7 +47,7 @@ async fn static_children_are_started_though_nobody_waits_for_the_hub() {
     until("it runs", || hub.children().running().len() == 1).await;
 }
 
-/// Found by reading: one of two copies ran, and its caller was told that the child could not be started.
+/// Regression: one of two copies ran, but the caller got an error that the child could not be started.
 #[tokio::test(start_paused = true)]
 async fn a_child_of_which_one_copy_runs_has_started() {
     let network = Network::default();
@@ -61,7 +61,7 @@ async fn a_child_of_which_one_copy_runs_has_started() {
     assert_eq!(pid.node.as_str(), "n1");
 }
 
-/// A hub that waits for its quorum refuses starts: those of its own were refused once and for all.
+/// Regression: a hub without its quorum refuses starts, and its static children were refused and never retried.
 #[tokio::test(start_paused = true)]
 async fn static_children_wait_for_the_quorum() {
     let network = Network::default();

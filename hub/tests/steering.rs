@@ -1,4 +1,4 @@
-//! Operators and callers say where children run, through the handles.
+//! Operators and callers control where children run, through the handles.
 
 use std::time::Duration;
 
@@ -206,7 +206,7 @@ async fn a_hub_is_left_while_its_node_stays() {
     first.start_children(counters(60)).await.unwrap();
     assert!(here(second) > 5);
     assert_eq!(second.leave(SOON).await, Ok(0));
-    // It is gone for the hub, at once and everywhere, and nowhere else.
+    // The node is gone from this hub at once, but stays in the cluster and in its other hub.
     assert!(!second.is_alive() && second.members().is_empty() && all(second) == 0);
     assert_eq!((second.children().count(), second.child(&id("c1")).lookup()), (0, None));
     until("the others know", || [first, &nodes[2].1].iter().all(|hub| hub.members().len() == 2)).await;
@@ -222,7 +222,7 @@ async fn a_hub_is_left_while_its_node_stays() {
     assert_eq!(unknown, Err(request::StartError::UnknownHub(config().id).into()));
     let anew = nodes[1].0.hub(config()).child::<Counter>().start().await.unwrap_err();
     assert!(anew.to_string().contains("restart the node"), "{anew}");
-    // Whoever comes later does not wait for it either.
+    // A node that joins later does not wait for the departed node either.
     let fourth = hub(&node(&network, "n4", &["n1"]).await).await;
     until("the fourth has its share", || here(&fourth) > 5 && all(&fourth) == 60).await;
 }
@@ -236,7 +236,7 @@ async fn what_waits_for_a_hub_that_is_left_is_answered() {
     let waits = ChildSpec::of::<Counter>("waits", 1).unwrap().requires(["gpu"]);
     let pending = hub.start_children([waits]).submit().await.unwrap();
     let left = hub.leave(Duration::from_secs(1)).await;
-    assert_eq!(left, Ok(0), "nobody is there to take them, and they end");
+    assert_eq!(left, Ok(0), "the last node's children are not counted");
     assert_eq!(pending.await.unwrap().errors()[0].reason, request::ChildFailure::Timeout);
 }
 

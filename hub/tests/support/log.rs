@@ -1,4 +1,4 @@
-//! What an operator is told.
+//! Captures log lines for assertions.
 
 use std::cell::RefCell;
 use std::fmt::{Debug, Write};
@@ -8,17 +8,18 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
 
 thread_local! {
-    /// Tests run on threads of their own, each with all of its nodes.
+    /// The captured lines. Each test runs on a separate thread, together with all of its nodes.
     static LINES: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Begins to write down what is logged.
+/// Starts capturing log lines.
 pub fn listen() {
-    // For all threads: a place that another test's thread reaches first would be taken to interest nobody. Another test may have done it.
+    // Global, because `tracing` would disable a call site first reached by a thread without a subscriber. This fails if
+    // another test has already installed it.
     let _ = tracing::subscriber::set_global_default(Log);
 }
 
-/// The lines of this test since the last look that speak of that.
+/// Takes all lines that this test has logged since the last call, and returns those that contain the given text.
 pub fn about(what: &str) -> Vec<String> {
     LINES.take().into_iter().filter(|line| line.contains(what)).collect()
 }

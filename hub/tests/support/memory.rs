@@ -1,4 +1,4 @@
-//! Streams in memory, between addresses that are any text.
+//! An in-memory transport, on which any text is an address.
 
 use std::collections::HashMap;
 use std::io;
@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-/// Who listens where, and how long what is written is under way.
+/// An in-memory network: its listeners by address, and the delay of written data.
 #[derive(Clone, Debug, Default)]
 pub struct Network {
     listeners: Arc<Mutex<HashMap<Addr, mpsc::UnboundedSender<DuplexStream>>>>,
@@ -20,37 +20,37 @@ pub struct Network {
     channel: Channel,
 }
 
-/// What is wrong with a network: for those that are not immediate.
+/// Injected faults. They apply only to networks with a delay.
 #[derive(Debug, Default)]
 struct Trouble {
-    /// Whether nothing that is written is taken any more.
+    /// Whether streams have stopped carrying data.
     stalled: watch::Sender<bool>,
-    /// What is put before the next thing that is written.
+    /// Bytes to insert before the next write.
     junk: Mutex<Option<Vec<u8>>>,
 }
 
 impl Network {
-    /// Takes nothing more of what is written, on all streams, until this is called with `false`.
+    /// Stops carrying data on all streams, until this is called with `false`.
     pub fn stall(&self, stalled: bool) {
         self.trouble.stalled.send_replace(stalled);
     }
 
-    /// Puts this before the next thing that anybody writes.
+    /// Inserts these bytes before the next write on any stream.
     pub fn inject(&self, junk: Vec<u8>) {
         *self.trouble.junk.lock().unwrap() = Some(junk);
     }
 
-    /// Whether what was to be injected has been.
+    /// Whether the bytes passed to `inject` have been inserted.
     pub fn is_injected(&self) -> bool {
         self.trouble.junk.lock().unwrap().is_none()
     }
 
-    /// A network on which all that is written is under way for so long.
+    /// A network that delays all data by `delay`.
     pub fn slow(delay: Duration) -> Self {
         Self { delay, ..Self::default() }
     }
 
-    /// The same network, as a node sees it whose streams say this of their other end.
+    /// The same network, for a node whose connections report `channel` as their security information.
     pub fn secured(&self, channel: Channel) -> Self {
         Self { channel, ..self.clone() }
     }
@@ -59,7 +59,7 @@ impl Network {
         Connection { stream, peer: Peer { addr: Addr::new("memory"), ip: None }, channel: self.channel.clone() }
     }
 
-    /// A raw stream to whoever listens at `addr`.
+    /// Opens a raw stream to the listener at `addr`.
     pub fn open(&self, addr: &str) -> Option<DuplexStream> {
         let (ours, mut theirs) = tokio::io::duplex(64 << 10);
         if !self.delay.is_zero() {
@@ -74,7 +74,7 @@ impl Network {
     }
 }
 
-/// Takes what is written at one end to the other, each part `delay` after it was written, until either end is closed.
+/// Copies data from one end to the other, each chunk `delay` after it was written, until either end is closed.
 async fn carry(
     mut from: ReadHalf<DuplexStream>,
     mut to: WriteHalf<DuplexStream>,
@@ -103,7 +103,7 @@ async fn carry(
         }
     }
     drop(under_way);
-    // An end that is gone is no matter of this one's.
+    // Delivery fails if the receiving end is closed, which is not an error here.
     let _ = delivery.await;
 }
 

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 pub use memory::Network;
 pub use runtime::TestRuntime;
 
-/// Counts.
+/// A child that holds a number, and replies with that number and its pid.
 #[derive(Debug)]
 pub struct Counter(i64);
 
@@ -53,7 +53,7 @@ impl Child for Counter {
     }
 }
 
-/// Comes up after so many milliseconds, or never.
+/// A child whose start takes the given milliseconds, or fails for `None`.
 #[derive(Debug)]
 pub struct Slow;
 
@@ -83,22 +83,22 @@ pub fn options(name: &str, join: &[&str]) -> NodeOptions {
     options
 }
 
-/// A node on `network` that listens at an address that is its name.
+/// Starts a node on `network`. Its name is also its listen address.
 pub async fn node(network: &Network, name: &str, join: &[&str]) -> NodeHandle {
     process_hub::start(options(name, join), TestRuntime::current(), network.clone()).await.unwrap()
 }
 
-/// What the hub `demo` is told unless a test says otherwise.
+/// The default configuration of the hub `demo`.
 pub fn config() -> HubConfig {
     HubConfig::new(HubId::new("demo").unwrap())
 }
 
-/// The hub `demo` on a node, with counters.
+/// Opens the hub `demo` on a node, with the kind `Counter`.
 pub async fn hub(node: &NodeHandle) -> Hub {
     hub_with(node, config()).await
 }
 
-/// The same with a configuration of the test's own.
+/// Like `hub`, with a custom configuration.
 pub async fn hub_with(node: &NodeHandle, config: HubConfig) -> Hub {
     node.hub(config).child::<Counter>().start().await.unwrap()
 }
@@ -108,7 +108,7 @@ pub async fn cluster(network: &Network, size: usize) -> Vec<(NodeHandle, Hub)> {
     cluster_with(network, size, config()).await
 }
 
-/// The same with a configuration of the test's own.
+/// Like `cluster`, with a custom configuration.
 pub async fn cluster_with(network: &Network, size: usize, config: HubConfig) -> Vec<(NodeHandle, Hub)> {
     let mut nodes = Vec::new();
     for number in 1..=size {

@@ -1,4 +1,5 @@
-//! Children move at random under calls and casts from every node. The crate's own tests run this against a planted defect.
+//! Children move at random under calls and casts from every node. The crate's own tests run this against a planted
+//! defect.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Network, cluster_of, config, until};
 
-/// Each note with whether it came the direct way.
+/// Records each note's number, and whether the note was sent directly.
 struct Notes(Vec<(u64, bool)>);
 
 #[derive(Serialize, Deserialize)]
@@ -21,7 +22,7 @@ struct Note(u64, #[serde(skip)] bool);
 impl Child for Notes {
     const KIND: &'static str = "notes";
     type Args = ();
-    /// Without a note, it replies with all that it has.
+    /// A note to record, or `None` to get all recorded notes as the reply.
     type Message = Option<Note>;
     type Reply = Vec<(u64, bool)>;
 
@@ -31,7 +32,7 @@ impl Child for Notes {
 
     async fn handle(&mut self, note: Option<Note>, ctx: &mut Context<Self>) -> Self::Reply {
         let Some(Note(number, direct)) = note else { return self.0.clone() };
-        // Long enough that others queue behind it.
+        // Take long enough that other messages queue behind this one.
         ctx.sleep(Duration::from_millis(1)).await;
         self.0.push((number, direct));
         Vec::new()
@@ -52,7 +53,8 @@ fn draw(seed: u64, nth: u64, below: u64) -> u64 {
     xxh3_64_with_seed(&nth.to_le_bytes(), seed) % below
 }
 
-/// Returns the notes that it has sent. It casts only to a child on its own node: a cast that is on a link during a move may be lost.
+/// Sends notes until `over` is set, and returns their numbers. Casts only to a local child, because a cast that is on a
+/// link during a move may be lost.
 async fn send(hub: Hub, seed: u64, first: u64, over: Arc<AtomicBool>) -> Vec<u64> {
     let (child, mut sent) = (hub.child_ref::<Notes>("c").unwrap(), Vec::new());
     for number in (first..).take_while(|_| !over.load(Ordering::Relaxed)) {

@@ -9,7 +9,7 @@ use process_hub::Runtime;
 use process_hub::core::Time;
 use tokio::time::Instant;
 
-/// Tokio, with its clock starting now and randomness that no two share.
+/// Tokio, with a clock that starts at creation. All instances draw from one random sequence, so their values differ.
 #[derive(Clone, Debug)]
 pub struct TestRuntime {
     origin: Instant,
@@ -19,12 +19,12 @@ pub struct TestRuntime {
 static RANDOM: AtomicU64 = AtomicU64::new(1);
 
 impl TestRuntime {
-    /// The runtime that this is called on.
+    /// The current tokio runtime.
     pub fn current() -> Self {
         Self { origin: Instant::now(), held: Arc::default() }
     }
 
-    /// Can be had as long as something is left of a node that was started with this runtime.
+    /// A weak reference that stays alive while any part of a node started with this runtime exists.
     pub fn left(&self) -> Weak<()> {
         Arc::downgrade(&self.held)
     }
