@@ -1,4 +1,4 @@
-//! The command line of `process-hub-sim`: what it prints last, and how it exits.
+//! The command line of `process-hub-sim`: its final output and its exit status.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
@@ -7,7 +7,7 @@ mod shell;
 
 use std::process::Command;
 
-/// Status, output and errors.
+/// Runs the simulator. Returns its exit status, stdout and stderr.
 fn sim(args: &str) -> (i32, String, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_process-hub-sim")).args(args.split_whitespace()).output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
@@ -27,7 +27,7 @@ fn the_manual_uses_commands_and_flags_that_exist() {
     assert_eq!(sim("run --no-such-flag --help").0, 2, "--help does not hide a mistake before it");
     let uses = shell::uses("process-hub-sim");
     assert!(uses.len() > 5, "{uses:?}");
-    // The defects need a build with a feature, and their page shows a placeholder for the name.
+    // `--sabotage` needs a build with that feature, and the manual shows a placeholder for the defect's name.
     for (page, args) in uses.into_iter().filter(|(_, args)| !args.iter().any(|arg| arg == "--sabotage")) {
         let (status, _, errors) = sim(&format!("{} --help", args.join(" ")));
         assert_eq!(status, 0, "{}: {args:?}: {errors}", page.display());
@@ -41,7 +41,7 @@ fn a_run_ends_with_its_violations() {
     assert!(said.starts_with("seed 7: ") && said.contains("nodes 3 children 4 faults 3 s"), "{said}");
     let hash = said.lines().find_map(|line| line.strip_prefix("trace hash ")).unwrap();
     let (status, told, errors) = sim("run --seed 7 --nodes 3 --children 4 --seconds 3 --json");
-    assert_eq!((status, errors.as_str()), (0, "violations: 0\n"), "what programs read is JSON and nothing else");
+    assert_eq!((status, errors.as_str()), (0, "violations: 0\n"), "stdout has only the JSON");
     assert_eq!(json(&told)["trace_hash"], hash, "the same run");
 }
 
@@ -58,7 +58,7 @@ fn the_end_of_a_range_is_not_part_of_it() {
     }
 }
 
-/// Clusters of one node have no links and no partitions: what never happened is a failure, and is named.
+/// One-node clusters have no links and no partitions. The sweep must fail and name the faults that never occurred.
 #[test]
 fn a_sweep_fails_when_something_never_happened() {
     let (status, said, _) = sim("sweep --seeds 0..200 --nodes 1 --seconds 1");
@@ -88,7 +88,7 @@ fn a_file_that_is_not_what_the_simulation_shows_is_told() {
     assert!(status == 1 && said.contains("is not what the simulation shows: write it anew"), "{said}");
 }
 
-/// A failing seed prints the one line that repeats it, and that line does.
+/// A failing seed prints a command line, and running that line reproduces the violation.
 #[cfg(feature = "sabotage")]
 #[test]
 fn the_line_that_repeats_a_failure_repeats_it() {

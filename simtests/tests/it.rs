@@ -1,5 +1,4 @@
-//! The tests of simulated clusters, as one program: each file by itself would be compiled and linked with all of the simulator
-//! again.
+//! The tests of simulated clusters. They form one binary, so that the simulator is linked only once.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 

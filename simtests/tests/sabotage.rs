@@ -1,5 +1,5 @@
-//! A sweep over a core that was broken on purpose finds it, and says so by the right invariant. `docs/oracles.md` is made of the
-//! table below, and held to it.
+//! A sweep must find each deliberate defect of the core, through the expected oracle. `docs/oracles.md` is generated
+//! from the table below, and checked against it.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -7,21 +7,21 @@ use std::fmt::Write as _;
 use process_hub_core::config::Sabotage;
 use process_hub_simtests::{Options, oracles, record, replay, shrink, sweep};
 
-/// What these defects are defects of. With all strategies drawn, most seeds do not come near: half of them have a quorum,
-/// under which a restarted node waits before it takes part.
+/// The strategies under which defects are searched by default. With random strategies most seeds would miss them: half
+/// have a quorum, under which a restarted node waits before it takes part.
 const STRATEGIES: [&str; 5] = ["consistent-hashing", "singularity", "cold-swap", "pubsub", "divergence"];
 
-/// How a defect is known.
+/// The oracles that must report a defect.
 enum By {
     /// Each of these oracles finds it.
     Each(&'static [&'static str]),
-    /// One of these does.
+    /// At least one of these oracles finds it.
     AnyOf(&'static [&'static str]),
 }
 
 use By::{AnyOf, Each};
 
-/// Runs seeds until the defect is found by whatever is to find it.
+/// Runs seeds until the expected oracles have reported the defect. Panics after 1,000 seeds.
 fn caught(defect: Sabotage, strategy: &str, by: &By) {
     let named = |options: Options, name: &str| options.with(name).unwrap_or_else(|error| panic!("{error}"));
     let base = STRATEGIES.into_iter().chain(strategy.split_whitespace()).fold(Options::default(), named);
@@ -48,7 +48,7 @@ fn caught(defect: Sabotage, strategy: &str, by: &By) {
 
 macro_rules! defects {
     ($($test:ident: $defect:ident, $words:literal, $strategy:literal, $by:expr;)*) => {
-        /// Each defect: what it is, under which strategies beside the usual ones, and what catches it.
+        /// Each defect with its description, the strategies that override the defaults, and the oracles that catch it.
         const DEFECTS: &[(Sabotage, &str, &str, By)] = &[$((Sabotage::$defect, $words, $strategy, $by)),*];
 
         $(#[test]
@@ -147,7 +147,7 @@ defects! {
         AnyOf(&["L2", "R6", "S7", "S8"]);
 }
 
-/// A failing run of hundreds of events is made one of a few that violates the same, and the same one each time.
+/// A failing run of over a hundred events shrinks to a few events that violate the same oracle, reproducibly.
 #[test]
 fn a_failing_run_is_shrunk() {
     let named = |options: Options, name: &str| options.with(name).unwrap_or_else(|error| panic!("{error}"));

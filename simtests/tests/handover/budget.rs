@@ -1,4 +1,4 @@
-//! How many children may be on their way at one time.
+//! The limit on concurrent moves.
 
 use std::time::Duration;
 
@@ -8,7 +8,8 @@ use process_hub_simtests::scenario::Cluster;
 
 const CHILDREN: usize = 60;
 
-/// A third node joins two: how many children never served at one time, and how many copies there were beyond one each.
+/// Lets a third node join two. Returns the peak number of children without a serving copy, and the peak number of
+/// surplus copies.
 fn growth(migration: &Migration, concurrent_moves: u32) -> (usize, usize) {
     let mut c = Cluster::unbooted(3, |hub: &mut HubConfig| {
         hub.migration = migration.clone();
@@ -36,16 +37,16 @@ fn growth(migration: &Migration, concurrent_moves: u32) -> (usize, usize) {
     (missing, spare)
 }
 
-/// A node ends the next copy when the one before serves elsewhere: of two nodes, two each are on their way.
+/// A node stops the next copy only when an earlier one serves elsewhere. So two nodes move at most two children each.
 #[test]
 fn cold_swap_has_no_more_children_on_their_way_than_may_be() {
     let (missing, _) = growth(&Migration::cold_swap(), 2);
     assert!((1..=4).contains(&missing), "{missing} children did not serve at one time");
     let (all, _) = growth(&Migration::cold_swap(), 256);
-    assert!(all > 10, "without a budget to speak of all go at once: {all}");
+    assert!(all > 10, "with a large budget all move at once: {all}");
 }
 
-/// The node that takes over starts no more copies beside others than may be.
+/// The target node limits how many replacements it starts while the old copies still run.
 #[test]
 fn hot_swap_without_handover_starts_no_more_at_a_time_than_may_be() {
     let hot = Migration::hot_swap();
@@ -53,10 +54,10 @@ fn hot_swap_without_handover_starts_no_more_at_a_time_than_may_be() {
     assert_eq!(missing, 0);
     assert!((1..=8).contains(&spare), "{spare} children were there twice at one time");
     let (_, all) = growth(&hot, 256);
-    assert!(all > spare, "without a budget to speak of there are more: {all}");
+    assert!(all > spare, "a large budget allows more surplus copies: {all}");
 }
 
-/// A child that cannot come up elsewhere holds up the others for a while only.
+/// A child that cannot start on its new node delays other moves only for a while.
 #[test]
 fn moves_that_fail_do_not_hold_up_others_for_good() {
     let mut c = Cluster::unbooted(3, |hub: &mut HubConfig| {

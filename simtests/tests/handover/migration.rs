@@ -1,4 +1,4 @@
-//! Children that move, with their states and without: the scenarios of the reference, and those that the original fails.
+//! Migration with and without handover: the original ProcessHub's scenarios, and cases that the original fails.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,7 +57,7 @@ fn told(c: &Cluster, node: &str, kind: HookKind) -> usize {
     c.hooks(node).filter(|event| event.kind() == kind).count()
 }
 
-/// Counts each child up to a number of its own.
+/// Calls each child one to five times, depending on its index, so that the counters differ.
 fn count_up(c: &mut Cluster, node: &str, children: &[String]) {
     for (at, child) in children.iter().enumerate() {
         for value in 1..=at as u64 % 5 + 1 {
@@ -66,14 +66,14 @@ fn count_up(c: &mut Cluster, node: &str, children: &[String]) {
     }
 }
 
-/// Each child goes on from where it was.
+/// Calls each child, and asserts that its counter is `extra` above the value that `count_up` left.
 fn assert_goes_on(c: &mut Cluster, node: &str, children: &[String], extra: u64) {
     for (at, child) in children.iter().enumerate() {
         assert_eq!(c.call(node, child), Ok(at as u64 % 5 + 1 + extra), "{child}");
     }
 }
 
-/// I15: a thousand children on one node; five nodes join. Every child that moves goes on from its state.
+/// I15: one node runs a thousand children, and five nodes join. Every child that moves keeps its state.
 #[test]
 fn i15_states_move_to_nodes_that_join() {
     let mut c = Cluster::unbooted(6, hot);
@@ -98,7 +98,7 @@ fn i15_states_move_to_nodes_that_join() {
     c.assert_converged();
 }
 
-/// I16: a node leaves, and its children go on elsewhere with their states.
+/// I16: a node leaves, and its children continue elsewhere with their states.
 #[test]
 fn i16_a_node_that_leaves_hands_over() {
     for settings in [hot, cold] {
@@ -184,7 +184,8 @@ fn a_large_state_comes_in_parts() {
     c.assert_converged();
 }
 
-/// A copy that refuses, never answers, or is not taken, goes on where it is, and moves when that is over.
+/// A child keeps serving on its old node while the snapshot or its adoption fails or hangs. It moves
+/// once the fault ends.
 #[test]
 fn what_cannot_move_serves_where_it_is() {
     let faults: [fn(&mut Cluster, bool); 4] =
@@ -198,9 +199,9 @@ fn what_cannot_move_serves_where_it_is() {
         c.ask("n1", migrate("c", &to));
         c.run_for_secs(20);
         assert_eq!(c.call("n1", "c"), Ok(2));
-        assert_eq!(c.host_of("c"), from, "it serves on");
+        assert_eq!(c.host_of("c"), from, "the old copy keeps serving");
         let deferred = told(&c, &from, HookKind::MigrationDeferred) + told(&c, &from, HookKind::MigrationFailed);
-        assert!(deferred > 0, "nobody was told");
+        assert!(deferred > 0, "no hook reported the failed move");
         fault(&mut c, false);
         c.run_until_on("c", &to, 30 * SECOND);
         c.settle();
@@ -209,7 +210,7 @@ fn what_cannot_move_serves_where_it_is() {
     }
 }
 
-/// The owner is lost between the end of the old copy and its own: the next owner gets the state.
+/// The new owner crashes after the old copy has stopped and before its own copy serves. The next owner gets the state.
 #[test]
 fn a_state_outlives_the_owner_that_was_to_have_it() {
     let mut c = Cluster::with(3, cold);
@@ -223,7 +224,7 @@ fn a_state_outlives_the_owner_that_was_to_have_it() {
     c.takers_hang(false);
     c.settle();
     let hosts = hosts(&c, &children);
-    // What ran on n2 has gone with it; what came from n1 has not.
+    // The states of n2's own children are lost with n2, but n1 still delivers the states that it kept.
     assert!(hosts.values().all(|host| host == "n3"));
     let kept = c.hooks("n1").filter_map(|event| match event {
         HookEvent::HandoverDelivered { children, .. } => Some(children.len()),
@@ -233,7 +234,7 @@ fn a_state_outlives_the_owner_that_was_to_have_it() {
     c.assert_converged();
 }
 
-/// The node of the old copy dies in the middle: its successor serves, with the state if it has it.
+/// The source node crashes during the move. The successor serves anyway, with the state if it has received it.
 #[test]
 fn a_move_whose_source_dies_ends() {
     let mut c = Cluster::with(3, hot);
@@ -245,7 +246,7 @@ fn a_move_whose_source_dies_ends() {
     c.assert_converged();
 }
 
-/// Calls under way while their child moves are carried out once each, and none is lost.
+/// Calls that are in flight while their child moves are each handled exactly once.
 #[test]
 fn calls_follow_a_child_that_moves() {
     for settings in [hot, cold] {
@@ -273,14 +274,14 @@ fn calls_follow_a_child_that_moves() {
             }
         }
         values.sort_unstable();
-        assert_eq!(values, (1..=200).collect::<Vec<u64>>(), "each is counted once, on one line of states");
+        assert_eq!(values, (1..=200).collect::<Vec<u64>>(), "each call is counted once, and the state never forks");
         assert_eq!(c.host_of("c"), to);
         c.settle();
         c.assert_converged();
     }
 }
 
-/// Two sides of a partition have counted by themselves: the copy that ends is merged into the one that stays.
+/// Both sides of a partition run each child. After the heal, the losing copy's state is merged into the survivor.
 #[test]
 fn a_copy_that_lost_is_merged_once() {
     let mut c = Cluster::with(2, hot);
@@ -322,7 +323,7 @@ fn two_sides_with_their_hands_full_do_not_wait_for_each_other() {
         c.heal();
         c.run_for_secs(10);
         c.settle();
-        // The third may have run some, too, before it had heard of who does.
+        // n3 may have run some children too, before it learnt where they already ran.
         assert!(c.counted("state_merged") >= 60, "each child ran on both sides, and one copy lost");
         c.assert_converged();
         assert_goes_on(&mut c, "n3", &children, 1);
@@ -348,8 +349,8 @@ fn nodes_that_act_by_themselves_settle() {
     c.assert_converged();
 }
 
-/// Children whose names begin with `h` move hot and with their state, those with `s` cold and with it. It answers nonsense
-/// for the others.
+/// Chooses by the child's name: hot handover for `h…`, cold handover for `s…`, and the invalid answer
+/// `Autonomous` for the others.
 struct ByName;
 
 impl Migrate for ByName {
@@ -366,7 +367,7 @@ impl Migrate for ByName {
     }
 }
 
-/// A way of one's own for each child: states move where it says so, and what is answered in vain is as cold swap.
+/// A custom strategy chooses how each child migrates. An invalid answer falls back to cold swap without handover.
 #[test]
 fn each_child_moves_as_a_strategy_of_ones_own_says() {
     let mut c = Cluster::unbooted(3, |hub: &mut HubConfig| hub.migration = Migration::Custom(Arc::new(ByName)));

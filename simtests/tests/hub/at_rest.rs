@@ -36,7 +36,7 @@ fn balanced(hub: &mut HubConfig) {
     hub.migration = Migration::hot_swap().with_handover();
 }
 
-/// The copy must not end before the load balancer has chosen its next node.
+/// The old copy must not stop before the load balancer has chosen the child's next node.
 #[test]
 fn the_load_balancer_moves_the_children_of_a_node_that_drains_with_their_states() {
     let mut c = Cluster::with(3, balanced);
@@ -49,10 +49,10 @@ fn the_load_balancer_moves_the_children_of_a_node_that_drains_with_their_states(
         c.settle();
         assert_ne!(c.host_of("a"), host);
     }
-    assert!(c.call("n1", "a").ok() > done, "it has forgotten what it had done");
+    assert!(c.call("n1", "a").ok() > done, "the child has lost its state");
 }
 
-/// Under the load balancer the child went on where its label was taken away.
+/// A child must stop when no node has its required label any more, also under the load balancer.
 #[test]
 fn a_child_waits_for_a_label_that_no_node_has_any_more() {
     let fast = |some: &[&str]| Steer::Labels(some.iter().collect());
@@ -71,7 +71,7 @@ fn a_child_waits_for_a_label_that_no_node_has_any_more() {
     }
 }
 
-/// Under the load balancer both went on, each to be given to a node that could take it.
+/// After the heal only one of two copies may stay, even if all nodes drain and none can take the child.
 #[test]
 fn of_two_copies_that_nobody_takes_one_stays() {
     for distribution in [Distribution::ConsistentHashing, balancer()] {
@@ -81,7 +81,7 @@ fn of_two_copies_that_nobody_takes_one_stays() {
         c.run_for_secs(20);
         assert_eq!(c.placed()["a"].len(), 2, "each side has one");
         for node in c.up() {
-            // All at once: the last one would be refused.
+            // Drain all nodes at once. If they drained in turn, the last request would be rejected.
             let hub = HubId::new("hub").expect("a name");
             c.ask(&node, Request::Steer { hub, act: DRAIN });
         }
@@ -92,20 +92,21 @@ fn of_two_copies_that_nobody_takes_one_stays() {
     }
 }
 
-/// The last node with a share loses it.
+/// Children keep running when the last node that could own them gets weight 0.
 #[test]
 fn a_child_runs_on_where_all_nodes_are_emptied() {
     let mut c = Cluster::new(3);
     c.start("n1", &["a", "b", "c"]);
     c.settle();
     for (node, act) in [("n1", DRAIN), ("n2", DRAIN), ("n3", Steer::Weight(0))] {
-        c.steer(node, act).expect("nothing speaks against it");
+        c.steer(node, act).expect("the request is valid");
         c.run_for_secs(1);
     }
     assert!(["a", "b", "c"].iter().all(|child| c.call("n2", child).is_ok()));
 }
 
-/// An owner that gets no copy in a pause must not block a promotion, nor two such owners wait for each other.
+/// While rebalancing is paused, a new owner gets no copy. Such owners must not block a promotion or
+/// wait for each other.
 #[test]
 fn a_child_whose_active_copy_is_lost_in_a_pause_is_served_wherever_it_is_pinned() {
     for copies in [2, 3] {
@@ -119,10 +120,10 @@ fn a_child_whose_active_copy_is_lost_in_a_pause_is_served_wherever_it_is_pinned(
             let active = |c: &Cluster| c.roles("a").into_iter().find(|(_, role)| *role == Role::Active);
             let (lost, _) = active(&c).expect("one is active");
             let others: Vec<String> = c.up().into_iter().filter(|node| *node != lost).collect();
-            c.steer(&others[0], Steer::Pause).expect("nothing speaks against it");
+            c.steer(&others[0], Steer::Pause).expect("the request is valid");
             let free: Vec<String> = others.iter().filter(|node| !c.roles("a").contains_key(*node)).cloned().collect();
             for to in free.iter().take(moves) {
-                // It is answered once a copy runs there, which is after the pause.
+                // Do not wait: the reply comes only once a copy runs there, which is after the pause.
                 let _ = c.ask(&others[0], migration("a", to));
                 c.run_for_secs(1);
             }
@@ -133,7 +134,7 @@ fn a_child_whose_active_copy_is_lost_in_a_pause_is_served_wherever_it_is_pinned(
     }
 }
 
-/// An owner that had found no room for its copy was not told that there was some now, and the node that drained waited for it.
+/// n2 joins during a pause and gets no copies. It must start them when n1 drains, or n1 would wait for ever.
 #[test]
 fn a_node_is_emptied_in_a_pause_by_owners_that_had_no_copy_for_it() {
     let mut c = Cluster::with(3, |hub| {
@@ -146,7 +147,7 @@ fn a_node_is_emptied_in_a_pause_by_owners_that_had_no_copy_for_it() {
     c.run_for_secs(10);
     let names: Vec<String> = (0..20).map(|child| format!("c{child}")).collect();
     c.start("n1", &names);
-    c.steer("n1", Steer::Pause).expect("nothing speaks against it");
+    c.steer("n1", Steer::Pause).expect("the request is valid");
     c.boot("n2");
     c.settle();
     assert!(c.placed().values().flatten().all(|pid| pid.node.as_str() != "n2"), "copies stay where they are");
@@ -182,7 +183,7 @@ fn copies_that_nobody_takes_do_not_stay_beside_as_many_as_are_wanted() {
     assert!(too_many.is_empty(), "{too_many:?}");
 }
 
-/// The last node to leave must not wait for a quorum, a lease, or a taker of its states.
+/// The last node to leave must not wait for a quorum, a lease, or a node to receive its states.
 #[test]
 fn a_shutdown_of_all_waits_for_nobody() {
     let quorum = Partition::MajorityQuorum { initial_cluster_size: 5, track_max_size: true };

@@ -1,4 +1,4 @@
-//! Scenarios of the reference under each way of telling changes and of choosing nodes: I1, I3, I5 and I6.
+//! The original ProcessHub's scenarios I1, I3, I5 and I6: other distribution and synchronization strategies.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,8 +22,8 @@ fn told(c: &Cluster, node: &str, wanted: impl Fn(&HookEvent) -> bool) -> usize {
     c.hooks(node).filter(|event| wanted(event)).count()
 }
 
-/// Started through one node and removed through another: every node is told of each child once, knows its tag and where
-/// it runs, and of none in the end.
+/// Starts children through n1 and stops them through n2. Every node must register each child once, know its tag and
+/// location, and finally unregister it.
 fn started_and_removed(mut c: Cluster, count: usize) {
     let children = names("c", count);
     let specs = tagged(&mut c, &children);
@@ -52,7 +52,7 @@ fn started_and_removed(mut c: Cluster, count: usize) {
     }
 }
 
-/// I1: as I2, under the load balancer.
+/// I1: starts and removals reach every node under the load balancer.
 #[test]
 fn i1_started_and_removed_under_the_load_balancer() {
     let balancer = LoadBalancer { push_interval: Duration::from_secs(1), ..LoadBalancer::default() };
@@ -62,11 +62,11 @@ fn i1_started_and_removed_under_the_load_balancer() {
     c.run_for_secs(3);
     let scored =
         |event: &HookEvent| matches!(event, HookEvent::ScoreboardUpdated { scoreboard, .. } if scoreboard.len() == 6);
-    assert!(c.up().iter().any(|node| told(&c, node, scored) > 0), "nobody was told the scores of all");
+    assert!(c.up().iter().any(|node| told(&c, node, scored) > 0), "no node reported a full scoreboard");
     started_and_removed(c, 1_000);
 }
 
-/// I3: a guided start says where, or is refused; then each child runs there and nowhere else.
+/// I3: a guided start without a valid mapping is rejected. With one, each child runs only on its mapped node.
 #[test]
 fn i3_guided_start_and_removal() {
     let mut c = Cluster::with(6, |hub: &mut HubConfig| hub.distribution = Distribution::Guided);
@@ -110,13 +110,13 @@ fn gossip(hub: &mut HubConfig) {
     hub.synchronization = Synchronization::Gossip { sync_interval: Duration::from_secs(2), recipients: 3 };
 }
 
-/// I5: as I2, by gossip.
+/// I5: starts and removals reach every node by gossip.
 #[test]
 fn i5_started_and_removed_by_gossip() {
     started_and_removed(Cluster::with(6, gossip), 100);
 }
 
-/// I6: as I4, by gossip: what some missed is repaired by comparisons with a few.
+/// I6: under gossip, anti-entropy with a few peers repairs the changes that nodes have missed.
 #[test]
 fn i6_missed_changes_are_repaired_by_gossip() {
     let mut c = Cluster::with(6, gossip);

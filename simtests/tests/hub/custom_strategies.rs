@@ -1,5 +1,5 @@
-//! Distributions, redundancies and partition rules of one's own: what they say is done, and what makes no sense does no
-//! harm. (A strategy that panics counts as one without an answer: nobody, one copy, not held.)
+//! Custom distributions, redundancies and partition rules: the hub follows valid answers and survives invalid ones. A
+//! strategy that panics gets the fallback: no owner, one copy, no quorum.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ fn names(prefix: &str, count: usize) -> Vec<String> {
     (0..count).map(|number| format!("{prefix}{number}")).collect()
 }
 
-/// What a distribution of these tests answers.
+/// Computes the owners of a child for a test distribution.
 type Answer = fn(&ChildSpec, &[Candidate], usize) -> Vec<NodeId>;
 
 /// A distribution that counts how often it is asked.
@@ -40,7 +40,7 @@ impl Distribute for Own {
     }
 }
 
-/// Five nodes whose children belong to whom `answer` says, and how often it was asked.
+/// Returns a five-node cluster that places children by `answer`, and a counter of the calls to `answer`.
 fn placed_by(name: &'static str, answer: Answer, redundancy: Redundancy) -> (Cluster, Arc<AtomicUsize>) {
     let asked = Arc::new(AtomicUsize::new(0));
     let own = Own { name, answer, asked: asked.clone() };
@@ -51,31 +51,31 @@ fn placed_by(name: &'static str, answer: Answer, redundancy: Redundancy) -> (Clu
     (Cluster::with(5, settings), asked)
 }
 
-/// The members, beginning where the child's name says.
+/// The members, rotated by the hash of the child's id.
 fn turned(child: &ChildSpec, members: &[Candidate]) -> Vec<NodeId> {
     let nodes: Vec<NodeId> = members.iter().map(|member| member.node.clone()).collect();
     let at = stable_hash(child.id.as_str().as_bytes()) as usize % nodes.len().max(1);
     [&nodes[at..], &nodes[..at]].concat()
 }
 
-/// As many as are to run.
+/// The first `copies` members of the rotated list.
 fn in_turn(child: &ChildSpec, members: &[Candidate], copies: usize) -> Vec<NodeId> {
     turned(child, members).into_iter().take(copies).collect()
 }
 
-/// Names of no member, and each member twice.
+/// An invalid answer: two unknown nodes, then each member twice.
 fn nonsense(child: &ChildSpec, members: &[Candidate], _: usize) -> Vec<NodeId> {
     let strangers = ["nobody", "n99"].into_iter().filter_map(|name| NodeId::new(name).ok());
     let twice = turned(child, members).into_iter().flat_map(|node| [node.clone(), node]);
     strangers.chain(twice).collect()
 }
 
-/// Nobody, for children whose names begin with `x`.
+/// Like `in_turn`, but children whose names begin with `x` get no owner.
 fn nobody_has_x(child: &ChildSpec, members: &[Candidate], copies: usize) -> Vec<NodeId> {
     if child.id.as_str().starts_with('x') { Vec::new() } else { in_turn(child, members, copies) }
 }
 
-/// Starts, a crash, a stop on one side of a partition and a heal: all agree in the end, each child on its owners.
+/// Runs starts, a crash, a stop on one side of a partition, and a heal. The cluster must converge after each phase.
 fn lives(c: &mut Cluster) {
     let (children, before) = (names("c", 40), c.declared("n3"));
     assert_eq!(c.start("n3", &children).status, Status::Ok);
@@ -108,7 +108,7 @@ fn children_go_where_a_strategy_of_ones_own_says() {
     }
 }
 
-/// The first members that are named count, each once.
+/// The hub skips unknown nodes and duplicates, and uses the first members that remain.
 #[test]
 fn a_strategy_that_names_strangers_and_everybody_twice_places_each_child_on_members_once() {
     for copies in [Redundancy::Singularity, Redundancy::replication(3)] {
@@ -121,7 +121,7 @@ fn a_strategy_that_names_strangers_and_everybody_twice_places_each_child_on_memb
     }
 }
 
-/// A child that belongs to nobody is declared and runs nowhere; its caller is told so in time, and a stop ends it.
+/// A child without an owner is declared but runs nowhere. Its start returns an error in time, and a stop removes it.
 #[test]
 fn a_child_that_belongs_to_nobody_waits_and_harms_nobody() {
     let (mut c, _) = placed_by("nobody-has-x", nobody_has_x, Redundancy::Singularity);
@@ -146,7 +146,7 @@ fn a_child_that_belongs_to_nobody_waits_and_harms_nobody() {
     c.assert_converged();
 }
 
-/// So many copies, whatever sense that makes.
+/// A custom redundancy whose number of copies is any function of the cluster size, valid or not.
 struct Copies {
     name: &'static str,
     copies: fn(usize) -> usize,
@@ -180,7 +180,7 @@ fn active(c: &Cluster, child: &str) -> usize {
     c.roles(child).into_values().filter(|role| *role == Role::Active).count()
 }
 
-/// A majority of the members has a copy, more of them as the cluster grows and fewer as it shrinks; one serves.
+/// A majority of the members has a copy, so the number of copies follows the cluster size. One copy is active.
 #[test]
 fn as_many_copies_run_as_a_strategy_of_ones_own_says() {
     let mut c = copied("majority", |members| members / 2 + 1, Model::ActivePassive);
@@ -198,7 +198,7 @@ fn as_many_copies_run_as_a_strategy_of_ones_own_says() {
     c.assert_converged();
 }
 
-/// None counts as one, and more than there are members as one each.
+/// Zero copies count as one. More copies than members count as one per member.
 #[test]
 fn no_copy_counts_as_one_and_too_many_as_one_a_member() {
     for (name, copies, wanted) in [("none", (|_| 0) as fn(usize) -> usize, 1), ("all", |_| usize::MAX, 5)] {
@@ -208,7 +208,7 @@ fn no_copy_counts_as_one_and_too_many_as_one_a_member() {
     }
 }
 
-/// A rule that says the same whatever it is told.
+/// A partition rule with a constant verdict.
 struct Always(bool);
 
 impl Tolerate for Always {
@@ -225,7 +225,7 @@ fn ruled(holds: bool) -> Cluster {
     Cluster::with(5, move |hub: &mut HubConfig| hub.partition = Partition::Custom(Arc::new(Always(holds))))
 }
 
-/// Where nothing may be served nothing runs, callers are told, and each node was told once that it has no quorum.
+/// If the rule never holds, nothing runs, callers get `Locked`, and each node emits `QuorumLost` once.
 #[test]
 fn a_rule_that_never_holds_locks_all_and_says_so() {
     let mut c = ruled(false);
@@ -239,7 +239,7 @@ fn a_rule_that_never_holds_locks_all_and_says_so() {
         assert!(c.is_locked(&node) && matches!(c.call(&node, "a"), Err(CallError::Locked(_))), "{node}");
         let lost = c.hooks(&node).filter(|event| matches!(event, HookEvent::QuorumLost { .. })).count();
         let regained = c.hooks(&node).filter(|event| matches!(event, HookEvent::QuorumRegained { .. })).count();
-        // n2 in each of its lives.
+        // n2 has restarted, so it emits the event once in each incarnation.
         assert_eq!((lost, regained), (if node == "n2" { 2 } else { 1 }, 0), "{node}");
     }
     assert_eq!(c.started(), 0);

@@ -1,4 +1,4 @@
-//! Defects of the original that need a moment of their own to show, and are absent.
+//! Defects of the original ProcessHub that need exact timing to appear. These tests show that they are absent here.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,7 +17,7 @@ fn on(c: &Cluster, node: &str) -> BTreeSet<String> {
     c.placed().into_iter().filter(|(_, pids)| here(pids)).map(|(child, _)| child).collect()
 }
 
-/// Those that a node was told that it is about to start.
+/// The children for which a node has emitted `PreChildrenStart`.
 fn begun(c: &Cluster, node: &str) -> BTreeSet<String> {
     let children = c.hooks(node).filter_map(|event| match event {
         HookEvent::PreChildrenStart { children } => Some(children),
@@ -26,8 +26,8 @@ fn begun(c: &Cluster, node: &str) -> BTreeSet<String> {
     children.flatten().map(ToString::to_string).collect()
 }
 
-/// Defect 2: a node dies, and so does the next owner of its children while it starts them, before anybody has heard of
-/// that. What is declared is not forgotten with who ran it.
+/// Defect 2: a node crashes, and the next owner of its children crashes while it starts them, before any other node
+/// knows of those starts. The children must stay declared and run elsewhere.
 #[test]
 fn d2_a_child_survives_its_node_and_the_node_that_was_about_to_start_it() {
     let mut c = Cluster::new(4);
@@ -68,8 +68,8 @@ fn d2_a_child_survives_its_node_and_the_node_that_was_about_to_start_it() {
     c.assert_converged();
 }
 
-/// Defect 8: comparisons and listings arrive long after they were made, when children have been started that they do not
-/// name. They take nothing out of any registry, and the loss of a host right then loses nothing.
+/// Defect 8: delayed comparisons and listings lack the children that were started since. They must not remove those
+/// from any registry, and a crash right after a start must lose no child.
 #[test]
 fn d8_what_was_said_before_a_start_and_comes_after_it_removes_nothing() {
     let mut c = Cluster::new(4);
@@ -85,7 +85,7 @@ fn d8_what_was_said_before_a_start_and_comes_after_it_removes_nothing() {
         c.run_for(Duration::from_millis(700));
     }
     assert!(c.counted("relayed_frame_late") > 20, "{}", c.counted("relayed_frame_late"));
-    // All that was held back comes.
+    // Wait until all delayed frames have arrived.
     c.run_for_secs(21);
     for node in c.up() {
         let removed = c.hooks(&node).filter(|event| matches!(event, HookEvent::ChildUnregistered { .. })).count();
@@ -110,7 +110,7 @@ fn rolled_back(c: &mut Cluster, children: &[String], timeout: Duration) -> Start
     }
 }
 
-/// Nothing of what was rolled back runs, or is declared anywhere.
+/// Asserts that no child runs or is declared on any node.
 fn assert_nothing_is_left(c: &mut Cluster) {
     c.settle();
     c.run_for_secs(5);
@@ -121,8 +121,8 @@ fn assert_nothing_is_left(c: &mut Cluster) {
     c.assert_converged();
 }
 
-/// Defect 16: children that come up only after their start was rolled back are ended, those that were late for its
-/// deadline and those that were on their way when another failed.
+/// Defect 16: children that come up after their start was rolled back are stopped. That covers children that missed the
+/// deadline, and children that were still starting when another one failed.
 #[test]
 fn d16_late_starters_of_a_roll_back_are_ended() {
     let mut c = Cluster::new(3);
@@ -144,7 +144,8 @@ fn d16_late_starters_of_a_roll_back_are_ended() {
     assert_nothing_is_left(&mut c);
 }
 
-/// Defect 16: a node that cannot be reached gives its caller an error in time, and starts nothing when it is back.
+/// Defect 16: if an owner is unreachable, the caller gets an error in time, and the owner starts
+/// nothing after the heal.
 #[test]
 fn d16_a_roll_back_reaches_a_node_that_was_cut_off() {
     let mut c = Cluster::new(3);

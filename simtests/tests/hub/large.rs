@@ -1,5 +1,5 @@
-//! What the original fails at with many children: registries that do not agree after a join or a loss, and work that grows
-//! faster than the number of children.
+//! Failures of the original ProcessHub with many children: registries that disagree after a join or a crash, and work
+//! that grows faster than the number of children.
 
 use std::time::Duration;
 
@@ -13,13 +13,13 @@ fn names(prefix: &str, count: usize) -> Vec<String> {
 
 const MANY: usize = 15_000;
 
-/// What has been done since `before`, per thousand of `children`.
+/// The increase of a counter since `before`, per thousand children.
 fn per_mille(now: u64, before: u64, children: usize) -> u64 {
     (now - before) * 1_000 / children as u64
 }
 
-/// Failures 1 to 3: with many children a node joins and one is killed. The registries agree each time, the work is in
-/// proportion to what moves, and whoever is idle says nothing of its children.
+/// Failures 1 to 3: with many children, one node joins and one crashes. The registries agree each time, the work is
+/// proportional to the children that move, and idle nodes send nothing about their children.
 #[test]
 fn f1_f2_f3_many_children_agree_after_a_join_and_a_loss_and_cost_little() {
     let mut c = Cluster::unbooted(4, |_| {});
@@ -31,7 +31,7 @@ fn f1_f2_f3_many_children_agree_after_a_join_and_a_loss_and_cost_little() {
     assert_eq!((started.status, started.started.len()), (Status::Ok, MANY));
     c.settle();
     c.assert_converged();
-    // Each child comes up by one input, and many are told in one message.
+    // Each child takes one input to come up, and one message carries many children.
     let (inputs, messages) = (per_mille(c.inputs(), inputs, MANY), per_mille(c.messages(), messages, MANY));
     println!("start: {inputs} inputs and {messages} messages a thousand children");
     assert!(inputs < 2_000 && messages < 500, "{inputs} inputs, {messages} messages");
@@ -74,8 +74,8 @@ fn f7_a_large_start_is_no_more_work_a_child_than_a_small_one() {
     assert!(large.0 <= small.0 * 11 / 10 && large.1 <= small.1 * 11 / 10, "{small:?}, then {large:?}");
 }
 
-/// However many children there are, a step looks at those that it is told of, and at a few more (S27). Here these are sixteen, so that
-/// one that went through all of them would be seen.
+/// S27: a step visits only the children that its input concerns, plus one slice. The slice is 16 here, so the oracle
+/// would notice a step that visits all children.
 #[test]
 fn a_step_never_goes_through_all_children() {
     let mut c = Cluster::unbooted(4, |hub| hub.slice = Some(16));
@@ -97,8 +97,8 @@ fn a_step_never_goes_through_all_children() {
     assert_eq!(c.declared("n1"), 0);
 }
 
-/// The same while a large request is open: a node joins and a link breaks while its children come up, where each of them is to be told
-/// of and said again; then it fails, and all of it is undone. An operator moves many at once.
+/// Steps stay bounded during large requests: a start during which nodes leave and join and a link breaks, a start that
+/// fails and is rolled back, and an operator's move of many children.
 #[test]
 fn a_step_never_goes_through_all_of_a_request() {
     let mut c = Cluster::unbooted(5, |hub| hub.slice = Some(8));

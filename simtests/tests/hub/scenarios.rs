@@ -1,4 +1,4 @@
-//! The scenarios of the reference that this stage covers, and those that the reference fails.
+//! The original ProcessHub's basic scenarios, and cases that the original fails.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -47,7 +47,7 @@ fn started_and_removed_everywhere() {
     }
 }
 
-/// I4: what a node missed is repaired by the comparison of every interval.
+/// I4: anti-entropy repairs the changes that a node has missed.
 #[test]
 fn missed_changes_are_repaired() {
     let mut c = Cluster::new(6);
@@ -88,7 +88,7 @@ fn failed_children_are_restarted() {
     let updated =
         |node: &String| c.hooks(node).filter(|event| matches!(event, HookEvent::ChildPidUpdated { .. })).count();
     for node in c.up() {
-        assert_eq!(updated(&node), 100, "{node} is told of each new instance, wherever it runs");
+        assert_eq!(updated(&node), 100, "{node} reports each new instance, wherever it runs");
         for child in &children {
             assert_eq!(c.lookup(&node, child).map(|row| row.placements[0].pid.clone()), Some(after[child][0].clone()));
         }
@@ -96,7 +96,7 @@ fn failed_children_are_restarted() {
     c.assert_converged();
 }
 
-/// A move is announced where it begins, before the copy is ended, and told when it has.
+/// The source node announces a move before it stops the copy, and reports the completion afterwards.
 #[test]
 fn moves_are_told_before_and_after() {
     let mut c = Cluster::unbooted(2, |_| {});
@@ -124,11 +124,11 @@ fn moves_are_told_before_and_after() {
     completed.sort();
     assert_eq!(announced, completed);
     let moved = c.placed().values().filter(|pids| pids[0].node.as_str() == "n2").count();
-    assert!(moved > 5 && announced.len() == moved, "{moved} moved, {} were told", announced.len());
+    assert!(moved > 5 && announced.len() == moved, "{moved} moved, {} were announced", announced.len());
     c.assert_converged();
 }
 
-/// Children that belong to a joiner before they are up where they were declared are told to be passed on.
+/// Children that a joiner takes over while they are still starting are reported in `ChildrenForwarded`.
 #[test]
 fn children_that_are_not_up_are_told_to_be_forwarded() {
     let mut c = Cluster::unbooted(2, |_| {});
@@ -149,7 +149,7 @@ fn children_that_are_not_up_are_told_to_be_forwarded() {
     c.assert_converged();
 }
 
-/// Defect 21: what a dead node ran is told to be gone on every other one, once each.
+/// Defect 21: every surviving node emits `ChildUnregistered` once for each instance of a crashed node.
 #[test]
 fn rows_of_a_dead_node_are_told_to_be_gone() {
     let mut c = Cluster::new(3);
@@ -173,7 +173,7 @@ fn rows_of_a_dead_node_are_told_to_be_gone() {
     c.assert_converged();
 }
 
-/// I9: each child runs once, where the ring says, on nodes that all get a share.
+/// I9: each child runs once, on its owner on the ring, and every node gets a share.
 #[test]
 fn each_child_runs_once() {
     let mut c = Cluster::new(6);
@@ -184,7 +184,7 @@ fn each_child_runs_once() {
     c.assert_converged();
 }
 
-/// I10: six nodes grow to twelve and shrink again; nobody is ever partitioned, each change is told once on each node.
+/// I10: six nodes grow to twelve and shrink again. Each remaining node reports each leave once.
 #[test]
 fn nodes_come_and_go() {
     let mut c = Cluster::unbooted(12, |_| {});
@@ -209,7 +209,7 @@ fn nodes_come_and_go() {
     c.assert_converged();
 }
 
-/// How many times a node's user was told that a redistribution of nodes that came, or went, was over, node by node.
+/// How many nodes the `PostRedistribution` events of `node` have listed for this kind of change.
 fn redistributed(c: &Cluster, node: &str, wanted: TopologyChange) -> usize {
     let told = c.hooks(node).map(|event| match event {
         HookEvent::PostRedistribution { event, nodes } if *event == wanted => nodes.len(),
@@ -218,7 +218,7 @@ fn redistributed(c: &Cluster, node: &str, wanted: TopologyChange) -> usize {
     told.sum()
 }
 
-/// Those that were told to begin.
+/// How many nodes the `PreRedistribution` events of `node` have listed for this kind of change.
 fn redistributing(c: &Cluster, node: &str, wanted: TopologyChange) -> usize {
     let told = c.hooks(node).map(|event| match event {
         HookEvent::PreRedistribution { event, nodes } if *event == wanted => nodes.len(),
@@ -227,8 +227,8 @@ fn redistributing(c: &Cluster, node: &str, wanted: TopologyChange) -> usize {
     told.sum()
 }
 
-/// I10: six nodes and six more that come, then go one by one. After the growth each of twelve has been told of the others
-/// and of itself, after the shrinking each of the six that stay of each that went; nobody is ever partitioned.
+/// I10: six nodes join six others, then leave or crash one by one. Each node reports a redistribution for all twelve
+/// joins, including its own, and each remaining node for all six departures. No node ever loses its quorum.
 #[test]
 fn i10_redistributions_are_told_for_each_that_comes_and_goes_and_nobody_is_partitioned() {
     let mut c = Cluster::unbooted(12, |hub| hub.partition = Partition::Divergence);
@@ -321,7 +321,7 @@ fn a_leaving_node_hands_its_children_over() {
     c.assert_converged();
 }
 
-/// The last one has nobody left to acknowledge that its children have ended, and does not wait for it.
+/// The last node has no peer left to acknowledge that its children have stopped, and must not wait for that.
 #[test]
 fn nodes_that_leave_together_are_gone_at_once() {
     for nodes in [&["n1"][..], &["n1", "n2"], &["n1", "n2", "n3"]] {
@@ -333,7 +333,7 @@ fn nodes_that_leave_together_are_gone_at_once() {
     }
 }
 
-/// A and B, and D and E, hear each other only through C: one component all the same.
+/// n1 and n2 reach n4 and n5 only through n3. All five still form one cluster.
 #[test]
 fn a_bridge_is_one_component() {
     let mut c = Cluster::new(5);
@@ -374,7 +374,7 @@ fn relayed_frames_may_come_late_and_twice() {
     c.assert_converged();
 }
 
-/// AMO: n3 has lost n1 and met it again when the frame arrives for the second time.
+/// AMO: n3 has lost n1 and reconnected by the time the relay delivers the call a second time.
 #[test]
 fn a_call_that_a_relay_repeats_is_handled_once_although_its_caller_was_away() {
     let mut script = Script::new(71_243, 4);
@@ -416,7 +416,7 @@ fn a_joiner_takes_its_share_and_nothing_else_moves() {
     c.assert_converged();
 }
 
-/// The original takes ten seconds for this, ends in errors and leaves children running.
+/// The original ProcessHub takes ten seconds for this, returns errors and leaves children running.
 #[test]
 fn started_and_stopped_at_once_on_six_nodes() {
     let mut c = Cluster::new(6);
@@ -449,7 +449,7 @@ fn a_call_finds_its_child_from_every_node_and_after_a_move() {
     c.assert_converged();
 }
 
-/// A node that is busy all the time is no lost one, and holds up nobody else.
+/// A node that is always busy is not considered down, and does not delay the other nodes.
 #[test]
 fn a_slow_node_stays_a_member_and_others_go_on_as_before() {
     let mut c = Cluster::new(4);
@@ -477,7 +477,7 @@ fn a_slow_node_stays_a_member_and_others_go_on_as_before() {
     c.assert_converged();
 }
 
-/// Nodes of different versions keep apart, and those of one find each other; whoever comes back with the former one is let in again.
+/// Nodes of incompatible versions form separate clusters. A node that is rolled back to the old version rejoins.
 #[test]
 fn an_upgrade_that_is_taken_back() {
     let mut c = Cluster::new(4);

@@ -1,4 +1,4 @@
-//! Lives that come back with what is on their disks.
+//! Nodes that restart from their saved state.
 
 use process_hub_simtests::decisions::*;
 

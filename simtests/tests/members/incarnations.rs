@@ -1,31 +1,30 @@
-//! What is remembered of lives of nodes that are gone, and of children that were: as little as is safe.
+//! Compaction: registries keep as little about past incarnations and stopped children as is safe.
 
 use process_hub_core::hook::HookEvent;
 use process_hub_core::request::Status;
 use process_hub_core::steering::SteerError;
 use process_hub_simtests::scenario::Cluster;
 
-/// Intervals after which all have compared with all a few times over.
+/// Enough seconds for every pair of nodes to run anti-entropy several times.
 const ROUNDS: u64 = 16;
 
-/// So many nodes that remember no life of a name which all have seen the end of.
+/// A cluster that compacts a past incarnation as soon as all nodes have seen its end.
 fn none_remembered(nodes: usize) -> Cluster {
     Cluster::with(nodes, |hub| hub.past_lives = 0)
 }
 
-/// A node starts a child and stops it in one more life: its registry has to be known by what it has minted.
+/// Restarts a node, then starts and stops a child through it, so that registries must track the new incarnation.
 fn another_life(c: &mut Cluster, node: &str, at: usize) {
     c.crash(node);
     c.boot(node);
-    // Not all there are need be within reach.
+    // Wait a fixed time instead of settling, since some nodes may be unreachable.
     c.run_for_secs(8);
     let child = format!("{node}-{at}");
     assert_eq!(c.start(node, &[&child]).status, Status::Ok);
     assert_eq!(c.stop("n1", &[&child]).status, Status::Ok);
 }
 
-/// R4: what was seen of lives that are gone takes one number a name once all have seen the same, and what came of them
-/// stays as it was.
+/// R4: once all nodes agree, the past incarnations of a node are compacted to one number. Their children stay declared.
 #[test]
 fn restarts_leave_one_number_a_name() {
     let mut c = none_remembered(3);
@@ -36,13 +35,13 @@ fn restarts_leave_one_number_a_name() {
     }
     c.run_for_secs(ROUNDS);
     for node in c.up() {
-        // Those that go on, and the one that `kept` was declared in.
+        // The three current incarnations, and the one that declared `kept`.
         assert!(c.lives(&node) <= 4, "{node}: {} lives", c.lives(&node));
         assert_eq!(c.declared(&node), 1);
     }
     c.settle();
     c.assert_converged();
-    // Whoever comes now learns of all of it by as many numbers.
+    // A node that joins now receives only the compacted form.
     c.crash("n1");
     c.boot("n1");
     c.settle();
@@ -51,12 +50,12 @@ fn restarts_leave_one_number_a_name() {
     assert!(c.lookup("n1", "kept").is_some() && c.lookup("n1", "n3-3").is_none());
     c.stop("n1", &["kept"]);
     c.run_for_secs(ROUNDS);
-    assert!(c.up().iter().all(|node| c.lives(node) <= 3), "nothing is carried any more");
+    assert!(c.up().iter().all(|node| c.lives(node) <= 3), "past incarnations are compacted");
     c.settle();
     c.assert_converged();
 }
 
-/// Of each name some lives are remembered start by start, for those that nobody has met.
+/// The last `past_lives` incarnations of each node stay uncompacted, for the sake of nodes that are still unknown.
 #[test]
 fn the_last_lives_of_a_name_are_remembered() {
     let mut c = Cluster::with(3, |hub| hub.past_lives = 3);
@@ -65,13 +64,13 @@ fn the_last_lives_of_a_name_are_remembered() {
     }
     c.run_for_secs(ROUNDS);
     for node in c.up() {
-        // The three of n3, its present one, and what others may have declared.
+        // Three past incarnations of n3, its current one, and possibly one of another node.
         assert!((4..=5).contains(&c.lives(&node)), "{node}: {} lives", c.lives(&node));
     }
     c.assert_converged();
 }
 
-/// A node that is down may have seen what nobody else has: as long as it may come back, nothing is compacted.
+/// An unreachable node may have seen starts that no other node has. Nothing is compacted while it may still return.
 #[test]
 fn nothing_is_compacted_before_all_have_acknowledged_it() {
     let mut c = none_remembered(4);
@@ -89,7 +88,7 @@ fn nothing_is_compacted_before_all_have_acknowledged_it() {
     c.assert_converged();
 }
 
-/// An operator's word takes the place of a node's that will not come back.
+/// An operator's `forget` replaces the acknowledgement of a node that will not return.
 #[test]
 fn a_forgotten_node_keeps_nothing_from_being_compacted() {
     let mut c = none_remembered(3);
@@ -106,13 +105,13 @@ fn a_forgotten_node_keeps_nothing_from_being_compacted() {
     assert_eq!(c.forget("n1", "n3"), Ok(()));
     c.run_for_secs(ROUNDS);
     assert!(c.up().iter().all(|node| c.lives(node) <= 3), "{} and {}", c.lives("n1"), c.lives("n2"));
-    // It comes back empty, like any new node.
+    // The forgotten node returns with no state, like any new node.
     c.boot("n3");
     c.settle();
     c.assert_converged();
 }
 
-/// One that was only out of reach is not listened to until it is started anew, and is told so.
+/// A forgotten node that was only unreachable emits `NameForgotten`, and is ignored until it restarts.
 #[test]
 fn a_forgotten_node_that_still_lives_is_turned_away() {
     let mut c = Cluster::new(3);
@@ -122,7 +121,7 @@ fn a_forgotten_node_that_still_lives_is_turned_away() {
     c.stop("n1", &["a"]);
     c.declare("n3", &["there"]);
     assert_eq!(c.forget("n1", "n3"), Ok(()));
-    // The others have to hear of it before it is back.
+    // Let n2 learn that n3 is forgotten before n3 is reachable again.
     c.run_for_secs(ROUNDS);
     c.heal();
     c.run_for_secs(30);
@@ -138,8 +137,8 @@ fn a_forgotten_node_that_still_lives_is_turned_away() {
     c.assert_converged();
 }
 
-/// A life whose clock was set back, among many that are compacted, keeps what it declares before it meets the others. (One whose
-/// boot is below a closed one is in the core's own tests.)
+/// An incarnation whose clock was set back keeps the children that it declares before it meets the others, although
+/// earlier incarnations are compacted. The core's tests cover a boot number below a compacted one.
 #[test]
 fn a_life_with_an_older_clock_loses_nothing() {
     let mut c = none_remembered(3);
@@ -214,7 +213,8 @@ fn a_node_that_only_few_have_forgotten_is_back_in_another_life() {
     }
 }
 
-/// The nodes of a cluster with a node that was forgotten by mistake: each child runs once, and not there.
+/// Asserts that the view excludes the forgotten node and that each child runs once, elsewhere. Then restarts that node
+/// and asserts convergence.
 fn assert_goes_on_without(c: &mut Cluster, forgotten: &str, view: &[&str]) {
     for node in view {
         assert_eq!(c.view(node), view, "{node}");

@@ -1,4 +1,4 @@
-//! What is declared comes back from disks.
+//! Declared children are restored from disk.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ fn all_come_back(c: &mut Cluster) {
     c.settle();
 }
 
-/// All nodes die, and all that was declared is back, each child once.
+/// After all nodes crash and restart, each declared child runs again, once.
 #[test]
 fn a_whole_cluster_comes_back_with_its_children() {
     let mut c = saved();
@@ -32,7 +32,7 @@ fn a_whole_cluster_comes_back_with_its_children() {
         assert!(c.lookup(node, "f").is_none());
     }
     c.assert_converged();
-    // What was restored is stopped like anything else, and stays stopped.
+    // A restored child can be stopped like any other, and stays stopped.
     assert_eq!(c.stop("n3", &["a"]).status, Status::Ok);
     c.crash("n1");
     c.boot("n1");
@@ -52,7 +52,7 @@ fn one_disk_brings_all_of_it_back() {
     c.assert_converged();
 }
 
-/// A disk that is older than the cluster brings nothing back that was stopped since.
+/// An outdated disk does not restore children that were stopped since it was written.
 #[test]
 fn an_old_disk_brings_back_nothing_that_was_stopped() {
     let mut c = saved();
@@ -65,7 +65,7 @@ fn an_old_disk_brings_back_nothing_that_was_stopped() {
     assert_eq!(c.declared("n3"), 4);
     assert!(c.lookup("n3", "a").is_none() && c.lookup("n3", "g").is_some());
     c.assert_converged();
-    // Nor does it where only one newer disk remembers.
+    // That also holds if only one newer disk records the stop.
     c.stop("n1", &["c"]);
     c.save("n2");
     all_come_back(&mut c);
@@ -73,7 +73,7 @@ fn an_old_disk_brings_back_nothing_that_was_stopped() {
     c.assert_converged();
 }
 
-/// Lives that are compacted, and a clock that was set back, do no harm.
+/// An old disk restores no stopped child, even if its incarnation was compacted and the clock was set back.
 #[test]
 fn an_old_disk_of_compacted_lives_does_no_harm() {
     let mut c = Cluster::with(3, |hub| hub.past_lives = 0);
@@ -96,7 +96,7 @@ fn an_old_disk_of_compacted_lives_does_no_harm() {
     c.assert_converged();
 }
 
-/// Whoever is back first waits for the others, and does not start alone what runs there or is to.
+/// The first node to restart waits for the others during the recovery grace, and only then starts all children itself.
 #[test]
 fn a_lone_node_waits_for_the_others() {
     let mut c = saved();
@@ -105,14 +105,14 @@ fn a_lone_node_waits_for_the_others() {
     c.run_for_secs(8);
     assert_eq!((c.declared("n1"), c.placed().len()), (5, 0), "it is within the grace");
     c.run_for_secs(3);
-    assert_eq!(c.placed().len(), 5, "nobody came");
+    assert_eq!(c.placed().len(), 5, "the grace has expired");
     c.boot("n2");
     c.boot("n3");
     c.settle();
     c.assert_converged();
 }
 
-/// Where somebody takes part nobody waits.
+/// A restarted node skips the recovery grace if it finds a running member.
 #[test]
 fn a_node_that_is_back_does_not_wait_where_somebody_takes_part() {
     let mut c = saved();

@@ -1,11 +1,11 @@
-//! Nodes that are restarted one after the other, each as soon as the one before says that it is ready.
+//! Rolling restarts: each node restarts as soon as the previous one reports that it is ready.
 
 use process_hub_simtests::scenario::Cluster;
 
 const NODES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 const CHILDREN: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 
-/// Restarts all of so many nodes in turn, after `arrange`, and looks for the children.
+/// Calls `arrange`, then restarts all nodes in turn, in several orders. Asserts that no child is lost.
 fn survives(nodes: usize, arrange: impl Fn(&mut Cluster), setting: Option<u8>) {
     let mut c = Cluster::new(nodes);
     c.start("n1", &CHILDREN);
@@ -28,8 +28,8 @@ fn nodes_that_look_for_each_other_lose_nothing() {
     (2..=5).for_each(|nodes| survives(nodes, |_| {}, None));
 }
 
-/// As most clusters are begun: the first node is given nobody to join, the others the first. `process-hub` has such a node look for its own
-/// address, so that it waits for others to find it.
+/// The usual setup: the first node has no address to join, and the others join the first. `process-hub` makes such a
+/// node dial its own address, so that it waits for the others to find it.
 #[test]
 fn a_first_node_that_looks_for_nobody_loses_nothing() {
     let first_only = |c: &mut Cluster| {

@@ -1,4 +1,4 @@
-//! What members know of each other, and when.
+//! Views: how members learn about each other.
 
 use process_hub_simtests::decisions::*;
 

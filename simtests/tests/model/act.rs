@@ -1,4 +1,4 @@
-//! What can happen next, and what comes of it: the driver, the network and the memberships of all nodes.
+//! The actions of the model and their effects. They stand in for the driver, the network and the membership layer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,50 +13,50 @@ use process_hub_core::{ExitReason, Hub};
 use crate::cluster::{Ask, Cluster, node};
 use crate::state::{Instance, Knows, Letter, Life, NODES, Side, State};
 
-/// One thing that happens.
+/// One transition of the model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Action {
-    /// The oldest message of one node to another arrives. Of a node's former life: its number and [`NODES`].
+    /// The oldest message on a link arrives. For a past incarnation, `from` is the node's index plus [`NODES`].
     Deliver { from: usize, to: usize },
-    /// What is first on the agenda goes to its end.
+    /// The first action on the agenda moves to the back.
     Delay,
-    /// It is lost.
+    /// The oldest message on a link is lost.
     Lose { from: usize, to: usize },
-    /// It arrives, and will once more.
+    /// The oldest message on a link arrives, and stays queued to arrive again.
     Repeat { from: usize, to: usize },
-    /// The one behind it arrives first.
+    /// The second message on a link arrives before the first.
     Overtake { from: usize, to: usize },
     /// A node's next timer fires.
     Wake { at: usize },
     /// An instance is up.
     Up { at: usize, sequence: u64 },
-    /// An instance that was told to end has ended.
+    /// An instance that was asked to stop has exited.
     Ended { at: usize, sequence: u64 },
-    /// The client asks for the next thing.
+    /// The client makes the next request of its script.
     Ask,
-    /// A node stops for good; what it sent last may still arrive.
+    /// A node crashes. Messages that it has already sent may still arrive.
     Crash { at: usize },
-    /// A node begins a life, knowing nothing.
+    /// A node starts a new incarnation with no state.
     Boot { at: usize },
-    /// A node is cut off from all others; what was on its way is lost.
+    /// A node is cut off from all others. Messages in flight are lost.
     Cut { at: usize },
     /// All links are back.
     Heal,
-    /// A node's membership says that another is down.
+    /// The membership layer of node `at` reports node `of` as down.
     Down { at: usize, of: usize },
-    /// A node's membership says that another is up, or within reach again.
+    /// The membership layer of node `at` reports node `with` as up, or as reachable again.
     Meet { at: usize, with: usize },
 }
 
-/// Changes are told a little later than they are made, so that many go together; here that time always passes at once.
+/// The hub delays its broadcasts briefly to batch them. The model fires timers that are due this soon at once.
 const SOON: Duration = Duration::from_millis(2);
 
 impl Cluster {
-    /// Lets it happen.
+    /// Applies an action to a state.
     pub(crate) fn apply(&self, state: &mut State, action: Action) {
         match action {
             Action::Deliver { from, to } => {
-                // Where there is an agenda, the next message of this link comes behind all others.
+                // Requeue this link, so that its next message comes last on the agenda.
                 state.agenda.retain(|next| *next != action);
                 if let Some(letter) = take(state, (from, to), 0) {
                     self.deliver(state, from, to, &letter);
@@ -125,7 +125,7 @@ impl Cluster {
     }
 
     fn deliver(&self, state: &mut State, from: usize, to: usize, letter: &Letter) {
-        // A link is between two lives.
+        // A message reaches only the incarnation that it was sent to.
         if state.sides[to].is_some() && letter.boots.0 == state.boots[to] {
             let from = Member { node: node(from % NODES), boot: letter.boots.1 };
             self.feed(state, to, HubInput::Message { from, body: letter.body.clone() });
@@ -172,17 +172,17 @@ impl Cluster {
         for other in (0..NODES).filter(|other| *other != at) {
             (state.linked[at][other], state.linked[other][at]) = (true, true);
             state.knows[at][other] = Knows::Down;
-            // Whoever still believes in the former life is told of the new one.
+            // Peers that still know the previous incarnation will meet the new one.
             state.knows[other][at] = Knows::Down;
             state.wires.remove(&(other, at));
-            // What its former life sent last may come by another way than what it will say now, and at any time.
+            // The previous incarnation's last messages get a separate queue, so they may arrive at any time.
             if let Some(late) = state.wires.remove(&(at, other)) {
                 state.wires.insert((at + NODES, other), late);
             }
         }
     }
 
-    /// A step of a node, and what follows at once.
+    /// Feeds one input to a hub, fires the timers that are due within [`SOON`], and carries out the effects.
     fn feed(&self, state: &mut State, at: usize, input: HubInput) {
         let Some(side) = &state.sides[at] else { return };
         let (mut hub, mut now) = (Hub::clone(&side.hub), side.now);
@@ -284,7 +284,7 @@ impl Cluster {
         }
     }
 
-    /// A copy becomes the active one.
+    /// Records that a copy becomes active, and checks S13.
     fn activate(&self, state: &mut State, at: usize, sequence: u64) {
         let beside = mutual(state, at);
         let Some(mine) = instance(state, at, sequence) else { return };
@@ -299,7 +299,8 @@ impl Cluster {
         }
     }
 
-    /// Which children a node has learnt the stop of, in this step or before.
+    /// Records the stops that a node has learnt of in this step, and checks that no stopped child is
+    /// declared again (S7).
     fn note_removed(&self, state: &mut State, at: usize, hub: &Hub) {
         let Some(side) = &mut state.sides[at] else { return };
         let is_declared = |hub: &Hub, child| hub.registry().lookup(child).is_some_and(|found| found.spec.is_some());
@@ -314,7 +315,7 @@ impl Cluster {
         }
     }
 
-    /// After each step: who has been in whose view throughout.
+    /// Removes from each instance's masks the nodes that no longer share a view with its node.
     fn look(&self, state: &mut State) {
         for at in 0..NODES {
             let beside = mutual(state, at);
@@ -327,7 +328,7 @@ impl Cluster {
     }
 }
 
-/// The nodes that a node and they have each other in view, one bit each.
+/// A bit mask of the nodes that are in the view of `at` and have `at` in theirs.
 fn mutual(state: &State, at: usize) -> u8 {
     (0..NODES).filter(|&other| other != at && state.is_mutual(at, other)).fold(0, |mask, other| mask | 1 << other)
 }
@@ -349,7 +350,7 @@ fn take(state: &mut State, ends: (usize, usize), place: usize) -> Option<Arc<Let
     letter
 }
 
-/// Breaks the links of a node. `both`: what it sent and has not arrived is lost, too.
+/// Breaks the links of a node and drops the messages to it. With `both`, also drops the messages from it.
 fn part(state: &mut State, at: usize, both: bool) {
     for other in (0..NODES).filter(|other| *other != at) {
         (state.linked[at][other], state.linked[other][at]) = (false, false);

@@ -1,4 +1,4 @@
-//! The model: which clusters are explored, how they begin, and what the checker may do next in a state.
+//! The model: scenarios, their initial states, and the actions that are enabled in a state.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -13,14 +13,14 @@ use crate::print::HORIZON;
 use crate::properties;
 use crate::state::{Knows, Left, Life, NODES, Side, State};
 
-/// What a client asks for.
+/// A client's request, with the index of the node that receives it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ask {
-    /// That this child be started, asked of this node.
+    /// Start this child.
     Start(usize, &'static str),
-    /// That it be stopped.
+    /// Stop this child.
     Stop(usize, &'static str),
-    /// That this node leave.
+    /// Leave the hub.
     Leave(usize),
 }
 
@@ -32,21 +32,21 @@ impl Ask {
     }
 }
 
-/// Something that must happen in some state, or the scenario shows nothing.
+/// A named condition that must hold in some state. Otherwise the scenario does not test its subject.
 pub(crate) type Sometimes = (&'static str, fn(&Cluster, &State) -> bool);
 
-/// What is explored.
+/// The cluster, the requests and the faults to explore.
 #[derive(Clone, Debug)]
 pub(crate) struct Scenario {
     pub(crate) config: HubConfig,
     /// How many of the nodes are up, and have met, at the beginning.
     pub(crate) up: usize,
-    /// What the client asks before the exploration begins, and in it, in this order.
+    /// The client's requests, in order: `before` runs ahead of the exploration, `script` during it.
     pub(crate) before: Vec<Ask>,
     pub(crate) script: Vec<Ask>,
     pub(crate) left: Left,
-    /// How often the order of what comes by itself may depart from first come, first served: each time, what is first
-    /// goes to the end (Emmi, Qadeer, Rakamarić: "Delay-bounded scheduling", 2011). `None`: all orders there are.
+    /// How often the scheduler may depart from first come, first served by moving the first due action to the back
+    /// (Emmi, Qadeer, Rakamarić: "Delay-bounded scheduling", 2011). `None` explores all orders.
     pub(crate) delays: Option<u8>,
     /// Which nodes may crash, and which may be cut off.
     pub(crate) crashable: Vec<usize>,
@@ -55,11 +55,11 @@ pub(crate) struct Scenario {
 }
 
 impl Scenario {
-    /// Three nodes that have met, and nothing that can happen to them.
+    /// Three nodes that have met, with no requests and no faults.
     pub(crate) fn new() -> Self {
         let mut config = HubConfig::new(HubId::new("h").unwrap());
         config.first_start = true;
-        // Comparisons come with the hellos; by the clock they would go on for ever.
+        // Hellos trigger comparisons. Periodic ones are disabled, since they would never end.
         config.synchronization = Synchronization::PubSub { sync_interval: Duration::from_secs(300 * 24 * 3_600) };
         Self {
             config,
@@ -89,7 +89,7 @@ pub(crate) fn node(at: usize) -> NodeId {
 }
 
 impl Cluster {
-    /// The cluster at its beginning: those that are up have met, and what is asked before has been done.
+    /// Builds the initial state: the running nodes have met, and the requests in `before` are complete.
     pub(crate) fn new(scenario: Scenario) -> Self {
         let asks = scenario.before.iter().chain(&scenario.script);
         let named = asks.filter_map(|ask| match ask {
@@ -133,13 +133,13 @@ impl Cluster {
         cluster
     }
 
-    /// A node that begins a life.
+    /// Creates a new incarnation of a node.
     pub(crate) fn boot(&self, at: usize, boot: Boot, alone: bool) -> Side {
         let now = Time::from_millis(3_600_000);
         Side::new(Hub::new(self.scenario.config.clone(), Member { node: node(at), boot }, alone, now).unwrap(), now)
     }
 
-    /// Lets everything happen that has to, in one order, until nothing is left to do.
+    /// Applies pending actions in a fixed order until the cluster is at rest.
     fn calm(&self, state: &mut State) {
         for _ in 0..10_000 {
             if self.is_calm(state) {
@@ -149,7 +149,7 @@ impl Cluster {
             let message = state.wires.keys().next().map(|&(from, to)| Action::Deliver { from, to });
             let next = message.or(event).unwrap_or_else(|| {
                 let due = |at: usize| state.sides[at].as_ref().and_then(|side| Some((side.wait()?, at)));
-                let (_, at) = (0..NODES).filter_map(due).min().expect("somebody waits for something");
+                let (_, at) = (0..NODES).filter_map(due).min().expect("some node has a timer");
                 Action::Wake { at }
             });
             self.apply(state, next);
@@ -163,7 +163,7 @@ impl Cluster {
         properties::is_quiet(state) && state.alive().all(|(_, side)| joined(side) && agree(side))
     }
 
-    /// Keeps the agenda: what is no longer due goes, what has become due comes last.
+    /// Updates the agenda: drops actions that are no longer due, and appends those that have become due.
     pub(crate) fn keep_agenda(&self, state: &mut State) {
         if self.scenario.delays.is_none() {
             return;
@@ -181,7 +181,8 @@ impl Cluster {
         }
     }
 
-    /// What comes by itself: all of it in any order, or, where delays are counted, what is first on the agenda.
+    /// Adds the actions that are neither faults nor requests: all of them, or under a delay bound the
+    /// first on the agenda.
     fn course(&self, state: &State, actions: &mut Vec<Action>) {
         if self.scenario.delays.is_none() {
             actions.extend(state.wires.keys().map(|&(from, to)| Action::Deliver { from, to }));
@@ -196,7 +197,7 @@ impl Cluster {
         }
     }
 
-    /// What children can report.
+    /// The events that instances can report next.
     fn reports(&self, state: &State) -> Vec<Action> {
         let mut reports = Vec::new();
         for (at, side) in state.alive() {
@@ -249,7 +250,7 @@ impl Cluster {
         }
     }
 
-    /// What memberships can say.
+    /// Adds the events that the membership layers can report next.
     fn news(&self, state: &State, actions: &mut Vec<Action>) {
         for (at, with) in pairs() {
             if state.sides[at].is_none() {
@@ -266,13 +267,13 @@ impl Cluster {
     }
 }
 
-/// Every node with each other.
+/// All ordered pairs of nodes.
 pub(crate) fn pairs() -> impl Iterator<Item = (usize, usize)> {
     (0..NODES).flat_map(|a| (0..NODES).filter(move |b| *b != a).map(move |b| (a, b)))
 }
 
 impl Side {
-    /// How long it waits for its next timer.
+    /// The time until this node's next timer.
     pub(crate) fn wait(&self) -> Option<Duration> {
         self.hub.next_timeout().map(|due| due.since(self.now))
     }
@@ -287,7 +288,7 @@ impl Model for Cluster {
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        // What comes after a broken property is of no interest. (Outside a boundary the checker would not look at it.)
+        // Do not explore past a violation. (With `within_boundary`, the checker would skip the violating state.)
         if !state.broken.is_empty() {
             return;
         }

@@ -1,5 +1,5 @@
-//! How far each model is explored, and its number of states. The counts are kept in a file, so that any change in the reachable
-//! states shows up there.
+//! How far each model is explored, and its number of states. The counts are kept in a file, so that any change in the
+//! reachable states shows up there.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,8 @@ use std::sync::{Mutex, PoisonError};
 
 use stateright::{Checker, Expectation, Model};
 
-/// A quick run explores a model completely if it has at most this many states. It stops a larger one after this many transitions.
+/// A quick run explores a model completely if it has at most this many states. It stops a larger one
+/// after this many transitions.
 const QUICK: usize = 5_000;
 
 /// Whether the larger spaces of the nightly run are to be explored.
@@ -49,8 +50,8 @@ pub(crate) fn limit(target: &str, name: &str) -> Option<usize> {
     (!long() && read(target).get(name).is_some_and(|count| *count > QUICK)).then_some(QUICK)
 }
 
-/// Checks a search that stopped at its [`limit`]. Such a search may miss the examples of `sometimes` properties, but it must not find
-/// a counterexample to any other property.
+/// Checks a search that stopped at its [`limit`]. Such a search may miss the examples of `sometimes` properties, but it
+/// must not find a counterexample to any other property.
 pub(crate) fn assert_no_counterexample<M>(checker: &impl Checker<M>)
 where
     M: Model<State: Clone + PartialEq, Action: Clone + PartialEq + std::fmt::Debug>,
@@ -64,7 +65,8 @@ where
     }
 }
 
-/// Compares with `counts.txt` in the directory of a test target, or writes it. The larger spaces have no recorded counts.
+/// Compares with `counts.txt` in the directory of a test target, or writes it. The larger spaces have
+/// no recorded counts.
 pub(crate) fn compare(target: &str, name: &str, count: usize) {
     if large() {
         return;

@@ -1,8 +1,8 @@
-//! Model checking: every order of events of small clusters of real hubs, as far as bounds on faults allow.
+//! Model checking: every order of events in small clusters of real hubs, with a bounded number of faults.
 //!
-//! The simulator samples long runs of whole nodes; this enumerates *all* short ones of the part that decides, the hub. Each
-//! scenario is three hubs that have met, a client's few requests and a few faults, and the checker goes through every
-//! order in which messages, timers, children and faults can come. See `docs/testing.md` for what that shows and what not.
+//! The simulator samples long runs of whole nodes. These tests enumerate *all* short runs of the hub alone. A scenario
+//! has three hubs, a few requests and a few faults, and the checker tries every order of messages, timers, child events
+//! and faults. `docs/testing.md` describes the limits.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "tests")]
 

@@ -1,4 +1,4 @@
-//! A number for a hub's state that does not depend on when it is: what makes the space of states finite.
+//! Fingerprints of hub states. They ignore absolute time, which keeps the state space finite.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -6,26 +6,26 @@ use std::time::Duration;
 use process_hub_core::{Hub, Time};
 use xxhash_rust::xxh3::Xxh3;
 
-/// What is due later than this is never waited for here, so that when exactly makes no difference.
+/// The model never fires a timer that is further away than this, so its exact time does not matter.
 pub(crate) const HORIZON: Duration = Duration::from_secs(60);
-/// Nothing in a hub looks back further than this.
+/// A hub never looks further into the past than this, in microseconds.
 const LOOK_BACK: i64 = 60_000_000;
 
-/// The print of a hub at `now`: equal for states that differ only by a shift of the clock.
+/// The fingerprint of a hub at `now`. It is equal for states that differ only by a shift of the clock.
 pub(crate) fn of_hub(hub: &Hub, now: Time) -> u64 {
     let mut hasher = Relative { now: now.0.cast_signed(), inner: Xxh3::new() };
     hub.hash(&mut hasher);
     hasher.finish()
 }
 
-/// The print of anything that holds no time.
+/// The fingerprint of a value that contains no time.
 pub(crate) fn of(value: &impl Hash) -> u64 {
     let mut hasher = Xxh3::new();
     value.hash(&mut hasher);
     hasher.finish()
 }
 
-/// Takes times, and nothing else, relative to the present. The core hashes a [`Time`] as a signed number for this.
+/// Hashes times relative to `now`. The core hashes a [`Time`], and nothing else, as an `i64` to make that possible.
 struct Relative {
     now: i64,
     inner: Xxh3,

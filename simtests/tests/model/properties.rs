@@ -1,4 +1,4 @@
-//! What must hold in every state. The numbers are those of the simulator's oracles.
+//! The safety properties. They are numbered like the simulator's oracles.
 
 use std::collections::BTreeSet;
 
@@ -36,20 +36,20 @@ pub(crate) fn always() -> Vec<Property<Cluster>> {
 }
 
 impl Cluster {
-    /// Whether of several copies one is active.
+    /// Whether the hub uses active-passive replication.
     pub(crate) fn has_one_active(&self) -> bool {
         let redundancy = &self.scenario.config.redundancy;
         redundancy.is_several() && redundancy.model() == Serving::ActivePassive
     }
 }
 
-/// Whether all nodes that are up have installed the same view, have heard so from all, and have nothing left to do.
+/// Whether all running nodes have installed the same view and have settled on it.
 pub(crate) fn all_agree(state: &State) -> bool {
     let hashes: BTreeSet<u64> = state.alive().map(|(_, side)| side.hub.view_hash()).collect();
     hashes.len() == 1 && state.alive().all(|(_, side)| side.hub.is_settled())
 }
 
-/// Whether nothing is on its way, and nobody waits for anything but what comes by the clock.
+/// Whether no message, request, start, stop or membership event is pending. Timers may be.
 pub(crate) fn is_quiet(state: &State) -> bool {
     let told = pairs().all(|(a, b)| state.sides[a].is_none() || state.knows[a][b] != Knows::Broken);
     let done = |side: &Side| {
@@ -59,10 +59,10 @@ pub(crate) fn is_quiet(state: &State) -> bool {
     state.wires.is_empty() && told && state.alive().all(|(_, side)| done(side))
 }
 
-/// Whether the registries agree with each other and with what runs, and that with what is declared.
+/// Whether the registries agree with each other, and the running instances match the declared children.
 fn is_right(cluster: &Cluster, state: &State) -> bool {
     let digests: BTreeSet<u64> = state.alive().map(|(_, side)| side.hub.registry().declared_digest()).collect();
-    // One comparison may still be due, by the clock.
+    // The registries may still differ until the next periodic comparison.
     if digests.len() > 1 {
         return true;
     }
@@ -85,7 +85,7 @@ pub(crate) fn serving(state: &State, child: &ChildId) -> usize {
     state.alive().map(|(_, side)| serves(side)).sum()
 }
 
-/// How many of them are active.
+/// How many serving instances of a child are active.
 fn active(state: &State, child: &ChildId) -> usize {
     let active = |side: &Side| {
         let copies = side.instances_of(child);

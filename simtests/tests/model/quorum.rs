@@ -1,14 +1,14 @@
-//! The quorums' verdicts on every connection graph of up to five nodes, and what they come to between nodes.
+//! Checks the quorum rules on every connection graph of up to five nodes.
 //!
-//! A directed graph says who hears whom. The core's rules are integers in, verdict out; what they are worth depends on what
-//! is counted, so each way of counting is tried on every graph.
+//! The core's rules turn counts into a verdict. Their safety depends on which nodes are counted, so each way of
+//! counting is tried on every graph.
 
 use std::time::Duration;
 
 use process_hub_core::config::Partition;
 use process_hub_core::quorum::{Count, Verdict, grants, most_names, verdict};
 
-/// Who hears whom: bit `to` of `hears[from]`, every node itself included.
+/// A directed graph: bit `to` of `graph[from]` is set for each link. Every node has a link to itself.
 type Graph = Vec<u32>;
 
 fn undirected(nodes: usize) -> impl Iterator<Item = Graph> {
@@ -35,7 +35,7 @@ fn directed(nodes: usize) -> impl Iterator<Item = Graph> {
     })
 }
 
-/// Whom a node can reach by any way, itself included.
+/// The nodes that `node` can reach over any path, including itself.
 fn component(graph: &Graph, node: usize) -> u32 {
     let mut reached = 1 << node;
     loop {
@@ -47,7 +47,7 @@ fn component(graph: &Graph, node: usize) -> u32 {
     }
 }
 
-/// The rules, in other words than the core's.
+/// An independent implementation of the quorum rules, to compare with the core's.
 fn reference(partition: &Partition, connected: u32, lost: u32, size: u32) -> bool {
     match partition {
         Partition::StaticQuorum { quorum_size, .. } => !(0..*quorum_size).contains(&connected),
@@ -80,7 +80,7 @@ fn holds(rule: &Partition, connected: u32, nodes: u32) -> bool {
     held
 }
 
-/// Counting the members of one's component, which is what a view comes to: with a safe rule at most one component holds.
+/// If nodes count their connected component, as a view does, at most one component has a quorum under a safe rule.
 #[test]
 fn of_all_graphs_at_most_one_component_holds_a_safe_quorum() {
     let (mut graphs, mut unsafe_seen) = (0, false);
@@ -100,8 +100,8 @@ fn of_all_graphs_at_most_one_component_holds_a_safe_quorum() {
     assert!(unsafe_seen, "a rule that is not safe was not seen to fail: the check shows nothing");
 }
 
-/// Counting whom one can hear is no quorum: on these graphs two nodes that do not hear each other count a majority. That is
-/// why nobody counts so; see "Quorum" in `docs/ALGORITHM.md`.
+/// Counting direct neighbours is unsafe: on some graphs two nodes without a link both count a majority. See "Quorum" in
+/// `docs/ALGORITHM.md`.
 #[test]
 fn counting_whom_one_hears_is_no_quorum_from_three_nodes_on() {
     let majority = |nodes| Partition::MajorityQuorum { initial_cluster_size: nodes, track_max_size: true };
@@ -115,12 +115,12 @@ fn counting_whom_one_hears_is_no_quorum_from_three_nodes_on() {
             })
             .count()
     };
-    // Of three, the rows; of four, the rings, and all links but one.
+    // With three nodes the three paths fail. With four, the three rings and the six graphs that lack one link.
     assert_eq!([1, 2, 3, 4, 5].map(fails), [0, 0, 3, 3 + 6, 597]);
 }
 
-/// A lease is renewed by round trips. On every directed graph, any two nodes that a safe quorum has granted a lease have a
-/// granter in common, which is who keeps one waiting for the other; a one-way link grants nothing.
+/// A lease needs a round trip, so a one-way link grants nothing. On every directed graph, any two leases under a safe
+/// quorum share a granter, which makes one holder wait for the other.
 #[test]
 fn of_all_directed_graphs_any_two_leases_have_a_granter_in_common() {
     let mut leases = 0_u64;

@@ -1,4 +1,4 @@
-//! The deliberate defects of the core: the checker finds each, and the shortest way to it.
+//! The checker must find each of these deliberate defects of the core, within a bounded number of steps.
 
 use process_hub_core::config::Sabotage;
 use stateright::{Checker, HasDiscoveries, Model};
@@ -6,7 +6,7 @@ use stateright::{Checker, HasDiscoveries, Model};
 use crate::cluster::{Ask, Cluster, Scenario};
 use crate::scenarios::{THEIRS, crash_and_restart, stopped_across_a_cut};
 
-/// The property that the defect breaks, and the number of steps of the shortest way to that.
+/// Returns the property that the defect violates, and the length of the shortest counterexample.
 fn finds(defect: Sabotage, mut scenario: Scenario) -> (&'static str, usize) {
     scenario.config.sabotage = Some(defect);
     scenario.sometimes.clear();
@@ -27,7 +27,7 @@ fn forgotten_removals_bring_a_stopped_child_back() {
 
 #[test]
 fn owners_by_the_order_of_meeting_differ_from_node_to_node() {
-    // Whoever comes back is met last by the others, and meets them in the order of their names.
+    // The others meet the restarted node last, while it meets them in the order of their names.
     let scenario = Scenario { crashable: vec![0], before: vec![Ask::Start(1, THEIRS)], ..crash_and_restart() };
     let (property, steps) = finds(Sabotage::RingInJoinOrder, scenario);
     assert!(property.starts_with("L1") && steps <= 15, "{property} {steps}");

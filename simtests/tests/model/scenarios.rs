@@ -1,7 +1,7 @@
-//! What is explored, and how many states that has.
+//! The scenarios to explore.
 //!
-//! The counts are those of `counts.txt`: a change of the core that changes what can happen shows there, wanted or not. After
-//! a change that is meant, `MODEL_COUNTS=write cargo test -p process-hub-simtests --test model` writes them anew.
+//! `counts.txt` records each scenario's number of states, so any change in the core's behaviour shows there. After an
+//! intended change, `MODEL_COUNTS=write cargo test -p process-hub-simtests --test model` rewrites the file.
 //! Without `SIM_LONG=1`, only the small scenarios are explored completely.
 //! `MODEL=large` explores the larger spaces of the nightly run instead.
 
@@ -29,13 +29,13 @@ fn check(name: &str, scenario: Scenario) {
     }
     checker.assert_properties();
     println!("{name}: {} states, {} transitions", checker.unique_state_count(), checker.state_count());
-    // Hubs that also remember what a deliberate defect needs have other states.
+    // With the `sabotage` feature hubs have extra state, so the counts differ.
     if !cfg!(feature = "sabotage") {
         counts::compare("model", name, checker.unique_state_count());
     }
 }
 
-/// So many departures from first come, first served, in the small run; one more in the large one.
+/// The delay bound: `small`, or one more in the large run.
 fn delays(small: u8) -> Option<u8> {
     Some(small + u8::from(large()))
 }
@@ -44,7 +44,7 @@ fn starts(child: &'static str) -> Scenario {
     Scenario { before: vec![Ask::Start(0, child)], ..Scenario::new() }
 }
 
-/// A child of n3's that is stopped from n1's side while n3 may be cut off.
+/// A child that runs on n3 is stopped through n2, while n3 may be cut off.
 pub(crate) fn stopped_across_a_cut() -> Scenario {
     Scenario {
         script: vec![Ask::Stop(1, THEIRS)],
@@ -69,7 +69,7 @@ pub(crate) fn stopped_across_a_cut() -> Scenario {
     }
 }
 
-/// A child of n3's while n3 crashes and comes back with nothing.
+/// A child runs on n3, which crashes and restarts with no state.
 pub(crate) fn crash_and_restart() -> Scenario {
     Scenario {
         left: Left { crashes: 1, restarts: 1, ..Left::default() },
@@ -85,7 +85,7 @@ pub(crate) fn crash_and_restart() -> Scenario {
     }
 }
 
-/// Whether all links are there, all agree, and nothing is on its way.
+/// Whether no node is cut off, all views agree, and nothing is pending.
 fn at_rest(state: &State) -> bool {
     all_agree(state) && is_quiet(state) && !state.is_parted(0, 2) && state.alive().count() > 1
 }
@@ -252,7 +252,7 @@ fn a_node_leaves() {
     );
 }
 
-/// It is killed after any of the steps in which it leaves.
+/// The leaving node may crash after any step of its leave.
 #[test]
 fn a_node_dies_as_it_leaves() {
     let sometimes: [Sometimes; 1] =

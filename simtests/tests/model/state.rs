@@ -1,4 +1,4 @@
-//! What one state of the model consists of. All that is large is shared between states and hashed once.
+//! The state of the model. Large parts are shared between states and hashed once.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{Hash, Hasher};
@@ -15,11 +15,11 @@ use crate::print;
 /// How many nodes there are.
 pub(crate) const NODES: usize = 3;
 
-/// A message on its way.
+/// A message in flight.
 #[derive(Clone, Debug)]
 pub(crate) struct Letter {
     pub(crate) body: HubMessage,
-    /// The life that it was sent to, and the one that sent it.
+    /// The incarnations of the receiver and of the sender.
     pub(crate) boots: (Boot, Boot),
     print: u64,
 }
@@ -37,20 +37,20 @@ pub(crate) struct Instance {
     pub(crate) child: ChildId,
     pub(crate) life: Life,
     pub(crate) role: Role,
-    /// The nodes that have been in the view of its node, and the reverse, ever since it was started: one bit each.
+    /// A bit mask of the nodes that have shared a view with this instance's node ever since the instance started.
     pub(crate) beside: u8,
-    /// The same since it was made active.
+    /// Like `beside`, but since the instance became active.
     pub(crate) active_beside: u8,
 }
 
-/// How far an instance is.
+/// The phase of an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Life {
     Starting,
     Serving,
-    /// Told to end: nothing has been reported for it yet.
+    /// The instance was asked to stop, and has not reported its exit yet.
     Ending {
-        /// It was up before.
+        /// Whether the instance had finished starting.
         was_up: bool,
     },
 }
@@ -61,10 +61,10 @@ pub(crate) struct Side {
     pub(crate) hub: Arc<Hub>,
     pub(crate) now: Time,
     print: u64,
-    /// Which nodes, in their present lives, its view has: one bit each.
+    /// A bit mask of the nodes whose current incarnation is in this node's view.
     pub(crate) sees: u8,
     pub(crate) instances: BTreeMap<u64, Instance>,
-    /// Children whose stop this life has learnt of.
+    /// The children that this incarnation knows to be stopped.
     pub(crate) removed: BTreeSet<ChildId>,
 }
 
@@ -79,37 +79,37 @@ impl Side {
         (self.hub, self.now) = (Arc::new(hub), now);
     }
 
-    /// Its instances of a child, whatever they are doing.
+    /// This node's instances of a child, in any phase.
     pub(crate) fn instances_of(&self, child: &ChildId) -> impl Iterator<Item = &Instance> {
         self.instances.values().filter(move |instance| instance.child == *child)
     }
 }
 
-/// What a node's membership has told its hub of another node.
+/// The status of a peer, as a node's membership layer reports it to the hub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Knows {
-    /// It is up and within reach.
+    /// The peer is up and reachable.
     Up,
-    /// The link to it broke; nothing was concluded yet.
+    /// The link broke, but the peer is not yet considered down.
     Broken,
-    /// It is down.
+    /// The peer is considered down.
     Down,
 }
 
-/// What may still happen: how often each fault, and how many timers.
+/// The remaining budget of faults and timers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Left {
     /// Messages that are lost, although the link stays.
     pub(crate) losses: u8,
-    /// Messages that come once more, later.
+    /// Messages that are delivered twice.
     pub(crate) repeats: u8,
-    /// Messages that come before the one sent before them.
+    /// Messages that overtake their predecessor.
     pub(crate) overtakes: u8,
     /// Timers that fire although something else could still happen first.
     pub(crate) wakes: u8,
     /// Nodes that crash.
     pub(crate) crashes: u8,
-    /// Crashed nodes that come back with nothing.
+    /// Crashed nodes that restart with no state.
     pub(crate) restarts: u8,
     /// Nodes that are cut off.
     pub(crate) cuts: u8,
@@ -117,23 +117,23 @@ pub(crate) struct Left {
     pub(crate) delays: u8,
 }
 
-/// One state.
+/// A state of the whole cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct State {
     pub(crate) sides: [Option<Side>; NODES],
     pub(crate) boots: [Boot; NODES],
-    /// Which nodes have a link, and what each has been told of each other.
+    /// Which pairs of nodes have a link.
     pub(crate) linked: [[bool; NODES]; NODES],
     pub(crate) knows: [[Knows; NODES]; NODES],
-    /// Messages on their way, in the order they were sent, by sender and receiver.
+    /// Messages in flight by sender and receiver, oldest first.
     pub(crate) wires: BTreeMap<(usize, usize), VecDeque<Arc<Letter>>>,
     pub(crate) left: Left,
     /// How many of the client's requests were made, and how often each was answered.
     pub(crate) asked: usize,
     pub(crate) answers: BTreeMap<u64, u8>,
-    /// What comes by itself, in the order in which it became due; only kept where departures from it are counted.
+    /// The due actions, oldest first. Used only under a delay bound.
     pub(crate) agenda: VecDeque<Action>,
-    /// Properties of steps that a step has broken.
+    /// The oracles that a transition has violated.
     pub(crate) broken: BTreeSet<&'static str>,
 }
 
@@ -149,13 +149,13 @@ impl State {
         sees(a, b) && sees(b, a)
     }
 
-    /// Whether two nodes that are up are parted: neither has a link to the other.
+    /// Whether both nodes are up and have no link between them.
     pub(crate) fn is_parted(&self, a: usize, b: usize) -> bool {
         self.sides[a].is_some() && self.sides[b].is_some() && !self.linked[a][b]
     }
 }
 
-// Two states are the same if their prints are. A print has 64 bits and a space some millions of states.
+// States are compared by fingerprint. With 64 bits and a few million states, collisions are unlikely.
 impl Hash for State {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         for side in &self.sides {

@@ -1,8 +1,8 @@
-//! What operators do to nodes.
+//! Operators drain nodes and change their weights.
 
 use process_hub_simtests::decisions::*;
 
-/// L9: the only node that is left of a guided hub was drained or given weight 0. It still comes to take a mapped child.
+/// L9: the last node of a guided hub was drained or given weight 0. It must still be able to take a mapped child later.
 #[test]
 fn an_emptied_node_that_is_left_alone_takes_mapped_children_again() {
     for empty in [Act::Drain { host: 0, deadline: 500_000 }, Act::Weight { host: 0, weight: 0 }] {
@@ -12,7 +12,7 @@ fn an_emptied_node_that_is_left_alone_takes_mapped_children_again() {
         script.at(0).boot("n1");
         script.at(1000).boot("n2");
         script.at(1_000_000).act(empty);
-        // Those that are mapped to n1 may wait until then, too.
+        // Children that are mapped to n1 may have to wait until n1 can take children again.
         let children = (0..4).map(|child| Declared { child, version: 1, restart: Restarts::Permanent, tagged: false });
         script.at(1_600_000).act(Act::Start {
             host: 0,

@@ -29,7 +29,7 @@ fn child(at: usize) -> ChildId {
     ChildId::new(format!("c{at}")).expect("a name")
 }
 
-/// A custom distribution: the members that have a share, from the one on that the child's name says.
+/// A custom distribution: the members with a positive weight, rotated by the child's name.
 struct InTurn;
 
 impl Distribute for InTurn {
@@ -66,15 +66,15 @@ impl Replicate for Half {
 /// One thing that happens to a cluster.
 #[derive(Clone, Debug)]
 enum Act {
-    /// An operator steers at a node.
+    /// An operator sends a steering request to a node.
     Steer(usize, Steer),
-    /// A node is lost, and back after so many seconds.
+    /// A node crashes, and restarts after this many seconds.
     Lose(usize, u64),
-    /// Children are declared at a node: those that a bit is set for.
+    /// The children in the bit mask are declared through a node.
     Declare(usize, u8),
-    /// The nodes with a bit set are cut off from the others, until all wait.
+    /// The nodes in the bit mask are cut off from the others until the next `Wait`.
     Part(u8),
-    /// All meet again and come to rest.
+    /// All links heal, and the cluster comes to rest.
     Wait,
 }
 
@@ -132,7 +132,7 @@ fn some_hub() -> impl Strategy<Value = (Distribution, Redundancy, Migration)> {
         .prop_map(|(distribution, (redundancy, migration))| (distribution, redundancy, migration))
 }
 
-/// Declares children, of which every second one asks for a label.
+/// Declares the children in the bit mask `which`. Every second child requires a label.
 fn declare(c: &mut Cluster, at: usize, which: u8, guided: bool, copies: usize) {
     let wanted: Vec<usize> = (0..CHILDREN).filter(|child| which & (1 << child) != 0).collect();
     let specs = wanted.iter().map(|id| {
@@ -146,7 +146,7 @@ fn declare(c: &mut Cluster, at: usize, which: u8, guided: bool, copies: usize) {
 }
 
 proptest! {
-    // `PROPTEST_CASES=10000` tries a thousand.
+    // A tenth of the usual number of cases: `PROPTEST_CASES=10000` runs a thousand.
     #![proptest_config(ProptestConfig { failure_persistence: None, cases: ProptestConfig::default().cases / 10, ..ProptestConfig::default() })]
 
     #[test]

@@ -1,4 +1,4 @@
-//! Several copies of each child: the scenarios of the reference, and those that the reference fails.
+//! Replication: the original ProcessHub's scenarios, and cases that the original fails.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ fn active(c: &Cluster, child: &str) -> Vec<String> {
     c.roles(child).into_iter().filter(|(_, role)| *role == Role::Active).map(|(node, _)| node).collect()
 }
 
-/// I8: a copy on every node, all active; an awaited start reports all of them, and every node is told of each.
+/// I8: every node runs an active copy. An awaited start reports all copies, and every node registers each.
 #[test]
 fn i8_a_copy_on_every_node() {
     let mut c = Cluster::with(6, copies(Factor::ClusterSize, Model::ActiveActive));
@@ -59,7 +59,7 @@ fn i8_a_copy_on_every_node() {
     c.assert_converged();
 }
 
-/// I14: what ran on one node runs twice once others are there, and where the ring says.
+/// I14: children that ran on a single node get their second copy once others join, and run on their owners.
 #[test]
 fn i14_copies_spread_when_nodes_come() {
     let mut c = Cluster::unbooted(6, copies(Factor::Copies(2), Model::ActiveActive));
@@ -77,7 +77,7 @@ fn i14_copies_spread_when_nodes_come() {
     c.assert_converged();
 }
 
-/// I17: four copies of which exactly the first owner's is active.
+/// I17: of four copies, only the first owner's is active.
 #[test]
 fn i17_one_of_four_is_active() {
     let mut c = Cluster::with(6, copies(Factor::Copies(4), Model::ActivePassive));
@@ -96,7 +96,7 @@ fn i17_one_of_four_is_active() {
     c.assert_converged();
 }
 
-/// The original never promotes the copy of the survivor of two.
+/// When one of two nodes crashes, the survivor's copy is promoted. The original ProcessHub never does that.
 #[test]
 fn the_survivor_of_two_is_promoted() {
     let mut c = Cluster::with(2, copies(Factor::Copies(2), Model::ActivePassive));
@@ -120,7 +120,7 @@ fn the_survivor_of_two_is_promoted() {
     c.assert_converged();
 }
 
-/// A copy that plays another part from now on tells it on its node: once when it is promoted, and when it steps back.
+/// A copy's own node emits `ChildRoleChanged`: once when the copy is promoted, and once when it is demoted.
 #[test]
 fn a_change_of_role_is_told_by_the_node_of_the_copy() {
     let mut c = Cluster::with(2, copies(Factor::Copies(2), Model::ActivePassive));
@@ -162,7 +162,7 @@ fn a_change_of_role_is_told_by_the_node_of_the_copy() {
     c.assert_converged();
 }
 
-/// Who is active stays active while it owns the child, whoever would be first now.
+/// The active copy stays active while its node owns the child, even if another node becomes the first owner.
 #[test]
 fn the_active_copy_stays_where_it_is() {
     let mut c = Cluster::unbooted(4, copies(Factor::Copies(2), Model::ActivePassive));
@@ -186,7 +186,7 @@ fn the_active_copy_stays_where_it_is() {
     c.assert_converged();
 }
 
-/// Each side of a partition has one active copy; after the heal one of the two steps back.
+/// Each side of a partition has one active copy. After the heal one of the two is demoted.
 #[test]
 fn two_sides_have_one_active_each_and_one_after_the_heal() {
     let mut c = Cluster::with(4, copies(Factor::Copies(4), Model::ActivePassive));
@@ -209,7 +209,7 @@ fn two_sides_have_one_active_each_and_one_after_the_heal() {
     c.assert_converged();
 }
 
-/// A copy that fails is started again and stands by; another has taken over meanwhile, or it serves again itself.
+/// A failed copy is restarted. Afterwards exactly one copy is active: this one, or another that took over.
 #[test]
 fn a_failed_copy_comes_back() {
     let mut c = Cluster::with(3, copies(Factor::ClusterSize, Model::ActivePassive));
@@ -225,7 +225,7 @@ fn a_failed_copy_comes_back() {
     c.assert_converged();
 }
 
-/// A node that goes loses its copies to the next in line, without a gap in service where it was not active.
+/// The copies of a leaving node move to the next owners, and each child still has one active copy.
 #[test]
 fn a_leaver_is_replaced() {
     let mut c = Cluster::with(4, copies(Factor::Copies(2), Model::ActivePassive));
@@ -242,7 +242,8 @@ fn a_leaver_is_replaced() {
     c.assert_converged();
 }
 
-/// A start with a copy that cannot come up says which, and keeps the others; what cannot run anywhere is undeclared.
+/// If one copy fails to start, the result names its node and the other copies stay. If all fail, the
+/// child is undeclared.
 #[test]
 fn a_copy_that_fails_to_start_is_an_error_of_its_own() {
     let mut c = Cluster::with(3, copies(Factor::ClusterSize, Model::ActiveActive));

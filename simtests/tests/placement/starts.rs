@@ -1,4 +1,4 @@
-//! Which start of a child is carried out, and by whom.
+//! Start requests.
 
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{ChildId, HubId};

@@ -1,4 +1,4 @@
-//! Operators move children while faults go on.
+//! Operators move children during faults.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -26,9 +26,9 @@ fn a_child_is_started_by_its_new_node_only_when_that_knows_of_all_copies() {
     c.cut_one_way(&owner, heir);
     c.declare(mover, &["a"]);
     c.run_for(Duration::from_millis(20));
-    assert_eq!(c.placed()["a"].len(), 1, "it runs at its owner, of which the heir has not heard");
+    assert_eq!(c.placed()["a"].len(), 1, "it runs at its owner, unknown to the target");
     let moved = c.ask(mover, migrate("a", heir));
-    // An overlap would be S14's affair.
+    // Oracle S14 fails the test if the two copies overlap.
     c.run_for(Duration::from_millis(200));
     c.heal();
     assert!(matches!(c.answer(mover, moved), Reply::Steered(Ok(Steered::Migrated(pid))) if pid.node.as_str() == heir));
@@ -41,7 +41,8 @@ fn pause(c: &mut Cluster, node: &str, hub: &HubId) {
     assert!(matches!(c.answer(node, pause), Reply::Steered(Ok(Steered::Done))));
 }
 
-/// Rebalancing is paused while two parts of a cluster run a child each; the node that owned it comes back without it.
+/// Two parts of a cluster each run a copy of one child, pause rebalancing, and merge. The child's owner restarts
+/// without a copy.
 fn meets_while_paused(migration: Migration, hub: &HubId) -> Cluster {
     let mut c = Cluster::with(5, |hub| hub.migration = migration);
     c.start("n1", &["a"]);
@@ -60,7 +61,7 @@ fn meets_while_paused(migration: Migration, hub: &HubId) -> Cluster {
     c
 }
 
-/// S3: two copies must not both stay, one by its node's name and one by its token.
+/// S3: the two copies must not both stay because one wins by node name and the other by token.
 #[test]
 fn of_two_copies_one_ends_though_rebalancing_is_paused() {
     let hub = HubId::new("hub").expect("a name");

@@ -12,7 +12,7 @@ pub(crate) struct Cluster {
     pub(crate) nodes: [Node; NODES],
     /// The last incarnation of each node.
     pub(crate) boots: [Boot; NODES],
-    /// What is on its way, by sender and receiver, in order.
+    /// Messages in flight by sender and receiver, oldest first.
     pub(crate) wires: [[Vec<Message>; NODES]; NODES],
     /// Which directions of which links are cut, by sender and receiver.
     pub(crate) cut: [[bool; NODES]; NODES],
@@ -23,7 +23,7 @@ pub(crate) struct Cluster {
     pub(crate) truth: Truth,
 }
 
-/// How often each fault may still come.
+/// The remaining budget of each fault.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Left {
     pub(crate) crashes: u8,
@@ -32,9 +32,9 @@ pub(crate) struct Left {
     pub(crate) cuts: u8,
     /// One node is cut off from all others.
     pub(crate) splits: u8,
-    /// A node takes another one for lost that is up.
+    /// A node wrongly considers a running peer down.
     pub(crate) suspicions: u8,
-    /// A stream loses what is on its way.
+    /// A stream loses its messages in flight.
     pub(crate) losses: u8,
     /// An instance fails, and starts again after a back-off.
     pub(crate) failures: u8,
@@ -87,7 +87,7 @@ impl Cluster {
         let boot = self.nodes[from].boot;
         let begins = |body: &Body| matches!(body, Body::Listing(..) | Body::Hello { .. });
         let begins_before = || self.wires[from][to].iter().any(|message| matches!(message.body, Body::Listing(..)));
-        // What belongs to a stream that its receiver has dropped is lost.
+        // Messages of a stream that the receiver has dropped are lost.
         let is_followed = begins(&body) || self.nodes[to].peers[from] == boot || begins_before();
         if !self.cut[from][to] && self.nodes[to].is_up() && is_followed {
             self.wires[from][to].push(Message { boot, body });
@@ -99,8 +99,8 @@ impl Cluster {
         self.step(hub, to, Event::Message { from, message });
     }
 
-    /// Whether a node needs anti-entropy with another: that one knows a change which no message is bringing, or claims a start that
-    /// this one, the home, has not seen.
+    /// Whether `node` needs anti-entropy with `other`: `other` knows a change that no message in flight carries, or
+    /// claims a start that `node`, the child's home, has not seen.
     pub(crate) fn lags(&self, hub: &Hub, node: &Node, other: &Node) -> bool {
         (0..hub.children).filter(|child| node.declared[*child] != other.declared[*child]).any(|child| {
             let mut known = node.declared[child];
@@ -118,7 +118,7 @@ impl Cluster {
         })
     }
 
-    /// Says hello, so that the other one begins its stream.
+    /// Sends a hello, so that `other` begins its stream.
     pub(crate) fn greet(&mut self, at: usize, other: usize) {
         let node = &self.nodes[at];
         let body = Body::Hello { joining: node.joining, acted: node.own().acted };
@@ -130,7 +130,7 @@ impl Cluster {
         self.step(hub, at, Event::Lost { node: of });
     }
 
-    /// What is on its way is lost.
+    /// Drops the messages in flight on a stream, and restarts the stream.
     pub(crate) fn lose_tail(&mut self, hub: &Hub, from: usize, to: usize) {
         self.wires[from][to].clear();
         self.begin_again(hub, from, to);

@@ -1,4 +1,4 @@
-//! The real core is held against the model: each run of three `Hub`s looks like a run of the model.
+//! Conformance of the real core: each run of three `Hub`s must match a run of the model.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::trace::Seen::{self, Ended, Promoted, Serves, Starts, Stops};
 use crate::trace::Trace;
 use crate::words::Steer;
 
-/// The model allows all runs. These differ, and some show the event that the scenario is about.
+/// Asserts that the model allows every seeded run, that the runs differ, and that one has the `expected` event.
 fn conforms(scenario: &Scenario, expected: (usize, Seen)) {
     let beginning = Real::new(scenario);
     let seeds = 0..counts::size(10, 40, 1000);

@@ -8,7 +8,7 @@ use crate::words::{Act, Claim, Phase};
 /// At most one act for each member.
 pub(crate) type Acts = Vec<(usize, Act)>;
 
-/// **`decide`.** Members may carry out the acts of one decision in any order, and any of them never.
+/// **`decide`.** Members may carry out the acts of one decision in any order, and may skip any of them.
 pub(crate) fn decide(hub: &Hub, start: u8, claims: &[(usize, Claim)], targets: &[usize]) -> Acts {
     let mut decision = Decision { hub, start, claims, targets, acts: Acts::new() };
     if hub.hands_over() {
@@ -29,7 +29,7 @@ pub(crate) fn rank((node, claim): &(usize, Claim)) -> (bool, u8, usize) {
 
 struct Decision<'a> {
     hub: &'a Hub,
-    /// The winning start. A member ends a claim of another one unasked; until then that claim takes a place.
+    /// The winning start. Members end claims of other starts on their own, but until then those count as copies.
     start: u8,
     claims: &'a [(usize, Claim)],
     targets: &'a [usize],
@@ -49,14 +49,14 @@ impl Decision<'_> {
         self.fill(missing, if replaced > 0 { Act::Replace } else { Act::Run });
     }
 
-    /// With handover: one thing at a time, so that the state has one next place.
+    /// With handover: grants one step at a time, so that the state always has a single destination.
     fn place_with_state(&mut self) {
         if self.claims.iter().any(|(_, claim)| claim.start != self.start || claim.is_ending()) {
             return;
         }
         let (mut serving, standbys) = (self.all(Phase::Serving), self.all(Phase::Standby));
         if self.hub.leases {
-            // At the end of a move both claims say that they serve. With no merges, only the later one may stay.
+            // At the end of a move both claims are `Serving`. Under leases states never merge, so keep the later one.
             serving.sort_by_key(|claim| Reverse(rank(claim)));
         }
         self.end(&self.misplaced(Phase::Waiting));
@@ -94,7 +94,7 @@ impl Decision<'_> {
         }
     }
 
-    /// The active copy stays active wherever it is. Without one, the first target leads that is not failing.
+    /// The active copy stays active wherever it is. If there is none, promotes the first target that is not failing.
     fn assign_roles(&mut self) {
         for (node, _) in self.all(Phase::Serving).into_iter().filter(|(_, claim)| claim.active).skip(1) {
             self.grant(node, Act::Demote);
@@ -112,7 +112,7 @@ impl Decision<'_> {
         }
     }
 
-    /// The winning start's claims in one phase: those at targets in the order of these, then the others by rank.
+    /// The winning start's claims in one phase: first those at targets, in target order, then the others by rank.
     fn all(&self, phase: Phase) -> Vec<(usize, Claim)> {
         let mut claims = self.claims.to_vec();
         claims.retain(|(_, claim)| claim.start == self.start && claim.phase == phase);
@@ -139,7 +139,7 @@ impl Decision<'_> {
         claims.iter().for_each(|(node, _)| self.grant(*node, Act::End));
     }
 
-    /// Of two acts for one member the first counts.
+    /// Adds an act, unless the member already has one in this decision.
     fn grant(&mut self, to: usize, act: Act) {
         if self.acts.iter().all(|(node, _)| *node != to) {
             self.acts.push((to, act));

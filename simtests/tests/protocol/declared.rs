@@ -1,4 +1,5 @@
-//! The declared set: the starts of a child and their pins. Any member writes it, and merging in any order gives one result.
+//! The declared set: the starts of a child and their pins. Any member writes it, and merging in any
+//! order gives one result.
 
 use crate::hub::{Hub, Rule};
 
@@ -20,7 +21,7 @@ impl Pin {
     }
 }
 
-/// What a node knows of the starts of one child, or a change of that.
+/// A node's knowledge of the starts of one child, or a change to merge into it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Starts {
     /// One bit for each start.
@@ -35,7 +36,7 @@ impl Starts {
         Self { seen: 1 << start, ..Self::default() }
     }
 
-    /// The change that removes all starts seen here, and no other: an unknown one may be meant to last.
+    /// The change that removes the starts seen here. Unknown starts are concurrent, and must survive the stop.
     pub(crate) fn stop(&self) -> Self {
         Self { seen: self.seen, removed: self.seen, ..Self::default() }
     }

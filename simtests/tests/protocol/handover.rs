@@ -1,7 +1,7 @@
 //! A hot move with handover: source and standby commit between themselves, and the home sees only their claims.
 //!
-//! The source freezes, transfers its state and commits in one step here. The commit arrives at any later time, outside the streams.
-//! The core's source also turns down a standby whose token is not above its own. The model's does not.
+//! The source freezes, transfers its state and commits in one step here. The commit arrives at any later time, outside
+//! the streams. The core's source also turns down a standby whose token is not above its own. The model's does not.
 
 use crate::hub::{Hub, Rule};
 use crate::node::{Effect, Node};
@@ -16,14 +16,14 @@ pub(crate) struct Partner {
 }
 
 impl Node {
-    /// The source serves no more. Its claim still says that it does, so no home starts another copy.
+    /// Commits the handover: the source stops serving. Its claim stays `Serving`, so no home starts another copy.
     pub(crate) fn commit(&mut self, child: usize, node: usize, sequence: u8, effects: &mut Vec<Effect>) {
         let heir = Partner { node, boot: self.peers[node], sequence };
         self.instances[child].heir = Some(heir);
         effects.push(Effect::HandsOver { child, heir });
     }
 
-    /// A standby takes one state in its life. If it is offered a second, it ends, and that source serves again.
+    /// A standby takes at most one state. If it is offered a second, it ends, and the second source serves again.
     pub(crate) fn take_state(&mut self, hub: &Hub, child: usize, heir: Partner, source: Partner) {
         if self.partner(child, heir).is_some_and(|claim| claim.phase == Phase::Standby) {
             match self.instances[child].source {
@@ -45,7 +45,8 @@ impl Node {
         self.claims(child).all(|(node, claim)| claim.phase == Phase::Standby || is_source(node)).then_some(source)
     }
 
-    /// A standby serves if it has the state. Without, it was started too early to know what its predecessor did, and ends.
+    /// A standby serves if it has the state. Otherwise it ends, since it started too early to see its
+    /// predecessor's work.
     pub(crate) fn succeed(&mut self, child: usize, effects: &mut Vec<Effect>) {
         match (self.instances[child].source.take(), &mut self.own_mut().claims[child]) {
             (Some(_), Some(claim)) => {
@@ -74,7 +75,8 @@ impl Node {
         self.succeed(child, effects);
     }
 
-    /// Whether another copy serves. The claim of the predecessor says so too, but it has not resumed unless its token is new.
+    /// Whether another copy serves. The predecessor's claim is `Serving` too, but counts only with a new token, which
+    /// shows that it has resumed.
     pub(crate) fn has_rival(&self, child: usize) -> bool {
         let is_frozen = |node: usize| {
             self.instances[child].predecessor.is_some_and(|(source, token)| {
@@ -84,7 +86,8 @@ impl Node {
         self.claims(child).any(|(node, claim)| node != self.at && claim.phase == Phase::Serving && !is_frozen(node))
     }
 
-    /// A commit outlasts its grant. The source ends when it sees its heir serve, and serves again when the heir is gone.
+    /// A commit outlasts its grant. The source ends when it sees its heir serve, and serves again when
+    /// the heir is gone.
     pub(crate) fn follow_heir(&mut self, hub: &Hub, child: usize, effects: &mut Vec<Effect>) {
         let (Some(heir), Some(mine)) = (self.instances[child].heir, self.own().claims[child]) else { return };
         let succeeds = |(_, claim): (usize, Claim)| {

@@ -5,17 +5,17 @@ use crate::hub::{Hub, Rule};
 use crate::node::{Effect, Node};
 use crate::words::{Act, Body, CHILDREN, Claim, Grant, Nodes, Phase};
 
-/// A grant that its member may still carry out, or has carried out without the home's knowing yet.
+/// A grant that its member may still carry out, or has carried out without the home knowing yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Pending {
     grant: Grant,
-    /// The number of its withdrawal.
+    /// The number of the withdrawal, if the home has withdrawn the grant.
     withdrawn: Option<u8>,
 }
 
 impl Node {
-    /// **H2.** The home of a child decides on the claims of all members, also while grants are pending. It acts on the decision
-    /// when its view is complete and all pending grants are part of the decision.
+    /// **H2.** The home of a child decides on the claims of all members, also while grants are pending. It acts on the
+    /// decision when its view is complete and all pending grants are part of the decision.
     ///
     /// **H3.** It carries out a grant to itself in the same step. Other grants go into its stream, once.
     pub(crate) fn govern(&mut self, hub: &Hub, child: usize, effects: &mut Vec<Effect>) {
@@ -58,7 +58,7 @@ impl Node {
         decide(hub, start, claims, &wanted.targets(claims)).into_iter().map(grant).collect()
     }
 
-    /// Withdraws the pending grants that are no part of a decision. True if no withdrawal is under way.
+    /// Withdraws the pending grants that are not in `decision`. Returns true if no withdrawal is pending.
     fn withdraw_others(&mut self, child: usize, decision: &[Grant], effects: &mut Vec<Effect>) -> bool {
         let mut is_clear = true;
         for Pending { grant, withdrawn } in self.pending.iter_mut().filter(|pending| pending.grant.child == child) {
@@ -73,7 +73,7 @@ impl Node {
         is_clear
     }
 
-    /// A member's claims come before its acknowledgement, so this node knows what has come of the withdrawn grant.
+    /// A member's claims precede its acknowledgement, so this node now knows the outcome of the withdrawn grant.
     pub(crate) fn acknowledged(&mut self, hub: &Hub, by: usize, number: u8) {
         let is_meant = |withdrawn: u8| withdrawn == number || !hub.keeps(Rule::WithdrawalNumbers);
         self.pending.retain(|pending| pending.grant.to != by || !pending.withdrawn.is_some_and(is_meant));
@@ -85,9 +85,9 @@ impl Node {
         self.pending.retain(|Pending { grant, .. }| grant.to != of || grant.claim == report.stamp(grant.child));
     }
 
-    /// **H4. Continuity.** In a view that is not complete, a home may start a child on itself. It must have been the child's home in
-    /// its last complete view and in every view since: then no other member can have decided, since that takes this node's mark.
-    /// So a join, or a slow member, holds up no plain child.
+    /// **H4. Continuity.** In a view that is not complete, a home may start a child on itself. It must have been the
+    /// child's home in its last complete view and in every view since: then no other member can have decided, since
+    /// that takes this node's mark. So a join, or a slow member, holds up no plain child.
     fn has_continuity(&self, hub: &Hub, grant: &Grant) -> bool {
         grant.act == Act::Run
             && (grant.to == self.at || !hub.keeps(Rule::OnItself))
@@ -95,8 +95,8 @@ impl Node {
             && !self.unseen[grant.child]
     }
 
-    /// Continuity ends, until the view is complete again, when this node meets one that has acted without it, or that had dropped it:
-    /// another home may have had that one start the child.
+    /// Ends continuity until the view is complete again. Called when this node meets a peer that has acted without it
+    /// or had dropped it, since another home may have started the child on that peer.
     pub(crate) fn doubt(&mut self, hub: &Hub) {
         self.complete = false;
         if hub.keeps(Rule::Doubt) {
@@ -104,8 +104,8 @@ impl Node {
         }
     }
 
-    /// All grants end with their view. A pending one may have added a claim, which only the marks of all members show. One that
-    /// names a claim adds none, so it leaves continuity as it is.
+    /// All grants end with their view. A pending grant may have added a claim that shows only once all members have
+    /// marked the new view. A grant that names an existing claim adds none, so it preserves continuity.
     pub(crate) fn end_grants(&mut self, hub: &Hub) {
         for Pending { grant, .. } in std::mem::take(&mut self.pending) {
             self.unseen[grant.child] |= grant.claim.is_none() && hub.keeps(Rule::PendingGrants);

@@ -1,4 +1,4 @@
-//! What all nodes of a hub agree on from the beginning, and which rules they keep.
+//! The settings that all nodes of a hub share, and the rules that they follow.
 
 use crate::declared::STARTS;
 use crate::words::{CHILDREN, NODES, View};
@@ -20,9 +20,9 @@ pub(crate) enum Rule {
     WithdrawalNumbers,
     /// H4: a grant that may add a claim, and is pending as the view changes, ends continuity.
     PendingGrants,
-    /// H4: in an incomplete view a home starts only what it has been home of all along.
+    /// H4: in an incomplete view a home starts a child only if it has been its home since the last complete view.
     Continuity,
-    /// H4: nothing was this home's all along once it has met somebody who has acted without it.
+    /// H4: continuity ends when the home meets a member that has acted without it.
     Doubt,
     /// H4: in an incomplete view a home starts a child on itself only.
     OnItself,
@@ -30,15 +30,15 @@ pub(crate) enum Rule {
     GrantViews,
     /// M1: a member drops a grant when the claim that it names changes.
     NamedClaims,
-    /// M1: the claim of a restarted instance is another claim.
+    /// M1: a restarted instance has a new claim.
     Sequences,
     /// M1: a member carries out a grant only for the start that it knows as the winner.
     KnownStart,
-    /// Pins: of two concurrent ones all nodes keep the same.
+    /// Pins: of two concurrent pins, all nodes keep the same one.
     HighestPin,
     /// Handover: a commit outlasts its grant.
     LastingCommits,
-    /// Handover: the home lets a standby go on whose predecessor is gone.
+    /// Handover: the home lets a standby serve if its predecessor is gone.
     Succession,
     /// Handover: a copy does not yield to the source that has committed to it.
     KeepSuccessor,
@@ -48,15 +48,15 @@ pub(crate) enum Rule {
     LostHeirs,
     /// M2: a claim lasts through the back-off before a restart.
     LastingClaims,
-    /// V2, with leases: a view is marked once the leases of those outside it are over.
+    /// V2, with leases: a node marks a view only after the leases of non-members have expired.
     Fence,
     /// V3, with leases: a view is complete once all members were in it at one moment.
     Confirmation,
-    /// H4, with leases: what a lost member claimed may still serve.
+    /// H4, with leases: a lost member's instances may still serve.
     LostClaims,
 }
 
-/// What all nodes of a hub agree on from the beginning.
+/// The settings that all nodes of a hub share.
 #[derive(Clone, Debug)]
 pub(crate) struct Hub {
     pub(crate) children: usize,
@@ -64,11 +64,11 @@ pub(crate) struct Hub {
     pub(crate) copies: usize,
     /// When a child moves, the new instance is up before the old one ends.
     pub(crate) hot: bool,
-    /// Two of three nodes are a quorum, and nobody serves without a lease.
+    /// Two of three nodes are a quorum, and a node serves only with a lease.
     pub(crate) leases: bool,
     /// The nodes in the order of each child's ring.
     pub(crate) rings: [[usize; NODES]; CHILDREN],
-    /// The node that each start names, if it does.
+    /// For each start, the node that it is mapped to, if any.
     pub(crate) mapping: [Option<usize>; STARTS],
     pub(crate) without: Option<Rule>,
 }
@@ -88,8 +88,8 @@ impl Hub {
         self.rings[child].into_iter().filter(|node| view.owns(*node))
     }
 
-    /// **H1.** The one member that decides about a child in a view: the first on its ring. So a plain child's home is the node
-    /// where it belongs, and starts it without a message. If all members drain, it is the lowest.
+    /// **H1.** The member that decides about a child in a view: the first on its ring. So a plain child's home is also
+    /// its owner, and starts it without a message. If all members drain, the home is the member with the lowest index.
     pub(crate) fn home(&self, child: usize, view: &View) -> Option<usize> {
         self.ring(child, view).chain(view.nodes()).next()
     }

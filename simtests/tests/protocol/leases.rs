@@ -1,16 +1,16 @@
-//! Leases: with a quorum configured, nobody serves without one. Times are ticks of one clock, from 1 on.
+//! Leases: under a quorum, a node serves only with a lease. Times are ticks of one clock, starting at 1.
 
 use crate::hub::{Hub, Rule};
 use crate::node::Node;
 use crate::words::{CHILDREN, NODES, Nodes, View};
 
-/// How long a lease lasts from when it was asked for. Whoever has granted it counts from then, so it never ends later than they think.
+/// A lease's duration in ticks. The holder counts from its request, so the lease never outlasts the granter's estimate.
 const LEASE: u8 = 2;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Lease {
     until: u8,
-    /// It is over: nothing runs here.
+    /// The lease has expired, so this node runs nothing.
     pub(crate) locked: bool,
     /// When this node last granted each other one a lease; 0: never.
     granted: [u8; NODES],
@@ -19,26 +19,26 @@ pub(crate) struct Lease {
     pub(crate) confirmed: bool,
 }
 
-/// A node asks the others for its next lease.
+/// One round of requests to renew a node's lease.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Round {
     asked: u8,
     granted: Nodes,
-    /// Who was in this node's view, and had marked it, when they granted.
+    /// The granters that had installed and marked this node's view when they granted.
     in_my_view: Nodes,
     /// All members had marked the view before the round began, so their answers confirm it.
     pub(crate) confirms: bool,
 }
 
 impl Lease {
-    /// That of a node which has just been granted one by all.
+    /// The lease of a node that all nodes have just granted one.
     pub(crate) fn new(now: u8) -> Self {
         let all = Nodes::all();
         let round = Round { asked: now, granted: all, in_my_view: all, confirms: false };
         Self { until: now + LEASE, locked: false, granted: [now; NODES], round, confirmed: true }
     }
 
-    /// Whether a node outside the view may still serve by a lease that this one has granted.
+    /// Whether a node outside the view may still serve under a lease that this node has granted.
     pub(crate) fn binds_outside(&self, view: &View, now: u8) -> bool {
         let lasts = |node: usize| self.granted[node] != 0 && now < self.granted[node] + LEASE;
         (0..NODES).any(|node| !view.has(node) && lasts(node))
@@ -59,7 +59,7 @@ impl Node {
         self.lease.round = Round { asked: now, granted: me, in_my_view: me, confirms: self.is_marked(hub) };
     }
 
-    /// Grants another node its lease. Says whether both are in one view, which this one has marked.
+    /// Grants another node its lease. Returns whether this node has installed and marked the requester's view.
     pub(crate) fn grant_lease(&mut self, to: usize, now: u8, theirs: &View) -> bool {
         self.lease.granted[to] = now;
         self.own().mark == *theirs && self.view == *theirs
@@ -79,7 +79,7 @@ impl Node {
         lease.confirmed |= lease.round.confirms && lease.round.in_my_view.has_all(members);
     }
 
-    /// Whoever has no lease any more ends all that it runs, and is another member from here on.
+    /// If the lease has expired, ends all instances. The node counts as a new member from then on.
     pub(crate) fn expire(&mut self, hub: &Hub, now: u8) {
         if !hub.leases || self.lease.locked || now < self.lease.until {
             return;
@@ -91,7 +91,8 @@ impl Node {
         (0..CHILDREN).for_each(|child| self.unclaim(child));
     }
 
-    /// **H4**, with leases: what a member claimed may serve until its lease is over, so its home does not start it at once.
+    /// **H4**, with leases: a lost member's instances may serve until its lease expires, so homes must
+    /// not replace them yet.
     pub(crate) fn doubt_claims_of(&mut self, hub: &Hub, lost: usize) {
         let claims = self.reports[lost].claims;
         for (unseen, claim) in self.unseen.iter_mut().zip(claims) {

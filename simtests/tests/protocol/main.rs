@@ -1,19 +1,20 @@
-//! The placement protocol, model-checked: the specification that the core's placement is held against.
+//! A model-checked specification of the placement protocol. The core's placement is tested against it.
 //!
-//! `docs/placement.md` says in words what is written here, and why it holds. Each rule is named where it is written:
+//! `docs/placement.md` describes the rules and argues why they hold. Comments name each rule where it is implemented:
 //!
 //! | rules | about | file |
 //! |---|---|---|
 //! | V1 to V4 | the members that a node acts on | `views`, `node` |
-//! | H1 to H4 | who decides about a child, and when | `hub`, `homes` |
-//! | `decide` | what is decided | `targets`, `decide` |
-//! | M1 to M4 | what a member does for that | `members` |
+//! | H1 to H4 | which node decides about a child, and when | `hub`, `homes` |
+//! | `decide` | which grants a home issues | `targets`, `decide` |
+//! | M1 to M4 | how members carry out grants | `members` |
 //! | pins | where operators want a child | `declared` |
 //! | handover | how source and standby commit | `handover` |
 //!
-//! Three such nodes make a `cluster`. A `scenario` says what may happen to them, and the checker tries every order of it. `truth`
-//! knows what really runs, and `properties` what must hold. `without` leaves out one rule after the other, and shows what then
-//! goes wrong. `conformance` has `real` hubs run scenarios, and looks for each `trace` in the model.
+//! Three model nodes form a `cluster`. A `scenario` lists requests and faults, and the checker tries
+//! them in every order. `truth` tracks the instances that really run, and `properties` has the
+//! invariants. `without` omits each rule in turn and shows the violation. `conformance` runs scenarios
+//! on `real` hubs, and searches the model for each `trace`.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "tests")]
 

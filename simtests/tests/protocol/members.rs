@@ -1,15 +1,15 @@
-//! Members: what a node does for the homes of its children, and what without them.
+//! Members: how a node carries out grants, and when it acts without one.
 //!
-//! **M4.** Limits on concurrent moves are each member's own: without room it lets the grant stand. So receiving a grant and carrying
-//! it out are two steps here, and the checker puts anything in between.
+//! **M4.** Limits on concurrent moves are local: a member at its limit lets the grant wait. So receiving a grant and
+//! carrying it out are two steps here, and the checker may put any action between them.
 
 use crate::hub::{Hub, Rule};
 use crate::node::{Effect, Node};
 use crate::words::{Act, Body, Claim, Grant, Phase, View};
 
 impl Node {
-    /// **M1.** A member accepts a grant from the home in its installed view. The grant stands until the view or the claim that it
-    /// names changes, or the home withdraws it. The member does not acknowledge it.
+    /// **M1.** A member accepts a grant from the home in its installed view. The grant stands until the view or the
+    /// claim that it names changes, or the home withdraws it. The member does not acknowledge it.
     pub(crate) fn accept(&mut self, hub: &Hub, from: usize, view: &View, grant: Grant) {
         if self.is_from_home(hub, from, view, grant.child) || !hub.keeps(Rule::GrantViews) {
             self.parties.add(from);
@@ -17,7 +17,7 @@ impl Node {
         }
     }
 
-    /// A member acknowledges a withdrawal behind its claims, in whatever view it is.
+    /// A member acknowledges a withdrawal after it has sent its claims, in any view.
     pub(crate) fn withdraw(&mut self, hub: &Hub, from: usize, view: View, child: usize, number: u8) -> Effect {
         self.instances[child].published = None;
         if self.is_from_home(hub, from, &view, child) {
@@ -31,14 +31,16 @@ impl Node {
         self.is_mine(hub, view) && hub.home(child, &self.view) == Some(from)
     }
 
-    /// **M1.** The grant that this member may carry out now: its own view is complete, and it knows the start as the winner.
+    /// **M1.** The grant that this member may carry out now: its own view is complete, and it knows the
+    /// start as the winner.
     pub(crate) fn due(&self, hub: &Hub, child: usize) -> Option<Grant> {
         let grant = self.received[child]?;
         let is_known = self.declared[child].winner() == Some(grant.start) || !hub.keeps(Rule::KnownStart);
         (self.complete && is_known && !self.lease.locked && self.can_carry_out(hub, &grant)).then_some(grant)
     }
 
-    /// A source that has committed obeys nothing, and it commits only to a standby whose claim it has received.
+    /// A source that has committed carries out no grant. A source commits only to a standby whose claim
+    /// it has received.
     pub(crate) fn can_carry_out(&self, hub: &Hub, grant: &Grant) -> bool {
         let phase = |to, sequence| self.claim_of(grant.child, to, sequence).map(|claim| claim.phase);
         self.instances[grant.child].heir.is_none()
@@ -62,7 +64,7 @@ impl Node {
             }
             (Act::Run | Act::Replace | Act::StandBy, Some(_)) | (_, None) => {}
             (Act::End | Act::Yield, Some(_)) => self.end(child),
-            // The claim stays as it is, and so does the grant.
+            // A commit does not change the claim, so the grant stays pending.
             (Act::HandOver { to, sequence }, Some(_)) => return self.commit(child, to, sequence, effects),
             (Act::Serve, Some(_)) => self.succeed(child, effects),
             (Act::Demote, Some(claim)) => claim.active = false,
@@ -84,8 +86,9 @@ impl Node {
         }
     }
 
-    /// **M3.** Without a grant a member ends an instance whose start was removed or has lost, or whose heir serves. It may also give
-    /// up a restart. All else is for the home to decide: two nodes that each judged for themselves could both end theirs.
+    /// **M3.** Without a grant a member ends an instance whose start was removed or has lost, or whose heir serves. It
+    /// may also give up a restart. The home decides everything else, since two nodes that decided locally could both
+    /// end their copies.
     pub(crate) fn supervise(&mut self, hub: &Hub, child: usize, effects: &mut Vec<Effect>) {
         if let Some(claim) = self.own().claims[child]
             && (Some(claim.start) != self.declared[child].winner()
@@ -98,7 +101,7 @@ impl Node {
         self.received[child].take_if(|grant| grant.claim != claim && hub.keeps(Rule::NamedClaims));
     }
 
-    /// Tells the instance to end. A claim without an instance goes at once.
+    /// Asks the instance to stop. A claim without an instance is removed at once.
     pub(crate) fn end(&mut self, child: usize) {
         let serves = self.may_serve(child);
         match self.own().claims[child] {

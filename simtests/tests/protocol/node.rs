@@ -1,4 +1,4 @@
-//! A node: what it knows, and one step of it. Something happens, its rules follow, and others are sent what has changed.
+//! A model node: its state and its step, which handles an event, applies the rules and sends the changes.
 
 use crate::declared::Starts;
 use crate::handover::Partner;
@@ -11,74 +11,75 @@ use crate::words::{Body, Boot, CHILDREN, Claim, Grant, Message, NODES, Nodes, Ph
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Node {
     pub(crate) at: usize,
-    /// 0: it is down.
+    /// The current incarnation, or 0 if the node is down.
     pub(crate) boot: Boot,
-    /// It has yet to learn what is declared, and takes no part before.
+    /// The node has not received the declared set yet, and takes no part until it has.
     pub(crate) joining: bool,
-    /// The incarnation of each node that it takes to be up, itself included.
+    /// The incarnation of each node that this node considers up, including itself.
     pub(crate) peers: [Boot; NODES],
-    /// To whom it has begun a stream.
+    /// The peers to which this node has begun a stream.
     pub(crate) streams: Nodes,
-    /// The view that it has installed.
+    /// The installed view.
     pub(crate) view: View,
     pub(crate) complete: bool,
     pub(crate) declared: [Starts; CHILDREN],
-    /// What each node has sent last. In its own place: its own state.
+    /// The latest report from each node. The entry at `at` is this node's own state.
     pub(crate) reports: [Report; NODES],
     pub(crate) lease: Lease,
-    /// The members that it has sent a grant to, or accepted one from, in this view.
+    /// The members that this node has sent a grant to, or accepted one from, in this view.
     pub(crate) parties: Nodes,
     /// Until the view is complete, a copy may run that no visible claim shows.
     pub(crate) unseen: [bool; CHILDREN],
-    /// The highest token that it has seen or issued.
+    /// The highest token that this node has seen or issued.
     pub(crate) token: u8,
 
     // As a member:
-    /// The grants that stand.
+    /// The accepted grant for each child, until it is carried out or dropped.
     pub(crate) received: [Option<Grant>; CHILDREN],
-    /// The sequence of its last instance.
+    /// The sequence number of this node's last instance of each child.
     pub(crate) sequences: [u8; CHILDREN],
     pub(crate) instances: [Instance; CHILDREN],
 
     // As a home:
     pub(crate) pending: Vec<Pending>,
-    /// The number of its last withdrawal in this view.
+    /// The number of this node's last withdrawal in this view.
     pub(crate) withdrawals: u8,
-    /// It was the child's home in the last complete view and in each since, and nobody can have started the child meanwhile.
+    /// For each child: this node has been its home since the last complete view, so no other home can have started it.
     pub(crate) continuity: [bool; CHILDREN],
 }
 
-/// What only its own node knows of an instance.
+/// The state of an instance that is private to its node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Instance {
-    /// The claim that others still see while it is ending. Only a withdrawal or a listing publishes that phase.
+    /// The claim that peers still see while the instance is ending. Only a withdrawal or a listing
+    /// publishes that phase.
     pub(crate) published: Option<Claim>,
-    /// The standby that it has committed to.
+    /// The standby that this instance has committed to.
     pub(crate) heir: Option<Partner>,
-    /// The instance whose state it has taken as a standby.
+    /// The instance whose state this standby has taken.
     pub(crate) source: Option<Partner>,
-    /// The source that has committed to it, and the token that it had as a standby.
+    /// The source that has committed to this instance, and this instance's token as a standby.
     pub(crate) predecessor: Option<(Partner, u8)>,
-    /// The epoch in which it began to stand by. To serve in a later one it needs a new token.
+    /// The epoch in which this instance became a standby. To serve in a later epoch it needs a new token.
     pub(crate) standby_epoch: Option<u8>,
 }
 
-/// What happens to a node.
+/// An input of a node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Event {
     Message {
         from: usize,
         message: Message,
     },
-    /// A node is taken to be gone. **V4**: so is one that does not mark this node's view in time, until it says hello again.
+    /// A peer is considered down. **V4**: so is a peer that does not mark the view in time, until its next hello.
     Lost {
         node: usize,
     },
-    /// Something of the stream to a node was lost.
+    /// Messages of the stream to a peer were lost.
     Gap {
         to: usize,
     },
-    /// Nobody is there to learn from.
+    /// A joining node finds no member to get the declared set from.
     Alone,
     /// An instance has failed.
     Failed {
@@ -91,7 +92,7 @@ pub(crate) enum Event {
     Ended {
         child: usize,
     },
-    /// The node carries out the grant that stands.
+    /// The node carries out its pending grant.
     Obey {
         child: usize,
     },
@@ -128,7 +129,7 @@ pub(crate) enum Event {
     },
 }
 
-/// What comes of it.
+/// An output of a node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Effect {
     Send {
@@ -139,7 +140,7 @@ pub(crate) enum Effect {
     Serves {
         child: usize,
     },
-    /// It does so again after a failure, or after a handover that came to nothing.
+    /// The instance serves again after a failure or an aborted handover.
     ServesAgain {
         child: usize,
     },
@@ -153,7 +154,7 @@ pub(crate) enum Effect {
 }
 
 impl Node {
-    /// One that has just started, and knows nothing.
+    /// A node that has just started, with no state.
     pub(crate) fn starting(at: usize, boot: Boot) -> Self {
         let mut peers = [0; NODES];
         peers[at] = boot;
@@ -168,7 +169,7 @@ impl Node {
         self.boot != 0
     }
 
-    /// What this node says of itself.
+    /// This node's own report.
     pub(crate) fn own(&self) -> &Report {
         &self.reports[self.at]
     }
@@ -211,7 +212,7 @@ impl Node {
         effects
     }
 
-    /// Looks at a child as its home and then as a member, until this node's instance stays as it is.
+    /// Acts on a child as its home and then as a member, until this node's instance no longer changes.
     fn reconcile(&mut self, hub: &Hub, child: usize, effects: &mut Vec<Effect>) {
         loop {
             let before = (self.own().claims[child], self.instances[child]);
@@ -230,7 +231,7 @@ impl Node {
         effects.extend(listeners.map(|to| Effect::Send { to, body: Body::Declare { child, change } }));
     }
 
-    /// Says to whom a stream begins.
+    /// Handles an event. Returns the peers to which a new stream begins.
     fn handle(&mut self, hub: &Hub, now: u8, event: Event, effects: &mut Vec<Effect>) -> Nodes {
         match event {
             Event::Message { from, message } => return self.receive(hub, from, message, effects),
@@ -269,14 +270,14 @@ impl Node {
         let in_stream = known && self.reports[from].mark.epoch != 0;
         match message.body {
             Body::Hello { .. } if self.joining => {}
-            // It takes part once it knows what is declared, and says hello again then.
+            // A joiner gets the declared set first. It sends another hello once it has that.
             Body::Hello { joining: true, .. } => {
                 effects.push(Effect::Send { to: from, body: Body::Listing(self.published(), self.declared) })
             }
             Body::Hello { acted, .. } => {
                 let has_dropped_me = known && self.streams.has(from);
                 if has_dropped_me || !known && acted {
-                    // Its last mark counts no more.
+                    // The peer's last mark no longer counts.
                     self.reports[from].mark.members = [0; NODES];
                     self.doubt(hub);
                 }
@@ -287,7 +288,7 @@ impl Node {
                 begins.add(from);
             }
             Body::Listing(report, declared) => {
-                // A stream that begins anew: its sender may have dropped this node meanwhile.
+                // The sender has restarted its stream, so it may have dropped this node meanwhile.
                 if in_stream || !known && report.acted && !self.joining {
                     self.doubt(hub);
                 }
@@ -331,13 +332,14 @@ impl Node {
         self.reports[node] = Report::default();
     }
 
-    /// What other members see of this node.
+    /// This node's report as other members see it.
     fn published(&self) -> Report {
         let claims = std::array::from_fn(|child| self.instances[child].published.or(self.own().claims[child]));
         Report { claims, ..*self.own() }
     }
 
-    /// Orders the messages of a step: a listing, changes of the declared set, claims and mark, then grants and acknowledgements.
+    /// Orders the messages of a step: a listing, changes of the declared set, claims and mark, then grants and
+    /// acknowledgements.
     fn send_changes(&mut self, begins: Nodes, before: &Report, effects: &mut Vec<Effect>) {
         if begins.len() > 0 {
             self.instances.iter_mut().for_each(|instance| instance.published = None);

@@ -1,4 +1,4 @@
-//! What must hold in every state, and what must happen in some.
+//! The invariants of the protocol, and the conditions that some state must reach.
 
 use stateright::Property;
 
@@ -18,7 +18,7 @@ pub(crate) fn all() -> Vec<Property<Scenario>> {
     vec![
         Property::always(ONE, |_, cluster: &Cluster| !cluster.truth.too_many),
         Property::always(REST, |scenario: &Scenario, cluster: &Cluster| {
-            // Two nodes of which one hears the other have no common view to rest in.
+            // Under a one-way cut, two nodes never settle on a common view.
             let one_way = pairs().any(|(a, b)| cluster.cut[a][b] != cluster.cut[b][a]);
             scenario.hub.leases || one_way || !is_at_rest(scenario, cluster) || is_right(scenario, cluster)
         }),
@@ -66,9 +66,10 @@ pub(crate) fn is_at_rest(scenario: &Scenario, cluster: &Cluster) -> bool {
     actions.is_empty()
 }
 
-/// Whether the nodes of each part of the cluster agree, and each declared child serves as often as wanted, where it belongs.
+/// Whether the nodes of each part of the cluster agree, and each declared child serves as often as
+/// wanted, where it belongs.
 fn is_right(scenario: &Scenario, cluster: &Cluster) -> bool {
-    // One that joins and reaches nobody takes no part yet.
+    // A joiner that reaches no member takes no part yet.
     cluster.up().filter(|node| !node.joining).all(|node| {
         let part: Vec<&Node> = node.view.nodes().map(|at| &cluster.nodes[at]).collect();
         let agrees = |other: &&Node| node.is_mine(&scenario.hub, &other.view) && other.declared == node.declared;

@@ -1,6 +1,7 @@
 //! Real `Hub`s run a scenario of the model in a seeded order of messages, requests and faults.
 //!
-//! Instances come up and answer at once, as in the model. They take any time to end. Timers fire when nothing else is left.
+//! As in the model, instances start and answer at once, but may take any time to stop. Timers fire when
+//! no other action is enabled.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -62,7 +63,7 @@ pub(crate) struct Real<'a> {
     now: Time,
     /// `None` after a crash.
     hubs: [Option<Hub>; NODES],
-    /// By sender and receiver: messages, and what membership reports about the sender.
+    /// Messages and membership events in flight, by sender and receiver.
     wires: [[VecDeque<HubInput>; NODES]; NODES],
     /// Sequence and phase of each node's instance.
     instances: [Option<(u64, Phase)>; NODES],
@@ -124,7 +125,7 @@ impl<'a> Real<'a> {
         panic!("seed {seed}: the hubs do not come to rest: {:?}", self.seen);
     }
 
-    /// Fires the next timer, if one is due by then.
+    /// Fires the next timer if it is due by `until`. Returns whether one fired.
     fn fire_timer(&mut self, until: Time) -> bool {
         let timers = (0..NODES).filter_map(|at| Some((self.hubs[at].as_ref()?.next_timeout()?, at)));
         let Some((due, at)) = timers.min().filter(|(due, _)| *due <= until) else { return false };
@@ -133,7 +134,7 @@ impl<'a> Real<'a> {
         true
     }
 
-    /// A hub also explains a child of which it has only a claim. That one has no owners.
+    /// `explain` also succeeds for an undeclared child that still has a claim, so check that the child has owners.
     fn is_declared(&self, hub: &Hub) -> bool {
         hub.explain(&self.child).is_ok_and(|explanation| !explanation.owners.is_empty())
     }

@@ -1,4 +1,4 @@
-//! What is explored: how a cluster begins, what it is asked, and in each state all that may happen next.
+//! A scenario: the initial cluster, its requests, and the actions that are enabled in each state.
 
 use stateright::{Model, Property};
 
@@ -12,7 +12,7 @@ use crate::targets::Wanted;
 use crate::truth::Truth;
 use crate::words::{Body, CHILDREN, Claim, Message, Nodes, Phase, Report, Steer, View};
 
-/// What a client or an operator asks for, once.
+/// A request of a client or an operator. Each is made once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ask {
     Start {
@@ -24,7 +24,7 @@ pub(crate) enum Ask {
         at: usize,
         child: usize,
     },
-    /// The node that is asked writes the pin.
+    /// Node `at` pins the child to node `to`.
     Move {
         at: usize,
         child: usize,
@@ -50,10 +50,10 @@ pub(crate) struct Scenario {
     pub(crate) splittable: Vec<usize>,
 }
 
-/// Nodes by their place; of two, the first acts or sends.
+/// A transition of the model. Nodes are given by index; of two nodes, the first acts or sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Action {
-    // What comes by itself, sooner or later:
+    // Progress, which happens sooner or later:
     Deliver(usize, usize),
     Greet(usize, usize),
     Alone(usize),
@@ -68,7 +68,7 @@ pub(crate) enum Action {
     /// A node fetches the declared set of another.
     Compare(usize, usize),
     Restart(usize, usize),
-    // Requests, by their place in the script, and the node that is asked:
+    // Requests, by their index in the script and the node that receives them:
     Ask(usize, usize),
     // Faults:
     Fail(usize, usize),
@@ -99,7 +99,7 @@ impl Scenario {
         usize::from(cluster.asked) == (1 << self.script.len()) - 1
     }
 
-    /// What comes by itself, sooner or later. Where nothing does, the cluster is at rest.
+    /// Adds the actions that are neither faults nor requests. If there are none, the cluster is at rest.
     pub(crate) fn course(&self, cluster: &Cluster, actions: &mut Vec<Action>) {
         let is_busy = |from: usize, to: usize| !cluster.wires[from][to].is_empty();
         let deliveries = pairs().filter(|(from, to)| is_busy(*from, *to) && cluster.nodes[*to].is_up());
@@ -296,7 +296,7 @@ impl Scenario {
         wanted.map(|wanted| wanted.owners).unwrap_or_default()
     }
 
-    /// All nodes that are up are in one view, and each knows all.
+    /// The initial state: all running nodes share a view and have each other's reports.
     fn beginning(&self) -> Cluster {
         let up: Nodes = self.up.iter().copied().collect();
         let view = self.first_view();

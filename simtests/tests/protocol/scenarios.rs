@@ -11,12 +11,12 @@ use crate::hub::Hub;
 use crate::scenario::{Ask, Scenario};
 use crate::words::Steer;
 
-/// Starts by the node that they name. The last names none, so it belongs to n3, the home of the first child.
+/// Starts, named after the node that they are mapped to. `PLAIN` has no mapping, so it belongs to the home, n3.
 pub(crate) const ON_N2: u8 = 1;
 pub(crate) const ON_N1: u8 = 2;
 pub(crate) const PLAIN: u8 = 3;
 
-/// Three nodes that know each other, and nothing that can happen to them.
+/// Three nodes that know each other, with no requests and no faults.
 pub(crate) fn calm() -> Scenario {
     let hub = Hub {
         children: 1,
@@ -38,13 +38,13 @@ pub(crate) fn calm() -> Scenario {
     }
 }
 
-/// The same where children move hot.
+/// Like `calm`, with hot swap and a running child.
 pub(crate) fn hot() -> Scenario {
     let plain = calm();
     Scenario { hub: Hub { hot: true, ..plain.hub }, runs: Some(PLAIN), ..plain }
 }
 
-/// The same with two copies of each child.
+/// Like `calm`, with two copies of each child.
 pub(crate) fn two_copies() -> Scenario {
     let plain = calm();
     Scenario { hub: Hub { copies: 2, ..plain.hub }, ..plain }
@@ -66,7 +66,7 @@ pub(crate) fn steer(at: usize, steer: Steer) -> Ask {
     Ask::Steer { at, steer }
 }
 
-/// One more in the large run.
+/// 1 in the large run, otherwise 0.
 fn more() -> u8 {
     u8::from(large())
 }
@@ -221,7 +221,7 @@ fn a_child_starts_while_its_node_is_cordoned() {
     explore("cordon, uncordon, start, end", Scenario { script, left, ..calm() });
 }
 
-/// An operator moves a child to a node that another one drains.
+/// One operator moves a child to a node while another operator drains that node.
 pub(crate) fn move_and_drain() -> Scenario {
     let script = vec![steer(1, Steer::Drain(true)), move_to(2, 1)];
     let left = Left { suspicions: more(), ..Left::default() };
@@ -263,7 +263,7 @@ fn two_copies_stay_or_go_as_operators_say() {
     }
 }
 
-/// The home changes its mind while its grants are under way.
+/// Repeated moves change the home's decision while its grants are in flight.
 pub(crate) fn back_and_forth() -> Scenario {
     let script = vec![move_to(2, 0), move_to(2, 2), move_to(2, 0), move_to(2, 2)];
     Scenario { script, left: Left { ends: 1, losses: more(), ..Left::default() }, ..two_nodes() }
@@ -274,7 +274,7 @@ fn grants_are_withdrawn_while_a_child_is_moved_back_and_forth() {
     explore("two nodes: four moves, end", back_and_forth());
 }
 
-/// The home wants the child back, so it has reason to start it on itself.
+/// The child moves away from its home and back, so the home has reason to start it on itself.
 pub(crate) fn there_and_back() -> Scenario {
     let left = Left { cuts: 1, failures: 1, ..Left::default() };
     Scenario { script: vec![move_to(2, 0), move_to(2, 2)], left, ..two_nodes() }
@@ -295,7 +295,7 @@ fn of_two_concurrent_pins_one_wins() {
     explore("two moves", two_pins());
 }
 
-/// The copy that is to be active is not the home's, and may fail.
+/// The copy that should become active runs on another node than the home, and may fail.
 pub(crate) fn failing_copy() -> Scenario {
     let left = Left { failures: 1, losses: 1, ..Left::default() };
     Scenario { up: vec![0, 2], script: vec![start(2, ON_N1)], left, ..two_copies() }
@@ -319,7 +319,7 @@ fn source_and_standby_commit_without_their_home() {
     explore("hot move between others, failure", with(Left { failures: 1, ends: more(), ..Left::default() }));
 }
 
-/// A hot move is taken back at any point. Its source is the home.
+/// A hot move away from the home is reversed at any point.
 pub(crate) fn hot_and_back() -> Scenario {
     Scenario { script: vec![move_to(2, 1), move_to(2, 2)], ..hot() }
 }
@@ -339,7 +339,7 @@ fn a_child_that_is_moved_back_is_there_while_rows_are_listed_again() {
     explore("hot move between others and back, loss", Scenario { runs: Some(ON_N2), script, left, ..hot() });
 }
 
-/// A standby may outlast its source, and meet the next one.
+/// A standby may outlive its source, and be offered the state of the next source.
 pub(crate) fn second_source() -> Scenario {
     let left = Left { suspicions: 1, ends: 1, ..Left::default() };
     Scenario { hub: hot().hub, left, ..two_nodes() }

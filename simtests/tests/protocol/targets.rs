@@ -7,10 +7,10 @@ use crate::declared::Starts;
 use crate::hub::Hub;
 use crate::words::{Claim, Phase, View};
 
-/// What decides where the winning start of a child belongs, beside its claims.
+/// The inputs, other than claims, that decide where the winning start of a child belongs.
 pub(crate) struct Wanted {
     pub(crate) start: u8,
-    /// By pin and ring, the first owner first.
+    /// The owners by pin and ring, best first.
     pub(crate) owners: Vec<usize>,
     pinned: Vec<usize>,
     ring: Vec<usize>,

@@ -1,4 +1,4 @@
-//! What can be observed of a run from outside, and whether the model has a run that looks the same.
+//! The observable events of a run, and the search for a run of the model with the same events.
 
 use std::collections::HashSet;
 
@@ -12,16 +12,16 @@ use crate::words::Phase;
 /// An event of a node, or of its instance of the first child.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Seen {
-    // What the node does:
+    // Actions of the node:
     Starts,
     StandsBy,
     /// A standby begins to serve.
     Serves,
-    /// The instance is told to end.
+    /// The node asks the instance to stop.
     Stops,
     Promoted,
     Demoted,
-    // What happens to it:
+    // Inputs of the node:
     Asked(usize),
     Ended,
     Failed,
@@ -30,7 +30,7 @@ pub(crate) enum Seen {
 }
 
 impl Seen {
-    /// The event that an action is by itself. A move is none: the core writes its pin some time after the request.
+    /// The event that an action causes directly. A move causes none, since the core writes its pin only later.
     pub(crate) fn cause(scenario: &Scenario, action: Action) -> Option<(usize, Self)> {
         match action {
             Action::Ask(which, _) if matches!(scenario.script[which], Ask::Move { .. }) => None,
@@ -60,10 +60,10 @@ impl Seen {
     }
 }
 
-/// A run up to its rest.
+/// The observable part of a run that has come to rest.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Trace {
-    /// Each with its node.
+    /// The events in order, each with its node.
     pub(crate) events: Vec<(usize, Seen)>,
     /// Where the child belongs in the end.
     pub(crate) owners: Vec<usize>,
@@ -83,8 +83,8 @@ fn events(scenario: &Scenario, before: &Cluster, action: Action, after: &Cluster
 }
 
 impl Trace {
-    /// Searches the model for a run that has exactly these events and then rests with these owners. The error is the number of events
-    /// that the model can follow.
+    /// Searches the model for a run that has exactly these events and then rests with these owners. The error is the
+    /// number of events that the model can follow.
     pub(crate) fn check(&self, scenario: &Scenario) -> Result<(), usize> {
         let mut open: Vec<(Cluster, usize)> = scenario.init_states().into_iter().map(|first| (first, 0)).collect();
         let (mut visited, mut furthest) = (HashSet::new(), 0);

@@ -1,26 +1,26 @@
-//! What really runs, and who could have known: nodes know only what they were sent.
+//! The ground truth about running instances, against which the nodes' decisions are checked.
 
 use crate::hub::Hub;
 use crate::node::Node;
 use crate::words::{CHILDREN, NODES, Nodes};
 
-/// For each instance, the nodes that have been in each other's views with its own ever since it began to serve, or was promoted.
-/// Among those there must be no other one. Parts of a cluster that do not see each other may each have theirs.
+/// For each instance, the nodes that have shared a view with its node ever since it began to serve, or was promoted.
+/// Those nodes must not run a surplus copy. Parts of a cluster that do not see each other may each run their own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Truth {
     serving: [[Nodes; CHILDREN]; NODES],
     active: [[Nodes; CHILDREN]; NODES],
-    /// There were more.
+    /// Too many copies served, or were active, at once.
     pub(crate) too_many: bool,
-    /// Nodes that drain, and have ended all they had.
+    /// Draining nodes that have no claim left.
     emptied: Nodes,
-    /// One of them was given something.
+    /// A node in `emptied` got a new claim.
     pub(crate) refilled: bool,
     /// An instance began to serve on a node that knew its start to be removed.
     pub(crate) revived: bool,
 }
 
-/// The nodes that are in each other's views with this one, itself included.
+/// The nodes that have `at` in their view and are in its view, and `at` itself.
 fn in_touch(nodes: &[Node; NODES], at: usize) -> Nodes {
     let sees = |a: usize, b: usize| nodes[a].is_up() && nodes[b].is_up() && nodes[a].has_in_view(&nodes[b]);
     (0..NODES).filter(|other| *other == at || sees(at, *other) && sees(*other, at)).collect()
@@ -42,7 +42,7 @@ impl Truth {
         self.serves_again(hub, nodes, at, child);
     }
 
-    /// After a failure. It goes on by its claim, which may be older than what it knows of others.
+    /// Checks an instance that serves, also after a failure. A restart keeps the node sets of the original claim.
     pub(crate) fn serves_again(&mut self, hub: &Hub, nodes: &[Node; NODES], at: usize, child: usize) {
         let known = |a: usize, b: usize| self.serving[a][child].has(b);
         let others = nodes.iter().filter(|node| node.at != at && node.may_serve(child));
@@ -66,7 +66,7 @@ impl Truth {
         self.active[at] = Default::default();
     }
 
-    /// After a step: who is out of touch now has not been in touch all along.
+    /// After a step, removes from each instance's sets the nodes that no longer share a view with its node.
     pub(crate) fn part(&mut self, nodes: &[Node; NODES]) {
         for at in 0..NODES {
             let near = in_touch(nodes, at);

@@ -1,4 +1,4 @@
-//! Views: on which members does a node act, and do all of them know what it knows?
+//! Views: how a node installs, marks and completes them.
 
 use crate::hub::{Hub, Rule};
 use crate::node::Node;
@@ -10,9 +10,10 @@ fn is_alike(hub: &Hub, a: &View, b: &View) -> bool {
 }
 
 impl Node {
-    /// **V1.** When its members change, or their drains and cordons, or the pause, a node installs that view under the highest epoch
-    /// that any member has marked for it, if that is above its own, or else under one above all that it knows. When it sees its own
-    /// view marked under a higher epoch, it installs that. So nodes soon agree on the epoch, and none ever goes back.
+    /// **V1.** A node installs a new view when its members, their drains and cordons, or the pause
+    /// change. It takes the highest epoch that a member has marked for that view, if that is above its
+    /// own, and otherwise one above all that it knows. It also follows a higher mark of its current
+    /// view. So nodes soon agree on the epoch, and epochs never decrease.
     pub(crate) fn install(&mut self, hub: &Hub) {
         let of =
             |node: usize| if self.peers[node] == 0 { 0 } else { member(self.peers[node], self.reports[node].term) };
@@ -30,8 +31,8 @@ impl Node {
         }
     }
 
-    /// A new stream repeats no grants, and the old one may have lost a grant or the claim that came of it. So a node that begins one
-    /// to the other end of a grant raises the epoch, which ends all grants.
+    /// A new stream repeats no grants, and the old one may have lost a grant or the resulting claim. So a node that
+    /// begins a stream to the other party of a grant raises the epoch, which ends all grants.
     pub(crate) fn begin_streams(&mut self, hub: &Hub, mut to: Nodes) {
         to.keep(self.parties);
         if to.len() > 0 && hub.keeps(Rule::NewStreams) {
@@ -50,19 +51,19 @@ impl Node {
         child < hub.children && hub.ring(child, &self.view).next() == Some(self.at)
     }
 
-    /// **V2.** A node marks its view behind all its claims, whatever their phase. With leases it first waits until nobody outside
-    /// the view has a lease of its granting: whoever sees the view marked by all may start what those served.
+    /// **V2.** A node marks its view after all its claims, in any phase. With leases it first waits until the leases
+    /// that it has granted to non-members have expired, since a home that has all marks may restart their children.
     pub(crate) fn mark(&mut self, hub: &Hub, now: u8) {
         if !hub.leases || !hub.keeps(Rule::Fence) || !self.lease.binds_outside(&self.view, now) {
             self.own_mut().mark = self.view;
         }
     }
 
-    /// **V3.** A view is complete at a node when the latest mark of each member is of it: then this node has every claim that was
-    /// made before, and none is made by the grants of an earlier view any more. With leases a round of grants that began after
-    /// that must have found all members still there, since one that has marked the view may have gone on to another.
+    /// **V3.** A view is complete at a node when every member's latest mark is of that view. The node then has all
+    /// earlier claims, and grants of earlier views can add no more. With leases, a later lease round must also find all
+    /// members still in the view, since a member may have moved to another view after marking this one.
     ///
-    /// It stays complete until this node installs another or doubts it, whatever members mark meanwhile.
+    /// The view stays complete until this node installs another or calls `doubt`, regardless of later marks.
     pub(crate) fn complete_view(&mut self, hub: &Hub) {
         let is_confirmed = !hub.leases || self.lease.confirmed || !hub.keeps(Rule::Confirmation);
         if self.is_marked(hub) && is_confirmed || !hub.keeps(Rule::Barrier) {
@@ -82,12 +83,12 @@ impl Node {
         is_alike(hub, view, &self.view) && (view.epoch == self.view.epoch || !hub.keeps(Rule::Epochs))
     }
 
-    /// Whether this very incarnation of a node is in this one's view.
+    /// Whether the current incarnation of `other` is in this node's view.
     pub(crate) fn has_in_view(&self, other: &Node) -> bool {
         self.view.has(other.at) && boot_of(self.view.members[other.at]) == other.boot
     }
 
-    /// The nodes in this one's view.
+    /// The nodes in this node's view.
     pub(crate) fn sees(&self) -> Nodes {
         self.view.nodes().collect()
     }

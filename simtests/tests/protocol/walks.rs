@@ -9,10 +9,10 @@ use crate::scenario::{Action, Scenario};
 use crate::scenarios::{ON_N1, ON_N2, PLAIN, calm, hot, move_to, start, steer, stop};
 use crate::words::Steer;
 
-/// What was violated, and how.
+/// The violated property, and the actions that lead to the violation.
 type Violation = (&'static str, Vec<Action>);
 
-/// The shortest way to a violation that a checker has found.
+/// The shortest counterexample that the checker has found.
 fn violation(checker: &impl Checker<Scenario>) -> Option<Violation> {
     let properties = checker.model().properties();
     let is_always =
@@ -21,7 +21,7 @@ fn violation(checker: &impl Checker<Scenario>) -> Option<Violation> {
     found.map(|(name, path)| (name, path.into_actions())).min_by_key(|(name, actions)| (actions.len(), *name))
 }
 
-/// Walks until something is violated, or for so many steps. One seed takes one way.
+/// Walks randomly until a property is violated, for at most `steps` steps. Equal seeds give equal walks.
 pub(crate) fn walk(scenario: Scenario, steps: usize) -> Option<Violation> {
     let seed = std::env::var("MODEL_SEED").map_or(1, |seed| seed.parse().expect("MODEL_SEED is a number"));
     let checker = scenario.checker().threads(1).target_state_count(steps).finish_when(HasDiscoveries::AnyFailures);
@@ -89,7 +89,7 @@ fn with_leases_one_instance_serves_whatever_anybody_sees() {
     holds(leases());
 }
 
-/// The same where the child moves hot.
+/// Like `leases`, with hot swap and one failing instance.
 fn hot_leases() -> Scenario {
     let cold = leases();
     Scenario { hub: Hub { hot: true, ..cold.hub }, left: Left { failures: 1, ..cold.left }, ..cold }

@@ -1,4 +1,4 @@
-//! What goes wrong without each rule. One that nothing misses would be no part of the protocol.
+//! Shows that each rule is needed: without it, some scenario violates a property.
 
 use std::collections::BTreeSet;
 
@@ -88,7 +88,7 @@ fn the_cluster_gets_stuck_without_any_one_rule() {
     assert_needed(REST, &cases);
 }
 
-/// With leases there are too many states for the shortest way: random walks find one soon.
+/// With leases there are too many states for a breadth-first search, but random walks soon find a violation.
 #[test]
 fn two_instances_serve_without_any_one_rule_of_leases() {
     for rule in [Rule::Fence, Rule::Confirmation, Rule::LostClaims] {
@@ -97,7 +97,7 @@ fn two_instances_serve_without_any_one_rule_of_leases() {
     }
 }
 
-/// Few random walks get as far as a commit. While no time passes, all orders can be tried.
+/// Few random walks get as far as a commit. Without clock ticks the model is small enough to search completely.
 #[test]
 fn two_instances_serve_under_leases_if_a_source_does_not_wait_for_its_lost_heir() {
     let (hub, left) = (Hub { leases: true, ..hot().hub }, Left { suspicions: 1, ..Left::default() });

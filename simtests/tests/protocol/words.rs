@@ -1,4 +1,4 @@
-//! The words of the protocol: what a node knows, and what nodes send each other.
+//! The types of the protocol: node state and messages.
 
 use crate::declared::Starts;
 
@@ -12,11 +12,10 @@ pub(crate) type Boot = u8;
 /// A node in one incarnation and one term of its lease, as one number. 0 stands for none.
 pub(crate) type Member = u8;
 
-/// How many incarnations of a node there are at most, and none.
+/// The exclusive upper bound of incarnation numbers.
 const BOOTS: u8 = 8;
 
-/// Whoever loses its lease ends all its instances. What others know of it is void, as after a restart: so it is another member
-/// from then on.
+/// A node that loses its lease ends all its instances, as in a restart. So it is a new member in each lease term.
 pub(crate) fn member(boot: Boot, term: u8) -> Member {
     boot + BOOTS * term
 }
@@ -25,7 +24,7 @@ pub(crate) fn boot_of(member: Member) -> Boot {
     member % BOOTS
 }
 
-/// A few nodes.
+/// A set of nodes, as a bit mask.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Nodes(u8);
 
@@ -67,14 +66,14 @@ impl FromIterator<usize> for Nodes {
     }
 }
 
-/// A set of members under an epoch. A node's epoch only grows, so that a mark of an earlier time is never taken for one of now:
-/// the same members may be a view twice.
+/// A set of members under an epoch. The same members may form a view twice, so a node's epoch only grows: an old mark
+/// never counts for the current view.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct View {
     pub(crate) epoch: u8,
     pub(crate) members: [Member; NODES],
     pub(crate) seats: [Seat; NODES],
-    /// As in [`Report`].
+    /// How often rebalancing was paused or resumed, as in [`Report`].
     pub(crate) pauses: u8,
 }
 
@@ -97,7 +96,7 @@ impl View {
     }
 }
 
-/// What operators have asked of one member.
+/// The cordon and drain status of one member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Seat {
     /// Grows with each change.
@@ -106,16 +105,16 @@ pub(crate) struct Seat {
     pub(crate) draining: bool,
 }
 
-/// How far an instance is.
+/// The phase of an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Phase {
-    /// It may serve.
+    /// The instance may serve.
     Serving,
-    /// It has failed, and starts again after a back-off, without asking anybody.
+    /// The instance has failed. It restarts after a back-off, without a grant.
     Waiting,
-    /// It is up and serves nobody: it is to succeed the instance on another node.
+    /// The instance is up but does not serve yet. It will succeed the instance on another node.
     Standby,
-    /// It is being ended. If it served, it may do so until then.
+    /// The instance is stopping. If it was serving, it may serve until it has stopped.
     Ending { serves: bool },
 }
 
@@ -123,10 +122,10 @@ pub(crate) enum Phase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Claim {
     pub(crate) start: u8,
-    /// Tells the instances of one member apart.
+    /// Distinguishes the instances of one member.
     pub(crate) sequence: u8,
     pub(crate) phase: Phase,
-    /// Of several copies, the one that leads.
+    /// Whether this is the active one of several copies.
     pub(crate) active: bool,
     /// The fencing token. The model issues tokens only with handover.
     pub(crate) token: u8,
@@ -138,14 +137,15 @@ impl Claim {
     }
 }
 
-/// What a node says of itself in its streams, as of one moment.
+/// The state that a node publishes in its streams.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Report {
-    /// The mark: "I have installed this view, and all my claims come before this." 0 as its epoch: nothing was received yet.
+    /// The mark: "I have installed this view, and all my claims come before this." Epoch 0 means that
+    /// none was received.
     pub(crate) mark: View,
-    /// It has completed a view, so it may have granted something.
+    /// The node has completed a view, so it may have issued grants.
     pub(crate) acted: bool,
-    /// How often it has lost its lease.
+    /// How often the node has lost its lease.
     pub(crate) term: u8,
     pub(crate) claims: [Option<Claim>; CHILDREN],
     pub(crate) seat: Seat,
@@ -154,7 +154,7 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// That of a node in its first view.
+    /// The report of a node in its first view.
     pub(crate) fn first(mark: View) -> Self {
         Self { mark, acted: true, ..Self::default() }
     }
@@ -163,17 +163,17 @@ impl Report {
         self.pauses % 2 == 1
     }
 
-    /// What a grant names of a claim: all but the token.
+    /// The claim as a grant names it: without the token.
     pub(crate) fn stamp(&self, child: usize) -> Option<Claim> {
         self.claims[child].map(|claim| Claim { token: 0, ..claim })
     }
 
-    /// Whether an operator has a say in where things are.
+    /// Whether a cordon, a drain or a pause is in effect.
     pub(crate) fn is_steered(&self) -> bool {
         self.seat.cordoned || self.seat.draining || self.is_paused()
     }
 
-    /// Whether that would change anything.
+    /// Whether `steer` would change this report.
     pub(crate) fn may_steer(&self, steer: Steer) -> bool {
         let mut steered = *self;
         steered.steer(steer);
@@ -191,7 +191,7 @@ impl Report {
     }
 }
 
-/// What an operator asks of a node or, for a pause, of the hub. `false` undoes it.
+/// An operator's request to a node or, for a pause, to the hub. `false` undoes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Steer {
     /// Place nothing new here.
@@ -202,21 +202,21 @@ pub(crate) enum Steer {
     Pause(bool),
 }
 
-/// What a home wants of a member's instance.
+/// The action that a grant orders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Act {
-    /// Start one that serves.
+    /// Start an instance that serves.
     Run,
-    /// The same, beside a misplaced one that ends afterwards.
+    /// Like `Run`, but beside a misplaced instance that ends afterwards.
     Replace,
-    /// Start one that waits for the state of another.
+    /// Start a standby, which waits for the state of another instance.
     StandBy,
     /// Transfer the state to this standby, and commit.
     HandOver {
         to: usize,
         sequence: u8,
     },
-    /// To a standby: its predecessor is gone.
+    /// Let the standby serve, since its predecessor is gone.
     Serve,
     End,
     /// End, since another copy with a state serves.
@@ -238,14 +238,14 @@ pub(crate) struct Grant {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Body {
-    /// "Begin your stream to me."
+    /// Asks the receiver to begin its stream to the sender.
     Hello {
         joining: bool,
         acted: bool,
     },
-    /// A stream begins, with everything there is.
+    /// Begins a stream with the sender's report and the whole declared set.
     Listing(Report, [Starts; CHILDREN]),
-    /// It goes on.
+    /// Continues a stream with the sender's new report.
     Update(Report),
     /// The sender has changed the declared set. Receivers do not forward that.
     Declare {

@@ -1,4 +1,4 @@
-//! Quorums with leases: who is not admitted, or leaves, holds up nobody, and makes no quorum.
+//! Quorums with leases: nodes that are rejected or that leave neither block others nor count towards a quorum.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ fn names(count: usize) -> Vec<String> {
     (0..count).map(|number| format!("c{number}")).collect()
 }
 
-/// Two of three are a quorum: a fourth name could make another, and is refused for as long as it is up.
+/// With a quorum of two, a fourth node could form a second quorum. It is rejected, and must not delay stops.
 #[test]
 fn a_name_too_many_holds_up_no_stop() {
     let mut c = Cluster::unbooted(4, fixed(2));
@@ -35,15 +35,14 @@ fn a_name_too_many_holds_up_no_stop() {
     }
 }
 
-/// A third node that is cut off from the other two, and locked, is joined by two that nobody has seen: these three are as many as
-/// there were, and no quorum.
+/// One of three nodes is cut off and locked, and two unknown nodes join it. These three must not form a quorum.
 #[test]
 fn newcomers_on_a_locked_side_make_no_second_quorum() {
     for wait in [0, 2, 60] {
         let mut c = Cluster::unbooted(5, |hub| {
             hub.partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true };
         });
-        // Only the first start of a cluster is one: theirs was somewhere else.
+        // Only a node's first boot has `first_start`. Use it up while n4 and n5 are isolated.
         c.partition(&[&["n1", "n2", "n3"], &["n4"], &["n5"]]);
         for node in ["n4", "n5"] {
             c.boot(node);
@@ -65,7 +64,7 @@ fn newcomers_on_a_locked_side_make_no_second_quorum() {
     }
 }
 
-/// A cluster is shut down: whoever has given its lease back needs no other to confirm that it may go.
+/// During a full shutdown, a node that has returned its lease leaves without confirmation from the others.
 #[test]
 fn nodes_that_leave_one_after_the_other_are_gone_soon() {
     let all = ["n1", "n2", "n3", "n4", "n5"];
@@ -80,8 +79,8 @@ fn nodes_that_leave_one_after_the_other_are_gone_soon() {
     }
 }
 
-/// A node stands still for many times as long as is allowed for, and others take its children over: what it still does when it wakes
-/// is turned down by whoever remembers their tokens (T2).
+/// T2: a node stalls far beyond `pause_bound`, and others take over its children. When it wakes, its instances have
+/// older tokens, so a resource that checks tokens rejects them.
 #[test]
 fn a_node_that_wakes_too_late_has_older_tokens() {
     let mut script = Script::new(1, 3);
@@ -122,7 +121,7 @@ fn tokens_begin_anew_on_all_nodes_after_a_reset() {
     }
 }
 
-/// Only the first start of a cluster is one: that of these nodes was somewhere else.
+/// Boots and crashes these nodes, so that they no longer have `first_start` when they join.
 fn were_elsewhere(c: &mut Cluster, nodes: &[&str]) {
     for node in nodes {
         c.boot(node);
@@ -139,7 +138,7 @@ fn of_two_newcomers_for_the_last_place_one_is_let_in_at_the_most() {
         were_elsewhere(&mut c, &["n5", "n6"]);
         ["n1", "n2", "n3", "n4"].iter().for_each(|node| c.boot(node));
         c.settle();
-        // Two members hear of the one first, and two of the other: through others, or not at all.
+        // Two members meet n5 first and two meet n6. They reach the other newcomer through relays, or not at all.
         if alone {
             c.partition(&[&["n1", "n2", "n5"], &["n3", "n4", "n6"]]);
         } else {
@@ -199,7 +198,7 @@ fn one_that_was_alone_takes_nobodys_place() {
     }
 }
 
-/// Otherwise each such node would enlarge the quorum for good, until no majority is left.
+/// A node that leaves before it is counted must not raise the cluster size, or such nodes would use up the majority.
 #[test]
 fn a_node_that_leaves_before_it_counts_leaves_no_name() {
     let mut c = Cluster::unbooted(6, |hub| {
@@ -220,7 +219,7 @@ fn a_node_that_leaves_before_it_counts_leaves_no_name() {
     assert_eq!(c.start("n1", &names(5)).status, Status::Ok);
 }
 
-/// Otherwise the members would keep the last place for it, and reject the next newcomer.
+/// A newcomer that leaves must release the last free place, or the members would reject the next newcomer.
 #[test]
 fn a_newcomer_that_leaves_returns_its_promised_place() {
     let mut c = Cluster::unbooted(6, fixed(3));

@@ -1,5 +1,5 @@
-//! Partition tolerance: the scenarios of the reference, and those that quorums are known to fail. The oracles S4, S5 and S6
-//! watch all of them.
+//! Partition tolerance: the original ProcessHub's scenarios, and known pitfalls of quorums. The oracles S4, S5 and S6
+//! check all of them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,13 +34,13 @@ fn boot(c: &mut Cluster, nodes: std::ops::RangeInclusive<usize>) {
     nodes.for_each(|node| c.boot(&format!("n{node}")));
 }
 
-/// Crashes a node and gives everybody time to find out.
+/// Crashes a node and waits until the others have noticed.
 fn lose(c: &mut Cluster, node: usize) {
     c.crash(&format!("n{node}"));
     c.run_for_secs(20);
 }
 
-/// Where children serve.
+/// The nodes on which children serve.
 fn serving(c: &Cluster) -> Vec<String> {
     let mut nodes: Vec<_> = c.placed().into_values().flatten().map(|pid| pid.node.as_str().to_owned()).collect();
     nodes.sort();
@@ -48,7 +48,7 @@ fn serving(c: &Cluster) -> Vec<String> {
     nodes
 }
 
-/// I10: without a quorum nothing is ever locked, down to the last node.
+/// I10: with no quorum configured, no node ever locks, even the last one.
 #[test]
 fn divergence_never_locks() {
     let mut c = Cluster::new(12);
@@ -97,7 +97,7 @@ fn dynamic_quorum_locks_at_more_than_a_fifth() {
     assert_eq!(locked(&c), 7);
 }
 
-/// Losses age by themselves: nobody has to come or go for that.
+/// Losses expire on a timer, without any change of members.
 #[test]
 fn dynamic_quorum_forgets_losses_by_its_own_timer() {
     let settings = |hub: &mut HubConfig| {
@@ -132,7 +132,7 @@ fn majority_quorum_of_ten() {
     assert_eq!((locked(&c), serving(&c)), (5, vec![]));
 }
 
-/// A single node is its own majority; of five initial ones it is not.
+/// A single node is a majority of a cluster of one, but not of a cluster of five.
 #[test]
 fn majority_of_one_and_one_of_five() {
     let mut c = Cluster::with(1, majority(1));
@@ -144,7 +144,7 @@ fn majority_of_one_and_one_of_five() {
     assert_eq!(locked(&c), 1);
 }
 
-/// Two of three go on and the third ends its children; the even split of two leaves none.
+/// Two of three nodes keep serving, and the third stops its children. If two nodes split, neither serves.
 #[test]
 fn majorities_of_three_and_of_two() {
     let mut c = Cluster::with(3, majority(3));
@@ -167,7 +167,7 @@ fn majorities_of_three_and_of_two() {
     c.assert_converged();
 }
 
-/// What the cluster is known to have been is remembered until an operator says otherwise, on all nodes at once.
+/// Nodes remember the largest cluster size until an operator resets it. The reset applies to all nodes.
 #[test]
 fn the_largest_size_is_remembered_and_reset_everywhere() {
     let mut c = Cluster::with(5, majority(1));
@@ -184,7 +184,7 @@ fn the_largest_size_is_remembered_and_reset_everywhere() {
     assert_eq!(locked(&c), 1);
 }
 
-/// A node that has met its quorum, and lost it before the first lease was granted, does not go on as one that has yet to begin.
+/// A node that sees its quorum and loses it before the first lease must lock, unlike a node that never saw one.
 #[test]
 fn a_quorum_that_is_lost_before_its_first_lease_is_lost() {
     let mut c = Cluster::unbooted(3, |hub: &mut HubConfig| {
@@ -200,7 +200,7 @@ fn a_quorum_that_is_lost_before_its_first_lease_is_lost() {
     assert!(c.is_locked("n1"));
 }
 
-/// Losses from before an operator's reset count nowhere any more.
+/// Losses from before an operator's reset no longer count on any node.
 #[test]
 fn a_reset_forgets_losses_on_all_nodes() {
     let mut c = Cluster::with(5, |hub: &mut HubConfig| {
@@ -219,7 +219,7 @@ fn a_reset_forgets_losses_on_all_nodes() {
     c.assert_converged();
 }
 
-/// Not even if somebody tells of them who has yet to hear of the reset.
+/// Losses from before a reset stay forgotten, even if a node that missed the reset reports them.
 #[test]
 fn a_node_that_missed_a_reset_brings_back_no_earlier_losses() {
     let mut c = Cluster::with(5, |hub: &mut HubConfig| {
@@ -238,7 +238,7 @@ fn a_node_that_missed_a_reset_brings_back_no_earlier_losses() {
     assert_eq!(locked(&c), 0);
 }
 
-/// A reset to fewer nodes than are there makes no two quorums of them.
+/// A reset to a size below the current number of members must not allow two quorums.
 #[test]
 fn a_reset_below_the_members_that_are_there_makes_no_second_quorum() {
     for track_max_size in [true, false] {
@@ -253,7 +253,7 @@ fn a_reset_below_the_members_that_are_there_makes_no_second_quorum() {
     }
 }
 
-/// A rule of one's own is asked again after an operator's reset, with nobody lost.
+/// An operator's reset evaluates a custom rule again, with an empty list of lost members.
 #[test]
 fn a_reset_asks_a_rule_of_ones_own_again() {
     let mut c = Cluster::with(3, |hub: &mut HubConfig| hub.partition = Partition::Custom(Arc::new(KeepFirst)));
@@ -267,7 +267,7 @@ fn a_reset_asks_a_rule_of_ones_own_again() {
     c.assert_converged();
 }
 
-/// Starts and stops are refused with words while a hub is locked; what was declared comes back with the quorum.
+/// A locked hub rejects starts and calls with `Locked`. Its declared children run again when the quorum returns.
 #[test]
 fn a_locked_hub_refuses_and_resumes() {
     let mut c = Cluster::with(3, fixed(2));
@@ -277,7 +277,7 @@ fn a_locked_hub_refuses_and_resumes() {
     let spec = c.spec("new");
     assert!(matches!(c.start_specs("n1", vec![spec], StartOptions::default()), Err(StartError::Locked(_))));
     assert!(matches!(c.call("n1", "c0"), Err(CallError::Locked(_))));
-    assert_eq!(c.declared("n1"), 9, "lookups go on");
+    assert_eq!(c.declared("n1"), 9, "lookups still work");
     let lost = |event: &&HookEvent| matches!(event, HookEvent::QuorumLost { .. });
     let regained = |event: &&HookEvent| matches!(event, HookEvent::QuorumRegained { .. });
     assert_eq!(c.hooks("n1").filter(lost).count(), 1);
@@ -287,13 +287,14 @@ fn a_locked_hub_refuses_and_resumes() {
     c.assert_converged();
 }
 
-/// The side that goes on takes over only when the other one must have ended, though the other is not told anything.
+/// The majority takes over only when the minority must have stopped its children, although it cannot
+/// reach the minority.
 #[test]
 fn takeover_waits_for_the_lease_of_the_lost() {
     let mut c = Cluster::with(5, fixed(3));
     c.start("n1", &names(30));
     c.partition(&[&["n1", "n2", "n3"], &["n4", "n5"]]);
-    // Less than lease, stop timeout and pause bound: nothing was taken over.
+    // Less than the sum of lease, stop timeout and pause bound, so the takeover has not happened yet.
     c.run_for_secs(8);
     assert_eq!(locked(&c), 2);
     assert!(c.placed().values().map(Vec::len).sum::<usize>() < 30);
@@ -305,7 +306,7 @@ fn takeover_waits_for_the_lease_of_the_lost() {
     c.assert_converged();
 }
 
-/// A node that says goodbye is replaced at once.
+/// The children of a node that leaves gracefully are taken over at once.
 #[test]
 fn a_leaver_is_not_waited_for() {
     let mut c = Cluster::with(3, fixed(2));
@@ -316,7 +317,7 @@ fn a_leaver_is_not_waited_for() {
     assert_eq!((locked(&c), serving(&c)), (0, vec!["n1".to_owned(), "n2".to_owned()]));
 }
 
-/// Both ends of a bridge count three of five; relays make it one component, and it goes on.
+/// Each end of a bridge reaches three of five nodes directly. Relays make it one cluster, which keeps serving.
 #[test]
 fn a_bridge_is_one_component() {
     let mut c = Cluster::with(5, fixed(3));
@@ -331,7 +332,7 @@ fn a_bridge_is_one_component() {
     c.assert_converged();
 }
 
-/// A minority that hears the majority, and is not heard, ends its children.
+/// A minority that can receive from the majority but not send to it stops its children.
 #[test]
 fn a_minority_that_is_not_heard_ends() {
     let mut c = Cluster::with(5, fixed(3));
@@ -348,7 +349,7 @@ fn a_minority_that_is_not_heard_ends() {
     c.assert_converged();
 }
 
-/// A crash and restart inside a minority makes no second quorum: whoever has forgotten what it granted counts in none.
+/// A restart within a minority creates no second quorum: a node that has forgotten its lease grants counts in none.
 #[test]
 fn a_restart_inside_a_minority_makes_no_quorum() {
     let mut c = Cluster::with(5, majority(5));
@@ -365,7 +366,7 @@ fn a_restart_inside_a_minority_makes_no_quorum() {
     c.assert_converged();
 }
 
-/// All forget at once: when all are back they count again, in a new lineage.
+/// If all nodes forget their lease grants at once, they serve again only when all are back, with a new token lineage.
 #[test]
 fn a_cluster_that_forgot_all_comes_back_when_all_are_there() {
     let mut c = Cluster::with(3, fixed(2));
@@ -386,7 +387,7 @@ fn a_cluster_that_forgot_all_comes_back_when_all_are_there() {
     assert!(lineages.is_some_and(|lineage| lineage > 0));
 }
 
-/// One name more than two quorums can share a member of is not admitted.
+/// A joiner is rejected if it would allow two disjoint quorums.
 #[test]
 fn a_joiner_too_many_is_refused() {
     let mut c = Cluster::unbooted(4, fixed(2));
@@ -400,8 +401,8 @@ fn a_joiner_too_many_is_refused() {
     assert_eq!(c.hooks("n1").filter(refused).count(), 1);
 }
 
-/// A cluster whose size does not grow with it admits no more members than it was said to have, until an operator says
-/// that it has more; one whose size does takes them in, and then needs the majority of them.
+/// Without `track_max_size`, a cluster admits no members beyond its configured size until an operator raises that. With
+/// it, the cluster admits them, and then needs a majority of the larger size.
 #[test]
 fn a_size_that_is_not_tracked_admits_no_further_members() {
     let fixed_size = |track_max_size| {
@@ -422,7 +423,7 @@ fn a_size_that_is_not_tracked_admits_no_further_members() {
         assert_eq!(c.hooks(others).filter(refused).count(), 1);
     }
     assert_eq!(serving(&c), ["n1", "n2", "n3"]);
-    // Two of three are a majority still; of five they would be none.
+    // Two nodes are still a majority of three. They would not be a majority of five.
     c.crash("n3");
     c.run_for_secs(20);
     assert_eq!(
@@ -430,7 +431,7 @@ fn a_size_that_is_not_tracked_admits_no_further_members() {
         (false, false, vec!["n1".to_owned(), "n2".to_owned()])
     );
     assert_eq!(c.placed().values().map(Vec::len).sum::<usize>(), 12);
-    // No place is free, although a name is away.
+    // n3 keeps its place while it is down, so no joiner is admitted.
     assert_eq!(c.view("n1"), ["n1", "n2"]);
     c.boot("n3");
     c.reset_size("n1", 5);
@@ -452,8 +453,8 @@ fn a_size_that_is_not_tracked_admits_no_further_members() {
     assert_eq!(locked(&c), 2, "two are no majority of five");
 }
 
-/// A static quorum that is not confirmed at the start: whoever has never seen it serves, and from the time when it has
-/// been seen its loss ends everything.
+/// Without `startup_confirm`, a node serves before it has seen its quorum. Once it has seen one, losing
+/// it locks the hub.
 #[test]
 fn static_quorum_without_confirmed_start() {
     let unconfirmed = |hub: &mut HubConfig| {
@@ -468,7 +469,7 @@ fn static_quorum_without_confirmed_start() {
     c.boot("n2");
     c.settle();
     assert_eq!(locked(&c), 0);
-    // Two lose each other without ever having been enough: both go on.
+    // Two nodes split without ever having had a quorum, so both keep serving.
     c.partition(&[&["n1"], &["n2"]]);
     c.run_for_secs(20);
     assert_eq!((locked(&c), serving(&c)), (0, vec!["n1".to_owned(), "n2".to_owned()]));
@@ -481,7 +482,7 @@ fn static_quorum_without_confirmed_start() {
     lose(&mut c, 4);
     assert_eq!(locked(&c), 0);
     lose(&mut c, 3);
-    assert_eq!((locked(&c), serving(&c)), (2, vec![]), "it has been seen");
+    assert_eq!((locked(&c), serving(&c)), (2, vec![]), "the quorum was seen before");
     c.boot("n3");
     c.settle();
     assert_eq!((locked(&c), c.placed().values().map(Vec::len).sum::<usize>()), (0, 10));
@@ -503,7 +504,7 @@ fn tokens_grow_across_takeovers() {
     assert!(second.is_some() && second > first, "{first:?} {second:?}");
 }
 
-/// The side of the first name serves.
+/// A custom rule: the side with the lowest node name serves.
 struct KeepFirst;
 
 impl Tolerate for KeepFirst {
@@ -517,7 +518,7 @@ impl Tolerate for KeepFirst {
     }
 }
 
-/// A rule of one's own locks the side that it does not choose, however large it is, and unlocks it at the heal.
+/// A custom rule locks the side that it does not choose, however large, and the heal unlocks that side.
 #[test]
 fn a_rule_of_ones_own_decides() {
     let mut c = Cluster::with(3, |hub: &mut HubConfig| hub.partition = Partition::Custom(Arc::new(KeepFirst)));
@@ -531,8 +532,8 @@ fn a_rule_of_ones_own_decides() {
     c.assert_converged();
 }
 
-/// Three nodes under a quorum. One is cut off from the others just after it was let serve, and its children end only when they
-/// are killed; its clock runs slow by so many millionths, those of the others fast.
+/// Cuts one of three nodes off under a quorum, and returns the violated oracles. That node's children hang when
+/// stopped. Its clock runs slow by `ppm`, and the others' clocks run fast by as much.
 fn cut_off_with_drift(ppm: i64) -> Vec<&'static str> {
     let mut script = Script::new(1, 3);
     script.set("partition", "static:quorum_size=2:startup_confirm=true");
@@ -553,8 +554,7 @@ fn cut_off_with_drift(ppm: i64) -> Vec<&'static str> {
     report.violations.iter().map(|violation| violation.oracle).collect()
 }
 
-/// What a quorum promises depends on clocks that run at nearly the same rate (T1): with a tenth more or less, two nodes
-/// serve one child.
+/// T1: a quorum's guarantee needs clocks that run at nearly the same rate. With 10 % drift, two nodes serve one child.
 #[test]
 fn one_side_serves_only_where_clocks_keep_their_rate() {
     assert_eq!(cut_off_with_drift(200), [""; 0]);

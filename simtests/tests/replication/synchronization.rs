@@ -1,4 +1,4 @@
-//! Changes that are told as a strategy of one's own says.
+//! Custom synchronization strategies, which choose the recipients of each change.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,7 +10,7 @@ use process_hub_core::request::Status;
 use process_hub_core::strategy::{Candidate, Synchronize};
 use process_hub_simtests::scenario::Cluster;
 
-/// What a strategy of these tests answers.
+/// Computes the recipients of a change for a test strategy.
 type Answer = fn(&Candidate, &[Candidate]) -> Vec<NodeId>;
 
 /// A strategy that counts how often it is asked.
@@ -35,7 +35,7 @@ impl Synchronize for Own {
     }
 }
 
-/// Six nodes that tell each other what `answer` says, and how often it was asked.
+/// Returns a six-node cluster that sends changes to the nodes from `answer`, and a counter of the calls to `answer`.
 fn cluster(name: &'static str, answer: Answer) -> (Cluster, Arc<AtomicUsize>) {
     let asked = Arc::new(AtomicUsize::new(0));
     let own = Own { name, answer, asked: asked.clone() };
@@ -47,25 +47,25 @@ fn names(prefix: &str, count: usize) -> Vec<String> {
     (0..count).map(|number| format!("{prefix}{number}")).collect()
 }
 
-/// Each member tells the one after it.
+/// Each member forwards a change to the next member by name.
 fn next_in_line(teller: &Candidate, open: &[Candidate]) -> Vec<NodeId> {
     let after = open.iter().find(|other| other.node > teller.node).or(open.first());
     after.map(|other| other.node.clone()).into_iter().collect()
 }
 
-/// Nobody is told anything.
+/// Forwards changes to no member.
 fn nobody(_: &Candidate, _: &[Candidate]) -> Vec<NodeId> {
     Vec::new()
 }
 
-/// Names of no member, the teller's own, and everybody twice.
+/// An invalid answer: two unknown nodes, the sender itself, and each candidate twice.
 fn nonsense(teller: &Candidate, open: &[Candidate]) -> Vec<NodeId> {
     let strangers = ["nobody", "n99"].into_iter().filter_map(|name| NodeId::new(name).ok());
     let twice = open.iter().chain(open).map(|other| other.node.clone());
     strangers.chain([teller.node.clone()]).chain(twice).collect()
 }
 
-/// Starts, a crash, a stop and a heal: all agree in the end.
+/// Runs starts, a crash, a stop on one side of a partition, and a heal. The cluster must converge after each phase.
 fn lives(mut c: Cluster, asked: &AtomicUsize) {
     let children = names("c", 60);
     assert_eq!(c.start("n3", &children).status, Status::Ok);
@@ -93,7 +93,7 @@ fn changes_go_round_as_a_strategy_of_ones_own_says() {
     lives(c, &asked);
 }
 
-/// Whoever was not told hears it from the origin, or when it compares.
+/// A member that the strategy skips gets the change from its origin, or by anti-entropy.
 #[test]
 fn changes_that_a_strategy_sends_to_no_member_are_repaired() {
     let (c, asked) = cluster("nobody", nobody);

@@ -9,7 +9,7 @@ fn start(host: usize, children: impl IntoIterator<Item = usize>) -> Act {
     Act::Start { host, children, wait: true, timeout: 1_000_000, check_existing: true, rollback: false, mapped: 0 }
 }
 
-/// By the custom rule n3 is locked and n4 is not, in one view.
+/// n3 and n4 share a view, but the custom rule locks only n3.
 #[test]
 fn a_locked_leader_ends_no_child_from_before_the_load_balancer() {
     let mut script = Script::new(648, 4);
@@ -23,7 +23,7 @@ fn a_locked_leader_ends_no_child_from_before_the_load_balancer() {
     script.assert_holds();
 }
 
-/// The cut falls between the node that has the new lease time and those that have not.
+/// A partition separates the nodes while a new lease time spreads among them.
 #[test]
 fn one_side_serves_while_the_lease_time_changes_in_a_partition() {
     for (before, after) in [("8s", "1s"), ("1s", "8s")] {
@@ -40,7 +40,7 @@ fn one_side_serves_while_the_lease_time_changes_in_a_partition() {
     }
 }
 
-/// n4 follows n2, then yields to n6, whose quorum has no place for n2.
+/// n4 adopts the settings of n2, then those of n6, whose quorum has no place for n2.
 #[test]
 fn the_children_of_a_member_that_loses_its_place_are_no_longer_shown() {
     let mut script = Script::new(5167, 6);

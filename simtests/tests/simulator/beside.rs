@@ -1,4 +1,4 @@
-//! The nearest run that violates nothing, beside one that does.
+//! `--beside`: finding the passing run that is most similar to a failing one.
 
 use std::process::Command;
 
@@ -6,8 +6,8 @@ use process_hub_simtests::decisions::{Decisions, Script};
 use process_hub_simtests::{History, beside, replay, replay_with_history};
 use process_hub_viewer::Beside;
 
-/// Three nodes under a quorum with clocks whose rates differ far too much. The first is cut off from the others, and what ran
-/// there hangs as it is told to end: another side serves it as well, which is S4. Everything may happen `times` over.
+/// A run that violates S4: three nodes under a quorum have far too much clock drift. n1 is cut off and its children
+/// hang when stopped, so both sides serve them. Each boot and cut is scripted `times` times.
 fn two_sides_serve(children: &[&str], times: usize) -> Decisions {
     let mut script = Script::new(1, 3);
     script.set("partition", "static:quorum_size=2:startup_confirm=true");
@@ -35,11 +35,11 @@ const EIGHT: [&str; 8] = ["c0", "c1", "c2", "c3", "c4", "c5", "c6", "c7"];
 
 fn history(decisions: &Decisions) -> History {
     let (report, history) = replay_with_history(decisions, "again", 1_000_000).unwrap();
-    assert_eq!(report.trace_hash, replay(decisions, false).unwrap().trace_hash, "to be watched changes nothing");
+    assert_eq!(report.trace_hash, replay(decisions, false).unwrap().trace_hash, "recording does not change the run");
     history
 }
 
-/// The run beside one that violates S4, once it was seen that it is what it says.
+/// Finds the passing run beside one that violates S4, and checks that the two are equal until they diverge.
 fn compared(decisions: &Decisions) -> Beside {
     let history = history(decisions);
     assert_eq!(history.violations.iter().map(|pin| pin.rule.as_str()).collect::<Vec<_>>(), ["S4"]);
@@ -52,17 +52,17 @@ fn compared(decisions: &Decisions) -> Beside {
     found
 }
 
-/// Of all that the failure needs, the last to matter is that the one child hangs: until it is to end, all is the same.
+/// The last cause of the failure is that the child hangs, so the two runs are equal until it is stopped.
 #[test]
 fn one_thing_less_and_nothing_is_violated() {
     let found = compared(&two_sides_serve(&["c0"], 1));
     assert_eq!(found.without, ["c0 hangs at n1 in stop 1"]);
     assert!(found.history.steps[usize::try_from(found.parts).unwrap()].t > 20_000_000);
-    // Of eight, several hang: it is the cut that matters.
+    // With eight children several hang, so the smallest change is to omit the cut.
     assert_eq!(compared(&two_sides_serve(&EIGHT, 1)).without, ["n3 is cut from n1 (20.000000 s)"]);
 }
 
-/// What happens twice must be left out twice, and nothing else must.
+/// A cause that is scripted twice must be omitted twice, and nothing else may be omitted.
 #[test]
 fn as_few_things_are_left_out_as_are_needed() {
     assert_eq!(compared(&two_sides_serve(&EIGHT, 2)).without, ["n3 is cut from n1 (20.000000 s)"; 2]);
@@ -90,5 +90,5 @@ fn the_program_writes_both_runs() {
 
     let refused = Command::new(env!("CARGO_BIN_EXE_process-hub-sim")).args(["run", "--seed", "1", "--beside"]).output();
     let refused = refused.unwrap();
-    assert_eq!(refused.status.code(), Some(2), "there is no page that it could be on");
+    assert_eq!(refused.status.code(), Some(2), "--beside needs an output file");
 }

@@ -1,4 +1,4 @@
-//! A run and the decisions that made it are the same thing.
+//! Recorded decisions reproduce a run exactly.
 
 use process_hub_simtests::decisions::Decisions;
 use process_hub_simtests::{Options, Profile, record, replay};
@@ -40,7 +40,7 @@ fn a_run_is_repeated_exactly_from_its_decisions() {
     }
 }
 
-/// The core has no text for strategies of one's own; a trace has.
+/// The core cannot serialize custom strategies, but a recorded run stores them by name.
 #[test]
 fn a_run_with_strategies_of_ones_own_is_repeated_exactly() {
     let own = ["own-distribution", "own-redundancy", "own-migration", "own-sync", "own-rule"];

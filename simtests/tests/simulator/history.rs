@@ -1,4 +1,4 @@
-//! The history of a run: it changes nothing, and what it tells fits together.
+//! Recording a history does not change a run, and the history is consistent.
 
 use process_hub_simtests::{History, Options, run, run_with_history};
 use process_hub_viewer::{Fate, What};
@@ -6,7 +6,7 @@ use process_hub_viewer::{Fate, What};
 fn history(seed: u64) -> History {
     let options = Options { seed, ..Options::default() };
     let (report, history) = run_with_history(&options, 1_000_000);
-    assert_eq!(run(&options, false), report, "seed {seed}: to be watched changes nothing");
+    assert_eq!(run(&options, false), report, "seed {seed}: recording does not change the run");
     History::read(&history.json().unwrap()).unwrap()
 }
 

@@ -1,4 +1,4 @@
-//! Runs whose decisions are any bytes: the body of a fuzz target, on bytes that are drawn.
+//! Runs the fuzz target `core_cluster`, which turns any bytes into decisions, on random input.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ proptest! {
     }
 }
 
-/// Such runs are worth something if the oracles have something to look at in them, and faults really happen.
+/// Runs from random bytes must exercise the oracles and contain real faults, or fuzzing them would prove little.
 #[test]
 fn any_decisions_are_decisions_indeed() {
     let (mut checked, mut faults) = (BTreeSet::new(), BTreeSet::new());

@@ -11,7 +11,8 @@ fn range() -> std::ops::Range<u64> {
     ends.unwrap_or_else(|| panic!("PROCESS_HUB_SEEDS={text} is no range such as 0..200"))
 }
 
-/// No oracle is violated. With 200 seeds or more, each oracle must have had a case to check, and each fault must have happened.
+/// No oracle is violated. With 200 seeds or more, each oracle must have had a case to check, and each
+/// fault must have happened.
 #[test]
 fn no_seed_fails() {
     let jobs = std::thread::available_parallelism().map_or(1, usize::from);
