@@ -1,8 +1,9 @@
-//! Many children on a few processes: start, rest, a join, a kill, each until all nodes agree.
+//! Benchmark with many children on a few processes. It times a start, a join and a kill, each until all nodes agree,
+//! and measures an idle period.
 //!
-//! `cargo bench -p process-hub-cli --bench scale -- --children 100000 --idle 120`; not a statistic but a run, whose
-//! result is checked in full. It prints the rows of a table. With a million children the check takes minutes: `--check 0` compares only
-//! how many children each node sees where.
+//! Run it with `cargo bench -p process-hub-cli --bench scale -- --children 100000 --idle 120`. It does a single run,
+//! verifies the result in full and prints a table. With a million children the verification takes minutes; `--check 0`
+//! compares only the number of children on each node.
 
 #![expect(clippy::unwrap_used, reason = "a bench ends where what it needs is not there")]
 
@@ -47,7 +48,7 @@ fn main() {
     let after = check(&[&n1, &n2, &n3, &n4], children);
     let moved = before.iter().filter(|(id, place)| after[*id] != **place);
     let moved: Vec<&String> = moved.map(|(id, _)| id).collect();
-    assert!(moved.iter().all(|id| after[*id].0 == "n4"), "only to the joiner");
+    assert!(moved.iter().all(|id| after[*id].0 == "n4"), "children move only to the new node");
     row("of these moved, all to the fourth", &running(&n4)["n4"].to_string());
     let lost = [&n1, &n2, &n3, &n4].map(|node| node.log().iter().filter(|line| line.contains("link down")).count());
     row("links lost until then, by node", &format!("{lost:?}"));
@@ -60,7 +61,7 @@ fn main() {
     settled(&[&n1, &n3, &n4], children);
     row("kill -9 of one: until the others agree and all is placed", &format!("{:?}", began.elapsed()));
     let last = check(&[&n1, &n3, &n4], children);
-    assert!(after.iter().all(|(id, place)| place.0 == "n2" || last[id] == *place), "only the orphans");
+    assert!(after.iter().all(|(id, place)| place.0 == "n2" || last[id] == *place), "only the children of n2 move");
 }
 
 fn start(nodes: &[&Node; 3], count: usize) {
@@ -75,7 +76,7 @@ fn start(nodes: &[&Node; 3], count: usize) {
     row("... seen by all three nodes", &format!("{:?}", began.elapsed()));
 }
 
-/// Nothing happens, and that is what is measured.
+/// Measures the largest memory growth and processor use of any node while the cluster is idle.
 fn rest(nodes: &[&Node], idle: Duration) {
     let then: Vec<(u64, f64)> = nodes.iter().map(|node| (memory(node), processor_time(node))).collect();
     thread::sleep(idle);
@@ -89,7 +90,7 @@ fn rest(nodes: &[&Node], idle: Duration) {
     row("... processor time of a node, % of one core", &format!("{:.1}", worst.1));
 }
 
-/// Waits, at little cost to the nodes, until all of them know every child to run once on them.
+/// Waits until all nodes report the same child counts, adding up to `count`. Polling only counts keeps their load low.
 fn settled(nodes: &[&Node], count: usize) {
     let end = Instant::now() + LIMIT;
     loop {
@@ -109,14 +110,14 @@ fn running(node: &Node) -> BTreeMap<String, u64> {
     serde_json::from_value(hubs[0]["running"].clone()).unwrap_or_default()
 }
 
-/// All of it, child by child.
+/// Verifies, child by child, that all nodes agree on the placement and that it is stable.
 fn check(nodes: &[&Node], count: usize) -> Places {
     let all = agreed(nodes, count);
-    assert!(nodes.iter().all(|node| places(node).as_ref() == Ok(&all)), "and it stays so");
+    assert!(nodes.iter().all(|node| places(node).as_ref() == Ok(&all)), "the placement must stay stable");
     all
 }
 
-/// Nothing moves any more: the time that was taken ended at no pause between two waves of moves.
+/// Verifies that no child moves for a second, so the measurement did not end in a pause between two waves of moves.
 fn stays(nodes: &[&Node]) -> Places {
     let counts = running(nodes[0]);
     thread::sleep(Duration::from_secs(1));
@@ -124,7 +125,7 @@ fn stays(nodes: &[&Node]) -> Places {
     Places::new()
 }
 
-/// Resident bytes.
+/// The resident memory of the node's process, in bytes.
 fn memory(node: &Node) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{}/status", node.os_pid())).unwrap();
     let line = status.lines().find(|line| line.starts_with("VmRSS:")).unwrap();
@@ -134,7 +135,7 @@ fn memory(node: &Node) -> u64 {
 /// Seconds of processor time so far.
 fn processor_time(node: &Node) -> f64 {
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", node.os_pid())).unwrap();
-    // The name in parentheses may hold anything; what follows it does not.
+    // The process name in parentheses may contain spaces or parentheses, so split only the text after it.
     let fields: Vec<&str> = stat.rsplit_once(')').unwrap().1.split_whitespace().collect();
     let ticks: f64 = [11, 12].iter().map(|n: &usize| fields[*n].parse::<f64>().unwrap()).sum();
     ticks / 100.0

@@ -1,6 +1,6 @@
-//! Where an admin API is: `--admin`, which means the same to a node and to whoever asks it.
+//! Parses `--admin`, the address of an admin API. Nodes and clients interpret it the same way.
 //!
-//! `7501`, `:7501`, `HOST:PORT` and `http://HOST:PORT` are one address each.
+//! The accepted forms are `7501`, `:7501`, `HOST:PORT` and `http://HOST:PORT`.
 
 use std::net::Ipv4Addr;
 
@@ -8,20 +8,20 @@ use ureq::http::Uri;
 
 use crate::failure::{Failure, Outcome};
 
-/// What `--admin` takes.
+/// The hint that lists the accepted forms of `--admin`.
 const FORMS: &str = "give a port of this machine, HOST:PORT, or http://HOST:PORT";
 
 /// Where a client sends its requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Target {
-    /// The URL before the routes, without a slash at its end.
+    /// The base URL, without a trailing slash.
     pub(crate) url: String,
     pub(crate) is_tls: bool,
-    /// Neither a port nor `http://` was said, so that port 80 is asked.
+    /// The address had neither a port nor a scheme, so it defaults to port 80.
     pub(crate) port_is_guessed: bool,
 }
 
-/// The node that a client means.
+/// Parses a client's `--admin` value.
 pub(crate) fn target(text: &str) -> Outcome<Target> {
     let wrong = |problem: &str| Failure::usage(format!("--admin {text}: {problem}")).hint(FORMS);
     if text.is_empty() {
@@ -53,7 +53,8 @@ pub(crate) fn target(text: &str) -> Outcome<Target> {
     Ok(Target { url, is_tls, port_is_guessed: !has_port && scheme.is_empty() })
 }
 
-/// Resolvers take `7501` for the address 0.0.29.77, and `10.7` for 10.0.0.7: somebody else would be asked, and shown the token.
+/// Rejects numeric hosts that are probably typos. Resolvers read `7501` as 0.0.29.77 and `10.7` as 10.0.0.7, so the
+/// client would send its token to the wrong machine.
 fn check_host(host: &str) -> Result<(), String> {
     let last = host.trim_end_matches('.').rsplit('.').next().unwrap_or_default();
     let is_number = last.starts_with("0x") || last.starts_with("0X") || last.bytes().all(|byte| byte.is_ascii_digit());
@@ -67,7 +68,7 @@ fn check_host(host: &str) -> Result<(), String> {
     }
 }
 
-/// Where a node serves its admin API: `None` if it does not.
+/// Parses a node's `--admin` value into the address to bind. Returns `None` for `off`.
 pub(crate) fn to_serve(text: &str) -> Outcome<Option<String>> {
     let wrong = |problem: &str| Failure::usage(format!("--admin {text}: {problem}")).hint(format!("{FORMS}; or off"));
     if text == "off" {
@@ -87,7 +88,7 @@ pub(crate) fn to_serve(text: &str) -> Outcome<Option<String>> {
     }
 }
 
-/// A port with nothing before it but a colon, if that is all; `Some(None)` if it is none that can be.
+/// Parses `PORT` or `:PORT`. Returns `None` if the text has another form, and `Some(None)` if the port is too large.
 fn port_alone(text: &str) -> Option<Option<u16>> {
     let port = text.strip_prefix(':').unwrap_or(text);
     let is_number = !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());

@@ -16,7 +16,7 @@ use crate::failure::{Failure, Outcome};
 use crate::metrics::Recorder;
 use crate::secret::{self, Secret};
 
-/// A bound socket, and what a request must show.
+/// The admin API's bound listener and its settings, before it serves requests.
 pub(crate) struct Bound {
     listener: TcpListener,
     hosts: Vec<String>,
@@ -31,7 +31,8 @@ pub(crate) struct Serving {
     pub(crate) probes: Arc<Probes>,
 }
 
-/// Takes the address, so that a taken port is found before the node starts. `None` if the API is off.
+/// Binds the admin address, so that a port conflict is detected before the node starts. Returns `None` if the API is
+/// off.
 pub(crate) async fn bind(args: &NodeArgs) -> Outcome<Option<Bound>> {
     let Some(wanted) = address::to_serve(&args.admin)? else { return Ok(None) };
     let token = args.admin_token_file.as_deref().map(secret::token).transpose()?;
@@ -67,7 +68,7 @@ pub(crate) async fn bind(args: &NodeArgs) -> Outcome<Option<Bound>> {
     Ok(Some(Bound { listener, hosts: args.admin_host.clone(), token, recorder, addr }))
 }
 
-/// Begins to answer.
+/// Starts serving the admin API.
 pub(crate) fn serve(bound: Bound, node: NodeHandle) -> Outcome<Serving> {
     let Bound { listener, hosts, token, recorder, .. } = bound;
     let mut admin = Admin::new(node).hosts(hosts).metrics(move || recorder.render());

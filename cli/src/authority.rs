@@ -21,19 +21,19 @@ use crate::failure::{Failure, Outcome};
 use crate::input;
 use crate::output::line;
 
-/// Its files.
+/// The file names of the authority's certificate and key.
 pub(crate) const CERTIFICATE: &str = "authority.pem";
 pub(crate) const KEY: &str = "authority.key";
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
-/// Who signs the certificates of a cluster's nodes.
+/// A certificate authority that signs the certificates of a cluster's nodes.
 pub(crate) struct Authority {
     pub(crate) certificate: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
 impl Authority {
-    /// The authority that lies there; a new one if there is none and that is asked for.
+    /// Loads the authority in `dir`. If there is none and `may_create` is set, creates one first.
     pub(crate) fn open(dir: &Path, may_create: bool) -> Outcome<Self> {
         if !may_create && !has_any(dir) {
             return Err(Failure::usage(format!("there is no authority in {}", dir.display()))
@@ -67,7 +67,7 @@ impl Authority {
         Ok(Self { certificate, issuer })
     }
 
-    /// A certificate and its key.
+    /// Issues a certificate for `identity`, valid for `days`. Returns it and its private key, both in PEM.
     pub(crate) fn sign(&self, identity: &Identity, days: u32) -> Outcome<(String, String)> {
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
@@ -77,7 +77,7 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
-        // The clocks of other machines may be behind.
+        // Backdate by a day, because the clocks of other machines may be behind.
         params.not_before = OffsetDateTime::from(SystemTime::now() - DAY);
         params.not_after = OffsetDateTime::from(SystemTime::now() + DAY * days);
         let key = KeyPair::generate().map_err(Failure::failed)?;
@@ -92,11 +92,12 @@ fn has_any(dir: &Path) -> bool {
     FILES.iter().any(|file| dir.join(file).exists())
 }
 
-/// Makes an authority in a directory, which may be there already, as a volume is. False if there is one, or a part of one: nothing that
-/// signs is ever replaced.
+/// Creates an authority in `dir`, which may already exist (a mounted volume, for example). Returns `false` if either of
+/// the authority's files exists: a signing key is never overwritten.
 fn create(dir: &Path) -> Result<bool, Box<dyn Error>> {
     fs::create_dir_all(dir)?;
-    // Others that make one in the same moment wait here, and find it. Where the system locks no directories, nobody waits.
+    // Lock the directory, so that concurrent processes wait here and then find the new authority. If the system cannot
+    // lock directories, continue without the lock.
     let lock = File::open(dir);
     let _ = lock.as_ref().map(File::lock);
     if has_any(dir) {
@@ -104,7 +105,8 @@ fn create(dir: &Path) -> Result<bool, Box<dyn Error>> {
     }
     let key = KeyPair::generate()?;
     let mut params = CertificateParams::default();
-    // By a name of its own: whoever does not know it says so, and not that a signature is bad.
+    // Give each authority a unique name, so that a peer that trusts another one reports an unknown issuer instead of a
+    // bad signature.
     let number: String = params.key_identifier(&key).iter().take(8).map(|byte| format!("{byte:02x}")).collect();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, format!("ProcessHub authority {number}"));
@@ -113,14 +115,15 @@ fn create(dir: &Path) -> Result<bool, Box<dyn Error>> {
     let certificate = params.self_signed(&key)?;
     put(&dir.join(KEY), &key.serialize_pem(), Access::Owner)?;
     if let Err(error) = put(&dir.join(CERTIFICATE), &certificate.pem(), Access::Everybody) {
-        // A key without its certificate would be in the way of the next try.
+        // A key without its certificate would block the next attempt.
         fs::remove_file(dir.join(KEY))?;
         return Err(error.into());
     }
     Ok(true)
 }
 
-/// A key in any form in which other tools write them: PKCS#8, as is read here, PKCS#1 (cert-manager) or SEC 1 (`openssl ecparam`).
+/// Parses a PEM key in any format that common tools write: PKCS#8, PKCS#1 (cert-manager) or SEC 1 (`openssl ecparam`).
+/// The last two are converted to PKCS#8 first.
 fn key_pair(pem: &str) -> Option<KeyPair> {
     const RSA: &[u64] = &[1, 2, 840, 113_549, 1, 1, 1];
     const EC: &[u64] = &[1, 2, 840, 10_045, 2, 1];
@@ -129,14 +132,14 @@ fn key_pair(pem: &str) -> Option<KeyPair> {
     let forms = match PrivateKeyDer::from_pem_slice(pem.as_bytes()).ok()? {
         PrivateKeyDer::Pkcs8(key) => vec![key.secret_pkcs8_der().to_vec()],
         PrivateKeyDer::Pkcs1(key) => vec![pkcs8(RSA, None, key.secret_pkcs1_der())],
-        // Its curve stands within: only the right one is taken.
+        // The curve is encoded inside the key. Try both: only the matching one parses.
         PrivateKeyDer::Sec1(key) => [P256, P384].map(|curve| pkcs8(EC, Some(curve), key.secret_sec1_der())).to_vec(),
         _ => Vec::new(),
     };
     forms.into_iter().find_map(|key| KeyPair::try_from(&PrivatePkcs8KeyDer::from(key)).ok())
 }
 
-/// A key of that algorithm and curve, as PKCS#8 wraps it (RFC 5208).
+/// Wraps a key of the given algorithm and curve in PKCS#8 (RFC 5208).
 fn pkcs8(algorithm: &[u64], curve: Option<&[u64]>, key: &[u8]) -> Vec<u8> {
     yasna::construct_der(|writer| {
         writer.write_sequence(|writer| {

@@ -1,4 +1,4 @@
-//! `process-hub certificate`: what a node needs to speak inside TLS.
+//! `process-hub certificate`: creates the files that a node needs for TLS.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -12,7 +12,7 @@ use crate::authority::{self, Authority};
 use crate::failure::{Failure, Outcome};
 use crate::output::{line, warn};
 
-/// What lies in a node's directory.
+/// The paths of the TLS files in a node's directory.
 pub(crate) fn files(dir: &Path) -> TlsFiles {
     TlsFiles {
         certificate: dir.join("node.pem"),
@@ -38,11 +38,11 @@ pub(crate) fn run(args: &CertificateArgs) -> Outcome {
     let (certificate, key) = authority.sign(&identity, args.days)?;
     let files = files(&out);
     create_dir(&out)?;
-    // A running node takes them up once they belong together.
+    // A running node reloads these files once they match each other.
     write(&files.authority, &authority.certificate, Access::Everybody)?;
     write(&files.key, &key, Access::Owner)?;
     write(&files.certificate, &certificate, Access::Everybody)?;
-    // An authority that another tool has made may be one that nobody would believe.
+    // Verify the result: an authority created by another tool may issue certificates that nodes reject.
     Tls::new(files.clone(), identity.clone()).map_err(Failure::failed)?;
     line(format_args!("{}: {identity}, good for {} days", files.certificate.display(), args.days));
     line(format_args!("signed by {}: keep {} there, away from nodes", args.authority.display(), authority::KEY));
@@ -51,8 +51,7 @@ pub(crate) fn run(args: &CertificateArgs) -> Outcome {
     Ok(())
 }
 
-/// What an operator should know about a cluster's name that this program can put into a certificate, and others cannot: it is the host of
-/// a URI there.
+/// Returns a warning if other tools cannot put this cluster name into a certificate, where it is the host of a URI.
 pub(crate) fn unusual(cluster: &str) -> Option<String> {
     let is_label =
         |label: &str| !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || "-_~".contains(c));
@@ -68,7 +67,7 @@ fn name_as_path(name: &str) -> Outcome<PathBuf> {
     if is_plain { Ok(PathBuf::from(name)) } else { Err(usage()) }
 }
 
-/// A name next to that one that no other process uses.
+/// A temporary path next to `path`, unique to this process.
 fn beside(path: &Path) -> PathBuf {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(format!(".{}.new", std::process::id()));
@@ -79,7 +78,7 @@ fn create_dir(dir: &Path) -> Outcome {
     fs::create_dir_all(dir).map_err(|error| Failure::failed(format!("cannot make {}: {error}", dir.display())))
 }
 
-/// Who may read a file.
+/// The read permissions of a file.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
     Owner,
@@ -90,14 +89,14 @@ fn write(path: &Path, text: &str, access: Access) -> Outcome {
     put(path, text, access).map_err(|error| Failure::failed(format!("cannot write {}: {error}", path.display())))
 }
 
-/// Writes a file beside the old one, and puts it in its place: nobody reads half of it.
+/// Replaces a file atomically, by renaming a temporary file, so that readers never see a partial write.
 pub(crate) fn put(path: &Path, text: &str, access: Access) -> io::Result<()> {
     let beside = beside(path);
     write_new(&beside, text, access).and_then(|()| fs::rename(&beside, path))
 }
 
 fn write_new(path: &Path, text: &str, access: Access) -> io::Result<()> {
-    // What a process of this number has left may be open to others.
+    // Remove any file left by an earlier process with the same id: its permissions may be too open.
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}

@@ -6,15 +6,15 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::admin;
 
-/// What a node has open beside its connections: its log, its data, its record, and what its runtime needs.
+/// Descriptors that a node needs apart from its connections: for its log, data, flight record and runtime.
 const BESIDES: usize = 64;
 
-/// Raises the process's own limit to the one that the system sets it. Many systems start a process with 1,024, for programs that could
-/// not use more.
+/// Raises the soft limit on open files to the hard limit. Many systems default to 1,024, for the sake of programs that
+/// cannot handle more.
 pub(crate) fn raise() {
     let limit = getrlimit(Resource::Nofile);
     if limit.current != limit.maximum {
-        // Where that is refused, the former limit holds, and is told of.
+        // If this fails, the old limit stays, and is logged below if it is too low.
         let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum });
     }
     let needed = needed();
@@ -28,7 +28,8 @@ pub(crate) fn raise() {
     }
 }
 
-/// One connection for each member and each client, and what strangers may take up.
+/// The descriptors that the largest cluster needs: one per member, unauthenticated connection and admin client, plus
+/// `BESIDES`.
 fn needed() -> u64 {
     (limits::MEMBERS + LinkLimits::default().strangers + admin::MAX_CONNECTIONS + BESIDES) as u64
 }

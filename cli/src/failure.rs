@@ -1,10 +1,10 @@
-//! How a command fails: with words that say what to do, and an exit status that a program can read.
+//! Command failures: a message, a hint on how to fix the problem, and an exit status.
 
 use std::fmt;
 
 use crate::api::{ErrorBody, ErrorRow};
 
-/// What went wrong, for the exit status.
+/// The kind of failure, which is also the exit status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
     /// The operation failed.
@@ -15,15 +15,15 @@ pub(crate) enum Exit {
     Unreachable = 3,
 }
 
-/// Why a command ends with another status than 0.
+/// The reason why a command exits with a non-zero status.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) exit: Exit,
-    /// What a program can go by: the code of the admin API's error, or a word for the exit status.
+    /// A machine-readable code: that of the admin API's error, or the name of the exit status.
     code: String,
     message: String,
     hint: Option<String>,
-    /// The child that the node found fault with.
+    /// The id of the child that the node's error refers to, if any.
     pub(crate) child: Option<String>,
 }
 
@@ -32,7 +32,7 @@ impl Failure {
         Self { exit, code: code.to_owned(), message: message.to_string(), hint: None, child: None }
     }
 
-    /// The node refused, or tried and failed.
+    /// The node answered with an error: it rejected the request, or the operation failed.
     pub(crate) fn answered(error: ErrorRow) -> Self {
         let child = error.child;
         Self { code: error.code, child, ..Self::failed(error.message).hint(error.hint) }
@@ -43,30 +43,30 @@ impl Failure {
         Self::new(Exit::Failed, "failed", message)
     }
 
-    /// The user gave something that cannot be used.
+    /// The user's input is invalid.
     pub(crate) fn usage(message: impl fmt::Display) -> Self {
         Self::new(Exit::Usage, "usage", message)
     }
 
-    /// Nobody answers where the node should be.
+    /// No admin API answers at the given address.
     pub(crate) fn unreachable(message: impl fmt::Display) -> Self {
         Self::new(Exit::Unreachable, "unreachable", message)
     }
 
-    /// The same with what to do about it.
+    /// Adds a hint on how to fix the problem.
     pub(crate) fn hint(mut self, hint: impl fmt::Display) -> Self {
         let hint = hint.to_string();
         self.hint = (!hint.is_empty()).then_some(hint);
         self
     }
 
-    /// The same after what has to be said first, such as where the fault is.
+    /// Prefixes the message with context, such as the location of the error.
     pub(crate) fn after(mut self, before: impl fmt::Display) -> Self {
         self.message = format!("{before}: {}", self.message);
         self
     }
 
-    /// The form of the admin API's errors, for programs.
+    /// Serializes the failure in the JSON format of the admin API's errors.
     pub(crate) fn to_json(&self) -> String {
         let (code, message) = (self.code.clone(), self.message.clone());
         let error = ErrorRow { code, message, hint: self.hint.clone().unwrap_or_default(), child: self.child.clone() };
@@ -84,5 +84,5 @@ impl fmt::Display for Failure {
     }
 }
 
-/// What a command comes to.
+/// The result of a command.
 pub(crate) type Outcome<T = ()> = Result<T, Failure>;

@@ -7,10 +7,10 @@ use crate::failure::{Failure, Outcome};
 use crate::output::line;
 
 pub(crate) fn completions(args: &CompletionsArgs) -> Outcome {
-    // The generator panics where it cannot write, as to a closed pipe.
+    // Generate into a buffer, because the generator panics on write errors such as a closed pipe.
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut Cli::command(), "process-hub", &mut script);
-    // For bash it spells a program's hyphenated name in two ways, and then completes no command's flags.
+    // For bash, the generator spells a hyphenated program name in two ways, which breaks the completion of flags.
     line(String::from_utf8_lossy(&script).replace("process__subcmd__hub", "process__hub").trim_end());
     Ok(())
 }

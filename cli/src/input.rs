@@ -1,14 +1,14 @@
-//! Whatever text the program reads: from files, standard input and requests.
+//! Reads text from files and standard input, and describes syntax errors in it.
 
 use std::io::{self, Read};
 use std::path::Path;
 
 pub(crate) use process_hub_admin::shared::text::decode;
 
-/// The text of a file; of standard input where the path is `-`.
+/// Reads a file as text, or standard input if the path is `-`.
 ///
 /// # Errors
-/// What is wrong with it, to be said after its name.
+/// Returns a description of the problem, for the caller to print after the file's name.
 pub(crate) fn read(path: &Path) -> Result<String, String> {
     let bytes = if path == Path::new("-") {
         let mut bytes = Vec::new();
@@ -20,23 +20,23 @@ pub(crate) fn read(path: &Path) -> Result<String, String> {
     decode(&bytes).map(str::to_owned).map_err(|problem| problem.to_string())
 }
 
-/// What `-` and any other path is called.
+/// The name of an input in messages: its path, or "standard input" for `-`.
 pub(crate) fn name(path: &Path) -> String {
     if path == Path::new("-") { "standard input".to_owned() } else { path.display().to_string() }
 }
 
-/// What is wrong with a TOML text: where a character on that line is not what it looks like, that is said, too.
+/// Describes a TOML syntax error, and points out any look-alike Unicode character on its line.
 pub(crate) fn toml_problem(text: &str, error: &toml::de::Error) -> String {
     let line = error.span().map_or(0, |span| Lines::of(text).at(span.start));
     format!("{}{}", error.to_string().trim_end(), look_alike(text, line))
 }
 
-/// The same of JSON.
+/// Like [`toml_problem`], for JSON.
 pub(crate) fn json_problem(text: &str, error: &serde_json::Error) -> String {
     format!("{error}{}", look_alike(text, error.line()))
 }
 
-/// Where each line of a text ends.
+/// The byte offsets of the line ends in a text.
 pub(crate) struct Lines(Vec<usize>);
 
 impl Lines {
@@ -44,13 +44,14 @@ impl Lines {
         Self(text.match_indices('\n').map(|(at, _)| at).collect())
     }
 
-    /// The number of the line that holds the byte at `offset`, from 1 on.
+    /// The 1-based number of the line that contains the byte at `offset`.
     pub(crate) fn at(&self, offset: usize) -> usize {
         self.0.partition_point(|end| *end < offset) + 1
     }
 }
 
-/// A character of that line that web pages, chats and word processors put in place of a plain one, if there is any.
+/// Describes the first look-alike character on the line, such as a typographic quote pasted from a web page or word
+/// processor. Empty if there is none.
 fn look_alike(text: &str, line: usize) -> String {
     let line_text = line.checked_sub(1).and_then(|before| text.split('\n').nth(before)).unwrap_or_default();
     let found = line_text.chars().enumerate().find_map(|(at, c)| Some((at + 1, c, disguise(c)?)));

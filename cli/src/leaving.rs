@@ -1,4 +1,5 @@
-//! How a node ends: it hands its children over, and stays where they would be lost unless it is told twice.
+//! Graceful shutdown: the node moves its children to other nodes. If no other node can take them, it stays until a
+//! second signal.
 
 use std::pin::pin;
 use std::time::{Duration, Instant};
@@ -13,21 +14,21 @@ use crate::failure::{Failure, Outcome};
 use crate::ready;
 use crate::signals::Signals;
 
-/// For how long it counts that a signal was refused: the next one within this time is obeyed.
+/// After the node refuses to leave, a second signal within this time forces it to.
 const INSISTS: Duration = Duration::from_secs(600);
-/// How long a node that is up may take to join the hub before it counts as one that does not run it.
+/// How long to wait for a live node to join the hub before concluding that it does not run that hub.
 const JOINS: Duration = Duration::from_secs(3);
-/// How often it is looked whether others take the children by now.
+/// The interval for rechecking whether other nodes can take the children.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// The node was told to leave and has not, since children would end by that.
+/// A request to leave that the node refused, because no other node could take its children.
 #[derive(Clone, Copy, Debug)]
 struct Refused {
     since: Instant,
     is_logged: bool,
 }
 
-/// Runs the node until it has been told to leave, and has left.
+/// Runs the node until it has been asked to leave and has left.
 pub(crate) async fn until_left(
     node: &NodeHandle,
     probes: Option<&Probes>,
@@ -39,7 +40,7 @@ pub(crate) async fn until_left(
     let mut stdin_closed = pin!(stdin_closed());
     loop {
         let may_be_mended = refused.is_some_and(|refused| refused.since.elapsed() < limit.max(JOINS));
-        // SIGHUP may follow by itself, and does not insist on anything.
+        // After a refusal, ignore SIGHUP: it may follow the first signal automatically, so it must not force a leave.
         let signal = async { if refused.is_some() { signals.urgent().await } else { signals.next().await } };
         let (told, insists) = tokio::select! {
             why = signal => (Some(why), refused.is_some_and(|refused| refused.is_logged)),
@@ -47,7 +48,7 @@ pub(crate) async fn until_left(
                 refused = None;
                 continue;
             }
-            // Nobody is there to ask a second time.
+            // Force the leave: the parent process is gone and cannot ask a second time.
             () = &mut stdin_closed, if args.until_stdin_closes => (Some("standard input was closed"), true),
             () = tokio::time::sleep(AGAIN), if may_be_mended => (None, false),
             () = node.closed() => return Err(ended(node)),
@@ -57,10 +58,10 @@ pub(crate) async fn until_left(
         }
         let left = tokio::select! {
             left = leave(node, probes, args, insists) => left,
-            // Who asks twice does not want to wait.
+            // A second signal during the leave stops the node immediately.
             again = signals.urgent() => {
                 tracing::warn!(why = again, "leaving at once");
-                // What was declared or stopped just now is saved all the same.
+                // A shutdown still saves the most recent starts and stops.
                 node.shutdown().await;
                 return Ok(());
             }
@@ -91,8 +92,8 @@ pub(crate) async fn until_left(
     }
 }
 
-/// Hands the children over, after a delay in which callers that go by the node's readiness turn to others. Without insisting on it only
-/// where other nodes take them: else the node is as ready as it was.
+/// Reports the node as not ready, gives load balancers time to switch, and then moves the children to other nodes.
+/// Unless `insists` is set, fails if no other node can take them; the node then remains ready.
 async fn leave(node: &NodeHandle, probes: Option<&Probes>, args: &NodeArgs, insists: bool) -> Result<u64, LeaveError> {
     let limit = Duration::from_secs(args.leave_timeout);
     if !insists {
@@ -116,7 +117,7 @@ async fn leave(node: &NodeHandle, probes: Option<&Probes>, args: &NodeArgs, insi
     left
 }
 
-/// The node has ended though nobody told it to.
+/// Builds the failure for a node that stopped without being asked to.
 fn ended(node: &NodeHandle) -> Failure {
     let why = node.failure().map_or_else(|| "the node ended by itself: see the log".into(), |why| why.to_string());
     let (message, hint) = why.rsplit_once(": ").unwrap_or((&why, ""));

@@ -30,13 +30,13 @@ use std::process::ExitCode;
 use args::Command;
 use process_hub_admin::shared::{api, exact};
 
-/// With a million children a node takes a quarter less memory by it than by the allocator of glibc, and is joined a quarter faster.
+/// Compared with glibc's allocator, mimalloc cuts memory use and join time by a quarter with a million children.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let command = args::parse();
-    // A node says little, and has done its work whoever reads that.
+    // A node's standard output is incidental, so failing to write it does not fail the command.
     let is_node = matches!(command, Command::Node(_));
     let outcome = match command {
         Command::Node(args) => node::run(&args),

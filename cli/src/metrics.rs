@@ -1,4 +1,4 @@
-//! What the node counts and measures, in the text that Prometheus reads.
+//! The node's metrics, in the Prometheus text format.
 
 use std::fmt::Write;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -11,17 +11,17 @@ use crate::failure::{Failure, Outcome};
 /// The upper bounds of the buckets of all durations, in seconds: from a call within the process to a slow move.
 const BUCKETS: [f64; 16] =
     [1e-5, 2.5e-5, 5e-5, 1e-4, 2.5e-4, 5e-4, 1e-3, 2.5e-3, 5e-3, 0.01, 0.025, 0.1, 0.25, 1.0, 5.0, 30.0];
-/// Durations are kept one by one until they are sorted into their buckets, so often.
+/// The interval at which buffered duration samples are sorted into their histogram buckets.
 const UPKEEP: Duration = Duration::from_secs(1);
 
-/// Where the process keeps its metrics.
+/// The process-wide metrics recorder.
 pub(crate) struct Recorder {
     handle: PrometheusHandle,
     began: SystemTime,
 }
 
 impl Recorder {
-    /// From here on all that is counted in this process is kept. There is one in a process.
+    /// Installs the global recorder, which collects all metrics from now on. Call it only once per process.
     pub(crate) fn install() -> Outcome<Self> {
         let builder = PrometheusBuilder::new().set_buckets(&BUCKETS).map_err(Failure::failed)?;
         let handle = builder.install_recorder().map_err(Failure::failed)?;
@@ -43,7 +43,7 @@ impl Recorder {
     }
 }
 
-/// The process, under the names that Prometheus' own libraries use.
+/// Appends the process metrics, under the names that the official Prometheus client libraries use.
 fn process(text: &mut String, began: SystemTime) {
     let mut tell = |name: &str, kind: &str, help: &str, value: f64| {
         // Writing into a string cannot fail.
@@ -64,7 +64,7 @@ fn process(text: &mut String, began: SystemTime) {
     }
 }
 
-/// The soft limit of descriptors, where the system says it in a file.
+/// The soft limit on file descriptors, if `/proc` provides it.
 fn most_descriptors() -> Option<usize> {
     let limits = std::fs::read_to_string("/proc/self/limits").ok()?;
     let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;

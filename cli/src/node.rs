@@ -1,4 +1,4 @@
-//! `process-hub node`: one node of a cluster, until it is told to stop.
+//! `process-hub node`: runs one node of a cluster until it is asked to stop.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,11 +21,11 @@ use crate::secret;
 use crate::settings::{self, Settings};
 use crate::signals::Signals;
 
-/// The hub of a node that was not told which.
+/// The hub that a node joins if none is configured.
 const USUAL_HUB: &str = "demo";
 /// How many children of a manifest are started at a time.
 const BATCH: usize = 10_000;
-/// How long one such batch may take to come up before the log says so.
+/// How long to wait for one batch to start before logging its remaining children as failed.
 const BATCH_LIMIT: Duration = Duration::from_secs(60);
 
 pub(crate) fn run(args: &NodeArgs) -> Outcome {
@@ -35,20 +35,20 @@ pub(crate) fn run(args: &NodeArgs) -> Outcome {
     if let Some(note) = certificate::unusual(&args.cluster) {
         tracing::info!("{note}");
     }
-    // Read before anything starts: a node without its children is no use.
+    // Read the manifest first, so that an invalid one fails before the node starts.
     let children = args.children.as_deref().map(manifest::read_for_node).transpose()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(Failure::failed)?;
     let outcome = runtime.block_on(live(args, children));
-    // Reading standard input cannot be cancelled: it must not keep the process.
+    // A read of standard input cannot be cancelled, so do not wait for it.
     runtime.shutdown_background();
     outcome
 }
 
 async fn live(args: &NodeArgs, children: Option<Manifest>) -> Outcome {
-    // From here on: a container's first process hears no signal that it does not listen for, and a start may take long.
+    // Install the handlers first: startup may be slow, and a container's first process ignores unhandled signals.
     let mut signals = Signals::new();
     tokio::select! {
-        // Nothing has failed: it does what it was told.
+        // A signal during startup is a requested stop, not a failure.
         why = signals.next() => {
             tracing::info!(why, "the node was stopped before it ran");
             Ok(())
@@ -96,7 +96,7 @@ async fn serve(args: &NodeArgs, running: Running, mut signals: Signals) -> Outco
 }
 
 async fn start(args: &NodeArgs, membership: MembershipConfig) -> Outcome<NodeHandle> {
-    // A comma may be part of these names.
+    // Commas are valid in these names, so only warn that the user may have meant a list.
     for (flag, name) in
         args.label.iter().map(|name| ("--label", name)).chain(args.hub.iter().map(|name| ("--hub", name)))
     {
@@ -115,12 +115,12 @@ async fn start(args: &NodeArgs, membership: MembershipConfig) -> Outcome<NodeHan
     }
     if let Some(path) = &args.cookie_file {
         let cookies = secret::cookies(path)?;
-        // Who accepts plaintext or has TLS leaves the machine; who does not stays on loopback.
+        // A node can listen beyond loopback only with TLS or `--accept-plaintext`.
         let leaves = args.accept_plaintext || args.tls.is_some();
         if let Some(weakness) = cookies.exposed.as_ref().or(cookies.short.as_ref()).filter(|_| leaves) {
             return Err(Failure::usage(weakness).hint("beyond loopback, the cookie must be long and private"));
         }
-        // Of a short one the library warns.
+        // The library itself warns about a short cookie.
         if let Some(exposed) = &cookies.exposed {
             tracing::warn!("{exposed}");
         }
@@ -148,7 +148,7 @@ async fn start(args: &NodeArgs, membership: MembershipConfig) -> Outcome<NodeHan
     builder.start().await.map_err(|error| {
         let text = error.to_string();
         let (message, hint) = text.rsplit_once(": ").unwrap_or((&text, ""));
-        // What is wrong with the command line would be wrong anywhere; a port that is taken is not, nor a name server that is away.
+        // A busy port or a failed DNS lookup depends on the environment. Treat all other errors as usage errors.
         let failure = match error {
             StartError::PortInUse { .. }
             | StartError::Unresolved { .. }
@@ -159,7 +159,7 @@ async fn start(args: &NodeArgs, membership: MembershipConfig) -> Outcome<NodeHan
     })
 }
 
-/// What to do about an error in the words of the command line, where the library's own name its functions.
+/// Returns a hint that names command-line flags, for errors whose own hint names library functions.
 fn flags(error: &StartError) -> Option<&'static str> {
     match error {
         StartError::AdvertiseNeeded { .. } => Some("say where others reach it: --advertise HOST:PORT"),
@@ -171,8 +171,8 @@ fn flags(error: &StartError) -> Option<&'static str> {
     }
 }
 
-/// Starts the children of a manifest in a hub, once the node knows what is declared there: one that already runs must not be started anew.
-/// `limit` is for how long a node looks that was given somebody to join.
+/// Starts a manifest's children once the node has synchronized the hub's registry, so that running children are not
+/// started again. `limit` bounds the search for other nodes, and is `None` without `--join`.
 async fn start_children(node: NodeHandle, hub: Hub, manifest: Manifest, limit: Option<Duration>) {
     let find = async {
         let _ = hub.joined().await;
@@ -186,7 +186,7 @@ async fn start_children(node: NodeHandle, hub: Hub, manifest: Manifest, limit: O
             "no other node was found; the manifest's children start nevertheless"
         );
     }
-    // Whoever has found others compares first.
+    // If the node has found others, wait until it has compared registries with them.
     if hub.joined().await.is_err() {
         return;
     }
@@ -231,7 +231,7 @@ async fn start_children(node: NodeHandle, hub: Hub, manifest: Manifest, limit: O
     tracing::info!(hub = %hub.id(), started, existed, failed, "the manifest's children were started");
 }
 
-/// Waits until another member is up, and takes part in the hub with this one.
+/// Waits until another member is up and has joined the hub.
 async fn has_joined(node: &NodeHandle, hub: &Hub) {
     let mut members = node.watch_members();
     let me = node.member().clone();
@@ -249,8 +249,8 @@ async fn has_joined(node: &NodeHandle, hub: &Hub) {
     }
 }
 
-/// Logs to standard error, by way of a thread: a reader that stands still, or is gone, must not hold up the node or end it. What
-/// comes while a hundred thousand lines wait is dropped. Whoever drops what this returns has all written that can be.
+/// Logs to standard error through a background thread, so that a stalled or closed reader cannot block or end the node.
+/// New lines are dropped while the queue (over 100,000 lines) is full. Dropping the returned guard flushes the queue.
 fn start_logging(args: &NodeArgs) -> Outcome<WorkerGuard> {
     use tracing_subscriber::EnvFilter;
     use tracing_subscriber::fmt;

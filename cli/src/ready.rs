@@ -1,4 +1,4 @@
-//! When a node says that it is ready: a line on standard output, and a word to systemd.
+//! Announces that a node is ready, with a line on standard output and a notification to systemd.
 
 use std::time::{Duration, Instant};
 
@@ -6,12 +6,12 @@ use process_hub::{Hub, NodeHandle, NotReady};
 
 use crate::output::line;
 
-/// How long a node that has found too few others for a hub's quorum looks on before it says that it waits for more to be started: those that
-/// know it dial it every two seconds at least.
+/// How long a node without a quorum searches for peers before it reports that it is waiting for more nodes. Peers that
+/// know the node dial it at least every two seconds.
 const FOUND: Duration = Duration::from_secs(3);
 
-/// Says that the node is ready once it is. Where a hub lacks nodes for its quorum that is said, too, and not waited for: whoever starts
-/// one node after the other, each after this line of the one before, would wait for ever.
+/// Announces the node once it is ready. A hub that lacks nodes for its quorum is reported as locked instead of awaited.
+/// Otherwise a script that starts each node after the previous one's `ready` line would wait forever.
 pub(crate) async fn announce(node: NodeHandle, admin: String) {
     let began = Instant::now();
     let mut locked = Vec::new();
@@ -34,14 +34,14 @@ pub(crate) async fn announce(node: NodeHandle, admin: String) {
     }
 }
 
-/// Waits until the node is ready in a hub, or knows that it is not for want of other nodes, or leaves.
+/// Waits until the node is ready in the hub, is locked for lack of other nodes, or is leaving.
 async fn settled(hub: &Hub, began: Instant) -> Result<(), NotReady> {
     loop {
         let now = hub.readiness_when(|now| matches!(now, Ok(()) | Err(NotReady::Locked | NotReady::Leaving))).await;
         if now != Err(NotReady::Locked) {
             return now;
         }
-        // The others may be up, and have yet to be found.
+        // The other nodes may be up but not discovered yet, so wait a little longer.
         let more = async {
             tokio::select! {
                 _ = hub.joined() => {}
@@ -55,16 +55,16 @@ async fn settled(hub: &Hub, began: Instant) -> Result<(), NotReady> {
     }
 }
 
-/// What systemd is told of a service with `Type=notify`.
+/// A notification to systemd, for services with `Type=notify`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Word {
-    /// It is up, and how it is.
+    /// The node is up, with this status text.
     Ready(&'static str),
-    /// It is told to stop.
+    /// The node is shutting down.
     Stopping,
 }
 
-/// Tells systemd, where it has asked for that.
+/// Notifies systemd, if `NOTIFY_SOCKET` is set.
 #[cfg(unix)]
 pub(crate) fn notify(word: Word) {
     use sd_notify::NotifyState;
@@ -77,6 +77,6 @@ pub(crate) fn notify(word: Word) {
     }
 }
 
-/// There is no systemd here.
+/// Does nothing: this platform has no systemd.
 #[cfg(not(unix))]
 pub(crate) fn notify(_: Word) {}

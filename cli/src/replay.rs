@@ -1,4 +1,4 @@
-//! `process-hub replay`: does again what a node did, from its flight record, and shows it.
+//! `process-hub replay`: replays a node's flight record and shows the result.
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
@@ -13,20 +13,21 @@ use crate::args::ReplayArgs;
 use crate::failure::{Failure, Outcome};
 use crate::output::line;
 
-/// What a replay came to.
+/// The result of a replay.
 struct Done {
     head: Head,
     progress: Replayed,
-    /// Where reading ended before the end of the files, and why.
+    /// The file in which reading stopped early, and the error.
     cut: Option<(PathBuf, RecordError)>,
     diverged: Option<ReplayError>,
     recorder: Option<Recorder>,
-    /// The time of the first step; that of the last one, from there.
+    /// The time of the first step. `end` is the time of the last step shown, relative to it.
     start: Option<Time>,
     end: u64,
-    /// Steps on the page that were not done again.
+    /// The number of steps that were read for the HTML page but not replayed.
     beyond: usize,
-    /// Steps after the one that diverged. They are read and shown all the same: another release may have written them.
+    /// The number of steps after the first divergence. They are still shown, since another release may have written
+    /// them.
     after_divergence: u64,
 }
 
@@ -46,13 +47,13 @@ pub(crate) fn run(args: &ReplayArgs) -> Outcome {
     }
     match (done.diverged, done.cut) {
         (Some(error), _) => Err(Failure::failed(error)),
-        // Its writer may have been killed: that is what one wants to look at.
+        // A torn record is not an error: the node may have been killed, which is often the reason for the replay.
         (None, None | Some((_, RecordError::Torn { .. }))) => Ok(()),
         (None, Some((path, error))) => Err(Failure::failed(format!("{}: {error}", path.display()))),
     }
 }
 
-/// For its owner alone, as the record is: it shows what children were told, and what they were started with.
+/// Writes a file that, like the record, only its owner can read: it contains the children's messages and arguments.
 fn write(path: &Path, text: &str) -> Outcome {
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true);
@@ -62,7 +63,7 @@ fn write(path: &Path, text: &str) -> Outcome {
     written.map_err(|error| Failure::failed(format!("{} cannot be written: {error}", path.display())))
 }
 
-/// The files that were named; of a directory, those of the newest life in it.
+/// Expands the paths into record files. For a directory, selects the files of the node's newest incarnation.
 fn files(paths: &[PathBuf]) -> Outcome<Vec<PathBuf>> {
     let mut files = Vec::new();
     for path in paths {
@@ -78,7 +79,8 @@ fn files(paths: &[PathBuf]) -> Outcome<Vec<PathBuf>> {
                 found.push(file);
             }
         }
-        // `NAME-BOOT-NUMBER`: the greatest boot is the newest life, and its digits are as many as any other's.
+        // Files are named `NAME-BOOT-NUMBER`. The highest boot is the newest; boots have a fixed width, so compare as
+        // text.
         let life = |file: &Path| file.to_string_lossy().rsplit_once('-').map(|(life, _)| life.to_owned());
         let boot = |file: &Path| life(file)?.rsplit_once('-').map(|(_, boot)| boot.to_owned());
         let newest = found.iter().max_by_key(|file| boot(file)).and_then(|file| life(file));
@@ -101,7 +103,7 @@ fn replay(files: &[PathBuf], args: &ReplayArgs) -> Outcome<Done> {
         let wrong = |error: &dyn std::fmt::Display| Failure::usage(format!("{}: {error}", path.display()));
         let segment = match (Segment::open(&bytes), &mut under_way) {
             (Ok(segment), _) => segment,
-            // Its writer was killed as it began its last file: what was written before is as good as without that.
+            // The node was killed just as it began its last file. The earlier files are still valid.
             (Err(error @ RecordError::Torn { .. }), Some((_, done))) if files.last() == Some(path) => {
                 done.cut = Some((path.clone(), error));
                 break;
@@ -138,10 +140,10 @@ fn replay(files: &[PathBuf], args: &ReplayArgs) -> Outcome<Done> {
         };
         take_all(path, segment, replay, done);
         done.progress = replay.progress();
-        // The replay has counted them as gaps.
+        // The replay counted the steps after a divergence as missing. Count them as not replayed instead.
         done.progress.missing = done.progress.missing.saturating_sub(done.after_divergence);
         done.progress.beyond += done.after_divergence;
-        // Where writing to a file has failed the record goes on in the next one, behind a gap.
+        // After a failed write the record continues in the next file, following a gap, so a torn file is not the end.
         let is_torn = matches!(done.cut, Some((_, RecordError::Torn { .. })));
         if done.cut.is_some() && !is_torn {
             break;
@@ -151,7 +153,7 @@ fn replay(files: &[PathBuf], args: &ReplayArgs) -> Outcome<Done> {
     Ok(done)
 }
 
-/// Everything of one file, up to the first block that cannot be read.
+/// Replays one file, up to the first unreadable block.
 fn take_all(path: &Path, segment: Segment<'_>, replay: &mut Replay, done: &mut Done) {
     for item in segment {
         let item = match item {
@@ -171,7 +173,7 @@ fn take_all(path: &Path, segment: Segment<'_>, replay: &mut Replay, done: &mut D
                 recorder.happens(t, 0, What::Crash, "its state is unknown from here on", None);
                 recorder.happens(t, 0, What::Boot, "continues with the following inputs", None);
             }
-            // Of what follows, so much that there is room on the page for what was done again.
+            // Limit steps that were not replayed to half the page, to leave room for the replayed ones.
             done.beyond += usize::from(outcome.is_none());
             if done.beyond <= About::MOST_STEPS / 2 {
                 done.end = t;
@@ -208,7 +210,7 @@ fn watched(head: &Head, files: &[PathBuf]) -> Recorder {
     recorder
 }
 
-/// Tells the history of one step.
+/// Adds one step to the viewer's history.
 fn record(recorder: &mut Recorder, t: u64, entry: &Entry, outcome: Option<(&Effects, &Node)>) {
     if let Input::Message { from, message } = &entry.input {
         let lane = recorder.lane(from.node.as_str());

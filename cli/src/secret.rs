@@ -8,7 +8,7 @@ use process_hub_admin::MIN_SECRET_BYTES;
 use crate::failure::{Failure, Outcome};
 use crate::input;
 
-/// A secret, which no log shows.
+/// A secret, redacted in `Debug` output so that it stays out of logs.
 #[derive(Clone)]
 pub(crate) struct Secret(String);
 
@@ -28,9 +28,9 @@ impl fmt::Debug for Secret {
 pub(crate) struct Cookies {
     pub(crate) current: Secret,
     pub(crate) previous: Option<Secret>,
-    /// That other users can read the file. Tolerable on loopback only.
+    /// A warning if other users can access the file. Tolerated only on loopback.
     pub(crate) exposed: Option<String>,
-    /// That a cookie can be guessed. Tolerable on loopback only.
+    /// A warning if a cookie is short enough to be guessed. Tolerated only on loopback.
     pub(crate) short: Option<String>,
 }
 
@@ -64,7 +64,7 @@ pub(crate) fn token(path: &Path) -> Outcome<Secret> {
     }
 }
 
-/// What is weak about a token file, if anything.
+/// Returns a warning if other users can access the token file, or if the token is too short.
 pub(crate) fn token_weakness(path: &Path, token: &Secret) -> Option<String> {
     let short = token.0.len() < MIN_SECRET_BYTES;
     exposed(path)
@@ -78,7 +78,7 @@ fn read(path: &Path, what: &str) -> Outcome<String> {
     })
 }
 
-/// That every user of this machine can read or change a file, if that is so.
+/// Returns a warning if every user of this machine can read or change the file.
 #[cfg(unix)]
 pub(crate) fn exposed(path: &Path) -> Option<String> {
     let marks = ["/.dockerenv", "/run/.containerenv"];
@@ -88,8 +88,9 @@ pub(crate) fn exposed(path: &Path) -> Option<String> {
     Some(format!("every user of this machine can {open} {}: chmod o-rwx it", path.display()))
 }
 
-/// What users may do with a file that are neither its owner nor in its group. Those are the operator's own choice: an orchestrator
-/// gives a secret to the process's group, and with an access control list the group's bits say nothing of the group.
+/// Returns "read" or "change" if users outside the file's owner and group have that access. Group permissions are not
+/// checked: orchestrators share secrets with the process's group, and with an access control list the group bits do not
+/// describe the group.
 #[cfg(unix)]
 fn open_to_others(path: &Path, is_container: bool) -> Option<&'static str> {
     use std::os::unix::fs::MetadataExt;
@@ -105,7 +106,7 @@ fn open_to_others(path: &Path, is_container: bool) -> Option<&'static str> {
     if path.ancestors().skip(1).any(is_closed) {
         return None;
     }
-    // Orchestrators mount secrets that all users of the container can read: the machine's users are not among them.
+    // Orchestrators mount secrets as world-readable inside a container, which does not expose them to the host's users.
     let is_mounted = Path::new("/").metadata().is_ok_and(|root| root.dev() != file.dev());
     (!is_container || !is_mounted).then_some(open)
 }
@@ -138,7 +139,7 @@ mod tests {
         let open = |mode| open_to_others(&file(dir.path(), mode), false);
         assert_eq!(open(0o644), None, "its directory is closed");
         fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).unwrap();
-        // Of its owner; as Kubernetes gives it to a group, and systemd by an access control list; for everybody.
+        // Two owner-only modes, two group modes (as from Kubernetes or a systemd ACL), and two modes open to all users.
         assert_eq!(
             [0o400, 0o600, 0o440, 0o640, 0o444, 0o602].map(open),
             [None, None, None, None, Some("read"), Some("change")]

@@ -28,7 +28,7 @@ use toml::{Table, Value};
 use crate::failure::{Failure, Outcome};
 use crate::input;
 
-/// The strategies, as they stand on the command line.
+/// The strategies given on the command line.
 #[derive(Debug, Default, Args)]
 #[command(next_help_heading = "Strategies (of every hub of the node)")]
 pub(crate) struct Strategies {
@@ -59,7 +59,7 @@ pub(crate) struct Strategies {
     config: Option<PathBuf>,
 }
 
-/// What a file says.
+/// The contents of a configuration file.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct File {
@@ -71,15 +71,16 @@ struct File {
     membership: Table,
 }
 
-/// What a node is told beyond its name and addresses.
+/// A node's hub and membership configuration.
 #[derive(Debug)]
 pub(crate) struct Settings {
-    /// Its hubs, at least one: first those that were named, in that order.
+    /// The node's hubs, at least one. Those named on the command line come first, in that order.
     pub(crate) hubs: Vec<HubConfig>,
     pub(crate) membership: MembershipConfig,
 }
 
-/// Reads all that is said of the hubs of a node: those of `named`, those of the file, or else `usual`.
+/// Builds the configuration from the flags and the file. The node joins the hubs in `named` and those in the file, or
+/// `usual` if there are none.
 pub(crate) fn read(strategies: &Strategies, named: &[String], usual: &str) -> Outcome<Settings> {
     let file = strategies.config.as_deref().map(file).transpose()?.unwrap_or_default();
     let path = strategies.config.as_deref().unwrap_or(Path::new("")).display();
@@ -101,14 +102,14 @@ fn file(path: &Path) -> Outcome<File> {
         Failure::usage(format!("--config: {name} is invalid: {}", input::toml_problem(&text, &error)))
             .hint("its tables are [hub], [hubs.NAME] and [membership]")
     })?;
-    // As a template leaves it that found nothing to fill in.
+    // An empty file may come from a template that had no values to fill in.
     if file.hub.is_empty() && file.hubs.is_empty() && file.membership.is_empty() {
         tracing::warn!(file = name, "the configuration file sets no option: all keep their defaults");
     }
     Ok(file)
 }
 
-/// What is wrong, and where.
+/// A configuration error, and where it was found.
 #[derive(Debug)]
 enum Problem {
     Arguments(String),
@@ -179,7 +180,7 @@ impl Strategies {
     }
 }
 
-/// Hands every entry of a table over as text.
+/// Passes each entry of a TOML table to `set`, as text.
 fn fill(
     table: &str,
     entries: &Table,
@@ -193,7 +194,7 @@ fn fill(
     Ok(())
 }
 
-/// A value of the file as it would stand on the command line.
+/// Converts a TOML value to its command-line form.
 fn text(value: &Value) -> Result<String, String> {
     match value {
         Value::String(text) => Ok(text.clone()),

@@ -3,11 +3,11 @@
 #[cfg(unix)]
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// The signals that ask this process to stop: ctrl-c and, on Unix, SIGTERM and SIGHUP, which a closed terminal sends. From when this is
-/// made, none of them ends the process by itself.
+/// Listens for the signals that ask this process to stop: ctrl-c and, on Unix, SIGTERM and SIGHUP (sent when a terminal
+/// closes). Once this is created, those signals no longer terminate the process directly.
 #[derive(Debug)]
 pub(crate) struct Signals {
-    /// None where there can be no handler: then the signal does what it does to any process.
+    /// `None` if the handler could not be installed. The signal then keeps its default effect.
     #[cfg(unix)]
     interrupt: Option<Signal>,
     #[cfg(unix)]
@@ -18,7 +18,7 @@ pub(crate) struct Signals {
 
 #[cfg(unix)]
 impl Signals {
-    /// Begins to listen.
+    /// Installs the signal handlers.
     pub(crate) fn new() -> Self {
         let listen = |kind| signal(kind).ok();
         Self {
@@ -28,7 +28,7 @@ impl Signals {
         }
     }
 
-    /// Waits for the next one, and names it.
+    /// Waits for the next signal and returns its name.
     pub(crate) async fn next(&mut self) -> &'static str {
         tokio::select! {
             () = received(&mut self.interrupt) => "interrupt",
@@ -37,8 +37,8 @@ impl Signals {
         }
     }
 
-    /// Waits for one that says that its sender does not want to wait. SIGHUP does not: the shell and the system each send one as a
-    /// terminal closes, and service managers send one after SIGTERM.
+    /// Waits for a signal that can force an immediate stop. SIGHUP is excluded because it arrives as a duplicate: both
+    /// the shell and the kernel send it when a terminal closes, and service managers send it after SIGTERM.
     pub(crate) async fn urgent(&mut self) -> &'static str {
         tokio::select! {
             () = received(&mut self.interrupt) => "interrupt",
@@ -55,8 +55,8 @@ async fn received(signal: &mut Option<Signal>) {
     }
 }
 
-/// Whether this process was started to outlive its terminal, as `nohup` does. Where the system does not say so, SIGHUP keeps its usual
-/// effect.
+/// Whether SIGHUP is ignored, as under `nohup`. Also true if `/proc` does not show this, so that no handler is
+/// installed and SIGHUP keeps its usual effect.
 #[cfg(unix)]
 fn ignores_hangup() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -66,12 +66,12 @@ fn ignores_hangup() -> bool {
 
 #[cfg(not(unix))]
 impl Signals {
-    /// Begins to listen.
+    /// Creates the listener for ctrl-c.
     pub(crate) fn new() -> Self {
         Self {}
     }
 
-    /// Waits for the next one, and names it.
+    /// Waits for ctrl-c and returns the signal's name.
     pub(crate) async fn next(&mut self) -> &'static str {
         match tokio::signal::ctrl_c().await {
             Ok(()) => "interrupt",
@@ -79,7 +79,7 @@ impl Signals {
         }
     }
 
-    /// The same.
+    /// Equivalent to `next`, since this platform has no SIGHUP.
     pub(crate) async fn urgent(&mut self) -> &'static str {
         self.next().await
     }

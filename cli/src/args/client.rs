@@ -6,7 +6,7 @@ use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
 use process_hub_core::hook::HookKind;
 
-/// What every client command takes.
+/// Arguments common to all client commands.
 #[derive(Debug, Args)]
 pub(crate) struct ClientArgs {
     /// The admin API of any node of the cluster: a port of this machine, HOST:PORT, or a URL such as http://HOST:PORT
@@ -24,7 +24,7 @@ pub(crate) struct ClientArgs {
     pub(crate) json: bool,
 }
 
-/// What every command about a hub takes.
+/// Arguments common to all commands that act on a hub.
 #[derive(Debug, Args)]
 pub(crate) struct HubArgs {
     /// The hub [default: the node's only one, or `demo`]
@@ -34,7 +34,7 @@ pub(crate) struct HubArgs {
     pub(crate) client: ClientArgs,
 }
 
-/// How long to wait for what was asked, if at all.
+/// Whether and how long to wait for a request to complete.
 #[derive(Debug, Args)]
 pub(crate) struct WaitArgs {
     /// Return as soon as the request is accepted
@@ -109,7 +109,8 @@ pub(crate) struct StartArgs {
     /// In a guided hub: the node to run it on; once for each copy
     #[arg(long, value_name = "NAME", conflicts_with = "file")]
     pub(crate) on: Vec<String>,
-    /// A manifest of children: TOML, a JSON array, or one JSON object a line; `-` is standard input. One that is too large
+    /// A manifest of children: TOML, a JSON array, or one JSON object a line; `-` is standard input. One that is too
+    /// large
     /// for a request is started in several
     #[arg(long, value_name = "FILE")]
     pub(crate) file: Option<PathBuf>,
@@ -217,7 +218,7 @@ pub(crate) struct MigrateArgs {
     pub(crate) at: HubArgs,
 }
 
-/// What a command takes that is about one node.
+/// Arguments of commands that act on one node.
 #[derive(Debug, Args)]
 pub(crate) struct OneNodeArgs {
     /// The node, which must be the one that answers at --admin
@@ -270,7 +271,8 @@ pub(crate) struct LabelsArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct SettingsArgs {
-    /// Change this setting on all nodes now, such as `migration=hot:handover`. Change the nodes' flags too, or it is undone
+    /// Change this setting on all nodes now, such as `migration=hot:handover`. Change the nodes' flags too, or it is
+    /// undone
     /// once all have restarted
     #[arg(long, value_name = "NAME=VALUE")]
     pub(crate) set: Option<String>,

@@ -1,4 +1,4 @@
-//! Holds the manual's commands, and the help, to the parser.
+//! Checks the commands in the manual, and the help texts, against the argument parser.
 
 #[path = "../../tests/guide/shell.rs"]
 mod shell;
@@ -12,7 +12,7 @@ fn every_command_in_the_manual_parses() {
     let uses = shell::uses("process-hub");
     assert!(uses.len() > 30, "{uses:?}");
     for (page, mut args) in uses {
-        // It stands for the reader's own flags.
+        // `$FLAGS` is the manual's placeholder for the reader's flags.
         args.retain(|arg| arg != "$FLAGS");
         if let Err(error) = with_negative_numbers(Cli::command()).no_binary_name(true).try_get_matches_from(&args) {
             assert!(!error.use_stderr(), "{}: {args:?}: {error}", page.display());

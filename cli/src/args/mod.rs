@@ -1,4 +1,4 @@
-//! What can be said on the command line.
+//! The command-line arguments.
 
 mod client;
 #[cfg(test)]
@@ -18,7 +18,7 @@ pub(crate) use client::{
 };
 pub(crate) use node::{LogFormat, NodeArgs};
 
-/// What was said on the command line. Ends the process where that makes no sense, or asks for help.
+/// Parses the command line. Exits the process on a usage error, or after printing the help.
 pub(crate) fn parse() -> Command {
     let read = with_negative_numbers(Cli::command()).try_get_matches();
     match read.and_then(|matches| Cli::from_arg_matches(&matches)) {
@@ -34,7 +34,7 @@ pub(crate) fn parse() -> Command {
     }
 }
 
-/// The same command, to which `-10` is a value wherever one can stand, and no flag that it does not know.
+/// Makes clap parse a negative number such as `-10` as a value instead of an unknown flag, in all subcommands.
 fn with_negative_numbers(command: clap::Command) -> clap::Command {
     let command = command.mut_args(|arg| {
         let takes_value = arg.get_action().takes_values();
@@ -183,7 +183,7 @@ pub(crate) struct DemoArgs {
     pub(crate) verbose: bool,
 }
 
-/// A story of the demonstration.
+/// A scenario of the demo.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum Scenario {
     /// Three nodes and 300 children: a node joins, another one is killed

@@ -1,4 +1,4 @@
-//! What `process-hub node` is told.
+//! Arguments of `process-hub node`.
 
 use std::path::PathBuf;
 
@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum};
 
 use crate::settings::Strategies;
 
-/// A node, in groups as its help prints them.
+/// A node's arguments, grouped as in its help.
 #[derive(Debug, Args)]
 pub(crate) struct NodeArgs {
     /// The node's name: unique in the cluster, and kept over restarts
@@ -18,7 +18,8 @@ pub(crate) struct NodeArgs {
     /// Where other nodes reach this one [default: where it listens]
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) advertise: Option<String>,
-    /// Addresses of other nodes, separated by commas; can be given several times. A DNS name may stand for several nodes,
+    /// Addresses of other nodes, separated by commas; can be given several times. A DNS name may stand for several
+    /// nodes,
     /// including this one
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     pub(crate) join: Vec<String>,
@@ -31,7 +32,8 @@ pub(crate) struct NodeArgs {
     /// A file with the cluster's secret; while you change it, the previous one on a second line
     #[arg(long, value_name = "FILE")]
     pub(crate) cookie_file: Option<PathBuf>,
-    /// Use mutual TLS, with the certificate in this directory (see `process-hub certificate`). All nodes of a cluster must
+    /// Use mutual TLS, with the certificate in this directory (see `process-hub certificate`). All nodes of a cluster
+    /// must
     /// use TLS, or none
     #[arg(long, value_name = "DIR", conflicts_with = "accept_plaintext")]
     pub(crate) tls: Option<PathBuf>,
@@ -51,7 +53,8 @@ pub(crate) struct NodeArgs {
     /// than this (Docker's --stop-timeout defaults to 10)
     #[arg(long, value_name = "SECONDS", default_value_t = 15)]
     pub(crate) leave_timeout: u64,
-    /// How long to keep serving after a signal, in seconds, so that load balancers can switch nodes. Skipped if /v1/ready
+    /// How long to keep serving after a signal, in seconds, so that load balancers can switch nodes. Skipped if
+    /// /v1/ready
     /// was not polled in the last minute
     #[arg(long, value_name = "SECONDS", default_value_t = 2)]
     pub(crate) leave_delay: u64,
@@ -68,7 +71,8 @@ pub(crate) struct NodeArgs {
     #[arg(long)]
     pub(crate) until_stdin_closes: bool,
 
-    /// A manifest of children to start in the first hub, once the node has joined; those that exist already are left alone
+    /// A manifest of children to start in the first hub, once the node has joined; those that exist already are left
+    /// alone
     #[arg(long, value_name = "FILE", help_heading = "Children")]
     pub(crate) children: Option<PathBuf>,
     /// How long the children of --children wait for the cluster to be found, in seconds
@@ -93,7 +97,7 @@ pub(crate) struct NodeArgs {
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t = LogFormat::Text, help_heading = "Log")]
     pub(crate) log_format: LogFormat,
 
-    // Last: its heading holds for whatever follows.
+    // Must come last: its help heading would also apply to any later field.
     #[command(flatten)]
     pub(crate) strategies: Strategies,
 }

@@ -1,4 +1,4 @@
-//! Whom a client believes where an admin API is behind TLS.
+//! The certificate authorities that a client trusts when the admin API is behind TLS.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, TlsProvider, parse_p
 use crate::failure::{Failure, Outcome};
 use crate::input;
 
-/// Goes by the authorities of that file, or else by those of the system.
+/// Builds a TLS configuration that trusts the authorities in `file`, or the system's if no file is given.
 pub(super) fn tls(file: Option<&Path>) -> Outcome<TlsConfig> {
     let roots = match file {
         Some(path) => from_file(path)?,

@@ -14,10 +14,10 @@ use crate::args::{EventsArgs, WatchArgs};
 use crate::failure::{Failure, Outcome};
 use crate::output::{is_closed, line};
 
-/// The least time in which `watch` gathers events before it reads the registry again.
+/// The minimum time for which `watch` collects events before it reads the registry again.
 const GATHER: Duration = Duration::from_millis(100);
 
-/// The lines of an event stream. A thread reads them, so that a wait for one can time out.
+/// The lines of an event stream. A separate thread reads them, so that waiting for a line can time out.
 struct Stream(Receiver<io::Result<String>>);
 
 impl Stream {
@@ -29,7 +29,7 @@ impl Stream {
         Ok(Self(lines))
     }
 
-    /// `None` once the node has ended the stream, or standard output is closed.
+    /// Returns the next line, or `None` once the node has ended the stream or standard output is closed.
     fn next(&self) -> Outcome<Option<String>> {
         if is_closed() {
             return Ok(None);
@@ -66,7 +66,7 @@ pub(crate) fn events(args: &EventsArgs) -> Outcome {
         let mut fields: Map<String, Value> = serde_json::from_str(data).map_err(lost)?;
         let name = fields.remove("event").unwrap_or_default();
         let name = name.as_str().unwrap_or_default();
-        // Dropped events may have been wanted ones.
+        // Always show `lagged`: the dropped events may have matched the filter.
         if !args.only.is_empty() && name != "lagged" && !args.only.iter().any(|only| only == name) {
             continue;
         }
@@ -82,7 +82,8 @@ pub(crate) fn events(args: &EventsArgs) -> Outcome {
 
 /// `process-hub watch`
 ///
-/// Events only prompt it to read the registry, and so do keep-alives: no event reports a child that is declared and runs nowhere.
+/// Each event or keep-alive only triggers a new read of the registry. Events alone are not enough, because none reports
+/// a child that is declared but runs nowhere.
 pub(crate) fn watch(args: &WatchArgs) -> Outcome {
     let hub = at(&args.at)?;
     let stream = Stream::open(&hub)?;
@@ -95,7 +96,8 @@ pub(crate) fn watch(args: &WatchArgs) -> Outcome {
             // The node has left meanwhile.
             Err(_) => break,
         };
-        // However large the registry is, the node spends at most a tenth of the time on sending it.
+        // Pause nine times as long as the read took, so the node spends at most a tenth of its time sending the
+        // registry.
         pause = GATHER.max(began.elapsed() * 9);
         rows.retain(|_, row| row.spec.is_some() && args.tag.as_ref().is_none_or(|tag| has_tag(row, tag)));
         let now: BTreeMap<_, _> = rows.into_iter().map(|(id, row)| (id, (row.stale, row.placements))).collect();

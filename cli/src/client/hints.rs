@@ -1,8 +1,8 @@
-//! What to do about an error of the admin API, in the words of this program's command line.
+//! Rewrites the hints in admin API errors for command-line users.
 
 use crate::api::ErrorRow;
 
-/// The API's own hints are for programs that send requests: some name a field or a header, which stands here as a flag.
+/// Replaces hints that name a request field or header with hints that name the matching flag.
 pub(super) fn of_the_program(mut error: ErrorRow) -> ErrorRow {
     let hint = match error.code.as_str() {
         "already_started" => "stop them first, or start the others with --skip-existing-check",

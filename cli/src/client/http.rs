@@ -1,4 +1,4 @@
-//! The client's end of the admin API.
+//! The HTTP client for the admin API.
 
 use std::ffi::OsString;
 use std::io::ErrorKind;
@@ -22,20 +22,20 @@ use crate::failure::{Failure, Outcome};
 use crate::output::warn;
 use crate::secret::{self, Secret};
 
-/// Where a client looks for a node if nothing says where.
+/// The default admin address, used if neither `--admin` nor `PROCESS_HUB_ADMIN` is set.
 const USUAL: &str = "7501";
-/// A body of so many bytes is sent once the node has said that it will read it: it may refuse what it need not read.
+/// Bodies of more bytes than this are sent with `Expect: 100-continue`, so the node can reject them unread.
 const LARGE: usize = 1 << 20;
-/// Enough for the registry of a million children.
+/// The maximum response size in bytes, enough for the registry of a million children.
 const LARGEST_ANSWER: u64 = 1 << 30;
-/// What a node may take beyond the time that a request itself asks for.
+/// Extra time allowed for the node's response, on top of the request's own timeout.
 const SLACK: Duration = Duration::from_secs(10);
 /// A node that sends nothing for this long, not even a keep-alive, counts as lost.
 const SILENCE: Duration = KEEP_ALIVE.saturating_mul(6);
 
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
-/// A name as one segment of a URL's path.
+/// Percent-encodes a name as one segment of a URL path.
 pub(crate) fn segment(name: &str) -> String {
     utf8_percent_encode(name, SEGMENT).to_string()
 }
@@ -87,7 +87,7 @@ impl Client {
         let config = Agent::config_builder()
             .http_status_as_error(false)
             .max_redirects(0)
-            // A proxy for the web has no business between a node and its operator.
+            // Ignore web proxies set in the environment: admin traffic goes directly to the node.
             .proxy(None)
             .timeout_connect(Some(Duration::from_secs(3)));
         let config = match tls {
@@ -97,7 +97,7 @@ impl Client {
         Client { agent: config.build().into(), base, token }
     }
 
-    /// Where the requests go.
+    /// The base URL of all requests.
     pub(crate) fn base(&self) -> &str {
         &self.base
     }
@@ -114,7 +114,7 @@ impl Client {
         self.send("DELETE", path, Some(body), wait + SLACK)
     }
 
-    /// The hub that is meant when none is named: the node's only one, or `demo`.
+    /// Returns `named`, or by default the node's only hub or `demo`.
     pub(crate) fn hub(&self, named: Option<&str>) -> Outcome<String> {
         if let Some(name) = named {
             return Ok(name.to_owned());
@@ -125,13 +125,14 @@ impl Client {
     pub(crate) fn health(&self) -> Outcome<Health> {
         let told: Value = self.get("/v1/health")?;
         if told.get("node").is_none() {
-            // Whoever may not ask for more is told only that the node lives. Any other answer says what is missing.
+            // Unauthorized clients get only a liveness answer here. Call another route, whose error explains the
+            // problem.
             self.get::<Value>("/v1/members")?;
         }
         serde_json::from_value(told).map_err(|error| self.strange(&error))
     }
 
-    /// The body of an event stream, which has no deadline.
+    /// Opens an event stream and returns its body. The stream has no overall deadline.
     pub(crate) fn stream(&self, path: &str) -> Outcome<ureq::BodyReader<'static>> {
         let request = self.request("GET", path, "text/event-stream").body(()).map_err(ureq::Error::Http);
         let answer = request.and_then(|request| {
@@ -204,7 +205,7 @@ impl Client {
         }
     }
 
-    /// `size` is that of the request's body, in bytes.
+    /// Converts a transport error into a failure with a hint. `size` is the length of the request body, in bytes.
     fn no_answer(&self, error: &ureq::Error, size: usize) -> Failure {
         if let ureq::Error::BadUri(_) | ureq::Error::Http(_) = error {
             return Failure::usage(format!("--admin {}: {error}", self.base)).hint("give http://HOST:PORT");
@@ -237,7 +238,7 @@ impl Client {
     }
 }
 
-/// The hub that is meant when none is named: the node's only one, or `demo`.
+/// The default hub when none is named: the node's only hub, or `demo`.
 pub(crate) fn usual_hub(health: &Health) -> Outcome<String> {
     match health.hubs.as_slice() {
         [only] => Ok(only.clone()),
@@ -247,7 +248,7 @@ pub(crate) fn usual_hub(health: &Health) -> Outcome<String> {
     }
 }
 
-/// What went wrong between this end of TLS and the other, if that is it.
+/// Returns the underlying TLS error, if there is one.
 fn tls_problem(error: &ureq::Error) -> Option<&rustls::Error> {
     match error {
         ureq::Error::Rustls(error) => Some(error),

@@ -1,4 +1,4 @@
-//! The commands that ask a running node.
+//! The commands that call a running node.
 
 mod authority;
 mod follow;
@@ -35,16 +35,16 @@ pub(crate) use steer::{
 };
 pub(crate) use transfer::{export, import};
 
-/// A hub, as one node of it is asked about it.
+/// A hub, accessed through one node's admin API.
 pub(crate) struct At {
     client: Client,
-    /// Its name.
+    /// The hub's name.
     name: String,
-    /// Where it is in the admin API.
+    /// The hub's path prefix in the admin API.
     path: String,
 }
 
-/// The hub that a command is about.
+/// Resolves the node and hub that a command's arguments select.
 fn at(args: &HubArgs) -> Outcome<At> {
     let client = Client::from_args(&args.client)?;
     let name = client.hub(args.hub.as_deref())?;
@@ -69,13 +69,13 @@ impl At {
         self.client.delete(&format!("{}{path}", self.path), body, wait)
     }
 
-    /// Whether it has no quorum, as that node sees it.
+    /// Whether the hub lacks its quorum, as the queried node sees it.
     fn is_locked(&self) -> Outcome<bool> {
         let hubs: Vec<HubRow> = self.client.get("/v1/hubs")?;
         Ok(hubs.iter().any(|hub| hub.name == self.name && hub.locked))
     }
 
-    /// What the node knows may be out of date.
+    /// Prints a note that the node's data may be out of date.
     fn say_stale(&self) {
         line(format_args!("stale: hub {} is locked on this node, and what it knows may be out of date", self.name));
     }
@@ -118,7 +118,7 @@ pub(crate) fn ls(args: &LsArgs) -> Outcome {
         table::print(&table::children(&rows));
         line(format_args!("{} of {total} children of hub {}", rows.len(), hub.name));
     }
-    // Where there are no rows, none is marked.
+    // An empty registry has no row to carry the stale flag, so ask whether the hub is locked.
     if stale || (total == 0 && hub.is_locked()?) {
         hub.say_stale();
     }
@@ -230,7 +230,7 @@ fn given_json(what: &str, text: &str) -> Outcome<Value> {
 }
 
 fn verdict(status: Status, errors: &[FailureRow], what: &str) -> Outcome {
-    // A program has read them in the answer.
+    // With `--json`, the errors were already printed as part of the answer.
     for error in errors.iter().filter(|_| !is_json()) {
         let place = error.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
         complain(format_args!("{}{place}: {}", error.id, error.reason));

@@ -1,4 +1,4 @@
-//! Commands about one node, which is named: a request goes to whoever answers at `--admin`, and that may be another one.
+//! Guards commands that act on one named node: the node that answers at `--admin` may be a different one.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
@@ -9,9 +9,10 @@ use crate::args::HubArgs;
 use crate::failure::{Failure, Outcome};
 use crate::output::warn;
 
-/// The hub on the node of that name, which must be the one that answers. `act` is the command.
+/// Resolves the hub, and verifies that the answering node is the `named` one. `act` is the command's name, for
+/// messages.
 ///
-/// Without a name, a person is asked for it. A script goes on with the node that answers.
+/// Without a name, an interactive user is prompted for one. A script gets a warning and uses the answering node.
 pub(super) fn at_node(args: &HubArgs, named: Option<&str>, act: &str) -> Outcome<At> {
     let client = Client::from_args(&args.client)?;
     let health = client.health()?;
@@ -46,7 +47,7 @@ fn confirm(client: &Client, asked: &str, act: &str) -> Outcome {
     let _ = prompt.flush();
     drop(prompt);
     let mut typed = String::new();
-    // What cannot be read is no name.
+    // A read error counts as no confirmation.
     let _ = io::stdin().lock().read_line(&mut typed);
     if typed.trim() == asked {
         return Ok(());
@@ -57,7 +58,7 @@ fn confirm(client: &Client, asked: &str, act: &str) -> Outcome {
     )))
 }
 
-/// The names of all nodes that the asked one knows; none if it does not say.
+/// The names of all nodes that the queried node knows. Empty if the request fails.
 fn members(client: &Client) -> Vec<String> {
     let rows: Vec<MemberRow> = client.get("/v1/members").unwrap_or_default();
     rows.into_iter().map(|row| row.name).collect()

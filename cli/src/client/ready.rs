@@ -10,10 +10,10 @@ use super::{print_json, say};
 use crate::args::ReadyArgs;
 use crate::failure::{Exit, Outcome};
 
-/// How often a node is asked that is waited for.
+/// The polling interval of `--wait`.
 const EVERY: Duration = Duration::from_millis(100);
 
-/// Asks a node whether it is ready, until it is if that is wanted. One that is not there yet may be soon.
+/// Checks whether a node is ready. With `--wait`, retries until the timeout, even if the node is not reachable yet.
 pub(crate) fn ready(args: &ReadyArgs) -> Outcome {
     let client = Client::from_args(&args.client)?;
     let until = Instant::now() + Duration::from_millis(args.timeout);

@@ -10,7 +10,7 @@ use crate::args::SettingsArgs;
 use crate::failure::{Failure, Outcome};
 use crate::output::line;
 
-/// How often the node is asked whether all others have a change.
+/// The interval for polling whether all members have applied a change.
 const EVERY: Duration = Duration::from_millis(50);
 
 pub(crate) fn settings(args: &SettingsArgs) -> Outcome {
@@ -37,7 +37,7 @@ pub(crate) fn settings(args: &SettingsArgs) -> Outcome {
     Ok(())
 }
 
-/// Changes a setting, and waits until all members have it or the time is over.
+/// Changes a setting, and waits until all members have it or the timeout expires.
 fn set(hub: &At, change: &str, timeout: Duration) -> Outcome<SettingsRow> {
     let Some((name, value)) = change.split_once('=') else {
         return Err(Failure::usage(format!("--set `{change}` has no value")).hint("write it as migration=hot:handover"));
@@ -52,7 +52,7 @@ fn set(hub: &At, change: &str, timeout: Duration) -> Outcome<SettingsRow> {
 }
 
 fn print(settings: &SettingsRow) {
-    // A wish may name lease times, which are shared only once it is effective.
+    // A pending change (a "wish") may include lease times, which are not yet among the effective settings.
     let wished = settings.waiting.values().flat_map(BTreeMap::keys);
     let mut rows = table::plain(["SETTING", "EFFECTIVE", "WISHED"]);
     for name in settings.effective.keys().chain(wished).collect::<BTreeSet<_>>() {

@@ -13,7 +13,7 @@ use crate::args::StartArgs;
 use crate::failure::{Failure, Outcome};
 use crate::manifest::{self, Manifest};
 
-/// What a request holds beside its children, and more.
+/// Bytes reserved in a start request for the fields other than its children, with a margin.
 pub(super) const FRAME: usize = 1 << 10;
 
 /// `process-hub start`
@@ -48,7 +48,7 @@ pub(crate) fn start(args: &StartArgs) -> Outcome {
     verdict(result.status, &result.errors, "start")
 }
 
-/// Sends all children, and puts the answers together.
+/// Starts all children, in several requests if necessary, and merges the answers.
 fn start_all(args: &StartArgs, hub: &At, manifest: &Manifest) -> Outcome<Value> {
     let batches = batches(&manifest.children, LARGEST_BODY - FRAME)?;
     if args.rollback && batches.len() > 1 {
@@ -100,17 +100,17 @@ fn start_batch(args: &StartArgs, hub: &At, children: &[NewChild], mapping: Optio
     hub.post("/children", &body, Duration::from_millis(args.wait.timeout))
 }
 
-/// The part of `mapping` that is about these children.
+/// The entries of `mapping` for these children.
 pub(super) fn mapping_of(children: &[NewChild], mapping: &Mapping) -> Mapping {
     let nodes = children.iter().filter_map(|child| mapping.get_key_value(&child.id));
     nodes.map(|(id, nodes)| (id.clone(), nodes.clone())).collect()
 }
 
-/// The children in parts of at most so many bytes, as JSON has them: all in one if they fit. One child alone may be larger.
+/// Splits the children into batches of at most `most` bytes of JSON. A single larger child gets a separate batch.
 pub(super) fn batches(children: &[NewChild], most: usize) -> Outcome<Vec<&[NewChild]>> {
     let (mut batches, mut rest, mut size, mut count) = (Vec::new(), children, 0, 0);
     for child in children {
-        // Its nodes may stand beside it, with the id once more.
+        // Leave room for the child's entry in the mapping, which repeats its id and lists its nodes.
         let own = serde_json::to_vec(child).map_err(Failure::failed)?.len() + child.id.len() + 64;
         if size + own > most && count > 0 {
             let (batch, after) = rest.split_at(count);
@@ -159,6 +159,6 @@ mod tests {
         let sizes = |most| batches(&children, most).unwrap().iter().map(|batch| batch.len()).collect::<Vec<_>>();
         assert_eq!(sizes(100_000), [10]);
         assert_eq!(sizes(5_000), [4, 4, 2]);
-        assert_eq!(sizes(10), [1; 10], "one that is too large by itself is the node's to refuse");
+        assert_eq!(sizes(10), [1; 10], "an oversized child is sent alone, for the node to reject");
     }
 }

@@ -1,4 +1,4 @@
-//! The commands that steer where children run, and ask about it.
+//! The commands that control and inspect where children run.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use crate::args::{
 use crate::failure::{Failure, Outcome};
 use crate::output::line;
 
-/// What is done at once takes no longer than any request.
+/// The wait time for operations that complete immediately: only the client's default timeout applies.
 const AT_ONCE: Duration = Duration::ZERO;
 
 /// `process-hub hubs`

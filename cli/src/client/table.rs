@@ -1,4 +1,4 @@
-//! Tables for people.
+//! Human-readable tables.
 
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
@@ -7,14 +7,14 @@ use serde_json::{Map, Value};
 use crate::api::{ChildRow, DifferenceRow, MemberRow, PlacementRow};
 use crate::output;
 
-/// A table with nothing but space between its columns: it can be cut, grepped and pasted.
+/// A table without borders, so that its output is easy to cut, grep and paste.
 pub(crate) fn plain<const N: usize>(head: [&str; N]) -> Table {
     let mut table = Table::new();
     table.load_style(NOTHING).set_header(head);
     table
 }
 
-/// The table's lines, without the space that fills its columns at either end.
+/// The table's lines, without leading and trailing padding.
 pub(crate) fn lines(table: &Table) -> Vec<String> {
     table.lines().map(|line| line.strip_prefix(' ').unwrap_or(&line).trim_end().to_owned()).collect()
 }
@@ -33,7 +33,7 @@ pub(crate) fn members(rows: &[MemberRow]) -> Table {
     table
 }
 
-/// What differs between two nodes' settings of a hub, in words.
+/// Describes the differences between two nodes' settings for a hub.
 pub(crate) fn differences(rows: &[DifferenceRow]) -> String {
     let words = |row: &DifferenceRow| format!("{} is {} here and {} there", row.setting, row.here, row.there);
     rows.iter().map(words).collect::<Vec<_>>().join(", ")
@@ -53,7 +53,7 @@ pub(crate) fn children<'a>(rows: impl IntoIterator<Item = (&'a String, &'a Child
     table
 }
 
-/// `key=value` pairs.
+/// Formats the entries as `key=value` pairs, separated by spaces.
 pub(crate) fn metadata(entries: &Map<String, Value>) -> String {
     let pairs = entries.iter().map(|(key, value)| match value {
         Value::String(text) => format!("{key}={text}"),
@@ -62,7 +62,7 @@ pub(crate) fn metadata(entries: &Map<String, Value>) -> String {
     pairs.collect::<Vec<_>>().join(" ")
 }
 
-/// How a value with a name of its own is written in JSON, without the quotes.
+/// The JSON name of a unit enum variant, without the quotes.
 pub(crate) fn word(value: &impl serde::Serialize) -> String {
     match serde_json::to_value(value) {
         Ok(Value::String(text)) => text,

@@ -62,7 +62,7 @@ fn guided_nodes(hub: &At, children: &[NewChild]) -> Outcome<Mapping> {
         let why: ExplanationRow = hub.get(&format!("/children/{}/explain", segment(&child.id))).map_err(|failure| {
             failure.after("nothing was exported").hint("run the export again; a child may have been stopped meanwhile")
         })?;
-        // Older nodes show only by this rule that the hub is guided.
+        // Older nodes do not report `guided`; a `Mapping` rule is their only sign of a guided hub.
         is_guided |= matches!(why.rule, RuleRow::Mapping { .. });
         match why.rule {
             RuleRow::Mapping { nodes } | RuleRow::Assigned { nodes, .. } => {

@@ -1,4 +1,4 @@
-//! The first story: a cluster starts, works, grows, loses a node and ends.
+//! The default demo scenario: a cluster starts, serves calls, gains a node, loses one and shuts down.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -16,7 +16,7 @@ use crate::client::table;
 use crate::failure::{Failure, Outcome};
 use crate::manifest;
 
-/// The children, so that the program needs no file.
+/// The demo's manifest, embedded so that the program needs no file.
 const MANIFEST: &str = include_str!("children.toml");
 
 pub(super) fn tell(crew: &mut Crew) -> Outcome {
@@ -163,8 +163,7 @@ fn everything_stops(story: &mut Story, crew: &mut Crew, nodes: &[Node], places: 
     everybody_leaves(story, crew, nodes)
 }
 
-/// Every watched counter is asked: one that stayed where it was must have kept its count, one that had to begin anew
-/// must have done so.
+/// Reads every watched counter. A counter that did not move must have kept its count; a restarted one must be at 0.
 fn check_counts(story: &mut Story, nodes: &[Node], watched: &mut Watched, before: &Places, after: &Places) -> Outcome {
     let mut stayed = 0;
     let mut wrong = Vec::new();
@@ -187,7 +186,7 @@ fn check_counts(story: &mut Story, nodes: &[Node], watched: &mut Watched, before
     story.check(wrong.is_empty(), &text)
 }
 
-/// Counters that are followed through the story, and what each must hold.
+/// The expected value of each watched counter, by child id.
 type Watched = BTreeMap<String, i64>;
 
 /// How many of the counters are raised and watched.
@@ -197,7 +196,7 @@ fn order(turn: usize) -> String {
     format!("order-{turn}")
 }
 
-/// Two counters of every node, beyond those that are watched.
+/// Picks two unwatched counters from each node.
 fn samples(places: &Places, nodes: &[Node]) -> Vec<String> {
     let fresh = |id: &&String| id.starts_with("order-") && id[6..].parse().is_ok_and(|n: usize| n > COUNTED);
     let of = |node: &Node| {

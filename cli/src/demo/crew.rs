@@ -1,4 +1,4 @@
-//! The processes of the demonstration: started, listened to, and never left behind.
+//! Starts the demo's node processes, collects their logs, and ensures that none outlives the demo.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{BufRead, BufReader, Read};
@@ -21,30 +21,30 @@ const END_LIMIT: Duration = Duration::from_secs(15);
 type Running = Arc<Mutex<BTreeMap<String, Child>>>;
 type Log = Arc<Mutex<VecDeque<String>>>;
 
-/// All processes that run. When it goes, they are killed.
+/// All running node processes. Dropping it kills them.
 pub(crate) struct Crew {
     running: Running,
-    /// What every node is told beyond its name and addresses.
+    /// Extra command-line flags for every node.
     told: Vec<String>,
     logs: BTreeMap<String, Log>,
     verbose: bool,
     broken_off: Arc<AtomicBool>,
 }
 
-/// A node's process, ready to be asked.
+/// A running node process, with a client for its admin API.
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
     pub(crate) name: String,
     pub(crate) os_pid: u32,
     pub(crate) listen: String,
-    /// Where the other nodes reach it.
+    /// The address at which the other nodes reach this node.
     pub(crate) reached_at: String,
     pub(crate) admin: String,
     pub(crate) client: Client,
 }
 
 impl Crew {
-    /// Nobody yet. From here on ctrl-c and SIGTERM kill whoever runs before they end this process.
+    /// Creates an empty crew. From now on, ctrl-c and SIGTERM kill all its nodes before this process exits.
     pub(crate) fn new(verbose: bool) -> Outcome<Crew> {
         let running = Running::default();
         let broken_off = Arc::new(AtomicBool::new(false));
@@ -54,7 +54,7 @@ impl Crew {
             let why = runtime.block_on(async { crate::signals::Signals::new().next().await });
             told.store(true, Ordering::SeqCst);
             kill_all(&theirs);
-            // 128 and the signal's number, as shells have it.
+            // Exit with 128 plus the signal number, following the shell convention.
             let number = match why {
                 "SIGHUP" => 1,
                 "interrupt" => 2,
@@ -65,17 +65,17 @@ impl Crew {
         Ok(Crew { running, told: Vec::new(), logs: BTreeMap::new(), verbose, broken_off })
     }
 
-    /// From here on every node that starts is told this, too.
+    /// Sets extra flags for all nodes started from now on.
     pub(crate) fn tell_all(&mut self, flags: &[&str]) {
         self.told = flags.iter().map(ToString::to_string).collect();
     }
 
-    /// Starts this very program as the node `name`, and waits until it says that it is ready.
+    /// Starts the current executable as the node `name`, and waits until it reports that it is ready.
     pub(crate) fn start(&mut self, name: &str, join: &[String]) -> Outcome<Node> {
         self.launch(name, join, None)
     }
 
-    /// The same behind a door of a network.
+    /// Like [`Crew::start`], but puts the node behind a proxy of `network`, so that its links can be cut.
     pub(crate) fn start_behind(&mut self, network: &Network, name: &str, join: &[String]) -> Outcome<Node> {
         let door = network.door(name).map_err(Failure::failed)?;
         let node = self.launch(name, join, Some(&door.addr))?;
@@ -112,14 +112,15 @@ impl Crew {
         Ok(Node { name: name.to_owned(), os_pid, listen, reached_at, admin, client })
     }
 
-    /// Does not return once the process is being ended by a signal: what fails then is no news.
+    /// Blocks forever if a signal is terminating the process, so that failures caused by the killed nodes go
+    /// unreported.
     pub(crate) fn unless_broken_off(&self) {
         while self.broken_off.load(Ordering::SeqCst) {
             thread::park();
         }
     }
 
-    /// SIGKILL: the process has no time to say goodbye.
+    /// Kills the node with SIGKILL, so it cannot leave gracefully.
     pub(crate) fn kill(&mut self, name: &str) -> Outcome {
         let child = locked(&self.running).remove(name);
         let Some(mut child) = child else { return Err(Failure::failed(format!("{name} does not run"))) };
@@ -127,7 +128,7 @@ impl Crew {
         Ok(())
     }
 
-    /// Tells one to leave, and waits for it to.
+    /// Makes one node leave by closing its standard input, and waits for it to exit.
     pub(crate) fn leave(&mut self, name: &str) -> Outcome {
         if let Some(child) = locked(&self.running).get_mut(name) {
             drop(child.stdin.take());
@@ -137,7 +138,7 @@ impl Crew {
         if status.success() { Ok(()) } else { Err(Failure::failed(format!("{name} ended with {status}"))) }
     }
 
-    /// Tells everybody to leave, and waits for them to.
+    /// Makes all nodes leave by closing their standard input, and waits for them to exit.
     pub(crate) fn dismiss(&mut self) -> Outcome<Vec<(String, ExitStatus)>> {
         for child in locked(&self.running).values_mut() {
             drop(child.stdin.take());
@@ -184,13 +185,13 @@ impl Drop for Crew {
 
 fn kill_all(running: &Running) {
     for child in locked(running).values_mut() {
-        // One that has ended already is no concern.
+        // Ignore errors: the process may have exited already.
         let _ = child.kill();
         let _ = child.wait();
     }
 }
 
-/// A thread that panicked leaves the map as it was: there is nothing half done in it.
+/// Locks the mutex, ignoring poisoning: a panic cannot leave the data half updated.
 fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -208,12 +209,12 @@ fn keep_log(stderr: impl Read, log: &Log, echo: Option<&str>) {
     }
 }
 
-/// The line with which a node says that it is ready; nothing if it ends or stays silent.
+/// Waits for the node's `ready` line. Returns `None` if the node exits or times out first.
 fn ready_line(stdout: impl Read + Send + 'static) -> Option<String> {
     let (tell, told) = mpsc::channel();
     thread::spawn(move || {
         for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-            // The receiver is gone after the first line; the rest is read so that the node never writes to nobody.
+            // The receiver takes only the first line. Keep reading so that the node never writes to a closed pipe.
             let _ = tell.send(line);
         }
     });

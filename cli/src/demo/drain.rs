@@ -1,4 +1,4 @@
-//! An operator empties a node, holds the cluster back, and gives a child to a node: each announced by a plan, and explained.
+//! Demo scenario: an operator drains a node, pauses rebalancing and migrates a child, using `plan` and `explain`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Children whose nodes their caller names: they run there or nowhere, and come back with their node.
+//! Demo scenario: the caller assigns each child to a node. The child runs only there, and returns when its node does.
 
 use std::time::Instant;
 
@@ -47,7 +47,7 @@ fn lamp(n: usize) -> NewChild {
     }
 }
 
-/// Lamp 1 hangs at n1, lamp 2 at n2, and so on around.
+/// Assigns the lamps round-robin: lamp 1 to n1, lamp 2 to n2, and so on.
 fn node_of(n: usize) -> String {
     format!("n{}", (n - 1) % 3 + 1)
 }
@@ -154,7 +154,8 @@ fn they_come_back(story: &mut Story, crew: &mut Crew, survivors: &[Node], before
     Ok(nodes)
 }
 
-/// What all of `nodes` agree on, once each lamp runs on its node if that is among `up`, and nowhere if not.
+/// Returns the placement if all `nodes` agree on it and each lamp runs on its assigned node. A lamp whose node is not
+/// in `up` must run nowhere.
 fn hang(nodes: &[Node], up: &[&str]) -> Result<Copies, String> {
     let mut first: Option<Copies> = None;
     for node in nodes {

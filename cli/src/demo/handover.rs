@@ -1,4 +1,4 @@
-//! Children that move with their state, while they are called without a pause.
+//! Demo scenario: children move with their state while they are called continuously.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -62,7 +62,7 @@ pub(super) fn tell(crew: &mut Crew) -> Outcome {
     Ok(())
 }
 
-/// What each counter holds.
+/// The expected value of each counter, by child id.
 type Ledger = BTreeMap<String, i64>;
 
 fn children_start(story: &mut Story, nodes: &[Node]) -> Outcome<(Places, Ledger)> {
@@ -78,8 +78,8 @@ fn children_start(story: &mut Story, nodes: &[Node]) -> Outcome<(Places, Ledger)
     Ok((places, ledger))
 }
 
-/// Has children move while all counters are raised, and checks that each holds what it must: every raise that was
-/// acknowledged, and none that was not tried.
+/// Runs `act`, which moves children, while threads increment all counters. Then checks that each counter includes every
+/// acknowledged increment, and no more than were attempted.
 fn moved(
     story: &mut Story,
     before: &Places,
@@ -144,7 +144,7 @@ fn a_crash(story: &mut Story, crew: &mut Crew, nodes: &[Node], before: &Places, 
     story.check(right, &format!("{kept} counters keep their values; the {anew} that ran on n4 restart"))
 }
 
-/// Where all run, once `name` runs more than `least`, or none where that is 0.
+/// Returns the placement if node `name` runs more than `least` children. If `least` is 0, the node must run none.
 fn share_of(nodes: &[Node], name: &str, least: usize) -> Result<Places, String> {
     all_see_each_other(nodes)?;
     let places = agreed(nodes, COUNT)?;
@@ -152,7 +152,7 @@ fn share_of(nodes: &[Node], name: &str, least: usize) -> Result<Places, String> 
     if (least == 0 && own == 0) || (least > 0 && own > least) { Ok(places) } else { Err(format!("{name} has {own}")) }
 }
 
-/// How often a counter was raised by one.
+/// Statistics on the calls that incremented one counter.
 #[derive(Clone, Copy, Debug, Default)]
 struct Tally {
     attempted: i64,
@@ -160,7 +160,7 @@ struct Tally {
     longest: Duration,
 }
 
-/// Threads that raise counters without a pause.
+/// Threads that increment counters continuously.
 struct Callers {
     stop: Arc<AtomicBool>,
     workers: Vec<JoinHandle<BTreeMap<String, Tally>>>,

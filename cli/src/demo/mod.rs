@@ -1,4 +1,4 @@
-//! `process-hub demo`: clusters of processes on this machine, at work and in trouble, checked at every step.
+//! `process-hub demo`: runs scenarios, including faults, on a cluster of local processes, and checks every step.
 
 mod cluster;
 mod crew;
@@ -18,10 +18,10 @@ use crate::args::{DemoArgs, Scenario};
 use crate::failure::Outcome;
 use crew::Crew;
 
-/// No single wait may be longer.
+/// The default timeout for each wait in a scenario.
 const PATIENCE: Duration = Duration::from_secs(15);
 
-/// Tells one story. Fails at the first check that does not hold; no process is left behind.
+/// Runs one scenario. Stops at the first failed check, and leaves no process behind.
 pub(crate) fn run(args: &DemoArgs) -> Outcome {
     let mut crew = Crew::new(args.verbose)?;
     let outcome = match args.scenario {

@@ -1,7 +1,7 @@
-//! A network that can be cut: a door in front of each node, which knows who comes.
+//! A network that can be partitioned, built from a TCP proxy (a `Door`) in front of each node.
 //!
-//! A node behind a door advertises the door's address in place of its own. Who dials is read from the first bytes of a link,
-//! where a node says its name: so each link can be cut by the names of its two ends, whoever opened it.
+//! Each node advertises its proxy's address. The proxy reads the dialling node's name from the first bytes of a
+//! connection, so a link can be cut by the names of its two ends, regardless of which end opened it.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
@@ -9,7 +9,7 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
-/// Who dialled, and whom.
+/// The names of the dialling node and the dialled node.
 type Pair = (String, String);
 
 /// The network between some nodes.
@@ -19,12 +19,12 @@ pub(crate) struct Network(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 struct State {
     names: BTreeSet<String>,
-    /// The two streams of each link, this side of its door and behind it.
+    /// Each open link, with its streams from the dialler to the proxy and from the proxy to the node.
     open: Vec<(Pair, TcpStream, TcpStream)>,
     cut: BTreeSet<Pair>,
 }
 
-/// A node's front door: bound before the node starts, so that it can advertise it.
+/// The proxy listener in front of a node. It is bound before the node starts, so the node can advertise its address.
 #[derive(Debug)]
 pub(crate) struct Door {
     name: String,
@@ -33,7 +33,7 @@ pub(crate) struct Door {
 }
 
 impl Network {
-    /// A door for the node `name`, on a free port. Nobody is let in before [`Network::open`].
+    /// Binds a proxy for the node `name` on a free port. It accepts no connections until [`Network::open`].
     pub(crate) fn door(&self, name: &str) -> io::Result<Door> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let addr = listener.local_addr()?.to_string();
@@ -41,19 +41,19 @@ impl Network {
         Ok(Door { name: name.to_owned(), listener, addr })
     }
 
-    /// Lets whoever comes to the door through to the node behind it, which listens at `target`, unless they are cut off.
+    /// Starts forwarding the proxy's connections to the node at `target`, except those from nodes that are cut off.
     pub(crate) fn open(&self, door: Door, target: &str) {
         let (network, target) = (self.clone(), target.to_owned());
         thread::spawn(move || {
             for stream in door.listener.incoming().map_while(Result::ok) {
                 let (network, name, target) = (network.clone(), door.name.clone(), target.clone());
-                // A link that cannot be carried is a link that is not there: the nodes see that for themselves.
+                // Ignore errors: the nodes notice a failed link themselves.
                 thread::spawn(move || network.carry(stream, &name, &target));
             }
         });
     }
 
-    /// Cuts the links between every one of `left` and every one of `right`, both ways.
+    /// Cuts the links between every node in `left` and every node in `right`, in both directions.
     pub(crate) fn cut(&self, left: &[&str], right: &[&str]) {
         let mut state = self.state();
         for (a, b) in left.iter().flat_map(|a| right.iter().map(move |b| (*a, *b))) {
@@ -70,7 +70,7 @@ impl Network {
         });
     }
 
-    /// Makes everything whole again. Links are opened anew by the nodes.
+    /// Removes all cuts. The nodes reconnect by themselves.
     pub(crate) fn heal(&self) {
         self.state().cut.clear();
     }
@@ -94,19 +94,19 @@ impl Network {
         Ok(())
     }
 
-    /// Remembers an open link, unless its ends are cut off from each other.
+    /// Records an open link. Returns `false` instead if its two nodes are cut off from each other.
     fn register(&self, pair: Pair, near: &TcpStream, far: &TcpStream) -> io::Result<bool> {
         let mut state = self.state();
         if state.cut.contains(&pair) {
             return Ok(false);
         }
-        // Links that have ended by themselves have no peer any more.
+        // Forget links that have closed, which no longer have a peer address.
         state.open.retain(|(_, near, _)| near.peer_addr().is_ok());
         state.open.push((pair, near.try_clone()?, far.try_clone()?));
         Ok(true)
     }
 
-    /// Whose name is among the first bytes: a text is written as its length, then its letters.
+    /// Identifies the dialling node by searching the first bytes for a known name, encoded with a length prefix.
     fn who(&self, first: &[u8], to: &str) -> Option<String> {
         let said = |name: &&String| {
             let mut written = vec![u8::try_from(name.len()).unwrap_or(u8::MAX)];
@@ -116,19 +116,19 @@ impl Network {
         self.state().names.iter().filter(|name| *name != to).find(said).cloned()
     }
 
-    /// Whoever panicked has left the state as it was: there is nothing half done in it.
+    /// Locks the state, ignoring poisoning: a panic cannot leave it half updated.
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 fn pump(mut from: TcpStream, mut to: TcpStream) {
-    // However it ended, the other direction ends with it.
+    // When this direction ends, with or without an error, close the other one too.
     let _ = io::copy(&mut from, &mut to);
     close(&from, &to);
 }
 
 fn close(near: &TcpStream, far: &TcpStream) {
-    // One that is closed already is what is wanted.
+    // Ignore errors: a stream may be closed already.
     let _ = (near.shutdown(Shutdown::Both), far.shutdown(Shutdown::Both));
 }

@@ -1,4 +1,5 @@
-//! Five nodes under a majority quorum, cut three from two: one side serves, never both, and all heals.
+//! Demo scenario: five nodes with a majority quorum are split into three and two. Only the majority serves until the
+//! partition heals.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -17,7 +18,7 @@ use crate::failure::Outcome;
 const COUNT: usize = 60;
 /// How many of the counters are raised and watched.
 const RAISED: usize = 30;
-/// A quorum of the default times takes over after 9 s; a story may be told faster.
+/// Flags for every node. They shorten the takeover, which takes 9 s with the default times.
 const TOLD: [&str; 10] = [
     "--partition",
     "majority:5",
@@ -32,7 +33,7 @@ const TOLD: [&str; 10] = [
 ];
 const MAJORITY: [&str; 3] = ["n1", "n2", "n3"];
 const MINORITY: [&str; 2] = ["n4", "n5"];
-/// A takeover waits for leases, and this machine may be busy.
+/// A generous timeout, because a takeover waits for leases to expire and the machine may be busy.
 const TAKEOVER: Duration = Duration::from_secs(25);
 
 pub(super) fn tell(crew: &mut Crew) -> Outcome {
@@ -171,7 +172,7 @@ fn the_heal(story: &mut Story, network: &Network, nodes: &[Node], before: &Copie
     let (mut kept, mut right) = (0, true);
     for turn in (1..=RAISED).filter(|turn| before[&order(*turn)][0].pid == after[&order(*turn)][0].pid) {
         let said = value(&nodes[4], &order(turn))?;
-        // One that was taken over has begun anew; one that was on this side from the start has counted all along.
+        // A counter that was taken over has restarted at 0; one that always ran on the majority side kept its value.
         right &= said == 0 || usize::try_from(said) == Ok(100 + turn);
         kept += usize::from(said != 0);
     }
@@ -181,7 +182,7 @@ fn the_heal(story: &mut Story, network: &Network, nodes: &[Node], before: &Copie
     )
 }
 
-/// Looks at both sides of a cut again and again.
+/// Repeatedly samples both sides of the partition, to detect children that run on both.
 #[derive(Default)]
 struct Watch {
     looks: usize,
@@ -190,7 +191,8 @@ struct Watch {
 }
 
 impl Watch {
-    /// What runs on the majority's side is read first: what runs on the other side after that ran at the same time.
+    /// Takes one sample. Reads the majority first: a child found there, and afterwards still on the minority side, ran
+    /// on both at once.
     fn look(&mut self, witness: &Node, minority: &[Node]) -> Result<(), String> {
         let here = copies(witness)?;
         for node in minority {
@@ -215,7 +217,7 @@ fn count_on(copies: &Copies, name: &str) -> usize {
     copies.values().filter(|places| places.iter().any(|place| place.node == name)).count()
 }
 
-/// The part of a token that orders it under a quorum: its lineage, then its counter.
+/// Extracts the parts by which fencing tokens are ordered under a quorum: the term, then the counter.
 fn rank(token: &str) -> Option<(u64, u64)> {
     let mut numbers = token.splitn(3, '.').map(|part| part.parse().ok());
     Some((numbers.next()??, numbers.next()??))

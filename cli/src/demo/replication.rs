@@ -1,4 +1,4 @@
-//! Two copies of each child, of which one is active: the loss of a node promotes the copies that stood by.
+//! Demo scenario: each child has an active and a passive copy. When a node is lost, passive copies are promoted.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -112,7 +112,7 @@ fn the_active_die(story: &mut Story, crew: &mut Crew, nodes: &[Node], before: &C
     Ok((survivors, after))
 }
 
-/// What was raised on a survivor is still there; a copy that stood by has counted nothing, and says so.
+/// Checks that counters active on a surviving node kept their values, and that promoted passive copies start at 0.
 fn counts_after_the_kill(story: &mut Story, survivors: &[Node], orphans: &[&String]) -> Outcome {
     let (mut kept, mut anew, mut right) = (0, 0, true);
     for turn in 1..=RAISED {
@@ -158,7 +158,7 @@ fn the_node_returns(story: &mut Story, crew: &mut Crew, survivors: &[Node], befo
     Ok(nodes)
 }
 
-/// The registry of all of `nodes`, once each child has two copies, one of them active.
+/// Returns the registry if all `nodes` agree on it and each child has two copies, exactly one of them active.
 fn settled(nodes: &[Node]) -> Result<Copies, String> {
     let copies = agreed_copies(nodes, COUNT, 2)?;
     match copies.iter().find(|(_, places)| places.iter().filter(|place| place.role == Role::Active).count() != 1) {

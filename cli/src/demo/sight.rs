@@ -1,4 +1,4 @@
-//! What the nodes of the demonstration say, and whether they agree.
+//! Queries the demo's nodes, and checks whether they agree.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +12,14 @@ use crate::client::table;
 /// Where each child runs: its node and its pid.
 pub(crate) type Places = BTreeMap<String, (String, String)>;
 
-/// Who is up, as `node` sees it, sorted.
+/// The sorted names of the members that `node` considers up.
 fn up(node: &Node) -> Result<Vec<String>, String> {
     let rows: Vec<MemberRow> = node.client.get("/v1/members").map_err(|failure| failure.to_string())?;
     let up = rows.into_iter().filter(|row| row.state == MemberState::Up).map(|row| row.name);
     Ok(sorted(up))
 }
 
-/// What `node` says of the demonstration's hub.
+/// The demo hub's status, as `node` reports it.
 pub(crate) fn hub(node: &Node) -> Result<HubRow, String> {
     let rows: Vec<HubRow> = node.client.get("/v1/hubs").map_err(|failure| failure.to_string())?;
     rows.into_iter().next().ok_or_else(|| format!("{} has no hub", node.name))
@@ -31,7 +31,7 @@ fn sorted(names: impl Iterator<Item = String>) -> Vec<String> {
     names
 }
 
-/// Succeeds when each of `nodes` says that exactly these are up and take part in the hub.
+/// Succeeds if each of `nodes` reports exactly these nodes as up and as members of the hub.
 pub(crate) fn all_see_each_other(nodes: &[Node]) -> Result<(), String> {
     let wanted = sorted(nodes.iter().map(|node| node.name.clone()));
     for node in nodes {
@@ -47,7 +47,7 @@ pub(crate) fn all_see_each_other(nodes: &[Node]) -> Result<(), String> {
 /// The copies of each child, as one node sees them, sorted by node.
 pub(crate) type Copies = BTreeMap<String, Vec<PlacementRow>>;
 
-/// What `node` says of every child that is declared or runs.
+/// The copies of every declared or running child, as `node` reports them.
 pub(crate) fn copies(node: &Node) -> Result<Copies, String> {
     let rows: RegistryRows = node.client.get("/v1/hubs/demo/registry").map_err(|failure| failure.to_string())?;
     let sorted = |mut placements: Vec<PlacementRow>| {
@@ -57,7 +57,8 @@ pub(crate) fn copies(node: &Node) -> Result<Copies, String> {
     Ok(rows.into_iter().map(|(id, row)| (id, sorted(row.placements))).collect())
 }
 
-/// The one registry that all of `nodes` hold: `count` children with `each` copies, each on another one of them.
+/// Returns the registry if all `nodes` agree on it and it has `count` children, each with `each` copies on distinct
+/// nodes among them.
 pub(crate) fn agreed_copies(nodes: &[Node], count: usize, each: usize) -> Result<Copies, String> {
     let mut first: Option<Copies> = None;
     for node in nodes {
@@ -82,19 +83,19 @@ pub(crate) fn agreed_copies(nodes: &[Node], count: usize, each: usize) -> Result
     first.ok_or_else(|| "no node was asked".to_owned())
 }
 
-/// The same where each child has one copy.
+/// Like [`agreed_copies`], for children with a single copy.
 pub(crate) fn agreed(nodes: &[Node], count: usize) -> Result<Places, String> {
     let one = |mut places: Vec<PlacementRow>| places.pop().map(|place| (place.node, place.pid));
     let copies = agreed_copies(nodes, count, 1)?;
     Ok(copies.into_iter().filter_map(|(id, places)| Some((id, one(places)?))).collect())
 }
 
-/// How many run on `name`.
+/// The number of children that run on the node `name`.
 pub(crate) fn count_on(places: &Places, name: &str) -> usize {
     places.values().filter(|(node, _)| node == name).count()
 }
 
-/// A table of counts, one row a node.
+/// A table of counts, with one row per node.
 pub(crate) fn shares<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> Table {
     let mut table = table::plain(head);
     for row in rows {

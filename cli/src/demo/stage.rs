@@ -1,4 +1,4 @@
-//! What happens in every story: nodes gather, children start and are called, everybody goes.
+//! Steps shared by all scenarios: starting nodes, starting and calling children, and shutting down.
 
 use std::time::{Duration, Instant};
 
@@ -15,10 +15,10 @@ use crate::client::http::segment;
 use crate::client::table;
 use crate::failure::{Failure, Outcome};
 
-/// Where the children of the demonstration's hub are.
+/// The admin API path of the demo hub's children.
 pub(super) const CHILDREN: &str = "/v1/hubs/demo/children";
 
-/// Starts nodes of these names, behind the doors of a network if there is one, and shows them once they see each other.
+/// Starts the named nodes, behind the proxies of `network` if given, and prints them once they all see each other.
 pub(super) fn gather(
     story: &mut Story,
     crew: &mut Crew,
@@ -45,7 +45,7 @@ pub(super) fn gather(
     Ok(nodes)
 }
 
-/// Starts `count` counters, `PREFIX-1` and on, by a request to `node`, and waits until they run.
+/// Starts the counters `PREFIX-1` to `PREFIX-count` by a request to `node`, and waits until they run.
 pub(super) fn start_counters(node: &Node, prefix: &str, count: usize) -> Outcome<StartResultRow> {
     let child = |n: usize| NewChild {
         id: format!("{prefix}-{n}"),
@@ -64,18 +64,18 @@ pub(super) fn start(node: &Node, children: Vec<NewChild>) -> Outcome<StartResult
     start_with(node, &StartBody { timeout_ms: Some(10_000), ..StartBody::of(children) })
 }
 
-/// The same, as the body of the request says.
+/// Sends a start request with the given body to `node`.
 pub(super) fn start_with(node: &Node, body: &StartBody) -> Outcome<StartResultRow> {
     let body = serde_json::to_value(body).map_err(Failure::failed)?;
     node.client.post(CHILDREN, &body, PATIENCE)
 }
 
-/// Whether all of a batch of `count` runs.
+/// Whether the request succeeded and started all `count` children.
 pub(super) fn all_run(result: &StartResultRow, count: usize) -> bool {
     result.status == Status::Ok && result.started.len() == count
 }
 
-/// What a child answers to a message sent through `node`.
+/// Calls a child through `node` and returns its reply.
 pub(super) fn call(node: &Node, id: &str, message: &Value) -> Outcome<Value> {
     let path = format!("{CHILDREN}/{}/call?timeout_ms=5000", segment(id));
     node.client.post(&path, message, Duration::from_secs(5))
@@ -86,7 +86,7 @@ pub(super) fn add(node: &Node, id: &str, n: usize) -> Outcome<i64> {
     number(id, &call(node, id, &json!({ "add": n }))?)
 }
 
-/// What a counter holds, asked through `node`.
+/// Reads a counter's value through `node`.
 pub(super) fn value(node: &Node, id: &str) -> Outcome<i64> {
     number(id, &call(node, id, &json!({"get": null}))?)
 }
@@ -95,14 +95,14 @@ fn number(id: &str, answer: &Value) -> Outcome<i64> {
     answer["value"].as_i64().ok_or_else(|| Failure::failed(format!("{id} answers {answer}")))
 }
 
-/// All nodes leave, and every process ends well.
+/// Makes all nodes leave, and checks that every process exits with status 0.
 pub(super) fn everybody_leaves(story: &mut Story, crew: &mut Crew, nodes: &[Node]) -> Outcome {
     let ended = crew.dismiss()?;
     let clean = ended.len() == nodes.len() && ended.iter().all(|(_, status)| status.success());
     story.check(clean, &format!("the {} processes left the cluster and ended with status 0", in_words(nodes.len())))
 }
 
-/// A small number for people.
+/// Spells out numbers up to five.
 pub(super) fn in_words(count: usize) -> String {
     let words = ["no", "one", "two", "three", "four", "five"];
     words.get(count).map_or_else(|| count.to_string(), |word| (*word).to_owned())

@@ -1,4 +1,4 @@
-//! How the demonstration is told: numbered steps with the time, tables, and checks that hold or end it.
+//! The demo's output: numbered and timed steps, tables, and checks that end the demo if they fail.
 
 use std::io::IsTerminal;
 use std::thread;
@@ -10,10 +10,10 @@ use crate::client::table;
 use crate::failure::{Failure, Outcome};
 use crate::output::line;
 
-/// How often a condition is looked at.
+/// The polling interval of [`until`].
 const GLANCE: Duration = Duration::from_millis(10);
 
-/// The teller.
+/// Prints a scenario's progress, and counts its steps and checks.
 pub(crate) struct Story {
     began: Instant,
     steps: u32,
@@ -29,7 +29,7 @@ impl Story {
         story
     }
 
-    /// The next step.
+    /// Prints the heading of the next step.
     pub(crate) fn step(&mut self, title: &str) {
         self.steps += 1;
         let at = self.began.elapsed().as_secs_f64();
@@ -37,19 +37,19 @@ impl Story {
         line(self.paint("1", &format!("{at:>5.1} s  {}. {title}", self.steps)));
     }
 
-    /// Something to know.
+    /// Prints an indented line of information.
     pub(crate) fn say(&self, text: &str) {
         line(format_args!("         {text}"));
     }
 
-    /// Something to look at.
+    /// Prints an indented table.
     pub(crate) fn table(&self, rows: &Table) {
         for row in table::lines(rows) {
             line(format_args!("         {row}"));
         }
     }
 
-    /// Something that must be so. If it is not, the story ends.
+    /// Prints the result of a check. Returns an error if the check failed, which ends the scenario.
     pub(crate) fn check(&mut self, holds: bool, text: &str) -> Outcome {
         self.checks += 1;
         let word = if holds { self.paint("32", "ok") } else { self.paint("31", "FAILED") };
@@ -68,10 +68,10 @@ impl Story {
     }
 }
 
-/// Looks again and again until `look` finds something, and says how long that took.
+/// Polls `look` until it succeeds. Returns its value and the elapsed time.
 ///
 /// # Errors
-/// When nothing was found within `limit`: with what `look` said last.
+/// Fails with the last error of `look` if it does not succeed within `limit`.
 pub(crate) fn until<T>(
     what: &str,
     limit: Duration,
@@ -89,7 +89,7 @@ pub(crate) fn until<T>(
     }
 }
 
-/// A span for people.
+/// Formats a duration for display.
 pub(crate) fn span(time: Duration) -> String {
     match time.as_millis() {
         0 => "under 1 ms".to_owned(),

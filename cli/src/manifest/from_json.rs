@@ -1,4 +1,4 @@
-//! Manifests in JSON: an array of entries, or one after the other.
+//! Manifests in JSON: an array of entries, or a sequence of objects.
 
 use process_hub_core::spec::Restart;
 use serde::Deserialize;

@@ -1,4 +1,4 @@
-//! A manifest: the children that a node or a `start --file` begins with.
+//! Manifests: files that list the children to start, for `node --children` and `start --file`.
 //!
 //! ```toml
 //! [[child]]
@@ -15,8 +15,8 @@
 //! requires = ["ssd"]            # labels that a node must have to run it
 //! ```
 //!
-//! In a guided hub, and only there, each has `nodes = ["n1"]`, too: where it runs, one node for each copy. JSON has the same
-//! entries: an array of them, or one a line.
+//! In a guided hub, and only there, each entry also has `nodes = ["n1"]`, with one node for each copy. A JSON manifest
+//! has the same entries, as an array or one per line.
 
 mod from_json;
 mod from_toml;
@@ -34,29 +34,29 @@ use crate::api::{Mapping, NewChild};
 use crate::failure::{Failure, Outcome};
 use crate::input;
 
-/// More than this in one file is taken for a slip of the pen.
+/// The largest `count` of an entry. A higher one is assumed to be a typo.
 const MOST: usize = 1_000_000;
 
-/// What a manifest says.
+/// A parsed manifest.
 #[derive(Debug, Default)]
 pub(crate) struct Manifest {
-    /// Its children, in its order.
+    /// The children, in file order.
     pub(crate) children: Vec<NewChild>,
-    /// The nodes of those that name some, if any does.
+    /// The nodes assigned to each child. `None` if no entry names any.
     pub(crate) mapping: Option<Mapping>,
-    /// The line of each child.
+    /// The line number of each child's entry.
     lines: Vec<usize>,
-    /// Its file, if it is one.
+    /// The name of the source file, if any.
     name: Option<String>,
 }
 
-/// A part of an entry, and its line.
+/// A field of an entry, with its line number.
 struct At<T> {
     line: usize,
     value: T,
 }
 
-/// One entry, whatever it was written in.
+/// One manifest entry, independent of the file format.
 struct Entry {
     id: At<String>,
     kind: At<String>,
@@ -74,7 +74,7 @@ pub(crate) fn read(path: &Path) -> Outcome<Manifest> {
     read_by(path, parse)
 }
 
-/// The same for an export, which is empty if its hub was.
+/// Like [`read`], but accepts an empty file, which is the export of an empty hub.
 pub(crate) fn read_export(path: &Path) -> Outcome<Manifest> {
     read_by(path, |text| if text.trim().is_empty() { Ok(Manifest::default()) } else { parse(text) })
 }
@@ -89,7 +89,7 @@ fn read_by(path: &Path, parse: fn(&str) -> Result<Manifest, String>) -> Outcome<
     Ok(Manifest { name: Some(name), ..manifest })
 }
 
-/// The same for a node of this program, which knows what its kinds take.
+/// Like [`read`], but also checks each child's kind and arguments against this program's built-in kinds.
 pub(crate) fn read_for_node(path: &Path) -> Outcome<Manifest> {
     let manifest = read(path)?;
     for (child, line) in manifest.children.iter().zip(&manifest.lines) {
@@ -120,12 +120,12 @@ fn check(child: &NewChild) -> Result<(), String> {
 }
 
 impl Manifest {
-    /// One child that stands in no file.
+    /// A manifest with a single child and no source file.
     pub(crate) fn of(child: NewChild, mapping: Option<Mapping>) -> Self {
         Self { children: vec![child], mapping, lines: Vec::new(), name: None }
     }
 
-    /// Adds where the child stands that a node has found fault with.
+    /// If the failure refers to a child of this manifest, prefixes it with that child's file name and line.
     pub(crate) fn place(&self, failure: Failure) -> Failure {
         let found = failure.child.as_ref().and_then(|id| self.children.iter().position(|child| child.id == *id));
         match (&self.name, found.and_then(|at| self.lines.get(at))) {
@@ -135,7 +135,7 @@ impl Manifest {
     }
 }
 
-/// What a manifest's text says.
+/// Parses a manifest in TOML or JSON.
 pub(crate) fn parse(text: &str) -> Result<Manifest, String> {
     let entries = if is_json(text) { from_json::entries(text)? } else { from_toml::entries(text)? };
     if entries.is_empty() {
@@ -161,7 +161,7 @@ pub(crate) fn parse(text: &str) -> Result<Manifest, String> {
     Ok(Manifest { children, mapping: (!mapping.is_empty()).then_some(mapping), lines, name: None })
 }
 
-/// TOML begins with `{` never, and with `[` before the name of a table.
+/// Detects JSON. TOML never starts with `{`, and a leading `[` in TOML is never followed by `{` or `]`.
 fn is_json(text: &str) -> bool {
     let text = text.trim_start();
     let in_array = text.strip_prefix('[').map(str::trim_start);
