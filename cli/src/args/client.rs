@@ -110,8 +110,7 @@ pub(crate) struct StartArgs {
     #[arg(long, value_name = "NAME", conflicts_with = "file")]
     pub(crate) on: Vec<String>,
     /// A manifest of children: TOML, a JSON array, or one JSON object a line; `-` is standard input. One that is too
-    /// large
-    /// for a request is started in several
+    /// large for a request is started in several
     #[arg(long, value_name = "FILE")]
     pub(crate) file: Option<PathBuf>,
     /// Stop the whole batch if one child does not start
@@ -272,8 +271,7 @@ pub(crate) struct LabelsArgs {
 #[derive(Debug, Args)]
 pub(crate) struct SettingsArgs {
     /// Change this setting on all nodes now, such as `migration=hot:handover`. Change the nodes' flags too, or it is
-    /// undone
-    /// once all have restarted
+    /// undone once all have restarted
     #[arg(long, value_name = "NAME=VALUE")]
     pub(crate) set: Option<String>,
     /// How long to wait until all nodes have the change, in milliseconds

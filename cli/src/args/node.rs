@@ -19,8 +19,7 @@ pub(crate) struct NodeArgs {
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) advertise: Option<String>,
     /// Addresses of other nodes, separated by commas; can be given several times. A DNS name may stand for several
-    /// nodes,
-    /// including this one
+    /// nodes, including this one
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     pub(crate) join: Vec<String>,
     /// A hub to join; can be given several times [default: demo]
@@ -33,8 +32,7 @@ pub(crate) struct NodeArgs {
     #[arg(long, value_name = "FILE")]
     pub(crate) cookie_file: Option<PathBuf>,
     /// Use mutual TLS, with the certificate in this directory (see `process-hub certificate`). All nodes of a cluster
-    /// must
-    /// use TLS, or none
+    /// must use TLS, or none
     #[arg(long, value_name = "DIR", conflicts_with = "accept_plaintext")]
     pub(crate) tls: Option<PathBuf>,
     /// Listen beyond loopback without TLS: others on the network can read and change the traffic
@@ -54,8 +52,7 @@ pub(crate) struct NodeArgs {
     #[arg(long, value_name = "SECONDS", default_value_t = 15)]
     pub(crate) leave_timeout: u64,
     /// How long to keep serving after a signal, in seconds, so that load balancers can switch nodes. Skipped if
-    /// /v1/ready
-    /// was not polled in the last minute
+    /// /v1/ready was not polled in the last minute
     #[arg(long, value_name = "SECONDS", default_value_t = 2)]
     pub(crate) leave_delay: u64,
     /// This node's data directory, from which it restores children after all nodes have stopped
