@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_text_is_one_address_for_nodes_and_clients() {
+    fn nodes_and_clients_parse_addresses_alike() {
         for (text, host) in [
             ("7501", "127.0.0.1:7501"),
             (":7501", "127.0.0.1:7501"),
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_else_is_asked() {
+    fn malformed_admin_addresses_are_rejected() {
         for text in [
             "",
             "off",

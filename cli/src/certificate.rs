@@ -119,7 +119,7 @@ mod tests {
     use super::unusual;
 
     #[test]
-    fn names_of_clusters_that_other_tools_cannot_write_are_told_of() {
+    fn unusual_cluster_names_get_a_warning() {
         for usual in ["default", "blue-2", "hubs.example.com", "a_b"] {
             assert_eq!(unusual(usual), None);
         }

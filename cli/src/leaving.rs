@@ -15,11 +15,11 @@ use crate::ready;
 use crate::signals::Signals;
 
 /// After the node refuses to leave, a second signal within this time forces it to.
-const INSISTS: Duration = Duration::from_secs(600);
+const FORCE_WINDOW: Duration = Duration::from_secs(600);
 /// How long to wait for a live node to join the hub before concluding that it does not run that hub.
-const JOINS: Duration = Duration::from_secs(3);
+const JOIN_GRACE: Duration = Duration::from_secs(3);
 /// The interval for rechecking whether other nodes can take the children.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A request to leave that the node refused, because no other node could take its children.
 #[derive(Clone, Copy, Debug)]
@@ -39,18 +39,18 @@ pub(crate) async fn until_left(
     let mut refused: Option<Refused> = None;
     let mut stdin_closed = pin!(stdin_closed());
     loop {
-        let may_be_mended = refused.is_some_and(|refused| refused.since.elapsed() < limit.max(JOINS));
+        let may_retry = refused.is_some_and(|refused| refused.since.elapsed() < limit.max(JOIN_GRACE));
         // After a refusal, ignore SIGHUP: it may follow the first signal automatically, so it must not force a leave.
         let signal = async { if refused.is_some() { signals.urgent().await } else { signals.next().await } };
         let (told, insists) = tokio::select! {
             why = signal => (Some(why), refused.is_some_and(|refused| refused.is_logged)),
-            () = tokio::time::sleep(INSISTS), if refused.is_some() && !may_be_mended => {
+            () = tokio::time::sleep(FORCE_WINDOW), if refused.is_some() && !may_retry => {
                 refused = None;
                 continue;
             }
             // Force the leave: the parent process is gone and cannot ask a second time.
             () = &mut stdin_closed, if args.until_stdin_closes => (Some("standard input was closed"), true),
-            () = tokio::time::sleep(AGAIN), if may_be_mended => (None, false),
+            () = tokio::time::sleep(RETRY_INTERVAL), if may_retry => (None, false),
             () = node.closed() => return Err(ended(node)),
         };
         if let Some(why) = told {
@@ -69,7 +69,7 @@ pub(crate) async fn until_left(
         match left {
             Err(LeaveError::LastCopies(last)) => {
                 let refused = refused.get_or_insert(Refused { since: Instant::now(), is_logged: false });
-                let waits = refused.since.elapsed() < JOINS && last.iter().any(may_join);
+                let waits = refused.since.elapsed() < JOIN_GRACE && last.iter().any(may_join);
                 if !refused.is_logged && !waits {
                     refused.is_logged = true;
                     last.iter().for_each(log);

@@ -8,7 +8,7 @@ use crate::output::line;
 
 /// How long a node without a quorum searches for peers before it reports that it is waiting for more nodes. Peers that
 /// know the node dial it at least every two seconds.
-const FOUND: Duration = Duration::from_secs(3);
+const DISCOVERY_TIME: Duration = Duration::from_secs(3);
 
 /// Announces the node once it is ready. A hub that lacks nodes for its quorum is reported as locked instead of awaited.
 /// Otherwise a script that starts each node after the previous one's `ready` line would wait forever.
@@ -48,7 +48,7 @@ async fn settled(hub: &Hub, began: Instant) -> Result<(), NotReady> {
                 _ = hub.readiness_when(|now| now != Err(NotReady::Locked)) => {}
             }
         };
-        let _ = tokio::time::timeout(FOUND.saturating_sub(began.elapsed()), more).await;
+        let _ = tokio::time::timeout(DISCOVERY_TIME.saturating_sub(began.elapsed()), more).await;
         if hub.readiness() == Err(NotReady::Locked) {
             return Err(NotReady::Locked);
         }

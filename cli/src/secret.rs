@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_exposed_if_any_user_can_get_at_it() {
+    fn world_accessible_secrets_are_exposed() {
         let dir = tempfile::tempdir().unwrap();
         fs::set_permissions(dir.path(), Permissions::from_mode(0o700)).unwrap();
         let open = |mode| open_to_others(&file(dir.path(), mode), false);
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_that_is_mounted_into_a_container_may_be_open_to_all_there() {
+    fn container_mounted_secrets_may_be_world_readable() {
         let memory = Path::new("/dev/shm");
         if !memory.metadata().is_ok_and(|memory| Path::new("/").metadata().unwrap().dev() != memory.dev()) {
             println!("skipped: nothing is mounted at /dev/shm");
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_byte_order_mark_is_no_part_of_a_secret() {
+    fn secrets_ignore_a_byte_order_mark() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("cookie");
         fs::write(&path, "\u{feff}a cookie of thirty-two characters\r\n").unwrap();

@@ -251,21 +251,21 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_said_keeps_its_default() {
+    fn unset_options_keep_their_defaults() {
         let settings = given("", "", &[]).unwrap();
         assert_eq!(settings.hubs, [HubConfig::new(HubId::new("demo").unwrap())]);
         assert_eq!(settings.membership, MembershipConfig::default());
     }
 
     #[test]
-    fn the_hub_that_is_named_first_is_the_first() {
+    fn hubs_keep_their_command_line_order() {
         let settings = given("", "[hubs.audits]\n", &["orders", "bills", "orders"]).unwrap();
         let names: Vec<_> = settings.hubs.iter().map(|hub| hub.id.as_str()).collect();
         assert_eq!(names, ["orders", "bills", "audits"]);
     }
 
     #[test]
-    fn the_line_goes_before_the_hub_and_the_hub_before_all_hubs() {
+    fn specific_settings_override_general_ones() {
         let text = "[hub]\nstop_timeout = \"7s\"\nconcurrent_moves = 3\nsynchronization = \"pubsub:sync_interval=3s\"\n\
                     [hubs.b]\nconcurrent_moves = 9\nsynchronization = { strategy = \"pubsub\", sync_interval = \"4s\" }\n\
                     [membership]\nsuspicion = \"1500ms\"\n";
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_with_its_place() {
+    fn config_errors_name_their_location() {
         for (line, text, expected) in [
             ("--migration autonomous --handover", "", "--handover: migration `autonomous` has none: use cold or hot"),
             ("--set lease", "", "--set lease: not an option and its value"),

@@ -17,7 +17,7 @@ const KINDS: [HookKind; 4] =
 
 /// A handler's behaviour after it has recorded its call.
 #[derive(Clone, Copy, Debug)]
-enum Deed {
+enum Behavior {
     /// Returns normally. An alter handler appends its id to the spec's `by` metadata.
     Ends,
     Hangs,
@@ -28,11 +28,11 @@ enum Deed {
 
 /// A handler in the reference model.
 #[derive(Clone, Debug)]
-struct Known {
+struct ModelHandler {
     id: String,
     priority: i32,
     alters: bool,
-    deed: Deed,
+    behavior: Behavior,
 }
 
 /// One entry per handler call: the kind, the handler's id and, for an alter handler, the `by` metadata it received.
@@ -49,55 +49,55 @@ fn note(notes: &Notes, kind: HookKind, id: &str, given: &str) {
     notes.lock().unwrap_or_else(PoisonError::into_inner).push(format!("{kind} {id} {given}"));
 }
 
-impl Known {
+impl ModelHandler {
     fn draw(bytes: &mut Unstructured<'_>, kind: HookKind, panics: bool) -> Self {
         let mut below = |end: u8| bytes.int_in_range(0..=end).unwrap_or(0);
         let alters = (kind == HookKind::ChildDataAlter) != (below(15) == 15);
-        let deed = match below(7) {
-            1 => Deed::Hangs,
-            2 if panics => Deed::Panics,
-            3 if alters => Deed::Swaps,
-            _ => Deed::Ends,
+        let behavior = match below(7) {
+            1 => Behavior::Hangs,
+            2 if panics => Behavior::Panics,
+            3 if alters => Behavior::Swaps,
+            _ => Behavior::Ends,
         };
-        Self { id: format!("h{}", below(7)), priority: i32::from(below(4)) - 2, alters, deed }
+        Self { id: format!("h{}", below(7)), priority: i32::from(below(4)) - 2, alters, behavior }
     }
 
     fn handler(&self, kind: HookKind, notes: &Notes, other: &ChildSpec) -> HookHandler {
-        let (notes, id, deed, other) = (notes.clone(), self.id.clone(), self.deed, other.clone());
+        let (notes, id, behavior, other) = (notes.clone(), self.id.clone(), self.behavior, other.clone());
         let handler = if self.alters {
             HookHandler::alter(&self.id, move |_, mut spec: ChildSpec| {
                 note(&notes, kind, &id, &by(&spec));
                 let (id, other) = (id.clone(), other.clone());
                 async move {
-                    misbehave(deed).await;
+                    misbehave(behavior).await;
                     spec.metadata = spec.metadata.clone().with("by", &(by(&spec) + &id));
-                    if matches!(deed, Deed::Swaps) { other } else { spec }
+                    if matches!(behavior, Behavior::Swaps) { other } else { spec }
                 }
             })
         } else {
             HookHandler::new(&self.id, move |_, _| {
                 note(&notes, kind, &id, "");
-                misbehave(deed)
+                misbehave(behavior)
             })
         };
         handler.priority(self.priority).timeout(Duration::from_millis(10))
     }
 }
 
-async fn misbehave(deed: Deed) {
-    match deed {
-        Deed::Hangs => std::future::pending().await,
-        Deed::Panics => panic!("a handler that was told to"),
-        Deed::Ends | Deed::Swaps => {}
+async fn misbehave(behavior: Behavior) {
+    match behavior {
+        Behavior::Hangs => std::future::pending().await,
+        Behavior::Panics => panic!("a handler that was told to"),
+        Behavior::Ends | Behavior::Swaps => {}
     }
 }
 
 /// The handlers of each kind, in the order in which they run.
 #[derive(Default)]
-struct Reference(BTreeMap<HookKind, Vec<Known>>);
+struct Reference(BTreeMap<HookKind, Vec<ModelHandler>>);
 
 impl Reference {
-    fn register(&mut self, kind: HookKind, group: &[Known]) -> Result<(), HookError> {
+    fn register(&mut self, kind: HookKind, group: &[ModelHandler]) -> Result<(), HookError> {
         if let Some(wrong) = group.iter().find(|known| known.alters != (kind == HookKind::ChildDataAlter)) {
             return Err(HookError::WrongKind { kind, id: wrong.id.as_str().into() });
         }
@@ -133,7 +133,7 @@ impl Reference {
         for kind in KINDS {
             for known in self.0.get(&kind).into_iter().flatten() {
                 notes.push(format!("{kind} {} {}", known.id, if known.alters { &given } else { "" }));
-                if known.alters && matches!(known.deed, Deed::Ends) {
+                if known.alters && matches!(known.behavior, Behavior::Ends) {
                     given += &known.id;
                 }
             }
@@ -156,7 +156,7 @@ pub(crate) async fn run(hub: &Hub, bytes: &[u8], panics: bool, child: impl Fn(&s
         match bytes.int_in_range(0..=4).unwrap_or(0) {
             0..=2 => {
                 let size = bytes.int_in_range(1..=3).unwrap_or(1);
-                let group: Vec<_> = (0..size).map(|_| Known::draw(&mut bytes, kind, panics)).collect();
+                let group: Vec<_> = (0..size).map(|_| ModelHandler::draw(&mut bytes, kind, panics)).collect();
                 let handlers = group.iter().map(|known| known.handler(kind, &notes, &other));
                 let was = hub.register_hook_handlers(kind, handlers).await;
                 assert_eq!(was, reference.register(kind, &group), "{group:?}");

@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_registry_must_list_exactly_the_instances_that_run() {
+    fn registry_must_match_running_instances() {
         let check = |instances: &[u64]| accurate(&on(&["n1"]), &node("n1"), instances.iter().copied().collect());
         assert!(check(&[1]).is_ok());
         assert!(check(&[]).unwrap_err().1.contains("does not run"));

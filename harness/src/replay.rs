@@ -37,7 +37,7 @@ pub(crate) fn illustrate(failure: &mut Failure, log: &Log, runner: &Runner, dir:
     let (story, nodes, instances, calls, in_flight) = Default::default();
     let mut replay = Replay { log, recorder, story, nodes, instances, calls, in_flight, t: 0, lane: 0 };
     if !log.events.iter().any(|(.., event)| matches!(event, Event::Tape(_))) {
-        replay.tell("The nodes' own steps are not shown: this run has no flight records.", false);
+        replay.add_story_line("The nodes' own steps are not shown: this run has no flight records.", false);
     }
     for (at, machine, event) in &log.events {
         (replay.t, replay.lane) = (micros(*at), lane(*machine));
@@ -98,7 +98,7 @@ impl Replay<'_> {
             Event::Tape(Piece::Gap { .. }) => {
                 if self.nodes.remove(&self.lane).is_some() {
                     let node = name(self.lane as usize);
-                    self.tell(
+                    self.add_story_line(
                         &format!("The children of {node} are not shown: a custom strategy cannot be replayed."),
                         false,
                     );
@@ -107,13 +107,13 @@ impl Replay<'_> {
             Event::Tape(piece) => steps(piece).for_each(|(_, entry)| self.step(entry)),
             Event::Process(what, text) => self.recorder.happens(self.t, self.lane, *what, text, None),
             Event::Cut(to, cut) => self.recorder.cut(self.t, self.lane, lane(*to), *cut),
-            Event::Fault(text) => self.tell(text, true),
-            Event::Note(text) => self.tell(text, false),
+            Event::Fault(text) => self.add_story_line(text, true),
+            Event::Note(text) => self.add_story_line(text, false),
             Event::Detail(text) => self.recorder.happens(self.t, self.lane, What::Other, text, None),
         }
     }
 
-    fn tell(&mut self, text: &str, fault: bool) {
+    fn add_story_line(&mut self, text: &str, fault: bool) {
         self.story.push(self.t, self.recorder.next_step(), text, fault);
         self.recorder.happens(self.t, self.lane, What::Other, text, None);
     }

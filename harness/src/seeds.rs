@@ -85,7 +85,7 @@ mod tests {
     use super::Case;
 
     #[test]
-    fn a_case_reads_as_it_is_written() {
+    fn cases_round_trip_through_text() {
         for text in ["7", "7:0:", "7:2:f1,f10,o3"] {
             assert_eq!(Case::parse(text).unwrap().to_string(), text);
         }

@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_that_only_shifts_the_timing_is_removed() {
+    fn events_that_only_shift_timing_are_removed() {
         let fails = |case: &Case| has(case, 3) && has(case, 41) && (has(case, 20) || case.timing == 2);
         assert_eq!(shrink(7, events(), 500, fails).to_string(), "7:2:o3,o41");
     }

@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 const FRAME: usize = 12;
 /// The maximum length of a block's body, so that a damaged length is detected early. It is large because one recorded
 /// input may be a whole batch of starts.
-const MOST: usize = 256 << 20;
+const MAX_BODY_LEN: usize = 256 << 20;
 
 /// Why a block cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub(crate) fn read(bytes: &[u8], at: usize) -> Result<Option<(&[u8], usize)>, Ba
     let (length, rest) = rest.split_first_chunk().ok_or(BadBlock::Torn)?;
     let (sum, rest) = rest.split_first_chunk().ok_or(BadBlock::Torn)?;
     let length = u32::from_le_bytes(*length) as usize;
-    if length > MOST {
+    if length > MAX_BODY_LEN {
         return Err(BadBlock::Damaged("its length is impossible"));
     }
     let body = rest.get(..length).ok_or(BadBlock::Torn)?;

@@ -39,7 +39,7 @@ pub struct Trouble {
     /// Occurrences since the last log line.
     times: u64,
     /// Whether the problem was logged since it last ended.
-    said: bool,
+    logged: bool,
 }
 
 impl Trouble {
@@ -57,7 +57,7 @@ impl Trouble {
         }
         self.wait = if is_new { FIRST } else { (self.wait * 2).min(LONGEST) };
         self.next = now + self.wait;
-        self.said = true;
+        self.logged = true;
         Some(std::mem::take(&mut self.times))
     }
 
@@ -65,7 +65,7 @@ impl Trouble {
     pub fn over(&mut self, now: Time) -> Option<Duration> {
         let since = self.since.take()?;
         self.ended = Some(now);
-        std::mem::take(&mut self.said).then(|| now.since(since))
+        std::mem::take(&mut self.logged).then(|| now.since(since))
     }
 
     /// Whether the last occurrence is so old that this value can be dropped.
@@ -85,14 +85,14 @@ mod tests {
     }
 
     #[test]
-    fn lines_become_rarer_up_to_one_in_ten_minutes() {
+    fn log_intervals_grow_to_ten_minutes() {
         let mut trouble = Trouble::default();
         assert_eq!(lines(&mut trouble, 0..2_500), [0, 10, 30, 70, 150, 310, 630, 1_230, 1_830, 2_430]);
         assert_eq!(trouble.over(Time::from_millis(2_500_000)), Some(Duration::from_secs(2_500)));
     }
 
     #[test]
-    fn what_comes_and_goes_is_logged_no_more_often_and_what_comes_back_later_at_once() {
+    fn intermittent_problems_are_rate_limited() {
         let mut trouble = Trouble::default();
         let (mut begins, mut ends) = (0, 0);
         for second in 0..300 {

@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_comes_back_and_an_older_form_can_be_tried() {
+    fn states_decode_only_as_their_type() {
         let state = State::of(&("total", 7_i64)).unwrap();
         assert_eq!(state.read::<(String, i64)>().unwrap(), ("total".to_owned(), 7));
         assert!(state.read::<(String, i64, bool)>().is_err());
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_is_too_large_is_refused_with_its_size() {
+    fn oversized_states_are_refused() {
         let bytes = vec![0; State::MAX_LEN + 1];
         let refused = State::from_bytes(bytes).unwrap_err();
         assert_eq!(refused.as_str(), "the value has 67108865 bytes encoded, the limit is 67108864: make it smaller");

@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_strategy_that_panics_has_no_answer_and_keeps_its_name() {
+    fn panicking_strategies_use_their_fallbacks() {
         let mut config = HubConfig::new(HubId::new("h").unwrap());
         config.distribution = Distribution::Custom(Arc::new(Broken));
         config.redundancy = Redundancy::Custom(Arc::new(Broken));

@@ -120,7 +120,7 @@ async fn other_messages_are_handled_while_replies_are_deferred() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_responder_answers_its_own_call_whatever_becomes_of_it() {
+async fn responders_affect_only_their_own_call() {
     let (local, remote, _) = local_and_remote().await;
     for worker in [local, remote] {
         assert_eq!(worker.ask(Trick::ReplyAtOnce).await, Ok(()));
@@ -133,7 +133,7 @@ async fn a_responder_answers_its_own_call_whatever_becomes_of_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handover_waits_for_deferred_replies_up_to_its_limit() {
+async fn handovers_wait_briefly_for_deferred_replies() {
     let gone = Err(CallError::from(CallRefusal::Gone(id("w"))));
     for (millis, reply, noted) in [(500, Ok(500), vec![500, 500]), (3_000, gone, vec![])] {
         let (local, remote, other) = local_and_remote().await;
@@ -157,7 +157,7 @@ async fn closures_from_tasks_and_timers_run_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_panic_in_a_task_fails_the_instance_and_its_other_tasks_end_with_it() {
+async fn task_panics_fail_the_whole_instance() {
     let (node, resource) = (node(&Network::default(), "n1", &[]).await, Arc::new(()));
     let hub = node.hub(config()).child::<Worker>().resource(resource.clone()).start().await.unwrap();
     let worker = hub.get_or_start::<Worker>("w", ()).await.unwrap();

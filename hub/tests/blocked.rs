@@ -98,11 +98,11 @@ async fn successor_runs_beside_it(on_blocked: OnBlocked) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_is_reported_and_abandoned() {
+async fn blocked_children_are_reported_and_abandoned() {
     assert!(successor_runs_beside_it(OnBlocked::Abandon).await);
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_is_reported_and_waited_for() {
+async fn blocked_children_are_reported_and_awaited() {
     assert!(!successor_runs_beside_it(OnBlocked::Wait).await);
 }

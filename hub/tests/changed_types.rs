@@ -103,7 +103,7 @@ async fn add_one(hub: &Hub, child: &str) -> u32 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_child_moves_to_a_new_release_and_back_with_its_state() {
+async fn state_survives_an_upgrade_and_rollback() {
     let (network, migration) = (Network::default(), HOT.with_handover());
     let (_n1, old) = open::<First>(&network, "n1", &migration).await;
     old.start_child(ChildSpec::of::<First>("old", First { total: 10 }).unwrap()).await.unwrap().unwrap();
@@ -127,7 +127,7 @@ async fn a_child_moves_to_a_new_release_and_back_with_its_state() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bincode_arguments_are_migrated_and_a_bincode_call_is_answered_in_bincode() {
+async fn bincode_arguments_and_calls_still_work() {
     let (_node, hub) = open::<Second>(&Network::default(), "n1", &HOT).await;
     hub.start_child(ChildSpec::new(id("c"), "account".parse().unwrap(), [7])).await.unwrap().unwrap();
     let reply = hub.child(&id("c")).raw().with_timeout(SOON).call(vec![0].into()).await.unwrap();
@@ -161,7 +161,7 @@ async fn all_count_to(hub: &Hub, total: u32) {
 
 /// With labels a child's home is often not its owner, so the owner must inform the home that it cannot read the spec.
 #[tokio::test(start_paused = true)]
-async fn an_owner_that_cannot_read_the_arguments_leaves_the_child_where_it_runs_and_says_why() {
+async fn children_stay_if_owner_cannot_read_arguments() {
     let cold = Migration::cold_swap();
     for migration in [HOT.with_handover(), HOT, cold.clone().with_handover(), cold] {
         let network = Network::default();
@@ -196,7 +196,7 @@ async fn an_owner_that_cannot_read_the_arguments_leaves_the_child_where_it_runs_
 }
 
 #[tokio::test(start_paused = true)]
-async fn new_and_moving_children_pass_over_a_node_that_cannot_read_them() {
+async fn placement_skips_nodes_that_cannot_read_arguments() {
     let (network, migration) = (Network::default(), Migration::cold_swap().with_handover());
     let (_n1, first) = open::<First>(&network, "n1", &migration).await;
     let (_n2, broken) = open::<Broken>(&network, "n2", &migration).await;

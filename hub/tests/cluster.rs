@@ -15,7 +15,7 @@ fn counters(count: usize) -> Vec<ChildSpec> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn three_nodes_share_the_children_and_each_can_call_all() {
+async fn three_nodes_share_and_call_all_children() {
     let network = Network::default();
     let nodes = cluster(&network, 3).await;
     let (_, first) = &nodes[0];
@@ -60,7 +60,7 @@ async fn each_node_can_cast_to_all() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_dies_gives_up_its_children_and_one_that_comes_back_takes_some() {
+async fn children_rebalance_after_crash_and_return() {
     let network = Network::default();
     let nodes = cluster(&network, 3).await;
     let (_, first) = &nodes[0];
@@ -81,7 +81,7 @@ async fn a_node_that_dies_gives_up_its_children_and_one_that_comes_back_takes_so
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_comes_back_with_an_earlier_boot_is_raised_above_it_and_serves() {
+async fn a_lower_boot_is_raised_on_rejoin() {
     let network = Network::default();
     let first = node(&network, "n1", &[]).await;
     let hub = support::hub(&first).await;
@@ -112,7 +112,7 @@ async fn a_node_that_comes_back_with_an_earlier_boot_is_raised_above_it_and_serv
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_leaves_hands_over_and_is_gone() {
+async fn leaving_nodes_hand_off_their_children() {
     let network = Network::default();
     let nodes = cluster(&network, 3).await;
     nodes[0].1.start_children(counters(60)).await.unwrap();
@@ -147,7 +147,7 @@ async fn a_wrong_cookie_or_cluster_gets_no_link() {
 
 /// Simulates two TLS cases: a certificate for another name, and an intermediary with a separate channel to each node.
 #[tokio::test(start_paused = true)]
-async fn whoever_is_not_at_the_other_end_of_a_channel_gets_no_link() {
+async fn mismatched_channels_get_no_link() {
     let network = Network::default();
     let _first = node(&network, "n1", &[]).await;
     let certified = |name| Channel { certified: Some(vec![NodeId::new(name).unwrap()]), ..Channel::default() };
@@ -162,7 +162,7 @@ async fn whoever_is_not_at_the_other_end_of_a_channel_gets_no_link() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_two_cookies_either_opens_the_door() {
+async fn either_of_two_cookies_is_accepted() {
     let network = Network::default();
     let mut new = options("n1", &[]);
     new.cookies.insert(0, Cookie::new("the secret that comes next").unwrap());
@@ -172,7 +172,7 @@ async fn of_two_cookies_either_opens_the_door() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn garbage_and_silence_are_cut_and_harm_nobody() {
+async fn garbage_and_silent_connections_are_closed() {
     let network = Network::default();
     let nodes = cluster(&network, 2).await;
     let mut silent = network.open("n1").unwrap();
@@ -191,7 +191,7 @@ async fn garbage_and_silence_are_cut_and_harm_nobody() {
 
 /// Regression: a caller that held the list of members blocked the node.
 #[tokio::test(start_paused = true)]
-async fn who_watches_the_members_holds_up_nobody() {
+async fn member_watchers_do_not_block_the_node() {
     let network = Network::default();
     let first = node(&network, "n1", &[]).await;
     let hub = support::hub(&first).await;

@@ -53,7 +53,7 @@ fn counter(name: &str) -> ChildSpec {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_distribution_that_panics_leaves_its_child_to_nobody_and_all_others_alone() {
+async fn distribution_panics_affect_only_that_child() {
     let mut config = config();
     config.distribution = Distribution::Custom(Arc::new(Broken));
     let nodes = cluster_with(&Network::default(), 3, config).await;
@@ -74,7 +74,7 @@ async fn a_distribution_that_panics_leaves_its_child_to_nobody_and_all_others_al
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_redundancy_that_panics_comes_down_to_one_copy() {
+async fn redundancy_panics_fall_back_to_one_copy() {
     let network = Network::default();
     let mut config = config();
     config.redundancy = Redundancy::Custom(Arc::new(Broken));
@@ -91,7 +91,7 @@ async fn a_redundancy_that_panics_comes_down_to_one_copy() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_partition_rule_that_panics_does_not_hold_until_it_knows() {
+async fn partition_rule_panics_lock_the_hub() {
     let network = Network::default();
     let mut config = config();
     config.partition = Partition::Custom(Arc::new(Broken));

@@ -16,7 +16,7 @@ fn all(hub: &Hub) -> usize {
 
 /// Defect 2: a child's only host is lost, and then its new owner is lost before it has announced the new instance.
 #[tokio::test(start_paused = true)]
-async fn a_child_outlives_its_host_and_the_owner_that_was_starting_it() {
+async fn children_survive_losing_two_owners() {
     let network = Network::default();
     let mut nodes: Vec<(NodeHandle, Hub)> = Vec::new();
     for number in 1..=4 {
@@ -55,7 +55,7 @@ async fn a_child_outlives_its_host_and_the_owner_that_was_starting_it() {
 
 /// Defect 8: sync data that a node sent before it started a child arrives after that start.
 #[tokio::test(start_paused = true)]
-async fn a_comparison_of_before_a_start_takes_nothing_away_that_came_after() {
+async fn stale_syncs_remove_no_newer_children() {
     let network = Network::slow(Duration::from_millis(30));
     let synchronization = Synchronization::PubSub { sync_interval: Duration::from_millis(5) };
     let nodes = cluster_with(&network, 3, HubConfig { synchronization, ..config() }).await;

@@ -76,7 +76,7 @@ async fn seconds<T>(operation: impl Future<Output = T>) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_busy_child_puts_its_move_off_until_it_is_done_or_the_limit_is_reached() {
+async fn busy_children_defer_moves_within_the_limit() {
     for migration in waiting_migrations() {
         for (takes, waits) in [(Duration::from_secs(12), 12), (LONG, LIMIT.as_secs())] {
             let (nodes, child) = busy(migration.clone(), takes).await;
@@ -94,7 +94,7 @@ async fn a_busy_child_puts_its_move_off_until_it_is_done_or_the_limit_is_reached
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leave_waits_for_a_busy_child_up_to_its_own_deadline() {
+async fn leaves_await_busy_children_until_the_deadline() {
     for (deadline, took, left) in [(20, 12, 0), (5, 5, 1)] {
         let (nodes, _) = busy(Migration::cold_swap(), Duration::from_secs(12)).await;
         let leave = async { assert_eq!(nodes[0].0.leave(Duration::from_secs(deadline)).await, Ok(left)) };
@@ -103,7 +103,7 @@ async fn a_leave_waits_for_a_busy_child_up_to_its_own_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_move_that_is_called_off_does_not_shorten_the_next_deferral() {
+async fn cancelled_moves_reset_the_deferral() {
     for migration in waiting_migrations() {
         let (nodes, child) = busy(migration.clone(), LONG).await;
         let (hub, pid) = (&nodes[0].1, child.pid());
@@ -116,7 +116,7 @@ async fn a_move_that_is_called_off_does_not_shorten_the_next_deferral() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn neither_a_stop_nor_a_successor_that_serves_waits_for_a_busy_child() {
+async fn stops_and_overlapping_moves_ignore_deferrals() {
     let (nodes, _) = busy(Migration::cold_swap(), LONG).await;
     assert_eq!(seconds(nodes[0].1.stop_child(id("w"))).await, 0);
     for migration in [Migration::hot_swap(), Migration::Autonomous] {

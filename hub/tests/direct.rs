@@ -55,7 +55,7 @@ async fn routed() -> (NodeHandle, Hub, ChildRef<Probe>) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn casts_and_calls_arrive_in_order_without_the_driver() {
+async fn direct_messages_arrive_in_order() {
     let (node, _, child) = routed().await;
     let before = node.stats().inputs;
     // Send more casts than the mailbox holds, without a pause.
@@ -67,14 +67,14 @@ async fn casts_and_calls_arrive_in_order_without_the_driver() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_can_be_turned_off() {
+async fn direct_messages_can_be_disabled() {
     let builder = node(&Network::default(), "n1", &[]).await.hub(config()).child::<Probe>();
     let hub = builder.direct_messages(false).start().await.unwrap();
     assert!(!is_direct(&hub.get_or_start("p", ()).await.unwrap()).await);
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_time_out_on_time_in_the_callback_and_in_the_queue() {
+async fn direct_calls_time_out_on_time() {
     let (_, _, child) = routed().await;
     for timeout in [700, 10, 101, 5_000].map(Duration::from_millis) {
         let began = Instant::now();
@@ -94,7 +94,7 @@ async fn a_full_mailbox_rejects_calls() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_behind_a_panic_goes_to_the_next_instance() {
+async fn queued_calls_survive_a_panic() {
     let (_, _, child) = routed().await;
     let (panicked, behind) = tokio::join!(child.call(Do::Panic), child.call(Do::Count(0)));
     assert_eq!(panicked, Err(CallRefusal::Failed(id("p"), "panicked: asked to".into()).into()));
@@ -103,7 +103,7 @@ async fn a_call_behind_a_panic_goes_to_the_next_instance() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn callers_of_a_killed_child_learn_whether_it_has_seen_their_message() {
+async fn kills_distinguish_handled_from_queued_calls() {
     let (_, hub, child) = routed().await;
     let child = child.with_timeout(Duration::from_secs(30));
     let stop = async {
@@ -131,7 +131,7 @@ async fn a_message_of_another_kind_is_rejected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_works_under_a_lease_and_ends_with_the_quorum() {
+async fn direct_routes_close_with_the_quorum() {
     let partition: Partition = "static:2".parse().unwrap();
     let mut nodes = cluster_of::<Probe>(&Network::default(), 2, HubConfig { partition, ..config() }).await;
     let host = nodes[0].1.get_or_start::<Probe>("p", ()).await.unwrap().pid().unwrap().node;

@@ -48,7 +48,7 @@ impl Child for Touchy {
     }
 }
 
-async fn starts_anew_after(byte: u8) {
+async fn restarts_after_message(byte: u8) {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = node.hub(config()).child::<Touchy>().start().await.unwrap();
     let first = hub.start_child(ChildSpec::of::<Touchy>("c", Picky(0)).unwrap()).await.unwrap().unwrap();
@@ -58,17 +58,17 @@ async fn starts_anew_after(byte: u8) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_panic_in_the_making_of_a_timers_message_ends_the_instance() {
-    starts_anew_after(1).await;
+async fn timer_message_panics_end_the_instance() {
+    restarts_after_message(1).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_panic_in_the_decoding_of_a_message_ends_the_instance() {
-    starts_anew_after(13).await;
+async fn message_decoding_panics_end_the_instance() {
+    restarts_after_message(13).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_panic_in_the_decoding_of_arguments_fails_the_start() {
+async fn argument_decoding_panics_fail_the_start() {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = node.hub(config()).child::<Touchy>().start().await.unwrap();
     let started = hub.start_child(ChildSpec::of::<Touchy>("c", Picky(13)).unwrap()).await.unwrap();
@@ -77,7 +77,7 @@ async fn a_panic_in_the_decoding_of_arguments_fails_the_start() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn events_end_with_the_node_also_for_who_holds_the_hub() {
+async fn event_streams_end_with_the_node() {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = support::hub(&node).await;
     let mut events = hub.events();
@@ -89,7 +89,7 @@ async fn events_end_with_the_node_also_for_who_holds_the_hub() {
 
 /// Regression: the event stream stayed open after the node left the hub, as long as a handle of the hub existed.
 #[tokio::test(start_paused = true)]
-async fn events_end_with_the_hub_also_for_who_holds_it() {
+async fn event_streams_end_with_the_hub() {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = support::hub(&node).await;
     let mut events = hub.events();
@@ -102,7 +102,7 @@ async fn events_end_with_the_hub_also_for_who_holds_it() {
 /// A hub and its node refer to each other, and a handler may hold either. Regression: these cycles leaked half a
 /// mebibyte for each node whose runtime had ended.
 #[test]
-fn nothing_is_left_of_a_node_that_has_ended_or_whose_runtime_has() {
+fn ended_nodes_leak_nothing() {
     for shut_down in [true, false] {
         let mut tokio = tokio::runtime::Builder::new_current_thread();
         let tokio = tokio.enable_time().start_paused(true).build().unwrap();
@@ -172,7 +172,7 @@ impl Child for Noting {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn children_end_with_the_node_whatever_the_record_waits_for() {
+async fn children_end_before_the_recorder_closes() {
     let (child_ended, seen) = (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::new(None)));
     *ENDED.lock().unwrap() = Some(child_ended.clone());
     let mut options = options("n1", &[]);
@@ -222,7 +222,7 @@ impl Transport for OneHost {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_link_of_two_that_is_not_kept_is_no_failure_of_its_node() {
+async fn discarded_duplicate_links_are_not_failures() {
     let network = Network::slow(Duration::from_millis(2));
     let names: Vec<String> = (1..=12).map(|n| format!("n{n:02}")).collect();
     let all: Vec<&str> = names.iter().map(String::as_str).collect();
@@ -246,7 +246,7 @@ async fn a_link_of_two_that_is_not_kept_is_no_failure_of_its_node() {
 
 /// Regression: a health check caused a back-off for all nodes that connected from the same address.
 #[tokio::test(start_paused = true)]
-async fn who_hangs_up_without_a_word_has_nobody_wait_and_who_talks_nonsense_does() {
+async fn garbage_causes_backoff_but_health_checks_do_not() {
     log::listen();
     let network = OneHost::default();
     let node = process_hub::start(options("n1", &[]), TestRuntime::current(), network.clone()).await.unwrap();
@@ -268,7 +268,7 @@ async fn who_hangs_up_without_a_word_has_nobody_wait_and_who_talks_nonsense_does
 
 /// Regression: if the caller cancelled `leave`, the node left the cluster but kept running.
 #[tokio::test(start_paused = true)]
-async fn a_node_that_leaves_ends_though_nobody_waits_for_it() {
+async fn cancelled_leaves_still_end_the_node() {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = node.hub(config()).child::<Touchy>().start().await.unwrap();
     hub.start_child(ChildSpec::of::<Touchy>("c", Picky(0)).unwrap()).await.unwrap().unwrap();

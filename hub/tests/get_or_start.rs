@@ -36,12 +36,12 @@ async fn each_runs_once(network: Network, config: HubConfig, count: usize) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn ten_thousand_children_that_three_nodes_want_at_once_run_once() {
+async fn concurrently_requested_children_start_once() {
     each_runs_once(Network::default(), config(), 10_000).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_same_holds_under_other_strategies_on_slow_links() {
+async fn children_start_once_under_other_strategies() {
     for (option, value) in [("distribution", "load-balancer"), ("synchronization", "gossip"), ("partition", "static:2")]
     {
         let mut config = config();
@@ -51,7 +51,7 @@ async fn the_same_holds_under_other_strategies_on_slow_links() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_start_is_carried_out_while_a_node_joins() {
+async fn children_start_once_during_a_join() {
     use process_hub::HubEvent::Hook;
     use process_hub::core::hook::HookEvent::PostChildrenStart;
 
@@ -85,7 +85,7 @@ async fn one_start_is_carried_out_while_a_node_joins() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn callers_try_another_node_when_the_starter_is_lost() {
+async fn callers_retry_when_the_starter_is_lost() {
     let (nodes, hubs): (Vec<_>, Vec<_>) =
         cluster_of::<Counter>(&Network::default(), 3, config()).await.into_iter().unzip();
     tokio::join!(nodes[2].shutdown(), race(&hubs[..2], 0..30));

@@ -115,7 +115,7 @@ struct Book {
 const CALLERS: usize = 4;
 
 /// Sends numbers to one child until `Book::over` is set.
-async fn keep_telling(hub: Hub, child: ChildId, first: u64, book: Arc<Mutex<Book>>) {
+async fn send_numbers(hub: Hub, child: ChildId, first: u64, book: Arc<Mutex<Book>>) {
     for number in (first..).step_by(CALLERS) {
         let child = child.clone();
         {
@@ -142,7 +142,7 @@ async fn nothing_is_lost_or_done_twice(migration: Migration) {
     let book = Arc::new(Mutex::new(Book::default()));
     let tell = |n: usize| {
         let child = id(&format!("c{}", n / CALLERS));
-        tokio::spawn(keep_telling(first.clone(), child, (n % CALLERS) as u64, book.clone()))
+        tokio::spawn(send_numbers(first.clone(), child, (n % CALLERS) as u64, book.clone()))
     };
     let callers: Vec<_> = (0..24 * CALLERS).map(tell).collect();
 
@@ -174,17 +174,17 @@ async fn nothing_is_lost_or_done_twice(migration: Migration) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_acknowledged_call_is_lost_or_applied_twice_under_hot_swap() {
+async fn hot_handover_applies_acknowledged_calls_once() {
     nothing_is_lost_or_done_twice(Migration::hot_swap().with_handover()).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_acknowledged_call_is_lost_or_applied_twice_under_cold_swap() {
+async fn cold_handover_applies_acknowledged_calls_once() {
     nothing_is_lost_or_done_twice(Migration::cold_swap().with_handover()).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_child_that_hands_nothing_over_stays_and_serves() {
+async fn children_stay_if_their_snapshot_fails() {
     let network = Network::default();
     let migration = Migration::hot_swap().with_handover();
     let nodes = cluster(&network, 1, &migration).await;
@@ -215,7 +215,7 @@ async fn a_child_whose_successor_refuses_stays_and_serves() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_planned_is_what_takes_its_state_along() {
+async fn drained_children_keep_their_state() {
     let network = Network::default();
     let migration = Migration::hot_swap().with_handover();
     let nodes = cluster(&network, 2, &migration).await;
@@ -234,7 +234,7 @@ async fn what_was_planned_is_what_takes_its_state_along() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_drains_is_emptied_though_rebalancing_is_paused() {
+async fn drains_work_while_rebalancing_is_paused() {
     let network = Network::default();
     let migration = Migration::hot_swap().with_handover();
     let nodes = cluster(&network, 2, &migration).await;

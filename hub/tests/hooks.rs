@@ -84,7 +84,7 @@ async fn handlers_run_by_priority_and_then_as_registered() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_start_is_told_in_the_order_of_the_reference() {
+async fn start_hooks_run_in_the_reference_order() {
     let (_node, hub) = one_node().await;
     let notes = Notes::default();
     for kind in [HookKind::ChildRegistered, HookKind::PostChildrenStart, HookKind::PreChildrenStart] {
@@ -98,7 +98,7 @@ async fn a_start_is_told_in_the_order_of_the_reference() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn cancelled_handlers_are_silent_and_unknown_ids_are_fine() {
+async fn cancelled_handlers_no_longer_run() {
     let (_node, hub) = one_node().await;
     let notes = Notes::default();
     let kind = HookKind::ChildRegistered;
@@ -146,7 +146,7 @@ async fn handlers_of_the_builder_miss_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failing_and_slow_handlers_are_reported_and_hold_nothing_up() {
+async fn failing_handlers_are_reported_without_blocking() {
     let (node, hub) = one_node().await;
     let notes = Notes::default();
     let mut events = hub.events();
@@ -172,7 +172,7 @@ async fn failing_and_slow_handlers_are_reported_and_hold_nothing_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn alter_handlers_pass_the_recipe_on_and_leave_what_is_declared() {
+async fn alter_handlers_chain_without_changing_declared_specs() {
     let (_node, hub) = one_node().await;
     let notes = Notes::default();
     let swaps = HookHandler::alter("swaps", |_, _| async { counter("another") }).priority(1);
@@ -200,7 +200,7 @@ async fn alter_handlers_pass_the_recipe_on_and_leave_what_is_declared() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restart_is_told_on_every_node() {
+async fn restart_hooks_run_on_every_node() {
     let nodes = cluster(&Network::default(), 3).await;
     let told: Vec<Notes> = nodes.iter().map(|_| Notes::default()).collect();
     for ((_, hub), notes) in nodes.iter().zip(&told) {
@@ -214,7 +214,7 @@ async fn a_restart_is_told_on_every_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_end_is_told_once() {
+async fn the_shutdown_hook_runs_once() {
     for leaves in [true, false] {
         let (node, hub) = one_node().await;
         let notes = Notes::default();
@@ -236,7 +236,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(200) })]
 
     #[test]
-    fn handlers_that_come_and_go_run_as_a_reference_says(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+    fn changing_handlers_match_a_reference_model(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_time().start_paused(true).build().unwrap();
         runtime.block_on(async {
@@ -248,7 +248,7 @@ proptest! {
 
 /// Regression: a panic while dropping a cancelled or refused handler ended the node's driver.
 #[tokio::test(start_paused = true)]
-async fn what_a_handler_drops_is_its_own_affair() {
+async fn handler_drop_panics_are_contained() {
     struct Touchy;
     impl Drop for Touchy {
         fn drop(&mut self) {

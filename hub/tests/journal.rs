@@ -48,7 +48,7 @@ mod moody {
 /// The child starts once, so it stays declared, and then fails every restart. The failures are logged at growing
 /// intervals, and the recovery once.
 #[tokio::test(start_paused = true)]
-async fn a_child_that_cannot_be_started_again_is_logged_with_its_reason_and_so_is_its_recovery() {
+async fn restart_failures_and_recovery_are_logged() {
     use std::sync::atomic::Ordering::Relaxed;
     log::listen();
     let network = Network::default();
@@ -86,7 +86,7 @@ async fn a_child_that_cannot_be_started_again_is_logged_with_its_reason_and_so_i
 
 /// An awaited start returns its failures. Without a waiting caller, only the log reports them.
 #[tokio::test(start_paused = true)]
-async fn a_start_that_nobody_waits_for_does_not_fail_in_silence() {
+async fn unawaited_start_failures_are_logged() {
     log::listen();
     let hub = cluster(&Network::default(), 1).await.remove(0).1;
     hub.start_children([counter("never", i64::MIN)]).initiate().await.unwrap();
@@ -97,7 +97,7 @@ async fn a_start_that_nobody_waits_for_does_not_fail_in_silence() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_child_that_comes_up_and_fails_again_and_again_does_not_fill_the_log() {
+async fn crash_loops_do_not_flood_the_log() {
     log::listen();
     let hub = cluster(&Network::default(), 1).await.remove(0).1;
     run(&hub, 1).await;
@@ -163,7 +163,7 @@ async fn nodes_log_how_many_children_come_and_go() {
 
 /// The log reports the lock with the number of children that it stops, and later the unlock.
 #[tokio::test(start_paused = true)]
-async fn a_hub_that_loses_its_quorum_and_finds_it_again_says_so() {
+async fn quorum_loss_and_recovery_are_logged() {
     log::listen();
     let network = Network::default();
     let partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: false };

@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::support::{Network, hub, id, node};
 
 #[tokio::test(start_paused = true)]
-async fn a_child_is_started_and_called_with_json_alone() {
+async fn json_alone_starts_and_calls_children() {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = hub(&node).await;
     let kind = Kind::new("counter").unwrap();
@@ -29,7 +29,7 @@ async fn a_child_is_started_and_called_with_json_alone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_does_not_fit_is_refused_with_words() {
+async fn mismatched_json_gives_clear_errors() {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = hub(&node).await;
     let unknown = hub.json().encode_args(&Kind::new("clock").unwrap(), &json!(1)).unwrap_err();

@@ -50,14 +50,14 @@ async fn two(one: HubConfig, other: HubConfig) -> ((NodeHandle, Hub), (NodeHandl
 }
 
 #[tokio::test(start_paused = true)]
-async fn children_move_to_a_node_with_another_restart_limit() {
+async fn children_move_despite_different_restart_limits() {
     let ((n1, _), (_, second)) = two(config(), HubConfig { max_restarts: 5, stop_timeout: SOON, ..config() }).await;
     assert_eq!(n1.try_leave(SOON).await, Ok(0));
     until("all run there", || second.children().local().running().len() == 50).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wish_waits_aloud_and_takes_effect_when_the_last_other_node_has_left() {
+async fn pending_settings_apply_once_other_nodes_leave() {
     log::listen();
     let ((n1, first), (n2, second)) = two(config(), HubConfig { migration: Migration::hot_swap(), ..config() }).await;
     let wish = vec![("migration".into(), "cold".into(), "hot".into())];
@@ -75,7 +75,7 @@ async fn a_wish_waits_aloud_and_takes_effect_when_the_last_other_node_has_left()
 }
 
 #[tokio::test(start_paused = true)]
-async fn nodes_that_do_not_share_a_hub_say_what_differs() {
+async fn incompatible_nodes_report_their_differences() {
     log::listen();
     let ((n1, first), (n2, second)) = apart().await;
     for (hub, other, ours, theirs) in [(&first, &n2, "custom own v1", "cold"), (&second, &n1, "cold", "custom own v1")]
@@ -97,7 +97,7 @@ async fn nodes_that_do_not_share_a_hub_say_what_differs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leave_that_would_end_the_last_copies_is_refused_and_else_counts_them() {
+async fn try_leave_protects_the_last_copies() {
     let ((n1, first), (n2, second)) = apart().await;
     let Err(LeaveError::LastCopies(last)) = n1.try_leave(SOON).await else { panic!("it has left") };
     assert_eq!((last.len(), last[0].children), (1, 50));
@@ -109,13 +109,13 @@ async fn a_leave_that_would_end_the_last_copies_is_refused_and_else_counts_them(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hub_that_is_left_says_what_has_ended_with_it() {
+async fn leaving_a_hub_counts_ended_children() {
     let ((_n1, first), _n2) = apart().await;
     assert_eq!(first.leave(SOON).await, Ok(50));
 }
 
 #[tokio::test(start_paused = true)]
-async fn nodes_that_are_given_nothing_take_nothing() {
+async fn cordoned_and_weightless_nodes_take_no_children() {
     let network = Network::default();
     let nodes = cluster(&network, 3).await;
     start(&nodes[0].1, 60).await;
@@ -134,7 +134,7 @@ async fn nodes_that_are_given_nothing_take_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_that_ends_as_a_whole_is_not_held_up() {
+async fn all_nodes_can_leave_at_once() {
     log::listen();
     let network = Network::default();
     let nodes = cluster(&network, 3).await;

@@ -10,11 +10,11 @@ use process_hub::{CallError, Child, ChildError, Context, Hub, NodeHandle, NodeOp
 use crate::support::{Counter, Network, TestRuntime, config, options, until};
 
 /// Two nodes that each queue at most `outbound` bytes for the other, and have the given write timeout.
-async fn pair(network: &Network, outbound: usize, patience: Duration) -> [(NodeHandle, Hub); 2] {
+async fn pair(network: &Network, outbound: usize, write_timeout: Duration) -> [(NodeHandle, Hub); 2] {
     let mut nodes = Vec::new();
     for name in ["n1", "n2"] {
         let mut options = options(name, &["n1"]);
-        (options.limits.outbound_bytes, options.limits.write_timeout) = (outbound, patience);
+        (options.limits.outbound_bytes, options.limits.write_timeout) = (outbound, write_timeout);
         let node = process_hub::start(options, TestRuntime::current(), network.clone()).await.unwrap();
         let hub = node.hub(config()).child::<Counter>().child::<Meter>().start().await.unwrap();
         nodes.push((node, hub));
@@ -42,7 +42,7 @@ async fn agree(nodes: &[(NodeHandle, Hub); 2], children: usize) {
 }
 
 #[tokio::test]
-async fn limits_that_nobody_could_work_with_are_refused() {
+async fn unusable_limits_are_refused() {
     for (field, change) in [
         ("outbound_bytes", (|options| options.limits.outbound_bytes = limits::WINDOW - 1) as fn(&mut NodeOptions)),
         ("mailbox_capacity", |options| options.mailbox_capacity = 0),
@@ -77,7 +77,7 @@ impl Child for Meter {
 /// Messages beyond the queue's limit are dropped and counted, and their callers get an error. The link stays up, and
 /// works once the peer reads again. Children declared meanwhile are held back and sent then.
 #[tokio::test(start_paused = true)]
-async fn what_waits_for_a_slow_peer_is_bounded() {
+async fn queues_for_slow_peers_are_bounded() {
     let network = Network::slow(Duration::from_millis(1));
     let nodes = pair(&network, limits::WINDOW, Duration::from_secs(10)).await;
     let meters = (0..20).map(|n| ChildSpec::of::<Meter>(format!("meter{n}"), ()).unwrap());
@@ -116,7 +116,7 @@ async fn what_waits_for_a_slow_peer_is_bounded() {
 
 /// A peer that reads nothing for longer than the write timeout loses its link. The nodes reconnect when they can.
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_takes_nothing_loses_its_link_and_is_linked_again() {
+async fn stalled_links_are_closed_and_reopened() {
     let network = Network::slow(Duration::from_millis(1));
     let nodes = pair(&network, 8 << 20, Duration::from_millis(300)).await;
     let links = nodes[0].0.stats().links_up;
@@ -131,7 +131,7 @@ async fn a_peer_that_takes_nothing_loses_its_link_and_is_linked_again() {
 /// Injects an undecodable frame and an oversized length into an authenticated link. Each closes the link once, and the
 /// nodes reconnect.
 #[tokio::test(start_paused = true)]
-async fn what_cannot_be_read_on_a_link_closes_it_and_nothing_is_lost() {
+async fn bad_frames_close_links_without_loss() {
     let network = Network::slow(Duration::from_millis(1));
     let nodes = pair(&network, 8 << 20, Duration::from_secs(10)).await;
     nodes[0].1.start_children(large(0, 10)).await.unwrap();

@@ -85,7 +85,7 @@ fn sees(node: &NodeHandle, count: usize) -> bool {
 
 /// The name also resolves to each node's own address.
 #[tokio::test(start_paused = true)]
-async fn nodes_that_are_given_one_name_form_one_cluster() {
+async fn one_host_name_forms_one_cluster() {
     for count in [2, 3, 5, 40] {
         let network = Named::default();
         let names: Vec<String> = (0..count).map(|n| format!("n{n:02}")).collect();
@@ -135,7 +135,7 @@ async fn records_that_come_late_are_found() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_address_that_is_silent_refuses_or_belongs_to_strangers_keeps_no_other_from_being_tried() {
+async fn bad_addresses_do_not_block_others() {
     let network = Named::default();
     let stranger = {
         let mut options = options("stranger", &[]);
@@ -152,7 +152,7 @@ async fn an_address_that_is_silent_refuses_or_belongs_to_strangers_keeps_no_othe
 
 /// A lookup cannot always be cancelled, and occupies a thread of the process until it ends.
 #[tokio::test(start_paused = true)]
-async fn a_name_server_that_does_not_answer_is_asked_once_at_a_time() {
+async fn hanging_lookups_are_not_repeated() {
     log::listen();
     let network = Named::default();
     network.names.lock().unwrap().insert(Addr::new("all"), None);
@@ -178,7 +178,7 @@ async fn is_refused(node: &NodeHandle, addr: &str) {
 
 /// The process that started later ends, even if its boot is higher, and the first process is not disturbed.
 #[tokio::test(start_paused = true)]
-async fn a_second_process_of_a_name_is_refused_by_those_that_know_the_first() {
+async fn peers_refuse_a_duplicate_node_name() {
     // Either the second process dials a third node, or it dials no node and the third node dials both.
     for (third, second) in [(&[][..], &["n1"][..]), (&["x1", "x2"], &[])] {
         for boots in [[1_000, 2_000], [2_000, 1_000]] {
@@ -214,7 +214,7 @@ async fn a_second_process_of_a_name_is_refused_by_those_that_know_the_first() {
 
 /// Covers each process dialling the other, and both dialling.
 #[tokio::test(start_paused = true)]
-async fn of_two_processes_of_a_name_that_meet_the_younger_ends() {
+async fn the_younger_of_two_namesakes_ends() {
     for joins in [[&[][..], &["x1"][..]], [&["x2"], &[]], [&["x2"], &["x1"]]] {
         for boots in [[1_000, 2_000], [2_000, 1_000]] {
             let network = Network::slow(Duration::from_millis(1));
@@ -230,7 +230,7 @@ async fn of_two_processes_of_a_name_that_meet_the_younger_ends() {
 
 /// This happens when all replicas of a service get the same name. The other nodes cannot know which was first.
 #[tokio::test(start_paused = true)]
-async fn of_two_processes_of_a_name_that_start_at_once_one_goes_on() {
+async fn one_of_two_simultaneous_namesakes_survives() {
     for joins in [[&["n1"][..], &["n2"][..]], [&["n1", "x2"], &["x1", "n2"]], [&["x2", "n1"], &["n1"]]] {
         for boots in [[1_000, 2_000], [2_000, 1_000]] {
             let network = Network::slow(Duration::from_millis(1));

@@ -47,7 +47,7 @@ async fn children_are_started_found_called_and_stopped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_cannot_start_says_why() {
+async fn failed_starts_report_their_reason() {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = hub(&node).await;
     let refused = ChildSpec::of::<Counter>("bad", i64::MIN).unwrap();
@@ -72,7 +72,7 @@ async fn what_cannot_start_says_why() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_panicking_child_is_started_again_and_its_caller_told() {
+async fn panics_fail_the_call_and_restart() {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = hub(&node).await;
     let pid = hub.start_child(ChildSpec::of::<Counter>("c", 5).unwrap()).await.unwrap().unwrap();
@@ -101,7 +101,7 @@ async fn a_message_of_another_type_is_an_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn dropping_a_start_cancels_the_wait_and_not_the_start() {
+async fn dropping_a_start_cancels_only_the_wait() {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = hub(&node).await;
     let start = std::future::IntoFuture::into_future(hub.start_children(counters(0..10)));
@@ -111,7 +111,7 @@ async fn dropping_a_start_cancels_the_wait_and_not_the_start() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn events_tell_what_happened_and_when_some_were_missed() {
+async fn event_streams_report_hooks_and_lag() {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = hub(&node).await;
     let mut events = hub.events();
@@ -128,7 +128,7 @@ async fn events_tell_what_happened_and_when_some_were_missed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hub_is_opened_once_and_its_kinds_have_names_of_their_own() {
+async fn duplicate_hubs_and_kinds_are_refused() {
     let node = node(&Network::default(), "n1", &[]).await;
     let opened = hub(&node).await;
     let config = || HubConfig::new(HubId::new("demo").unwrap());
@@ -141,7 +141,7 @@ async fn a_hub_is_opened_once_and_its_kinds_have_names_of_their_own() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_shutdown_everything_says_so() {
+async fn operations_fail_after_a_shutdown() {
     let network = Network::default();
     let first = node(&network, "n1", &[]).await;
     let hub = hub(&first).await;
@@ -157,7 +157,7 @@ async fn after_a_shutdown_everything_says_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hub_that_has_yet_to_find_its_quorum_is_locked_and_says_so() {
+async fn hubs_are_locked_before_their_first_quorum() {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = hub_with(
         &node,
@@ -197,7 +197,7 @@ impl Child for Busy {
 
 /// Regression: the node, and with it all callers and other children, waited until a child had emptied its mailbox.
 #[tokio::test(start_paused = true)]
-async fn a_busy_child_does_not_keep_the_node_from_its_work() {
+async fn busy_children_do_not_starve_the_driver() {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = node.hub(config()).child::<Busy>().start().await.unwrap();
     hub.start_child(ChildSpec::of::<Busy>("c", ()).unwrap()).await.unwrap().unwrap();

@@ -7,7 +7,7 @@ use process_hub::{ChildSpec, HubConfig, Metadata, SpecExt};
 use crate::support::{Counter, Network, config, hub, hub_with, log, node, until};
 
 #[tokio::test(start_paused = true)]
-async fn static_children_wait_for_a_minimum_of_nodes_and_are_found_by_their_metadata() {
+async fn static_children_wait_for_min_nodes() {
     let network = Network::default();
     let specs = ["east", "west"].map(|zone| ChildSpec {
         metadata: Metadata::new().with("zone", zone),
@@ -26,7 +26,7 @@ async fn static_children_wait_for_a_minimum_of_nodes_and_are_found_by_their_meta
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dynamic_quorum_that_two_halves_can_keep_gets_a_warning() {
+async fn unsafe_dynamic_quorums_log_a_warning() {
     log::listen();
     for (partition, warnings) in [("dynamic:50", 1), ("dynamic:51", 0)] {
         let config = HubConfig { partition: partition.parse().unwrap(), ..config() };

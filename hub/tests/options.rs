@@ -39,7 +39,7 @@ fn hooks(events: &mut Events) -> Vec<HookEvent> {
 // ---- distribution
 
 #[tokio::test(start_paused = true)]
-async fn load_is_told_once_a_push_interval() {
+async fn load_is_reported_once_per_push_interval() {
     for (seconds, least, most) in [(1, 28, 31), (10, 2, 3)] {
         let push_interval = Duration::from_secs(seconds);
         let distribution =
@@ -69,7 +69,7 @@ async fn the_load_balancer_places_copies_on_different_nodes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_hubs_of_one_cluster_are_balanced_each_by_itself() {
+async fn two_hubs_are_balanced_independently() {
     let balanced = |name: &str| {
         let distribution = Distribution::CentralizedLoadBalancer(LoadBalancer::default());
         HubConfig { distribution, ..HubConfig::new(HubId::new(name).unwrap()) }
@@ -90,7 +90,7 @@ async fn two_hubs_of_one_cluster_are_balanced_each_by_itself() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_guided_child_that_is_migrated_waits_for_its_new_node() {
+async fn migrated_guided_children_await_their_new_node() {
     let network = Network::default();
     let guided = HubConfig { distribution: Distribution::Guided, ..config() };
     let nodes = cluster_with(&network, 3, guided).await;
@@ -151,7 +151,7 @@ async fn told(model: Model, signal: Signal) -> Vec<(Role, Vec<Role>)> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn copies_are_told_their_role_as_the_signal_says() {
+async fn role_notifications_follow_the_signal() {
     use Role::{Active, Passive};
     // Under active-active, all copies start as active.
     for (signal, expected) in
@@ -173,7 +173,7 @@ async fn copies_are_told_their_role_as_the_signal_says() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn as_many_copies_run_as_the_factor_says() {
+async fn the_factor_sets_the_copy_count() {
     let network = Network::default();
     let config = replication(Factor::Copies(3), Model::ActiveActive, Signal::None);
     let nodes = cluster_with(&network, 4, config).await;
@@ -185,7 +185,7 @@ async fn as_many_copies_run_as_the_factor_says() {
 
 /// Defect 22 of the original ProcessHub: it counts every connected node, even those without the hub.
 #[tokio::test(start_paused = true)]
-async fn cluster_size_counts_only_nodes_that_take_part_in_the_hub() {
+async fn cluster_size_counts_only_hub_members() {
     let network = Network::default();
     let bystander = node(&network, "n9", &["n1"]).await;
     let nodes = cluster_with(&network, 2, replication(Factor::ClusterSize, Model::ActiveActive, Signal::None)).await;
@@ -226,7 +226,7 @@ async fn members_compare_once_a_sync_interval() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn gossip_compares_with_so_many_recipients() {
+async fn gossip_traffic_grows_with_recipients() {
     let gossip = |recipients| Synchronization::Gossip { sync_interval: Duration::from_millis(100), recipients };
     let (one, four) = (chatter(gossip(1), 5).await, chatter(gossip(4), 5).await);
     assert!(four > one + 200, "{four} frames against {one}");
@@ -328,7 +328,7 @@ async fn owned_by(hub: &Hub, node: &str) -> ChildId {
 const S: Duration = Duration::from_secs(1);
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_has_the_state_query_timeout_to_give_its_state() {
+async fn state_query_timeout_limits_snapshots() {
     let takes = Takes { prepare: 2_000, ..Takes::default() };
     for handover in [
         |state_query_timeout| Migration::ColdSwap { handover: true, state_ttl: 30 * S, state_query_timeout },
@@ -346,7 +346,7 @@ async fn a_copy_has_the_state_query_timeout_to_give_its_state() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_state_of_an_ended_copy_is_kept_for_its_ttl() {
+async fn state_ttl_limits_kept_states() {
     let cold = |state_ttl| Migration::ColdSwap { handover: true, state_ttl, state_query_timeout: 5 * S };
     let takes = Takes { start: 3_000, ..Takes::default() };
     let late = vec!["its state was not taken over in time".to_owned()];
@@ -355,7 +355,7 @@ async fn the_state_of_an_ended_copy_is_kept_for_its_ttl() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hot_move_has_the_child_migration_timeout_to_be_committed() {
+async fn child_migration_timeout_limits_hot_moves() {
     let hot = |child_migration_timeout| Migration::HotSwap {
         handover: true,
         state_query_timeout: 5 * S,
@@ -375,7 +375,7 @@ fn partitioned(partition: Partition) -> HubConfig {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_startup_confirm_a_quorum_that_was_never_seen_is_not_missed() {
+async fn startup_confirm_locks_until_the_first_quorum() {
     for startup_confirm in [true, false] {
         let network = Network::default();
         let config = partitioned(Partition::StaticQuorum { quorum_size: 2, startup_confirm });
@@ -395,7 +395,7 @@ async fn without_startup_confirm_a_quorum_that_was_never_seen_is_not_missed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_size_that_is_not_tracked_admits_nobody_beyond_it() {
+async fn untracked_sizes_admit_no_extra_nodes() {
     for track_max_size in [true, false] {
         let network = Network::default();
         let config = partitioned(Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size });
@@ -416,7 +416,7 @@ async fn a_size_that_is_not_tracked_admits_nobody_beyond_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_cluster_is_taken_to_have_its_initial_size() {
+async fn majority_quorums_assume_the_initial_size() {
     for (initial_cluster_size, locked) in [(1, false), (2, true)] {
         let config = partitioned(Partition::MajorityQuorum { initial_cluster_size, track_max_size: true });
         let hub = hub_with(&node(&Network::default(), "n1", &[]).await, config).await;

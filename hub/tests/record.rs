@@ -81,7 +81,7 @@ fn replay(bytes: &[u8]) -> Result<(Replayed, Option<RecordError>), ReplayError> 
 }
 
 /// Runs starts, calls, stops and a leave on three nodes, of which the first is recorded.
-async fn life(kept: &Kept) -> Vec<process_hub::NodeHandle> {
+async fn run_workload(kept: &Kept) -> Vec<process_hub::NodeHandle> {
     let network = Network::default();
     let recorded = process_hub::start(kept.options("n1", &[]), TestRuntime::current(), network.clone()).await.unwrap();
     let mut nodes = vec![recorded];
@@ -105,9 +105,9 @@ async fn life(kept: &Kept) -> Vec<process_hub::NodeHandle> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_node_did_is_done_again_to_the_last_effect() {
+async fn replays_reproduce_every_effect() {
     let kept = Kept::default();
-    let nodes = life(&kept).await;
+    let nodes = run_workload(&kept).await;
     nodes[0].leave(Duration::from_secs(5)).await.unwrap();
     until("the node has ended", || !nodes[0].is_alive()).await;
     let (progress, error) = replay(&kept.file()).unwrap();
@@ -118,9 +118,9 @@ async fn what_a_node_did_is_done_again_to_the_last_effect() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_sink_without_room_makes_a_gap_and_the_replay_ends_there() {
+async fn replays_end_at_a_full_sinks_gap() {
     let kept = Kept::default();
-    let nodes = life(&kept).await;
+    let nodes = run_workload(&kept).await;
     let before = replay(&kept.file()).unwrap().0;
     kept.full.store(true, Ordering::Release);
     tokio::time::sleep(Duration::from_secs(3)).await;
@@ -136,9 +136,9 @@ async fn a_sink_without_room_makes_a_gap_and_the_replay_ends_there() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_changed_is_found_out() {
+async fn altered_records_are_detected() {
     let kept = Kept::default();
-    life(&kept).await;
+    run_workload(&kept).await;
     let good = kept.file();
     let (whole, _) = replay(&good).unwrap();
 
@@ -172,9 +172,9 @@ async fn what_was_changed_is_found_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_that_breaks_the_limits_leaves_the_record_whole() {
+async fn oversized_requests_leave_the_record_intact() {
     let kept = Kept::default();
-    let nodes = life(&kept).await;
+    let nodes = run_workload(&kept).await;
     let hub = nodes[0].hubs().remove(0);
     let huge = ChildSpec::new(id("huge"), "counter".parse().unwrap(), vec![7; 2 << 20]);
     hub.start_child(huge).await.unwrap_err();
@@ -204,7 +204,7 @@ impl process_hub::core::strategy::Distribute for FirstOfAll {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_strategy_of_ones_own_is_a_gap() {
+async fn custom_strategies_leave_a_record_gap() {
     let kept = Kept::default();
     let node = process_hub::start(kept.options("n1", &[]), TestRuntime::current(), Network::default()).await.unwrap();
     let mut config = HubConfig::new(HubId::new("own").unwrap());
@@ -240,7 +240,7 @@ fn small() -> Vec<u8> {
 /// Every release that supports this format version must read the golden file. If the format changes, raise its version
 /// and update the file: `UPDATE_GOLDEN=1 cargo test -p process-hub --test it record`.
 #[test]
-fn the_format_is_what_it_was() {
+fn records_match_the_golden_file() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/small-1.4.phrec");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path, small()).unwrap();
@@ -270,7 +270,7 @@ fn check_small(golden: &[u8]) {
 }
 
 #[test]
-fn files_that_are_none_are_refused_with_words() {
+fn invalid_record_files_give_clear_errors() {
     let good = small();
     assert_eq!(Segment::open(b"").unwrap_err(), RecordError::Torn { at: 0 });
     assert_eq!(Segment::open(b"PHRECORE").unwrap_err(), RecordError::Mark);
@@ -299,7 +299,7 @@ proptest! {
     }
 
     #[test]
-    fn no_change_of_a_good_file_can_do_harm(at in any::<prop::sample::Index>(), by in 1..=255_u8) {
+    fn corrupted_records_never_panic(at in any::<prop::sample::Index>(), by in 1..=255_u8) {
         let mut bytes = small();
         let at = at.index(bytes.len());
         bytes[at] ^= by;

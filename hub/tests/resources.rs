@@ -35,7 +35,7 @@ impl Child for User {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_node_of_a_process_has_its_own() {
+async fn each_node_has_separate_resources() {
     let network = Network::default();
     let mut hubs = Vec::new();
     for name in ["n1", "n2"] {
@@ -52,7 +52,7 @@ async fn each_node_of_a_process_has_its_own() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_missing_one_is_named_with_its_kind() {
+async fn missing_resources_are_named_in_errors() {
     let node = node(&Network::default(), "n1", &[]).await;
     let error = node.hub(config()).child::<User>().start().await.unwrap_err().to_string();
     assert!(error.starts_with("kind `user` needs a resource of type `it::resources::Pool`"), "{error}");

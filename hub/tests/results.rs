@@ -46,7 +46,7 @@ fn ids<'a>(cids: impl Iterator<Item = &'a ChildId>) -> Vec<&'a str> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_time_each_child_is_an_error_entry() {
+async fn a_zero_timeout_fails_every_entry() {
     let (_node, hub) = slow_hub().await;
     let started = hub.start_children([slow("a", 0), slow("b", 50)]).timeout(Duration::ZERO).await.unwrap();
     assert_eq!(started.status(), Status::Error);
@@ -81,7 +81,7 @@ async fn one_deadline_is_for_the_whole_batch() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_child_that_fails_has_an_entry_of_its_own() {
+async fn each_failed_child_has_an_entry() {
     let (_node, hub) = slow_hub().await;
     let one = hub.start_children([bad("x"), slow("a", 0)]).await.unwrap();
     assert_eq!((one.status(), one.errors(), ids(one.cids())), (Status::Error, &[never("x")][..], vec!["a"]));
@@ -139,7 +139,7 @@ async fn results_are_read_by_their_accessors() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lookups_name_every_copy_and_nothing_of_what_is_unknown() {
+async fn lookups_list_every_copy() {
     let redundancy = Redundancy::Replication {
         factor: process_hub::core::config::Factor::Copies(2),
         model: Model::ActivePassive,
@@ -202,7 +202,7 @@ async fn late_starters_are_rolled_back_too() {
 
 /// In the original ProcessHub, a failing static child keeps the hub from starting.
 #[tokio::test(start_paused = true)]
-async fn a_static_child_that_fails_is_told_and_the_hub_goes_on() {
+async fn hubs_survive_failing_static_children() {
     let node = node(&Network::default(), "n1", &[]).await;
     let children = (0..9).map(|n| slow(&format!("c{n}"), 0)).chain([bad("bad")]);
     let hub = node.hub(config()).child::<Slow>().static_children(children).start().await.unwrap();
@@ -220,7 +220,7 @@ async fn a_static_child_that_fails_is_told_and_the_hub_goes_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_child_that_does_not_start_is_logged_unless_that_is_disabled() {
+async fn start_failures_are_logged_unless_disabled() {
     log::listen();
     let (_node, hub) = slow_hub().await;
     hub.start_children([bad("culprit")]).await.unwrap();

@@ -95,7 +95,7 @@ fn counters(range: std::ops::Range<usize>) -> impl Iterator<Item = ChildSpec> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_that_has_ended_as_a_whole_comes_back() {
+async fn stopped_clusters_are_restored_from_disk() {
     let disks = [Disk::default(), Disk::default()];
     let network = Network::default();
     let (n1, h1) = node_on(&network, "n1", &["n2"], &disks[0]).await;
@@ -117,7 +117,7 @@ async fn a_cluster_that_has_ended_as_a_whole_comes_back() {
 
 /// Each hub is saved and restored independently, even if a save of the other is lost.
 #[tokio::test(start_paused = true)]
-async fn two_hubs_do_not_meet_on_a_disk() {
+async fn hubs_on_one_disk_are_independent() {
     let disk = Disk::default();
     let ids = ["demo", "other"].map(|name| HubId::new(name).unwrap());
     for round in 0..2 {
@@ -142,7 +142,7 @@ async fn two_hubs_do_not_meet_on_a_disk() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_has_not_changed_is_not_saved_again_and_what_has_is_once_a_second() {
+async fn only_changes_are_saved_each_second() {
     let disk = Disk::default();
     let (node, hub) = node_on(&Network::default(), "n1", &[], &disk).await;
     let second = || tokio::time::sleep(Duration::from_secs(1));
@@ -165,7 +165,7 @@ async fn what_has_not_changed_is_not_saved_again_and_what_has_is_once_a_second()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_disk_and_a_full_one_lose_nothing_in_the_end() {
+async fn failed_saves_are_retried() {
     let disk = Disk::default();
     let (_node, hub) = node_on(&Network::default(), "n1", &[], &disk).await;
     (disk.0.lock().unwrap().refuses, disk.0.lock().unwrap().loses) = (20, 2);
@@ -182,7 +182,7 @@ async fn a_slow_disk_and_a_full_one_lose_nothing_in_the_end() {
 
 /// Regression: a hanging disk was not logged until the node ended.
 #[tokio::test(start_paused = true)]
-async fn a_disk_that_hangs_is_told_of_once_and_so_is_its_coming_back() {
+async fn disk_hangs_and_recoveries_are_logged_once() {
     log::listen();
     let disk = Disk::default();
     let (_node, hub) = node_on(&Network::default(), "n1", &[], &disk).await;
@@ -206,7 +206,7 @@ async fn a_disk_that_hangs_is_told_of_once_and_so_is_its_coming_back() {
 
 /// A node shuts down in time although its disk refuses every write.
 #[tokio::test(start_paused = true)]
-async fn a_disk_that_takes_nothing_does_not_hold_up_the_end() {
+async fn stuck_disks_do_not_block_shutdown() {
     let disk = Disk::default();
     let (node, hub) = node_on(&Network::default(), "n1", &[], &disk).await;
     disk.0.lock().unwrap().refuses = usize::MAX;
@@ -239,7 +239,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(1_000) })]
 
     #[test]
-    fn whatever_is_restored_does_no_harm(
+    fn restoring_corrupted_saves_never_panics(
         flips in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
         noise in proptest::collection::vec(any::<u8>(), 0..200),
     ) {
@@ -254,7 +254,7 @@ proptest! {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_child_that_comes_back_from_the_disk_knows_it() {
+async fn restored_children_start_as_recovered() {
     use crate::start_cause::Why;
 
     let disk = Disk::default();
@@ -270,7 +270,7 @@ async fn a_child_that_comes_back_from_the_disk_knows_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_save_is_answered_once_the_disk_has_it() {
+async fn saves_wait_for_the_disk() {
     use process_hub::SaveError;
 
     let (disk, soon) = (Disk::default(), Duration::from_millis(200));
@@ -287,7 +287,7 @@ async fn a_save_is_answered_once_the_disk_has_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn durable_starts_and_stops_are_answered_once_the_disk_has_them() {
+async fn durable_requests_wait_for_the_disk() {
     use process_hub::{SaveError, StartError};
 
     let disk = Disk::default();

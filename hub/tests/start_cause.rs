@@ -42,7 +42,7 @@ async fn causes(hub: &Hub, ids: &[ChildId]) -> Vec<String> {
     causes.into_iter().collect()
 }
 
-async fn through_a_clusters_life(migration: Migration) {
+async fn check_start_causes(migration: Migration) {
     let (network, config) = (Network::slow(Duration::from_millis(2)), HubConfig { migration, ..config() });
     let nodes = cluster_of::<Why>(&network, 3, config.clone()).await;
     let hub = &nodes[0].1;
@@ -73,15 +73,15 @@ async fn through_a_clusters_life(migration: Migration) {
 
 #[tokio::test(start_paused = true)]
 async fn under_cold_swap() {
-    through_a_clusters_life(Migration::cold_swap()).await;
+    check_start_causes(Migration::cold_swap()).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn under_hot_swap() {
-    through_a_clusters_life(Migration::hot_swap()).await;
+    check_start_causes(Migration::hot_swap()).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn with_handover() {
-    through_a_clusters_life(Migration::cold_swap().with_handover()).await;
+    check_start_causes(Migration::cold_swap().with_handover()).await;
 }

@@ -37,7 +37,7 @@ async fn static_children_tolerate_ids_that_run() {
 
 /// Regression: if the caller cancelled `start`, the hub opened but never started its static children.
 #[tokio::test(start_paused = true)]
-async fn static_children_are_started_though_nobody_waits_for_the_hub() {
+async fn static_children_start_after_a_cancelled_open() {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = node.hub(support::config()).child::<Counter>().static_children(counters(&["c"]));
     assert!(tokio::time::timeout(Duration::ZERO, hub.start()).await.is_err());
@@ -49,7 +49,7 @@ async fn static_children_are_started_though_nobody_waits_for_the_hub() {
 
 /// Regression: one of two copies ran, but the caller got an error that the child could not be started.
 #[tokio::test(start_paused = true)]
-async fn a_child_of_which_one_copy_runs_has_started() {
+async fn one_running_copy_counts_as_started() {
     let network = Network::default();
     let config = HubConfig { redundancy: Redundancy::replication(2), ..support::config() };
     let n1 = node(&network, "n1", &["n2"]).await;
@@ -81,7 +81,7 @@ async fn static_children_wait_for_the_quorum() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_submitted_start_is_under_way_before_it_is_awaited() {
+async fn submitted_starts_run_before_being_awaited() {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = support::hub(&node).await;
     let pending = hub.start_children(counters(&["a", "b"])).submit().await.unwrap();
@@ -97,7 +97,7 @@ async fn a_submitted_start_is_under_way_before_it_is_awaited() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn metadata_of_one_child_replaces_that_of_the_batch() {
+async fn child_metadata_overrides_batch_metadata() {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = support::hub(&node).await;
     let started = hub

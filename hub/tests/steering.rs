@@ -35,7 +35,7 @@ fn all(hub: &Hub) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_child_is_given_to_a_node_and_explained() {
+async fn children_are_migrated_and_explained() {
     let network = Network::default();
     let nodes = cluster(&network, 3).await;
     let first = &nodes[0].1;
@@ -63,7 +63,7 @@ async fn a_child_is_given_to_a_node_and_explained() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn dropping_a_migration_cancels_the_wait_and_not_the_move() {
+async fn dropping_a_migration_cancels_only_the_wait() {
     let network = Network::default();
     let nodes = cluster(&network, 2).await;
     let first = &nodes[0].1;
@@ -136,7 +136,7 @@ async fn rebalancing_is_planned_paused_and_resumed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn guided_children_run_where_their_caller_says() {
+async fn guided_children_follow_their_mapping() {
     let network = Network::default();
     let guided = HubConfig { distribution: Distribution::Guided, ..config() };
     let nodes = cluster_with(&network, 2, guided).await;
@@ -167,7 +167,7 @@ async fn guided_children_run_where_their_caller_says() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_without_a_known_size_has_none_to_reset() {
+async fn size_resets_require_a_sized_quorum() {
     let network = Network::default();
     let nodes = cluster(&network, 1).await;
     let refused = nodes[0].1.operator().reset_cluster_size(3).await;
@@ -228,7 +228,7 @@ async fn a_hub_is_left_while_its_node_stays() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_waits_for_a_hub_that_is_left_is_answered() {
+async fn leaving_a_hub_answers_pending_requests() {
     let network = Network::default();
     let nodes = cluster(&network, 1).await;
     let hub = &nodes[0].1;
@@ -241,7 +241,7 @@ async fn what_waits_for_a_hub_that_is_left_is_answered() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_load_balancer_hears_of_every_node_and_spreads_children() {
+async fn the_load_balancer_scores_every_node() {
     let network = Network::default();
     let distribution = Distribution::CentralizedLoadBalancer(LoadBalancer::default());
     let nodes = cluster_with(&network, 3, HubConfig { distribution, ..config() }).await;

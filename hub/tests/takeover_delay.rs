@@ -69,7 +69,7 @@ fn local(hub: &Hub) -> Vec<ChildId> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn children_wait_for_their_lost_node_and_start_only_there() {
+async fn children_wait_for_their_lost_node() {
     let settings: [&[_]; 6] = [
         &[],
         &[("migration", "hot")],
@@ -91,7 +91,7 @@ async fn children_wait_for_their_lost_node_and_start_only_there() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn others_take_over_after_the_delay_and_other_kinds_at_once() {
+async fn only_delayed_kinds_wait_for_takeover() {
     let cluster = Cluster::new(&[]).await;
     let hub = cluster.hub();
     hub.start_children((0..30).map(|n| ChildSpec::of::<Slow>(format!("s{n}"), Some(0)).unwrap())).await.unwrap();
@@ -109,7 +109,7 @@ async fn others_take_over_after_the_delay_and_other_kinds_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_second_loss_or_a_stop_does_not_disturb_the_wait() {
+async fn takeover_delays_survive_losses_and_stops() {
     let cluster = Cluster::new(&[]).await;
     let lost = cluster.lose_n3().await;
     sleep(Duration::from_secs(6)).await;
@@ -122,7 +122,7 @@ async fn a_second_loss_or_a_stop_does_not_disturb_the_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_wait_ends_when_the_node_returns_and_the_children_stay_here() {
+async fn takeover_delays_end_when_the_node_returns() {
     let cluster = Cluster::new(&[("distribution", "load-balancer")]).await;
     cluster.lose_n3().await;
     sleep(Duration::from_secs(6)).await;

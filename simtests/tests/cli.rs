@@ -23,7 +23,7 @@ fn json(text: &str) -> serde_json::Value {
 }
 
 #[test]
-fn the_manual_uses_commands_and_flags_that_exist() {
+fn manual_uses_existing_simulator_flags() {
     assert_eq!(sim("run --no-such-flag --help").0, 2, "--help does not hide a mistake before it");
     let uses = shell::uses("process-hub-sim");
     assert!(uses.len() > 5, "{uses:?}");
@@ -46,7 +46,7 @@ fn a_run_ends_with_its_violations() {
 }
 
 #[test]
-fn the_end_of_a_range_is_not_part_of_it() {
+fn seed_ranges_exclude_their_end() {
     let (status, said, _) = sim("sweep --seeds 3..6 --seconds 2 --jobs 2");
     assert_eq!((status, last(&said)), (0, "violations: 0"), "{said}");
     assert!(said.starts_with("3 seeds, 0 failed, "), "{said}");
@@ -83,7 +83,7 @@ fn bad_arguments_are_rejected_with_a_reason() {
 }
 
 #[test]
-fn a_file_that_is_not_what_the_simulation_shows_is_told() {
+fn outdated_golden_file_is_reported() {
     let (status, said, _) = sim("golden --check Cargo.toml");
     assert!(status == 1 && said.contains("is not what the simulation shows: write it anew"), "{said}");
 }
@@ -91,7 +91,7 @@ fn a_file_that_is_not_what_the_simulation_shows_is_told() {
 /// A failing seed prints a command line, and running that line reproduces the violation.
 #[cfg(feature = "sabotage")]
 #[test]
-fn the_line_that_repeats_a_failure_repeats_it() {
+fn printed_command_reproduces_the_failure() {
     let (status, said, _) = sim("sweep --seeds 0..30 --seconds 5 --with cold-swap --sabotage IgnoreClaims");
     assert!(status == 1 && last(&said) != "violations: 0", "{said}");
     let failed = said.lines().find(|line| line.contains(": VIOLATION ")).unwrap();

@@ -65,85 +65,85 @@ defects! {
         AnyOf(&["S9", "S10", "S11", "L1", "S22", "S21"]);
     retracting_instead_of_filtering_is_caught: RetractInsteadOfFilter, "rows of a member that is taken to be down are removed for good", "",
         AnyOf(&["L1", "L2", "S3", "S12", "S14"]);
-    compacting_what_others_have_not_seen_is_caught: CompactEarly, "an incarnation's context is compacted although others saw more", "",
+    early_compaction_is_caught: CompactEarly, "an incarnation's context is compacted although others saw more", "",
         AnyOf(&["L1", "L2", "R6", "S7", "S8"]);
     a_snapshot_before_the_freeze_is_caught: SnapshotBeforeFreeze, "a copy goes on handling messages after its state was taken",
         "hot-handover", Each(&["S15"]);
-    ending_a_copy_on_an_unknown_outcome_is_caught: EndOnUnknownOutcome, "the old copy is ended whatever became of the new one",
+    ending_on_unknown_outcome_is_caught: EndOnUnknownOutcome, "the old copy is ended whatever became of the new one",
         "hot-handover", AnyOf(&["S15", "S17"]);
-    a_copy_that_is_given_a_second_state_is_caught: ReuseStandby, "a copy that stood by is given the state of the next move",
+    reused_standby_is_caught: ReuseStandby, "a copy that stood by is given the state of the next move",
         "hot-handover", AnyOf(&["S15", "S16"]);
-    a_state_that_goes_with_its_copy_is_caught: ForgetState, "a copy that has ended takes its state with it", "cold-handover", Each(&["S16"]);
-    a_node_that_undoes_what_it_did_is_caught: FlipFlop, "a node starts again what it has just ended, and does not own", "autonomous",
+    forgotten_state_is_caught: ForgetState, "a copy that has ended takes its state with it", "cold-handover", Each(&["S16"]);
+    flip_flopping_is_caught: FlipFlop, "a node starts again what it has just ended, and does not own", "autonomous",
         Each(&["S18", "S2"]);
     a_child_that_is_started_twice_is_caught: StartTwice, "a child is started twice on its node", "", Each(&["S1", "S23"]);
     a_start_beside_other_copies_is_caught: IgnoreClaims, "an owner starts its copy whatever copies others have", "", Each(&["S14"]);
     a_copy_that_never_yields_is_caught: NeverYield, "a copy that belongs elsewhere is never ended", "", Each(&["S3", "L2", "L11"]);
-    a_temporary_child_that_is_restarted_is_caught: RestartTemporary, "a temporary child is restarted", "", Each(&["S25"]);
+    restarted_temporary_child_is_caught: RestartTemporary, "a temporary child is restarted", "", Each(&["S25"]);
     half_a_quorum_is_caught: HalfAQuorum, "half of a quorum is enough", "static-quorum", Each(&["S6"]);
     a_hub_that_stays_locked_is_caught: NeverUnlock, "a hub that has its quorum back stays locked", "majority-quorum", Each(&["L5", "L6"]);
     repeated_tokens_are_caught: RepeatTokens, "each copy is given the token of the one before", "majority-quorum", Each(&["S5", "PID"]);
     an_early_promotion_is_caught: PromoteEarly, "a copy is promoted while another one is active", "active-passive", Each(&["S13"]);
     a_promotion_that_never_comes_is_caught: NeverPromote, "no copy is ever promoted", "active-passive", Each(&["L4"]);
     a_mapping_that_is_ignored_is_caught: IgnoreMapping, "a child whose nodes were named goes where the ring says", "guided", Each(&["S19"]);
-    an_end_that_is_not_told_is_caught: SilentEnd, "the end of a copy is not published", "", Each(&["L1", "S24", "L9"]);
-    rows_of_members_that_are_gone_are_caught: ShowGone, "rows of members that are gone are shown", "", Each(&["S11"]);
+    unpublished_end_is_caught: SilentEnd, "the end of a copy is not published", "", Each(&["L1", "S24", "L9"]);
+    rows_of_lost_members_are_caught: ShowGone, "rows of members that are gone are shown", "", Each(&["S11"]);
     older_rows_that_win_are_caught: OlderRowsWin, "what opens a stream replaces what is newer", "gossip", Each(&["S24"]);
-    rows_of_others_told_as_ones_own_are_caught: Parrot, "a node publishes rows of others as its own", "", Each(&["S10"]);
-    a_stop_of_what_it_has_not_seen_is_caught: StopUnseen, "a stop removes starts that it cannot have seen", "", Each(&["S8", "MIR"]);
+    republished_foreign_rows_are_caught: Parrot, "a node publishes rows of others as its own", "", Each(&["S10"]);
+    stopping_unseen_starts_is_caught: StopUnseen, "a stop removes starts that it cannot have seen", "", Each(&["S8", "MIR"]);
     a_second_answer_is_caught: AnswerTwice, "a request is answered twice", "", Each(&["S21"]);
     an_early_answer_is_caught: AnswerEarly, "a start is answered before the child is up", "", Each(&["S22"]);
     a_hook_that_comes_late_is_caught: HookLate, "the hook before a start fires after it", "", Each(&["S23"]);
     a_hook_that_comes_twice_is_caught: HookTwice, "the hook for a started child fires twice", "", Each(&["S24"]);
-    a_stop_that_is_not_carried_out_is_caught: NeverStop, "a child that was stopped goes on where it runs", "", Each(&["L3", "S3"]);
-    a_message_that_is_handed_over_twice_is_caught: DeliverTwice, "a message is handed to its child twice", "", Each(&["AMO"]);
+    ignored_stop_is_caught: NeverStop, "a child that was stopped goes on where it runs", "", Each(&["L3", "S3"]);
+    double_delivery_is_caught: DeliverTwice, "a message is handed to its child twice", "", Each(&["AMO"]);
     chatter_is_caught: Chatter, "a node sends its whole state on each tick", "", Each(&["L8"]);
     a_step_without_bound_is_caught: Shout, "a tick sends one change thousands of times", "", Each(&["S26"]);
     work_without_end_is_caught: NeverRest, "there is always something left to do", "", Each(&["S27"]);
-    a_look_at_everything_is_caught: LookAround, "a tick scans the whole registry for each member", "", Each(&["S27"]);
-    what_is_applied_again_is_caught: ApplyAgain, "a duplicate batch is applied again", "", Each(&["S9"]);
+    full_registry_scan_is_caught: LookAround, "a tick scans the whole registry for each member", "", Each(&["S27"]);
+    reapplied_batch_is_caught: ApplyAgain, "a duplicate batch is applied again", "", Each(&["S9"]);
     grants_that_are_forgotten_are_caught: ForgetGrants, "leases granted to lost members are forgotten at once", "static-quorum",
         AnyOf(&["S4", "S5"]);
-    a_lease_that_has_run_out_and_binds_nobody_is_caught: NeverLock, "children keep running after the lease has expired", "static-quorum",
+    ignored_lease_expiry_is_caught: NeverLock, "children keep running after the lease has expired", "static-quorum",
         Each(&["S4"]);
-    a_copy_that_stands_by_for_nothing_is_caught: KeepStandby, "a copy that stands by goes on doing so although its move was given up",
+    leftover_standby_is_caught: KeepStandby, "a copy that stands by goes on doing so although its move was given up",
         "hot-handover", Each(&["S12"]);
-    a_copy_that_serves_with_what_it_read_too_early_is_caught: ServeUnread,
+    serving_stale_reads_is_caught: ServeUnread,
         "a copy that stood by serves with what it had read while its predecessor went on", "hot-handover", Each(&["READ"]);
-    a_copy_that_is_not_let_go_on_is_caught: StayFrozen, "a copy stays frozen after its move has failed", "hot-handover", Each(&["S17"]);
+    copy_left_frozen_is_caught: StayFrozen, "a copy stays frozen after its move has failed", "hot-handover", Each(&["S17"]);
     restlessness_is_caught: Unrest, "a node ends and starts a child now and then although nothing has changed", "", Each(&["L7"]);
-    a_memory_without_end_is_caught: Hoard, "a node keeps everything it ever received", "", Each(&["L10"]);
-    what_depends_on_more_than_the_seed_is_caught: OutsideState, "when a node compares depends on what others of its process have done", "",
+    unbounded_memory_is_caught: Hoard, "a node keeps everything it ever received", "", Each(&["L10"]);
+    nondeterminism_is_caught: OutsideState, "when a node compares depends on what others of its process have done", "",
         Each(&["S28"]);
     a_member_with_other_settings_is_caught: LetIn, "a member with other settings counts in a complete view", "", Each(&["CFG"]);
-    a_state_that_is_said_once_is_caught: SayOnce, "lost chunks of a state are not sent again", "cold-handover", Each(&["DROP"]);
-    a_call_that_goes_on_waiting_is_caught: KeepWaiting, "a call that waits for its child is not tried again when the child is there", "",
+    missing_state_retransmission_is_caught: SayOnce, "lost chunks of a state are not sent again", "cold-handover", Each(&["DROP"]);
+    stuck_call_is_caught: KeepWaiting, "a call that waits for its child is not tried again when the child is there", "",
         Each(&["WAIT"]);
-    a_message_that_is_not_heard_is_caught: Deaf, "now and then a message is dropped as if it had come before", "", Each(&["HEARD"]);
+    dropped_message_is_caught: Deaf, "now and then a message is dropped as if it had come before", "", Each(&["HEARD"]);
     a_registry_that_miscounts_is_caught: Miscount, "removed rows still count for their starts", "", Each(&["SELF"]);
-    an_end_for_want_of_a_taker_is_caught: EndUntaken, "a copy is ended although no node can take it", "", Each(&["LAST"]);
+    ending_the_last_copy_is_caught: EndUntaken, "a copy is ended although no node can take it", "", Each(&["LAST"]);
     a_change_that_is_not_acknowledged_is_caught: AnswerLate, "one change in eight is not acknowledged the first time", "", Each(&["TWICE"]);
-    an_answer_before_anybody_else_knows_is_caught: AnswerAlone, "a start is answered before another member knows of it", "", Each(&["R6"]);
+    answer_before_replication_is_caught: AnswerAlone, "a start is answered before another member knows of it", "", Each(&["R6"]);
     a_node_that_is_not_emptied_is_caught: KeepDrained, "a node that drains keeps its children", "", Each(&["L2"]);
-    a_cordon_that_does_not_hold_is_caught: IgnoreCordon, "a cordoned node starts new children", "", Each(&["PROMPT"]);
-    a_lease_that_is_taken_to_be_shorter_is_caught: ShortLease, "the fence omits a fifth of the lease", "majority-quorum",
+    ignored_cordon_is_caught: IgnoreCordon, "a cordoned node starts new children", "", Each(&["PROMPT"]);
+    shortened_lease_is_caught: ShortLease, "the fence omits a fifth of the lease", "majority-quorum",
         Each(&["S4"]);
-    a_stop_that_is_given_less_time_is_caught: ShortStop, "the fence omits a fifth of the stop timeout",
+    shortened_stop_timeout_is_caught: ShortStop, "the fence omits a fifth of the stop timeout",
         "majority-quorum", Each(&["S4"]);
-    a_pause_that_is_given_less_time_is_caught: ShortPause, "the fence omits a fifth of the pause bound",
+    shortened_pause_bound_is_caught: ShortPause, "the fence omits a fifth of the pause bound",
         "majority-quorum", Each(&["S4"]);
-    clocks_that_are_taken_to_be_right_are_caught: IgnoreDrift, "the fence ignores clock drift", "majority-quorum",
+    ignored_clock_drift_is_caught: IgnoreDrift, "the fence ignores clock drift", "majority-quorum",
         Each(&["S4"]);
-    answers_that_are_not_passed_on_are_caught: KeepAnswers, "answers of children are not passed on for others", "", Each(&["PROMPT"]);
-    a_lost_leader_that_nobody_follows_is_caught: MissLeader, "where the load balancer's leader is gone there is none until the next change",
+    unforwarded_answers_are_caught: KeepAnswers, "answers of children are not passed on for others", "", Each(&["PROMPT"]);
+    unreplaced_leader_is_caught: MissLeader, "where the load balancer's leader is gone there is none until the next change",
         "load-balancer", Each(&["L2"]);
     a_stop_that_stays_open_is_caught: KeepStopsOpen, "a stop is not answered when its copy has ended", "", Each(&["PROMPT"]);
-    tokens_that_are_not_taken_note_of_are_caught: IgnoreTokens, "a node ignores the tokens that others issue", "", Each(&["S5"]);
-    a_copy_that_is_given_to_nobody_is_caught: OneOfMapping, "of the nodes that were named for a child only the first counts",
+    ignored_tokens_are_caught: IgnoreTokens, "a node ignores the tokens that others issue", "", Each(&["S5"]);
+    truncated_mapping_is_caught: OneOfMapping, "of the nodes that were named for a child only the first counts",
         "guided active-active", Each(&["S19"]);
-    a_saving_that_claims_what_it_lacks_is_caught: ClaimLater, "a save's last part claims starts seen since its first part", "",
+    inconsistent_save_is_caught: ClaimLater, "a save's last part claims starts seen since its first part", "",
         AnyOf(&["L2", "R6", "S7", "S8"]);
-    a_comparison_that_was_broken_off_and_counts_is_caught: CountBrokenOff, "a member that is lost in the middle of a comparison counts as compared", "",
+    counting_aborted_comparisons_is_caught: CountBrokenOff, "a member that is lost in the middle of a comparison counts as compared", "",
         AnyOf(&["L2", "R6", "S7", "S8"]);
 }
 
@@ -188,7 +188,7 @@ fn table() -> String {
 }
 
 #[test]
-fn each_defect_is_in_the_table_and_each_oracle_has_a_defect_or_a_reason() {
+fn table_covers_all_defects_and_oracles() {
     let defects: BTreeSet<Sabotage> = DEFECTS.iter().map(|(defect, ..)| *defect).collect();
     assert_eq!(defects, Sabotage::ALL.into_iter().collect());
     let certain = DEFECTS.iter().map(|(.., by)| match by {

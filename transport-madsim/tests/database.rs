@@ -73,7 +73,7 @@ mod simulated {
 
     /// The successor reads the database while the old instance is still writing, so its initial state is stale.
     #[test]
-    fn what_was_acknowledged_is_kept_when_the_old_node_dies_before_it_hands_over() {
+    fn acknowledged_writes_survive_crash_before_handover() {
         let seeds = std::env::var("DATABASE_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(150);
         let hot = |config: &mut HubConfig| config.migration = Migration::hot_swap().with_handover();
         Simulation::of(|hub| hub.child::<Account>()).hub(hot).seeds(0..seeds).run(|cluster| async move {
@@ -91,10 +91,10 @@ mod simulated {
                 nodes.kill(1);
             });
             let pay = async |payment| {
-                let (hub, patience) = (cluster.hub(0), Duration::from_millis(250));
+                let (hub, timeout) = (cluster.hub(0), Duration::from_millis(250));
                 loop {
                     let to = Target::Child(anna.clone());
-                    if let Ok(balance) = hub.call_within::<Account>(to, Pay(payment), patience).await {
+                    if let Ok(balance) = hub.call_within::<Account>(to, Pay(payment), timeout).await {
                         return balance;
                     }
                 }

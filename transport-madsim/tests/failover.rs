@@ -109,7 +109,7 @@ async fn story() -> Vec<String> {
 }
 
 #[test]
-fn a_killed_node_is_survived_and_the_same_seed_tells_the_same_story() {
+fn failover_succeeds_and_is_deterministic() {
     let seed = seed();
     let (once, again) = (simulate(seed, story), simulate(seed, story));
     assert!(once.len() > 4 * CHILDREN, "the trace was recorded");
@@ -122,7 +122,7 @@ fn a_killed_node_is_survived_and_the_same_seed_tells_the_same_story() {
 }
 
 #[test]
-fn a_node_that_was_cut_off_serves_alone_and_comes_back_without_what_was_stopped() {
+fn isolated_node_rejoins_without_stopped_children() {
     simulate(seed(), || async {
         let cluster = cluster(3, |hub| hub.child::<Counter>()).await;
         cluster.hub(0).start_children(specs()).await.unwrap();
@@ -147,7 +147,7 @@ fn a_node_that_was_cut_off_serves_alone_and_comes_back_without_what_was_stopped(
 
 /// `complete` must not wait for a machine that was killed.
 #[test]
-fn whoever_waits_after_a_kill_waits_for_the_others_alone() {
+fn complete_ignores_killed_machines() {
     simulate(seed(), || async {
         let cluster = cluster(3, |hub| hub.child::<Counter>()).await;
         cluster.kill(2);
@@ -158,7 +158,7 @@ fn whoever_waits_after_a_kill_waits_for_the_others_alone() {
 
 /// `complete` must wait for the new incarnation, and not count the one that was just killed.
 #[test]
-fn whoever_waits_after_a_restart_meets_the_new_life() {
+fn complete_waits_for_the_new_incarnation() {
     simulate(seed(), || async {
         let cluster = cluster(3, |hub| hub.child::<Counter>()).await;
         cluster.kill(2);

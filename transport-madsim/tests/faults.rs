@@ -48,7 +48,7 @@ fn survives(fault: impl AsyncFn(&Cluster) + Copy + Send + 'static) {
 }
 
 #[test]
-fn a_machine_that_stands_still_for_long() {
+fn cluster_recovers_from_a_long_pause() {
     survives(async |cluster| {
         cluster.pause(2);
         sleep(Duration::from_secs(10)).await;
@@ -57,7 +57,7 @@ fn a_machine_that_stands_still_for_long() {
 }
 
 #[test]
-fn a_machine_that_is_slow() {
+fn cluster_recovers_from_a_slow_machine() {
     survives(async |cluster| {
         for _ in 0..100 {
             cluster.pause(2);
@@ -69,7 +69,7 @@ fn a_machine_that_is_slow() {
 }
 
 #[test]
-fn a_link_that_is_cut_one_way() {
+fn cluster_recovers_from_one_way_cut() {
     survives(async |cluster| {
         cluster.cut(2, 0);
         sleep(Duration::from_secs(10)).await;
@@ -79,7 +79,7 @@ fn a_link_that_is_cut_one_way() {
 
 /// Two sides that are connected only through one machine remain one cluster throughout.
 #[test]
-fn a_bridge_between_two_sides() {
+fn bridged_sides_stay_one_cluster() {
     survives(async |cluster| {
         let pairs = [(0, 3), (0, 4), (1, 3), (1, 4)];
         let both = |act: fn(&Cluster, usize, usize)| {
@@ -98,7 +98,7 @@ fn a_bridge_between_two_sides() {
 }
 
 #[test]
-fn a_machine_that_comes_and_goes() {
+fn cluster_recovers_from_repeated_isolation() {
     survives(async |cluster| {
         for _ in 0..10 {
             cluster.isolate(&[2]);

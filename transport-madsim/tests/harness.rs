@@ -87,29 +87,29 @@ mod simulated {
         }
     }
 
-    fn words(panic: &(dyn std::any::Any + Send)) -> String {
+    fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
         let text = panic.downcast_ref::<String>().cloned();
         text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned())).unwrap_or_default()
     }
 
     #[test]
-    fn a_till_that_saves_before_it_answers_loses_nothing() {
+    fn saving_before_replying_loses_nothing() {
         let ran = Simulation::of(|hub| hub.child::<Till<1>>()).seeds(0..16).packet_loss(0.02).run(a_busy_day::<1>);
         assert!(ran.seeds > 0);
     }
 
     #[test]
-    fn a_till_that_answers_before_it_has_saved_is_found_out() {
+    fn replying_before_saving_is_detected() {
         let run = || Simulation::of(|hub| hub.child::<Till<5>>()).seeds(0..16).run(a_busy_day::<5>);
         let panic = catch_unwind(AssertUnwindSafe(run)).expect_err("the bug is found");
-        let said = words(&*panic);
+        let said = panic_message(&*panic);
         assert!(said.contains("payments were acknowledged"), "{said}");
     }
 
     /// A child's panic must fail the run: callers only see an error, which a scenario could mistake for a network
     /// error.
     #[test]
-    fn a_child_that_panics_is_found_out() {
+    fn child_panic_fails_the_run() {
         struct Fragile;
         impl Child for Fragile {
             const KIND: &'static str = "fragile";
@@ -137,12 +137,13 @@ mod simulated {
             cluster.complete(3).await;
         };
         assert_eq!(simulation.clone().may_panic().run(scenario).seeds, 1);
-        let said = words(&*catch_unwind(AssertUnwindSafe(|| simulation.run(scenario))).expect_err("a child broke"));
+        let said =
+            panic_message(&*catch_unwind(AssertUnwindSafe(|| simulation.run(scenario))).expect_err("a child broke"));
         assert!(said.starts_with("children or handlers panicked 1 times"), "{said}");
     }
 
     #[test]
-    fn a_scenario_that_is_not_its_seeds_alone_is_found_out() {
+    fn nondeterministic_scenario_is_detected() {
         static RUNS: AtomicU64 = AtomicU64::new(0);
         let run = || {
             Simulation::of(|hub| hub).seeds(0..1).run(|_| async {
@@ -150,12 +151,12 @@ mod simulated {
                 sleep(Duration::from_millis(100 * RUNS.fetch_add(1, Ordering::SeqCst))).await;
             })
         };
-        let said = words(&*catch_unwind(AssertUnwindSafe(run)).expect_err("two runs are not the same"));
+        let said = panic_message(&*catch_unwind(AssertUnwindSafe(run)).expect_err("two runs are not the same"));
         assert!(said.contains("two different runs"), "{said}");
     }
 
     #[test]
-    fn a_cluster_that_was_cut_in_two_is_one_again() {
+    fn split_cluster_merges_after_heal() {
         Simulation::of(|hub| hub.child::<Till<1>>()).nodes(5).seeds(0..3).run(|cluster| async move {
             cluster.isolate(&[3, 4]);
             process_hub_madsim::until("both sides have noticed", || {

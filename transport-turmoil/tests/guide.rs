@@ -48,7 +48,7 @@ fn a_cluster_starts_with_a_shared_fake() {
 }
 
 #[test]
-fn the_page_shows_only_code_of_this_file() {
+fn guide_snippets_match_this_file() {
     let bare = |text: &str| text.split_whitespace().collect::<String>();
     let (page, code) = (include_str!("../../docs/simulate-your-cluster.md"), bare(include_str!("guide.rs")));
     let blocks: Vec<_> = page.split("```rust,ignore").skip(1).filter_map(|rest| rest.split("```").next()).collect();

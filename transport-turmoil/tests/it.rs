@@ -44,7 +44,7 @@ impl Child for Fetcher {
 }
 
 #[test]
-fn children_use_tokio_and_their_tasks_end_with_the_machine() {
+fn tokio_tasks_end_with_their_machine() {
     let simulation = Simulation::of(|hub| hub.child::<Fetcher>()).nodes(1).seeds(0..1);
     simulation.resources(|hub, machine| hub.resource(machine.shared::<AtomicU64>())).run(|cluster| async move {
         let server = TcpListener::bind("0.0.0.0:80").await.unwrap();

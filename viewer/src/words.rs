@@ -29,7 +29,7 @@ fn plain(value: &dyn std::fmt::Debug) -> String {
             let (opener, closer) = match name {
                 "Some" | "Ok" => (String::new(), ""),
                 "" => ("(".to_owned(), ")"),
-                _ => (spoken(name) + " (", ")"),
+                _ => (lowercase_name(name) + " (", ")"),
             };
             words += &opener;
             closers.push(closer);
@@ -45,7 +45,7 @@ fn plain(value: &dyn std::fmt::Debug) -> String {
             &after[1..]
         } else {
             // Leave other words unchanged: they may be names of children or nodes.
-            words += &if name == "None" || name == debugged { spoken(name) } else { name.to_owned() };
+            words += &if name == "None" || name == debugged { lowercase_name(name) } else { name.to_owned() };
             after
         };
     }
@@ -87,7 +87,7 @@ pub(crate) fn input(input: &Input) -> (What, String) {
             (What::Message, format!("receives a frame of {} bytes from {}", bytes.len(), from.node))
         }
         Input::Link(event) => (What::Link, link(event)),
-        Input::Request { id, request } => (What::Request, format!("request {}: {}", id.0, asked(request))),
+        Input::Request { id, request } => (What::Request, format!("request {}: {}", id.0, describe_request(request))),
         Input::Child { sequence, event, .. } => {
             let what = match event {
                 ChildEvent::Started => What::Started,
@@ -139,7 +139,7 @@ fn child(event: &ChildEvent) -> String {
     }
 }
 
-fn asked(request: &Request) -> String {
+fn describe_request(request: &Request) -> String {
     match request {
         Request::Start { children, .. } => {
             let ids: Vec<_> = children.iter().map(|spec| spec.id.as_str()).collect();
@@ -162,7 +162,7 @@ fn asked(request: &Request) -> String {
     }
 }
 
-fn answered(reply: &Reply) -> String {
+fn describe_reply(reply: &Reply) -> String {
     match reply {
         Reply::Start(Ok(StartOutcome::Done(result))) => {
             let started: Vec<_> = result.cids().map(|id| id.as_str()).collect();
@@ -206,12 +206,16 @@ pub(crate) fn effect(effect: &Effect) -> Option<Act> {
             Act::Stop { hub: hub.as_str().to_owned(), child: id.as_str().to_owned(), seq: *sequence, why: plain(why) }
         }
         Effect::SetRole { hub, id, sequence, role: part, token } => {
-            plays(hub, id, *sequence, role(*part), token.to_string())
+            role_change(hub, id, *sequence, role(*part), token.to_string())
         }
         // Only children with a single copy are frozen or stand by, so a copy that begins to serve is active.
-        Effect::Serve { hub, id, sequence, token } => plays(hub, id, *sequence, role(Role::Active), token.to_string()),
-        Effect::TakeState { hub, id, sequence, .. } => plays(hub, id, *sequence, "frozen".to_owned(), String::new()),
-        Effect::Reply { id, reply } => Act::Reply { text: format!("request {}: {}", id.0, answered(reply)) },
+        Effect::Serve { hub, id, sequence, token } => {
+            role_change(hub, id, *sequence, role(Role::Active), token.to_string())
+        }
+        Effect::TakeState { hub, id, sequence, .. } => {
+            role_change(hub, id, *sequence, "frozen".to_owned(), String::new())
+        }
+        Effect::Reply { id, reply } => Act::Reply { text: format!("request {}: {}", id.0, describe_reply(reply)) },
         Effect::Hook { event, .. } => Act::Hook { text: plain(event) },
         Effect::Deliver { id, sequence, call, .. } => {
             let what = if call.is_some() { "a call" } else { "a cast" };
@@ -228,20 +232,20 @@ pub(crate) fn effect(effect: &Effect) -> Option<Act> {
     })
 }
 
-fn plays(hub: &HubId, id: &ChildId, seq: u64, role: String, token: String) -> Act {
+fn role_change(hub: &HubId, id: &ChildId, seq: u64, role: String, token: String) -> Act {
     Act::Role { hub: hub.as_str().to_owned(), child: id.as_str().to_owned(), seq, role, token }
 }
 
 /// The type of a message: its variant name in lowercase words.
 pub(crate) fn sort(message: &Packet) -> String {
     match message.contents() {
-        Contents::Hub(body) => spoken(&format!("{body:?}")),
-        _ => spoken(&format!("{message:?}")),
+        Contents::Hub(body) => lowercase_name(&format!("{body:?}")),
+        _ => lowercase_name(&format!("{message:?}")),
     }
 }
 
 /// The leading name of a `Debug` output in lowercase words: `BatchAck { .. }` becomes `batch ack`.
-fn spoken(debugged: &str) -> String {
+fn lowercase_name(debugged: &str) -> String {
     let name = debugged.split(|c: char| !c.is_alphanumeric()).next().unwrap_or_default();
     let mut words = String::with_capacity(name.len() + 2);
     for c in name.chars() {
@@ -273,7 +277,7 @@ pub(crate) fn message(message: &Packet) -> String {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn values_lose_their_debug_syntax_and_keep_their_names_and_texts() {
+    fn plain_strips_only_debug_syntax() {
         for (debugged, words) in [
             ("BatchAck { up_to: Some(3), by: None }", "batch ack (up to 3, by none)"),
             ("NotNeeded", "not needed"),

@@ -90,7 +90,7 @@ fn last_state(history: &History, lane: u32) -> BTreeMap<String, String> {
 }
 
 #[test]
-fn the_example_is_read_and_written_as_it_is() {
+fn example_history_round_trips() {
     let history = History::read(EXAMPLE).unwrap();
     assert_eq!(History::read(&history.json().unwrap()).unwrap(), history);
     let fates = history.messages.iter().map(|message| message.fate).collect::<std::collections::BTreeSet<_>>();
@@ -98,7 +98,7 @@ fn the_example_is_read_and_written_as_it_is() {
 }
 
 #[test]
-fn a_history_from_before_there_were_runs_beside_is_read_and_stays_as_it_was() {
+fn comparison_run_is_optional() {
     let history = History::read(EXAMPLE).unwrap();
     assert_eq!(history.beside, None);
     assert!(!history.json().unwrap().contains("beside"), "an absent field is not written");
@@ -107,7 +107,7 @@ fn a_history_from_before_there_were_runs_beside_is_read_and_stays_as_it_was() {
 }
 
 #[test]
-fn two_runs_part_at_the_first_step_that_is_not_the_same() {
+fn runs_diverge_at_first_differing_step() {
     let history = History::read(BESIDE).unwrap();
     let Beside { parts, history: other, .. } = &**history.beside.as_ref().unwrap();
     assert_eq!((history.parts_from(other), other.parts_from(&history)), (*parts, *parts));
@@ -121,16 +121,16 @@ fn two_runs_part_at_the_first_step_that_is_not_the_same() {
     assert_eq!(history.parts_from(&forgetful), *parts, "dropped steps do not matter");
 
     // Step 6 itself is unchanged, but it sends a different message.
-    let mut said = history.clone();
-    said.messages[1].text = "something else".to_owned();
-    assert_eq!((said.messages[1].step, history.parts_from(&said)), (Some(6), 6));
-    said.messages[1].clone_from(&history.messages[1]);
-    said.messages[1].fate = Fate::Lost;
-    assert_eq!(history.parts_from(&said), history.steps.len() as u64, "fates are not compared");
+    let mut changed = history.clone();
+    changed.messages[1].text = "something else".to_owned();
+    assert_eq!((changed.messages[1].step, history.parts_from(&changed)), (Some(6), 6));
+    changed.messages[1].clone_from(&history.messages[1]);
+    changed.messages[1].fate = Fate::Lost;
+    assert_eq!(history.parts_from(&changed), history.steps.len() as u64, "fates are not compared");
 }
 
 #[test]
-fn what_is_no_history_is_refused_with_words() {
+fn invalid_histories_give_clear_errors() {
     let message = |text: &str| History::read(text).unwrap_err().to_string();
     assert!(message("").contains("this is no history"));
     assert!(message("{\"format\": \"x\", \"version\": 1}").contains("this is a `x`"));
@@ -149,7 +149,7 @@ fn what_is_no_history_is_refused_with_words() {
 }
 
 #[test]
-fn a_page_asks_nobody_and_no_text_ends_its_script() {
+fn page_is_self_contained_and_escaped() {
     let mut history = History::read(EXAMPLE).unwrap();
     history.title = "<b>&".to_owned();
     history.about = "</script><script>alert(1)</script> {{data}}".to_owned();
@@ -165,7 +165,7 @@ fn a_page_asks_nobody_and_no_text_ends_its_script() {
 }
 
 #[test]
-fn steps_tell_what_a_node_did_and_what_changed() {
+fn steps_record_effects_and_state_changes() {
     let mut watched = Watched::new(100);
     watched.start(1);
     let history = watched.recorder.finish(9_000);
@@ -181,7 +181,7 @@ fn steps_tell_what_a_node_did_and_what_changed() {
 
 /// Opening a second hub must prefix the state of the first. Both hubs use the same instance numbers.
 #[test]
-fn two_hubs_of_a_node_are_told_apart() {
+fn two_hubs_are_recorded_separately() {
     let mut watched = Watched::new(1_000);
     watched.start(1);
     let second = HubId::new("second").unwrap();
@@ -204,7 +204,7 @@ fn two_hubs_of_a_node_are_told_apart() {
 }
 
 #[test]
-fn messages_are_followed_to_their_end() {
+fn each_message_fate_is_recorded() {
     let mut watched = Watched::new(100);
     let other = Member { node: NodeId::new("n2").unwrap(), boot: Boot(1) };
     let recorder = &mut watched.recorder;
@@ -227,7 +227,7 @@ fn messages_are_followed_to_their_end() {
 }
 
 #[test]
-fn what_was_forgotten_is_what_the_lanes_begin_with() {
+fn dropped_steps_fold_into_initial_state() {
     let (mut all, mut few) = (Watched::new(10_000), Watched::new(7));
     for watched in [&mut all, &mut few] {
         for number in 1..=20 {
@@ -249,13 +249,13 @@ fn what_was_forgotten_is_what_the_lanes_begin_with() {
 
 proptest! {
     #[test]
-    fn no_text_can_do_harm(text in ".{0,200}") {
+    fn arbitrary_text_loads_without_panic(text in ".{0,200}") {
         trace_load::run(text.as_bytes());
     }
 
     /// Removes or duplicates a random slice of the example.
     #[test]
-    fn no_change_of_a_good_history_can_do_harm(at in any::<prop::sample::Index>(), len in 1..40_usize, twice in any::<bool>()) {
+    fn mutated_history_loads_without_panic(at in any::<prop::sample::Index>(), len in 1..40_usize, twice in any::<bool>()) {
         let at = at.index(BESIDE.len() - len);
         let piece = if twice { &BESIDE[at..at + len] } else { "" };
         let changed = [&BESIDE[..at], piece, piece, &BESIDE[at + len..]].concat();

@@ -30,7 +30,7 @@ fn the_manual_shows_every_subcommand() {
 }
 
 #[test]
-fn the_help_of_each_time_and_size_names_its_unit() {
+fn time_and_size_help_names_units() {
     for command in Cli::command().get_subcommands() {
         for arg in command.get_arguments() {
             let (name, help) = (arg.get_id().as_str(), arg.get_help().map(ToString::to_string).unwrap_or_default());

@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_weight_may_stand_after_the_name_of_its_node() {
+    fn set_weight_accepts_optional_node_name() {
         for (line, node, weight) in [(&["set-weight", "2"][..], None, 2), (&["set-weight", "n3", "2"], Some("n3"), 2)] {
             let cli = Cli::parse_from(["process-hub"].iter().chain(line));
             let Command::SetWeight(args) = cli.command else { panic!("{line:?}") };

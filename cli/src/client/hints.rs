@@ -3,7 +3,7 @@
 use crate::api::ErrorRow;
 
 /// Replaces hints that name a request field or header with hints that name the matching flag.
-pub(super) fn of_the_program(mut error: ErrorRow) -> ErrorRow {
+pub(super) fn for_command_line(mut error: ErrorRow) -> ErrorRow {
     let hint = match error.code.as_str() {
         "already_started" => "stop them first, or start the others with --skip-existing-check",
         "missing_child_mapping" | "child_mapping_mismatch" => {

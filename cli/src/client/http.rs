@@ -23,7 +23,7 @@ use crate::output::warn;
 use crate::secret::{self, Secret};
 
 /// The default admin address, used if neither `--admin` nor `PROCESS_HUB_ADMIN` is set.
-const USUAL: &str = "7501";
+const DEFAULT_ADMIN: &str = "7501";
 /// Bodies of more bytes than this are sent with `Expect: 100-continue`, so the node can reject them unread.
 const LARGE: usize = 1 << 20;
 /// The maximum response size in bytes, enough for the registry of a million children.
@@ -56,7 +56,7 @@ impl Client {
             Some(admin) => Some(admin.clone()),
             None => from_outside().map_err(|_| Failure::usage("PROCESS_HUB_ADMIN is not UTF-8"))?,
         };
-        let target = address::target(admin.as_deref().unwrap_or(USUAL))?;
+        let target = address::target(admin.as_deref().unwrap_or(DEFAULT_ADMIN))?;
         let token_file = args.token_file.clone().or_else(|| said("PROCESS_HUB_TOKEN_FILE").map(PathBuf::from));
         let token = token_file.as_deref().map(secret::token).transpose()?;
         if target.port_is_guessed {
@@ -129,7 +129,7 @@ impl Client {
             // problem.
             self.get::<Value>("/v1/members")?;
         }
-        serde_json::from_value(told).map_err(|error| self.strange(&error))
+        serde_json::from_value(told).map_err(|error| self.not_an_admin_api(&error))
     }
 
     /// Opens an event stream and returns its body. The stream has no overall deadline.
@@ -143,7 +143,7 @@ impl Client {
             return Ok(answer.into_body().into_reader());
         }
         self.read::<Value>(answer)?;
-        Err(self.strange(&"it sends no event stream"))
+        Err(self.not_an_admin_api(&"it sends no event stream"))
     }
 
     fn request(&self, method: &str, path: &str, accept: &str) -> ureq::http::request::Builder {
@@ -197,11 +197,11 @@ impl Client {
             .read_to_vec()
             .map_err(|error| self.no_answer(&error, 0))?;
         if status.is_success() {
-            return serde_json::from_slice(&bytes).map_err(|error| self.strange(&error));
+            return serde_json::from_slice(&bytes).map_err(|error| self.not_an_admin_api(&error));
         }
         match serde_json::from_slice::<ErrorBody>(&bytes) {
-            Ok(ErrorBody { error }) => Err(Failure::answered(hints::of_the_program(error))),
-            Err(_) => Err(self.strange(&status)),
+            Ok(ErrorBody { error }) => Err(Failure::answered(hints::for_command_line(error))),
+            Err(_) => Err(self.not_an_admin_api(&status)),
         }
     }
 
@@ -232,7 +232,7 @@ impl Client {
         }
     }
 
-    fn strange(&self, what: &dyn std::fmt::Display) -> Failure {
+    fn not_an_admin_api(&self, what: &dyn std::fmt::Display) -> Failure {
         Failure::unreachable(format!("what answers at {} is not a node's admin API ({what})", self.base))
             .hint("name the node's --admin address with --admin")
     }

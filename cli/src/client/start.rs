@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_large_batch_is_cut_where_it_must_be() {
+    fn large_batches_are_split_by_size() {
         let children: Vec<NewChild> = (0..10)
             .map(|n| serde_json::from_value(json!({"id": format!("c{n}"), "kind": "echo", "args": "x".repeat(1_000)})))
             .collect::<Result<_, _>>()

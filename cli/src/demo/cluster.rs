@@ -6,10 +6,10 @@ use std::time::Instant;
 use process_hub_core::request::Status;
 use serde_json::json;
 
-use super::PATIENCE;
+use super::WAIT_LIMIT;
 use super::crew::{Crew, Node};
 use super::sight::{Places, agreed, all_see_each_other, count_on, shares};
-use super::stage::{CHILDREN, all_run, call, everybody_leaves, gather, start, value};
+use super::stage::{CHILDREN, all_nodes_leave, all_run, call, gather, start, value};
 use super::story::{Story, span, until};
 use crate::api::StopResultRow;
 use crate::client::table;
@@ -45,7 +45,7 @@ fn children_start(story: &mut Story, nodes: &[Node]) -> Outcome<Places> {
     let began = Instant::now();
     let result = start(&nodes[0], children)?;
     let answered = began.elapsed();
-    let (places, _) = until("the registries agree", PATIENCE, || agreed(nodes, count))?;
+    let (places, _) = until("the registries agree", WAIT_LIMIT, || agreed(nodes, count))?;
     let share = |name: &str| format!("{:.0} %", 100.0 * count_on(&places, name) as f64 / count as f64);
     let rows =
         nodes.iter().map(|node| [node.name.clone(), count_on(&places, &node.name).to_string(), share(&node.name)]);
@@ -98,7 +98,7 @@ fn a_node_joins(story: &mut Story, crew: &mut Crew, nodes: &mut Vec<Node>, befor
     let node = crew.start("n4", &[old[0].reached_at.clone()])?;
     nodes.push(node);
     let count = before.len();
-    let (after, _) = until("four nodes share the children", PATIENCE, || {
+    let (after, _) = until("four nodes share the children", WAIT_LIMIT, || {
         all_see_each_other(nodes)?;
         let places = agreed(nodes, count)?;
         let owned = count_on(&places, "n4");
@@ -130,7 +130,7 @@ fn a_node_dies(story: &mut Story, crew: &mut Crew, nodes: &mut Vec<Node>, before
     crew.kill("n2")?;
     nodes.retain(|node| node.name != "n2");
     let count = before.len();
-    let (after, _) = until("the survivors take over", PATIENCE, || {
+    let (after, _) = until("the survivors take over", WAIT_LIMIT, || {
         all_see_each_other(nodes)?;
         agreed(nodes, count)
     })?;
@@ -155,12 +155,12 @@ fn everything_stops(story: &mut Story, crew: &mut Crew, nodes: &[Node], places: 
     story.step("Everything is stopped");
     let ids: Vec<&String> = places.keys().collect();
     let body = json!({ "ids": ids, "await": true, "timeout_ms": 10_000 });
-    let result: StopResultRow = nodes[0].client.delete(CHILDREN, &body, PATIENCE)?;
+    let result: StopResultRow = nodes[0].client.delete(CHILDREN, &body, WAIT_LIMIT)?;
     let all = result.status == Status::Ok && result.stopped.len() == places.len();
     story.check(all, &format!("all {} children ended, as their nodes confirm", places.len()))?;
-    until("the registries are empty", PATIENCE, || agreed(nodes, 0))?;
+    until("the registries are empty", WAIT_LIMIT, || agreed(nodes, 0))?;
     story.check(true, "the three registries are empty")?;
-    everybody_leaves(story, crew, nodes)
+    all_nodes_leave(story, crew, nodes)
 }
 
 /// Reads every watched counter. A counter that did not move must have kept its count; a restarted one must be at 0.
@@ -209,7 +209,7 @@ fn samples(places: &Places, nodes: &[Node]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_example_is_the_manifest_of_the_demonstration() {
+    fn example_manifest_matches_the_demo() {
         let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/children.toml");
         assert_eq!(std::fs::read_to_string(example).unwrap(), super::MANIFEST);
         assert_eq!(crate::manifest::parse(super::MANIFEST).unwrap().children.len(), 300);

@@ -14,7 +14,7 @@ use crate::client::http::Client;
 use crate::failure::{Failure, Outcome};
 
 /// How many of a node's last log lines are kept for a post-mortem.
-const LAST_WORDS: usize = 15;
+const LOG_TAIL_LINES: usize = 15;
 const START_LIMIT: Duration = Duration::from_secs(10);
 const END_LIMIT: Duration = Duration::from_secs(15);
 
@@ -28,7 +28,7 @@ pub(crate) struct Crew {
     told: Vec<String>,
     logs: BTreeMap<String, Log>,
     verbose: bool,
-    broken_off: Arc<AtomicBool>,
+    interrupted: Arc<AtomicBool>,
 }
 
 /// A running node process, with a client for its admin API.
@@ -47,8 +47,8 @@ impl Crew {
     /// Creates an empty crew. From now on, ctrl-c and SIGTERM kill all its nodes before this process exits.
     pub(crate) fn new(verbose: bool) -> Outcome<Crew> {
         let running = Running::default();
-        let broken_off = Arc::new(AtomicBool::new(false));
-        let (theirs, told) = (running.clone(), broken_off.clone());
+        let interrupted = Arc::new(AtomicBool::new(false));
+        let (theirs, told) = (running.clone(), interrupted.clone());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().map_err(Failure::failed)?;
         thread::spawn(move || {
             let why = runtime.block_on(async { crate::signals::Signals::new().next().await });
@@ -62,11 +62,11 @@ impl Crew {
             };
             std::process::exit(128 + number);
         });
-        Ok(Crew { running, told: Vec::new(), logs: BTreeMap::new(), verbose, broken_off })
+        Ok(Crew { running, told: Vec::new(), logs: BTreeMap::new(), verbose, interrupted })
     }
 
     /// Sets extra flags for all nodes started from now on.
-    pub(crate) fn tell_all(&mut self, flags: &[&str]) {
+    pub(crate) fn set_node_flags(&mut self, flags: &[&str]) {
         self.told = flags.iter().map(ToString::to_string).collect();
     }
 
@@ -114,8 +114,8 @@ impl Crew {
 
     /// Blocks forever if a signal is terminating the process, so that failures caused by the killed nodes go
     /// unreported.
-    pub(crate) fn unless_broken_off(&self) {
-        while self.broken_off.load(Ordering::SeqCst) {
+    pub(crate) fn block_if_interrupted(&self) {
+        while self.interrupted.load(Ordering::SeqCst) {
             thread::park();
         }
     }
@@ -166,7 +166,7 @@ impl Crew {
     }
 
     /// The last log lines of every node.
-    pub(crate) fn last_words(&self) -> String {
+    pub(crate) fn log_tails(&self) -> String {
         let mut text = String::new();
         for (name, log) in &self.logs {
             for line in locked(log).iter() {
@@ -202,7 +202,7 @@ fn keep_log(stderr: impl Read, log: &Log, echo: Option<&str>) {
             crate::output::complain(format_args!("  {name} | {line}"));
         }
         let mut log = locked(log);
-        if log.len() == LAST_WORDS {
+        if log.len() == LOG_TAIL_LINES {
             log.pop_front();
         }
         log.push_back(line);

@@ -6,10 +6,10 @@ use process_hub_core::request::Status;
 use process_hub_core::steering::Plan;
 use serde_json::{Value, json};
 
-use super::PATIENCE;
+use super::WAIT_LIMIT;
 use super::crew::{Crew, Node};
 use super::sight::{Places, agreed, all_see_each_other, count_on, shares};
-use super::stage::{CHILDREN, all_run, everybody_leaves, gather, start_counters, value};
+use super::stage::{CHILDREN, all_nodes_leave, all_run, gather, start_counters, value};
 use super::story::{Story, span, until};
 use crate::api::steering::{Done, DrainedRow, ExplanationRow, MigratedRow, ObstacleRow, RuleRow, SteeringRow};
 use crate::failure::Outcome;
@@ -22,7 +22,7 @@ pub(super) fn tell(crew: &mut Crew) -> Outcome {
     story.step("Three nodes start, and 90 counters");
     let nodes = gather(&mut story, crew, &["n1", "n2", "n3"], None)?;
     let started = start_counters(&nodes[0], "order", COUNT)?;
-    let (before, _) = until("the registries agree", PATIENCE, || agreed(&nodes, COUNT))?;
+    let (before, _) = until("the registries agree", WAIT_LIMIT, || agreed(&nodes, COUNT))?;
     story.check(all_run(&started, COUNT), &format!("all {COUNT} run"))?;
     let plan = a_plan(&mut story, &nodes, &before)?;
     let drained = a_drain(&mut story, &nodes, &before, &plan)?;
@@ -30,14 +30,14 @@ pub(super) fn tell(crew: &mut Crew) -> Outcome {
     a_pause(&mut story, &nodes, &before, &drained)?;
     a_migration(&mut story, &nodes, &before)?;
     story.step("All nodes leave");
-    everybody_leaves(&mut story, crew, &nodes)?;
+    all_nodes_leave(&mut story, crew, &nodes)?;
     story.end();
     Ok(())
 }
 
 fn a_plan(story: &mut Story, nodes: &[Node], before: &Places) -> Outcome<Plan> {
     story.step("What would move if n3 went?");
-    let plan: Plan = nodes[0].client.post(&format!("{HUB}/plan"), &json!({"leave": {"node": "n3"}}), PATIENCE)?;
+    let plan: Plan = nodes[0].client.post(&format!("{HUB}/plan"), &json!({"leave": {"node": "n3"}}), WAIT_LIMIT)?;
     let mut ways: BTreeMap<&str, usize> = BTreeMap::new();
     for planned in &plan.moves {
         *ways.entry(planned.to.first().map_or("no node", |node| node.as_str())).or_default() += 1;
@@ -54,9 +54,9 @@ fn a_plan(story: &mut Story, nodes: &[Node], before: &Places) -> Outcome<Plan> {
 fn a_drain(story: &mut Story, nodes: &[Node], before: &Places, plan: &Plan) -> Outcome<Places> {
     story.step("n3 is drained");
     let began = std::time::Instant::now();
-    let drained: DrainedRow = nodes[2].client.post(&format!("{HUB}/drain?timeout_ms=10000"), &json!({}), PATIENCE)?;
+    let drained: DrainedRow = nodes[2].client.post(&format!("{HUB}/drain?timeout_ms=10000"), &json!({}), WAIT_LIMIT)?;
     let took = span(began.elapsed());
-    let (after, _) = until("the registries agree", PATIENCE, || {
+    let (after, _) = until("the registries agree", WAIT_LIMIT, || {
         all_see_each_other(nodes)?;
         agreed(nodes, COUNT)
     })?;
@@ -76,34 +76,34 @@ fn a_drain(story: &mut Story, nodes: &[Node], before: &Places, plan: &Plan) -> O
 
 fn new_children_stay_away(story: &mut Story, nodes: &[Node]) -> Outcome {
     story.step("n2 is cordoned, too; new children are started, by a request to n3");
-    let done: Done = nodes[1].client.post(&format!("{HUB}/cordon"), &json!({}), PATIENCE)?;
-    until("all nodes know of the cordon", PATIENCE, || {
+    let done: Done = nodes[1].client.post(&format!("{HUB}/cordon"), &json!({}), WAIT_LIMIT)?;
+    until("all nodes know of the cordon", WAIT_LIMIT, || {
         let heard = |node: &Node| steering(node).map(|seen| seen.nodes.get("n2").is_some_and(|n2| n2.cordoned));
         let heard = nodes.iter().map(heard).collect::<Result<Vec<_>, _>>()?;
         if heard.iter().all(|heard| *heard) { Ok(()) } else { Err(format!("known to {heard:?}")) }
     })?;
     let started = start_counters(&nodes[2], "late", 20)?;
-    let (places, _) = until("the registries agree", PATIENCE, || agreed(nodes, COUNT + 20))?;
+    let (places, _) = until("the registries agree", WAIT_LIMIT, || agreed(nodes, COUNT + 20))?;
     let on_n1 = places.iter().filter(|(id, _)| id.starts_with("late-")).all(|(_, (at, _))| at == "n1");
     let text = "all 20 run on n1: a drained node is given none, and a cordoned one none that are new";
     story.check(done.status == Status::Ok && all_run(&started, 20) && on_n1, text)?;
     let ids: Vec<String> = (1..=20).map(|n| format!("late-{n}")).collect();
-    let _: Value = nodes[0].client.delete(CHILDREN, &json!({ "ids": ids }), PATIENCE)?;
-    let undone: Done = nodes[1].client.post(&format!("{HUB}/uncordon"), &json!({}), PATIENCE)?;
-    until("the registries agree", PATIENCE, || agreed(nodes, COUNT))?;
+    let _: Value = nodes[0].client.delete(CHILDREN, &json!({ "ids": ids }), WAIT_LIMIT)?;
+    let undone: Done = nodes[1].client.post(&format!("{HUB}/uncordon"), &json!({}), WAIT_LIMIT)?;
+    until("the registries agree", WAIT_LIMIT, || agreed(nodes, COUNT))?;
     story.check(undone.status == Status::Ok, "they are stopped, and n2 takes its share again")
 }
 
 fn a_pause(story: &mut Story, nodes: &[Node], before: &Places, drained: &Places) -> Outcome {
     story.step("The hub is paused, then n3 is taken back");
-    let _: Done = nodes[0].client.post(&format!("{HUB}/pause"), &json!({}), PATIENCE)?;
-    until("all nodes know of the pause", PATIENCE, || {
+    let _: Done = nodes[0].client.post(&format!("{HUB}/pause"), &json!({}), WAIT_LIMIT)?;
+    until("all nodes know of the pause", WAIT_LIMIT, || {
         let paused = nodes.iter().map(|node| steering(node).map(|seen| seen.paused)).collect::<Result<Vec<_>, _>>()?;
         if paused.iter().all(|paused| *paused) { Ok(()) } else { Err(format!("known to {paused:?}")) }
     })?;
-    let _: Done = nodes[2].client.post(&format!("{HUB}/undrain"), &json!({}), PATIENCE)?;
+    let _: Done = nodes[2].client.post(&format!("{HUB}/undrain"), &json!({}), WAIT_LIMIT)?;
     let waiting = before.iter().find(|(_, (at, _))| at == "n3").map(|(id, _)| id.clone()).unwrap_or_default();
-    let (why, _) = until("the pause is what keeps a child", PATIENCE, || {
+    let (why, _) = until("the pause is what keeps a child", WAIT_LIMIT, || {
         let why = explain(&nodes[0], &waiting)?;
         let paused = why.obstacles.iter().any(|obstacle| matches!(obstacle, ObstacleRow::Paused));
         if why.owners == ["n3"] && paused { Ok(why) } else { Err(format!("{waiting}: {why:?}")) }
@@ -116,8 +116,8 @@ fn a_pause(story: &mut Story, nodes: &[Node], before: &Places, drained: &Places)
     ));
     let still = agreed(nodes, COUNT).is_ok_and(|now| now == *drained);
     story.check(still, "nothing moves, and `explain` says why")?;
-    let _: Done = nodes[1].client.post(&format!("{HUB}/resume"), &json!({}), PATIENCE)?;
-    let (after, took) = until("n3 has its children again", PATIENCE, || {
+    let _: Done = nodes[1].client.post(&format!("{HUB}/resume"), &json!({}), WAIT_LIMIT)?;
+    let (after, took) = until("n3 has its children again", WAIT_LIMIT, || {
         let now = agreed(nodes, COUNT)?;
         let moved = now.iter().filter(|(id, (at, _))| *at != before[*id].0).count();
         if moved == 0 { Ok(now) } else { Err(format!("{moved} are not where they were")) }
@@ -132,11 +132,11 @@ fn a_migration(story: &mut Story, nodes: &[Node], before: &Places) -> Outcome {
     story.step("One child is given to n2");
     let busy = before.iter().find(|(_, (at, _))| at == "n1").map(|(id, _)| id.clone()).unwrap_or_default();
     let path = format!("{CHILDREN}/{busy}/migrate");
-    let moved: MigratedRow = nodes[2].client.post(&path, &json!({"to": "n2"}), PATIENCE)?;
-    let (after, _) = until("the registries agree", PATIENCE, || agreed(nodes, COUNT))?;
+    let moved: MigratedRow = nodes[2].client.post(&path, &json!({"to": "n2"}), WAIT_LIMIT)?;
+    let (after, _) = until("the registries agree", WAIT_LIMIT, || agreed(nodes, COUNT))?;
     let there = moved.node == "n2" && after[&busy] == ("n2".to_owned(), moved.pid.clone());
     story.check(there, &format!("{busy} went from n1 to n2, where it runs as {}", moved.pid))?;
-    let (why, _) = until("it can be explained", PATIENCE, || explain(&nodes[0], &busy))?;
+    let (why, _) = until("it can be explained", WAIT_LIMIT, || explain(&nodes[0], &busy))?;
     let assigned = matches!(&why.rule, RuleRow::Assigned { nodes, .. } if *nodes == ["n2"]);
     story.check(assigned && why.obstacles.is_empty(), "every node can explain it: it was given to n2, through n3")
 }

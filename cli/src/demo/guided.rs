@@ -5,10 +5,10 @@ use std::time::Instant;
 use process_hub_core::request::Status;
 use serde_json::{Map, Value};
 
-use super::PATIENCE;
+use super::WAIT_LIMIT;
 use super::crew::{Crew, Node};
 use super::sight::{Copies, all_see_each_other, copies, shares};
-use super::stage::{CHILDREN, all_run, everybody_leaves, gather, start_with, value};
+use super::stage::{CHILDREN, all_nodes_leave, all_run, gather, start_with, value};
 use super::story::{Story, span, until};
 use crate::api::steering::{ExplanationRow, ObstacleRow, RuleRow};
 use crate::api::{Mapping, NewChild, StartBody};
@@ -16,21 +16,21 @@ use crate::client::table;
 use crate::failure::Outcome;
 
 const COUNT: usize = 30;
-const TOLD: [&str; 2] = ["--distribution", "guided"];
+const NODE_FLAGS: [&str; 2] = ["--distribution", "guided"];
 
 pub(super) fn tell(crew: &mut Crew) -> Outcome {
     let mut story = Story::begin("ProcessHub: children run on the nodes that their caller names");
-    crew.tell_all(&TOLD);
+    crew.set_node_flags(&NODE_FLAGS);
     story.step("Three nodes start");
-    story.say(&format!("each runs with {}", TOLD.join(" ")));
+    story.say(&format!("each runs with {}", NODE_FLAGS.join(" ")));
     let mut nodes = gather(&mut story, crew, &["n1", "n2", "n3"], None)?;
-    what_makes_no_sense(&mut story, &nodes)?;
+    invalid_mappings_are_rejected(&mut story, &nodes)?;
     let before = children_start(&mut story, &nodes)?;
     a_node_joins(&mut story, crew, &mut nodes, &before)?;
     let (survivors, waiting) = their_node_dies(&mut story, crew, &nodes, &before)?;
     let nodes = they_come_back(&mut story, crew, &survivors, &waiting)?;
     story.step("All nodes leave");
-    everybody_leaves(&mut story, crew, &nodes)?;
+    all_nodes_leave(&mut story, crew, &nodes)?;
     story.end();
     Ok(())
 }
@@ -56,7 +56,7 @@ fn mapping(lamps: impl Iterator<Item = usize>) -> Mapping {
     lamps.map(|n| (format!("lamp-{n}"), vec![node_of(n)])).collect()
 }
 
-fn what_makes_no_sense(story: &mut Story, nodes: &[Node]) -> Outcome {
+fn invalid_mappings_are_rejected(story: &mut Story, nodes: &[Node]) -> Outcome {
     story.step("Starts that do not say where are refused, whole");
     let two = || StartBody::of(vec![lamp(1), lamp(2)]);
     let both = |nodes: &[&str]| {
@@ -78,7 +78,7 @@ fn what_makes_no_sense(story: &mut Story, nodes: &[Node]) -> Outcome {
         rows.add_row([what, said.lines().next().unwrap_or_default()]);
     }
     story.table(&rows);
-    let nothing = until("nothing was started", PATIENCE, || copies(&nodes[1]))?.0.is_empty();
+    let nothing = until("nothing was started", WAIT_LIMIT, || copies(&nodes[1]))?.0.is_empty();
     story.check(right && nothing, "each error names the problem, and nothing is started")
 }
 
@@ -86,7 +86,7 @@ fn children_start(story: &mut Story, nodes: &[Node]) -> Outcome<Copies> {
     story.step(&format!("{COUNT} lamps are started by a request to n1, each on a named node"));
     let body = StartBody { child_mapping: Some(mapping(1..=COUNT)), ..StartBody::of((1..=COUNT).map(lamp).collect()) };
     let result = start_with(&nodes[0], &body)?;
-    let (places, _) = until("each runs where it hangs", PATIENCE, || hang(nodes, &["n1", "n2", "n3"]))?;
+    let (places, _) = until("each runs where it hangs", WAIT_LIMIT, || lamps_placed(nodes, &["n1", "n2", "n3"]))?;
     story.table(&counts(nodes, &places));
     let ok = result.status == Status::Ok && all_run(&result, COUNT);
     story.check(ok, &format!("all {COUNT} run, each on the node that was named for it"))?;
@@ -97,10 +97,10 @@ fn a_node_joins(story: &mut Story, crew: &mut Crew, nodes: &mut Vec<Node>, befor
     story.step("n4 joins");
     let node = crew.start("n4", &[nodes[0].reached_at.clone()])?;
     nodes.push(node);
-    until("n4 is known", PATIENCE, || all_see_each_other(nodes))?;
-    let (after, _) = until("each runs where it hangs", PATIENCE, || hang(nodes, &["n1", "n2", "n3"]))?;
+    until("n4 is known", WAIT_LIMIT, || all_see_each_other(nodes))?;
+    let (after, _) = until("each runs where it hangs", WAIT_LIMIT, || lamps_placed(nodes, &["n1", "n2", "n3"]))?;
     story.check(after == *before, "nothing moves: no start named n4")?;
-    let (why, _) = until("n4 knows the mapping", PATIENCE, || explain(&nodes[3], "lamp-2"))?;
+    let (why, _) = until("n4 knows the mapping", WAIT_LIMIT, || explain(&nodes[3], "lamp-2"))?;
     let named = matches!(&why.rule, RuleRow::Mapping { nodes } if *nodes == ["n2"]);
     story.check(named, "n4 knows of lamp-2, which was started before it came, that its start named n2")
 }
@@ -115,9 +115,9 @@ fn their_node_dies(
     let began = Instant::now();
     crew.kill("n2")?;
     let survivors: Vec<Node> = nodes.iter().filter(|node| node.name != "n2").cloned().collect();
-    let (after, _) = until("the others know", PATIENCE, || {
+    let (after, _) = until("the others know", WAIT_LIMIT, || {
         all_see_each_other(&survivors)?;
-        hang(&survivors, &["n1", "n3"])
+        lamps_placed(&survivors, &["n1", "n3"])
     })?;
     let took = span(began.elapsed());
     story.table(&counts(nodes, &after));
@@ -128,7 +128,7 @@ fn their_node_dies(
     )?;
     let still = before.iter().filter(|(_, places)| places[0].node != "n2").all(|(id, places)| after[id] == *places);
     story.check(still, "the others were not touched: same node, same pid")?;
-    let (why, _) = until("it can be explained", PATIENCE, || explain(&survivors[0], "lamp-2"))?;
+    let (why, _) = until("it can be explained", WAIT_LIMIT, || explain(&survivors[0], "lamp-2"))?;
     let no_owner = why.obstacles.iter().any(|obstacle| matches!(obstacle, ObstacleRow::NoOwner));
     story.check(no_owner && why.owners.is_empty(), "`explain lamp-2` says: no eligible node is up")?;
     Ok((survivors, after))
@@ -140,9 +140,9 @@ fn they_come_back(story: &mut Story, crew: &mut Crew, survivors: &[Node], before
     let returned = crew.start("n2", &[survivors[2].reached_at.clone()])?;
     let mut nodes: Vec<Node> = survivors.iter().cloned().chain([returned]).collect();
     nodes.sort_by(|a, b| a.name.cmp(&b.name));
-    let (after, _) = until("its lamps are back", PATIENCE, || {
+    let (after, _) = until("its lamps are back", WAIT_LIMIT, || {
         all_see_each_other(&nodes)?;
-        hang(&nodes, &["n1", "n2", "n3"])
+        lamps_placed(&nodes, &["n1", "n2", "n3"])
     })?;
     let took = span(began.elapsed());
     story.table(&counts(&nodes, &after));
@@ -156,7 +156,7 @@ fn they_come_back(story: &mut Story, crew: &mut Crew, survivors: &[Node], before
 
 /// Returns the placement if all `nodes` agree on it and each lamp runs on its assigned node. A lamp whose node is not
 /// in `up` must run nowhere.
-fn hang(nodes: &[Node], up: &[&str]) -> Result<Copies, String> {
+fn lamps_placed(nodes: &[Node], up: &[&str]) -> Result<Copies, String> {
     let mut first: Option<Copies> = None;
     for node in nodes {
         let seen = copies(node)?;

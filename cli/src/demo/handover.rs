@@ -8,22 +8,22 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::PATIENCE;
+use super::WAIT_LIMIT;
 use super::crew::{Crew, Node};
 use super::sight::{Places, agreed, all_see_each_other, count_on, shares};
-use super::stage::{add, all_run, everybody_leaves, gather, start_counters, value};
+use super::stage::{add, all_nodes_leave, all_run, gather, start_counters, value};
 use super::story::{Story, span, until};
 use crate::api::steering::DrainedRow;
 use crate::failure::{Failure, Outcome};
 
 const COUNT: usize = 60;
-const TOLD: [&str; 3] = ["--migration", "hot", "--handover"];
+const NODE_FLAGS: [&str; 3] = ["--migration", "hot", "--handover"];
 
 pub(super) fn tell(crew: &mut Crew) -> Outcome {
     let mut story = Story::begin("ProcessHub: children move with their state, while they are called");
-    crew.tell_all(&TOLD);
+    crew.set_node_flags(&NODE_FLAGS);
     story.step(&format!("Three nodes start, and {COUNT} counters"));
-    story.say(&format!("each runs with {}", TOLD.join(" ")));
+    story.say(&format!("each runs with {}", NODE_FLAGS.join(" ")));
     let nodes = gather(&mut story, crew, &["n1", "n2", "n3"], None)?;
     let (before, mut ledger) = children_start(&mut story, &nodes)?;
 
@@ -31,18 +31,18 @@ pub(super) fn tell(crew: &mut Crew) -> Outcome {
     let (nodes, before) = moved(&mut story, &before, &mut ledger, &nodes[0].clone(), || {
         let joined = crew.start("n4", &[nodes[0].reached_at.clone()])?;
         let nodes: Vec<Node> = nodes.iter().cloned().chain([joined]).collect();
-        let places = until("n4 has its share", PATIENCE, || share_of(&nodes, "n4", COUNT / 8))?.0;
+        let places = until("n4 has its share", WAIT_LIMIT, || share_of(&nodes, "n4", COUNT / 8))?.0;
         Ok((nodes, places))
     })?;
 
     story.step("n2 is drained meanwhile");
     let (nodes, before) = moved(&mut story, &before, &mut ledger, &nodes[0].clone(), || {
         let path = "/v1/hubs/demo/drain?timeout_ms=10000";
-        let drained: DrainedRow = nodes[1].client.post(path, &json!({}), PATIENCE)?;
+        let drained: DrainedRow = nodes[1].client.post(path, &json!({}), WAIT_LIMIT)?;
         if drained.left > 0 {
             return Err(Failure::failed(format!("{} children are left on n2", drained.left)));
         }
-        let places = until("n2 runs none", PATIENCE, || share_of(&nodes, "n2", 0))?.0;
+        let places = until("n2 runs none", WAIT_LIMIT, || share_of(&nodes, "n2", 0))?.0;
         Ok((nodes, places))
     })?;
 
@@ -50,14 +50,14 @@ pub(super) fn tell(crew: &mut Crew) -> Outcome {
     let (nodes, before) = moved(&mut story, &before, &mut ledger, &nodes[0].clone(), || {
         crew.leave("n3")?;
         let nodes: Vec<Node> = nodes.iter().filter(|node| node.name != "n3").cloned().collect();
-        let places = until("the others have its children", PATIENCE, || share_of(&nodes, "n2", 0))?.0;
+        let places = until("the others have its children", WAIT_LIMIT, || share_of(&nodes, "n2", 0))?.0;
         Ok((nodes, places))
     })?;
 
     a_crash(&mut story, crew, &nodes, &before, &ledger)?;
     story.step("All nodes leave");
     let nodes: Vec<Node> = nodes.into_iter().filter(|node| node.name != "n4").collect();
-    everybody_leaves(&mut story, crew, &nodes)?;
+    all_nodes_leave(&mut story, crew, &nodes)?;
     story.end();
     Ok(())
 }
@@ -67,7 +67,7 @@ type Ledger = BTreeMap<String, i64>;
 
 fn children_start(story: &mut Story, nodes: &[Node]) -> Outcome<(Places, Ledger)> {
     let started = start_counters(&nodes[0], "order", COUNT)?;
-    let (places, _) = until("the registries agree", PATIENCE, || agreed(nodes, COUNT))?;
+    let (places, _) = until("the registries agree", WAIT_LIMIT, || agreed(nodes, COUNT))?;
     let mut ledger = Ledger::new();
     for turn in 1..=COUNT {
         let id = format!("order-{turn}");
@@ -126,11 +126,11 @@ fn moved(
 
 fn a_crash(story: &mut Story, crew: &mut Crew, nodes: &[Node], before: &Places, ledger: &Ledger) -> Outcome {
     story.step("n4 is killed with SIGKILL: what no handover can save");
-    let _: serde_json::Value = nodes[1].client.post("/v1/hubs/demo/undrain", &json!({}), PATIENCE)?;
-    let (before, _) = until("n2 has its share again", PATIENCE, || share_of(nodes, "n2", before.len() / 8))?;
+    let _: serde_json::Value = nodes[1].client.post("/v1/hubs/demo/undrain", &json!({}), WAIT_LIMIT)?;
+    let (before, _) = until("n2 has its share again", WAIT_LIMIT, || share_of(nodes, "n2", before.len() / 8))?;
     crew.kill("n4")?;
     let survivors: Vec<Node> = nodes.iter().filter(|node| node.name != "n4").cloned().collect();
-    until("the survivors take over", PATIENCE, || {
+    until("the survivors take over", WAIT_LIMIT, || {
         all_see_each_other(&survivors)?;
         agreed(&survivors, COUNT)
     })?;

@@ -19,7 +19,7 @@ use crate::failure::Outcome;
 use crew::Crew;
 
 /// The default timeout for each wait in a scenario.
-const PATIENCE: Duration = Duration::from_secs(15);
+const WAIT_LIMIT: Duration = Duration::from_secs(15);
 
 /// Runs one scenario. Stops at the first failed check, and leaves no process behind.
 pub(crate) fn run(args: &DemoArgs) -> Outcome {
@@ -32,9 +32,9 @@ pub(crate) fn run(args: &DemoArgs) -> Outcome {
         Scenario::Guided => guided::tell(&mut crew),
         Scenario::Handover => handover::tell(&mut crew),
     };
-    crew.unless_broken_off();
+    crew.block_if_interrupted();
     if outcome.is_err() && !args.verbose {
-        crate::output::complain(format_args!("\nthe last lines of each node's log:\n{}", crew.last_words()));
+        crate::output::complain(format_args!("\nthe last lines of each node's log:\n{}", crew.log_tails()));
     }
     outcome
 }

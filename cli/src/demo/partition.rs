@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use super::PATIENCE;
+use super::WAIT_LIMIT;
 use super::crew::{Crew, Node};
 use super::network::Network;
 use super::sight::{Copies, agreed_copies, all_see_each_other, copies, hub, shares};
-use super::stage::{CHILDREN, add, all_run, everybody_leaves, gather, start_counters, value};
+use super::stage::{CHILDREN, add, all_nodes_leave, all_run, gather, start_counters, value};
 use super::story::{Story, span, until};
 use crate::api::{ChildRow, StopResultRow};
 use crate::failure::Outcome;
@@ -19,7 +19,7 @@ const COUNT: usize = 60;
 /// How many of the counters are raised and watched.
 const RAISED: usize = 30;
 /// Flags for every node. They shorten the takeover, which takes 9 s with the default times.
-const TOLD: [&str; 10] = [
+const NODE_FLAGS: [&str; 10] = [
     "--partition",
     "majority:5",
     "--set",
@@ -38,19 +38,19 @@ const TAKEOVER: Duration = Duration::from_secs(25);
 
 pub(super) fn tell(crew: &mut Crew) -> Outcome {
     let mut story = Story::begin("ProcessHub: a partition, and a quorum that says who goes on");
-    crew.tell_all(&TOLD);
+    crew.set_node_flags(&NODE_FLAGS);
     let network = Network::default();
     story.step("Five nodes start, behind a network that can be cut");
-    story.say(&format!("each runs with {}", TOLD.join(" ")));
+    story.say(&format!("each runs with {}", NODE_FLAGS.join(" ")));
     let nodes = gather(&mut story, crew, &["n1", "n2", "n3", "n4", "n5"], Some(&network))?;
     let before = children_start(&mut story, &nodes)?;
     let (majority, minority) = nodes.split_at(MAJORITY.len());
     let cut_at = the_cut(&mut story, &network, minority)?;
-    let after = the_majority_goes_on(&mut story, majority, minority, &before, cut_at)?;
-    life_goes_on(&mut story, majority)?;
+    let after = majority_takes_over(&mut story, majority, minority, &before, cut_at)?;
+    majority_keeps_serving(&mut story, majority)?;
     the_heal(&mut story, &network, &nodes, &after)?;
     story.step("All nodes leave");
-    everybody_leaves(&mut story, crew, &nodes)?;
+    all_nodes_leave(&mut story, crew, &nodes)?;
     story.end();
     Ok(())
 }
@@ -58,7 +58,7 @@ pub(super) fn tell(crew: &mut Crew) -> Outcome {
 fn children_start(story: &mut Story, nodes: &[Node]) -> Outcome<Copies> {
     story.step(&format!("{COUNT} counters are started, by a request to n1, and {RAISED} of them raised"));
     let result = start_counters(&nodes[0], "order", COUNT)?;
-    let (copies, _) = until("the registries agree", PATIENCE, || agreed_copies(nodes, COUNT, 1))?;
+    let (copies, _) = until("the registries agree", WAIT_LIMIT, || agreed_copies(nodes, COUNT, 1))?;
     for turn in 1..=RAISED {
         add(&nodes[turn % nodes.len()], &order(turn), 100 + turn)?;
     }
@@ -72,10 +72,10 @@ fn the_cut(story: &mut Story, network: &Network, minority: &[Node]) -> Outcome<I
     story.step("The network is cut: n1, n2, n3 | n4, n5");
     network.cut(&MAJORITY, &MINORITY);
     let cut_at = Instant::now();
-    let (_, took) = until("the minority is locked", PATIENCE, || minority.iter().try_for_each(is_locked))?;
+    let (_, took) = until("the minority is locked", WAIT_LIMIT, || minority.iter().try_for_each(is_locked))?;
     story.check(true, &format!("n4 and n5 have no quorum, and are locked, {} after the cut", span(took)))?;
     let runs = |node: &Node| copies(node).map(|copies| count_on(&copies, &node.name));
-    let (_, took) = until("the minority runs nothing", PATIENCE, || {
+    let (_, took) = until("the minority runs nothing", WAIT_LIMIT, || {
         let still = minority.iter().map(runs).sum::<Result<usize, String>>()?;
         if still == 0 { Ok(()) } else { Err(format!("{still} children run on n4 and n5")) }
     })?;
@@ -91,7 +91,7 @@ fn the_cut(story: &mut Story, network: &Network, minority: &[Node]) -> Outcome<I
     Ok(cut_at)
 }
 
-fn the_majority_goes_on(
+fn majority_takes_over(
     story: &mut Story,
     majority: &[Node],
     minority: &[Node],
@@ -128,16 +128,16 @@ fn the_majority_goes_on(
     Ok(after)
 }
 
-fn life_goes_on(story: &mut Story, majority: &[Node]) -> Outcome {
+fn majority_keeps_serving(story: &mut Story, majority: &[Node]) -> Outcome {
     story.step("The majority keeps serving: a child is stopped, another one is started, a counter is raised");
     let stopped: StopResultRow =
-        majority[1].client.delete(&format!("{CHILDREN}/{}", order(COUNT)), &Value::Null, PATIENCE)?;
+        majority[1].client.delete(&format!("{CHILDREN}/{}", order(COUNT)), &Value::Null, WAIT_LIMIT)?;
     story.check(stopped.errors.is_empty() && stopped.stopped.len() == 1, &format!("{} is stopped", order(COUNT)))?;
     let started = start_counters(&majority[2], "late", 1)?;
     story.check(all_run(&started, 1), "late-1 is started")?;
     let raised = add(&majority[0], "late-1", 7)?;
     story.check(raised == 7, "late-1 holds 7")?;
-    until("the three registries agree", PATIENCE, || agreed_copies(majority, COUNT, 1)).map(drop)
+    until("the three registries agree", WAIT_LIMIT, || agreed_copies(majority, COUNT, 1)).map(drop)
 }
 
 fn the_heal(story: &mut Story, network: &Network, nodes: &[Node], before: &Copies) -> Outcome {

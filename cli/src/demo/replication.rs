@@ -5,10 +5,10 @@ use std::time::Instant;
 
 use process_hub_core::spec::Role;
 
-use super::PATIENCE;
+use super::WAIT_LIMIT;
 use super::crew::{Crew, Node};
 use super::sight::{Copies, agreed_copies, all_see_each_other, shares};
-use super::stage::{add, all_run, everybody_leaves, gather, start_counters, value};
+use super::stage::{add, all_nodes_leave, all_run, gather, start_counters, value};
 use super::story::{Story, span, until};
 use crate::api::PlacementRow;
 use crate::client::table;
@@ -17,20 +17,20 @@ use crate::failure::Outcome;
 const COUNT: usize = 60;
 /// How many of the counters are raised and watched.
 const RAISED: usize = 30;
-const TOLD: [&str; 2] = ["--redundancy", "replication:2:active-passive"];
+const NODE_FLAGS: [&str; 2] = ["--redundancy", "replication:2:active-passive"];
 
 pub(super) fn tell(crew: &mut Crew) -> Outcome {
     let mut story = Story::begin("ProcessHub: two copies of each child, one of them active");
-    crew.tell_all(&TOLD);
+    crew.set_node_flags(&NODE_FLAGS);
     story.step("Three nodes start");
-    story.say(&format!("each runs with {}", TOLD.join(" ")));
+    story.say(&format!("each runs with {}", NODE_FLAGS.join(" ")));
     let nodes = gather(&mut story, crew, &["n1", "n2", "n3"], None)?;
     let before = copies_start(&mut story, &nodes)?;
     calls(&mut story, &nodes, &before)?;
     let (survivors, after) = the_active_die(&mut story, crew, &nodes, &before)?;
     let nodes = the_node_returns(&mut story, crew, &survivors, &after)?;
     story.step("All nodes leave");
-    everybody_leaves(&mut story, crew, &nodes)?;
+    all_nodes_leave(&mut story, crew, &nodes)?;
     story.end();
     Ok(())
 }
@@ -38,7 +38,7 @@ pub(super) fn tell(crew: &mut Crew) -> Outcome {
 fn copies_start(story: &mut Story, nodes: &[Node]) -> Outcome<Copies> {
     story.step(&format!("{COUNT} counters are started, by a request to n1"));
     let result = start_counters(&nodes[0], "order", COUNT)?;
-    let (copies, _) = until("the copies run", PATIENCE, || settled(nodes))?;
+    let (copies, _) = until("the copies run", WAIT_LIMIT, || settled(nodes))?;
     let rows = nodes.iter().map(|node| {
         let [active, passive] = [Role::Active, Role::Passive].map(|role| count(&copies, &node.name, role).to_string());
         [node.name.clone(), active, passive]
@@ -75,8 +75,8 @@ fn the_active_die(story: &mut Story, crew: &mut Crew, nodes: &[Node], before: &C
     let survivors: Vec<Node> = nodes.iter().filter(|node| node.name != "n2").cloned().collect();
     let orphans: Vec<&String> =
         before.iter().filter(|(_, places)| is_on(places, Role::Active, "n2")).map(|(id, _)| id).collect();
-    let (_, promoted_after) = until("each child is served again", PATIENCE, || served(&survivors, &orphans))?;
-    let (after, _) = until("each has two copies again", PATIENCE, || {
+    let (_, promoted_after) = until("each child is served again", WAIT_LIMIT, || served(&survivors, &orphans))?;
+    let (after, _) = until("each has two copies again", WAIT_LIMIT, || {
         all_see_each_other(&survivors)?;
         settled(&survivors)
     })?;
@@ -138,7 +138,7 @@ fn the_node_returns(story: &mut Story, crew: &mut Crew, survivors: &[Node], befo
     let returned = crew.start("n2", &[survivors[0].reached_at.clone()])?;
     let mut nodes: Vec<Node> = survivors.iter().cloned().chain([returned]).collect();
     nodes.sort_by(|a, b| a.name.cmp(&b.name));
-    let (after, _) = until("copies move to n2", PATIENCE, || {
+    let (after, _) = until("copies move to n2", WAIT_LIMIT, || {
         all_see_each_other(&nodes)?;
         let copies = settled(&nodes)?;
         let own = count(&copies, "n2", Role::Active) + count(&copies, "n2", Role::Passive);

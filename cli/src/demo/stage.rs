@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use process_hub_core::request::Status;
 use serde_json::{Map, Value, json};
 
-use super::PATIENCE;
+use super::WAIT_LIMIT;
 use super::crew::{Crew, Node};
 use super::network::Network;
 use super::sight::all_see_each_other;
@@ -34,7 +34,7 @@ pub(super) fn gather(
             Some(network) => crew.start_behind(network, name, &join)?,
         });
     }
-    until("the nodes find each other", PATIENCE, || all_see_each_other(&nodes))?;
+    until("the nodes find each other", WAIT_LIMIT, || all_see_each_other(&nodes))?;
     let mut rows = table::plain(["NODE", "PROCESS", "LISTENS AT", "ADMIN API"]);
     for node in &nodes {
         rows.add_row([&node.name, &node.os_pid.to_string(), &node.listen, &node.admin]);
@@ -67,7 +67,7 @@ pub(super) fn start(node: &Node, children: Vec<NewChild>) -> Outcome<StartResult
 /// Sends a start request with the given body to `node`.
 pub(super) fn start_with(node: &Node, body: &StartBody) -> Outcome<StartResultRow> {
     let body = serde_json::to_value(body).map_err(Failure::failed)?;
-    node.client.post(CHILDREN, &body, PATIENCE)
+    node.client.post(CHILDREN, &body, WAIT_LIMIT)
 }
 
 /// Whether the request succeeded and started all `count` children.
@@ -96,7 +96,7 @@ fn number(id: &str, answer: &Value) -> Outcome<i64> {
 }
 
 /// Makes all nodes leave, and checks that every process exits with status 0.
-pub(super) fn everybody_leaves(story: &mut Story, crew: &mut Crew, nodes: &[Node]) -> Outcome {
+pub(super) fn all_nodes_leave(story: &mut Story, crew: &mut Crew, nodes: &[Node]) -> Outcome {
     let ended = crew.dismiss()?;
     let clean = ended.len() == nodes.len() && ended.iter().all(|(_, status)| status.success());
     story.check(clean, &format!("the {} processes left the cluster and ended with status 0", in_words(nodes.len())))

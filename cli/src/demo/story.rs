@@ -11,7 +11,7 @@ use crate::failure::{Failure, Outcome};
 use crate::output::line;
 
 /// The polling interval of [`until`].
-const GLANCE: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Prints a scenario's progress, and counts its steps and checks.
 pub(crate) struct Story {
@@ -84,7 +84,7 @@ pub(crate) fn until<T>(
             Err(lacks) if began.elapsed() > limit => {
                 return Err(Failure::failed(format!("{what}: not within {} s; {lacks}", limit.as_secs())));
             }
-            Err(_) => thread::sleep(GLANCE),
+            Err(_) => thread::sleep(POLL_INTERVAL),
         }
     }
 }

@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_count_makes_many() {
+    fn count_expands_to_numbered_children() {
         let Manifest { children, mapping, .. } =
             parse("[[child]]\nid = \"w-{n}\"\ncount = 3\nkind = \"echo\"\n").unwrap();
         let ids: Vec<_> = children.iter().map(|child| child.id.as_str()).collect();
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_with_its_line() {
+    fn toml_manifest_errors_name_their_line() {
         for (text, words) in [
             ("", "it has no entries"),
             ("[[child]]\nid = \"a\"\n", "missing field `kind`"),
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_json_is_said_with_its_line() {
+    fn json_manifest_errors_name_their_line() {
         let good = r#"{"id": "a", "kind": "echo"}"#;
         for (text, words) in [
             ("[]".to_owned(), "it has no entries"),
@@ -292,14 +292,14 @@ mod tests {
     }
 
     #[test]
-    fn a_long_manifest_is_read_in_one_go() {
+    fn long_manifests_keep_their_line_numbers() {
         let text: String = (0..50_000).map(|n| format!("[[child]]\nid = \"c{n}\"\nkind = \"echo\"\n")).collect();
         let manifest = parse(&text).unwrap();
         assert_eq!((manifest.children.len(), manifest.lines.last()), (50_000, Some(&149_999)));
     }
 
     #[test]
-    fn a_node_knows_what_its_kinds_take() {
+    fn manifest_kinds_and_args_are_checked() {
         for (text, words) in [
             ("kind = \"counter.\"", "unknown kind `counter.`: use counter or echo"),
             ("kind = \"counter\"\nargs = \"ten\"", "kind `counter` does not take these args"),

@@ -14,7 +14,7 @@ fn late_hello_does_not_undo_rumors() {
     world.waits.insert(way("n2", "n1"));
     world.request("n2", steer(Steer::Set { name: "migration".into(), value: "hot".into() }));
     let (from, _, body) =
-        world.on_the_way.iter().find(|(.., body)| matches!(body, HubMessage::Hello(_))).cloned().unwrap();
+        world.held_messages.iter().find(|(.., body)| matches!(body, HubMessage::Hello(_))).cloned().unwrap();
     world.release();
     world.request("n2", steer(Steer::Cordon));
     world.run_for(200);
@@ -36,7 +36,7 @@ fn change_after_hello_starts_a_new_batch() {
         HubMessage::Hello(hello) => Some((Clone::clone(from), hello.clone())),
         _ => None,
     };
-    let (n1, question) = world.on_the_way.iter().find_map(hello).unwrap();
+    let (n1, question) = world.held_messages.iter().find_map(hello).unwrap();
     world.release();
     world.run_for(1_000);
 

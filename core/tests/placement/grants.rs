@@ -76,7 +76,7 @@ fn new_stream_with_pending_grant_raises_epoch() {
     world.waits.insert(way("n1", "n2"));
     start_on(&mut world, "n1", &child, "n2");
     let highest_mark = |world: &World| {
-        let marks = world.on_the_way.iter().filter_map(|(.., body)| match body {
+        let marks = world.held_messages.iter().filter_map(|(.., body)| match body {
             HubMessage::Batch { batch, .. } => batch.installed,
             _ => None,
         });

@@ -476,7 +476,7 @@ fn a_mapping_arrives_no_later_than_its_start() {
         let mapping = names.iter().map(|name| (id(name), vec![node("n2")])).collect();
         let options = StartOptions { wait: false, child_mapping: Some(mapping), ..StartOptions::default() };
         world.request("n1", Request::Start { hub: hub_id(), children, options });
-        let sent = world.on_the_way.iter().filter_map(|(_, _, body)| match body {
+        let sent = world.held_messages.iter().filter_map(|(_, _, body)| match body {
             HubMessage::Batch { batch, .. } => Some(batch),
             _ => None,
         });

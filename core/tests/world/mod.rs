@@ -33,7 +33,7 @@ pub(crate) struct World {
     /// The links (from, to) whose messages are held back until [`World::release`]. The next field queues those
     /// messages.
     pub(crate) waits: BTreeSet<(NodeId, NodeId)>,
-    pub(crate) on_the_way: VecDeque<(Member, Member, HubMessage)>,
+    pub(crate) held_messages: VecDeque<(Member, Member, HubMessage)>,
     /// The delay of anti-entropy messages on each link (from, to), as if they were queued behind a backlog.
     pub(crate) behind: BTreeMap<(NodeId, NodeId), Duration>,
     /// The minimum interval between two batches on a link. Simulates a slow link.
@@ -121,7 +121,7 @@ impl World {
             joined: BTreeMap::new(),
             loses: None,
             waits: BTreeSet::new(),
-            on_the_way: VecDeque::new(),
+            held_messages: VecDeque::new(),
             behind: BTreeMap::new(),
             trickle: Duration::ZERO,
             free: BTreeMap::new(),
@@ -249,7 +249,7 @@ impl World {
     /// Delivers the messages that were held back, and unblocks all links.
     pub(crate) fn release(&mut self) {
         self.waits.clear();
-        self.wires.extend(std::mem::take(&mut self.on_the_way));
+        self.wires.extend(std::mem::take(&mut self.held_messages));
         self.run();
     }
 
@@ -273,7 +273,7 @@ impl World {
             }
             if let Some((from, to, body)) = self.wires.pop_front() {
                 if self.waits.contains(&(from.node.clone(), to.node.clone())) {
-                    self.on_the_way.push_back((from, to, body));
+                    self.held_messages.push_back((from, to, body));
                     continue;
                 }
                 if let Some(takes) = self.behind.get(&(from.node.clone(), to.node.clone())).filter(|_| compares(&body))

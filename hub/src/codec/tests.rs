@@ -54,14 +54,14 @@ fn trees() -> impl Strategy<Value = Tree> {
 
 proptest! {
     #[test]
-    fn the_bytes_are_those_of_another_implementation(tree in trees()) {
+    fn encoding_matches_rmp_serde(tree in trees()) {
         assert_eq!(named(&tree)[MARK.len()..], rmp_serde::to_vec_named(&tree).unwrap());
         reads_bincode(tree.clone());
         round_trip(tree);
     }
 
     #[test]
-    fn a_cut_value_is_an_error_and_a_damaged_one_no_panic(tree in trees(), at: prop::sample::Index, byte: u8) {
+    fn truncated_or_damaged_values_never_panic(tree in trees(), at: prop::sample::Index, byte: u8) {
         let mut bytes = named(&tree).to_vec();
         let at = at.index(bytes.len());
         assert!(decode::<Tree>(&bytes[..at]).is_err());
@@ -78,7 +78,7 @@ fn the_stored_form_is_fixed() {
 }
 
 #[test]
-fn bincode_that_begins_like_the_mark_is_read_as_bincode() {
+fn bincode_starting_with_the_mark_decodes() {
     for byte in 0..=u8::MAX {
         reads_bincode(byte);
         reads_bincode((MARK[0], byte));
@@ -90,14 +90,14 @@ fn bincode_that_begins_like_the_mark_is_read_as_bincode() {
 }
 
 #[test]
-fn a_value_of_another_type_is_not_read_as_bincode() {
+fn type_mismatches_are_not_read_as_bincode() {
     let bytes = named(&"abc".to_owned());
     assert_eq!(bytes.len(), size_of::<f64>());
     assert!(decode::<f64>(&bytes).unwrap_err().to_string().contains("expected f64"));
 }
 
 #[test]
-fn nested_options_wide_integers_and_long_values_come_back() {
+fn nested_options_and_large_values_round_trip() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Wrapped(Option<()>);
 
@@ -112,7 +112,7 @@ fn nested_options_wide_integers_and_long_values_come_back() {
 }
 
 #[test]
-fn types_that_need_a_self_describing_format_come_back() {
+fn tagged_and_flattened_types_round_trip() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     #[serde(tag = "type")]
     enum Tagged {
@@ -160,7 +160,7 @@ fn claimed_lengths_and_depths_are_bounded() {
 }
 
 #[test]
-fn a_value_that_only_bincode_can_hold_is_written_as_bincode() {
+fn large_or_deep_values_use_bincode() {
     let large = vec![200_u8; limits::PAYLOAD - 5];
     assert_eq!(decode(&named(&large)), Ok(large));
     let deep = (0..130).fold(Tree::Leaf, |tree, _| Tree::List(vec![tree]));
@@ -171,7 +171,7 @@ fn a_value_that_only_bincode_can_hold_is_written_as_bincode() {
 }
 
 #[test]
-fn a_value_over_the_limit_is_refused_before_it_is_sent() {
+fn oversized_values_fail_to_encode() {
     for encoding in [Encoding::MessagePack, Encoding::Bincode] {
         assert!(matches!(encode(&vec![7_u8; limits::PAYLOAD + 1], encoding), Err(CodecError::TooLarge { .. })));
     }

@@ -10,7 +10,7 @@ thread_local! {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_mailbox_that_accepts_messages_while_it_is_frozen_is_caught() {
+async fn open_route_to_frozen_child_is_caught() {
     assert_eq!(moves::lost_notes(Migration::hot_swap(), 0).await, 0);
     OPEN_WHILE_FROZEN.set(true);
     let lost = moves::lost_notes(Migration::hot_swap(), 0).await;
@@ -19,7 +19,7 @@ async fn a_mailbox_that_accepts_messages_while_it_is_frozen_is_caught() {
 }
 
 #[test]
-fn a_route_opens_behind_queued_messages_and_is_used_only_within_the_lease() {
+fn routes_respect_queued_messages_and_the_lease() {
     let routes = Routes::new(7);
     let open = || routes.open(&id("c"), TypeId::of::<Counter>(), 1, &Arc::default());
     let send = |now| routes.send::<Counter, _>(&id("c"), Time(now), Ask::Get, |_, _| ());

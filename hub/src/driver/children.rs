@@ -62,7 +62,7 @@ struct Ending {
 
 /// How long before its stop deadline an instance is killed, so that its task can drop resources that the successor may
 /// need. Only a callback that blocks its thread takes longer.
-const LAST_MOMENTS: Duration = Duration::from_millis(50);
+const KILL_MARGIN: Duration = Duration::from_millis(50);
 
 /// The most delayed takeovers that start per hub in one turn of the driver.
 const TAKEOVERS: usize = 1_024;
@@ -193,7 +193,7 @@ impl Children {
         self.close_route(hub, sequence);
         let Some(instance) = self.instance(hub, sequence) else { return };
         if instance.ending.is_none() {
-            let next = now + (within - LAST_MOMENTS.min(within / 4));
+            let next = now + (within - KILL_MARGIN.min(within / 4));
             instance.ending = Some(Ending { next, last: now + within });
             instance.mailbox.stop(why);
             self.deadlines.insert((next, hub.clone(), sequence), id);

@@ -61,7 +61,7 @@ impl Driver {
     fn link_opened(&mut self, now: Time, opened: Opened) {
         let Opened { link, member, addr, known, version, dialled, outbox, urgent, keep } = opened;
         // Both ends follow the decision of the node that dialled: see `offer`.
-        let superfluous = dialled.as_ref().is_some_and(Dialled::is_chance) && self.links.has(&member)
+        let superfluous = dialled.as_ref().is_some_and(Dialled::is_from_lookup) && self.links.has(&member)
             // Two processes of one name connected at once. This one gets the reason when it dials again.
             || self.shared.is_taken(&member, &addr);
         let dialled = dialled.map(|dialled| dialled.asked);

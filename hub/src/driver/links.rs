@@ -12,7 +12,7 @@ use crate::session::urgent::Urgent;
 
 /// A link is flushed after this many messages, without waiting for the end of the driver's turn. Otherwise all calls
 /// would travel as one batch, and the two nodes would alternate instead of working in parallel.
-const GATHERED: usize = 32;
+const FLUSH_BATCH: usize = 32;
 
 #[derive(Debug)]
 pub(crate) struct Links {
@@ -76,7 +76,7 @@ impl Links {
 
     /// The members that have sent bytes since the last call, even if their messages are not handled yet.
     pub(crate) fn heard(&self) -> Vec<Member> {
-        self.open.links().filter(|link| link.data.urgent.was_heard()).map(|link| link.member.clone()).collect()
+        self.open.links().filter(|link| link.data.urgent.take_activity()).map(|link| link.member.clone()).collect()
     }
 
     /// Queues a message for `to`; `None` when there is no such link.
@@ -87,7 +87,7 @@ impl Links {
         }
         link.unflushed += 1;
         let pushed = link.outbox.push(lane, message);
-        if link.unflushed.is_multiple_of(GATHERED) {
+        if link.unflushed.is_multiple_of(FLUSH_BATCH) {
             link.outbox.flush_here();
         }
         Some(pushed)

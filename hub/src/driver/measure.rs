@@ -52,8 +52,8 @@ impl Sheet<'_> {
 
     fn count(&mut self, name: &'static str, more: Option<(&'static str, &str)>, total: u64) {
         let key = self.key(name, more);
-        let told = self.meter.counted.entry(key.clone()).or_default();
-        let increase = total.saturating_sub(std::mem::replace(told, total));
+        let reported = self.meter.counted.entry(key.clone()).or_default();
+        let increase = total.saturating_sub(std::mem::replace(reported, total));
         with_recorder(|recorder| recorder.register_counter(&key, &METADATA).increment(increase));
     }
 }
@@ -72,8 +72,8 @@ impl Meter {
 
     /// Zeroes the gauges that this round did not set, such as the instance count of a node that has left.
     fn end_round(&mut self) {
-        self.shown.retain(|key, told| {
-            if !std::mem::take(told) {
+        self.shown.retain(|key, reported| {
+            if !std::mem::take(reported) {
                 with_recorder(|recorder| recorder.register_gauge(key, &METADATA).set(0.0));
                 return false;
             }

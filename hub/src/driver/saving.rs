@@ -15,9 +15,9 @@ use crate::saved::{Outcome, Store};
 /// The shortest pause between two saves of a hub. The pause is also at least four times as long as the last save.
 const EVERY: Duration = Duration::from_secs(1);
 /// The delay before retrying a part that the store had no room for.
-const AGAIN: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// How long the store may make no progress before an error is logged.
-const HANGS: Duration = Duration::from_secs(10);
+const HANG_TIMEOUT: Duration = Duration::from_secs(10);
 /// After encoding a part, the saver pauses this many times as long, to limit its share of the driver's time.
 const SHARE: u32 = 5;
 
@@ -26,13 +26,13 @@ type Answer = oneshot::Sender<Result<(), SaveError>>;
 /// Saves the hubs of one node.
 pub(super) struct Saver {
     store: Store,
-    hubs: BTreeMap<HubId, Kept>,
+    hubs: BTreeMap<HubId, HubSaveState>,
     /// Hubs that were not restored completely. Their saved data must not be overwritten.
-    spoiled: BTreeSet<HubId>,
+    unrestored: BTreeSet<HubId>,
 }
 
 #[derive(Default)]
-struct Kept {
+struct HubSaveState {
     /// The fingerprint of the data that was saved last.
     print: Option<u64>,
     under_way: Option<UnderWay>,
@@ -40,7 +40,7 @@ struct Kept {
     due: Time,
     /// Since when the store has made no progress with this hub. The next field is true once that was logged.
     held_up: Option<Time>,
-    told: bool,
+    hang_logged: bool,
     /// How long it took to pass the last save to the store. `None` once its outcome is known.
     given_in: Option<Duration>,
     /// When the hub was last saved, in milliseconds since 1970, and how long that took.
@@ -75,7 +75,7 @@ struct UnderWay {
 }
 
 /// The result of offering the next part to the store.
-enum Given {
+enum Offered {
     Taken,
     NoRoom,
     /// No part was left: the store has the whole save.
@@ -84,13 +84,13 @@ enum Given {
 
 impl Saver {
     pub(super) fn new(store: Store) -> Self {
-        Self { store, hubs: BTreeMap::new(), spoiled: BTreeSet::new() }
+        Self { store, hubs: BTreeMap::new(), unrestored: BTreeSet::new() }
     }
 
     /// Statistics on the saves of `hub`; `None` if it is not being saved.
     #[cfg_attr(not(feature = "metrics"), allow(dead_code, reason = "for metrics alone"))]
     pub(super) fn saves(&self, hub: &HubId, now: Time) -> Option<Saves> {
-        let Kept { last: (last_ms, took), failures, changed, .. } = self.hubs.get(hub)?;
+        let HubSaveState { last: (last_ms, took), failures, changed, .. } = self.hubs.get(hub)?;
         let unsaved = changed.map_or(Duration::ZERO, |since| now.since(since));
         Some(Saves { last_ms: *last_ms, took: *took, unsaved, failures: *failures })
     }
@@ -102,12 +102,12 @@ impl Saver {
 
     /// Records that the saved data of `hub` could not be restored completely.
     pub(super) fn mark_unrestored(&mut self, hub: HubId) {
-        self.spoiled.insert(hub);
+        self.unrestored.insert(hub);
     }
 
     /// Starts saving `hub` after its restore. Returns false, and never saves it, if the restore failed.
     pub(super) fn open(&mut self, hub: HubId) -> bool {
-        let whole = !self.spoiled.contains(&hub);
+        let whole = !self.unrestored.contains(&hub);
         if whole {
             self.hubs.entry(hub).or_default();
         }
@@ -147,17 +147,17 @@ impl Saver {
             kept.due = match kept.begin(hub, &self.store, now) {
                 false => now + EVERY,
                 true => match kept.give(hub, &self.store) {
-                    Given::NoRoom => {
+                    Offered::NoRoom => {
                         outcome = Outcome::Pending;
-                        now + AGAIN
+                        now + RETRY_DELAY
                     }
-                    Given::Taken => now + runtime.now().since(now) * SHARE,
-                    Given::All => now + EVERY.max(kept.end(now) * 4),
+                    Offered::Taken => now + runtime.now().since(now) * SHARE,
+                    Offered::All => now + EVERY.max(kept.end(now) * 4),
                 },
             };
             let awaited = !kept.callers.is_empty() || !kept.next_callers.is_empty();
             if awaited && kept.under_way.is_none() {
-                kept.due = now + AGAIN;
+                kept.due = now + RETRY_DELAY;
             }
             kept.watch(id, outcome, now);
         }
@@ -172,20 +172,20 @@ impl Saver {
                     tracing::error!(hub = %id, "the last changes are not saved, for the disk is too slow, full or lost: if all nodes end now, they come back without these");
                     break;
                 }
-                runtime.sleep_until(runtime.now() + AGAIN).await;
+                runtime.sleep_until(runtime.now() + RETRY_DELAY).await;
             }
         }
     }
 }
 
-impl Kept {
+impl HubSaveState {
     /// Answers the callers whose save is written. Returns a pause if no further save may begin yet.
     fn answer_callers(&mut self, outcome: Outcome) -> Option<Duration> {
         self.callers.retain(|caller| !caller.is_closed());
         self.next_callers.retain(|caller| !caller.is_closed());
         match outcome {
             _ if self.under_way.is_some() => return None,
-            Outcome::Pending if !self.callers.is_empty() => return Some(AGAIN),
+            Outcome::Pending if !self.callers.is_empty() => return Some(RETRY_DELAY),
             // Retry a failing disk only at the usual interval.
             Outcome::Lost if !self.callers.is_empty() => {
                 self.next_callers.append(&mut self.callers);
@@ -233,12 +233,12 @@ impl Kept {
     fn watch(&mut self, hub: &HubId, outcome: Outcome, now: Time) {
         if outcome != Outcome::Pending {
             self.held_up = None;
-            if outcome == Outcome::Written && std::mem::take(&mut self.told) {
+            if outcome == Outcome::Written && std::mem::take(&mut self.hang_logged) {
                 tracing::info!(%hub, "the hub is saved again");
             }
             return;
         }
-        if now.since(*self.held_up.get_or_insert(now)) < HANGS {
+        if now.since(*self.held_up.get_or_insert(now)) < HANG_TIMEOUT {
             return;
         }
         // Do not count the hang as part of this save: the pause after it is four times its duration, which could be
@@ -246,25 +246,25 @@ impl Kept {
         if let Some(under_way) = &mut self.under_way {
             under_way.began = now;
         }
-        if !std::mem::replace(&mut self.told, true) {
+        if !std::mem::replace(&mut self.hang_logged, true) {
             tracing::error!(%hub, "the hub is not saved: its disk has hung, or been too slow, for ten seconds");
         }
     }
 
     /// Offers the next part to the store.
-    fn give(&mut self, hub: &Hub, store: &Store) -> Given {
-        let Some(UnderWay { saving, waits, .. }) = &mut self.under_way else { return Given::All };
+    fn give(&mut self, hub: &Hub, store: &Store) -> Offered {
+        let Some(UnderWay { saving, waits, .. }) = &mut self.under_way else { return Offered::All };
         let waited = waits.take();
         let makes_headway = waited.is_some();
-        let Some(part) = waited.or_else(|| hub.save_part(saving).map(Box::new)) else { return Given::All };
+        let Some(part) = waited.or_else(|| hub.save_part(saving).map(Box::new)) else { return Offered::All };
         match store.0.save(part) {
             Ok(()) => {
                 self.held_up = self.held_up.filter(|_| !makes_headway);
-                Given::Taken
+                Offered::Taken
             }
             Err(part) => {
                 *waits = Some(part);
-                Given::NoRoom
+                Offered::NoRoom
             }
         }
     }
@@ -278,9 +278,9 @@ impl Kept {
             }
             loop {
                 match self.give(hub, store) {
-                    Given::Taken => {}
-                    Given::NoRoom => return false,
-                    Given::All => break,
+                    Offered::Taken => {}
+                    Offered::NoRoom => return false,
+                    Offered::All => break,
                 }
             }
             self.end(now);

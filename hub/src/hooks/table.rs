@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn higher_priorities_come_first_and_ties_as_registered() {
+    fn handlers_sort_by_priority_then_registration() {
         let (hooks, kind) = (Hooks::default(), HookKind::ChildRegistered);
         assert!(!hooks.wants(kind));
         hooks.change(Change::Register(kind, vec![handler("b", 0), handler("low", -1), handler("a", 0)])).unwrap();
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_ids_are_cancelled_in_peace() {
+    fn cancelling_unknown_ids_is_harmless() {
         let (hooks, kind) = (Hooks::default(), HookKind::ChildRegistered);
         hooks.change(Change::Cancel(kind, vec!["nobody".into()])).unwrap();
         hooks.change(Change::Register(kind, vec![handler("a", 0), handler("b", 0)])).unwrap();
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn an_alter_handler_is_for_the_alter_hook_alone() {
+    fn alter_handlers_fit_only_the_alter_hook() {
         let hooks = Hooks::default();
         let alter = || HookHandler::alter("x", |_, spec| async { spec });
         let refused = hooks.change(Change::Register(HookKind::ChildRegistered, vec![alter()]));

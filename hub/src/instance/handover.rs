@@ -35,7 +35,7 @@ pub(super) async fn prepare<C: Child>(
 ) -> Outcome {
     let until = ctx.hub().runtime().sleep_until(freeze.until);
     let prepared = guarded_until(mailbox, until, async { child.prepare_handover(ctx).await }).await;
-    let (state, cut) = told(prepared);
+    let (state, cut) = split_result(prepared);
     if matches!(cut, Some(Cut::Killed { .. })) {
         return outcome(ctx, cut);
     }
@@ -53,11 +53,11 @@ pub(super) async fn take<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox:
         _ if state.is_empty() => (Ok(None), None),
         StateUse::Handover => {
             let state = State::received(state);
-            told(guarded_until(mailbox, until, async { child.accept_handover(state, ctx).await }).await)
+            split_result(guarded_until(mailbox, until, async { child.accept_handover(state, ctx).await }).await)
         }
         StateUse::Merge { .. } => {
             let state = State::received(state);
-            told(guarded_until(mailbox, until, async { child.merge(state, ctx).await }).await)
+            split_result(guarded_until(mailbox, until, async { child.merge(state, ctx).await }).await)
         }
     };
     if matches!(cut, Some(Cut::Killed { .. })) {
@@ -69,7 +69,7 @@ pub(super) async fn take<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox:
 }
 
 /// Splits a callback's result into the result to report and the panic or kill, if any, that ends the instance.
-fn told<T>(called: Result<Option<Result<T, ChildError>>, Cut>) -> (Result<Option<T>, SmolStr>, Option<Cut>) {
+fn split_result<T>(called: Result<Option<Result<T, ChildError>>, Cut>) -> (Result<Option<T>, SmolStr>, Option<Cut>) {
     match called {
         Ok(Some(Ok(value))) => (Ok(Some(value)), None),
         Ok(Some(Err(error))) => (Err(error.into_text()), None),

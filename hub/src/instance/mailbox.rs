@@ -84,7 +84,7 @@ struct State {
     waker: Option<Waker>,
     waits_for: WaitsFor,
     /// The direct call that the task is handling.
-    in_hand: Option<Arc<dyn AnyCall>>,
+    current_call: Option<Arc<dyn AnyCall>>,
     /// Whether the watchdog has this mailbox on its list.
     watched: bool,
     casts: u8,
@@ -154,7 +154,7 @@ impl Mailbox {
     pub(crate) fn mark_calls_slow(&self) {
         let mut state = self.state();
         state.watched = false;
-        state.in_hand.iter().for_each(|call| call.mark_slow());
+        state.current_call.iter().for_each(|call| call.mark_slow());
         for letter in &state.queue {
             if let Letter::Call(call) = letter {
                 call.mark_slow();
@@ -165,9 +165,9 @@ impl Mailbox {
     /// Aborts the direct calls and drops the other messages. Called once the instance has ended and has no route.
     pub(crate) fn close(&self) {
         let mut state = self.state();
-        let (in_hand, queue) = (state.in_hand.take(), std::mem::take(&mut state.queue));
+        let (current_call, queue) = (state.current_call.take(), std::mem::take(&mut state.queue));
         drop(state);
-        for letter in in_hand.map(Letter::Call).into_iter().chain(queue) {
+        for letter in current_call.map(Letter::Call).into_iter().chain(queue) {
             if let Letter::Call(call) = &letter {
                 call.abort();
             }
@@ -235,7 +235,7 @@ impl Mailbox {
         // Declared first so that it is dropped after the lock is released: it may hold a user's reply.
         let _handled;
         let mut state = self.state();
-        _handled = state.in_hand.take();
+        _handled = state.current_call.take();
         if self.is_killed() {
             return Poll::Ready(Next::Killed);
         }
@@ -248,7 +248,7 @@ impl Mailbox {
         state.commands = None;
         if serving && let Some(letter) = state.queue.pop_front() {
             if let Letter::Call(call) = &letter {
-                state.in_hand = Some(call.clone());
+                state.current_call = Some(call.clone());
             }
             // Free the buffer, so that an idle child uses little memory.
             if state.queue.is_empty() && state.queue.capacity() > 4 {

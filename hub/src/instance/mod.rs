@@ -95,10 +95,10 @@ struct Alive<C: Child> {
     // Whether the instance handles messages and timers: false while it is a standby or frozen.
     serving: bool,
     // Whether the last action was a message. If so, a due timer or a task's result goes next.
-    has_heard: bool,
+    last_was_message: bool,
     // Callbacks since the task last waited or yielded.
     turn: u8,
-    gives_way: bool,
+    should_park: bool,
 }
 
 /// Starts an instance; reports if that fails.
@@ -116,7 +116,15 @@ async fn begin<C: Child>(job: Job) -> Option<Alive<C>> {
     };
     let reason = match started {
         Ok(Ok(child)) => {
-            return Some(Alive { child, ctx, mailbox, serving: !standby, has_heard: false, turn: 0, gives_way: false });
+            return Some(Alive {
+                child,
+                ctx,
+                mailbox,
+                serving: !standby,
+                last_was_message: false,
+                turn: 0,
+                should_park: false,
+            });
         }
         Ok(Err(error)) => error.into_text(),
         Err(Cut::Panicked(text)) => {
@@ -131,7 +139,7 @@ async fn begin<C: Child>(job: Job) -> Option<Alive<C>> {
         }
     };
     let (hub, sequence, tasks) = (ctx.hub().clone(), ctx.sequence(), ctx.tasks_ended());
-    let_go(&hub, ctx);
+    drop_guarded(&hub, ctx);
     report_end(&hub, sequence, tasks, ChildEvent::StartFailed { reason });
     None
 }
@@ -141,8 +149,8 @@ fn end<C: Child>(alive: Option<Alive<C>>, reason: ExitReason) {
     let Some(Alive { child, mut ctx, .. }) = alive else { return };
     let (hub, sequence, tasks) = (ctx.hub().clone(), ctx.sequence(), ctx.tasks_ended());
     // Drop the deferred calls first, so that their callers get `Gone` rather than an error about a dropped responder.
-    let_go(&hub, ctx.background.as_mut().and_then(|background| background.deferred.take()));
-    let panicked = let_go(&hub, child).or(let_go(&hub, ctx));
+    drop_guarded(&hub, ctx.background.as_mut().and_then(|background| background.deferred.take()));
+    let panicked = drop_guarded(&hub, child).or(drop_guarded(&hub, ctx));
     let reason = match (panicked, reason) {
         // A panic in `drop` does not turn a requested stop or a kill into a failure.
         (_, reason @ (ExitReason::Shutdown | ExitReason::Killed)) | (None, reason) => reason,
@@ -162,7 +170,7 @@ fn report_end(hub: &Hub, sequence: u64, tasks: Option<impl Future<Output = ()> +
 }
 
 /// Drops a value that may run user code in its `drop`. Returns the panic's text if that panics.
-fn let_go<T>(hub: &Hub, its: T) -> Option<SmolStr> {
+fn drop_guarded<T>(hub: &Hub, its: T) -> Option<SmolStr> {
     let panicked = caught(move || drop(its)).err();
     if panicked.is_some() {
         hub.shared().node.stats.children_panicked.one();
@@ -198,13 +206,13 @@ impl<C: Child> Alive<C> {
                 Some(cause) => Box::pin(stop(&mut self.child, &mut self.ctx, &self.mailbox, cause)),
                 None => {
                     let todo = poll_fn(|cx| self.poll_todo(cx)).await;
-                    self.has_heard = matches!(todo, Todo::Inbox(Next::Message(_)));
+                    self.last_was_message = matches!(todo, Todo::Inbox(Next::Message(_)));
                     self.callback(todo)
                 }
             };
             match outcome.await {
                 Outcome::Done => {}
-                Outcome::Reported => self.gives_way = true,
+                Outcome::Reported => self.should_park = true,
                 Outcome::Ended(reason) => return reason,
             }
         }
@@ -214,13 +222,13 @@ impl<C: Child> Alive<C> {
     /// the child's own events alternate. While the instance is not serving, both wait, except that events still run
     /// while a handover waits for deferred replies.
     fn poll_todo(&mut self, cx: &mut task::Context<'_>) -> Poll<Todo<C>> {
-        let Self { ctx, mailbox, serving, has_heard, turn, gives_way, .. } = self;
-        if std::mem::take(gives_way) {
+        let Self { ctx, mailbox, serving, last_was_message, turn, should_park, .. } = self;
+        if std::mem::take(should_park) {
             *turn = 0;
             mailbox.park(cx);
             return Poll::Pending;
         }
-        if *serving && *has_heard && ctx.background.is_some() {
+        if *serving && *last_was_message && ctx.background.is_some() {
             if let Poll::Ready(order) = mailbox.poll_next(false, cx) {
                 return Poll::Ready(Todo::Inbox(order));
             }

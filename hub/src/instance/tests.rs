@@ -96,7 +96,7 @@ fn reply(event: ChildEvent) -> (u64, Result<Vec<u32>, String>) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_are_answered_in_order_and_a_stop_ends_it() {
+async fn instances_answer_in_order_and_stop() {
     let mut alone = Alone::new();
     let mailbox = alone.run::<Puppet>(1, Begin::Well);
     assert_eq!(alone.event().await, Started);
@@ -109,7 +109,7 @@ async fn calls_are_answered_in_order_and_a_stop_ends_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_is_told_its_role_and_token_before_messages_that_wait() {
+async fn role_changes_overtake_queued_messages() {
     let mut alone = Alone::new();
     let mailbox = alone.run::<Puppet>(1, Begin::Well);
     assert_eq!(alone.event().await, Started);
@@ -124,7 +124,7 @@ async fn it_is_told_its_role_and_token_before_messages_that_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failed_start_says_why_in_its_own_words() {
+async fn failed_starts_report_the_childs_error() {
     let mut alone = Alone::new();
     alone.run::<Puppet>(1, Begin::Badly);
     assert_eq!(alone.event().await, StartFailed { reason: "invalid digit found in string".into() });
@@ -133,7 +133,7 @@ async fn a_failed_start_says_why_in_its_own_words() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_panic_answers_the_caller_and_ends_the_instance() {
+async fn panics_fail_the_call_and_instance() {
     let mut alone = Alone::new();
     let mailbox = alone.run::<Puppet>(1, Begin::Well);
     alone.call::<Puppet>(&mailbox, 10, &Tell::Panic);
@@ -143,7 +143,7 @@ async fn a_panic_answers_the_caller_and_ends_the_instance() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_can_end_itself_well_or_badly_after_answering() {
+async fn instances_can_stop_or_fail_themselves() {
     let mut alone = Alone::new();
     for (tell, reason) in [(Tell::Finish, ExitReason::Normal), (Tell::Fail, ExitReason::Error("told to fail".into()))] {
         let mailbox = alone.run::<Puppet>(1, Begin::Well);
@@ -155,7 +155,7 @@ async fn it_can_end_itself_well_or_badly_after_answering() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_kill_drops_a_callback_that_hangs_and_then_tells_the_end() {
+async fn kills_drop_hanging_callbacks() {
     let mut alone = Alone::new();
     let hanging = alone.run::<Puppet>(1, Begin::Well);
     assert_eq!(alone.event().await, Started);
@@ -177,7 +177,7 @@ async fn a_kill_drops_a_callback_that_hangs_and_then_tells_the_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bytes_of_another_kind_are_refused_and_do_no_harm() {
+async fn undecodable_messages_are_refused_harmlessly() {
     let mut alone = Alone::new();
     let mailbox = alone.run::<Puppet>(1, Begin::Well);
     assert_eq!(alone.event().await, Started);
@@ -191,7 +191,7 @@ async fn bytes_of_another_kind_are_refused_and_do_no_harm() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn timers_fire_in_order_and_missed_periods_are_skipped() {
+async fn timers_fire_in_order() {
     let mut alone = Alone::new();
     let mailbox = alone.run::<Puppet>(1, Begin::Well);
     assert_eq!(alone.event().await, Started);
@@ -213,7 +213,7 @@ async fn timers_fire_in_order_and_missed_periods_are_skipped() {
 
 /// Regression: timers fired only when the mailbox was empty, so a child that always had messages starved its timers.
 #[tokio::test(start_paused = true)]
-async fn timers_that_are_due_take_turns_with_messages_that_wait() {
+async fn due_timers_alternate_with_queued_messages() {
     let mut alone = Alone::new();
     let mailbox = alone.run::<Puppet>(1, Begin::Well);
     for (number, tell) in
@@ -231,7 +231,7 @@ async fn timers_that_are_due_take_turns_with_messages_that_wait() {
 /// The awaited event may arrive together with the kill. If the callback continued, an instance that counts as ended
 /// could write concurrently with its successor.
 #[tokio::test]
-async fn a_callback_of_a_killed_instance_does_no_further_step() {
+async fn killed_callbacks_are_not_polled_again() {
     let mailbox = super::Mailbox::default();
     let mut steps = 0;
     let callback = async {
@@ -246,7 +246,7 @@ async fn a_callback_of_a_killed_instance_does_no_further_step() {
 
 /// Regression: a child that panicked while it was killed for a move counted as failed, and was no longer declared.
 #[tokio::test]
-async fn what_panics_as_it_is_given_up_was_killed_all_the_same() {
+async fn a_drop_panic_still_counts_as_killed() {
     struct MustEnd;
     impl Drop for MustEnd {
         fn drop(&mut self) {

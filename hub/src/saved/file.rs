@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_read() {
+    fn saved_files_round_trip() {
         for large in [false, true] {
             let (parts, bytes) = file(large);
             assert_eq!(parts.len() > 1, large);
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_and_every_flipped_bit_is_found_out() {
+    fn truncation_and_bit_flips_are_detected() {
         let (_, bytes) = file(false);
         for cut in 0..bytes.len() {
             let error = SavedFile::read(&bytes[..cut]).unwrap_err();
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_that_are_missing_or_of_another_saving_are_found_out() {
+    fn missing_or_foreign_parts_are_detected() {
         let (parts, _) = file(true);
         let (others, _) = file(false);
         let misplaced =

@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_are_counted_in_all_and_by_address_and_leave_again() {
+    fn total_and_per_address_limits_apply() {
         let admission = Admission::new(LinkLimits { strangers: 3, strangers_per_ip: 2, ..LinkLimits::default() });
         let now = Time::ZERO;
         let first = admission.admit(now, &peer(1)).unwrap();
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn loopback_is_exempt_from_the_limit_by_address_only() {
+    fn loopback_skips_only_the_address_limit() {
         let admission = Admission::new(LinkLimits { strangers: 3, strangers_per_ip: 1, ..LinkLimits::default() });
         let local = Peer { addr: Addr::new("127.0.0.1:1"), ip: Some(Ipv4Addr::LOCALHOST.into()) };
         let tickets: Vec<_> = (0..4).filter_map(|_| admission.admit(Time::ZERO, &local)).collect();
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_than_the_rate_in_any_second() {
+    fn accept_rate_is_limited_per_second() {
         let admission = Admission::new(LinkLimits { accepts_per_second: 2, ..LinkLimits::default() });
         let admitted = |at, from| admission.admit(Time::from_millis(at), &peer(from)).is_some();
         assert_eq!([admitted(0, 1), admitted(10, 2), admitted(20, 3), admitted(1_001, 3)], [true, true, false, true]);
@@ -215,7 +215,7 @@ mod tests {
 
     /// A host with a whole IPv6 network must not shut out others by using a new address for each connection.
     #[test]
-    fn a_network_leaves_half_of_the_door_to_others() {
+    fn one_network_gets_half_of_each_limit() {
         let from = |network: u16, host: u16| {
             let ip = Ipv6Addr::new(0x2001, 0xdb8, 0, network, 0, 0, 0, host).into();
             Peer { addr: Addr::new("there"), ip: Some(ip) }
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_failed_waits_and_each_time_longer() {
+    fn back_off_grows_with_each_failed_handshake() {
         let admission = Admission::new(LinkLimits::default());
         let at = Time::from_millis;
         admission.admit(at(0), &peer(1)).unwrap().failed(at(0));
@@ -248,7 +248,7 @@ mod tests {
 
     /// Addresses that repeatedly connect and hang up must not use up the rate of all others.
     #[test]
-    fn who_hangs_up_at_once_uses_up_no_rate() {
+    fn silent_connections_use_no_rate() {
         let admission = Admission::new(LinkLimits { accepts_per_second: 4, ..LinkLimits::default() });
         let at = Time::from_millis;
         for from in (0..100).map(|number| 1 + number % 2) {
@@ -266,7 +266,7 @@ mod tests {
 
     /// An address that keeps connecting during its back-off must not use up the rate of others.
     #[test]
-    fn who_waits_for_its_penalty_uses_up_no_rate() {
+    fn penalised_addresses_use_no_rate() {
         let admission = Admission::new(LinkLimits { accepts_per_second: 5, ..LinkLimits::default() });
         let now = Time::from_millis(1);
         admission.admit(now, &peer(1)).unwrap().failed(now);

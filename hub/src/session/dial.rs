@@ -27,7 +27,7 @@ const RESOLVE_PERIOD: Duration = Duration::from_secs(30);
 /// The shorter period that applies while this node has no links.
 const RESOLVE_PERIOD_ALONE: Duration = Duration::from_secs(5);
 /// The most addresses dialled per look-up. The rest are dialled after a later look-up, or learned from peers.
-const AT_ONCE: usize = 32;
+const MAX_DIALS: usize = 32;
 
 /// Tries once to open a link to `addr`, and runs it. Reports success or failure to the driver. If `addr` resolves to
 /// several nodes, dials each one that has no link yet.
@@ -107,10 +107,10 @@ async fn reach<R: Runtime, T: Transport>(
     if failure == DialFailure::Myself && strangers.is_empty() && links.news(addr, ALONE).is_some() {
         tracing::info!(%addr, "{ALONE}");
     }
-    if strangers.len() > AT_ONCE {
+    if strangers.len() > MAX_DIALS {
         let first = links.runtime.random_u64() % strangers.len() as u64;
         strangers.rotate_left(usize::try_from(first).unwrap_or_default());
-        strangers.truncate(AT_ONCE);
+        strangers.truncate(MAX_DIALS);
     }
     let (tell, mut told) = mpsc::unbounded_channel();
     for at in strangers {

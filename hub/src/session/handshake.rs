@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cookies_that_are_weak_or_not_used_are_told_of() {
+    fn weak_or_unused_cookies_cause_warnings() {
         let said = |texts: &[&str]| {
             let cookies: Vec<_> = texts.iter().map(|text| wire::Cookie::new(text).unwrap()).collect();
             complaints(&cookies).collect::<Vec<_>>().join("; ")

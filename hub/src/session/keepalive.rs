@@ -9,7 +9,7 @@ use crate::runtime::{BoxFuture, Runtime};
 
 /// For how long the writer sends keep-alives in the driver's place. One step of the driver may take this long; after
 /// that the driver counts as stuck.
-const ALONE: Duration = Duration::from_secs(10);
+const MAX_DRIVER_STALL: Duration = Duration::from_secs(10);
 
 /// The timer for a writer's own keep-alives. The driver normally sends one per period, so it fires only if the driver
 /// is late.
@@ -31,7 +31,7 @@ impl<R: Runtime> Idle<R> {
     }
 
     /// Records that the driver has sent a message, which restarts the timer.
-    pub(crate) fn is_over(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.driven = self.runtime.now();
         self.sent = self.driven;
     }
@@ -45,7 +45,7 @@ impl<R: Runtime> Idle<R> {
                 self.sent = now;
             }
             self.sleep = Box::pin(self.runtime.sleep_until(self.sent + self.period));
-            if due && now.since(self.driven) < ALONE {
+            if due && now.since(self.driven) < MAX_DRIVER_STALL {
                 return Poll::Ready(());
             }
         }
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_link_says_that_its_node_lives_for_as_long_as_a_step_may_take() {
+    async fn writer_keepalives_stop_after_ten_seconds() {
         let runtime = TestRuntime::current();
         let mut idle = Idle::new(&runtime, PERIOD);
         let due = due(&runtime, &mut idle, Duration::from_secs(60)).await;
@@ -86,12 +86,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_link_that_the_node_gets_to_in_time_says_nothing_by_itself() {
+    async fn punctual_driver_needs_no_writer_keepalives() {
         let runtime = TestRuntime::current();
         let mut idle = Idle::new(&runtime, PERIOD);
         for _ in 0..60 {
             assert_eq!(due(&runtime, &mut idle, PERIOD).await, [0; 0]);
-            idle.is_over();
+            idle.reset();
         }
     }
 }

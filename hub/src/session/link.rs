@@ -176,7 +176,7 @@ impl<R: Runtime> Link<R> {
     fn poll_work(&self, cx: &mut Context<'_>, idle: &mut Idle<R>, messages: &mut Vec<Packet>) -> Poll<Work> {
         let work = self.outbox.poll_take(cx, CHUNK, messages);
         if work.is_ready() {
-            idle.is_over();
+            idle.reset();
             return work;
         }
         idle.poll_due(cx).map(|()| {

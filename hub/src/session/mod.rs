@@ -81,7 +81,7 @@ pub(crate) struct Dialled {
 
 impl Dialled {
     /// Whether the member was found by resolving a name, not dialled directly. An existing link to it then suffices.
-    pub(crate) fn is_chance(&self) -> bool {
+    pub(crate) fn is_from_lookup(&self) -> bool {
         self.asked != self.at
     }
 }

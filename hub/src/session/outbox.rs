@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn the_writer_learns_when_a_congestion_is_over() {
+    fn writer_sees_the_end_of_congestion() {
         let outbox = Outbox::new(1_024);
         while outbox.push(Lane::Bulk, Packet::KEEPALIVE) == Pushed::Queued {}
         assert_eq!(take(&outbox).1, Poll::Ready(Work::Write { drained: true }));

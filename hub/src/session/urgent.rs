@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use process_hub_core::driver::Packet;
 
 /// The most urgent messages queued per link. Further ones go through the normal queue.
-const MOST: usize = 256;
+const MAX_QUEUED: usize = 256;
 
 /// The urgent messages of one link. The link's reader adds them, and the driver takes them in each turn.
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ impl Urgent {
             return false;
         }
         let mut urgent = self.messages.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut room = MOST.saturating_sub(urgent.len());
+        let mut room = MAX_QUEUED.saturating_sub(urgent.len());
         urgent.extend(messages.extract_if(.., |message| {
             let fits = room > 0 && message.is_urgent();
             room -= usize::from(fits);
@@ -51,7 +51,7 @@ impl Urgent {
     }
 
     /// Whether the peer has sent bytes since the last call, or the reader is waiting for the driver.
-    pub(crate) fn was_heard(&self) -> bool {
+    pub(crate) fn take_activity(&self) -> bool {
         self.heard.swap(false, Ordering::AcqRel) | self.held_up.load(Ordering::Acquire)
     }
 }
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nodes_watch_each_other_by_overtakes_their_work() {
+    fn urgent_messages_overtake_normal_ones() {
         let urgent = Urgent::default();
         let mut messages = vec![work(), Packet::KEEPALIVE, work(), refused()];
         assert!(urgent.extract_urgent(&mut messages));
@@ -82,21 +82,21 @@ mod tests {
     }
 
     #[test]
-    fn what_finds_no_room_keeps_its_place_among_the_rest() {
+    fn excess_urgent_messages_stay_in_order() {
         let urgent = Urgent::default();
-        let mut messages = vec![Packet::KEEPALIVE; MOST + 3];
+        let mut messages = vec![Packet::KEEPALIVE; MAX_QUEUED + 3];
         urgent.extract_urgent(&mut messages);
-        assert_eq!((urgent.take().len(), messages.len()), (MOST, 3));
+        assert_eq!((urgent.take().len(), messages.len()), (MAX_QUEUED, 3));
     }
 
     #[test]
-    fn a_peer_whose_words_wait_for_the_driver_is_not_silent() {
+    fn blocked_reader_keeps_its_peer_alive() {
         let urgent = Urgent::default();
         urgent.heard();
-        assert_eq!([urgent.was_heard(), urgent.was_heard()], [true, false]);
+        assert_eq!([urgent.take_activity(), urgent.take_activity()], [true, false]);
         urgent.held_up(true);
-        assert_eq!([urgent.was_heard(), urgent.was_heard()], [true, true]);
+        assert_eq!([urgent.take_activity(), urgent.take_activity()], [true, true]);
         urgent.held_up(false);
-        assert_eq!([urgent.was_heard(), urgent.was_heard()], [true, false]);
+        assert_eq!([urgent.take_activity(), urgent.take_activity()], [true, false]);
     }
 }

@@ -19,7 +19,7 @@ fn lookup(name: &str, on: &[(&Member, u64)]) -> Option<Lookup> {
 }
 
 #[test]
-fn it_answers_what_was_put_in() {
+fn lookups_return_the_applied_rows() {
     let (n1, n2) = (member("n1", 1), member("n2", 5));
     let view = ReadView::new(3, n1.clone());
     view.install(vec![n1.clone(), n2.clone()], &[n1.clone(), n2.clone()]);
@@ -37,7 +37,7 @@ fn it_answers_what_was_put_in() {
 }
 
 #[test]
-fn a_member_that_left_is_never_shown_even_before_its_rows_are_gone() {
+fn departed_members_are_hidden_at_once() {
     let (n1, n2) = (member("n1", 1), member("n2", 5));
     let view = ReadView::new(3, n1.clone());
     view.install(vec![n1.clone(), n2.clone()], &[n1.clone(), n2.clone()]);
@@ -60,7 +60,7 @@ fn a_member_that_left_is_never_shown_even_before_its_rows_are_gone() {
 }
 
 #[test]
-fn what_is_read_under_a_lock_is_marked() {
+fn reads_of_a_locked_hub_are_stale() {
     let n1 = member("n1", 1);
     let view = ReadView::new(3, n1.clone());
     view.apply(&id("a"), lookup("a", &[(&n1, 7)]));
@@ -85,7 +85,7 @@ fn what_is_read_under_a_lock_is_marked() {
 }
 
 #[test]
-fn a_reader_beside_the_driver_sees_no_row_of_a_locked_hub_without_its_mark() {
+fn concurrent_reads_never_miss_the_stale_flag() {
     let n1 = member("n1", 1);
     let view = ReadView::new(3, n1.clone());
     let rows = [lookup("a", &[(&n1, 7)]), lookup("a", &[(&n1, 8)])];
@@ -125,7 +125,7 @@ fn comes_from(wanted: usize, steps: &[&[&str]]) -> Vec<String> {
 }
 
 #[test]
-fn it_says_from_where_children_come() {
+fn apply_returns_the_source_of_a_move() {
     assert_eq!(comes_from(1, &[&[], &["n1"], &[], &["n1"]]), [""; 0], "a restart is not a move");
     assert_eq!(comes_from(1, &[&["n2"], &[], &["n1"]]), ["n2"]);
     assert_eq!(
@@ -140,7 +140,7 @@ fn it_says_from_where_children_come() {
 
 /// The copy's row was added and removed within one step, so the read view never had it.
 #[test]
-fn a_copy_that_was_never_seen_to_run_is_known_by_its_end() {
+fn unseen_copy_still_counts_as_predecessor() {
     let (n1, n2) = (member("n1", 1), member("n2", 1));
     let view = ReadView::new(3, n1.clone());
     view.apply(&id("a"), lookup("a", &[]));

@@ -249,7 +249,7 @@ mod tests {
     use crate::base::names::hub_id;
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn custom_strategies_round_trip_as_text() {
         for version in 0..MODELS.len() * SIGNALS.len() {
             let mut hub = HubConfig::new(hub_id());
             let redundancy = EverySecond::numbered(version).expect("there is one");

@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn all_parts_of_a_range_are_drawn_alike() {
+    fn draws_are_uniformly_distributed() {
         let mut counts = [0u32; 10];
         for key in 0..10_000 {
             counts[Random::keyed(3, Purpose::Quirks, [key]).below(10)] += 1;

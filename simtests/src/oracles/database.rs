@@ -12,14 +12,14 @@ use crate::base::HostId;
 /// READ: a simulated child writes each message to a database and reads the database when it starts. A standby that
 /// received no state must not serve if its predecessor has written since that read.
 #[derive(Debug, Default)]
-pub(super) struct NoneOutdated {
+pub(super) struct NoStaleRead {
     /// The number of writes of each child, and the copy that wrote last.
     written: BTreeMap<ChildId, (u64, Key)>,
     /// The number of writes that each standby saw at its start; `None` once it has received a handed-over state.
     read: BTreeMap<Key, Option<u64>>,
 }
 
-impl Oracle for NoneOutdated {
+impl Oracle for NoStaleRead {
     fn id(&self) -> &'static str {
         "READ"
     }

@@ -13,7 +13,7 @@ use crate::base::HostId;
 /// HEARD: when a member's message first arrives, the node delivers it to the target copy or answers the caller in the
 /// same step. The message may wait if the copy was asked for its state.
 #[derive(Debug, Default)]
-pub(super) struct NoneUnheard {
+pub(super) struct NoSilentDrop {
     /// The messages that have arrived: receiving host, its incarnation, sender and message number.
     came: BTreeSet<(HostId, u32, Member, u64)>,
     /// When each message was sent.
@@ -24,7 +24,7 @@ pub(super) struct NoneUnheard {
     asked: BTreeSet<Key>,
 }
 
-impl Oracle for NoneUnheard {
+impl Oracle for NoSilentDrop {
     fn id(&self) -> &'static str {
         "HEARD"
     }

@@ -13,7 +13,7 @@ use super::truth::{Key, Truth};
 use crate::base::HostId;
 
 /// The longest interval between two attempts to send a state, in microseconds.
-const AGAIN: u64 = 600_000;
+const RETRY_INTERVAL: u64 = 600_000;
 
 /// DROP: a node does not abandon a state or its move while the target copy is up and waiting, both nodes share a
 /// settled view, and all recent handover messages have arrived. Messages lost earlier must have been resent by then.
@@ -30,12 +30,12 @@ pub(super) struct Dropped {
     slow: BTreeMap<Key, u64>,
     /// For each source instance, the targets that its state was offered to, with the time of the first offer.
     offered: BTreeMap<Key, BTreeMap<Key, u64>>,
-    said: BTreeMap<ChildId, Vec<Said>>,
+    said: BTreeMap<ChildId, Vec<SentMessage>>,
 }
 
 /// A handover message that was sent.
 #[derive(Debug)]
-struct Said {
+struct SentMessage {
     at: u64,
     from: HostId,
     to: HostId,
@@ -64,14 +64,14 @@ impl Dropped {
         }
         let said = self.said.entry(id.clone()).or_default();
         said.retain(|said| truth.now - said.at <= window(truth));
-        said.push(Said { at: truth.now, from, to, hash: hash_of(body), arrived: false });
+        said.push(SentMessage { at: truth.now, from, to, hash: hash_of(body), arrived: false });
     }
 
     fn arrived(&mut self, truth: &Truth, from: &Member, to: HostId, body: &HubMessage) {
         let HubMessage::Handover { id, .. } = body else { return };
         let Some(from) = host_of(truth, from) else { return };
         let hash = hash_of(body);
-        let its = |said: &&mut Said| (said.from, said.to, said.hash) == (from, to, hash);
+        let its = |said: &&mut SentMessage| (said.from, said.to, said.hash) == (from, to, hash);
         self.said.entry(id.clone()).or_default().iter_mut().filter(its).for_each(|said| said.arrived = true);
     }
 
@@ -97,8 +97,8 @@ impl Dropped {
         };
         let Some((taker, _)) = self.offered.get(source).and_then(|to| to.iter().find(waits)) else { return };
         // The most recent messages may still be in flight, so they do not count as lost.
-        let recent = |said: &&Said| (truth.bounds.delay..=window(truth)).contains(&(truth.now - said.at));
-        let between = |said: &&Said| [said.from, said.to].iter().all(|end| [host, taker.0].contains(end));
+        let recent = |said: &&SentMessage| (truth.bounds.delay..=window(truth)).contains(&(truth.now - said.at));
+        let between = |said: &&SentMessage| [said.from, said.to].iter().all(|end| [host, taker.0].contains(end));
         let lost = self.said.get(id).into_iter().flatten().filter(recent).filter(between).any(|said| !said.arrived);
         verdict.check(lost, host, id, || {
             let (source, taker) = (&truth.instances[source].pid, &truth.instances[taker].pid);
@@ -109,7 +109,7 @@ impl Dropped {
 
 /// How long a handover must have been unobstructed: one more attempt plus the round trips of one transfer.
 fn window(truth: &Truth) -> u64 {
-    AGAIN + 8 * truth.bounds.delay
+    RETRY_INTERVAL + 8 * truth.bounds.delay
 }
 
 impl Oracle for Dropped {

@@ -15,7 +15,7 @@ const STAGES: [&str; 4] = ["pre_node", "pre_redistribution", "post_redistributio
 
 /// The hook events about starts and view changes that one incarnation of a host has emitted.
 #[derive(Debug, Default)]
-struct Told {
+struct HookLog {
     /// Starts announced by `pre_children_start` and not yet carried out.
     announced: BTreeMap<ChildId, u32>,
     /// Instances that were passed to the alter handlers and have not started yet.
@@ -33,7 +33,7 @@ struct Told {
 /// sequence that began has finished.
 #[derive(Debug, Default)]
 pub(super) struct Order {
-    told: BTreeMap<HostId, Told>,
+    told: BTreeMap<HostId, HookLog>,
 }
 
 impl Order {
@@ -79,7 +79,7 @@ fn up(event: TopologyChange) -> bool {
     event == TopologyChange::NodeUp
 }
 
-impl Told {
+impl HookLog {
     fn announced(&mut self, host: HostId, id: &ChildId, what: &str, verdict: &mut Verdict<'_>) {
         let announced = self.announced.get_mut(id).filter(|count| **count > 0);
         let holds = announced.is_some();
@@ -133,7 +133,7 @@ impl Oracle for Order {
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         match *seen {
-            Seen::Booted { host, .. } => drop(self.told.insert(host, Told::default())),
+            Seen::Booted { host, .. } => drop(self.told.insert(host, HookLog::default())),
             Seen::Effect { host, effect: Effect::Hook { event, .. } } => self.hook(host, event, truth, verdict),
             Seen::Effect { host, effect: Effect::Alter { pid, spec, .. } } => {
                 let told = self.told.entry(host).or_default();

@@ -118,9 +118,9 @@ impl Oracle for NoLoop {
 /// SELF: the counters that a registry updates incrementally equal a fresh count. Otherwise an error would show only
 /// much later, or as a memory leak.
 #[derive(Debug)]
-pub(super) struct Books;
+pub(super) struct RegistryCounters;
 
-impl Oracle for Books {
+impl Oracle for RegistryCounters {
     fn id(&self) -> &'static str {
         "SELF"
     }
@@ -139,18 +139,18 @@ impl Oracle for Books {
 }
 
 /// How long a node waits for an acknowledgement, in microseconds, minus an allowance for clock drift.
-const PATIENCE: u64 = 499_000;
+const ACK_TIMEOUT: u64 = 499_000;
 
 /// TWICE: in a run without faults, no node resends a batch because its acknowledgement timed out. Resending over a new
 /// link, or after a hello that reports the stream's position, is allowed.
 #[derive(Debug, Default)]
-pub(super) struct NothingTwice {
+pub(super) struct NoNeedlessResend {
     /// The last batch that each host has sent to each member: epoch, number, and when.
     last: BTreeMap<(HostId, NodeId, HubId), (u32, u64, u64)>,
     over: bool,
 }
 
-impl Oracle for NothingTwice {
+impl Oracle for NoNeedlessResend {
     fn id(&self) -> &'static str {
         "TWICE"
     }
@@ -179,7 +179,7 @@ impl Oracle for NothingTwice {
         let last = self.last.entry((host, to.node.clone(), hub.clone())).or_default();
         if (last.0, last.1) < (epoch, number) {
             *last = (epoch, number, truth.now);
-        } else if truth.now >= last.2 + PATIENCE {
+        } else if truth.now >= last.2 + ACK_TIMEOUT {
             verdict.fails(Some(host), None, format!("sends batch {number} of epoch {epoch} to {} again", to.node));
         }
     }

@@ -16,7 +16,7 @@ use crate::base::HostId;
 /// WAIT: no call times out in its caller's queue while the child serves within reach. A call that was already sent or
 /// delivered may be lost, since it is sent only once.
 #[derive(Debug, Default)]
-pub(super) struct NoneWaitsInVain {
+pub(super) struct NoNeedlessTimeout {
     open: BTreeMap<(HostId, RequestId), Asked>,
     /// The calls that are queued on their caller's node: since when, by operation.
     here: BTreeMap<u64, u64>,
@@ -37,11 +37,11 @@ fn operation(payload: &Bytes) -> u64 {
 }
 
 /// How long a child must have been reachable before a timeout counts as a violation.
-fn patience(truth: &Truth) -> u64 {
+fn grace_period(truth: &Truth) -> u64 {
     truth.overlap() + truth.bounds.slack
 }
 
-impl Oracle for NoneWaitsInVain {
+impl Oracle for NoNeedlessTimeout {
     fn id(&self) -> &'static str {
         "WAIT"
     }
@@ -88,7 +88,7 @@ impl Oracle for NoneWaitsInVain {
             Seen::Effect { host, effect: Effect::Reply { id, reply: Reply::Call(outcome) } } => {
                 let Some(Asked { child, operation }) = self.open.remove(&(host, *id)) else { return };
                 let Some(since) = self.here.remove(&operation) else { return };
-                let long = |since: u64| truth.now - since > patience(truth);
+                let long = |since: u64| truth.now - since > grace_period(truth);
                 if !matches!(outcome, Err(CallError::Timeout(_))) {
                     return;
                 }

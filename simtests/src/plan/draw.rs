@@ -26,7 +26,7 @@ const AIMED: u32 = 200_000;
 const QUIET_SAMPLE: u64 = 20;
 
 /// The longest anti-entropy interval, in seeds that stretch it.
-const SELDOM: Duration = Duration::from_secs(30);
+const MAX_SYNC_INTERVAL: Duration = Duration::from_secs(30);
 
 /// How often a cluster with disks restarts with other hub settings, in millionths: in general, and under
 /// `Focus::Disks`.
@@ -443,7 +443,7 @@ fn draw_client(random: &mut Random, bounds: &Bounds) -> ClientPlan {
 fn sync_interval(seed: u64, profile: Profile, usual: Duration) -> Duration {
     let mut random = Random::new(seed, Stream::SyncInterval);
     if profile.draws_strategies() && profile != Profile::Calm && random.chance(40_000) {
-        (usual * 100).min(SELDOM)
+        (usual * 100).min(MAX_SYNC_INTERVAL)
     } else {
         usual
     }
@@ -454,7 +454,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_has_one_plan_and_options_do_not_shift_the_rest() {
+    fn options_do_not_shift_other_draws() {
         // Avoid quorums: their options depend on the number of nodes by design.
         fn plan(nodes: Option<usize>) -> Plan {
             let mut options = Options::default().with("divergence").unwrap();
@@ -468,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn releases_types_and_settings_each_differ_in_half_of_the_seeds() {
+    fn half_of_seeds_vary_releases_types_settings() {
         let plans = || (0..2_000).map(|seed| Plan::draw(&Options { seed, ..Options::default() }));
         let releases = plans().filter(|plan| plan.conditions.two_releases).count();
         let with = |family| plans().filter(|plan| plan.families.contains_key(&family)).count();
@@ -483,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn every_family_is_on_in_a_quarter_of_the_seeds_and_off_in_as_many() {
+    fn every_family_is_often_on_and_off() {
         for family in Family::ALL {
             let on = (0..4_000).filter(|seed| {
                 let options = Options { seed: *seed, ..Options::default() };

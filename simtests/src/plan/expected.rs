@@ -98,7 +98,7 @@ pub(crate) const EXPECTED_OF_STRATEGIES: [&str; 16] = [
 ];
 
 /// Expected faults that occur in only one of several hundred seeds. They are required only in long sweeps.
-pub(crate) const EXPECTED_AT_LENGTH: [&str; 26] = [
+pub(crate) const EXPECTED_IN_LONG_SWEEPS: [&str; 26] = [
     "alter_handler_hangs",
     "call_fails",
     "child_altered_badly",

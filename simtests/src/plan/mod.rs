@@ -129,7 +129,7 @@ pub(crate) struct Plan {
 }
 
 /// How long the core waits for alter handlers.
-pub(crate) const ALTER_PATIENCE: u64 = 5 * SECOND;
+pub(crate) const ALTER_HANDLER_TIMEOUT: u64 = 5 * SECOND;
 
 impl Plan {
     /// The longest that a host may stall in this run, if the quorum's guarantees depend on such a bound.

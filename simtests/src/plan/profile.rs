@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::expected::{EXPECTED, EXPECTED_AT_LENGTH, EXPECTED_OF_INSIDERS, EXPECTED_OF_STRATEGIES};
+use super::expected::{EXPECTED, EXPECTED_IN_LONG_SWEEPS, EXPECTED_OF_INSIDERS, EXPECTED_OF_STRATEGIES};
 use crate::oracles::{DESPITE_INSIDER, OF_OTHERS};
 
 /// Selects which faults a run has, and how severe they are.
@@ -117,7 +117,7 @@ impl Profile {
             }
             // Without faults no child fails, so `S25` has no restart to check.
             Profile::Calm => {
-                let faults = [&EXPECTED[..], &EXPECTED_OF_STRATEGIES, &EXPECTED_AT_LENGTH];
+                let faults = [&EXPECTED[..], &EXPECTED_OF_STRATEGIES, &EXPECTED_IN_LONG_SWEEPS];
                 !faults.concat().contains(&oracle_or_fault) && oracle_or_fault != "S25"
             }
             // No other oracles apply with an insider.

@@ -375,14 +375,14 @@ mod tests {
     const FRAME: Frame = Frame { nodes: 5, sync_interval: Duration::from_secs(1) };
 
     #[test]
-    fn every_option_has_a_name_of_its_own() {
+    fn strategy_names_are_unique() {
         let names: Vec<_> = AXES.iter().flat_map(Axis::all).map(|choice| choice.name).collect();
         assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
         assert!(AXES.iter().all(|axis| axis.all().all(|choice| choice.weight > 0)));
     }
 
     #[test]
-    fn what_is_wanted_is_had_and_what_nobody_has_is_refused() {
+    fn only_known_strategies_can_be_fixed() {
         for choice in AXES.iter().flat_map(Axis::all) {
             let mut wanted = Wanted::default();
             want(&mut wanted, choice.name).expect("the strategy exists");

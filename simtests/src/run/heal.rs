@@ -21,7 +21,7 @@ impl Run {
                 let (act, serves) = (chaos.heal(&self.world), serving_part(&self.world).is_some());
                 self.decide(end, act);
                 self.reset_size(end, serves);
-                self.part_two();
+                self.cut_one_link_permanently();
                 // Also process the events due at this very instant, as a replay does.
                 self.world.run_until(self.world.now);
             }
@@ -63,10 +63,13 @@ impl Run {
         let boots = |act: &Act| matches!(act, Act::Boot { .. });
         let resets = |act: &Act| matches!(act, Act::ResetSize { .. });
         let since = self.done.iter().rev().map(|done| &done.act).take_while(|act| !boots(act));
-        let is_told = || since.chain(next.front().map(|next| &next.act)).any(resets);
+        let has_size_reset = || since.chain(next.front().map(|next| &next.act)).any(resets);
         let has_no_leases = self.world.insider.is_some() || self.bounds().lease == 0;
         core.len() >= needed
-            && (has_no_leases || core.len() >= most || core.iter().filter(remembers).count() >= needed || is_told())
+            && (has_no_leases
+                || core.len() >= most
+                || core.iter().filter(remembers).count() >= needed
+                || has_size_reset())
     }
 
     /// The hosts that must converge, once the faults have ended.
@@ -79,7 +82,7 @@ impl Run {
 
     /// In some runs, cuts the link between two nodes of the core for good, so that others must relay their messages.
     /// Runs with a quiet stage are exempt, because it checks idle traffic.
-    fn part_two(&mut self) {
+    fn cut_one_link_permanently(&mut self) {
         let Some(core) = self
             .core()
             .filter(|core| core.len() > 2 && self.until != Stage::Quiet)

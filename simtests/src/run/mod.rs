@@ -349,7 +349,7 @@ impl Run {
         }
         self.stage = Stage::Join;
         self.align_wishes(&core);
-        self.rest_steered(&core);
+        self.check_lasting_steering(&core);
         let core = self.join(core);
         self.trial(&core);
     }

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_panic_is_told_with_its_place_and_another_one_is_not_the_same() {
+    fn panics_are_distinguished_by_location() {
         remember_panics();
         let found = |text| Violation { oracle: "S27", time: 0, host: None, child: None, text };
         let [one, other] = [|| panic!("one"), || panic!("other")].map(|run: fn()| found(caught(run).unwrap_err()));

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::{Report, run, run_unhashed};
 use crate::oracles::Watch;
-use crate::plan::expected::{EXPECTED, EXPECTED_AT_LENGTH, EXPECTED_OF_INSIDERS, EXPECTED_OF_STRATEGIES};
+use crate::plan::expected::{EXPECTED, EXPECTED_IN_LONG_SWEEPS, EXPECTED_OF_INSIDERS, EXPECTED_OF_STRATEGIES};
 use crate::plan::{Options, strategies};
 
 /// A sweep of at least this many seeds must produce every common fault and exercise every common oracle.
@@ -89,12 +89,12 @@ fn one(options: &Options) -> Report {
         return run_unhashed(options);
     }
     let mut report = run(options, false);
-    same_again(&mut report, &run(options, false));
+    check_same_trace(&mut report, &run(options, false));
     report
 }
 
 /// S28: the same seed gives the same trace.
-fn same_again(report: &mut Report, again: &Report) {
+fn check_same_trace(report: &mut Report, again: &Report) {
     *report.checked.entry("S28").or_default() += 1;
     if again.trace_hash != report.trace_hash {
         let text = format!("trace hash {} at first, then {}", report.trace_hash, again.trace_hash);
@@ -138,7 +138,7 @@ impl Summary {
             let unchecked = oracles.filter(|oracle| self.checked.get(oracle).is_none_or(|checked| *checked == 0));
             let drawn = options.profile.draws_strategies() && options.fixed().next().is_none();
             let of_strategies = EXPECTED_OF_STRATEGIES.into_iter().filter(|_| drawn);
-            let rare = EXPECTED_AT_LENGTH.into_iter().filter(|_| drawn && self.seeds >= MUST_SEE_RARE);
+            let rare = EXPECTED_IN_LONG_SWEEPS.into_iter().filter(|_| drawn && self.seeds >= MUST_SEE_RARE);
             let expected = EXPECTED.into_iter().chain(of_strategies).chain(rare).chain(EXPECTED_OF_INSIDERS);
             let unseen = expected.filter(|fault| !self.faults.contains_key(fault));
             let never = unchecked.chain(unseen).filter(|never| options.profile.must_see(never));
@@ -158,12 +158,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn s28_a_seed_whose_second_trace_is_another() {
+    fn s28_catches_a_differing_second_trace() {
         // Not a real run: that would compile the whole simulator into the unit tests, too.
         let first = Report { trace_hash: "one".to_owned(), ..Report::default() };
         for (hash, found) in [(first.trace_hash.clone(), 0), ("another".to_owned(), 1)] {
             let mut report = first.clone();
-            same_again(&mut report, &Report { trace_hash: hash, ..first.clone() });
+            check_same_trace(&mut report, &Report { trace_hash: hash, ..first.clone() });
             assert_eq!(report.violations.iter().filter(|violation| violation.oracle == "S28").count(), found);
         }
     }

@@ -26,7 +26,7 @@ const REFUSED: u32 = 300_000;
 /// One seed in this many has a trial, because a trial takes a third as long as a run.
 const SAMPLE: u64 = 4;
 /// The timeout of a trial's requests, and the deadline of its leaves.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const TRIAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Run {
     /// Runs one trial, drawn from the seed, on a converged cluster.
@@ -44,7 +44,7 @@ impl Run {
         if !drawn || !spare || core.len() < 2 || self.is_over() {
             return;
         }
-        self.come_to_rest(core);
+        self.wait_until_idle(core);
         let mut random = Random::new(self.setup.seed, Stream::Trial);
         self.world.tell(&Seen::Healed { core });
         self.ask(core, &mut random);
@@ -54,7 +54,7 @@ impl Run {
         match random.below(6) {
             _ if self.is_over() => {}
             _ if is_balanced && random.coin() => self.lose_leader(core, &mut random),
-            _ if !self.has_room() && random.chance(250_000) => self.refuse_one(core, &mut random),
+            _ if !self.has_room() && random.chance(250_000) => self.reject_newcomer(core, &mut random),
             0 => self.shut_down(core, &mut random),
             1 => self.lose_target(core, &mut random),
             2 => self.operate(core, &mut random),
@@ -66,10 +66,13 @@ impl Run {
 
     /// Waits until the cluster is idle, as a trial requires. The newcomer's view may still be incomplete. Also, a node
     /// that was switched off while joining is in no view, so its loss may not have been detected yet.
-    pub(super) fn come_to_rest(&mut self, core: &[HostId]) {
+    pub(super) fn wait_until_idle(&mut self, core: &[HostId]) {
         let until = self.world.now + self.converges_within(core);
         let is_busy = |world: &World| core.iter().any(|host| world.hub(*host).is_some_and(|hub| !hub.is_settled()));
-        while (self.world.misses_somebody(core) || is_busy(&self.world)) && self.world.now < until && !self.is_over() {
+        while (self.world.counts_departed_member(core) || is_busy(&self.world))
+            && self.world.now < until
+            && !self.is_over()
+        {
             self.run_until(self.world.now + PROBE);
         }
     }
@@ -93,7 +96,7 @@ impl Run {
     pub(super) fn ask(&mut self, core: &[HostId], random: &mut Random) {
         let Some(host) = random.pick(core) else { return };
         self.asked += 1;
-        let (hub, child, timeout) = (self.world.hub_id().clone(), NEW_CHILD + self.asked, PATIENCE);
+        let (hub, child, timeout) = (self.world.hub_id().clone(), NEW_CHILD + self.asked, TRIAL_TIMEOUT);
         let (id, start) = (child_id(child), self.start_of(child, host, core, timeout));
         self.answered(
             host,
@@ -124,7 +127,7 @@ impl Run {
         self.world.keep_replies = true;
         let id = self.world.request(host, request);
         let within = self.bounds().answers;
-        self.comes_about(host, what, within, |run| {
+        self.expect_within(host, what, within, |run| {
             (!run.world.replies.contains_key(&(host, id))).then(|| "it is not answered".to_owned())
         });
         if let Some(reply) = self.world.replies.remove(&(host, id)).filter(|reply| !good(reply)) {
@@ -133,7 +136,7 @@ impl Run {
     }
 
     /// Waits up to `within` microseconds for `lacks` to return `None`, and reports the outcome to the oracles.
-    fn comes_about(&mut self, host: HostId, what: &'static str, within: u64, lacks: impl Fn(&Run) -> Option<String>) {
+    fn expect_within(&mut self, host: HostId, what: &'static str, within: u64, lacks: impl Fn(&Run) -> Option<String>) {
         let until = self.world.now + within;
         while lacks(self).is_some() && self.world.now < until && !self.is_over() {
             self.run_until((self.world.now + 1_000).min(until));
@@ -154,11 +157,11 @@ impl Run {
         random.shuffle(&mut order);
         let gap = random.log_between(1, 10_000);
         for host in order {
-            self.world.request(host, Request::Leave { deadline: PATIENCE });
+            self.world.request(host, Request::Leave { deadline: TRIAL_TIMEOUT });
             self.run_until(self.world.now + random.between(0, gap));
         }
         let within = self.bounds().leaves * core.len() as u64 / 2;
-        self.comes_about(core[0], "a shutdown of all", within, |run| {
+        self.expect_within(core[0], "a shutdown of all", within, |run| {
             let left = core.iter().filter(|host| run.world.is_up(**host)).count();
             (left > 0).then(|| format!("{left} are still there"))
         });
@@ -183,7 +186,7 @@ impl Run {
     /// Restarts the nodes one by one, each as soon as the previous one reports ready. No declared child may be lost,
     /// however few nodes there are.
     fn roll_out(&mut self, core: &[HostId], random: &mut Random) {
-        if !self.world.finds_back(core) {
+        if !self.world.can_rejoin(core) {
             return;
         }
         self.world.count("trial_roll_out");
@@ -196,10 +199,10 @@ impl Run {
         let mut order = core.to_vec();
         random.shuffle(&mut order);
         let setting = random.coin().then(|| random.below(5) as u8);
-        let deadline = u64::try_from(PATIENCE.as_micros()).unwrap_or(u64::MAX);
+        let deadline = u64::try_from(TRIAL_TIMEOUT.as_micros()).unwrap_or(u64::MAX);
         self.world.roll_out(&order, deadline, setting);
         let within = (self.bounds().leaves + self.converges_within(core)) * core.len() as u64;
-        self.comes_about(core[0], "a rolling restart", within, |run| {
+        self.expect_within(core[0], "a rolling restart", within, |run| {
             run.world.rollout.is_some().then(|| "not all are back".to_owned())
         });
         if self.is_over() {
@@ -260,7 +263,7 @@ impl Run {
         for _ in 0..random.between(1, 4) {
             let Some(by) = random.pick(&stay) else { return };
             self.asked += 1;
-            let start = self.start_of(NEW_CHILD + self.asked, by, core, PATIENCE);
+            let start = self.start_of(NEW_CHILD + self.asked, by, core, TRIAL_TIMEOUT);
             self.world.request(by, start);
             self.run_until(self.world.now + random.log_between(1, 2_000));
         }
@@ -306,7 +309,7 @@ impl Run {
         self.world.crash(lost, random.coin());
         self.world.tell(&Seen::Healed { core: &stay });
         let within = self.converges_within(&stay);
-        self.comes_about(by, "a rescue in a pause", within, |run| {
+        self.expect_within(by, "a rescue in a pause", within, |run| {
             run.unserved(&stay).filter(|_| !run.is_locked(&stay))
         });
         self.world.steer(by, Steer::Resume);
@@ -331,7 +334,7 @@ impl Run {
     }
 
     /// Boots a new node although the quorum admits no more. Its rejection must not disturb the cluster.
-    fn refuse_one(&mut self, core: &[HostId], random: &mut Random) {
+    fn reject_newcomer(&mut self, core: &[HostId], random: &mut Random) {
         self.world.count("trial_refused_newcomer");
         let newcomer = self.world.add_host(core);
         self.world.boot(newcomer, false);

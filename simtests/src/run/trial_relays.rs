@@ -5,7 +5,7 @@ use process_hub_core::driver::{Reply, Request};
 use process_hub_core::steering::{Steer, SteerError, Steered};
 
 use super::Run;
-use super::trial::PATIENCE;
+use super::trial::TRIAL_TIMEOUT;
 use crate::base::HostId;
 use crate::base::names::node_name;
 use crate::base::random::{Random, Stream};
@@ -22,7 +22,7 @@ impl Run {
             return;
         }
         self.world.count("trial_relayed");
-        self.come_to_rest(core);
+        self.wait_until_idle(core);
         self.world.tell(&Seen::Healed { core });
         let mut random = Random::new(self.setup.seed, Stream::RelayedTrial);
         (0..ASKED).for_each(|_| self.ask(core, &mut random));
@@ -32,7 +32,7 @@ impl Run {
                 return;
             };
             let hub = self.world.hub_id().clone();
-            let act = Steer::Migrate { id, to: node_name(to), timeout: PATIENCE };
+            let act = Steer::Migrate { id, to: node_name(to), timeout: TRIAL_TIMEOUT };
             self.answered(by, "a move", Request::Steer { hub, act }, |reply| {
                 matches!(reply, Reply::Steered(Ok(Steered::Migrated(_)) | Err(SteerError::SameNode { .. })))
             });

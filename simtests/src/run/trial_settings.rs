@@ -12,7 +12,7 @@ impl Run {
     /// All children end up where the new value places them, and none is restarted where it was.
     pub(super) fn change_setting(&mut self, core: &[HostId]) {
         let mut random = Random::new(self.setup.seed, Stream::Trial);
-        self.come_to_rest(core);
+        self.wait_until_idle(core);
         let Some(by) = random.pick(core).filter(|_| !self.is_over()) else { return };
         let before = self.world.hub_in_effect().shared_fields();
         // A drawn quorum size assumes that all nodes are present.

@@ -10,7 +10,7 @@ use process_hub_core::request::{StartOutcome, Status};
 use process_hub_core::steering::Steer;
 
 use super::join::NEW_CHILD;
-use super::trial::PATIENCE;
+use super::trial::TRIAL_TIMEOUT;
 use super::{PROBE, Run};
 use crate::base::random::{Random, Stream};
 use crate::base::{HostId, SECOND};
@@ -25,7 +25,7 @@ impl Run {
     /// Runs after `core` has converged with operators' commands still in effect. Issues more commands and waits for
     /// convergence, then checks that new children start only on eligible nodes. Finally undoes all commands and checks
     /// that every child is where the strategies place it.
-    pub(super) fn rest_steered(&mut self, core: &[HostId]) {
+    pub(super) fn check_lasting_steering(&mut self, core: &[HostId]) {
         if !self.setup.steered || self.is_over() {
             return;
         }
@@ -52,7 +52,7 @@ impl Run {
         self.agree(core);
         self.world.tell(&Seen::Healed { core });
         for _ in 0..STARTED {
-            self.start_beside_spared(core, &mut random);
+            self.start_avoiding_cordons(core, &mut random);
         }
         if !self.is_over() {
             self.end_steering(core);
@@ -79,7 +79,7 @@ impl Run {
 
     /// Starts a child through a random host, and checks that it avoids cordoned and draining nodes. Does nothing if too
     /// few other nodes remain for its copies.
-    fn start_beside_spared(&mut self, core: &[HostId], random: &mut Random) {
+    fn start_avoiding_cordons(&mut self, core: &[HostId], random: &mut Random) {
         let Some(host) = random.pick(core).filter(|_| !self.is_over()) else { return };
         let Some(hub) = self.world.hub(host) else { return };
         if hub.is_locked() || matches!(hub.config().distribution, Distribution::Guided | Distribution::Custom(_)) {
@@ -93,7 +93,7 @@ impl Run {
             return;
         }
         self.asked += 1;
-        let start = self.start_of(NEW_CHILD + self.asked, host, core, PATIENCE);
+        let start = self.start_of(NEW_CHILD + self.asked, host, core, TRIAL_TIMEOUT);
         self.answered(host, "a start beside nodes that are spared", start, |reply| {
             let Reply::Start(Ok(StartOutcome::Done(result))) = reply else { return false };
             let mut pids = result.started.iter().flat_map(|(_, pids)| pids);

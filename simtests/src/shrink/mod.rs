@@ -157,7 +157,7 @@ impl Shrinker {
         self.without_events(Together::OfASortThere);
         self.plainer_setup();
         self.fewer_nodes();
-        self.sooner_in_all();
+        self.cap_all_waits();
         self.without_events(Together::OfAFault);
         self.without_events(Together::Nothing);
         self.without_names();
@@ -197,7 +197,7 @@ impl Shrinker {
     }
 
     /// Whether the violation names the host or a child of `act`.
-    fn is_spoken_of(&self, act: &Act) -> bool {
+    fn is_named_in_violation(&self, act: &Act) -> bool {
         let child = self.violation.child.as_deref();
         pieces::children(act).into_iter().any(|named| child == Some(child_id(named).as_str()))
             || self.violation.host.is_some_and(|host| act.hosts().first() == Some(&host))
@@ -242,7 +242,7 @@ impl Shrinker {
             let Some(key) = together.decision(run, at) else { continue };
             let piece = pieces.entry(key).or_default();
             piece.0.insert(at);
-            piece.1 |= self.is_spoken_of(&decision.act);
+            piece.1 |= self.is_named_in_violation(&decision.act);
         }
         for at in 0..run.quirks.len() {
             pieces.entry(together.quirk(run, at)).or_default().0.insert(decisions + at);

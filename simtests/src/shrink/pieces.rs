@@ -182,7 +182,7 @@ pub(super) fn join(run: &mut Decisions, one: usize, other: usize) {
 }
 
 /// Redirects the requests about children from host `from` to host `to`.
-pub(super) fn ask_there(run: &mut Decisions, from: HostId, to: HostId) {
+pub(super) fn redirect_requests(run: &mut Decisions, from: HostId, to: HostId) {
     for decision in &mut run.decisions {
         if !children(&decision.act).is_empty()
             && let Some(host) = decision.act.hosts_mut().into_iter().next()
@@ -194,7 +194,7 @@ pub(super) fn ask_there(run: &mut Decisions, from: HostId, to: HostId) {
 }
 
 /// Removes the hosts that no decision mentions, and renumbers the others.
-pub(super) fn close_ranks(run: &mut Decisions) {
+pub(super) fn remove_unused_hosts(run: &mut Decisions) {
     let named: BTreeSet<HostId> = run.decisions.iter().flat_map(|decision| decision.act.hosts()).collect();
     let place = |host: HostId| named.iter().position(|other| *other == host);
     for decision in &mut run.decisions {

@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_needed_is_left_after_few_tries() {
+    fn finds_needed_pieces_in_few_tries() {
         for (pieces, needed, most) in [(1_000, &[3, 500, 501][..], 90), (200, &[], 60), (7, &[0, 1, 2, 3, 4, 5, 6], 20)]
         {
             let (left, tries) = reduce(pieces, needed);

@@ -63,7 +63,7 @@ impl Shrinker {
     /// Removes the nodes that no decision mentions: all of them, or else only the highest-numbered ones.
     pub(super) fn fewer_nodes(&mut self) {
         let named: BTreeSet<HostId> = self.best.decisions.iter().flat_map(|decision| decision.act.hosts()).collect();
-        if named.is_empty() || named.len() == self.best.setup.nodes || self.change(pieces::close_ranks) {
+        if named.is_empty() || named.len() == self.best.setup.nodes || self.change(pieces::remove_unused_hosts) {
             return;
         }
         let nodes = named.last().map_or(1, |host| host + 1);
@@ -95,10 +95,10 @@ impl Shrinker {
                 let (stay, go): (Vec<HostId>, Vec<HostId>) =
                     (0..nodes).partition(|host| *host < 7 && three >> host & 1 == 1);
                 for host in go {
-                    pieces::ask_there(run, host, stay[0]);
+                    pieces::redirect_requests(run, host, stay[0]);
                     pieces::without_host(run, host);
                 }
-                pieces::close_ranks(run);
+                pieces::remove_unused_hosts(run);
                 run.setup.hub.insert("partition".to_owned(), hub.partition.to_string());
             };
             if self.change(smaller) {
@@ -132,7 +132,7 @@ impl Shrinker {
         let asked: BTreeSet<HostId> = asked.filter_map(|decision| decision.act.hosts().first().copied()).collect();
         let Some(first) = asked.first().copied() else { return };
         for other in asked.into_iter().skip(1) {
-            self.change(|run| pieces::ask_there(run, other, first));
+            self.change(|run| pieces::redirect_requests(run, other, first));
         }
     }
 
@@ -157,7 +157,7 @@ impl Shrinker {
     }
 
     /// Tries to cap all waits between decisions at once, smallest cap first.
-    pub(super) fn sooner_in_all(&mut self) {
+    pub(super) fn cap_all_waits(&mut self) {
         for most in [1_000, 100_000, 1_000_000, 3_000_000] {
             let sooner = |run: &mut Decisions| {
                 let (mut before, mut by) = (0, 0);

@@ -65,7 +65,7 @@ impl World {
         self.queue.push(at, Event::Told { host, life });
     }
 
-    pub(super) fn told_due(&mut self, host: HostId, life: u32) {
+    pub(super) fn deliver_delayed_event(&mut self, host: HostId, life: u32) {
         let this = self.hosts[host].life.as_mut().filter(|this| this.number == life);
         if let Some(said) = this.and_then(|this| this.told.pop_front()) {
             self.arrive(host, said);

@@ -215,14 +215,14 @@ mod tests {
     }
 
     #[test]
-    fn what_happens_at_one_host_does_not_shift_another() {
+    fn hosts_draw_faults_independently() {
         let (mut one, mut other) = (Dice::drawn(5), Dice::drawn(5));
         odd(&mut other, 2, 7);
         assert_eq!(odd(&mut one, 1, 50), odd(&mut other, 1, 50));
     }
 
     #[test]
-    fn notes_repeat_what_was_drawn_and_leave_out_what_is_missing() {
+    fn replay_repeats_only_recorded_faults() {
         let mut drawn = Dice::drawn(5);
         let was = odd(&mut drawn, 1, 50);
         let mut notes = drawn.notes();

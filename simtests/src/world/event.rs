@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn earliest_first_and_first_planned_first() {
+    fn events_pop_by_time_then_insertion() {
         let mut queue = Queue::default();
         queue.push(5, Event::Tick { host: 0 });
         queue.push(3, Event::Tick { host: 1 });

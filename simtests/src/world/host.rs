@@ -300,7 +300,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_shows_what_was_waited_for() {
+    fn when_returns_earliest_matching_time() {
         for ppm in [-200, -1, 0, 1, 200] {
             let clock = Clock { began: 55_555, offset: 12_345_678, ppm };
             for wait in [0, 1, 999, 1_000_000, 77_777_777] {

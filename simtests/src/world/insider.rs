@@ -45,11 +45,11 @@ impl World {
         let ways = if self.watch.truth.in_all_names { 4 } else { 3 };
         let forged = match roll.some(ways) {
             0 | 1 => changed(&message, &mut roll),
-            2 => self.said_before(&mut roll).map(|body| Message::Hub { hub, body }),
+            2 => self.pick_received_message(&mut roll).map(|body| Message::Hub { hub, body }),
             _ => {
                 let other = roll.some(self.hosts.len());
                 let origin = self.member(other).filter(|_| other != host && other != peer);
-                let body = self.said_before(&mut roll);
+                let body = self.pick_received_message(&mut roll);
                 origin.zip(body).map(|(origin, body)| Message::Relayed { origin, hub, body })
             }
         };
@@ -65,7 +65,7 @@ impl World {
         self.watch.truth.in_all_names || !speaks_for_others(body)
     }
 
-    fn said_before(&self, roll: &mut Roll) -> Option<HubMessage> {
+    fn pick_received_message(&self, roll: &mut Roll) -> Option<HubMessage> {
         let at = roll.some(self.overheard.len().max(1));
         self.overheard.get(at).cloned()
     }

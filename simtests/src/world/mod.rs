@@ -303,11 +303,11 @@ impl World {
             Event::Child { host, life, sequence, step } => self.child_step(host, life, sequence, step),
             Event::Late { index } => self.late_due(index),
             Event::Drain { link, dir } => self.drain(link, dir),
-            Event::Told { host, life } => self.told_due(host, life),
+            Event::Told { host, life } => self.deliver_delayed_event(host, life),
             Event::Save { host, life } => self.save_due(host, life),
             Event::Restore { host, life } => self.restore_due(host, life),
         }
-        self.go_on_rolling();
+        self.advance_rollout();
     }
 
     /// Handles an arrival now, or queues it if the host is busy.

@@ -31,7 +31,7 @@ impl World {
     }
 
     /// Whether any of these hosts still counts more live members than `hosts` has.
-    pub(crate) fn misses_somebody(&self, hosts: &[HostId]) -> bool {
+    pub(crate) fn counts_departed_member(&self, hosts: &[HostId]) -> bool {
         let is_up = |info: &MemberInfo| matches!(info.state, MemberState::Up | MemberState::Suspect);
         let lives = hosts.iter().filter_map(|host| self.hosts[*host].life.as_ref());
         lives.into_iter().any(|life| life.node.members().iter().filter(|info| is_up(info)).count() > hosts.len())
@@ -39,7 +39,7 @@ impl World {
 
     /// Whether each of these hosts, if restarted alone, can rejoin the others. A node that has left is dialled only if
     /// it is a join address, so the host must list another one or be listed by one.
-    pub(crate) fn finds_back(&self, hosts: &[HostId]) -> bool {
+    pub(crate) fn can_rejoin(&self, hosts: &[HostId]) -> bool {
         let told = |one: HostId, other: HostId| {
             let (addr, join) = (address(other), &self.hosts[one].config.join);
             join.iter().any(|join| join.as_str() == addr || join.as_str() == alias(&addr))

@@ -10,7 +10,7 @@ use super::World;
 use crate::base::HostId;
 
 /// How long the operator waits for a node to leave, or to be ready, before giving up on the rest.
-const PATIENCE: u64 = 120_000_000;
+const STEP_TIMEOUT: u64 = 120_000_000;
 
 /// Nodes that are yet to be restarted.
 #[derive(Clone, Debug)]
@@ -50,12 +50,12 @@ impl World {
     pub(crate) fn roll_out(&mut self, order: &[HostId], deadline: u64, setting: Option<u8>) {
         self.count("roll_out");
         let order = order.iter().copied().collect();
-        self.rollout = Some(Rollout { order, deadline, setting, step: Step::Next, until: self.now + PATIENCE });
-        self.go_on_rolling();
+        self.rollout = Some(Rollout { order, deadline, setting, step: Step::Next, until: self.now + STEP_TIMEOUT });
+        self.advance_rollout();
     }
 
     /// Advances the rolling restart as far as it can go now.
-    pub(super) fn go_on_rolling(&mut self) {
+    pub(super) fn advance_rollout(&mut self) {
         while let Some(mut rollout) = self.rollout.take() {
             let Some(host) = rollout.order.front().copied() else {
                 return self.count("rolled_out");
@@ -80,7 +80,7 @@ impl World {
                 Step::Starts if self.is_ready(host) => {
                     rollout.order.pop_front();
                     rollout.step = Step::Next;
-                    rollout.until = self.now + PATIENCE;
+                    rollout.until = self.now + STEP_TIMEOUT;
                 }
                 Step::Leaves | Step::Starts => {}
             }

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_child_is_not_taken_for_another() {
+    fn mentions_matches_whole_names_only() {
         assert!(mentions("Start { id: c1, }", "c1"));
         assert!(!mentions("Start { id: c12, }", "c1"));
         assert!(mentions("c12 and c1", "c1"));

@@ -39,7 +39,7 @@ fn growth(migration: &Migration, concurrent_moves: u32) -> (usize, usize) {
 
 /// A node stops the next copy only when an earlier one serves elsewhere. So two nodes move at most two children each.
 #[test]
-fn cold_swap_has_no_more_children_on_their_way_than_may_be() {
+fn cold_swap_limits_concurrent_moves() {
     let (missing, _) = growth(&Migration::cold_swap(), 2);
     assert!((1..=4).contains(&missing), "{missing} children did not serve at one time");
     let (all, _) = growth(&Migration::cold_swap(), 256);
@@ -48,7 +48,7 @@ fn cold_swap_has_no_more_children_on_their_way_than_may_be() {
 
 /// The target node limits how many replacements it starts while the old copies still run.
 #[test]
-fn hot_swap_without_handover_starts_no_more_at_a_time_than_may_be() {
+fn hot_swap_limits_concurrent_moves() {
     let hot = Migration::hot_swap();
     let (missing, spare) = growth(&hot, 2);
     assert_eq!(missing, 0);
@@ -59,7 +59,7 @@ fn hot_swap_without_handover_starts_no_more_at_a_time_than_may_be() {
 
 /// A child that cannot start on its new node delays other moves only for a while.
 #[test]
-fn moves_that_fail_do_not_hold_up_others_for_good() {
+fn failing_moves_do_not_block_others() {
     let mut c = Cluster::unbooted(3, |hub: &mut HubConfig| {
         hub.concurrent_moves = 1;
         hub.stop_timeout = Duration::from_millis(500);

@@ -53,7 +53,7 @@ fn hosts(c: &Cluster, children: &[String]) -> BTreeMap<String, String> {
     children.iter().map(|child| (child.clone(), c.host_of(child))).collect()
 }
 
-fn told(c: &Cluster, node: &str, kind: HookKind) -> usize {
+fn hook_count(c: &Cluster, node: &str, kind: HookKind) -> usize {
     c.hooks(node).filter(|event| event.kind() == kind).count()
 }
 
@@ -67,7 +67,7 @@ fn count_up(c: &mut Cluster, node: &str, children: &[String]) {
 }
 
 /// Calls each child, and asserts that its counter is `extra` above the value that `count_up` left.
-fn assert_goes_on(c: &mut Cluster, node: &str, children: &[String], extra: u64) {
+fn assert_counters_continue(c: &mut Cluster, node: &str, children: &[String], extra: u64) {
     for (at, child) in children.iter().enumerate() {
         assert_eq!(c.call(node, child), Ok(at as u64 % 5 + 1 + extra), "{child}");
     }
@@ -89,7 +89,7 @@ fn i15_states_move_to_nodes_that_join() {
     let hosts = hosts(&c, &children);
     let moved = hosts.values().filter(|host| *host != "n1").count();
     assert!(moved > 700, "{moved} of 1000 have moved");
-    assert_goes_on(&mut c, "n3", &children, 1);
+    assert_counters_continue(&mut c, "n3", &children, 1);
     let delivered: usize = c
         .hooks("n1")
         .map(|event| if let HookEvent::HandoverDelivered { children, .. } = event { children.len() } else { 0 })
@@ -108,14 +108,14 @@ fn i16_a_node_that_leaves_hands_over() {
         count_up(&mut c, "n2", &children);
         c.leave("n3");
         c.settle();
-        assert_goes_on(&mut c, "n1", &children, 1);
+        assert_counters_continue(&mut c, "n1", &children, 1);
         c.assert_converged();
     }
 }
 
 /// The original's failure 4: after a hot swap without handover every moved child ran twice.
 #[test]
-fn hot_swap_without_handover_leaves_no_child_running_twice() {
+fn hot_swap_leaves_no_duplicates() {
     let mut c = Cluster::unbooted(3, |hub| hub.migration = Migration::hot_swap());
     c.boot("n1");
     c.settle();
@@ -131,7 +131,7 @@ fn hot_swap_without_handover_leaves_no_child_running_twice() {
 
 /// The original's failure 5: a hot swap with handover did not settle, dead pids were registered, states were missing.
 #[test]
-fn hot_swap_with_handover_settles_and_loses_no_state() {
+fn hot_handover_settles_without_losing_state() {
     let mut c = Cluster::with(3, hot);
     let children = names(200);
     c.start("n1", &children);
@@ -139,7 +139,7 @@ fn hot_swap_with_handover_settles_and_loses_no_state() {
     let drained = c.steer("n2", Steer::Drain { deadline: 30 * SECOND });
     assert_eq!(drained, Ok(Steered::Drained(0)));
     c.settle();
-    assert_goes_on(&mut c, "n2", &children, 1);
+    assert_counters_continue(&mut c, "n2", &children, 1);
     c.assert_converged();
 }
 
@@ -161,7 +161,7 @@ fn an_operator_moves_a_child_with_its_state() {
             assert!(matches!(c.migrate("n1", child, &to), Ok(Steered::Migrated(_))));
             assert_eq!(c.host_of(child), to);
         }
-        assert_goes_on(&mut c, "n1", &children, 1);
+        assert_counters_continue(&mut c, "n1", &children, 1);
         c.settle();
         c.assert_converged();
     }
@@ -179,7 +179,7 @@ fn a_large_state_comes_in_parts() {
         assert!(matches!(c.migrate("n1", child, &to), Ok(Steered::Migrated(_))));
     }
     assert_eq!(c.counted("state_big"), 4);
-    assert_goes_on(&mut c, "n1", &children, 1);
+    assert_counters_continue(&mut c, "n1", &children, 1);
     c.settle();
     c.assert_converged();
 }
@@ -187,7 +187,7 @@ fn a_large_state_comes_in_parts() {
 /// A child keeps serving on its old node while the snapshot or its adoption fails or hangs. It moves
 /// once the fault ends.
 #[test]
-fn what_cannot_move_serves_where_it_is() {
+fn child_keeps_serving_while_handover_fails() {
     let faults: [fn(&mut Cluster, bool); 4] =
         [Cluster::states_are_refused, Cluster::states_never_come, Cluster::states_are_not_taken, Cluster::takers_hang];
     for fault in faults {
@@ -200,7 +200,8 @@ fn what_cannot_move_serves_where_it_is() {
         c.run_for_secs(20);
         assert_eq!(c.call("n1", "c"), Ok(2));
         assert_eq!(c.host_of("c"), from, "the old copy keeps serving");
-        let deferred = told(&c, &from, HookKind::MigrationDeferred) + told(&c, &from, HookKind::MigrationFailed);
+        let deferred =
+            hook_count(&c, &from, HookKind::MigrationDeferred) + hook_count(&c, &from, HookKind::MigrationFailed);
         assert!(deferred > 0, "no hook reported the failed move");
         fault(&mut c, false);
         c.run_until_on("c", &to, 30 * SECOND);
@@ -212,7 +213,7 @@ fn what_cannot_move_serves_where_it_is() {
 
 /// The new owner crashes after the old copy has stopped and before its own copy serves. The next owner gets the state.
 #[test]
-fn a_state_outlives_the_owner_that_was_to_have_it() {
+fn state_survives_crash_of_its_target() {
     let mut c = Cluster::with(3, cold);
     let children = names(30);
     c.start("n1", &children);
@@ -303,7 +304,7 @@ fn a_copy_that_lost_is_merged_once() {
 /// DROP: both sides of a partition have run all children, and a third node is to get some. One side's copy must end
 /// before the other's can move. The sides must not fill their budgets with moves that wait for each other.
 #[test]
-fn two_sides_with_their_hands_full_do_not_wait_for_each_other() {
+fn full_move_budgets_do_not_deadlock() {
     for way in [cold, hot] {
         let mut c = Cluster::unbooted(3, |hub| {
             way(hub);
@@ -326,12 +327,12 @@ fn two_sides_with_their_hands_full_do_not_wait_for_each_other() {
         // n3 may have run some children too, before it learnt where they already ran.
         assert!(c.counted("state_merged") >= 60, "each child ran on both sides, and one copy lost");
         c.assert_converged();
-        assert_goes_on(&mut c, "n3", &children, 1);
+        assert_counters_continue(&mut c, "n3", &children, 1);
     }
 }
 
 #[test]
-fn nodes_that_act_by_themselves_settle() {
+fn autonomous_nodes_converge() {
     let mut c = Cluster::unbooted(4, |hub| hub.migration = Migration::Autonomous);
     c.boot("n1");
     c.settle();
@@ -369,7 +370,7 @@ impl Migrate for ByName {
 
 /// A custom strategy chooses how each child migrates. An invalid answer falls back to cold swap without handover.
 #[test]
-fn each_child_moves_as_a_strategy_of_ones_own_says() {
+fn custom_migration_applies_per_child() {
     let mut c = Cluster::unbooted(3, |hub: &mut HubConfig| hub.migration = Migration::Custom(Arc::new(ByName)));
     c.boot("n1");
     c.settle();
@@ -385,7 +386,7 @@ fn each_child_moves_as_a_strategy_of_ones_own_says() {
     }
     for children in [&hot, &cold] {
         assert!(hosts(&c, children).values().any(|host| host != "n1"), "some have moved");
-        assert_goes_on(&mut c, "n2", children, 1);
+        assert_counters_continue(&mut c, "n2", children, 1);
     }
     for (at, (child, host)) in hosts(&c, &plain).into_iter().enumerate() {
         let before = plain.iter().position(|name| *name == child).unwrap_or(at) as u64 % 5 + 1;

@@ -4,7 +4,7 @@ use process_hub_simtests::decisions::*;
 
 /// L9: a node joins minutes after an operator has moved a child. That move must not block the second copy.
 #[test]
-fn a_hold_that_is_over_holds_up_nothing_when_a_node_joins() {
+fn finished_move_does_not_block_a_joiner() {
     let mut script = Script::new(2089, 3);
     script.set("concurrent_moves", "2");
     script.set("redundancy", "every-second 1");

@@ -38,7 +38,7 @@ fn balanced(hub: &mut HubConfig) {
 
 /// The old copy must not stop before the load balancer has chosen the child's next node.
 #[test]
-fn the_load_balancer_moves_the_children_of_a_node_that_drains_with_their_states() {
+fn load_balancer_keeps_state_during_drain() {
     let mut c = Cluster::with(3, balanced);
     c.start("n1", &["a"]);
     c.settle();
@@ -54,7 +54,7 @@ fn the_load_balancer_moves_the_children_of_a_node_that_drains_with_their_states(
 
 /// A child must stop when no node has its required label any more, also under the load balancer.
 #[test]
-fn a_child_waits_for_a_label_that_no_node_has_any_more() {
+fn child_waits_while_its_label_is_missing() {
     let fast = |some: &[&str]| Steer::Labels(some.iter().collect());
     for distribution in [Distribution::ConsistentHashing, balancer()] {
         let mut c = Cluster::with(3, |hub| hub.distribution = distribution);
@@ -73,7 +73,7 @@ fn a_child_waits_for_a_label_that_no_node_has_any_more() {
 
 /// After the heal only one of two copies may stay, even if all nodes drain and none can take the child.
 #[test]
-fn of_two_copies_that_nobody_takes_one_stays() {
+fn one_copy_stays_when_all_nodes_drain() {
     for distribution in [Distribution::ConsistentHashing, balancer()] {
         let mut c = Cluster::with(4, |hub| hub.distribution = distribution);
         c.start("n1", &["a"]);
@@ -94,7 +94,7 @@ fn of_two_copies_that_nobody_takes_one_stays() {
 
 /// Children keep running when the last node that could own them gets weight 0.
 #[test]
-fn a_child_runs_on_where_all_nodes_are_emptied() {
+fn children_keep_running_without_eligible_owners() {
     let mut c = Cluster::new(3);
     c.start("n1", &["a", "b", "c"]);
     c.settle();
@@ -108,7 +108,7 @@ fn a_child_runs_on_where_all_nodes_are_emptied() {
 /// While rebalancing is paused, a new owner gets no copy. Such owners must not block a promotion or
 /// wait for each other.
 #[test]
-fn a_child_whose_active_copy_is_lost_in_a_pause_is_served_wherever_it_is_pinned() {
+fn pins_do_not_block_promotion_while_paused() {
     for copies in [2, 3] {
         for moves in 0..3 {
             let mut c = Cluster::with(6, |hub| {
@@ -136,7 +136,7 @@ fn a_child_whose_active_copy_is_lost_in_a_pause_is_served_wherever_it_is_pinned(
 
 /// n2 joins during a pause and gets no copies. It must start them when n1 drains, or n1 would wait for ever.
 #[test]
-fn a_node_is_emptied_in_a_pause_by_owners_that_had_no_copy_for_it() {
+fn drain_completes_while_rebalancing_is_paused() {
     let mut c = Cluster::with(3, |hub| {
         (hub.migration, hub.redundancy) = (
             Migration::hot_swap(),
@@ -164,7 +164,7 @@ fn others(than: &str) -> BTreeSet<String> {
 
 /// No copy may wait for a cordoned owner to serve.
 #[test]
-fn copies_that_nobody_takes_do_not_stay_beside_as_many_as_are_wanted() {
+fn cordoned_owner_leaves_no_surplus_copies() {
     let mut c = Cluster::with(6, |hub| {
         (hub.migration, hub.redundancy) = (
             Migration::hot_swap(),
@@ -185,7 +185,7 @@ fn copies_that_nobody_takes_do_not_stay_beside_as_many_as_are_wanted() {
 
 /// The last node to leave must not wait for a quorum, a lease, or a node to receive its states.
 #[test]
-fn a_shutdown_of_all_waits_for_nobody() {
+fn full_shutdown_does_not_wait() {
     let quorum = Partition::MajorityQuorum { initial_cluster_size: 5, track_max_size: true };
     for (partition, synchronization) in
         [(quorum.clone(), Synchronization::default()), (quorum, gossip()), (Partition::Divergence, gossip())]

@@ -18,7 +18,7 @@ fn tagged(c: &mut Cluster, children: &[String]) -> Vec<ChildSpec> {
     children.iter().map(|child| c.spec(child).metadata(Metadata::new().with("tag", "all"))).collect()
 }
 
-fn told(c: &Cluster, node: &str, wanted: impl Fn(&HookEvent) -> bool) -> usize {
+fn hook_count(c: &Cluster, node: &str, wanted: impl Fn(&HookEvent) -> bool) -> usize {
     c.hooks(node).filter(|event| wanted(event)).count()
 }
 
@@ -35,7 +35,7 @@ fn started_and_removed(mut c: Cluster, count: usize) {
     c.assert_converged();
     let first: Vec<_> = children.iter().map(|child| c.lookup("n1", child)).collect();
     for node in c.up() {
-        assert_eq!(told(&c, &node, |event| matches!(event, HookEvent::ChildRegistered { .. })), count, "{node}");
+        assert_eq!(hook_count(&c, &node, |event| matches!(event, HookEvent::ChildRegistered { .. })), count, "{node}");
         for (child, first) in children.iter().zip(&first) {
             let seen = c.lookup(&node, child);
             assert_eq!(seen, *first, "{child} at {node}");
@@ -48,7 +48,11 @@ fn started_and_removed(mut c: Cluster, count: usize) {
     c.settle();
     for node in c.up() {
         assert_eq!(c.declared(&node), 0);
-        assert_eq!(told(&c, &node, |event| matches!(event, HookEvent::ChildUnregistered { .. })), count, "{node}");
+        assert_eq!(
+            hook_count(&c, &node, |event| matches!(event, HookEvent::ChildUnregistered { .. })),
+            count,
+            "{node}"
+        );
     }
 }
 
@@ -62,7 +66,7 @@ fn i1_started_and_removed_under_the_load_balancer() {
     c.run_for_secs(3);
     let scored =
         |event: &HookEvent| matches!(event, HookEvent::ScoreboardUpdated { scoreboard, .. } if scoreboard.len() == 6);
-    assert!(c.up().iter().any(|node| told(&c, node, scored) > 0), "no node reported a full scoreboard");
+    assert!(c.up().iter().any(|node| hook_count(&c, node, scored) > 0), "no node reported a full scoreboard");
     started_and_removed(c, 1_000);
 }
 

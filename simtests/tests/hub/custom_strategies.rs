@@ -71,12 +71,12 @@ fn nonsense(child: &ChildSpec, members: &[Candidate], _: usize) -> Vec<NodeId> {
 }
 
 /// Like `in_turn`, but children whose names begin with `x` get no owner.
-fn nobody_has_x(child: &ChildSpec, members: &[Candidate], copies: usize) -> Vec<NodeId> {
+fn no_owner_for_x(child: &ChildSpec, members: &[Candidate], copies: usize) -> Vec<NodeId> {
     if child.id.as_str().starts_with('x') { Vec::new() } else { in_turn(child, members, copies) }
 }
 
 /// Runs starts, a crash, a stop on one side of a partition, and a heal. The cluster must converge after each phase.
-fn lives(c: &mut Cluster) {
+fn converges_under_faults(c: &mut Cluster) {
     let (children, before) = (names("c", 40), c.declared("n3"));
     assert_eq!(c.start("n3", &children).status, Status::Ok);
     c.settle();
@@ -98,10 +98,10 @@ fn lives(c: &mut Cluster) {
 }
 
 #[test]
-fn children_go_where_a_strategy_of_ones_own_says() {
+fn custom_distribution_places_children() {
     for copies in [Redundancy::Singularity, Redundancy::replication(2)] {
         let (mut c, asked) = placed_by("in-turn", in_turn, copies);
-        lives(&mut c);
+        converges_under_faults(&mut c);
         assert!(asked.load(Ordering::Relaxed) > 0, "the strategy was never asked");
         let shares: BTreeSet<_> = c.placed().into_values().flatten().map(|pid| pid.node).collect();
         assert_eq!(shares.len(), 5, "all of them have some");
@@ -110,10 +110,10 @@ fn children_go_where_a_strategy_of_ones_own_says() {
 
 /// The hub skips unknown nodes and duplicates, and uses the first members that remain.
 #[test]
-fn a_strategy_that_names_strangers_and_everybody_twice_places_each_child_on_members_once() {
+fn unknown_and_duplicate_owners_are_ignored() {
     for copies in [Redundancy::Singularity, Redundancy::replication(3)] {
         let (mut c, _) = placed_by("nonsense", nonsense, copies.clone());
-        lives(&mut c);
+        converges_under_faults(&mut c);
         for (child, pids) in c.placed() {
             let nodes: BTreeSet<_> = pids.iter().map(|pid| &pid.node).collect();
             assert_eq!((pids.len(), nodes.len()), (copies.copies(5), copies.copies(5)), "{child}");
@@ -123,8 +123,8 @@ fn a_strategy_that_names_strangers_and_everybody_twice_places_each_child_on_memb
 
 /// A child without an owner is declared but runs nowhere. Its start returns an error in time, and a stop removes it.
 #[test]
-fn a_child_that_belongs_to_nobody_waits_and_harms_nobody() {
-    let (mut c, _) = placed_by("nobody-has-x", nobody_has_x, Redundancy::Singularity);
+fn ownerless_child_waits_without_blocking_others() {
+    let (mut c, _) = placed_by("nobody-has-x", no_owner_for_x, Redundancy::Singularity);
     let children: Vec<_> = ["x1", "a1", "x2", "a2"].into_iter().map(|child| c.spec(child)).collect();
     let options = StartOptions { timeout: Duration::from_secs(2), ..StartOptions::default() };
     let Ok(StartOutcome::Done(started)) = c.start_specs("n1", children, options) else { panic!("it is awaited") };
@@ -133,7 +133,7 @@ fn a_child_that_belongs_to_nobody_waits_and_harms_nobody() {
     c.declare("n2", &["x3", "x4"]);
     c.settle();
     c.assert_converged();
-    lives(&mut c);
+    converges_under_faults(&mut c);
     let waiting: Vec<_> = names("x", 5).into_iter().filter(|child| c.lookup("n4", child).is_some()).collect();
     assert!(waiting.contains(&"x3".to_owned()) && waiting.contains(&"x4".to_owned()), "{waiting:?}");
     for child in &waiting {
@@ -182,9 +182,9 @@ fn active(c: &Cluster, child: &str) -> usize {
 
 /// A majority of the members has a copy, so the number of copies follows the cluster size. One copy is active.
 #[test]
-fn as_many_copies_run_as_a_strategy_of_ones_own_says() {
+fn custom_redundancy_sets_the_copy_count() {
     let mut c = copied("majority", |members| members / 2 + 1, Model::ActivePassive);
-    lives(&mut c);
+    converges_under_faults(&mut c);
     for (child, pids) in c.placed() {
         assert_eq!((pids.len(), active(&c, &child)), (3, 1), "{child}");
     }
@@ -200,10 +200,10 @@ fn as_many_copies_run_as_a_strategy_of_ones_own_says() {
 
 /// Zero copies count as one. More copies than members count as one per member.
 #[test]
-fn no_copy_counts_as_one_and_too_many_as_one_a_member() {
+fn custom_copy_count_is_clamped() {
     for (name, copies, wanted) in [("none", (|_| 0) as fn(usize) -> usize, 1), ("all", |_| usize::MAX, 5)] {
         let mut c = copied(name, copies, Model::ActiveActive);
-        lives(&mut c);
+        converges_under_faults(&mut c);
         assert!(c.placed().values().all(|pids| pids.len() == wanted), "{name}");
     }
 }
@@ -227,7 +227,7 @@ fn ruled(holds: bool) -> Cluster {
 
 /// If the rule never holds, nothing runs, callers get `Locked`, and each node emits `QuorumLost` once.
 #[test]
-fn a_rule_that_never_holds_locks_all_and_says_so() {
+fn never_holding_rule_locks_all_nodes() {
     let mut c = ruled(false);
     let spec = c.spec("a");
     assert!(matches!(c.start_specs("n1", vec![spec], StartOptions::default()), Err(StartError::Locked(_))));
@@ -246,9 +246,9 @@ fn a_rule_that_never_holds_locks_all_and_says_so() {
 }
 
 #[test]
-fn a_rule_that_always_holds_is_as_none() {
+fn always_holding_rule_never_locks() {
     let mut c = ruled(true);
-    lives(&mut c);
+    converges_under_faults(&mut c);
     assert!(c.up().iter().all(|node| !c.is_locked(node)));
     let locked = |node: &String| c.hooks(node).any(|event| matches!(event, HookEvent::QuorumLost { .. }));
     assert!(!c.up().iter().any(locked));

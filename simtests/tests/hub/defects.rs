@@ -29,7 +29,7 @@ fn begun(c: &Cluster, node: &str) -> BTreeSet<String> {
 /// Defect 2: a node crashes, and the next owner of its children crashes while it starts them, before any other node
 /// knows of those starts. The children must stay declared and run elsewhere.
 #[test]
-fn d2_a_child_survives_its_node_and_the_node_that_was_about_to_start_it() {
+fn d2_child_survives_two_owner_crashes() {
     let mut c = Cluster::new(4);
     let children = names("c", 200);
     c.start("n1", &children);
@@ -71,7 +71,7 @@ fn d2_a_child_survives_its_node_and_the_node_that_was_about_to_start_it() {
 /// Defect 8: delayed comparisons and listings lack the children that were started since. They must not remove those
 /// from any registry, and a crash right after a start must lose no child.
 #[test]
-fn d8_what_was_said_before_a_start_and_comes_after_it_removes_nothing() {
+fn d8_stale_listings_remove_nothing() {
     let mut c = Cluster::new(4);
     c.relays_misbehave(true, true);
     c.cut("n1", "n2");
@@ -124,7 +124,7 @@ fn assert_nothing_is_left(c: &mut Cluster) {
 /// Defect 16: children that come up after their start was rolled back are stopped. That covers children that missed the
 /// deadline, and children that were still starting when another one failed.
 #[test]
-fn d16_late_starters_of_a_roll_back_are_ended() {
+fn d16_rollback_stops_late_starters() {
     let mut c = Cluster::new(3);
     c.children_start_slowly(true);
     let children = names("c", 60);
@@ -147,7 +147,7 @@ fn d16_late_starters_of_a_roll_back_are_ended() {
 /// Defect 16: if an owner is unreachable, the caller gets an error in time, and the owner starts
 /// nothing after the heal.
 #[test]
-fn d16_a_roll_back_reaches_a_node_that_was_cut_off() {
+fn d16_rollback_reaches_a_partitioned_node() {
     let mut c = Cluster::new(3);
     c.partition(&[&["n1", "n2"], &["n3"]]);
     let children = names("c", 60);

@@ -21,7 +21,7 @@ fn per_mille(now: u64, before: u64, children: usize) -> u64 {
 /// Failures 1 to 3: with many children, one node joins and one crashes. The registries agree each time, the work is
 /// proportional to the children that move, and idle nodes send nothing about their children.
 #[test]
-fn f1_f2_f3_many_children_agree_after_a_join_and_a_loss_and_cost_little() {
+fn f1_f2_f3_large_registries_converge_cheaply() {
     let mut c = Cluster::unbooted(4, |_| {});
     ["n1", "n2", "n3"].iter().for_each(|node| c.boot(node));
     c.settle();
@@ -62,7 +62,7 @@ fn f1_f2_f3_many_children_agree_after_a_join_and_a_loss_and_cost_little() {
 
 /// Failure 7: a start of ten times as many children is no more than ten times the work.
 #[test]
-fn f7_a_large_start_is_no_more_work_a_child_than_a_small_one() {
+fn f7_start_work_grows_linearly() {
     let work = |children: usize| {
         let mut c = Cluster::new(3);
         let (inputs, messages) = (c.inputs(), c.messages());
@@ -100,7 +100,7 @@ fn a_step_never_goes_through_all_children() {
 /// Steps stay bounded during large requests: a start during which nodes leave and join and a link breaks, a start that
 /// fails and is rolled back, and an operator's move of many children.
 #[test]
-fn a_step_never_goes_through_all_of_a_request() {
+fn large_requests_run_in_bounded_steps() {
     let mut c = Cluster::unbooted(5, |hub| hub.slice = Some(8));
     ["n1", "n2", "n3", "n5"].iter().for_each(|node| c.boot(node));
     c.settle();

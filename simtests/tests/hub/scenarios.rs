@@ -32,8 +32,8 @@ fn started_and_removed_everywhere() {
     c.settle();
     for node in c.up() {
         assert_eq!(c.declared(&node), 1_000);
-        let told = c.hooks(&node).filter(|event| matches!(event, HookEvent::ChildRegistered { .. })).count();
-        assert_eq!(told, 1_000, "{node}");
+        let reported = c.hooks(&node).filter(|event| matches!(event, HookEvent::ChildRegistered { .. })).count();
+        assert_eq!(reported, 1_000, "{node}");
     }
     c.assert_converged();
 
@@ -42,8 +42,8 @@ fn started_and_removed_everywhere() {
     c.settle();
     for node in c.up() {
         assert_eq!(c.declared(&node), 0);
-        let told = c.hooks(&node).filter(|event| matches!(event, HookEvent::ChildUnregistered { .. })).count();
-        assert_eq!(told, 1_000, "{node}");
+        let reported = c.hooks(&node).filter(|event| matches!(event, HookEvent::ChildUnregistered { .. })).count();
+        assert_eq!(reported, 1_000, "{node}");
     }
 }
 
@@ -98,7 +98,7 @@ fn failed_children_are_restarted() {
 
 /// The source node announces a move before it stops the copy, and reports the completion afterwards.
 #[test]
-fn moves_are_told_before_and_after() {
+fn hooks_fire_before_and_after_moves() {
     let mut c = Cluster::unbooted(2, |_| {});
     c.boot("n1");
     c.settle();
@@ -130,7 +130,7 @@ fn moves_are_told_before_and_after() {
 
 /// Children that a joiner takes over while they are still starting are reported in `ChildrenForwarded`.
 #[test]
-fn children_that_are_not_up_are_told_to_be_forwarded() {
+fn starting_children_are_reported_as_forwarded() {
     let mut c = Cluster::unbooted(2, |_| {});
     c.boot("n1");
     c.settle();
@@ -151,7 +151,7 @@ fn children_that_are_not_up_are_told_to_be_forwarded() {
 
 /// Defect 21: every surviving node emits `ChildUnregistered` once for each instance of a crashed node.
 #[test]
-fn rows_of_a_dead_node_are_told_to_be_gone() {
+fn instances_of_crashed_nodes_are_unregistered() {
     let mut c = Cluster::new(3);
     c.start("n1", &names("c", 60));
     c.settle();
@@ -211,31 +211,31 @@ fn nodes_come_and_go() {
 
 /// How many nodes the `PostRedistribution` events of `node` have listed for this kind of change.
 fn redistributed(c: &Cluster, node: &str, wanted: TopologyChange) -> usize {
-    let told = c.hooks(node).map(|event| match event {
+    let reported = c.hooks(node).map(|event| match event {
         HookEvent::PostRedistribution { event, nodes } if *event == wanted => nodes.len(),
         _ => 0,
     });
-    told.sum()
+    reported.sum()
 }
 
 /// How many nodes the `PreRedistribution` events of `node` have listed for this kind of change.
 fn redistributing(c: &Cluster, node: &str, wanted: TopologyChange) -> usize {
-    let told = c.hooks(node).map(|event| match event {
+    let reported = c.hooks(node).map(|event| match event {
         HookEvent::PreRedistribution { event, nodes } if *event == wanted => nodes.len(),
         _ => 0,
     });
-    told.sum()
+    reported.sum()
 }
 
 /// I10: six nodes join six others, then leave or crash one by one. Each node reports a redistribution for all twelve
 /// joins, including its own, and each remaining node for all six departures. No node ever loses its quorum.
 #[test]
-fn i10_redistributions_are_told_for_each_that_comes_and_goes_and_nobody_is_partitioned() {
+fn i10_each_membership_change_reports_redistribution() {
     let mut c = Cluster::unbooted(12, |hub| hub.partition = Partition::Divergence);
     (1..=6).for_each(|node| c.boot(&format!("n{node}")));
     c.settle();
     c.start("n1", &names("c", 120));
-    let nobody_is_partitioned = |c: &Cluster| {
+    let assert_never_locked = |c: &Cluster| {
         let locked =
             |node: &String| c.is_locked(node) || c.hooks(node).any(|it| matches!(it, HookEvent::QuorumLost { .. }));
         assert!(!c.up().iter().any(locked));
@@ -243,7 +243,7 @@ fn i10_redistributions_are_told_for_each_that_comes_and_goes_and_nobody_is_parti
     for node in 7..=12 {
         c.boot(&format!("n{node}"));
         c.settle();
-        nobody_is_partitioned(&c);
+        assert_never_locked(&c);
     }
     let (up, down) = (TopologyChange::NodeUp, TopologyChange::NodeDown);
     for node in c.up() {
@@ -258,7 +258,7 @@ fn i10_redistributions_are_told_for_each_that_comes_and_goes_and_nobody_is_parti
             c.crash(&name)
         }
         c.settle();
-        nobody_is_partitioned(&c);
+        assert_never_locked(&c);
     }
     let gone: usize = c.up().iter().map(|node| redistributed(&c, node, down)).sum();
     assert_eq!((c.up().len(), gone), (6, 6 * 6));
@@ -270,7 +270,7 @@ fn i10_redistributions_are_told_for_each_that_comes_and_goes_and_nobody_is_parti
 }
 
 #[test]
-fn what_was_stopped_on_one_side_does_not_come_back() {
+fn stop_during_partition_survives_the_heal() {
     let mut c = Cluster::new(5);
     let children = names("c", 50);
     c.start("n1", &children);
@@ -376,7 +376,7 @@ fn relayed_frames_may_come_late_and_twice() {
 
 /// AMO: n3 has lost n1 and reconnected by the time the relay delivers the call a second time.
 #[test]
-fn a_call_that_a_relay_repeats_is_handled_once_although_its_caller_was_away() {
+fn repeated_call_is_handled_once_after_reconnect() {
     let mut script = Script::new(71_243, 4);
     script.setup(|setup| setup.prompt = false);
     script.quirk("relayed_twice", "n3", "n4", 0);
@@ -399,7 +399,7 @@ fn a_call_that_a_relay_repeats_is_handled_once_although_its_caller_was_away() {
 }
 
 #[test]
-fn a_joiner_takes_its_share_and_nothing_else_moves() {
+fn join_moves_only_the_joiners_share() {
     let mut c = Cluster::unbooted(4, |_| {});
     ["n1", "n2", "n3"].iter().for_each(|node| c.boot(node));
     c.settle();
@@ -432,7 +432,7 @@ fn started_and_stopped_at_once_on_six_nodes() {
 }
 
 #[test]
-fn a_call_finds_its_child_from_every_node_and_after_a_move() {
+fn calls_reach_a_child_from_every_node() {
     let mut c = Cluster::new(3);
     c.start("n1", &["c"]);
     c.settle();
@@ -451,12 +451,12 @@ fn a_call_finds_its_child_from_every_node_and_after_a_move() {
 
 /// A node that is always busy is not considered down, and does not delay the other nodes.
 #[test]
-fn a_slow_node_stays_a_member_and_others_go_on_as_before() {
+fn slow_node_stays_without_delaying_others() {
     let mut c = Cluster::new(4);
     let children: Vec<String> = (0..20).map(|at| format!("c{at}")).collect();
     c.start("n1", &children);
     let before = c.placed();
-    let told = |c: &Cluster| {
+    let reported = |c: &Cluster| {
         let left = |event: &&HookEvent| matches!(event, HookEvent::PreNodeLeave { .. });
         ["n1", "n3", "n4"].iter().map(|node| c.hooks(node).filter(left).count()).sum::<usize>()
     };
@@ -471,7 +471,7 @@ fn a_slow_node_stays_a_member_and_others_go_on_as_before() {
         c.start("n3", &later);
         assert!(c.now() - begun < Duration::from_secs(2), "{:?}", c.now() - begun);
     }
-    assert_eq!(told(&c), 0);
+    assert_eq!(reported(&c), 0);
     c.slow("n2", Duration::ZERO);
     c.settle();
     c.assert_converged();
@@ -479,7 +479,7 @@ fn a_slow_node_stays_a_member_and_others_go_on_as_before() {
 
 /// Nodes of incompatible versions form separate clusters. A node that is rolled back to the old version rejoins.
 #[test]
-fn an_upgrade_that_is_taken_back() {
+fn nodes_rejoin_after_upgrade_rollback() {
     let mut c = Cluster::new(4);
     c.start("n4", &["c"]);
     let views = |c: &Cluster| ["n1", "n2", "n3", "n4"].map(|node| c.view(node).join(" "));

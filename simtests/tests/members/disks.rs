@@ -5,7 +5,7 @@ use process_hub_simtests::decisions::*;
 /// S11: an incarnation raises its boot and dies before saving. The next rises above the same boot, and must not
 /// collide.
 #[test]
-fn two_lives_that_rise_above_the_same_boot_are_not_one() {
+fn raised_boot_numbers_do_not_collide() {
     let mut script = Script::new(107, 2);
     script.setup(|setup| (setup.disks, setup.disks_lag) = (true, true));
     script.at(0).boot("n2");

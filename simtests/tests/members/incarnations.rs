@@ -9,12 +9,12 @@ use process_hub_simtests::scenario::Cluster;
 const ROUNDS: u64 = 16;
 
 /// A cluster that compacts a past incarnation as soon as all nodes have seen its end.
-fn none_remembered(nodes: usize) -> Cluster {
+fn compacting_cluster(nodes: usize) -> Cluster {
     Cluster::with(nodes, |hub| hub.past_lives = 0)
 }
 
 /// Restarts a node, then starts and stops a child through it, so that registries must track the new incarnation.
-fn another_life(c: &mut Cluster, node: &str, at: usize) {
+fn restart_and_declare(c: &mut Cluster, node: &str, at: usize) {
     c.crash(node);
     c.boot(node);
     // Wait a fixed time instead of settling, since some nodes may be unreachable.
@@ -26,12 +26,12 @@ fn another_life(c: &mut Cluster, node: &str, at: usize) {
 
 /// R4: once all nodes agree, the past incarnations of a node are compacted to one number. Their children stay declared.
 #[test]
-fn restarts_leave_one_number_a_name() {
-    let mut c = none_remembered(3);
+fn past_incarnations_compact_to_one_number() {
+    let mut c = compacting_cluster(3);
     c.start("n3", &["kept"]);
     for at in 0..12 {
-        another_life(&mut c, "n3", at);
-        another_life(&mut c, "n2", at);
+        restart_and_declare(&mut c, "n3", at);
+        restart_and_declare(&mut c, "n2", at);
     }
     c.run_for_secs(ROUNDS);
     for node in c.up() {
@@ -57,10 +57,10 @@ fn restarts_leave_one_number_a_name() {
 
 /// The last `past_lives` incarnations of each node stay uncompacted, for the sake of nodes that are still unknown.
 #[test]
-fn the_last_lives_of_a_name_are_remembered() {
+fn recent_incarnations_are_not_compacted() {
     let mut c = Cluster::with(3, |hub| hub.past_lives = 3);
     for at in 0..8 {
-        another_life(&mut c, "n3", at);
+        restart_and_declare(&mut c, "n3", at);
     }
     c.run_for_secs(ROUNDS);
     for node in c.up() {
@@ -73,11 +73,11 @@ fn the_last_lives_of_a_name_are_remembered() {
 /// An unreachable node may have seen starts that no other node has. Nothing is compacted while it may still return.
 #[test]
 fn nothing_is_compacted_before_all_have_acknowledged_it() {
-    let mut c = none_remembered(4);
+    let mut c = compacting_cluster(4);
     c.partition(&[&["n1", "n2", "n3"], &["n4"]]);
     c.run_for_secs(20);
     for at in 0..6 {
-        another_life(&mut c, "n2", at);
+        restart_and_declare(&mut c, "n2", at);
     }
     c.run_for_secs(ROUNDS);
     assert!(c.lives("n1") >= 6, "{} lives", c.lives("n1"));
@@ -90,14 +90,14 @@ fn nothing_is_compacted_before_all_have_acknowledged_it() {
 
 /// An operator's `forget` replaces the acknowledgement of a node that will not return.
 #[test]
-fn a_forgotten_node_keeps_nothing_from_being_compacted() {
-    let mut c = none_remembered(3);
+fn forgotten_node_does_not_block_compaction() {
+    let mut c = compacting_cluster(3);
     assert_eq!(c.forget("n1", "n3"), Err(SteerError::StillHere("n3".parse().unwrap())));
     c.switch_off("n3");
     c.run_for_secs(30);
     c.settle();
     for at in 0..6 {
-        another_life(&mut c, "n2", at);
+        restart_and_declare(&mut c, "n2", at);
     }
     c.run_for_secs(ROUNDS);
     assert!(c.lives("n1") >= 6, "{} lives", c.lives("n1"));
@@ -113,7 +113,7 @@ fn a_forgotten_node_keeps_nothing_from_being_compacted() {
 
 /// A forgotten node that was only unreachable emits `NameForgotten`, and is ignored until it restarts.
 #[test]
-fn a_forgotten_node_that_still_lives_is_turned_away() {
+fn running_forgotten_node_is_rejected() {
     let mut c = Cluster::new(3);
     c.start("n1", &["a", "b", "c"]);
     c.partition(&[&["n1", "n2"], &["n3"]]);
@@ -140,10 +140,10 @@ fn a_forgotten_node_that_still_lives_is_turned_away() {
 /// An incarnation whose clock was set back keeps the children that it declares before it meets the others, although
 /// earlier incarnations are compacted. The core's tests cover a boot number below a compacted one.
 #[test]
-fn a_life_with_an_older_clock_loses_nothing() {
-    let mut c = none_remembered(3);
+fn incarnation_with_older_clock_loses_nothing() {
+    let mut c = compacting_cluster(3);
     for at in 0..4 {
-        another_life(&mut c, "n3", at);
+        restart_and_declare(&mut c, "n3", at);
     }
     c.run_for_secs(ROUNDS);
     c.crash("n3");
@@ -194,9 +194,9 @@ fn churn_leaves_nothing_behind() {
 
 /// Views must converge even if only one node has forgotten a member that the others still see.
 #[test]
-fn a_node_that_only_few_have_forgotten_is_back_in_another_life() {
+fn partly_forgotten_node_rejoins() {
     for nodes in [3, 5] {
-        let mut c = none_remembered(nodes);
+        let mut c = compacting_cluster(nodes);
         c.start("n2", &["a", "b", "c", "d", "e", "f"]);
         let rest: Vec<String> = c.up().into_iter().skip(1).collect();
         rest.iter().for_each(|node| c.cut("n1", node));
@@ -215,7 +215,7 @@ fn a_node_that_only_few_have_forgotten_is_back_in_another_life() {
 
 /// Asserts that the view excludes the forgotten node and that each child runs once, elsewhere. Then restarts that node
 /// and asserts convergence.
-fn assert_goes_on_without(c: &mut Cluster, forgotten: &str, view: &[&str]) {
+fn assert_runs_without(c: &mut Cluster, forgotten: &str, view: &[&str]) {
     for node in view {
         assert_eq!(c.view(node), view, "{node}");
     }
@@ -231,7 +231,7 @@ fn assert_goes_on_without(c: &mut Cluster, forgotten: &str, view: &[&str]) {
 
 /// A newcomer meets the node before it learns that the node is forgotten.
 #[test]
-fn a_newcomer_takes_no_notice_of_a_forgotten_node() {
+fn newcomer_ignores_a_forgotten_node() {
     let mut c = Cluster::unbooted(4, |_| {});
     ["n1", "n2", "n3"].iter().for_each(|node| c.boot(node));
     c.settle();
@@ -244,5 +244,5 @@ fn a_newcomer_takes_no_notice_of_a_forgotten_node() {
     c.run_for_secs(10);
     c.boot("n4");
     c.run_for_secs(60);
-    assert_goes_on_without(&mut c, "n3", &["n1", "n2", "n4"]);
+    assert_runs_without(&mut c, "n3", &["n1", "n2", "n4"]);
 }

@@ -54,7 +54,7 @@ fn one_disk_brings_all_of_it_back() {
 
 /// An outdated disk does not restore children that were stopped since it was written.
 #[test]
-fn an_old_disk_brings_back_nothing_that_was_stopped() {
+fn old_disk_restores_no_stopped_child() {
     let mut c = saved();
     c.crash("n3");
     c.run_for_secs(5);
@@ -75,7 +75,7 @@ fn an_old_disk_brings_back_nothing_that_was_stopped() {
 
 /// An old disk restores no stopped child, even if its incarnation was compacted and the clock was set back.
 #[test]
-fn an_old_disk_of_compacted_lives_does_no_harm() {
+fn disk_of_compacted_incarnation_is_harmless() {
     let mut c = Cluster::with(3, |hub| hub.past_lives = 0);
     c.start("n3", &["a", "b"]);
     c.settle();
@@ -114,7 +114,7 @@ fn a_lone_node_waits_for_the_others() {
 
 /// A restarted node skips the recovery grace if it finds a running member.
 #[test]
-fn a_node_that_is_back_does_not_wait_where_somebody_takes_part() {
+fn running_member_ends_the_recovery_grace() {
     let mut c = saved();
     c.crash("n3");
     c.run_for_secs(3);

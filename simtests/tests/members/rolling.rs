@@ -24,14 +24,14 @@ fn survives(nodes: usize, arrange: impl Fn(&mut Cluster), setting: Option<u8>) {
 }
 
 #[test]
-fn nodes_that_look_for_each_other_lose_nothing() {
+fn rolling_restart_loses_no_child() {
     (2..=5).for_each(|nodes| survives(nodes, |_| {}, None));
 }
 
 /// The usual setup: the first node has no address to join, and the others join the first. `process-hub` makes such a
 /// node dial its own address, so that it waits for the others to find it.
 #[test]
-fn a_first_node_that_looks_for_nobody_loses_nothing() {
+fn restart_of_seedless_node_loses_nothing() {
     let first_only = |c: &mut Cluster| {
         let up = c.up();
         c.joins("n1", &["n1"]);
@@ -42,6 +42,6 @@ fn a_first_node_that_looks_for_nobody_loses_nothing() {
 
 /// While a roll-out lasts, some nodes have the former value and some the new one.
 #[test]
-fn settings_in_which_nodes_may_differ_are_rolled_out_without_loss() {
+fn local_settings_roll_out_without_loss() {
     (0..5).for_each(|setting| survives(3, |_| {}, Some(setting)));
 }

@@ -5,7 +5,7 @@ use process_hub_simtests::decisions::*;
 /// L5: two of four nodes, of five possible, have forgotten their grants. Lease answers bring them the epoch of an
 /// operator's reset before the reset itself arrives.
 #[test]
-fn a_reset_is_news_although_its_number_has_come() {
+fn reset_applies_after_its_epoch_arrived() {
     let mut script = Script::new(42000, 4);
     script.set("partition", "static:3:startup-confirm");
     let nodes = ["n1", "n2", "n3", "n4"];
@@ -29,7 +29,7 @@ fn a_reset_is_news_although_its_number_has_come() {
 
 /// S3: two nodes that each ran the child meet again. A silent third must not keep them from comparing their pins.
 #[test]
-fn a_silent_member_does_not_hold_up_comparisons_with_others() {
+fn silent_member_does_not_block_comparisons() {
     let mut script = Script::new(2105, 4);
     script.set("barrier_timeout", "504000us");
     script.set("distribution", "load-balancer:max_history_size=29:weight_decay_permille=779:push_interval=2083ms");

@@ -102,7 +102,7 @@ impl Cluster {
                 state.sides[at] = None;
                 part(state, at, false);
             }
-            Action::Boot { at } => self.begin_life(state, at),
+            Action::Boot { at } => self.begin_incarnation(state, at),
             Action::Cut { at } => {
                 state.left.cuts -= 1;
                 part(state, at, true);
@@ -164,7 +164,7 @@ impl Cluster {
         self.feed(state, ask.at(), HubInput::Request { id, request });
     }
 
-    fn begin_life(&self, state: &mut State, at: usize) {
+    fn begin_incarnation(&self, state: &mut State, at: usize) {
         state.left.restarts -= 1;
         state.boots[at] = Boot(state.boots[at].0 + 1);
         let boot = state.boots[at];

@@ -82,7 +82,7 @@ fn holds(rule: &Partition, connected: u32, nodes: u32) -> bool {
 
 /// If nodes count their connected component, as a view does, at most one component has a quorum under a safe rule.
 #[test]
-fn of_all_graphs_at_most_one_component_holds_a_safe_quorum() {
+fn at_most_one_component_has_quorum() {
     let (mut graphs, mut unsafe_seen) = (0, false);
     for nodes in 1..=5_u32 {
         for graph in undirected(nodes as usize) {
@@ -103,7 +103,7 @@ fn of_all_graphs_at_most_one_component_holds_a_safe_quorum() {
 /// Counting direct neighbours is unsafe: on some graphs two nodes without a link both count a majority. See "Quorum" in
 /// `docs/ALGORITHM.md`.
 #[test]
-fn counting_whom_one_hears_is_no_quorum_from_three_nodes_on() {
+fn counting_direct_neighbours_is_unsafe() {
     let majority = |nodes| Partition::MajorityQuorum { initial_cluster_size: nodes, track_max_size: true };
     let fails = |nodes: u32| {
         undirected(nodes as usize)
@@ -122,7 +122,7 @@ fn counting_whom_one_hears_is_no_quorum_from_three_nodes_on() {
 /// A lease needs a round trip, so a one-way link grants nothing. On every directed graph, any two leases under a safe
 /// quorum share a granter, which makes one holder wait for the other.
 #[test]
-fn of_all_directed_graphs_any_two_leases_have_a_granter_in_common() {
+fn any_two_leases_share_a_granter() {
     let mut leases = 0_u64;
     for nodes in 1..=5_u32 {
         let safe: Vec<u32> =

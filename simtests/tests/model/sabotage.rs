@@ -26,7 +26,7 @@ fn forgotten_removals_bring_a_stopped_child_back() {
 }
 
 #[test]
-fn owners_by_the_order_of_meeting_differ_from_node_to_node() {
+fn checker_finds_ring_in_join_order() {
     // The others meet the restarted node last, while it meets them in the order of their names.
     let scenario = Scenario { crashable: vec![0], before: vec![Ask::Start(1, THEIRS)], ..crash_and_restart() };
     let (property, steps) = finds(Sabotage::RingInJoinOrder, scenario);
@@ -34,14 +34,14 @@ fn owners_by_the_order_of_meeting_differ_from_node_to_node() {
 }
 
 #[test]
-fn rows_that_were_removed_for_good_stay_away() {
+fn checker_finds_retracted_rows() {
     let scenario = Scenario { script: vec![], ..stopped_across_a_cut() };
     let (property, steps) = finds(Sabotage::RetractInsteadOfFilter, scenario);
     assert!(property.starts_with("L1") && steps <= 40, "{property} {steps}");
 }
 
 #[test]
-fn rows_of_a_former_life_are_taken_for_those_of_the_present_one() {
+fn checker_finds_rows_of_old_incarnations() {
     let script = vec![Ask::Start(0, THEIRS), Ask::Stop(1, THEIRS)];
     let scenario = Scenario { before: vec![], script, delays: Some(0), ..crash_and_restart() };
     let (property, steps) = finds(Sabotage::AcceptOldBoot, scenario);

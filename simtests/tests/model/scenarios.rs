@@ -110,7 +110,7 @@ const STARTED_AND_STOPPED: [Sometimes; 2] = [
 ];
 
 #[test]
-fn a_start_and_a_stop_with_a_message_lost_and_one_repeated() {
+fn start_and_stop_survive_loss_and_duplication() {
     let name = "start, stop, a loss, a repetition, all orders";
     let left = Left { losses: 1, repeats: 1, wakes: u8::from(large()), ..Left::default() };
     let script = vec![Ask::Start(0, THEIRS), Ask::Stop(1, THEIRS)];
@@ -118,7 +118,7 @@ fn a_start_and_a_stop_with_a_message_lost_and_one_repeated() {
 }
 
 #[test]
-fn a_start_and_a_stop_with_a_message_overtaken_and_a_timer_that_fires() {
+fn start_and_stop_survive_reordering() {
     let name = "start, stop, an overtaking, a timer";
     let left = Left { overtakes: 1, wakes: 1, ..Left::default() };
     let script = vec![Ask::Start(0, THEIRS), Ask::Stop(1, THEIRS)];
@@ -159,7 +159,7 @@ fn a_node_crashes_and_comes_back_with_nothing() {
 }
 
 #[test]
-fn a_child_is_stopped_while_its_node_is_away() {
+fn stop_survives_owner_restart() {
     let sometimes: [Sometimes; 1] = [("back, and it stays stopped", |cluster, state| {
         state.boots[2].0 == 2 && at_rest(state) && cluster.children.iter().all(|child| serving(state, child) == 0)
     })];
@@ -173,7 +173,7 @@ fn a_child_is_stopped_across_a_cut() {
 }
 
 #[test]
-fn a_child_is_stopped_while_its_node_crashes_and_another_is_cut_off() {
+fn stop_survives_crash_and_partition() {
     let sometimes: [Sometimes; 2] = [
         ("nobody is left with it but who was cut off", |cluster, state| {
             state.sides[2].is_none()
@@ -218,7 +218,7 @@ fn a_child_is_started_behind_a_cut() {
 }
 
 #[test]
-fn a_node_joins_and_is_given_a_child_that_may_be_stopped() {
+fn join_races_with_a_stop() {
     let sometimes: [Sometimes; 2] = [
         ("it has moved to the joiner", |_, state| at_rest(state) && serves(state, 2)),
         ("the former copy ends while the joiner waits", |_, state| {
@@ -272,7 +272,7 @@ fn pair(mut scenario: Scenario) -> Scenario {
 }
 
 #[test]
-fn of_two_copies_one_is_active_whoever_crashes() {
+fn replica_is_promoted_after_a_crash() {
     let sometimes: [Sometimes; 1] = [("promoted", |_, state| {
         state.sides[2].is_none() && at_rest(state) && (is_active(state, 0) || is_active(state, 1))
     })];
@@ -283,7 +283,7 @@ fn of_two_copies_one_is_active_whoever_crashes() {
 }
 
 #[test]
-fn of_two_copies_one_is_active_on_each_side_of_a_cut_and_one_after_it() {
+fn one_copy_stays_active_after_heal() {
     let sometimes: [Sometimes; 2] = [
         ("one active a side", |_, state| {
             state.is_parted(0, 2) && is_active(state, 2) && (is_active(state, 0) || is_active(state, 1))

@@ -4,7 +4,7 @@ use process_hub_simtests::decisions::*;
 
 /// L9: the last node of a guided hub was drained or given weight 0. It must still be able to take a mapped child later.
 #[test]
-fn an_emptied_node_that_is_left_alone_takes_mapped_children_again() {
+fn lone_drained_node_takes_mapped_children() {
     for empty in [Act::Drain { host: 0, deadline: 500_000 }, Act::Weight { host: 0, weight: 0 }] {
         let mut script = Script::new(169, 2);
         script.setup(|setup| (setup.steered, setup.brief) = (true, true));

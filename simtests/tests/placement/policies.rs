@@ -150,7 +150,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, cases: ProptestConfig::default().cases / 10, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_new_protocol_would_leave_children_where_they_come_to_rest(
+    fn nothing_is_left_to_grant_at_rest(
         (distribution, redundancy, migration) in some_hub(), acts in prop::collection::vec(some_act(), 1..16),
     ) {
         let (guided, copies) = (distribution == Distribution::Guided, redundancy.copies(NODES));

@@ -49,8 +49,8 @@ fn i8_a_copy_on_every_node() {
         assert_eq!(active(&c, &child).len(), 6);
     }
     for node in c.up() {
-        let told = c.hooks(&node).filter(|event| matches!(event, HookEvent::ChildRegistered { .. })).count();
-        assert_eq!(told, 200 * 6, "{node}");
+        let reported = c.hooks(&node).filter(|event| matches!(event, HookEvent::ChildRegistered { .. })).count();
+        assert_eq!(reported, 200 * 6, "{node}");
     }
     c.assert_converged();
     let stopped = c.stop("n4", &children);
@@ -122,12 +122,12 @@ fn the_survivor_of_two_is_promoted() {
 
 /// A copy's own node emits `ChildRoleChanged`: once when the copy is promoted, and once when it is demoted.
 #[test]
-fn a_change_of_role_is_told_by_the_node_of_the_copy() {
+fn hosting_node_reports_role_changes() {
     let mut c = Cluster::with(2, copies(Factor::Copies(2), Model::ActivePassive));
     let children = names("c", 20);
     c.start("n1", &children);
     c.settle();
-    let told = |c: &Cluster, node: &str| -> Vec<(String, Role)> {
+    let reported = |c: &Cluster, node: &str| -> Vec<(String, Role)> {
         c.hooks(node)
             .filter_map(|event| match event {
                 HookEvent::ChildRoleChanged { id, pid, role } => {
@@ -140,17 +140,17 @@ fn a_change_of_role_is_told_by_the_node_of_the_copy() {
     };
     c.partition(&[&["n1"], &["n2"]]);
     c.run_for_secs(20);
-    let mut promoted: Vec<String> = ["n1", "n2"].iter().flat_map(|node| told(&c, node)).map(|(id, _)| id).collect();
+    let mut promoted: Vec<String> = ["n1", "n2"].iter().flat_map(|node| reported(&c, node)).map(|(id, _)| id).collect();
     promoted.sort();
     let mut expected = children.clone();
     expected.sort();
     for child in &expected {
         assert!(promoted.contains(child), "{child} was promoted on the side that lacked its active copy");
     }
-    let before = (told(&c, "n1").len(), told(&c, "n2").len());
+    let before = (reported(&c, "n1").len(), reported(&c, "n2").len());
     c.heal();
     c.settle();
-    let since = told(&c, "n1").split_off(before.0).into_iter().chain(told(&c, "n2").split_off(before.1));
+    let since = reported(&c, "n1").split_off(before.0).into_iter().chain(reported(&c, "n2").split_off(before.1));
     let mut stepped_back: Vec<String> = since
         .map(|(id, role)| {
             assert_eq!(role, Role::Passive, "{id}");
@@ -188,7 +188,7 @@ fn the_active_copy_stays_where_it_is() {
 
 /// Each side of a partition has one active copy. After the heal one of the two is demoted.
 #[test]
-fn two_sides_have_one_active_each_and_one_after_the_heal() {
+fn heal_demotes_one_of_two_active_copies() {
     let mut c = Cluster::with(4, copies(Factor::Copies(4), Model::ActivePassive));
     let children = names("c", 40);
     c.start("n1", &children);
@@ -245,7 +245,7 @@ fn a_leaver_is_replaced() {
 /// If one copy fails to start, the result names its node and the other copies stay. If all fail, the
 /// child is undeclared.
 #[test]
-fn a_copy_that_fails_to_start_is_an_error_of_its_own() {
+fn failed_copies_are_reported_separately() {
     let mut c = Cluster::with(3, copies(Factor::ClusterSize, Model::ActiveActive));
     c.starts_fail_on("n2", true);
     let started = c.start("n1", &["c"]);

@@ -7,7 +7,7 @@ use process_hub_simtests::scenario::Cluster;
 
 /// A caller that does not wait for the outcome is answered after the last slice of its request, not the first.
 #[test]
-fn a_caller_that_does_not_wait_is_answered_after_the_last_slice() {
+fn unawaited_request_is_answered_after_last_slice() {
     let mut c = Cluster::with(2, |hub| hub.slice = Some(2));
     let names = ["a", "b", "c", "d", "e"];
     let children = names.iter().map(|name| c.spec(name)).collect();

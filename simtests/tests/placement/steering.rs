@@ -18,7 +18,7 @@ fn migrate(child: &str, to: &str) -> Request {
 
 /// S5: members acknowledge a move to the operator's node, not to the target, which may not know of an earlier copy yet.
 #[test]
-fn a_child_is_started_by_its_new_node_only_when_that_knows_of_all_copies() {
+fn move_target_waits_for_all_claims() {
     let mut c = Cluster::new(3);
     let owner = c.owners("n1", "a").remove(0);
     let others: Vec<String> = c.up().into_iter().filter(|node| *node != owner).collect();
@@ -63,7 +63,7 @@ fn meets_while_paused(migration: Migration, hub: &HubId) -> Cluster {
 
 /// S3: the two copies must not both stay because one wins by node name and the other by token.
 #[test]
-fn of_two_copies_one_ends_though_rebalancing_is_paused() {
+fn surplus_copy_ends_while_paused() {
     let hub = HubId::new("hub").expect("a name");
     for migration in [Migration::default(), Migration::from_str("hot:handover").expect("a strategy")] {
         let c = meets_while_paused(migration.clone(), &hub);

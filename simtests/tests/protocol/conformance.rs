@@ -63,7 +63,7 @@ fn a_node_crashes_during_a_hot_move() {
 }
 
 #[test]
-fn a_node_crashes_while_one_of_two_copies_is_replaced() {
+fn node_crashes_during_replica_move() {
     conforms(&move_and_crash(Scenario { hub: Hub { copies: 2, ..hot().hub }, ..hot() }), (1, Promoted));
 }
 
@@ -75,13 +75,13 @@ fn one_of_two_copies_fails() {
 }
 
 #[test]
-fn a_live_node_is_taken_for_lost_during_a_move() {
+fn false_suspicion_during_a_move() {
     let left = Left { suspicions: 1, ..Left::default() };
     conforms(&Scenario { runs: Some(PLAIN), script: vec![move_to(2, 1)], left, ..calm() }, (1, Starts));
 }
 
 #[test]
-fn the_home_drains_or_is_cordoned_during_a_start() {
+fn drain_or_cordon_during_a_start() {
     for act in [Steer::Drain(true), Steer::Cordon(true)] {
         conforms(&Scenario { script: vec![start(1, PLAIN), steer(2, act)], ..calm() }, (0, Starts));
     }
@@ -94,7 +94,7 @@ fn a_pause_crosses_a_move() {
 }
 
 #[test]
-fn the_model_rejects_a_move_that_doubles_loses_or_ignores_the_child() {
+fn model_rejects_incorrect_moves() {
     let scenario = Scenario { runs: Some(PLAIN), script: vec![move_to(0, 1)], ..calm() };
     let check = |events: &[(usize, Seen)]| Trace { events: events.to_vec(), owners: vec![1] }.check(&scenario);
     assert_eq!(check(&[(2, Stops), (2, Ended), (1, Starts)]), Ok(()));

@@ -36,8 +36,8 @@ pub(crate) fn all() -> Vec<Property<Scenario>> {
         Property::sometimes(
             "it comes to rest with all asked and no node away",
             |scenario: &Scenario, cluster: &Cluster| {
-                let nobody_away = cluster.up().count() >= scenario.up.len() && !cluster.is_cut();
-                nobody_away && scenario.all_asked(cluster) && is_at_rest(scenario, cluster)
+                let all_present = cluster.up().count() >= scenario.up.len() && !cluster.is_cut();
+                all_present && scenario.all_asked(cluster) && is_at_rest(scenario, cluster)
             },
         ),
         Property::sometimes("a child serves where an operator has put it", |scenario: &Scenario, cluster: &Cluster| {
@@ -103,7 +103,7 @@ fn is_spread(copies: usize, part: &[&Node], child: usize) -> bool {
     let is_open = |node: &&&Node| !node.own().seat.cordoned && !node.own().seat.draining;
     let (count, open) = (part.iter().filter(has).count(), part.iter().filter(is_open).count());
     let is_full = part.iter().filter(is_open).all(|node| has(&node));
-    let nobody_takes = open == 0 || is_full && part.iter().any(|node| node.own().seat.cordoned);
+    let has_no_target = open == 0 || is_full && part.iter().any(|node| node.own().seat.cordoned);
     let is_drained = !part.iter().any(|node| node.own().seat.draining && has(&node));
-    count >= copies.min(open) && count <= copies && (is_drained || nobody_takes)
+    count >= copies.min(open) && count <= copies && (is_drained || has_no_target)
 }

@@ -133,8 +133,8 @@ impl Scenario {
                     actions.push(Action::Greet(at, other.at));
                 }
             }
-            let nobody_knows = || cluster.up().all(|other| other.joining) && !pairs().any(|(a, b)| is_busy(a, b));
-            if node.joining && nobody_knows() {
+            let all_joining = || cluster.up().all(|other| other.joining) && !pairs().any(|(a, b)| is_busy(a, b));
+            if node.joining && all_joining() {
                 actions.push(Action::Alone(at));
             }
         }

@@ -91,13 +91,13 @@ fn two_starts_and_a_stop_cross() {
 }
 
 #[test]
-fn the_home_crashes_and_comes_back_during_a_start() {
+fn home_restarts_during_a_start() {
     let left = Left { crashes: 1, restarts: 1, ..Left::default() };
     explore("start, crash, restart", Scenario { script: vec![start(0, ON_N2)], left, ..calm() });
 }
 
 #[test]
-fn each_side_of_a_partition_runs_its_own_until_they_meet() {
+fn each_side_runs_a_copy_until_heal() {
     let script = if large() { vec![stop(0)] } else { vec![] };
     let left = Left { splits: 1, ..Left::default() };
     explore("partition", Scenario { runs: Some(ON_N2), script, left, ..calm() });
@@ -110,18 +110,18 @@ pub(crate) fn one_way_cut() -> Scenario {
 }
 
 #[test]
-fn one_direction_of_a_link_is_cut_during_a_start() {
+fn one_way_cut_during_a_start() {
     explore("start, one direction cut", one_way_cut());
 }
 
 #[test]
-fn a_live_node_is_taken_for_lost_during_a_start() {
+fn false_suspicion_during_a_start() {
     let left = Left { suspicions: 1 + more(), ..Left::default() };
     explore("start, suspicion", Scenario { script: vec![start(0, ON_N2)], left, ..calm() });
 }
 
 #[test]
-fn an_operator_moves_a_child_that_ends_while_a_node_is_taken_for_lost() {
+fn move_races_with_exit_and_suspicion() {
     let left = Left { suspicions: 1, ends: 1, losses: more(), ..Left::default() };
     explore("move, suspicion, end", Scenario { runs: Some(PLAIN), script: vec![move_to(2, 1)], left, ..calm() });
 }
@@ -138,7 +138,7 @@ fn a_child_that_moves_hot_is_always_there() {
 }
 
 #[test]
-fn a_child_moves_hot_while_a_node_is_taken_for_lost() {
+fn false_suspicion_during_a_hot_move() {
     let left = Left { suspicions: 1, ends: more(), ..Left::default() };
     explore("hot move, suspicion", Scenario { script: vec![move_to(2, 1)], left, ..hot() });
 }
@@ -159,12 +159,12 @@ pub(crate) fn two_nodes() -> Scenario {
 }
 
 #[test]
-fn of_two_nodes_one_has_the_child_whatever_is_lost_during_a_move() {
+fn two_node_move_survives_combined_faults() {
     explore("two nodes: move, one direction cut, loss, failure, end", two_nodes());
 }
 
 #[test]
-fn of_two_nodes_one_has_the_child_whatever_is_lost_while_two_starts_and_a_stop_cross() {
+fn racing_starts_and_stop_survive_losses() {
     let script = vec![start(0, PLAIN), start(2, ON_N1), stop(2)];
     let left = Left { suspicions: 1, losses: 1, ends: more(), cuts: more(), ..Left::default() };
     let scenario = Scenario { runs: None, script, left, ..two_nodes() };
@@ -178,25 +178,25 @@ fn a_node_joins_and_is_given_a_child() {
 }
 
 #[test]
-fn of_two_copies_one_is_active_through_a_crash() {
+fn one_copy_is_active_despite_crash() {
     let left = Left { crashes: 1, restarts: 1, ..Left::default() };
     explore("two copies, crash, restart", Scenario { runs: Some(PLAIN), left, ..two_copies() });
 }
 
 #[test]
-fn of_two_copies_one_is_active_on_each_side_of_a_partition() {
+fn each_side_has_one_active_copy() {
     let left = Left { splits: 1, ..Left::default() };
     explore("two copies, partition", Scenario { runs: Some(PLAIN), left, ..two_copies() });
 }
 
 #[test]
-fn two_copies_start_while_a_node_is_taken_for_lost() {
+fn false_suspicion_during_replicated_start() {
     let left = Left { suspicions: 1, ..Left::default() };
     explore("two copies, start, suspicion", Scenario { script: vec![start(0, PLAIN)], left, ..two_copies() });
 }
 
 #[test]
-fn one_of_two_copies_moves_while_a_node_is_taken_for_lost() {
+fn false_suspicion_during_replica_move() {
     let left = Left { suspicions: 1, ..Left::default() };
     for (name, hot) in [("two copies, move, suspicion", false), ("two copies, hot move, suspicion", true)] {
         let plain = two_copies();
@@ -229,12 +229,12 @@ pub(crate) fn move_and_drain() -> Scenario {
 }
 
 #[test]
-fn a_node_that_has_been_drained_is_given_nothing() {
+fn drained_node_gets_no_child() {
     explore("drain, move there", move_and_drain());
 }
 
 #[test]
-fn a_child_stays_where_nobody_takes_it() {
+fn child_stays_without_an_eligible_target() {
     let steers = [steer(2, Steer::Drain(true)), steer(0, Steer::Drain(true)), steer(0, Steer::Cordon(true))];
     let script = steers.into_iter().chain([move_to(2, 0)]).collect();
     let left = Left { failures: 1, losses: 1, ..Left::default() };
@@ -243,7 +243,7 @@ fn a_child_stays_where_nobody_takes_it() {
 }
 
 #[test]
-fn in_a_pause_a_child_stays_beside_its_owner_that_joins() {
+fn join_moves_nothing_while_paused() {
     let mut script = vec![steer(0, Steer::Pause(true))];
     script.extend(large().then_some(steer(1, Steer::Pause(false))));
     let left = Left { restarts: 1, ..Left::default() };
@@ -251,7 +251,7 @@ fn in_a_pause_a_child_stays_beside_its_owner_that_joins() {
 }
 
 #[test]
-fn two_copies_stay_or_go_as_operators_say() {
+fn replicas_follow_drain_cordon_and_pause() {
     let (drain, cordon, pause) =
         (steer(2, Steer::Drain(true)), steer(1, Steer::Cordon(true)), steer(0, Steer::Pause(true)));
     let left = Left { ends: more(), ..Left::default() };
@@ -270,7 +270,7 @@ pub(crate) fn back_and_forth() -> Scenario {
 }
 
 #[test]
-fn grants_are_withdrawn_while_a_child_is_moved_back_and_forth() {
+fn reversed_moves_withdraw_grants() {
     explore("two nodes: four moves, end", back_and_forth());
 }
 
@@ -281,7 +281,7 @@ pub(crate) fn there_and_back() -> Scenario {
 }
 
 #[test]
-fn a_child_is_moved_there_and_back_over_a_failing_link() {
+fn reversed_move_survives_a_failing_link() {
     explore("two nodes: two moves, one direction cut, failure", there_and_back());
 }
 
@@ -302,7 +302,7 @@ pub(crate) fn failing_copy() -> Scenario {
 }
 
 #[test]
-fn a_copy_fails_while_its_promotion_is_under_way() {
+fn copy_fails_during_its_promotion() {
     explore("two nodes: two copies, start, failure, loss", failing_copy());
 }
 
@@ -325,7 +325,7 @@ pub(crate) fn hot_and_back() -> Scenario {
 }
 
 #[test]
-fn a_child_that_is_moved_back_is_always_there() {
+fn reversed_hot_move_stays_available() {
     explore("hot move and back", hot_and_back());
     for (name, to) in [("hot move to the home and back", 2), ("hot move between others and back", 0)] {
         explore(name, Scenario { runs: Some(ON_N2), script: vec![move_to(2, to), move_to(2, 1)], ..hot() });
@@ -333,7 +333,7 @@ fn a_child_that_is_moved_back_is_always_there() {
 }
 
 #[test]
-fn a_child_that_is_moved_back_is_there_while_rows_are_listed_again() {
+fn reversed_hot_move_survives_stream_restart() {
     let script = vec![move_to(2, 0), move_to(2, 1)];
     let left = Left { losses: 1, ..Left::default() };
     explore("hot move between others and back, loss", Scenario { runs: Some(ON_N2), script, left, ..hot() });
@@ -346,6 +346,6 @@ pub(crate) fn second_source() -> Scenario {
 }
 
 #[test]
-fn a_standby_that_has_a_state_is_replaced_for_the_next_source() {
+fn used_standby_is_replaced_for_next_source() {
     explore("two nodes: hot move, suspicion, end", second_source());
 }

@@ -69,23 +69,23 @@ pub(crate) fn leases() -> Scenario {
 }
 
 #[test]
-pub(crate) fn everything_happens_to_one_copy() {
+pub(crate) fn single_copy_survives_all_faults() {
     holds(everything(calm()));
 }
 
 #[test]
-pub(crate) fn everything_happens_to_a_child_that_moves_hot() {
+pub(crate) fn hot_swap_survives_all_faults() {
     holds(everything(hot()));
 }
 
 #[test]
-pub(crate) fn everything_happens_to_two_copies() {
+pub(crate) fn two_copies_survive_all_faults() {
     let plain = calm();
     holds(everything(Scenario { hub: Hub { copies: 2, ..plain.hub }, ..plain }));
 }
 
 #[test]
-fn with_leases_one_instance_serves_whatever_anybody_sees() {
+fn leases_allow_one_serving_instance() {
     holds(leases());
 }
 

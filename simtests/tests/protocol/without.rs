@@ -39,7 +39,7 @@ fn assert_needed(property: &'static str, cases: &[(Rule, Scenario)]) {
 }
 
 #[test]
-fn there_are_two_instances_without_any_one_rule() {
+fn omitted_safety_rules_allow_two_instances() {
     let cases = [
         (Rule::Epochs, there_and_back()),
         (Rule::Barrier, there_and_back()),
@@ -56,28 +56,28 @@ fn there_are_two_instances_without_any_one_rule() {
 }
 
 #[test]
-fn two_copies_are_active_if_a_grant_outlasts_the_claim_that_it_names() {
+fn stale_grants_allow_two_active_copies() {
     assert_needed(ONE, &[(Rule::NamedClaims, failing_copy()), (Rule::Sequences, failing_copy())]);
 }
 
 #[test]
-fn a_node_that_has_been_drained_is_given_a_child_if_a_drain_ends_no_grants() {
+fn grants_surviving_a_drain_refill_the_node() {
     assert_needed(DRAINED, &[(Rule::SteeringInView, move_and_drain())]);
 }
 
 #[test]
-fn a_stopped_child_starts_if_a_member_does_not_check_the_start() {
+fn unchecked_grants_revive_stopped_children() {
     let scenario = Scenario { script: vec![start(0, ON_N1), stop(0)], ..calm() };
     assert_needed(STOPPED, &[(Rule::KnownStart, scenario)]);
 }
 
 #[test]
-fn a_hot_move_that_is_taken_back_ends_both_copies_if_the_successor_yields() {
+fn yielding_successor_ends_both_copies() {
     assert_needed(ALWAYS_THERE, &[(Rule::KeepSuccessor, hot_and_back())]);
 }
 
 #[test]
-fn the_cluster_gets_stuck_without_any_one_rule() {
+fn omitted_liveness_rules_stall_the_cluster() {
     let cases = [
         (Rule::OnItself, one_way_cut()),
         (Rule::NewStreams, two_nodes()),
@@ -90,7 +90,7 @@ fn the_cluster_gets_stuck_without_any_one_rule() {
 
 /// With leases there are too many states for a breadth-first search, but random walks soon find a violation.
 #[test]
-fn two_instances_serve_without_any_one_rule_of_leases() {
+fn omitted_lease_rules_allow_two_instances() {
     for rule in [Rule::Fence, Rule::Confirmation, Rule::LostClaims] {
         let violated = walk(without(rule, leases()), 2_000_000).map(|(property, _)| property);
         assert_eq!(violated, Some(LEASED), "{rule:?}");
@@ -99,7 +99,7 @@ fn two_instances_serve_without_any_one_rule_of_leases() {
 
 /// Few random walks get as far as a commit. Without clock ticks the model is small enough to search completely.
 #[test]
-fn two_instances_serve_under_leases_if_a_source_does_not_wait_for_its_lost_heir() {
+fn early_resume_allows_two_instances() {
     let (hub, left) = (Hub { leases: true, ..hot().hub }, Left { suspicions: 1, ..Left::default() });
     let scenario = Scenario { hub, script: vec![move_to(2, 1)], left, ..hot() };
     assert_eq!(steps_to(LEASED, scenario.clone()), None);

@@ -20,7 +20,7 @@ fn names(count: usize) -> Vec<String> {
 
 /// With a quorum of two, a fourth node could form a second quorum. It is rejected, and must not delay stops.
 #[test]
-fn a_name_too_many_holds_up_no_stop() {
+fn rejected_node_does_not_delay_stops() {
     let mut c = Cluster::unbooted(4, fixed(2));
     ["n1", "n2", "n3"].iter().for_each(|node| c.boot(node));
     c.settle();
@@ -37,7 +37,7 @@ fn a_name_too_many_holds_up_no_stop() {
 
 /// One of three nodes is cut off and locked, and two unknown nodes join it. These three must not form a quorum.
 #[test]
-fn newcomers_on_a_locked_side_make_no_second_quorum() {
+fn newcomers_form_no_second_quorum() {
     for wait in [0, 2, 60] {
         let mut c = Cluster::unbooted(5, |hub| {
             hub.partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true };
@@ -66,7 +66,7 @@ fn newcomers_on_a_locked_side_make_no_second_quorum() {
 
 /// During a full shutdown, a node that has returned its lease leaves without confirmation from the others.
 #[test]
-fn nodes_that_leave_one_after_the_other_are_gone_soon() {
+fn staggered_shutdown_finishes_quickly() {
     let all = ["n1", "n2", "n3", "n4", "n5"];
     for nodes in [3, 5] {
         for apart in [0, 500, 1_000, 3_000, 10_000].map(Duration::from_micros) {
@@ -82,7 +82,7 @@ fn nodes_that_leave_one_after_the_other_are_gone_soon() {
 /// T2: a node stalls far beyond `pause_bound`, and others take over its children. When it wakes, its instances have
 /// older tokens, so a resource that checks tokens rejects them.
 #[test]
-fn a_node_that_wakes_too_late_has_older_tokens() {
+fn stalled_node_has_older_tokens() {
     let mut script = Script::new(1, 3);
     script.set("partition", "static:quorum_size=2:startup_confirm=true");
     script.set("lease", "3s").set("pause_bound", "100ms").set("stop_timeout", "1s");
@@ -107,7 +107,7 @@ fn a_node_that_wakes_too_late_has_older_tokens() {
 
 /// A node whose view has not changed must not keep issuing tokens below those of the others.
 #[test]
-fn tokens_begin_anew_on_all_nodes_after_a_reset() {
+fn reset_starts_new_token_lineage_everywhere() {
     let growing = Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true };
     let mut c = Cluster::with(3, |hub| hub.partition = growing);
     c.start("n1", &names(6));
@@ -122,7 +122,7 @@ fn tokens_begin_anew_on_all_nodes_after_a_reset() {
 }
 
 /// Boots and crashes these nodes, so that they no longer have `first_start` when they join.
-fn were_elsewhere(c: &mut Cluster, nodes: &[&str]) {
+fn use_up_first_start(c: &mut Cluster, nodes: &[&str]) {
     for node in nodes {
         c.boot(node);
         c.crash(node);
@@ -131,11 +131,11 @@ fn were_elsewhere(c: &mut Cluster, nodes: &[&str]) {
 
 /// If two newcomers both got the last place, no view would complete, and a partition could leave two quorums.
 #[test]
-fn of_two_newcomers_for_the_last_place_one_is_let_in_at_the_most() {
+fn last_place_admits_only_one_newcomer() {
     let spans = [1, 10, 100, 3_000, 10_000, 20_000];
     for (millis, alone) in spans.into_iter().flat_map(|millis| [(millis, false), (millis, true)]) {
         let mut c = Cluster::unbooted(6, fixed(3));
-        were_elsewhere(&mut c, &["n5", "n6"]);
+        use_up_first_start(&mut c, &["n5", "n6"]);
         ["n1", "n2", "n3", "n4"].iter().for_each(|node| c.boot(node));
         c.settle();
         // Two members meet n5 first and two meet n6. They reach the other newcomer through relays, or not at all.
@@ -159,7 +159,7 @@ fn of_two_newcomers_for_the_last_place_one_is_let_in_at_the_most() {
 
 /// Without a confirmed start the members must still converge on the same names, or no view completes.
 #[test]
-fn of_two_newcomers_for_the_last_place_all_members_keep_the_same() {
+fn members_agree_on_the_last_newcomer() {
     for millis in [1, 100, 3_000, 20_000] {
         let mut c = Cluster::unbooted(6, |hub| {
             hub.partition = Partition::StaticQuorum { quorum_size: 3, startup_confirm: false };
@@ -181,7 +181,7 @@ fn of_two_newcomers_for_the_last_place_all_members_keep_the_same() {
 
 /// A surplus node must not advertise itself as a member, which would make the others drop one.
 #[test]
-fn one_that_was_alone_takes_nobodys_place() {
+fn surplus_node_displaces_no_member() {
     let mut c = Cluster::unbooted(6, |hub| {
         hub.partition = Partition::StaticQuorum { quorum_size: 3, startup_confirm: false };
     });
@@ -200,11 +200,11 @@ fn one_that_was_alone_takes_nobodys_place() {
 
 /// A node that leaves before it is counted must not raise the cluster size, or such nodes would use up the majority.
 #[test]
-fn a_node_that_leaves_before_it_counts_leaves_no_name() {
+fn early_leaver_does_not_enlarge_quorum() {
     let mut c = Cluster::unbooted(6, |hub| {
         hub.partition = Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true };
     });
-    were_elsewhere(&mut c, &["n4", "n5", "n6"]);
+    use_up_first_start(&mut c, &["n4", "n5", "n6"]);
     ["n1", "n2", "n3"].iter().for_each(|node| c.boot(node));
     c.settle();
     c.run_for_secs(30);
@@ -223,7 +223,7 @@ fn a_node_that_leaves_before_it_counts_leaves_no_name() {
 #[test]
 fn a_newcomer_that_leaves_returns_its_promised_place() {
     let mut c = Cluster::unbooted(6, fixed(3));
-    were_elsewhere(&mut c, &["n5", "n6"]);
+    use_up_first_start(&mut c, &["n5", "n6"]);
     ["n1", "n2", "n3", "n4"].iter().for_each(|node| c.boot(node));
     c.settle();
     ["n3", "n4"].iter().for_each(|node| c.crash(node));
@@ -238,7 +238,7 @@ fn a_newcomer_that_leaves_returns_its_promised_place() {
 /// A restart of all nodes must not admit a surplus one. After a reset to too small a size, a restarted node must need
 /// the same quorum as the others.
 #[test]
-fn restarts_admit_no_surplus_name_and_shrink_no_quorum() {
+fn restarts_preserve_members_and_quorum_size() {
     let mut c = Cluster::unbooted(4, |hub| {
         fixed(2)(hub);
         hub.recovery_grace = Duration::from_secs(30);

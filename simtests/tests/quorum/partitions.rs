@@ -186,7 +186,7 @@ fn the_largest_size_is_remembered_and_reset_everywhere() {
 
 /// A node that sees its quorum and loses it before the first lease must lock, unlike a node that never saw one.
 #[test]
-fn a_quorum_that_is_lost_before_its_first_lease_is_lost() {
+fn quorum_loss_before_first_lease_locks() {
     let mut c = Cluster::unbooted(3, |hub: &mut HubConfig| {
         hub.partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: false };
     });
@@ -221,7 +221,7 @@ fn a_reset_forgets_losses_on_all_nodes() {
 
 /// Losses from before a reset stay forgotten, even if a node that missed the reset reports them.
 #[test]
-fn a_node_that_missed_a_reset_brings_back_no_earlier_losses() {
+fn missed_reset_restores_no_losses() {
     let mut c = Cluster::with(5, |hub: &mut HubConfig| {
         hub.partition = Partition::DynamicQuorum { quorum_size: 80, threshold_time: Duration::from_secs(3_600) };
     });
@@ -240,7 +240,7 @@ fn a_node_that_missed_a_reset_brings_back_no_earlier_losses() {
 
 /// A reset to a size below the current number of members must not allow two quorums.
 #[test]
-fn a_reset_below_the_members_that_are_there_makes_no_second_quorum() {
+fn undersized_reset_allows_no_second_quorum() {
     for track_max_size in [true, false] {
         let mut c = Cluster::with(5, |hub: &mut HubConfig| {
             hub.partition = Partition::MajorityQuorum { initial_cluster_size: 5, track_max_size };
@@ -255,7 +255,7 @@ fn a_reset_below_the_members_that_are_there_makes_no_second_quorum() {
 
 /// An operator's reset evaluates a custom rule again, with an empty list of lost members.
 #[test]
-fn a_reset_asks_a_rule_of_ones_own_again() {
+fn reset_reevaluates_a_custom_rule() {
     let mut c = Cluster::with(3, |hub: &mut HubConfig| hub.partition = Partition::Custom(Arc::new(KeepFirst)));
     c.crash("n1");
     c.run_for_secs(20);
@@ -334,7 +334,7 @@ fn a_bridge_is_one_component() {
 
 /// A minority that can receive from the majority but not send to it stops its children.
 #[test]
-fn a_minority_that_is_not_heard_ends() {
+fn receive_only_minority_stops_serving() {
     let mut c = Cluster::with(5, fixed(3));
     c.start("n1", &names(30));
     for from in ["n4", "n5"] {
@@ -368,7 +368,7 @@ fn a_restart_inside_a_minority_makes_no_quorum() {
 
 /// If all nodes forget their lease grants at once, they serve again only when all are back, with a new token lineage.
 #[test]
-fn a_cluster_that_forgot_all_comes_back_when_all_are_there() {
+fn full_restart_waits_for_all_nodes() {
     let mut c = Cluster::with(3, fixed(2));
     c.start("n1", &names(6));
     for node in ["n1", "n2", "n3"] {
@@ -389,7 +389,7 @@ fn a_cluster_that_forgot_all_comes_back_when_all_are_there() {
 
 /// A joiner is rejected if it would allow two disjoint quorums.
 #[test]
-fn a_joiner_too_many_is_refused() {
+fn surplus_joiner_is_rejected() {
     let mut c = Cluster::unbooted(4, fixed(2));
     boot(&mut c, 1..=3);
     c.settle();
@@ -404,7 +404,7 @@ fn a_joiner_too_many_is_refused() {
 /// Without `track_max_size`, a cluster admits no members beyond its configured size until an operator raises that. With
 /// it, the cluster admits them, and then needs a majority of the larger size.
 #[test]
-fn a_size_that_is_not_tracked_admits_no_further_members() {
+fn untracked_size_admits_no_further_members() {
     let fixed_size = |track_max_size| {
         move |hub: &mut HubConfig| {
             hub.partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size };
@@ -520,7 +520,7 @@ impl Tolerate for KeepFirst {
 
 /// A custom rule locks the side that it does not choose, however large, and the heal unlocks that side.
 #[test]
-fn a_rule_of_ones_own_decides() {
+fn custom_rule_chooses_the_serving_side() {
     let mut c = Cluster::with(3, |hub: &mut HubConfig| hub.partition = Partition::Custom(Arc::new(KeepFirst)));
     c.start("n2", &names(12));
     c.partition(&[&["n1"], &["n2", "n3"]]);
@@ -556,7 +556,7 @@ fn cut_off_with_drift(ppm: i64) -> Vec<&'static str> {
 
 /// T1: a quorum's guarantee needs clocks that run at nearly the same rate. With 10 % drift, two nodes serve one child.
 #[test]
-fn one_side_serves_only_where_clocks_keep_their_rate() {
+fn mutual_exclusion_needs_bounded_drift() {
     assert_eq!(cut_off_with_drift(200), [""; 0]);
     assert!(cut_off_with_drift(100_000).contains(&"S4"));
 }

@@ -29,9 +29,9 @@ impl Synchronize for Own {
         Duration::from_secs(2)
     }
 
-    fn recipients(&self, teller: &Candidate, _change: u64, open: &[Candidate]) -> Vec<NodeId> {
+    fn recipients(&self, sender: &Candidate, _change: u64, open: &[Candidate]) -> Vec<NodeId> {
         self.asked.fetch_add(1, Ordering::Relaxed);
-        (self.answer)(teller, open)
+        (self.answer)(sender, open)
     }
 }
 
@@ -48,25 +48,25 @@ fn names(prefix: &str, count: usize) -> Vec<String> {
 }
 
 /// Each member forwards a change to the next member by name.
-fn next_in_line(teller: &Candidate, open: &[Candidate]) -> Vec<NodeId> {
-    let after = open.iter().find(|other| other.node > teller.node).or(open.first());
+fn next_in_line(sender: &Candidate, open: &[Candidate]) -> Vec<NodeId> {
+    let after = open.iter().find(|other| other.node > sender.node).or(open.first());
     after.map(|other| other.node.clone()).into_iter().collect()
 }
 
 /// Forwards changes to no member.
-fn nobody(_: &Candidate, _: &[Candidate]) -> Vec<NodeId> {
+fn no_recipients(_: &Candidate, _: &[Candidate]) -> Vec<NodeId> {
     Vec::new()
 }
 
 /// An invalid answer: two unknown nodes, the sender itself, and each candidate twice.
-fn nonsense(teller: &Candidate, open: &[Candidate]) -> Vec<NodeId> {
+fn nonsense(sender: &Candidate, open: &[Candidate]) -> Vec<NodeId> {
     let strangers = ["nobody", "n99"].into_iter().filter_map(|name| NodeId::new(name).ok());
     let twice = open.iter().chain(open).map(|other| other.node.clone());
-    strangers.chain([teller.node.clone()]).chain(twice).collect()
+    strangers.chain([sender.node.clone()]).chain(twice).collect()
 }
 
 /// Runs starts, a crash, a stop on one side of a partition, and a heal. The cluster must converge after each phase.
-fn lives(mut c: Cluster, asked: &AtomicUsize) {
+fn converges_under_faults(mut c: Cluster, asked: &AtomicUsize) {
     let children = names("c", 60);
     assert_eq!(c.start("n3", &children).status, Status::Ok);
     c.settle();
@@ -88,20 +88,20 @@ fn lives(mut c: Cluster, asked: &AtomicUsize) {
 }
 
 #[test]
-fn changes_go_round_as_a_strategy_of_ones_own_says() {
+fn custom_synchronization_spreads_changes() {
     let (c, asked) = cluster("next-in-line", next_in_line);
-    lives(c, &asked);
+    converges_under_faults(c, &asked);
 }
 
 /// A member that the strategy skips gets the change from its origin, or by anti-entropy.
 #[test]
-fn changes_that_a_strategy_sends_to_no_member_are_repaired() {
-    let (c, asked) = cluster("nobody", nobody);
-    lives(c, &asked);
+fn unforwarded_changes_are_repaired() {
+    let (c, asked) = cluster("nobody", no_recipients);
+    converges_under_faults(c, &asked);
 }
 
 #[test]
-fn a_strategy_that_names_strangers_and_everybody_twice_does_no_harm() {
+fn unknown_and_duplicate_recipients_are_harmless() {
     let (c, asked) = cluster("nonsense", nonsense);
-    lives(c, &asked);
+    converges_under_faults(c, &asked);
 }

@@ -11,7 +11,7 @@ fn start(host: usize, children: impl IntoIterator<Item = usize>) -> Act {
 
 /// n3 and n4 share a view, but the custom rule locks only n3.
 #[test]
-fn a_locked_leader_ends_no_child_from_before_the_load_balancer() {
+fn locked_leader_keeps_existing_children() {
     let mut script = Script::new(648, 4);
     script.set("partition", "more-than-lost");
     script.at(0).boot("n1").boot("n2").boot("n3");
@@ -25,7 +25,7 @@ fn a_locked_leader_ends_no_child_from_before_the_load_balancer() {
 
 /// A partition separates the nodes while a new lease time spreads among them.
 #[test]
-fn one_side_serves_while_the_lease_time_changes_in_a_partition() {
+fn lease_change_during_partition_is_safe() {
     for (before, after) in [("8s", "1s"), ("1s", "8s")] {
         for late in [0, 300, 700, 1_500] {
             let mut script = Script::new(1, 3);
@@ -42,7 +42,7 @@ fn one_side_serves_while_the_lease_time_changes_in_a_partition() {
 
 /// n4 adopts the settings of n2, then those of n6, whose quorum has no place for n2.
 #[test]
-fn the_children_of_a_member_that_loses_its_place_are_no_longer_shown() {
+fn children_of_displaced_member_are_hidden() {
     let mut script = Script::new(5167, 6);
     script.setup(|setup| (setup.delay, setup.jitter, setup.prompt, setup.clocks_jump) = (8_836, 0, true, true));
     script.set("partition", "majority");

@@ -54,7 +54,7 @@ fn compared(decisions: &Decisions) -> Beside {
 
 /// The last cause of the failure is that the child hangs, so the two runs are equal until it is stopped.
 #[test]
-fn one_thing_less_and_nothing_is_violated() {
+fn passing_run_omits_one_cause() {
     let found = compared(&two_sides_serve(&["c0"], 1));
     assert_eq!(found.without, ["c0 hangs at n1 in stop 1"]);
     assert!(found.history.steps[usize::try_from(found.parts).unwrap()].t > 20_000_000);
@@ -64,12 +64,12 @@ fn one_thing_less_and_nothing_is_violated() {
 
 /// A cause that is scripted twice must be omitted twice, and nothing else may be omitted.
 #[test]
-fn as_few_things_are_left_out_as_are_needed() {
+fn passing_run_omits_minimal_causes() {
     assert_eq!(compared(&two_sides_serve(&EIGHT, 2)).without, ["n3 is cut from n1 (20.000000 s)"; 2]);
 }
 
 #[test]
-fn there_is_nothing_beside_a_run_that_violates_nothing() {
+fn passing_run_has_no_counterpart() {
     let mut decisions = two_sides_serve(&["c0"], 1);
     decisions.setup.clocks.iter_mut().for_each(|clock| clock.ppm = 0);
     assert_eq!(beside(&decisions, &history(&decisions), 1_000).unwrap(), None);

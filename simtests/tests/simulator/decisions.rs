@@ -14,7 +14,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(2_000) })]
 
     #[test]
-    fn any_text_is_decisions_or_is_refused(changes in proptest::collection::vec((0..WRITTEN.len(), 0_usize..12, "[0-9a-z\"{}\\[\\],:]{0,12}"), 0..4)) {
+    fn any_text_parses_or_is_rejected(changes in proptest::collection::vec((0..WRITTEN.len(), 0_usize..12, "[0-9a-z\"{}\\[\\],:]{0,12}"), 0..4)) {
         let mut text = WRITTEN.as_bytes().to_vec();
         for (at, length, other) in changes {
             let at = at.min(text.len());
@@ -42,7 +42,7 @@ fn a_run_is_repeated_exactly_from_its_decisions() {
 
 /// The core cannot serialize custom strategies, but a recorded run stores them by name.
 #[test]
-fn a_run_with_strategies_of_ones_own_is_repeated_exactly() {
+fn custom_strategies_replay_exactly() {
     let own = ["own-distribution", "own-redundancy", "own-migration", "own-sync", "own-rule"];
     for seed in 200..204 {
         let options = Options { seed, seconds: Some(4), ..Options::default() };

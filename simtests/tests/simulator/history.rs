@@ -11,7 +11,7 @@ fn history(seed: u64) -> History {
 }
 
 #[test]
-fn a_run_with_a_history_is_the_same_run_and_its_messages_are_followed() {
+fn history_tracks_messages_without_changing_runs() {
     let (mut fates, mut whats) = (std::collections::BTreeSet::new(), std::collections::BTreeSet::new());
     for seed in if crate::long() { 0..6 } else { 1..2 } {
         let history = history(seed);
@@ -41,7 +41,7 @@ fn a_run_with_a_history_is_the_same_run_and_its_messages_are_followed() {
 }
 
 #[test]
-fn the_last_part_of_a_run_is_told_as_in_all_of_it() {
+fn truncated_history_matches_the_full_one() {
     let options = Options { seed: 3, ..Options::default() };
     let (_, all) = run_with_history(&options, 1_000_000);
     let (_, last) = run_with_history(&options, 500);

@@ -26,7 +26,7 @@ fn no_seed_fails() {
 }
 
 #[test]
-fn a_seed_is_the_same_each_time_and_seeds_differ() {
+fn seeds_are_deterministic_and_distinct() {
     let hash = |seed| run(&Options { seed, seconds: Some(5), ..Options::default() }, false).trace_hash;
     let seeds = if crate::long() { 10 } else { 3 };
     let hashes: BTreeSet<_> = (0..seeds).map(hash).collect();

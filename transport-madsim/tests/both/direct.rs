@@ -74,7 +74,7 @@ async fn moves_under_calls(cluster: Arc<Cluster>) {
 }
 
 #[test]
-fn direct_calls_are_handled_once_while_their_child_moves() {
+fn direct_calls_apply_once_during_migration() {
     let migrations: [fn(&mut HubConfig); 2] = [
         |config| config.migration = Migration::hot_swap().with_handover(),
         |config| config.migration = Migration::cold_swap().with_handover(),

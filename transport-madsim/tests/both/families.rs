@@ -109,13 +109,13 @@ fn each_family_has_its_symptom() {
 }
 
 #[test]
-fn families_that_are_switched_off_have_none() {
+fn disabled_fault_families_have_no_symptoms() {
     let none = Fault::ALL.iter().copied().fold(Faults::any(), Faults::without);
     assert_eq!(symptoms(probes(none)), BTreeSet::new());
 }
 
 #[test]
-fn children_survive_all_nodes_only_on_disks_with_room() {
+fn surviving_full_restart_needs_writable_disks() {
     let full = Faults::only([Fault::FullDisk]).at_most(60).between(Duration::ZERO..Duration::from_millis(1));
     for (faults, disks, left) in [(Faults::none(), true, NAMES.len()), (Faults::none(), false, 0), (full, true, 0)] {
         probes(faults).nodes(1).disks(disks).run(move |cluster| async move {

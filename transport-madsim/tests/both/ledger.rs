@@ -146,7 +146,7 @@ fn a_handover_without_ids_books_a_payment_twice() {
 }
 
 #[test]
-fn an_unconditional_write_loses_a_payment_in_a_partition() {
+fn unconditional_writes_lose_payments_in_partitions() {
     let simulation = simulation().faults(Faults::only([Fault::Partition])).shrink_runs(0);
     let failure = simulation.try_run(|cluster| payday(cluster, Some(Bug::Overwrites))).unwrap_err();
     assert_eq!((failure.promise, failure.events), (Promise::NoCallLost, failure.drawn));

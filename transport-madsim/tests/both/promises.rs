@@ -30,7 +30,7 @@ async fn start_broken(cluster: Arc<Cluster>, hangs: bool) {
 }
 
 #[test]
-fn a_child_that_never_comes_up_breaks_the_invariants() {
+fn hanging_start_breaks_the_invariants() {
     let simulation = Simulation::of(|hub| hub.child::<Broken>()).nodes(1).seeds(1..2);
     let failure = simulation.clone().try_run(|cluster| start_broken(cluster, true)).unwrap_err();
     assert_eq!(failure.promise, Promise::EachChildOnce);
@@ -51,7 +51,7 @@ fn a_scenario_may_leave_the_cluster_damaged() {
 }
 
 #[test]
-fn a_call_that_is_never_answered_fails_the_run() {
+fn unanswered_call_fails_the_run() {
     let call = |cluster: Arc<Cluster>| async move { _ = cluster.call::<Probe<1>>("nobody", 7).await };
     let failure = probes(Faults::none()).nodes(1).try_run(call).unwrap_err();
     assert_eq!(failure.promise, Promise::Progress);
@@ -71,7 +71,7 @@ fn shrinking_keeps_to_the_assertion_that_failed() {
 }
 
 #[test]
-fn a_bad_configuration_and_a_bad_directory_are_reported() {
+fn bad_config_and_directory_are_reported() {
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
     let simulation = Simulation::of(|hub| hub).hub(|config| config.concurrent_moves = 0).record(file);
     let report = simulation.try_run(|_| async {}).unwrap_err().to_string();
@@ -80,7 +80,7 @@ fn a_bad_configuration_and_a_bad_directory_are_reported() {
 
 /// Seed 3 runs without flight records, so the harness must repeat it with recording on.
 #[test]
-fn a_report_names_the_faults_and_calls_that_the_test_made_by_hand() {
+fn report_lists_manual_faults_and_calls() {
     let scenario = |cluster: Arc<Cluster>| async move {
         start(&cluster).await;
         cluster.kill(2);

@@ -11,7 +11,7 @@ use crate::log_backoff::Trouble;
 
 /// The most children whose failures are logged individually. Further ones probably fail for the same reason, and share
 /// one log line.
-const MOST: usize = 100;
+const MAX_LOGGED: usize = 100;
 /// How long a child that failed after starting must run again before it counts as recovered.
 const RUNS: Duration = Duration::from_secs(10);
 
@@ -54,7 +54,7 @@ impl Failing {
             }
             return;
         }
-        if self.children.len() >= MOST && !self.children.contains_key(child) {
+        if self.children.len() >= MAX_LOGGED && !self.children.contains_key(child) {
             if let Some(times) = self.rest.happened(now) {
                 tracing::warn!(hub = %id, id = %child, reason, times, "more children fail; this is the last of them");
             }

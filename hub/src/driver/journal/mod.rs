@@ -20,7 +20,7 @@ use crate::driver::journal::moving::Moving;
 use crate::log_backoff::Trouble;
 
 /// How often the journal checks for finished moves and recovered children.
-const LOOKS: Duration = Duration::from_millis(200);
+const CHECK_PERIOD: Duration = Duration::from_millis(200);
 
 /// Logs and counts the events of one node.
 pub(super) struct Journal {
@@ -65,7 +65,7 @@ impl Journal {
         Self { me, hubs: BTreeMap::new(), slow: BTreeMap::new(), looked: Time::ZERO }
     }
 
-    fn diary(&mut self, hub: &HubId) -> &mut HubLog {
+    fn hub_log(&mut self, hub: &HubId) -> &mut HubLog {
         self.hubs.entry(hub.clone()).or_default()
     }
 
@@ -73,29 +73,29 @@ impl Journal {
     pub(super) fn hook(&mut self, now: Time, hub: &Hub, event: &HookEvent) {
         let id = &hub.config().id;
         let me = self.me.clone();
-        let diary = self.diary(id);
+        let hub_log = self.hub_log(id);
         match event {
             HookEvent::ChildStartFailed { id: child, reason } => {
-                diary.counts.not_started += 1;
+                hub_log.counts.not_started += 1;
                 let why = match reason {
                     ChildFailure::StartFailed(why) => why.clone(),
                     other => format_smolstr!("{other}"),
                 };
-                diary.failing.failed(now, hub, child, &why, false);
+                hub_log.failing.failed(now, hub, child, &why, false);
             }
-            HookEvent::ChildRegistered { id: child, pid } => diary.failing.is_up(now, hub, child, &pid.node),
-            HookEvent::ChildPidUpdated { pid, .. } if pid.node == me => diary.counts.restarted += 1,
+            HookEvent::ChildRegistered { id: child, pid } => hub_log.failing.is_up(now, hub, child, &pid.node),
+            HookEvent::ChildPidUpdated { pid, .. } if pid.node == me => hub_log.counts.restarted += 1,
             HookEvent::PreRedistribution { .. } => {
                 // Each redistribution gets a separate log line.
-                if let Some(before) = diary.moving.replace(Moving::new(now)) {
+                if let Some(before) = hub_log.moving.replace(Moving::new(now)) {
                     let _ = before.log(id);
                 }
             }
             HookEvent::MigrationCompleted { node, children } => {
-                diary.counts.went += children.len() as u64;
-                diary.moves(now).went(now, node, children.len());
+                hub_log.counts.went += children.len() as u64;
+                hub_log.moves(now).went(now, node, children.len());
             }
-            HookEvent::HandoverDelivered { children, .. } => diary.moves(now).with_state += children.len(),
+            HookEvent::HandoverDelivered { children, .. } => hub_log.moves(now).with_state += children.len(),
             HookEvent::PreNodeJoin { node } if node.node != me => {
                 tracing::info!(hub = %id, node = %node.node, nodes = hub.view().len(), "a node has joined the hub");
             }
@@ -116,7 +116,7 @@ impl Journal {
 
     /// Remembers starts that no caller awaits, so that their failures are logged.
     pub(super) fn initiated(&mut self, hub: &HubId, children: &[ChildSpec]) {
-        let failing = &mut self.diary(hub).failing;
+        let failing = &mut self.hub_log(hub).failing;
         children.iter().take(1_000).for_each(|child| failing.initiated(&child.id));
     }
 
@@ -127,46 +127,46 @@ impl Journal {
 
     /// Logs and counts an instance's event. Call it before the core handles the event.
     pub(super) fn report(&mut self, now: Time, hub: &Hub, sequence: u64, event: &ChildEvent) {
-        let diary = self.diary(&hub.config().id);
+        let hub_log = self.hub_log(&hub.config().id);
         match event {
             ChildEvent::Started => {
-                diary.counts.started += 1;
-                if let Some(moving) = &mut diary.moving {
+                hub_log.counts.started += 1;
+                if let Some(moving) = &mut hub_log.moving {
                     moving.started += 1;
                 }
             }
             ChildEvent::Exited { reason } => {
-                diary.paused.remove(&sequence);
+                hub_log.paused.remove(&sequence);
                 let ExitReason::Error(why) = reason else { return };
                 // The failure of an instance that was being stopped anyway is ignored.
                 if let Some(child) = hub.child_of(sequence).cloned() {
-                    diary.counts.failed += 1;
-                    diary.failing.failed(now, hub, &child, why, true);
+                    hub_log.counts.failed += 1;
+                    hub_log.failing.failed(now, hub, &child, why, true);
                 }
             }
-            ChildEvent::State { state: Ok(state), .. } => diary.counts.bytes_out += state.len() as u64,
+            ChildEvent::State { state: Ok(state), .. } => hub_log.counts.bytes_out += state.len() as u64,
             _ => {}
         }
     }
 
     /// Records that a local child received the state of another copy.
     pub(super) fn given(&mut self, now: Time, hub: &HubId, bytes: usize, why: &StateUse) {
-        let diary = self.diary(hub);
-        diary.counts.bytes_in += bytes as u64;
+        let hub_log = self.hub_log(hub);
+        hub_log.counts.bytes_in += bytes as u64;
         if *why == StateUse::Handover {
-            diary.moves(now).with_state += 1;
+            hub_log.moves(now).with_state += 1;
         }
     }
 
     /// Records that a local child was frozen for a handover.
     pub(super) fn paused(&mut self, now: Time, hub: &HubId, sequence: u64) {
-        self.diary(hub).paused.insert(sequence, now);
+        self.hub_log(hub).paused.insert(sequence, now);
     }
 
     /// Records the length of a handover pause, when the frozen child resumes or is stopped.
     pub(super) fn resumed(&mut self, now: Time, children: &Children, id: &HubId, sequence: u64) {
-        let Some(diary) = self.hubs.get_mut(id) else { return };
-        if let Some(since) = diary.paused.remove(&sequence)
+        let Some(hub_log) = self.hubs.get_mut(id) else { return };
+        if let Some(since) = hub_log.paused.remove(&sequence)
             && let Some(hub) = children.hub(id)
         {
             hub.shared().timing.paused(now.since(since));
@@ -175,21 +175,21 @@ impl Journal {
 
     /// Records that a child has moved to this node from `from`.
     pub(super) fn came(&mut self, now: Time, hub: &HubId, from: NodeId) {
-        let diary = self.diary(hub);
-        diary.counts.came += 1;
-        diary.moves(now).came(now, from);
+        let hub_log = self.hub_log(hub);
+        hub_log.counts.came += 1;
+        hub_log.moves(now).came(now, from);
     }
 
     /// Forgets a child that is no longer declared or running.
     pub(super) fn forget(&mut self, hub: &HubId, child: &ChildId) {
-        if let Some(diary) = self.hubs.get_mut(hub) {
-            diary.failing.forget(child);
+        if let Some(hub_log) = self.hubs.get_mut(hub) {
+            hub_log.failing.forget(child);
         }
     }
 
     /// Logs the unfinished moves of a hub that this node has left, and forgets the hub.
     pub(super) fn close(&mut self, hub: &HubId) {
-        if let Some(moving) = self.hubs.remove(hub).and_then(|diary| diary.moving) {
+        if let Some(moving) = self.hubs.remove(hub).and_then(|hub_log| hub_log.moving) {
             let _ = moving.log(hub);
         }
     }
@@ -211,14 +211,14 @@ impl Journal {
 
     /// Logs the moves that have finished and the children that have recovered since the last check.
     pub(super) fn look(&mut self, now: Time, node: &Node, children: &Children) {
-        if now.since(self.looked) < LOOKS {
+        if now.since(self.looked) < CHECK_PERIOD {
             return;
         }
         self.looked = now;
-        for (id, diary) in &mut self.hubs {
+        for (id, hub_log) in &mut self.hubs {
             let Some(hub) = node.hub(id) else { continue };
-            diary.failing.look(now, id);
-            if let Some(moving) = diary.moving.take_if(|moving| moving.is_over(now, hub)) {
+            hub_log.failing.look(now, id);
+            if let Some(moving) = hub_log.moving.take_if(|moving| moving.is_over(now, hub)) {
                 let took = moving.log(id);
                 if let Some((took, hub)) = took.zip(children.hub(id)) {
                     hub.shared().timing.moved(took);
@@ -229,8 +229,8 @@ impl Journal {
 
     /// Logs the unfinished moves when the node shuts down.
     pub(super) fn finish(&mut self) {
-        while let Some((hub, diary)) = self.hubs.pop_first() {
-            if let Some(moving) = diary.moving {
+        while let Some((hub, hub_log)) = self.hubs.pop_first() {
+            if let Some(moving) = hub_log.moving {
                 let _ = moving.log(&hub);
             }
         }
@@ -238,7 +238,7 @@ impl Journal {
 
     #[cfg(feature = "metrics")]
     pub(super) fn counts(&self, hub: &HubId) -> Counts {
-        self.hubs.get(hub).map(|diary| diary.counts).unwrap_or_default()
+        self.hubs.get(hub).map(|hub_log| hub_log.counts).unwrap_or_default()
     }
 }
 

@@ -10,9 +10,9 @@ use process_hub_core::{Hub, Time};
 use super::seconds;
 
 /// A batch ends after this long without a move, if the hub has settled. Other nodes may be about to send more children.
-const REST: Duration = Duration::from_secs(1);
+const QUIET_PERIOD: Duration = Duration::from_secs(1);
 /// A batch ends after this long without a move even if the hub has not settled, as when a child cannot start.
-const LONG_REST: Duration = Duration::from_secs(10);
+const UNSETTLED_QUIET_PERIOD: Duration = Duration::from_secs(10);
 
 /// A batch of moves that share one log line.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ impl Moving {
 
     pub(super) fn is_over(&self, now: Time, hub: &Hub) -> bool {
         let rest = now.since(self.last);
-        rest >= LONG_REST || rest >= REST && hub.is_settled() && hub.starting_len() == 0
+        rest >= UNSETTLED_QUIET_PERIOD || rest >= QUIET_PERIOD && hub.is_settled() && hub.starting_len() == 0
     }
 
     /// Logs the batch and returns its duration, unless no child has moved.

@@ -101,7 +101,7 @@ fn reply(event: ChildEvent) -> (u64, u64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_its_state_was_taken_it_handles_nothing_and_what_waits_is_handed_back_in_order() {
+async fn frozen_instances_return_queued_messages_in_order() {
     let mut alone = Alone::new();
     let mailbox = alone.run::<Sum>(1, Mood::Willing);
     assert_eq!(alone.event().await, Started);
@@ -131,7 +131,7 @@ async fn after_its_state_was_taken_it_handles_nothing_and_what_waits_is_handed_b
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_stands_by_takes_the_state_first_and_serves_when_it_is_told() {
+async fn standbys_take_the_state_before_serving() {
     let mut alone = Alone::new();
     let mailbox = alone.stand_by::<Sum>(1, Mood::Ticking);
     assert_eq!(alone.event().await, Started);
@@ -145,7 +145,7 @@ async fn one_that_stands_by_takes_the_state_first_and_serves_when_it_is_told() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_without_a_state_hands_over_none_and_takes_none() {
+async fn stateless_children_hand_over_empty_states() {
     let mut alone = Alone::new();
     let old = alone.run::<Sum>(1, Mood::Stateless);
     assert_eq!(alone.event().await, Started);
@@ -159,7 +159,7 @@ async fn one_without_a_state_hands_over_none_and_takes_none() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_refuses_hangs_or_has_too_much_says_so_and_goes_on() {
+async fn instances_resume_after_a_failed_snapshot() {
     let too_large = "the value has 75497477 bytes encoded, the limit is 67108864: make it smaller";
     let cases = [(Mood::Refusing, "not now"), (Mood::Hanging, "it took too long"), (Mood::Huge, too_large)];
     for (mood, why) in cases {
@@ -176,7 +176,7 @@ async fn one_that_refuses_hangs_or_has_too_much_says_so_and_goes_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_panic_on_either_side_is_told_and_ends_that_copy_alone() {
+async fn handover_panics_end_only_that_copy() {
     let mut alone = Alone::new();
     let old = alone.run::<Sum>(1, Mood::Panicking);
     assert_eq!(alone.event().await, Started);
@@ -191,7 +191,7 @@ async fn a_panic_on_either_side_is_told_and_ends_that_copy_alone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_state_that_makes_no_sense_or_takes_too_long_to_take_is_refused() {
+async fn undecodable_or_slow_states_are_refused() {
     let mut alone = Alone::new();
     let odd = alone.stand_by::<Sum>(1, Mood::Willing);
     assert_eq!(alone.event().await, Started);
@@ -207,7 +207,7 @@ async fn a_state_that_makes_no_sense_or_takes_too_long_to_take_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_serving_copy_takes_in_what_another_had_done_between_two_messages() {
+async fn serving_copies_merge_states_between_messages() {
     let mut alone = Alone::new();
     let mailbox = alone.run::<Sum>(1, Mood::Willing);
     assert_eq!(alone.event().await, Started);

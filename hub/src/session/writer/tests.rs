@@ -3,7 +3,7 @@ use tokio::sync::mpsc;
 use super::*;
 
 #[tokio::test]
-async fn the_task_goes_on_where_another_has_left_off_and_ends_after_a_panic() {
+async fn writer_resumes_inline_polls_and_contains_panics() {
     let ((work, mut todo), (done, mut written)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
     let writer = Writer::new(Box::pin(async move {
         loop {

@@ -107,14 +107,14 @@ fn called(number: usize) -> Bench {
 const APPLIED: Seen<'_> = Seen::Applied { host: 0, sequence: 1, operation: 5 };
 
 #[test]
-fn a_call_that_is_answered_and_was_never_applied() {
+fn amo_reply_without_applied_operation() {
     let mut bench = called(1);
     bench.reply(0, 1, Reply::Call(Ok(reply_to(5, 1))));
     bench.assert_fired("AMO");
 }
 
 #[test]
-fn a_call_that_is_given_the_answer_to_another_one() {
+fn amo_reply_to_another_call() {
     for answered in [5, 6] {
         let mut bench = called(1);
         bench.see(&APPLIED);
@@ -131,7 +131,7 @@ fn a_message_that_another_child_handles() {
 }
 
 #[test]
-fn a_call_that_is_handled_although_its_caller_is_told_that_it_was_not() {
+fn amo_rejected_call_is_handled() {
     let refusals = [
         (CallError::NotFound(child()), true),
         (CallError::Overloaded(child()), true),
@@ -173,7 +173,7 @@ fn call_that_waits(up: bool) -> Bench {
 }
 
 #[test]
-fn wait_a_call_that_nobody_tried_again() {
+fn wait_call_is_never_retried() {
     let late = || Reply::Call(Err(CallError::Timeout(child())));
     let mut bench = call_that_waits(true);
     bench.reply(0, 1, late());
@@ -184,7 +184,7 @@ fn wait_a_call_that_nobody_tried_again() {
 }
 
 #[test]
-fn heard_a_message_that_nobody_hands_over() {
+fn heard_message_is_never_delivered() {
     let comes = |bench: &mut Bench| {
         let payload = Bytes::copy_from_slice(&7_u64.to_le_bytes());
         let body = HubMessage::Call { number: 1, id: child(), sequence: 1, reply: true, payload };
@@ -213,7 +213,7 @@ fn heard_a_message_that_nobody_hands_over() {
 }
 
 #[test]
-fn s7_a_sibling_that_the_stop_had_seen() {
+fn s7_observed_concurrent_start_runs() {
     let mut bench = Bench::settled(1);
     bench.ask_start(0, 1, 10, true);
     bench.ask_start(0, 2, 11, true);

@@ -21,7 +21,7 @@ fn s1_two_on_one_node() {
 }
 
 #[test]
-fn s2_a_second_one_in_a_long_settled_component() {
+fn s2_second_copy_in_settled_component() {
     let mut bench = Bench::settled(2);
     bench.run(0, 1, 10);
     bench.wait(SECOND);
@@ -59,7 +59,7 @@ fn s3_an_overlap_that_lasts() {
 }
 
 #[test]
-fn s3_a_hot_overlap_counts_from_when_the_new_copy_is_up() {
+fn s3_overlap_begins_when_successor_serves() {
     let mut bench = Bench::settled(2);
     (bench.watch.truth.bounds.cold, bench.watch.truth.bounds.overlaps) = (false, true);
     bench.run(0, 1, 10);
@@ -73,7 +73,7 @@ fn s3_a_hot_overlap_counts_from_when_the_new_copy_is_up() {
 }
 
 #[test]
-fn s12_a_copy_that_hangs_as_it_starts_while_the_one_before_it_goes_on() {
+fn s12_allows_a_slow_starting_successor() {
     let mut bench = Bench::settled(2);
     bench.watch.truth.bounds.cold = false;
     bench.run(0, 1, 10);
@@ -96,7 +96,7 @@ fn s12_instances_that_do_not_end() {
 }
 
 #[test]
-fn s14_a_start_before_the_former_copy_has_ended() {
+fn s14_start_before_predecessor_ends() {
     let mut bench = Bench::settled(2);
     bench.run(0, 1, 10);
     bench.stop(0, 1);
@@ -113,7 +113,7 @@ fn s14_a_start_before_the_former_copy_has_ended() {
 /// Right after two nodes meet, one may start a child that the other already runs. A copy that comes up later is known
 /// to both, so it gets no such exemption.
 #[test]
-fn s14_excuses_only_copies_from_before_two_nodes_met() {
+fn s14_exempts_only_copies_from_partitions() {
     for (before, after, fires) in [(true, 0, false), (false, 0, false), (false, SECOND / 2, true)] {
         let mut bench = Bench::settled(2);
         bench.view(0, &[0]);
@@ -135,7 +135,7 @@ fn s14_excuses_only_copies_from_before_two_nodes_met() {
 }
 
 #[test]
-fn s20_an_owner_that_depends_on_more_than_the_members() {
+fn s20_owners_differ_for_same_members() {
     let mut bench = Bench::settled(3);
     bench.run(2, 1, 10);
     let row = row(10, &[pid(2, 1)]);
@@ -147,7 +147,7 @@ fn s20_an_owner_that_depends_on_more_than_the_members() {
 }
 
 #[test]
-fn s20_owners_of_what_is_not_declared_where_they_are_a_matter_of_the_recipe() {
+fn s20_undeclared_child_has_custom_owner() {
     let mut bench = Bench::settled(3);
     bench.watch.truth.bounds.by_recipe = true;
     let declared = row(10, &[pid(2, 1)]);
@@ -172,7 +172,7 @@ fn s25_a_temporary_child_is_started_again() {
 }
 
 #[test]
-fn s25_a_temporary_child_that_had_given_its_state_away_goes_on() {
+fn s25_frozen_temporary_child_may_restart() {
     let mut bench = Bench::settled(2);
     bench.start_with(0, 1, 10, Restart::Temporary);
     bench.see(&Seen::Serving { host: 0, sequence: 1 });
@@ -268,7 +268,7 @@ fn s27_a_node_that_spins() {
 }
 
 #[test]
-fn s27_a_step_that_looks_at_all_there_is() {
+fn s27_step_visits_too_many_children() {
     let mut bench = Bench::settled(2);
     bench.watch.truth.slices = 2;
     let size = StepSize { input: 10, effects: 5, tells: 5, looked: 16 * 22 + 300, ..StepSize::default() };

@@ -53,7 +53,7 @@ fn s19_a_copy_is_missing_at_rest() {
 
 /// Operator actions that only restore defaults do not exempt children from the check.
 #[test]
-fn s20_and_s18_hold_after_operators_who_change_nothing() {
+fn s20_applies_after_noop_steering() {
     let acts = [
         (vec![Steer::Undrain, Steer::Uncordon, Steer::Weight(1), Steer::Resume], true),
         (vec![Steer::Weight(2), Steer::Weight(1)], false),

@@ -90,7 +90,7 @@ fn nothing_is_wrong_with_a_hot_move() {
 
 /// The predecessor dies before the handover. The standby may serve only if nothing was written since it read.
 #[test]
-fn read_a_copy_that_serves_with_what_it_read_while_another_one_wrote() {
+fn read_standby_serves_stale_data() {
     for writes in [false, true] {
         let mut bench = bench(hot);
         bench.run(0, 1, 10);
@@ -110,7 +110,7 @@ fn read_a_copy_that_serves_with_what_it_read_while_another_one_wrote() {
 }
 
 #[test]
-fn s15_a_copy_that_is_ended_before_another_serves() {
+fn s15_copy_ends_before_successor_serves() {
     for known in [false, true] {
         let mut bench = bench(hot);
         bench.run(0, 1, 10);
@@ -125,7 +125,7 @@ fn s15_a_copy_that_is_ended_before_another_serves() {
 
 /// The other copy has ended. A node that knows this must keep its own copy.
 #[test]
-fn s15_a_copy_that_is_ended_for_one_that_is_known_to_have_ended() {
+fn s15_copy_ends_for_dead_successor() {
     for heard in [false, true] {
         let mut bench = bench(hot);
         bench.run(1, 1, 10);
@@ -143,7 +143,7 @@ fn s15_a_copy_that_is_ended_for_one_that_is_known_to_have_ended() {
 }
 
 #[test]
-fn s15_a_copy_that_is_committed_while_the_other_serves() {
+fn s15_both_handover_copies_serve() {
     let mut bench = half_way();
     bench.serve(0, 1);
     bench.serve(1, 1);
@@ -151,7 +151,7 @@ fn s15_a_copy_that_is_committed_while_the_other_serves() {
 }
 
 #[test]
-fn s16_what_was_done_after_the_snapshot_is_lost() {
+fn s16_work_after_snapshot_is_lost() {
     let mut bench = half_way();
     bench.serve(0, 1);
     bench.apply(0, 1, 3);
@@ -179,7 +179,7 @@ fn s16_a_state_that_is_merged_twice() {
 
 /// If the adopting node is lost before it acknowledges the state, the source may resume from that state too.
 #[test]
-fn s16_a_state_that_goes_on_at_two_nodes_that_see_each_other() {
+fn s16_connected_nodes_adopt_same_state() {
     for apart in [false, true] {
         let mut bench = bench(hot);
         bench.run(0, 1, 10);
@@ -201,7 +201,7 @@ fn s16_a_frozen_copy_that_handles_a_message() {
 }
 
 #[test]
-fn s16_a_state_that_nobody_asks_for() {
+fn s16_successor_ignores_kept_state() {
     for stopped in [false, true] {
         let mut bench = left();
         bench.wait_by(1, 1, 10);
@@ -237,7 +237,7 @@ fn s16_a_state_of_an_earlier_attempt() {
 }
 
 #[test]
-fn s16_a_copy_that_moves_and_is_not_asked_for_its_state() {
+fn s16_copy_moves_without_snapshot() {
     for known in [false, true] {
         let mut bench = bench(cold);
         bench.run(0, 1, 10);
@@ -262,7 +262,7 @@ enum Fate {
 }
 
 #[test]
-fn s16_a_state_that_goes_without_a_word() {
+fn s16_state_is_dropped_silently() {
     use Fate::*;
     for fate in [Nothing, Taken, GivenUp, NodeDied, Locked, Stopped, StoppedBefore] {
         let mut bench = if fate == StoppedBefore { bench(cold) } else { left() };
@@ -295,7 +295,7 @@ fn s16_a_state_that_goes_without_a_word() {
 
 /// A host that is cut off keeps the state until it expires, and the others cannot know of it.
 #[test]
-fn s16_asks_for_no_state_of_whoever_is_cut_off_for_good() {
+fn s16_exempts_permanently_isolated_nodes() {
     let mut bench = left();
     bench.see(&Seen::Healed { core: &[1] });
     bench.see(&Seen::Converged);
@@ -327,7 +327,7 @@ fn leaves(bench: &mut Bench, seconds: u64) {
 }
 
 #[test]
-fn s16_a_node_that_leaves_in_time_and_runs_something() {
+fn s16_node_leaves_with_running_child() {
     for (seconds, ended) in [(20, false), (20, true), (1, false)] {
         let mut bench = bench(|_| {});
         bench.run(0, 1, 10);
@@ -345,7 +345,7 @@ fn s16_a_node_that_leaves_in_time_and_runs_something() {
 
 /// The next owner had lost the leaving node and started the child afresh. Only `Divergence` must merge the state.
 #[test]
-fn s16_a_node_that_leaves_with_a_state_that_nobody_merges() {
+fn s16_node_leaves_with_unmerged_state() {
     for (apart, merges) in [(true, false), (true, true), (false, false)] {
         let mut bench = left();
         bench.watch.truth.bounds.merges = merges;
@@ -380,7 +380,7 @@ fn s16_a_node_that_leaves_with_a_state() {
 
 /// A state is dropped when another start outranks its own, even if that other start is later stopped.
 #[test]
-fn s16_asks_for_no_state_of_a_child_that_was_another_one_meanwhile() {
+fn s16_exempts_state_of_outranked_start() {
     let mut bench = left();
     bench.show(0, Some(&row(11, &[])), 0);
     bench.show(0, Some(&row(10, &[])), 0);
@@ -390,7 +390,7 @@ fn s16_asks_for_no_state_of_a_child_that_was_another_one_meanwhile() {
 }
 
 #[test]
-fn s16_asks_for_no_state_of_a_hub_that_was_locked() {
+fn s16_exempts_state_of_locked_hub() {
     for locked in [false, true] {
         let mut bench = left();
         if locked {
@@ -404,7 +404,7 @@ fn s16_asks_for_no_state_of_a_hub_that_was_locked() {
 }
 
 #[test]
-fn a_copy_of_before_the_two_nodes_met_is_no_successor() {
+fn s16_earlier_copy_is_no_successor() {
     let mut bench = bench(cold);
     bench.run(0, 1, 10);
     bench.start(1, 1, 10);
@@ -417,7 +417,7 @@ fn a_copy_of_before_the_two_nodes_met_is_no_successor() {
 }
 
 #[test]
-fn s17_a_frozen_copy_that_is_ended_on_an_unknown_outcome() {
+fn s17_frozen_copy_ends_without_successor() {
     let mut bench = half_way();
     bench.end(0, 1, StopReason::Moved);
     bench.assert_fired("S17");
@@ -433,7 +433,7 @@ fn s17_a_copy_that_stays_frozen() {
 }
 
 #[test]
-fn s18_a_copy_that_comes_back_in_the_same_view() {
+fn s18_copy_returns_in_same_view() {
     let mut bench = bench(|bounds| (bounds.cold, bounds.autonomous) = (false, true));
     bench.run(0, 1, 10);
     bench.end(0, 1, StopReason::Moved);
@@ -445,7 +445,7 @@ fn s18_a_copy_that_comes_back_in_the_same_view() {
 
 /// Operator actions that only restore defaults, as after a heal, do not allow a move to be undone.
 #[test]
-fn s18_a_copy_that_comes_back_after_a_heal() {
+fn s18_copy_returns_after_heal() {
     for (act, moves) in [(Steer::Weight(1), false), (Steer::Undrain, false), (Steer::Cordon, true)] {
         let mut bench = bench(|bounds| (bounds.cold, bounds.autonomous) = (false, true));
         bench.input(1, &Input::Request { id: RequestId(9), request: Request::Steer { hub: hub_id(), act } });
@@ -458,7 +458,7 @@ fn s18_a_copy_that_comes_back_after_a_heal() {
 }
 
 #[test]
-fn s18_a_word_about_a_move() {
+fn s18_handover_message_is_sent() {
     let mut bench = bench(|bounds| (bounds.cold, bounds.autonomous) = (false, true));
     let body = HubMessage::Handover { id: child(), source: 1, to: 1, attempt: 1, step: HandoverStep::Commit };
     let message = Message::Hub { hub: hub_id(), body };
@@ -539,7 +539,7 @@ fn drop_a_state_that_has_arrived() {
 }
 
 #[test]
-fn last_a_node_that_stays_ends_what_nobody_takes() {
+fn last_staying_node_ends_only_copy() {
     let mut bench = bench(hot);
     bench.run(0, 1, 10);
     bench.end(0, 1, StopReason::Leaving);

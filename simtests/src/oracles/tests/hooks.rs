@@ -31,7 +31,7 @@ fn ask(bench: &mut Bench) {
 }
 
 #[test]
-fn s23_a_start_is_told_in_order() {
+fn s23_start_hooks_fire_in_order() {
     let mut bench = Bench::settled(2);
     for step in [announce, ask, give_out, posted] {
         step(&mut bench);
@@ -88,7 +88,7 @@ fn redistribution(stages: &[usize]) -> Bench {
 }
 
 #[test]
-fn s23_a_change_of_the_view_is_told_in_order() {
+fn s23_view_hooks_fire_in_order() {
     redistribution(&[0, 1, 2, 3]).assert_quiet();
     for wrong in [&[1][..], &[0, 2], &[0, 1, 3], &[0, 1, 2, 2]] {
         redistribution(wrong).assert_fired("S23");
@@ -96,7 +96,7 @@ fn s23_a_change_of_the_view_is_told_in_order() {
 }
 
 #[test]
-fn s24_told_twice() {
+fn s24_event_is_emitted_twice() {
     redistribution(&[0, 0]).assert_fired("S24");
     let mut bench = Bench::settled(2);
     registered(&mut bench, pid(1, 1));
@@ -106,7 +106,7 @@ fn s24_told_twice() {
 }
 
 #[test]
-fn s24_a_state_that_was_delivered_to_nobody() {
+fn s24_delivery_reported_without_adoption() {
     for taken in [true, false] {
         let mut bench = Bench::settled(2);
         bench.start(1, 1, 10);
@@ -130,7 +130,7 @@ fn s24_a_start_that_ended_twice() {
 }
 
 #[test]
-fn s24_what_was_told_is_what_is_listed() {
+fn s24_events_match_the_registry() {
     for told in [true, false] {
         let mut bench = Bench::settled(1);
         announce(&mut bench);
@@ -147,7 +147,7 @@ fn s24_what_was_told_is_what_is_listed() {
 }
 
 #[test]
-fn s23_a_change_of_the_view_that_is_never_over() {
+fn s23_view_hooks_never_finish() {
     let end = |stages: &[usize], settled: bool| {
         let mut bench = redistribution(stages);
         bench.see(&Seen::Census { host: 0, census: &Census { settled, ..census(&[], 0, &[]) } });
@@ -170,7 +170,7 @@ fn s23_an_announced_start_that_never_comes() {
 }
 
 #[test]
-fn s23_a_start_whose_end_is_never_told() {
+fn s23_post_start_hook_is_missing() {
     let ended = |told: bool| {
         let mut bench = Bench::settled(1);
         announce(&mut bench);

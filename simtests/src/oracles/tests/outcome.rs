@@ -34,7 +34,7 @@ fn vanish(bench: &mut Bench) -> [Census; 2] {
 }
 
 #[test]
-fn nothing_is_wrong_with_what_is_right() {
+fn correct_trace_has_no_violations() {
     let mut bench = one_child();
     bench.converged(&good());
     bench.wait(20 * SECOND);
@@ -52,7 +52,7 @@ fn l1_registries_that_differ() {
 }
 
 #[test]
-fn l1_nodes_that_have_heard_other_things_of_operators() {
+fn l1_steering_differs_between_nodes() {
     let mut bench = one_child();
     let [first, mut second] = good();
     second.steering.paused = true;
@@ -61,7 +61,7 @@ fn l1_nodes_that_have_heard_other_things_of_operators() {
 }
 
 #[test]
-fn l1_registries_that_agree_on_what_is_not_true() {
+fn l1_registries_list_a_dead_instance() {
     let mut bench = one_child();
     bench.exit(0, 1, ExitReason::Error("told to fail".into()));
     bench.converged(&good());
@@ -78,7 +78,7 @@ fn l2_and_r6_a_start_that_is_lost() {
 }
 
 #[test]
-fn l2_a_child_that_belongs_to_fewer_nodes_than_could_have_it() {
+fn l2_child_has_too_few_owners() {
     let mut bench = one_child();
     let [mut first, second] = good();
     first.lacking = vec![(child(), 0, 1)];
@@ -87,7 +87,7 @@ fn l2_a_child_that_belongs_to_fewer_nodes_than_could_have_it() {
 }
 
 #[test]
-fn l11_a_child_that_the_new_placement_protocol_would_move() {
+fn l11_home_has_pending_grant() {
     for grants in [vec![], vec![Grant { to: name(0), claim: None, act: Act::Run }]] {
         let mut bench = one_child();
         let [mut first, second] = good();
@@ -131,7 +131,7 @@ fn r6_an_answer_before_enough_others_know() {
 
 /// The replying node had not noticed that its peer was dead. That death counts as the one loss that R6 covers.
 #[test]
-fn r6_a_loss_that_the_answer_did_not_know_of_counts() {
+fn r6_counts_an_unnoticed_loss() {
     for both in [false, true] {
         let mut bench = Bench::settled(2);
         bench.ask_start(0, 1, 10, true);
@@ -153,7 +153,7 @@ fn r6_a_loss_that_the_answer_did_not_know_of_counts() {
 }
 
 #[test]
-fn s8_a_stop_that_removes_what_it_did_not_observe() {
+fn s8_stop_removes_unobserved_start() {
     let mut bench = one_child();
     bench.ask_stop(0, 2);
     let stopped = vec![(child(), vec![name(0)])];
@@ -186,7 +186,7 @@ fn l3_what_was_stopped_runs() {
 }
 
 #[test]
-fn l3_what_nobody_declares_runs() {
+fn l3_undeclared_child_still_runs() {
     let mut bench = one_child();
     bench.converged(&[census(&[], 0, &[1]), census(&[], 0, &[])]);
     bench.assert_fired("L3");
@@ -238,7 +238,7 @@ fn l10_state_that_grows_without_end() {
 }
 
 #[test]
-fn prompt_a_request_that_waits_though_nothing_is_wrong() {
+fn prompt_healthy_cluster_delays_request() {
     let mut bench = Bench::settled(3);
     bench.see(&Seen::Asked { host: 2, what: "a stop", lacks: None });
     bench.assert_quiet();
@@ -247,7 +247,7 @@ fn prompt_a_request_that_waits_though_nothing_is_wrong() {
 }
 
 #[test]
-fn twice_a_change_that_nobody_acknowledges_though_nothing_is_wrong() {
+fn twice_batch_resent_without_faults() {
     let say = |bench: &mut Bench, number| {
         let body = HubMessage::Batch { epoch: 3, number, batch: Arc::default() };
         bench.effect(
@@ -270,7 +270,7 @@ fn twice_a_change_that_nobody_acknowledges_though_nothing_is_wrong() {
 }
 
 #[test]
-fn l9_a_new_node_or_a_new_child_is_not_taken_in() {
+fn l9_new_node_cannot_join() {
     let mut bench = Bench::settled(3);
     bench.see(&Seen::Joined { host: 2, lacks: None });
     bench.assert_quiet();

@@ -60,7 +60,7 @@ fn s4_two_that_serve_stop_seeing_each_other() {
 }
 
 #[test]
-fn s4_is_silent_once_the_other_side_has_ended() {
+fn s4_allows_serving_after_predecessor_ends() {
     let mut bench = Bench::quorate();
     bench.run_with(0, 1, 0, 1);
     bench.view(1, &[1, 2]);
@@ -71,7 +71,7 @@ fn s4_is_silent_once_the_other_side_has_ended() {
 }
 
 #[test]
-fn s4_a_second_copy_is_promoted_on_the_other_side() {
+fn s4_both_sides_promote_a_copy() {
     let mut bench = Bench::with_an_active_one();
     bench.promote(0, 100);
     bench.view(1, &[1, 2]);
@@ -81,7 +81,7 @@ fn s4_a_second_copy_is_promoted_on_the_other_side() {
 }
 
 #[test]
-fn s5_the_next_one_that_serves_has_no_later_token() {
+fn s5_promotion_without_higher_token() {
     for (counter, fires) in [(99, true), (100, true), (101, false)] {
         let mut bench = Bench::with_an_active_one();
         bench.promote(0, 100);
@@ -109,7 +109,7 @@ fn s5_a_token_that_does_not_grow() {
 
 /// Tokens may start over only if no node and no disk remembers them.
 #[test]
-fn s5_begins_anew_once_all_have_forgotten() {
+fn s5_tokens_reset_after_total_loss() {
     for (dead, disks, fires) in [(2, false, true), (3, false, false), (3, true, true)] {
         let mut bench = Bench::quorate();
         bench.watch.truth.disks = disks;
@@ -146,7 +146,7 @@ fn s6_a_start_without_a_quorum() {
 
 /// A locked hub must stop its children within the stop timeout plus slack, unless the host is stalled.
 #[test]
-fn s6_a_copy_that_goes_on_under_a_lock() {
+fn s6_locked_hub_keeps_running_copy() {
     for (told, stalled) in [(false, false), (true, false), (false, true)] {
         let mut bench = Bench::quorate();
         bench.run_with(0, 1, 0, 1);
@@ -181,7 +181,7 @@ fn l5_a_lock_that_stays() {
 }
 
 #[test]
-fn s5_a_promotion_below_what_its_node_knows_of() {
+fn s5_promotion_below_known_token() {
     for counter in [7, 8] {
         let mut bench = Bench::settled(2);
         bench.watch.truth.bounds.one_active = true;
@@ -196,7 +196,7 @@ fn s5_a_promotion_below_what_its_node_knows_of() {
 
 /// Under every strategy, a node that knows of a former owner must issue a higher token.
 #[test]
-fn s5_a_start_below_what_its_node_knows_of() {
+fn s5_start_below_known_token() {
     for (counter, altered) in [(6, false), (7, false), (8, false), (6, true)] {
         let mut bench = Bench::settled(2);
         bench.show(0, Some(&row(10, &[pid(1, 7)])), 1);

@@ -33,7 +33,7 @@ impl Bench {
 }
 
 #[test]
-fn as_many_copies_as_there_may_be_and_no_more() {
+fn surplus_replica_is_a_violation() {
     let mut bench = two_copies(3);
     bench.stand_by(0, 1);
     bench.stand_by(1, 1);
@@ -74,7 +74,7 @@ fn stop_of_the_former(bench: &mut Bench, acked: bool) {
 
 /// Copies of the old and the new start may overlap until the stop of the old one is confirmed.
 #[test]
-fn a_child_declared_anew_while_it_is_being_stopped() {
+fn copies_may_overlap_during_unconfirmed_stop() {
     for acked in [false, true] {
         let mut bench = two_copies(2);
         bench.stand_by(0, 1);

@@ -32,7 +32,7 @@ fn s7_what_was_stopped_is_declared_again() {
 
 /// A child stopped before a save began stays stopped after the restore. One stopped during the save may return.
 #[test]
-fn s7_what_was_stopped_as_it_was_saved_is_back() {
+fn s7_stopped_child_returns_after_restore() {
     for stopped_before in [false, true] {
         let mut bench = Bench::settled(2);
         bench.show(0, Some(&row(10, &[])), 0);
@@ -55,7 +55,7 @@ fn s7_what_was_stopped_as_it_was_saved_is_back() {
 
 /// The stop arrives before the start that it removes. A node that acknowledged the stop must not run that start.
 #[test]
-fn s7_a_stop_that_was_acknowledged_counts_for_a_start_that_comes_later() {
+fn s7_acknowledged_stop_covers_late_start() {
     for acknowledged in [false, true] {
         let mut bench = Bench::settled(2);
         let dot = WireDot { origin: 0, counter: 1 };
@@ -100,7 +100,7 @@ fn s10_an_instance_that_never_was() {
 }
 
 #[test]
-fn s10_a_node_that_tells_of_what_it_does_not_run() {
+fn s10_node_reports_nonexistent_instance() {
     let mut bench = Bench::settled(2);
     bench.run(0, 1, 10);
     let told = |sequence| {
@@ -118,7 +118,7 @@ fn s10_a_node_that_tells_of_what_it_does_not_run() {
 }
 
 #[test]
-fn s11_a_row_of_a_member_outside_the_view() {
+fn s11_row_from_outside_the_view() {
     let mut bench = Bench::settled(2);
     bench.run(1, 1, 10);
     bench.show(0, Some(&row(10, &[pid(1, 1)])), 1);
@@ -129,7 +129,7 @@ fn s11_a_row_of_a_member_outside_the_view() {
 }
 
 #[test]
-fn s11_knows_that_a_life_can_be_raised() {
+fn s11_allows_a_raised_boot() {
     let mut bench = Bench::settled(2);
     bench.run(1, 1, 10);
     let raised = [member(0), lived(1, 9)];
@@ -150,7 +150,7 @@ fn s12_two_rows_on_one_node() {
 }
 
 #[test]
-fn a_change_of_the_registry_that_no_effect_tells() {
+fn mir_registry_changes_without_effect() {
     let mut bench = Bench::settled(1);
     bench.run(0, 1, 10);
     bench.show(0, Some(&row(10, &[pid(0, 1)])), 0);
@@ -187,7 +187,7 @@ fn a_member_with_another_encoding() {
 }
 
 #[test]
-fn s9_a_cluster_that_is_taken_to_be_smaller() {
+fn s9_cluster_size_shrinks_unasked() {
     let mut bench = Bench::settled(2);
     bench.see(&Seen::Size { host: 0, size: 3 });
     bench.see(&Seen::Size { host: 0, size: 3 });

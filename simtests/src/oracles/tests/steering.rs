@@ -40,7 +40,7 @@ fn rests(nodes: &[&str], runs: Option<HostId>, owner: HostId) -> bool {
 }
 
 #[test]
-fn l2_a_child_that_a_drained_or_cordoned_node_keeps_from_where_it_could_run() {
+fn l2_child_must_use_eligible_node() {
     // The child runs on its owner, or elsewhere because the owner is cordoned.
     assert!(rests(&["", "", ""], Some(0), 0));
     assert!(rests(&["", "cordoned", ""], Some(0), 1));
@@ -53,7 +53,7 @@ fn l2_a_child_that_a_drained_or_cordoned_node_keeps_from_where_it_could_run() {
 }
 
 #[test]
-fn l2_in_a_pause_a_child_runs_anywhere_and_somewhere() {
+fn l2_pause_allows_any_node() {
     for (runs, content) in [(Some(1), true), (None, false)] {
         let mut bench = Bench::settled(2);
         bench.ask_start(0, 1, 10, false);

@@ -11,7 +11,7 @@ use crate::base::random::{Purpose, Random};
 use crate::base::{custom, host_name};
 use crate::oracles::bounds::bounds;
 use crate::oracles::truth::Bounds;
-use crate::plan::{ALTER_PATIENCE, Plan, node_configs};
+use crate::plan::{ALTER_HANDLER_TIMEOUT, Plan, node_configs};
 use crate::world::host::Clock;
 use crate::world::{NetFaults, World, WorldConfig};
 
@@ -203,7 +203,7 @@ impl Setup {
         if self.altering {
             // A hanging alter handler delays a start until the core's timeout, and once more if the child has changed
             // its node by then.
-            bounds.converge += 2 * ALTER_PATIENCE;
+            bounds.converge += 2 * ALTER_HANDLER_TIMEOUT;
         }
         bounds.mutex &= !self.overlong;
         if self.disks {

@@ -28,7 +28,7 @@ impl Chaos {
         self.busy = until + self.random.between(2 * SECOND, 6 * SECOND);
         self.cut_pairs(world, now, until, |one, other| (one == host) != (other == host));
         let sooner = self.random.log_between(1, 20_000);
-        self.plan(now + 1, Planned::StandStill { host, sooner });
+        self.plan(now + 1, Planned::StallAtLeaseExpiry { host, sooner });
         if self.families.contains_key(&Family::Settings) && self.random.coin() {
             self.shorten_lease(world, now, host, until);
         }
@@ -46,7 +46,7 @@ impl Chaos {
     }
 
     /// Stalls a host from `sooner` microseconds before its lease expires.
-    pub(super) fn stand_still(&mut self, world: &World, now: u64, host: HostId, sooner: u64) {
+    pub(super) fn stall_at_lease_expiry(&mut self, world: &World, now: u64, host: HostId, sooner: u64) {
         let until = world.hub(host).and_then(Hub::leased_until).map(|until| world.hosts[host].clock.when(until));
         if let (Some(until), Some(span)) = (until, self.pause_bound) {
             self.at(until.saturating_sub(sooner).max(now), Act::Pause { host, span });
@@ -55,7 +55,7 @@ impl Chaos {
 
     /// Cuts some of one host's links, sometimes all but one, for a long time. Its peers must relay its messages.
     pub(super) fn detour(&mut self, world: &mut World, now: u64) {
-        let order = self.in_any_order(world);
+        let order = self.shuffled_hosts(world);
         let [host, _, others @ ..] = &order[..] else { return };
         if others.is_empty() {
             return;

@@ -29,7 +29,7 @@ enum Planned {
     },
     Do(Act),
     /// Stalls a host from `sooner` microseconds before its lease expires.
-    StandStill {
+    StallAtLeaseExpiry {
         host: HostId,
         sooner: u64,
     },
@@ -157,9 +157,9 @@ impl Chaos {
         let ((time, _), (fault, planned)) = self.plan.pop_first()?;
         match planned {
             Planned::Do(act) => Some(Decision { at: time, fault, act }),
-            Planned::StandStill { host, sooner } => {
+            Planned::StallAtLeaseExpiry { host, sooner } => {
                 self.fault = fault;
-                self.stand_still(world, time, host, sooner);
+                self.stall_at_lease_expiry(world, time, host, sooner);
                 None
             }
             Planned::Fire { family, aimed } => {

@@ -9,7 +9,7 @@ impl Chaos {
     /// Has the hosts leave gracefully and restart, one by one. The next host leaves either when the previous one
     /// reports ready, or after a fixed time.
     pub(super) fn restart_all(&mut self, world: &mut World, now: u64) {
-        let order = self.in_any_order(world);
+        let order = self.shuffled_hosts(world);
         if self.random.coin() {
             let deadline = self.random.between(1_000_000, 15_000_000);
             let setting = self.random.coin().then(|| self.random.below(5) as u8);
@@ -28,7 +28,7 @@ impl Chaos {
         }
         world.count("rolling_upgrade");
         let (former, next) = (self.encoding, self.other_encoding());
-        let mut order = self.in_any_order(world);
+        let mut order = self.shuffled_hosts(world);
         if self.random.coin() {
             order.truncate(self.random.between(1, order.len() as u64) as usize);
         }
@@ -55,7 +55,7 @@ impl Chaos {
         self.encoding.wrapping_add(step)
     }
 
-    pub(super) fn in_any_order(&mut self, world: &World) -> Vec<HostId> {
+    pub(super) fn shuffled_hosts(&mut self, world: &World) -> Vec<HostId> {
         let mut order: Vec<_> = (0..world.hosts.len()).collect();
         self.random.shuffle(&mut order);
         order

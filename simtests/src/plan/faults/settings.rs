@@ -15,7 +15,7 @@ use crate::world::act::Act;
 impl Chaos {
     pub(super) fn change_settings(&mut self, world: &World, now: u64, host: HostId, until: u64) {
         let changes = other_settings(world, &mut self.random);
-        let mut order = self.in_any_order(world);
+        let mut order = self.shuffled_hosts(world);
         let way = self.random.below(4);
         if way == 3 {
             order = vec![host];

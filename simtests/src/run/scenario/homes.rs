@@ -7,7 +7,7 @@ use process_hub_core::Hub;
 use super::Cluster;
 
 /// Longer than one round of anti-entropy between two nodes.
-const AWHILE: Duration = Duration::from_secs(5);
+const IDLE_PERIOD: Duration = Duration::from_secs(5);
 
 impl Cluster {
     /// Runs until the cluster has been idle for a while, and returns the grants that the children's homes would then
@@ -23,7 +23,7 @@ impl Cluster {
             assert!(self.rests() && self.now() < until, "something is under way: {}", self.unsettled());
             // A child may be waiting for anti-entropy, which does not count as pending work.
             let before = self.placed();
-            self.run_for(AWHILE);
+            self.run_for(IDLE_PERIOD);
             lasts = self.rests() && self.placed() == before;
         }
         let hubs = self.world.up().into_iter().filter_map(|host| self.world.hub(host));
