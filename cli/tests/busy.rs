@@ -1,4 +1,5 @@
-//! Nodes on a machine that has far more to do than it can. In a program of its own: beside it, no other test would be done in time.
+//! Tests nodes on an overloaded machine. This is a separate test binary, because the load would make other tests time
+//! out.
 
 #![expect(clippy::unwrap_used, reason = "a test ends where what it needs is not there")]
 
@@ -17,7 +18,7 @@ use serde_json::{Value, json};
 use support::cluster::{CHILDREN, Places, agreed, cluster, with_state};
 use support::process::Node;
 
-/// Processes that only count; each ends with this.
+/// Shell processes that spin to load the CPU. Dropping this value kills them.
 struct Busy(Vec<Child>);
 
 impl Busy {
@@ -67,7 +68,7 @@ fn start_beside_much_else(count: usize, shells: usize) {
     assert_eq!(started(&places), count as u64, "none was started twice");
 }
 
-/// Which members `node` takes to be down at any time.
+/// Polls `node` until `over` is set, and collects the members that it reports as down.
 fn ever_down(node: &Node, over: &AtomicBool) -> Vec<(String, Vec<String>)> {
     let mut found = Vec::new();
     while !over.load(Ordering::Relaxed) {
@@ -80,7 +81,7 @@ fn ever_down(node: &Node, over: &AtomicBool) -> Vec<(String, Vec<String>)> {
     found
 }
 
-/// How many instances the nodes have started, as the last number in the pids of each tells.
+/// The total number of instances started: the sum of each node's highest pid sequence number.
 fn started(places: &Places) -> u64 {
     let mut last = BTreeMap::new();
     for (node, pid) in places.values() {

@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 use support::cluster::{add, agreed, cluster, meet, start_counters};
 use support::process::{Node, run};
 
-/// 2,000 counters: ten seconds after SIGKILL both survivors agree and each answers through either; a fourth node takes its
-/// share, and nothing else moves.
+/// Within ten seconds of a SIGKILL, both survivors agree on all 2,000 counters. Each counter then answers through
+/// either node. When a fourth node joins, it takes its share and no other child moves.
 #[test]
 fn two_thousand_counters_are_back_within_ten_seconds_of_a_kill() {
     let [n1, n2, n3] = cluster(["n1", "n2", "n3"]);
@@ -37,7 +37,8 @@ fn two_thousand_counters_are_back_within_ten_seconds_of_a_kill() {
     assert!((500..=850).contains(&moved.len()), "n4 has {} of 2,000", moved.len());
 }
 
-/// A request may have 64 MiB. What does not fit into one is sent in several; one child that does not is refused with the reason.
+/// A request is limited to 64 MiB. The client splits a larger manifest into several requests. A single child over the
+/// limit is rejected with the reason.
 #[test]
 fn a_manifest_may_be_larger_than_a_request() {
     let node = Node::start("n1", &[]);

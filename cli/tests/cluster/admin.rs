@@ -1,4 +1,4 @@
-//! The admin API itself: its shapes, its errors, and whom it lets in.
+//! Tests the admin API: response formats, errors and access control.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -10,7 +10,7 @@ use crate::support::cluster::{CHILDREN, start_counters};
 use crate::support::http::{Answer, raw};
 use crate::support::process::{Node, run};
 
-/// The code of an error, after a look at its shape.
+/// Asserts that the body has the API's error format, and returns the status and error code.
 fn code((status, body): &Answer) -> (u16, String) {
     let error = &body["error"];
     let texts = ["code", "message", "hint"].map(|key| error[key].as_str());
@@ -145,7 +145,7 @@ fn a_token_is_asked_for_when_there_is_one() {
     assert!(String::from_utf8_lossy(&refused.stderr).contains("--token-file"));
 }
 
-/// The whole answer to these bytes, its head included.
+/// Sends `request` as raw bytes and returns the whole response, including the headers.
 fn answer(node: &Node, request: &str) -> String {
     let mut stream = TcpStream::connect(node.admin.strip_prefix("http://").unwrap()).unwrap();
     stream.write_all(request.as_bytes()).unwrap();
@@ -155,7 +155,7 @@ fn answer(node: &Node, request: &str) -> String {
     answer
 }
 
-/// Some clients show a token only when they are asked for it so, as RFC 9110 has servers do.
+/// Some clients send a token only after a `WWW-Authenticate` challenge, which RFC 9110 requires with a 401.
 #[test]
 fn a_client_without_a_token_is_asked_for_one() {
     let dir = tempfile::tempdir().unwrap();
@@ -166,7 +166,7 @@ fn a_client_without_a_token_is_asked_for_one() {
     assert!(said.starts_with("HTTP/1.1 401") && said.contains("\r\nwww-authenticate: Bearer"), "{said}");
 }
 
-/// As the manual says: these are answered before anybody looks for a route.
+/// The HTTP server rejects these requests before routing, so the responses have no JSON body.
 #[test]
 fn what_is_no_request_or_too_large_a_one_is_answered_by_its_status_alone() {
     let node = Node::start("n1", &[]);

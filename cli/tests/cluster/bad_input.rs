@@ -1,4 +1,4 @@
-//! Bad input: a clear error that says what to do, no panic, nothing lost.
+//! Bad input must produce a clear error with a remedy, without a panic or lost children.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::support::cluster::{CHILDREN, add, agreed, cluster, meet, start_counters};
 use crate::support::process::{Node, run};
 
-/// Runs the program; it must fail with this status, and say these words on standard error.
+/// Runs the program and asserts that it exits with `status` and prints all of `words` to standard error.
 fn fails(args: &[&str], status: i32, words: &[&str]) {
     let output = run(args);
     let said = String::from_utf8_lossy(&output.stderr);
@@ -87,7 +87,7 @@ fn addresses_that_cannot_be_are_refused_before_anything_starts() {
     let node = |more: &[&str], words: &[&str]| {
         let args = ["node", "--name", "n1", "--admin", "off", "--listen", "127.0.0.1:0"];
         let args: Vec<&str> = args.iter().chain(more).copied().collect();
-        // Later flags win where one is given twice; so what is tested comes last.
+        // The flags under test come last, because the last of a repeated flag wins.
         let output = run(&args);
         let said = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(2), "{args:?}");
@@ -120,17 +120,17 @@ fn addresses_that_cannot_be_are_refused_before_anything_starts() {
     fails(&["node"], 2, &["--name"]);
 }
 
-/// The command line may be right, and the name server away for a moment: whoever starts the node may try again.
+/// A DNS failure may be temporary, so the node exits with status 1 (worth a retry), not 2 (usage error).
 #[test]
 fn a_host_that_cannot_be_looked_up_is_no_wrong_usage() {
-    // No name server is asked for a part of a name that is so long.
+    // A DNS label this long is invalid, so the lookup fails without querying a name server.
     let nobody = format!("{}.invalid:7401", "x".repeat(70));
     fails(&["node", "--name", "n1", "--admin", "off", "--listen", &nobody], 1, &[&nobody, "name server"]);
     fails(&["node", "--name", "n1", "--listen", "127.0.0.1:0", "--admin", &nobody], 1, &[&nobody, "name server"]);
 }
 
-/// Kubernetes gives a secret to the group of its pod, Docker to all users of the container, systemd by an access control list, whose mask
-/// stands where the group's rights do.
+/// Secret files may be group-readable. Kubernetes shares a secret with the pod's group, and Docker with all users of
+/// the container. systemd uses an access control list, whose mask appears as the group's permission bits.
 #[cfg(unix)]
 #[test]
 fn secrets_as_orchestrators_hand_them_over_are_taken() {
@@ -145,7 +145,7 @@ fn secrets_as_orchestrators_hand_them_over_are_taken() {
     set_permissions(&path, Permissions::from_mode(0o440)).unwrap();
     let node = Node::start("n1", &args);
     assert!(node.log().iter().all(|line| !line.contains("chmod")), "{:#?}", node.log());
-    // What any user can read is refused, in a directory that is open to them.
+    // A world-readable file in a world-accessible directory is rejected.
     set_permissions(dir.path(), Permissions::from_mode(0o755)).unwrap();
     set_permissions(&path, Permissions::from_mode(0o444)).unwrap();
     let args = [&["node", "--name", "n1", "--listen", "127.0.0.1:0", "--admin", "off"], &args[..]].concat();
@@ -170,7 +170,7 @@ fn a_malformed_manifest_starts_neither_node_nor_child() {
         fails(&["node", "--name", "n2", "--listen", "127.0.0.1:0", "--admin", "off", "--children", file], 2, &words);
         fails(&["start", "--file", file, "--admin", &running.admin], 2, &words);
     }
-    // Only the node that is asked knows its kinds.
+    // Only a node knows the registered kinds, so the client cannot detect these errors by itself.
     for (bad, words) in [("kind = \"zebra\"", "`zebra`"), ("kind = \"counter\"\nargs = \"ten\"", "ten")] {
         std::fs::write(&path, format!("{good}[[child]]\nid = \"x\"\n{bad}\n")).unwrap();
         let words = ["line 6", "`x`", "counter", words];
@@ -180,7 +180,7 @@ fn a_malformed_manifest_starts_neither_node_nor_child() {
     agreed(&[&running], 0);
 }
 
-/// Strategies and the configuration file are read before anything starts; what is wrong is said, and how to mend it.
+/// The node validates strategies and the configuration file before it starts. Errors name the problem and the fix.
 #[test]
 fn strategies_that_make_no_sense_start_nothing() {
     let node = |args: &[&'static str]| [&["node", "--name", "n1", "--admin", "off"], args].concat();
@@ -218,7 +218,7 @@ fn strategies_that_make_no_sense_start_nothing() {
     }
 }
 
-/// Nodes with one file are of one mind, and the file's hubs are taken part in.
+/// Nodes that share a configuration file have compatible settings and join the hubs that the file lists.
 #[test]
 fn nodes_are_configured_by_a_file() {
     let dir = tempfile::tempdir().unwrap();
@@ -249,13 +249,13 @@ fn garbage_on_the_port_of_a_node_harms_nobody() {
         vec![0x7f, 0xff, 0xff, 0xff],
         Vec::new(),
     ];
-    // The same bytes on every run, without a generator: what a stranger may send has no end.
+    // Add pseudo-random bytes that are the same on every run.
     shapes.push((0..100_000_u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 13) as u8).collect());
     for bytes in &shapes {
         for node in [&n1, &n2] {
             let mut stream = TcpStream::connect(&node.listen).unwrap();
             stream.set_read_timeout(Some(Duration::from_secs(15))).unwrap();
-            // The other end may hang up at any byte.
+            // The node may close the connection at any point.
             let _ = stream.write_all(bytes);
             let _ = stream.shutdown(std::net::Shutdown::Write);
             let mut answer = Vec::new();

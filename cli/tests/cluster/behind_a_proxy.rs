@@ -1,4 +1,4 @@
-//! The admin API behind a proxy that speaks TLS, as other machines reach it.
+//! Tests the client commands against an admin API behind a TLS proxy.
 
 use std::sync::Arc;
 use std::thread;
@@ -12,7 +12,7 @@ use tokio_rustls::rustls::{ServerConfig, crypto};
 
 use crate::support::process::{Node, run_with};
 
-/// Speaks TLS to clients and plain HTTP to `node`, until the process ends: where, and with which certificate (PEM).
+/// Starts a TLS proxy for `node`'s admin API that runs until the process exits. Returns its URL and PEM certificate.
 fn proxy(node: &Node) -> (String, String) {
     let own = generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let key = PrivateKeyDer::try_from(own.signing_key.serialize_der()).unwrap();
@@ -27,7 +27,7 @@ fn proxy(node: &Node) -> (String, String) {
     thread::spawn(move || {
         runtime.block_on(async {
             while let Ok((stream, _)) = listener.accept().await {
-                // A client that does not believe the certificate hangs up.
+                // The handshake fails if the client does not trust the certificate.
                 let Ok(mut stream) = acceptor.accept(stream).await else { continue };
                 let mut node = TcpStream::connect(&behind).await.unwrap();
                 let _ = copy_bidirectional(&mut stream, &mut node).await;

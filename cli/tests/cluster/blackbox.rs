@@ -1,8 +1,8 @@
-//! Five processes that are stopped, killed and cut off from each other while callers use them, judged by what the callers saw.
+//! Black-box test: pauses, kills and partitions five node processes under load, then checks the callers' history.
 //!
-//! `BLACKBOX_SECONDS` sets the duration (default: four faults), `BLACKBOX_SEED` the faults. The faults are the same for the
-//! same seed; what becomes of them is up to the machine. What was seen, and what the nodes logged, is kept if it fails, as it
-//! does with `BLACKBOX_PARTITION=divergence`.
+//! `BLACKBOX_SECONDS` sets the duration (default: four faults). `BLACKBOX_SEED` determines the faults, but their
+//! effects depend on the machine's timing. On failure the test saves the history and the nodes' logs. Setting
+//! `BLACKBOX_PARTITION=divergence` provokes such a failure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -27,26 +27,26 @@ use crate::support::process::Node;
 use crate::support::{http, until, when};
 
 const NAMES: [&str; 5] = ["alpha", "bravo", "cedar", "delta", "eagle"];
-/// Counters that are added to all the time.
+/// The number of counters that callers keep adding to.
 const COUNTERS: u64 = 12;
 const CALLERS: u64 = 4;
-/// How long a caller waits.
+/// The client-side timeout of a request.
 const CALL: Duration = Duration::from_secs(2);
-/// Times of a quorum that a test can wait for; what one node does while two are gone is what matters here.
+/// Short quorum timeouts, so that failover happens while a fault lasts.
 const TIMES: [&str; 6] = ["--set", "lease=1s", "--set", "stop_timeout=500ms", "--set", "pause_bound=500ms"];
 
 /// Five nodes, and the network between them.
 struct Cluster {
     began: Instant,
-    /// Where things are kept if it fails.
+    /// The directory in which logs and histories are saved if the test fails.
     kept: PathBuf,
     links: Box<dyn Links>,
     nodes: Vec<Node>,
-    /// What befell them, and when.
+    /// The injected faults, with timestamps.
     faults: Vec<String>,
-    /// How often links were cut in which way.
+    /// The number of link cuts, by method.
     ways: BTreeMap<String, usize>,
-    /// What nodes that were killed had logged.
+    /// The logs of killed nodes.
     logs: Vec<(&'static str, Vec<String>)>,
 }
 
@@ -80,9 +80,9 @@ impl Cluster {
         self.note("healed");
     }
 
-    /// Starts a node anew that was killed.
+    /// Restarts the killed node at index `at`.
     fn restart(&mut self, at: usize) {
-        // The old one is gone before the new one listens.
+        // Reap the old process first, so that the new one can bind the same address.
         let old = self.nodes.remove(at);
         self.logs.push((NAMES[at], old.log()));
         old.kill();
@@ -118,14 +118,14 @@ fn start(links: &mut dyn Links, at: usize) -> Node {
     links.start(at, &[&TIMES[..], &["--partition", &partition]].concat())
 }
 
-/// Writes down what may explain a failure.
+/// Saves `lines` to `dir/name`, to help debug a failure.
 fn keep(dir: &Path, name: &str, lines: &[String]) {
     if let Err(error) = fs::create_dir_all(dir).and_then(|()| fs::write(dir.join(name), lines.join("\n"))) {
         eprintln!("{name} is not kept in {}: {error}", dir.display());
     }
 }
 
-/// What callers do, and what they saw.
+/// The state shared by the caller threads, including the history of their requests.
 struct Callers {
     seed: u64,
     began: Instant,
@@ -133,7 +133,7 @@ struct Callers {
     over: AtomicBool,
     admins: Mutex<Vec<String>>,
     additions: Mutex<BTreeMap<u64, Vec<Addition>>>,
-    /// Children that were started, and perhaps stopped again: whether each is there, as far as a caller was told.
+    /// Whether each child should exist, according to the responses to its start and stop. `None` if unknown.
     started: Mutex<BTreeMap<String, Option<bool>>>,
 }
 
@@ -159,7 +159,7 @@ impl Callers {
         admins[dice.random_range(0..admins.len())].clone()
     }
 
-    /// Adds to counters until it is over: each time another amount, at another node.
+    /// Adds random amounts to random counters through random nodes until the run ends.
     fn add(&self, caller: u64) {
         let mut dice = ChaCha8Rng::seed_from_u64(self.seed ^ (caller + 1) << 32);
         while self.goes_on() {
@@ -170,12 +170,12 @@ impl Callers {
             let value = if status == 200 { answer["value"].as_i64() } else { None };
             let addition = Addition { amount, asked, done: self.began.elapsed(), value };
             self.additions.lock().unwrap().entry(counter).or_default().push(addition);
-            // A node that is down refuses at once.
+            // A dead node refuses connections immediately, so back off after a failure.
             thread::sleep(Duration::from_millis(if status == 200 { 2 } else { 20 }));
         }
     }
 
-    /// Starts children, each once, and stops every other one.
+    /// Starts children with fresh ids until the run ends, and stops every second child.
     fn start_and_stop(&self) {
         let mut dice = ChaCha8Rng::seed_from_u64(self.seed ^ 0xdead);
         for number in 0.. {
@@ -211,7 +211,7 @@ impl Drop for Callers {
     }
 }
 
-/// Tells callers that it is over, however it ends.
+/// Sets the callers' stop flag on drop, so that they also stop if the test panics.
 struct Ends<'a>(&'a AtomicBool);
 
 impl Drop for Ends<'_> {
@@ -220,7 +220,7 @@ impl Drop for Ends<'_> {
     }
 }
 
-/// Faults of each sort that have happened.
+/// The number of injected faults of each kind.
 #[derive(Debug, Default)]
 struct Faults {
     paused: usize,
@@ -241,7 +241,7 @@ fn break_things(cluster: &mut Cluster, callers: &Callers, dice: &mut ChaCha8Rng,
         }
         let one = dice.random_range(0..NAMES.len());
         let other = (one + dice.random_range(1..NAMES.len())) % NAMES.len();
-        // Every sort comes up in a short run, too.
+        // The first four rounds inject one basic fault each, so a short run covers them all.
         match if round < 4 { round } else { dice.random_range(0..6) } {
             0 => {
                 faults.killed += 1;
@@ -296,7 +296,8 @@ fn break_things(cluster: &mut Cluster, callers: &Callers, dice: &mut ChaCha8Rng,
     faults
 }
 
-/// What a counter's instances answered, and whether its value now is the last one's, give or take what was not answered.
+/// Checks a counter's history and returns one chain per instance. The final value `now` must follow from an answered
+/// value or zero, plus some unanswered additions.
 fn judge(counter: u64, additions: &[Addition], now: i64) -> Vec<Chain> {
     let found = chains(additions).unwrap_or_else(|problem| panic!("c{counter}: {problem}"));
     one_at_a_time(&found).unwrap_or_else(|problem| panic!("c{counter}: {problem}"));
@@ -313,7 +314,7 @@ fn callers_see_each_child_run_once_at_a_time_whatever_befalls_five_processes() {
     run("doors", Box::new(Doors::new(&NAMES)));
 }
 
-/// The same, with a network of its own for each of them.
+/// Runs the black-box test with a separate network namespace for each node.
 #[cfg(target_os = "linux")]
 #[test]
 fn callers_see_each_child_run_once_at_a_time_whatever_befalls_five_hosts() {
@@ -386,7 +387,7 @@ fn run(between: &str, links: Box<dyn Links>) {
     assert!(answered > 100 && known > 10 && instances > COUNTERS as usize, "the callers have seen too little");
 }
 
-/// The cuts themselves.
+/// Tests that the link faults really cut links.
 #[cfg(target_os = "linux")]
 mod cuts {
     use std::io::ErrorKind;
@@ -417,7 +418,7 @@ mod cuts {
     }
 }
 
-/// The judge itself.
+/// Tests the history checker.
 mod judge {
     use crate::support::history::{Addition, chains, one_at_a_time};
     use std::time::Duration;
@@ -463,7 +464,7 @@ mod judge {
     fn instances_that_take_turns_are_found() {
         let found = chains(&of(&[(3, 0, 1, Some(3)), (50, 2, 3, Some(50)), (10, 4, 5, Some(13))])).unwrap();
         assert!(one_at_a_time(&found).is_err());
-        // Asked for while the later one came up: it may have been answered from before.
+        // The addition of 10 overlaps the second instance's first call, so the first instance may have answered it.
         let found = chains(&of(&[(3, 0, 1, Some(3)), (50, 2, 6, Some(50)), (10, 4, 5, Some(13))])).unwrap();
         one_at_a_time(&found).unwrap();
     }

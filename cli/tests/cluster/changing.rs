@@ -14,7 +14,7 @@ const PAGE: &str = include_str!("../../../docs/upgrading.md");
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 const COUNT: usize = 12;
 
-/// The page's blocks of commands. The test fails if one is added.
+/// The page's shell blocks, as lists of commands. Panics if the page gains or loses a block.
 fn blocks() -> [Vec<&'static str>; 6] {
     let blocks = PAGE.split("```sh\n").skip(1).map(|rest| rest.split("```").next().unwrap());
     let commands = |block: &'static str| block.lines().map(|line| line.split('#').next().unwrap().trim()).collect();
@@ -63,7 +63,7 @@ impl Cluster {
         assert!(status.success(), "{log:#?}");
     }
 
-    /// Every child runs once and has counted to `value`. Each then counts one more.
+    /// Asserts that every counter runs once and holds `value`, then increments each.
     fn counts(&self, value: i64) {
         let nodes: Vec<_> = self.nodes.values().collect();
         meet(&nodes);

@@ -1,4 +1,4 @@
-//! Children that start, are found, called and stopped, from any node.
+//! Tests starting, finding, calling and stopping children through any node.
 
 use serde_json::json;
 

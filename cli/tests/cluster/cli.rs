@@ -1,4 +1,4 @@
-//! The client commands: what they print, and how they end.
+//! Tests the output and exit status of the client commands.
 
 use std::process::{Command, Stdio};
 
@@ -8,7 +8,7 @@ use crate::support::cluster::{agreed, cluster, start_counters};
 use crate::support::process::{Node, PROGRAM, run, run_with};
 use crate::support::{until, when};
 
-/// Runs a client command against `node`: its status and its standard output.
+/// Runs a client command against `node` and returns its exit status and standard output.
 fn client(node: &Node, args: &[&str]) -> (i32, String) {
     let output = run(&[args, &["--admin", &node.admin]].concat());
     (output.status.code().unwrap(), String::from_utf8(output.stdout).unwrap())
@@ -165,7 +165,7 @@ fn a_manifest_comes_from_standard_input_in_toml_or_json() {
     assert_eq!(client(&node, &["call", "a1", "{\"get\":null}"]).1, "{\"value\":-7}\n");
 }
 
-/// The reason, and what to do in the words of the command line: the hints of the admin API are for other programs.
+/// Error hints must name command-line flags, not the admin API's fields.
 #[test]
 fn errors_name_flags_and_are_json_where_that_is_asked() {
     let node = Node::start("n1", &[]);
@@ -190,7 +190,7 @@ fn errors_name_flags_and_are_json_where_that_is_asked() {
     assert!(error["code"] == json!("usage") && error["message"].as_str().unwrap().contains("--colour"), "{error}");
 }
 
-/// Found by reading: a listing that was cut off by a full disk looked like a whole one to whoever asked for the status.
+/// A listing truncated by a full disk must not exit with status 0, or scripts would treat it as complete.
 #[test]
 #[cfg(target_os = "linux")]
 fn output_that_cannot_be_written_is_an_error() {

@@ -1,4 +1,4 @@
-//! The demonstration, as a newcomer runs it. `.ci/run demonstration` runs all its scenarios.
+//! Runs `process-hub demo` as a new user would. `.ci/run demonstration` runs all its scenarios.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -8,7 +8,7 @@ use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use crate::support::process::{PROGRAM, run};
 use crate::support::until;
 
-/// Runs the demonstration; every check of it must hold.
+/// Runs the demo and asserts that all its checks pass.
 fn holds(args: &[&str]) {
     let output = run(&[&["demo"], args].concat());
     let text = String::from_utf8_lossy(&output.stdout);

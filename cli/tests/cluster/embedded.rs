@@ -83,7 +83,7 @@ async fn commands_work_against_a_users_listener() {
     }
     assert_eq!(text(&format!("{url}/metrics")), "carts 1\n");
 
-    // JSON has no infinity.
+    // JSON cannot represent infinity, so check that the child `endless` still survives export and import.
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, says("export", &at, r#""args":{"limit":2.5}"#).replace("endless", "copy")).unwrap();
     says("import", &[file.path().to_str().unwrap(), "--admin", &url], "1 imported, 1 existed");

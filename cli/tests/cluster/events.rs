@@ -12,7 +12,7 @@ use crate::support::http::refused;
 use crate::support::process::{Node, PROGRAM, client, keep, says};
 use crate::support::{until, when};
 
-/// A command that follows a node; killed when it goes out of scope.
+/// A running `events` or `watch` command and its output lines. Killed on drop.
 struct Follower(Child, Arc<Mutex<Vec<String>>>);
 
 impl Follower {
@@ -24,7 +24,7 @@ impl Follower {
         this
     }
 
-    /// Waits for a line that starts so. Returns all lines so far.
+    /// Waits for a line that begins with `start`. Returns all lines so far.
     fn prints(&self, start: &str) -> Vec<String> {
         until(start, || {
             let lines = self.1.lock().unwrap().clone();

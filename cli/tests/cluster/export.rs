@@ -20,7 +20,7 @@ fn export(node: &Node) -> String {
     lines
 }
 
-/// Runs `command` with a file of these lines.
+/// Runs `command` on a file that contains `lines`, and asserts its exit status and output.
 #[track_caller]
 fn feed(node: &Node, command: &[&str], lines: &str, status: i32, words: &str) {
     let file = tempfile::NamedTempFile::new().unwrap();

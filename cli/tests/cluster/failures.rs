@@ -21,7 +21,7 @@ fn the_children_of_a_killed_node_run_on_the_others() {
     let after = agreed(&[&n1, &n3], 90);
     for (id, place) in &before {
         if place.0 == "n2" {
-            assert_eq!(add(&n3, id, 1), 1, "{id} begins anew");
+            assert_eq!(add(&n3, id, 1), 1, "{id} restarts at 0");
         } else {
             assert_eq!(after[id], *place, "{id} had no reason to move");
             assert_eq!(add(&n3, id, 1), 11, "{id} keeps its count");
@@ -40,7 +40,7 @@ fn a_call_of_a_child_whose_node_stands_still_is_answered_at_its_deadline() {
     let answer = n1.post(&format!("{CHILDREN}/{id}/call?timeout_ms=300"), &json!({"add": 1}));
     n2.signal(Signal::CONT);
     refused(&answer, 504, "timeout");
-    // The message was on its way, and is handled once.
+    // The message was already sent when the call timed out, so the child still handles it, once.
     until("it counts", || {
         let (status, answer) = call(&n1, id, &json!({"get": null}));
         when(status == 200 && answer["value"] == 1, (status, answer))
@@ -54,7 +54,7 @@ fn a_node_comes_back_under_its_name_as_a_new_life() {
     agreed(&[&n1, &n2, &n3], 60);
     let (addr, old) = (n3.listen.clone(), boot_of(&n1, "n3"));
     n3.kill();
-    // At once: the others may not even have noticed.
+    // Restart immediately, possibly before the other nodes detect the crash.
     let n3 = Node::start("n3", &["--listen", &addr, "--join", &n1.listen]);
     until("the new life is known", || when(boot_of(&n1, "n3") > old, boot_of(&n1, "n3")));
     meet(&[&n1, &n2, &n3]);
@@ -99,7 +99,7 @@ fn sigterm_is_a_graceful_leave() {
     assert_eq!(with_state(&n1, "down"), Vec::<String>::new());
 }
 
-/// A terminal that closes has the shell and the system send one each.
+/// Closing a terminal sends two SIGHUPs, from the shell and the kernel. The second must not abort the leave.
 #[test]
 fn a_closed_terminal_is_a_graceful_leave() {
     let [n1, n2] = cluster(["n1", "n2"]);
@@ -120,7 +120,7 @@ fn a_closed_terminal_is_a_graceful_leave() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_node_that_is_to_outlive_its_terminal_does() {
-    // What `nohup` does.
+    // Ignore SIGHUP, as `nohup` does.
     let node = Node::start_after("trap '' HUP", "n1", &[]);
     node.signal(Signal::HUP);
     start_counters(&node, "c", 3);
@@ -198,7 +198,7 @@ fn a_node_with_another_cookie_is_refused() {
     start_counters(&n1, "c", 10);
     agreed(&[&n1, &n2], 10);
     drop(n2);
-    // A cookie that is being changed: the new one and the old one are both taken.
+    // During cookie rotation, a node accepts both the new and the old cookie.
     let n3 = Node::start("n3", &["--cookie-file", &both, "--join", &n1.listen]);
     until("the node in between two cookies is let in", || {
         let up = with_state(&n3, "up");
@@ -218,7 +218,7 @@ fn a_node_of_another_cluster_is_refused() {
     sees(&other, &["n2"]);
 }
 
-/// Found by reading: a line of the log that could not be written ended the node, and one that nobody read stopped it.
+/// A node must neither exit when a log write fails nor block when its log pipe is full.
 #[cfg(target_os = "linux")]
 #[test]
 fn a_log_that_cannot_be_written_is_no_end_of_a_node() {
@@ -234,7 +234,7 @@ fn a_log_that_cannot_be_written_is_no_end_of_a_node() {
         let mut ready = String::new();
         BufReader::new(child.stdout.take().unwrap()).read_line(&mut ready).unwrap();
         let admin = ready.split("admin=").nth(1).unwrap().split(' ').next().unwrap().to_owned();
-        // Each leaves several lines.
+        // Each start logs several lines, so the unread pipe fills up.
         for at in 0..500 {
             let children = json!({"children": [{"id": format!("c{at}"), "kind": "counter"}]});
             assert_eq!(http::ask("POST", &format!("{admin}{CHILDREN}"), &children).0, 200);
@@ -245,7 +245,7 @@ fn a_log_that_cannot_be_written_is_no_end_of_a_node() {
     }
 }
 
-/// Found by reading: nothing was said of a name that could not be looked up.
+/// A node logs a warning if it cannot resolve a `--join` host.
 #[test]
 fn a_host_that_nobody_knows_is_named_in_the_log() {
     let nobody = format!("{}.invalid:7401", "x".repeat(70));

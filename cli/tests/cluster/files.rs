@@ -1,4 +1,4 @@
-//! Files as people's programs save them.
+//! Tests input files as editors save them: byte order marks, CRLF and other encodings.
 
 use std::path::Path;
 

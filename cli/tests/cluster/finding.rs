@@ -1,4 +1,4 @@
-//! Nodes that find each other by what they are given to join by.
+//! Tests how nodes discover each other through `--join` names and address lists.
 
 use std::fs;
 use std::io::{Write, stderr};
@@ -11,7 +11,7 @@ use crate::support::cluster::{meet, start_counters, with_state};
 use crate::support::process::{Node, PROGRAM};
 use crate::support::{until, when};
 
-/// A host table of a node's own. In the tables of others the same name has its addresses in another order, as resolvers sort them.
+/// A private `/etc/hosts` for one node, so that each node can resolve a name to addresses in a different order.
 struct Hosts(NamedTempFile);
 
 impl Hosts {
@@ -21,13 +21,13 @@ impl Hosts {
         hosts
     }
 
-    /// Has `hubs.test` stand for these nodes, in this order.
+    /// Makes `hubs.test` resolve to these nodes, in this order.
     fn name(&self, numbers: &[usize]) {
         let lines: String = numbers.iter().map(|number| format!("{} hubs.test\n", address(*number))).collect();
         fs::write(self.0.path(), format!("127.0.0.1 localhost\n{lines}")).unwrap();
     }
 
-    /// Runs what is added to this with that table.
+    /// A command that runs its appended arguments with this file mounted as `/etc/hosts`.
     fn within(&self) -> Command {
         let mut command = Command::new("unshare");
         command.args(["--map-root-user", "--mount", "sh", "-c", "mount --bind \"$0\" /etc/hosts && exec \"$@\""]);
@@ -36,13 +36,14 @@ impl Hosts {
     }
 }
 
-/// Where a node listens. All of these have as many bits in common with 127.0.0.1, by which resolvers sort them: the order of the table stays.
+/// The listen address of node `number`. Resolvers sort addresses by their common prefix with 127.0.0.1. That prefix is
+/// equally long for all of these, so the order in the hosts file is preserved.
 fn address(number: usize) -> String {
     assert!(number < 8);
     format!("127.0.0.{}", 8 + number)
 }
 
-/// Whether nodes can have host tables of their own here; says so if not.
+/// Whether this machine supports a private `/etc/hosts` per process. Prints a skip notice if not.
 fn have_tables() -> bool {
     let output = Hosts::new().within().arg("true").output();
     let lacks = match output {
@@ -50,14 +51,14 @@ fn have_tables() -> bool {
         Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
         Err(error) => format!("unshare: {error}"),
     };
-    // Not by a macro: the words of tests that pass are kept back.
+    // Avoid `eprintln!`: the test harness hides its output when the test passes.
     let _ = writeln!(stderr(), "SKIPPED: no mounts of a process's own here: {lacks}");
     false
 }
 
-/// Nodes 1 to `count` that are all told one name; in the table of each, as `behind` says, it stands for these.
+/// Starts nodes 1 to `count`, which all join `hubs.test`. On node `n`, that name resolves to the nodes `behind(n)`.
 fn cluster(count: usize, behind: impl Fn(usize) -> Vec<usize>) -> Vec<(Hosts, Node)> {
-    // Free at one address of this machine, it is free at the others.
+    // Assume that a port that is free on 127.0.0.1 is also free on the other loopback addresses.
     let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let join = format!("hubs.test:{port}");
     let start = |number| {
@@ -72,7 +73,7 @@ fn cluster(count: usize, behind: impl Fn(usize) -> Vec<usize>) -> Vec<(Hosts, No
     (1..=count).map(start).collect()
 }
 
-/// As behind a headless service of Kubernetes: everybody's own address comes first.
+/// Each node resolves the name to its own address first, as with a Kubernetes headless service.
 #[test]
 fn nodes_that_are_given_one_name_are_one_cluster() {
     if !have_tables() {
@@ -108,7 +109,7 @@ fn records_that_come_late_are_found() {
     meet(&nodes.iter().map(|(_, node)| node).collect::<Vec<_>>());
 }
 
-/// As it stands in one variable of an environment.
+/// A comma-separated list lets one environment variable hold several addresses.
 #[test]
 fn addresses_separated_by_commas_are_all_tried() {
     let [free, other] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string());

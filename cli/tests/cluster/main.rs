@@ -1,6 +1,6 @@
-//! Several operating-system processes over loopback: what a user of the program would see.
+//! End-to-end tests that run several `process-hub` processes over loopback.
 //!
-//! Every wait is for a condition, with a deadline; every process ends with the test that started it.
+//! Tests wait for conditions with a deadline. Every process ends with the test that started it.
 
 #![expect(clippy::unwrap_used, reason = "a test ends where what it needs is not there")]
 

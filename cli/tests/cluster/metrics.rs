@@ -1,4 +1,4 @@
-//! What Prometheus scrapes and what an operator reads in the log, held to what was done.
+//! Checks that Prometheus metrics and log lines match the operations performed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -15,7 +15,7 @@ use crate::support::{http, until, when};
 
 const PAGE: &str = include_str!("../../../docs/monitoring.md");
 
-/// What a node says of itself: the value of each series, and the kind of each metric.
+/// A node's scraped metrics: the value of each series and the type of each metric.
 #[derive(Debug)]
 struct Metrics {
     series: BTreeMap<String, f64>,
@@ -23,19 +23,21 @@ struct Metrics {
 }
 
 impl Metrics {
+    /// Scrapes `node`'s metrics.
+    ///
     /// # Panics
-    /// When a line is not as Prometheus wants it.
+    /// If a line is not in the Prometheus text format.
     fn of(node: &Node) -> Self {
         let text = http::text(&format!("{}/metrics", node.admin));
         let (mut series, mut kinds) = (BTreeMap::new(), BTreeMap::new());
         for line in text.lines().filter(|line| !line.is_empty()) {
             if let Some(words) = line.strip_prefix("# TYPE ") {
                 let (name, kind) = words.split_once(' ').unwrap();
-                assert!(kinds.insert(name.to_owned(), kind.to_owned()).is_none(), "{name} is told twice");
+                assert!(kinds.insert(name.to_owned(), kind.to_owned()).is_none(), "{name} appears twice");
             } else if !line.starts_with("# HELP ") {
                 let (name, value) = line.rsplit_once(' ').unwrap();
                 let value = value.parse().unwrap_or_else(|_| panic!("{line} has no number"));
-                assert!(series.insert(name.to_owned(), value).is_none(), "{name} is told twice");
+                assert!(series.insert(name.to_owned(), value).is_none(), "{name} appears twice");
                 let metric = name.split('{').next().unwrap();
                 let is_of = |kind: &String| kind == "histogram";
                 let parts = ["_bucket", "_sum", "_count"].iter().filter_map(|part| metric.strip_suffix(part));
@@ -64,7 +66,7 @@ fn is(found: f64, wanted: usize) -> bool {
     found.to_string() == wanted.to_string()
 }
 
-/// Lines of a node's log with all of these parts.
+/// The lines of `node`'s log that contain all of `parts`.
 fn lines(node: &Node, parts: &[&str]) -> Vec<String> {
     node.log().into_iter().filter(|line| parts.iter().all(|part| line.contains(part))).collect()
 }
@@ -116,7 +118,7 @@ fn figures_agree_with_what_was_done() {
     assert!(is(get("process_hub_links", &[]), 1) && get("process_hub_sent_bytes_total", &[]) > 1_000.0);
     assert!(metrics.get("process_resident_memory_bytes", &[]) > 1e6);
 
-    // A third node takes its share, with the state.
+    // A third node joins and receives its share of the children, with their state.
     let n3 = Node::start("n3", &["--migration", "hot", "--handover", "--join", &nodes[0].listen]);
     meet(&[&nodes[0], &nodes[1], &n3]);
     let came = until("n3 has its share", || {
@@ -129,7 +131,7 @@ fn figures_agree_with_what_was_done() {
     assert!(Metrics::of(&n3).get("process_hub_handover_bytes_total", &["direction=\"in\""]) > 0.0);
     logs(&n3, &[" INFO ", "children have moved", " went=0 ", &format!("with_state={came} ")]);
 
-    // It is killed, and the others take over what it ran.
+    // Kill n3. The other nodes take over its children.
     n3.kill();
     agreed(&nodes.each_ref(), 40);
     for node in &nodes {
@@ -144,7 +146,7 @@ fn figures_agree_with_what_was_done() {
             when(is(up, 2) && is(on, 0), (up, on))
         });
     }
-    // Two changes of the members that follow each other closely count as one redistribution, once it is over.
+    // Two membership changes in quick succession count as one redistribution, recorded when it ends.
     until("it was measured how long that took", || {
         let moved = Metrics::of(&nodes[0]).get("process_hub_redistribution_duration_seconds_count", &[]);
         when(moved >= 1.0, moved)
@@ -162,7 +164,7 @@ fn the_route_asks_for_the_token_like_all_others() {
     assert!(is(Metrics::of(&node).get("process_hub_members", &["state=\"up\""]), 1));
 }
 
-/// What keeps a disk from being written to is one line for as long as it lasts, and one when it is over.
+/// A persistent save failure is logged once when it begins and once when it ends.
 #[test]
 fn a_disk_that_cannot_be_written_to_is_logged_once_and_so_is_its_recovery() {
     let dir = tempfile::tempdir().unwrap();
@@ -172,7 +174,7 @@ fn a_disk_that_cannot_be_written_to_is_logged_once_and_so_is_its_recovery() {
         let mut entries = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path());
         entries.find(|path| path.extension().is_some_and(|extension| extension == "phsaved")).ok_or("nothing is there")
     });
-    // Where the next version is to be written nothing can be.
+    // Make saves fail by creating a directory at the path of the temporary file.
     let in_the_way = file.with_added_extension("new");
     until("it is in the way", || fs::create_dir(&in_the_way));
     start_counters(&node, "d", 1);
@@ -208,15 +210,15 @@ impl Child for Foreign {
     async fn handle(&mut self, (): (), _: &mut Context<Self>) {}
 }
 
-/// A program of one's own is joined by a node that lacks its kind: what belongs there from then on cannot be started, and its log and
-/// `explain` say why.
+/// A node that lacks a child kind joins a user's program. It cannot start children of that kind, and both its log and
+/// `explain` report the reason.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_child_that_cannot_be_started_is_in_the_log_and_in_explain() {
     let own = process_hub_tcp::Node::builder("own").listen("127.0.0.1:0").start().await.unwrap();
     let hub = own.hub(HubConfig::new(HubId::new("demo").unwrap())).child::<Foreign>().start().await.unwrap();
     let children: Vec<_> = (0..20).map(|n| ChildSpec::of::<Foreign>(&format!("f{n}"), ()).unwrap()).collect();
     assert!(hub.start_children(children).await.unwrap().errors.is_empty());
-    // Some of them belong to a node that cannot run them. They come there only when no other node is left.
+    // Some children hash to n1, which cannot run them. They move there only when no other node is left.
     let n1 = Node::start("n1", &["--join", own.listens_at()]);
     let said = "unknown kind `foreign`, this node knows: `counter`, `echo`";
     logs(&n1, &[" WARN ", "cannot read a child's spec", said]);
@@ -236,7 +238,7 @@ async fn a_child_that_cannot_be_started_is_in_the_log_and_in_explain() {
     says(&n1, &["explain", id], &format!("it failed on n1: {said}"));
     let failures = Metrics::of(&n1).get("process_hub_start_failures_total", &[]);
     assert!(failures >= 1.0, "{failures}");
-    // However often that is.
+    // Repeated start failures must not flood the log.
     until("it is tried again and again", || {
         let failures = Metrics::of(&n1).get("process_hub_start_failures_total", &[]);
         when(failures > 60.0, failures)
@@ -245,7 +247,7 @@ async fn a_child_that_cannot_be_started_is_in_the_log_and_in_explain() {
     assert!(about.len() <= 4, "{about:#?}");
 }
 
-/// Where no more descriptors may be opened the log has a line for that, not ten a second, and one when it is over.
+/// Running out of file descriptors is logged once, not on every retry. The recovery is logged too.
 #[cfg(target_os = "linux")]
 #[test]
 fn a_node_out_of_descriptors_says_so_once_and_when_it_accepts_links_again() {
@@ -256,7 +258,7 @@ fn a_node_out_of_descriptors_says_so_once_and_when_it_accepts_links_again() {
     let open = fs::read_dir(format!("/proc/{}/fd", node.os_pid())).unwrap().count();
     let usual = getrlimit(Resource::Nofile);
     prlimit(Some(pid), Resource::Nofile, Rlimit { current: Some(open as u64), ..usual }).unwrap();
-    // It stays where it is until there is a descriptor for it.
+    // These connections wait in the listen backlog until the node has descriptors to accept them.
     let waiting: Vec<_> = (0..4).map(|_| std::net::TcpStream::connect(&node.listen).unwrap()).collect();
     logs(&node, &[" WARN ", "connections cannot be accepted", "Too many open files"]);
     std::thread::sleep(std::time::Duration::from_secs(3));

@@ -1,4 +1,4 @@
-//! One name, one process.
+//! Tests that only one process at a time can use a node name.
 
 use std::io::Write;
 
@@ -7,12 +7,12 @@ use tempfile::NamedTempFile;
 use crate::support::cluster::{add, agreed, boot_of, meet, start_counters};
 use crate::support::process::{Node, run};
 
-/// How often `node` has lost or made a link.
+/// The number of link-up and link-down events in `node`'s log.
 fn links(node: &Node) -> usize {
     node.log().iter().filter(|line| line.contains("link up") || line.contains("link down")).count()
 }
 
-/// Two processes on one machine that were both given its name.
+/// This happens when two processes on one machine both use the host name as their node name.
 #[test]
 fn a_second_process_of_a_name_ends_and_names_the_first() {
     let n1 = Node::start("n1", &[]);
@@ -45,7 +45,7 @@ fn a_second_process_of_a_name_ends_and_names_the_first() {
     );
 }
 
-/// As a container or a service manager does it: with the same name, at the same address or at another one.
+/// Restarts the node as a container runtime or service manager would: same name, at the same or a new address.
 #[test]
 fn a_node_that_is_killed_comes_back_at_once() {
     let n1 = Node::start("n1", &[]);

@@ -1,4 +1,4 @@
-//! Numbers on their way through the commands and the admin API: what comes back is what was sent, or it is refused.
+//! Tests that the commands and the admin API either preserve a number exactly or reject it.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Data directories and flight records that earlier builds wrote, by `fixtures/write.sh`.
+//! Tests data directories and flight records from earlier builds. `fixtures/write.sh` generates them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ fn entries(dir: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// The case's directory in each format, oldest first.
+/// The fixture directories for `case`, one per file format, oldest first.
 fn fixtures(case: &str) -> Vec<PathBuf> {
     let formats = entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures"));
     let found: Vec<_> = formats.iter().filter(|path| path.is_dir()).map(|format| format.join(case)).collect();
@@ -28,7 +28,7 @@ fn fixtures(case: &str) -> Vec<PathBuf> {
     found
 }
 
-/// n1 on a copy of the fixture's data directory, and n2 without one.
+/// Starts n1 on a copy of the fixture's data directory, and n2 without a data directory.
 fn restore(fixture: &Path, flags: &[&str]) -> (TempDir, Node, Node) {
     let dir = tempfile::tempdir().unwrap();
     for file in entries(&fixture.join("data")) {
@@ -78,7 +78,7 @@ fn a_child_that_an_operator_moved_comes_back_where_it_was_moved() {
     }
 }
 
-/// So an upgrade can be taken back, and the layout cannot change without a new fixture.
+/// Writing identical bytes keeps rollbacks possible, and forces a new fixture whenever the format changes.
 #[test]
 fn data_files_are_written_as_in_the_newest_fixture() {
     for file in CASES.into_iter().flat_map(|case| entries(&fixtures(case).pop().unwrap().join("data"))) {
@@ -90,7 +90,8 @@ fn data_files_are_written_as_in_the_newest_fixture() {
     }
 }
 
-/// Another build may decide otherwise, so the replay may diverge. It still reads every step.
+/// This build may decide differently from the recording build, so the replay may diverge. It must still read every
+/// step.
 #[test]
 fn flight_records_are_read_to_their_last_step() {
     for fixture in CASES.into_iter().flat_map(fixtures) {

@@ -1,4 +1,4 @@
-//! Links that are cut while the nodes live.
+//! Tests network partitions between running nodes.
 
 use serde_json::json;
 
@@ -7,7 +7,7 @@ use crate::support::network::Network;
 use crate::support::process::Node;
 use crate::support::{until, when};
 
-/// Three nodes, each behind a door of its own, and told this.
+/// Starts three nodes with the extra arguments `told`, each behind a proxy that can cut its links.
 fn three(network: &Network, told: &[&str]) -> [Node; 3] {
     let names = ["alpha", "bravo", "cedar"];
     let doors = names.map(|name| network.door(name).unwrap());
@@ -36,7 +36,7 @@ fn a_cut_link_between_live_nodes_is_no_death_and_calls_find_a_way() {
     start_counters(&cedar, "c", 45);
     let before = agreed(&[&alpha, &bravo, &cedar], 45);
     network.cut(&["alpha"], &["bravo"]);
-    // Longer than it would take to declare a death, in calls rather than in time.
+    // Keep calling for longer than failure detection takes. The duration is counted in calls, not in time.
     for round in 1..=40 {
         for (id, (node, _)) in before.iter().filter(|(_, (node, _))| node != "cedar").take(6) {
             let through = if node == "alpha" { &bravo } else { &alpha };
@@ -88,7 +88,7 @@ fn what_one_side_of_a_partition_stops_does_not_come_back() {
     }
 }
 
-/// I6 of the reference's list: what was never announced to a node arrives by comparison.
+/// Anti-entropy delivers the changes that a node missed. Covers the reference implementation's scenario I6.
 #[test]
 fn under_gossip_what_either_side_of_a_partition_missed_arrives_after_the_heal() {
     let network = Network::default();

@@ -1,4 +1,4 @@
-//! What orchestrators, load balancers and scripts ask a node, and what it tells them by itself.
+//! Tests health and readiness probes and systemd notifications.
 
 use std::os::unix::net::UnixDatagram;
 use std::time::{Duration, Instant};
@@ -33,7 +33,7 @@ fn probes_are_answered_without_a_token_and_under_any_name() {
     assert!(String::from_utf8_lossy(&refused.stderr).contains("--token-file"), "{refused:?}");
 }
 
-/// Others may know a node that listens where it is told to: it waits for them.
+/// A node on a fixed port may be known to a running cluster, so it waits for peers before it reports ready.
 #[test]
 fn a_node_is_not_ready_before_others_could_find_it() {
     let free = Node::start("n0", &[]);
@@ -41,10 +41,10 @@ fn a_node_is_not_ready_before_others_could_find_it() {
     let began = Instant::now();
     let node = free.restart(&[]);
     refused(&node.get("/v1/ready"), 503, "joining");
-    assert_eq!(node.get("/v1/health").0, 200, "it lives");
+    assert_eq!(node.get("/v1/health").0, 200, "it is alive");
     let (status, said) = client(&node, &["ready"]);
     assert!(status == 1 && said.contains("the node looks for the others"), "{status}: {said}");
-    // What it is asked to start is started once it knows that nobody else runs it.
+    // The start waits until the node knows that no other node runs these children.
     start_counters(&node, "c", 3);
     assert!(began.elapsed() >= Duration::from_secs(3));
     says(&node, &["ready", "--wait"], "ready");
@@ -53,7 +53,7 @@ fn a_node_is_not_ready_before_others_could_find_it() {
     let began = Instant::now();
     let node = node.restart(&["--set", "first_start=true"]);
     node.ready();
-    assert!(began.elapsed() < Duration::from_secs(3), "nobody can know it");
+    assert!(began.elapsed() < Duration::from_secs(3), "a first start does not wait");
 }
 
 #[test]
@@ -67,7 +67,8 @@ fn a_node_that_is_not_there_is_waited_for() {
     assert!(began.elapsed() >= Duration::from_millis(300));
 }
 
-/// Whoever starts one node after the other, each after the line of the one before, does not wait for ever.
+/// A node prints its ready line even without a quorum. Otherwise a script that waits for that line before it starts the
+/// next node would hang.
 #[test]
 fn the_nodes_of_a_quorum_can_be_started_one_after_the_other() {
     let told = ["--partition", "static:2:startup-confirm", "--set", "first_start=true"];
@@ -84,7 +85,7 @@ fn the_nodes_of_a_quorum_can_be_started_one_after_the_other() {
     });
 }
 
-/// Callers that go by its readiness have time to turn to others.
+/// The leave delay gives callers that poll readiness time to switch to other nodes.
 #[test]
 fn a_node_that_is_told_to_stop_says_so_and_serves_on_for_a_while() {
     let [n1, n2] = cluster(["n1", "n2"]);

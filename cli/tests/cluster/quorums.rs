@@ -1,4 +1,4 @@
-//! Quorums: nodes that are killed, the lock of who is left, and what it takes to serve again.
+//! Tests that a hub locks when it loses its quorum and serves again when enough nodes return.
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use crate::support::http::refused;
 use crate::support::process::{Node, client, says};
 use crate::support::{until, when};
 
-/// Times of a quorum that a test can wait for.
+/// Short quorum timeouts that keep the tests fast.
 const QUICK: [&str; 6] = ["--set", "lease=1s", "--set", "stop_timeout=500ms", "--set", "pause_bound=500ms"];
 const STALE: &str = "stale: hub demo is locked on this node, and what it knows may be out of date";
 
@@ -34,8 +34,8 @@ fn serves(node: &Node) {
     });
 }
 
-/// A node that is left alone with what it knows of `count` children: it runs none, refuses what it must, with words, and
-/// marks what it answers.
+/// Asserts that `node` is locked: it runs no children, rejects changes and calls with a hint, and marks its `count`
+/// registry rows as stale.
 fn shows_its_lock(node: &Node, count: usize) {
     is_locked(node);
     until("it runs nothing", || {
@@ -62,7 +62,7 @@ fn shows_its_lock(node: &Node, count: usize) {
     }
 }
 
-/// All of it, and none of it marked.
+/// Asserts that `nodes` serve all `count` children and mark no response as stale.
 fn serves_all(nodes: &[&Node], count: usize) {
     nodes.iter().for_each(|node| serves(node));
     let places = agreed(nodes, count);
@@ -71,7 +71,7 @@ fn serves_all(nodes: &[&Node], count: usize) {
             let answer = call(node, id, &json!({"get": null}));
             when(answer.0 == 200, answer)
         });
-        assert_eq!(answer.1, json!({"value": 0}), "{id} began anew");
+        assert_eq!(answer.1, json!({"value": 0}), "{id} restarted");
     }
     for node in nodes {
         let (_, row) = node.get(&format!("{CHILDREN}/c1"));
@@ -81,8 +81,8 @@ fn serves_all(nodes: &[&Node], count: usize) {
     }
 }
 
-/// Starts children through `node` until one of them runs there with a token of a confirmed quorum: before it has had its
-/// quorum once, a node without `startup-confirm` serves alone. How many were started is returned.
+/// Starts children until one runs on `node` with a token from a confirmed quorum. Returns how many were started.
+/// Without `startup-confirm`, a node serves alone until it has seen a quorum once.
 fn has_had_its_quorum(node: &Node) -> usize {
     let mut started = 0;
     until(&format!("{} has had its quorum", node.name), || {
@@ -120,8 +120,8 @@ fn under_a_static_quorum_the_last_of_three_is_locked_until_another_one_is_back()
     serves_all(&[&n1, &n2], count);
 }
 
-/// I11 of the reference's list.
-/// Not even the first lease was granted: who has met enough members and lost them does not serve as one that begins.
+/// A node that has seen enough members and lost them must lock, even if no lease was granted yet. Covers the reference
+/// implementation's scenario I11.
 #[test]
 fn a_static_quorum_that_is_lost_before_its_first_lease_locks_too() {
     let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &told("static:2"));
@@ -153,7 +153,7 @@ fn a_static_quorum_that_is_confirmed_at_the_start_serves_nothing_before_it_is_th
     shows_its_lock(&n1, 10);
 }
 
-/// I12 of the reference's list.
+/// Covers the reference implementation's scenario I12.
 #[test]
 fn under_a_dynamic_quorum_two_of_three_serve_and_one_does_not() {
     let told = told("dynamic:60:threshold_time=5m");

@@ -1,4 +1,4 @@
-//! The flight recorder of real nodes: recorded over TCP, killed, done again, shown.
+//! Tests the flight recorder on real nodes: recording, replay after a kill, and HTML output.
 
 use std::path::Path;
 
@@ -53,10 +53,10 @@ fn a_killed_node_is_done_again_to_the_last_effect_and_shown() {
     let html = std::fs::read_to_string(page).unwrap();
     assert!(
         html.contains("flight record of n2/") && html.contains("\"act\":\"start\",\"child\":\"c1"),
-        "the page tells what happened"
+        "the page shows the recorded events"
     );
 
-    // Killed as it began its next file, it would have left a part of that file's first bytes, or none.
+    // Simulate a kill during file rotation, which leaves the next file empty or with a partial header.
     let next = files(Path::new(records)).remove(0).0.replace("000000.phrec", "000001.phrec");
     for begun in ["", "PHREC", "PHRECORD"] {
         std::fs::write(&next, begun).unwrap();
@@ -66,7 +66,7 @@ fn a_killed_node_is_done_again_to_the_last_effect_and_shown() {
     }
     std::fs::remove_file(&next).unwrap();
 
-    // One bit of it is another: it is found, and what stands before it is done again.
+    // Flip one bit. The replay detects the damage and still replays the steps before it.
     let (file, size) = files(Path::new(records)).remove(0);
     let mut bytes = std::fs::read(&file).unwrap();
     bytes[usize::try_from(size).unwrap() / 2] ^= 4;
@@ -74,7 +74,7 @@ fn a_killed_node_is_done_again_to_the_last_effect_and_shown() {
     let (status, said, errors) = replay(&[&file]);
     assert!(status == 1 && errors.contains("its checksum does not match"), "{said} {errors}");
     assert!(said.contains("were replayed"), "{said}");
-    // The same in the file's head, before which nothing stands.
+    // Flip a bit in the file's header, which leaves no step to replay.
     let mut bytes = std::fs::read(&file).unwrap();
     bytes[40] ^= 4;
     std::fs::write(&file, bytes).unwrap();
@@ -87,7 +87,7 @@ fn records_are_bounded_and_what_is_missing_is_told() {
     let dir = tempfile::tempdir().unwrap();
     let records = dir.path().to_str().unwrap();
     let node = Node::start("n1", &["--record", records, "--record-mb", "1"]);
-    // Each is a request and its reply, of a quarter of the limit together.
+    // Each batch records a request and its reply, which together fill a quarter of the size limit.
     let pad = "x".repeat(12_000);
     for batch in 0..40 {
         let children: Vec<_> = (0..20)
@@ -100,7 +100,7 @@ fn records_are_bounded_and_what_is_missing_is_told() {
     let kept = files(dir.path());
     let sum: u64 = kept.iter().map(|(_, size)| size).sum();
     assert!(sum <= (1 << 20) * 3 / 2, "{kept:?}");
-    // Between two files, where the oldest has gone and the next has yet to begin, there are four.
+    // Only four files exist during rotation, after the oldest is deleted and before the next is created.
     assert!(kept.len() >= 4 && kept[0].0.ends_with("000000.phrec"), "the beginning is kept: {kept:?}");
     let done = outcome(records);
     assert!(done["replayed"].as_u64().unwrap() > 0 && done["missing"].as_u64().unwrap() > 0, "{done}");

@@ -1,4 +1,4 @@
-//! Clusters that end as a whole, and what is on their disks.
+//! Tests recovery from disk after the whole cluster stops.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,13 +13,13 @@ use crate::support::{until, when};
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 
-/// The file of the one hub in a directory.
+/// The saved file of the only hub in `dir`.
 fn file(dir: &Path) -> Option<PathBuf> {
     let entries = fs::read_dir(dir).ok()?.map(|entry| entry.unwrap().path());
     entries.into_iter().find(|path| path.extension().is_some_and(|extension| extension == "phsaved"))
 }
 
-/// How many children are on a disk.
+/// The number of children saved in `dir`.
 fn kept(dir: &Path) -> usize {
     let read = file(dir).and_then(|path| fs::read(path).ok()).map(|bytes| SavedFile::read(&bytes).unwrap());
     read.map_or(0, |file| file.parts.iter().map(SavedPart::len).sum())
@@ -37,7 +37,7 @@ impl Disks {
         Node::start(name, &[&["--data-dir", dir.to_str().unwrap()], args].concat())
     }
 
-    /// Three nodes that know where all of them listen; anew where they listened before.
+    /// Starts three nodes. With `listen`, they reuse those addresses and all join each other. Otherwise they join n1.
     fn cluster(&self, listen: Option<[String; 3]>) -> [Node; 3] {
         let nodes = match listen {
             Some([a, b, c]) => {
@@ -71,7 +71,7 @@ fn listens(nodes: &[Node; 3]) -> [String; 3] {
     nodes.each_ref().map(|node| node.listen.clone())
 }
 
-/// SIGKILL, all at once, and again before anything has settled.
+/// Kills all nodes with SIGKILL, then kills them again before the recovery has settled.
 #[test]
 fn all_nodes_are_killed_and_the_children_come_back_once_each() {
     let disks = Disks(tempfile::tempdir().unwrap());
@@ -90,9 +90,9 @@ fn all_nodes_are_killed_and_the_children_come_back_once_each() {
     let places = agreed(&nodes.each_ref(), 298);
     assert!(!places.contains_key("c7") && !places.contains_key("c8"), "they were stopped");
     for id in places.keys() {
-        assert_eq!(add(&nodes[2], id, 1), 1, "{id} begins anew");
+        assert_eq!(add(&nodes[2], id, 1), 1, "{id} restarts at 0");
     }
-    // What came back is stopped, and started, like anything else.
+    // The restored cluster handles stops and starts as usual.
     let (status, _) = nodes[0].delete(CHILDREN, &json!({"ids": ["c9"]}));
     assert_eq!(status, 200);
     start_counters(&nodes[1], "d", 10);
@@ -100,7 +100,7 @@ fn all_nodes_are_killed_and_the_children_come_back_once_each() {
     assert!(!before.contains_key("c9"));
 }
 
-/// SIGTERM: each leaves, and what it knew last is on its disk.
+/// On SIGTERM, each node saves its latest registry before it exits.
 #[test]
 fn a_cluster_that_was_switched_off_comes_back() {
     let disks = Disks(tempfile::tempdir().unwrap());
@@ -109,7 +109,7 @@ fn a_cluster_that_was_switched_off_comes_back() {
     agreed(&nodes.each_ref(), 30);
     disks.all_keep(30);
     let listen = listens(&nodes);
-    // What is changed at the last moment, too.
+    // A child started just before the shutdown must be saved too.
     start_counters(&nodes[1], "late", 1);
     nodes.iter().for_each(|node| node.signal(Signal::TERM));
     for node in nodes {
@@ -121,7 +121,7 @@ fn a_cluster_that_was_switched_off_comes_back() {
     agreed(&nodes.each_ref(), 31);
 }
 
-/// A node that was away brings nothing back that was stopped meanwhile.
+/// A restarted node must not revive children that were stopped while it was down.
 #[test]
 fn an_old_disk_brings_nothing_back() {
     let disks = Disks(tempfile::tempdir().unwrap());
@@ -167,7 +167,8 @@ fn a_directory_that_cannot_be_used_is_refused_in_words() {
     fs::write(&path, &bytes).unwrap();
     fails(&[], &["cannot be restored", "its checksum does not match", "move it away"]);
     assert_eq!(fs::read(&path).unwrap(), bytes, "it is left as it is");
-    // The tenth byte is the version of the encoding: moving such files away node by node would lose the children.
+    // The tenth byte is the format version. The hint must not suggest moving the file away: doing that on every node
+    // would lose the children.
     bytes[9] += 1;
     fs::write(&path, &bytes).unwrap();
     fails(&[], &["cannot be restored", "start the version that wrote it", "docs/upgrading.md"]);

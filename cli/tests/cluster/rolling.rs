@@ -1,5 +1,5 @@
-//! Nodes are restarted one after the other, each as soon as the one before says that it is ready: without disks and without a pause, every
-//! child goes on.
+//! Tests rolling restarts without data directories. Each node restarts as soon as the previous one is ready, and no
+//! child may be lost.
 
 use crate::support::cluster::{add, agreed, cluster_with, start_counters};
 use crate::support::process::{Node, client};
@@ -7,12 +7,12 @@ use crate::support::{until, when};
 
 const HANDOVER: [&str; 3] = ["--migration", "hot", "--handover"];
 
-/// Whom the first node is told to join when it is restarted.
+/// The `--join` addresses with which the first node restarts.
 #[derive(Clone, Copy, PartialEq)]
 enum First {
-    /// Nobody: the others find it.
+    /// No addresses: the other nodes reconnect to it.
     Alone,
-    /// All of them.
+    /// The addresses of all nodes.
     Joins,
 }
 
@@ -76,7 +76,7 @@ fn five_nodes_of_which_the_first_joins_all() {
     nothing_is_lost(["n1", "n2", "n3", "n4", "n5"], First::Joins);
 }
 
-/// Without handover children begin anew where they move to; none is gone, and none runs twice.
+/// Without handover, moved children lose their state. Each must still run exactly once.
 #[test]
 fn children_that_move_without_their_state_all_run() {
     let nodes = cluster_with(["n1", "n2"], &[]);
@@ -85,7 +85,8 @@ fn children_that_move_without_their_state_all_run() {
     agreed(&nodes.each_ref(), 50);
 }
 
-/// The first node knows no other, and has the manifest that all have: what runs on the others is none of its business.
+/// The first node restarts without `--join` and with the shared manifest. It must not restart the children that already
+/// run on the other node.
 #[test]
 fn a_manifest_that_all_nodes_have_starts_nothing_anew_when_the_first_is_restarted() {
     let dir = tempfile::tempdir().unwrap();
@@ -102,10 +103,11 @@ fn a_manifest_that_all_nodes_have_starts_nothing_anew_when_the_first_is_restarte
         when(log.iter().any(|line| line.contains("manifest's children were started")), log)
     });
     agreed(&[&n1, &n2], 40);
-    ids.iter().for_each(|id| assert_eq!(add(&n2, id, 1), 8, "{id} was started anew"));
+    ids.iter().for_each(|id| assert_eq!(add(&n2, id, 1), 8, "{id} was restarted"));
 }
 
-/// A roll-out stops at the first node that cannot follow the hub's settings, where it would have cost all children.
+/// A node that cannot follow the hub's settings never reports ready. That halts a rollout that would otherwise lose all
+/// children.
 #[test]
 fn a_node_that_comes_back_with_another_shared_setting_is_not_ready() {
     let [n1, n2] = cluster_with(["n1", "n2"], &[]);

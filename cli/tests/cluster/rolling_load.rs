@@ -1,7 +1,7 @@
-//! Nodes are restarted one after the other while their children are called without a pause, by callers that use only nodes that say at
-//! `/v1/ready` that they are ready: no child is lost, no call fails, and every addition counts once.
+//! Tests rolling restarts under continuous calls. Callers use only nodes that report ready at `/v1/ready`. No child may
+//! be lost, no call may fail, and every addition must count once.
 //!
-//! `ROLLING_LOAD=full` has 1,000 children and three rounds of restarts, and prints what calls and restarts took.
+//! `ROLLING_LOAD=full` uses 1,000 children and three rounds of restarts. The test prints call and restart durations.
 
 use std::time::Instant;
 

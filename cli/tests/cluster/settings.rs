@@ -1,4 +1,4 @@
-//! Settings that are changed node by node: nothing is lost, and nodes that cannot agree say so.
+//! Tests changing settings node by node: no child is lost, and nodes report incompatible settings.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use crate::support::cluster::{add, agreed, cluster, cluster_with, meet, start_co
 use crate::support::process::{Node, client, says};
 use crate::support::{until, when};
 
-/// In this protocol version a node follows no settings but its own.
+/// Limits a node to protocol version 2, in which it cannot adopt other nodes' settings.
 const FIXED: [&str; 2] = ["--max-protocol", "2"];
 
-/// Stops a node in order, and starts it at its old address with these arguments, told where the others are.
+/// Stops `node` gracefully, then restarts it at the same address with `args`, joining `others`.
 fn restart(node: Node, others: &[&Node], args: &[&str]) -> Node {
     let (name, listen) = (node.name.clone(), node.listen.clone());
     node.signal(Signal::TERM);
@@ -107,7 +107,7 @@ fn a_setting_that_must_be_equal_is_refused_aloud_and_nothing_is_lost() {
     n2 = restart(n2, &[&n1, &n3], &changed);
     sees_up(&n3, 3);
     logs_error(&n3, &["do not share this hub", "n2"]);
-    // It is the last that has them.
+    // n3 is the last node that has the children, so it refuses to leave.
     n3.signal(Signal::TERM);
     logs_error(&n3, &["not leaving", "50 children of hub `demo` would end", "a second signal"]);
     assert!(n3.runs());
@@ -115,7 +115,7 @@ fn a_setting_that_must_be_equal_is_refused_aloud_and_nothing_is_lost() {
     let (status, said) = client(&n3, &["leave-hub"]);
     assert!(status == 1 && said.contains("50 children") && said.contains("--force"), "{said}");
 
-    // The roll-out is taken back: n3 leaves as soon as a node that shares the hub takes its children.
+    // Roll back the change. n3 leaves as soon as a node with matching settings takes over its children.
     n1 = restart(n1, &[&n2, &n3], &[]);
     let (status, log) = n3.ended();
     assert!(status.success(), "{log:#?}");
@@ -142,7 +142,7 @@ fn who_insists_on_leaving_is_told_what_has_ended() {
     let (status, log) = n1.ended();
     assert_eq!(status.code(), Some(1), "{log:#?}");
     assert!(log.iter().any(|line| line.contains("children have ended with this node for good")), "{log:#?}");
-    // The last one of a cluster leaves without ado.
+    // The last node of a cluster leaves without objection.
     n2.signal(Signal::TERM);
     assert!(n2.ended().0.success());
 }
@@ -165,7 +165,7 @@ fn what_is_on_disk_comes_back_with_its_node() {
     until("they are back", || when(children(&n1) == 20, children(&n1)));
 }
 
-/// As a supervisor or a script that stops all containers does: whichever is told first, none stays.
+/// When a supervisor stops all nodes, all must exit, even a node that at first refused to leave.
 #[test]
 fn nodes_that_are_all_told_to_leave_end_although_they_share_nothing() {
     let n1 = Node::start("n1", &[]);

@@ -9,7 +9,7 @@ use crate::support::{until, when};
 
 const HUB: &str = "/v1/hubs/demo";
 
-/// How many run on `name`, as `node` sees it; an error while some are on their way.
+/// The number of children on `name`, as `node` sees it. Fails while any child is not placed exactly once.
 fn count_on(node: &Node, name: &str) -> Result<usize, String> {
     Ok(places(node)?.values().filter(|(at, _)| at == name).count())
 }
@@ -109,7 +109,7 @@ fn a_cordoned_node_keeps_what_it_has_and_is_given_nothing_new() {
     start_counters(&n1, "new", 20);
     let after = agreed(&[&n1, &n2], 40);
     assert!(after.iter().all(|(id, (at, _))| id.starts_with("old") || at == "n1"), "{after:?}");
-    assert!(before.iter().all(|(id, place)| after[id] == *place), "what it has it keeps");
+    assert!(before.iter().all(|(id, place)| after[id] == *place), "existing children stay");
     says(&n2, &["uncordon"], "n2 gets its share again");
 }
 
@@ -169,7 +169,7 @@ fn a_node_that_is_gone_for_good_is_forgotten() {
     says(&n1, &["forget", "n3"], "n3 is forgotten");
     refused(&forget("n3"), 404, "unknown_name");
     agreed(&[&n1, &n2], 30);
-    // Started anew, it takes part like any other.
+    // After a restart, the forgotten node joins like any other.
     let n3 = Node::start("n3", &["--join", &n1.listen]);
     meet(&[&n1, &n2, &n3]);
     agreed(&[&n1, &n2, &n3], 30);

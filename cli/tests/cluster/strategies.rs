@@ -1,4 +1,4 @@
-//! Strategies beside the defaults: gossip, the load balancer with what it really measures, copies.
+//! Tests non-default strategies: gossip, the load balancer with real measurements, and replication.
 
 use std::collections::BTreeMap;
 
@@ -8,13 +8,13 @@ use crate::support::cluster::{CHILDREN, add, agreed, cluster_with, meet, start_c
 use crate::support::process::{Node, says};
 use crate::support::{until, when};
 
-/// How many run on each node, as `node` sees it.
+/// The number of running children per node, as `node` sees it.
 fn running(node: &Node) -> BTreeMap<String, usize> {
     let (_, hubs) = node.get("/v1/hubs");
     serde_json::from_value(hubs[0]["running"].clone()).unwrap_or_default()
 }
 
-/// I5 of the reference's list.
+/// Covers the reference implementation's scenario I5.
 #[test]
 fn under_gossip_children_are_found_from_every_node_and_stopped_from_any() {
     let nodes = cluster_with(["n1", "n2", "n3", "n4"], &["--sync", "gossip:recipients=1:sync_interval=1s"]);
@@ -39,7 +39,7 @@ fn under_gossip_children_are_found_from_every_node_and_stopped_from_any() {
     agreed(&all, 0);
 }
 
-/// I1 of the reference's list; the node that gives children to nodes, the longest-lived one, is lost then.
+/// Covers the reference implementation's scenario I1, then kills the leader: the oldest node, which assigns children.
 #[test]
 fn the_load_balancer_gives_children_to_all_nodes_and_outlives_its_leader() {
     let told = ["--distribution", "load-balancer:push_interval=200ms"];
@@ -47,7 +47,7 @@ fn the_load_balancer_gives_children_to_all_nodes_and_outlives_its_leader() {
     start_counters(&n2, "c", 90);
     let before = agreed(&[&n1, &n2, &n3], 90);
     for name in ["n1", "n2", "n3"] {
-        // However busy it is, no node's share falls below a tenth of an idle one's.
+        // Even the busiest node gets at least a tenth of an idle node's share.
         let share = before.values().filter(|(at, _)| at == name).count();
         assert!(share >= 4, "{name} was given {share} of 90");
     }
@@ -65,7 +65,7 @@ fn the_load_balancer_gives_children_to_all_nodes_and_outlives_its_leader() {
     agreed(&[&n2, &n3], 110);
 }
 
-/// Real samples: a node that runs many children is given fewer than those that run none.
+/// With real load samples, a node that runs many children receives fewer new ones than idle nodes do.
 #[test]
 fn what_nodes_measure_decides_what_they_are_given() {
     const MANY: usize = 8_000;
@@ -84,7 +84,8 @@ fn what_nodes_measure_decides_what_they_are_given() {
     for node in [&n2, &n3] {
         says(node, &["uncordon"], "gets its share again");
     }
-    // Without a sample all are equal, within one; n1 has 8,000 of the 10,000 that count for a fifth of a score.
+    // Until samples arrive, the shares differ by at most one, so retry. The child count makes up a fifth of a node's
+    // load score and saturates at 10,000. n1 has 8,000.
     let mut round = 0;
     until("n1 is given the least", || {
         round += 1;
@@ -97,7 +98,7 @@ fn what_nodes_measure_decides_what_they_are_given() {
     });
 }
 
-/// Child → its copies (node → pid), as all of `nodes` hold them: each of `count` on `copies` of these nodes.
+/// Waits until `nodes` agree on `count` children, each with `copies` copies on them. Returns child → node → pid.
 fn copied(nodes: &[&Node], count: usize, copies: usize) -> BTreeMap<String, BTreeMap<String, String>> {
     let look = |node: &Node| -> BTreeMap<String, BTreeMap<String, String>> {
         let (_, rows) = node.get("/v1/hubs/demo/registry");

@@ -1,4 +1,4 @@
-//! Nodes that speak inside TLS, and those that cannot join them.
+//! Tests clusters that use TLS, and the rejection of nodes without a valid certificate.
 
 #[path = "../../../fuzz/bodies/cert_identity.rs"]
 mod cert_identity;
@@ -47,7 +47,7 @@ fn who_has_no_certificate_of_the_cluster_stays_out() {
     let join = ["--join", n1.listen.as_str()];
     let open = Node::start("open", &join);
     says(&open, "speaks TLS");
-    // It dials from inside TLS who does not speak it, too.
+    // n2 uses TLS and also dials the plaintext node.
     let n2 = secured(&certificates, "n2", &[&join[..], &["--join", &open.listen]].concat());
     meet(&[&n1, &n2]);
     let stranger = certificates.sign("stranger", "another");
@@ -60,13 +60,14 @@ fn who_has_no_certificate_of_the_cluster_stays_out() {
     }
 }
 
-/// TLS 1.3 has the end that dials be done before the other looks at its certificate.
+/// In TLS 1.3 the client finishes its handshake before the server checks the client's certificate. The client must
+/// still report the rejection.
 #[test]
 fn a_node_learns_that_its_certificate_is_not_taken() {
     let certificates = Certificates::new();
     let n1 = secured(&certificates, "n1", &[]);
     let dir = certificates.sign("n2", "another");
-    // It believes both authorities; n1 only its own.
+    // n2 trusts both authorities, but n1 trusts only its own.
     let ours = std::fs::read_to_string(certificates.make("n3") + "/authority.pem").unwrap();
     let theirs = std::fs::read_to_string(format!("{dir}/authority.pem")).unwrap();
     std::fs::write(format!("{dir}/authority.pem"), ours + &theirs).unwrap();
@@ -74,7 +75,7 @@ fn a_node_learns_that_its_certificate_is_not_taken() {
     says(&n2, "the other side does not take this node's certificate");
 }
 
-/// Runs `openssl`; false if there is none.
+/// Runs `openssl`. Returns false if it is not installed.
 fn openssl(args: &[&str]) -> bool {
     let Ok(output) = std::process::Command::new("openssl").args(args).output() else { return false };
     assert!(output.status.success(), "openssl {args:?}: {}", String::from_utf8_lossy(&output.stderr));
@@ -113,7 +114,7 @@ fn an_authority_may_have_been_made_by_another_tool() {
     }
 }
 
-/// As a volume is, with what else lies in it.
+/// The directory may already exist and contain other files, as a mounted volume does.
 #[test]
 fn an_authority_is_made_in_a_directory_that_is_there_already() {
     let dir = tempfile::tempdir().unwrap();
@@ -122,7 +123,7 @@ fn an_authority_is_made_in_a_directory_that_is_there_already() {
     let args = ["certificate", "--name", "n1", "--authority", authority, "--new-authority", "--out"];
     let made = run(&[&args[..], &[out.to_str().unwrap()]].concat());
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-    // A part of one is never replaced.
+    // An incomplete authority must never be overwritten.
     std::fs::remove_file(dir.path().join("authority.pem")).unwrap();
     let key = std::fs::read(dir.path().join("authority.key")).unwrap();
     let made = run(&[&args[..], &[out.to_str().unwrap()]].concat());
@@ -135,7 +136,7 @@ fn certificates_and_their_authority_are_changed_while_nodes_run() {
     let certificates = Certificates::new();
     let n1 = secured(&certificates, "n1", &[]);
     let join = ["--join", n1.listen.as_str()];
-    // Whoever watches times of files sees those that differ.
+    // The node detects new certificates by modification time, so make sure that the time differs.
     std::thread::sleep(Duration::from_millis(20));
     certificates.sign("n1", "next");
     let n2 = Node::start("n2", &[&join[..], &["--tls", &certificates.sign("n2", "next")]].concat());
@@ -165,7 +166,7 @@ fn files_that_cannot_serve_are_refused_before_anything_starts() {
     assert!(String::from_utf8_lossy(&none.stderr).contains("--new-authority"));
 }
 
-/// Found by reading: whoever made the first certificates side by side lost the authority's key, or gave it to everybody.
+/// Concurrent `certificate --new-authority` commands must share one authority, without losing or exposing its key.
 #[test]
 fn an_authority_is_made_once_however_many_ask_for_it() {
     let certificates = Certificates::new();

@@ -24,16 +24,16 @@ use crate::support::{service, until, when};
 const COUNT: usize = 60;
 const CALLS_A_SECOND: u32 = 200;
 
-/// What the nodes run.
+/// The program that the nodes run.
 #[derive(Clone, Copy, Debug)]
 enum Release {
     /// The last release with the previous protocol.
     Previous,
     /// An older release with the current protocol.
     Baseline,
-    /// With these flags.
+    /// The current build, with these flags.
     This(&'static str),
-    /// That release of a user's program.
+    /// The given release (1 or 2) of the user's program in `support::service`.
     Service(u8),
 }
 
@@ -92,7 +92,7 @@ const STEPS: &[Step] = &[
 const FEW_STEPS: [&str; 5] =
     ["the new release", "hot swap", "back to cold swap", "a user's program", "one more field in the arguments"];
 
-/// Every node takes every member to speak this version.
+/// Asserts that every node reports this protocol version for every member.
 fn speak(nodes: &[&Node], version: u16) {
     for node in nodes {
         let (_, members) = node.get("/v1/members");
@@ -101,7 +101,7 @@ fn speak(nodes: &[&Node], version: u16) {
     }
 }
 
-/// This value is effective on every node, and no wish waits.
+/// Waits until `setting` has `value` on every node and no requested change is pending.
 fn follow(nodes: &[&Node], setting: &str, value: &str) {
     for node in nodes {
         until(&format!("{} has {setting} {value}", node.name), || {
@@ -111,7 +111,7 @@ fn follow(nodes: &[&Node], setting: &str, value: &str) {
     }
 }
 
-/// Starts three counters whose arguments have the added field. Returns where they begin to count.
+/// Starts three counters whose arguments include the new `bonus` field. Returns their initial value.
 fn start_with_bonus(node: &Node, prefix: &str) -> i64 {
     let child = |at| json!({"id": format!("{prefix}{at}"), "kind": "counter", "args": {"from": 5, "bonus": 2}});
     let (_, result) = node.post(CHILDREN, &json!({"children": ([0, 1, 2].map(child))}));
@@ -217,7 +217,7 @@ fn reopen(writer: Release, reader: Release) {
     agreed(&[&node], COUNT + 1);
     assert_eq!((specs(&node), add(&node, "full", 0)), (saved, -3));
 
-    // Another release may decide otherwise, but it reads every step. This one repeats them.
+    // The current build must replay the record exactly. Another release may diverge, but must read every step.
     let [now, before] = [USUAL, reader].map(|release| {
         let output = release.program().0.args(["replay", &record, "--json"]).output().unwrap();
         serde_json::from_slice::<Value>(&output.stdout).unwrap()
@@ -227,7 +227,7 @@ fn reopen(writer: Release, reader: Release) {
     assert_eq!((&now["equal"], &now["replayed"]), (&json!(true), &json!(read)), "{before}");
 }
 
-/// Passes on the first frame of a handshake, with its versions shifted.
+/// Forwards the first handshake frame, adding `by` to its protocol versions.
 fn shift(mut from: &TcpStream, mut to: &TcpStream, by: i16) -> io::Result<()> {
     let mut prefix = [0; PREFIX];
     from.read_exact(&mut prefix)?;
@@ -240,7 +240,8 @@ fn shift(mut from: &TcpStream, mut to: &TcpStream, by: i16) -> io::Result<()> {
     to.write_all(&[&prefix[..], &frame].concat())
 }
 
-/// An address of `node` at which each side takes the other to be two versions away: the one that dials is the newer.
+/// Starts a proxy for `node` and returns its address. Through it, the dialing node appears two protocol versions newer
+/// than `node`.
 fn two_versions_apart(node: &Node) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (addr, target) = (listener.local_addr().unwrap().to_string(), node.listen.clone());

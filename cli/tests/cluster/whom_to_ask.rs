@@ -1,4 +1,4 @@
-//! Which node a command is carried out by, and who sees the token.
+//! Tests how client commands choose their node, and that the token goes only to that node.
 
 use std::io::Write;
 use std::process::Output;
@@ -31,12 +31,12 @@ fn the_address_is_said_in_any_form_or_by_the_environment() {
         })
     };
     assert!(from_environment(&["members"], port).status.success());
-    assert!(from_environment(&["members", "--admin", addr], "127.0.0.1:1").status.success(), "the flag goes first");
+    assert!(from_environment(&["members", "--admin", addr], "127.0.0.1:1").status.success(), "the flag takes priority");
     let again = Node::start("n2", &["--admin", "http://127.0.0.1:0"]);
     assert!(run(&["members", "--admin", &again.admin]).status.success(), "a node takes the same forms");
 }
 
-/// A resolver takes `7501` for the address 0.0.29.77. Nothing is sent there: the program ends at once.
+/// A resolver would read `7501` as the address 0.0.29.77. The client must reject such addresses before it connects.
 #[test]
 fn a_token_goes_to_nobody_who_was_not_meant() {
     let dir = tempfile::tempdir().unwrap();
@@ -71,12 +71,13 @@ fn a_node_is_steered_by_its_name() {
     says(&n2, &["undrain", "n2"], "n2 gets children again");
     says(&n2, &["set-weight", "n2", "3"], "n2 has weight 3");
     says(&n2, &["set-labels", "ssd", "--node", "n2"], "n2 has ssd");
-    // Scripts were written before nodes could be named.
+    // The deprecated form without a node name still works, for existing scripts.
     says(&n2, &["cordon"], "n2 gets no new children");
     says(&n2, &["uncordon"], "without the name of a node is deprecated; n2 is taken");
 }
 
-/// `process-hub drain`, typed to see its usage, emptied a node.
+/// On a terminal, a command without a node name asks for one. Otherwise, typing `process-hub drain` just to see its
+/// usage would drain a node.
 #[test]
 #[cfg(target_os = "linux")]
 fn a_person_is_asked_which_node_is_meant() {
@@ -102,7 +103,7 @@ fn a_person_is_asked_which_node_is_meant() {
     assert_eq!(is_cordoned(), json!(true));
 }
 
-/// Clients behind a balancer start a child through one node, and call it through another one at once.
+/// A client behind a load balancer may start a child through one node and immediately call it through another.
 #[test]
 fn a_child_is_found_through_any_node_once_its_start_is_answered() {
     let [n1, n2, n3] = cluster(["n1", "n2", "n3"]);

@@ -1,4 +1,5 @@
-//! The manual's `cargo` commands and scripts name things that exist. Each program's own tests parse its commands.
+//! Checks that the manual's `cargo` commands and scripts refer to things that exist. The commands of the project's
+//! programs are parsed by each program's tests.
 
 use std::fs;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! The manual states the present: no dates, seeds or commits.
+//! Checks that the manual describes only the present: it contains no dates, seeds or commit ids.
 
 use std::fs;
 
@@ -20,7 +20,7 @@ fn the_guide_tells_the_present_and_no_history() {
     assert_eq!(history(&read("README.md")), Vec::<String>::new(), "README.md");
 }
 
-/// Dates, numbers of seeds and ids of commits in a page, but for what stands in blocks of code.
+/// The dates, seed numbers and commit ids in `page`, outside code blocks.
 fn history(page: &str) -> Vec<String> {
     let prose = page.split("```").step_by(2).collect::<Vec<_>>().join(" ");
     let words: Vec<&str> =

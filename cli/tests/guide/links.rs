@@ -1,4 +1,4 @@
-//! Links, and paths of the repository, lead somewhere.
+//! Checks that the manual's links and repository paths resolve.
 
 use std::fs;
 use std::path::Path;

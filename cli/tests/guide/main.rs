@@ -1,4 +1,4 @@
-//! What the README and the guide say is held to the code.
+//! Checks the README and the guide against the code.
 
 #![expect(clippy::unwrap_used, reason = "a test ends where what it needs is not there")]
 
@@ -27,7 +27,7 @@ fn read(path: &str) -> String {
 
 #[test]
 fn the_tutorial_shows_its_example() {
-    // The pages are compiled as documentation; an example's first line is for its readers only.
+    // Skip the example's header comment, which the tutorial does not show.
     let (_, code) = include_str!("../../../transport-tcp/examples/scores.rs").split_once("\n\n").unwrap();
     assert!(read("docs/tutorial.md").contains(code), "docs/tutorial.md differs from transport-tcp/examples/scores.rs");
 }
@@ -81,7 +81,7 @@ fn the_parity_table_names_tests_that_exist() {
     assert!(named > 200, "{named} tests are named");
 }
 
-/// The names of functions that a test's attribute stands above.
+/// The names of the functions in `sources` that have a test attribute.
 fn tests(sources: &str) -> BTreeSet<&str> {
     let (mut names, mut is_test) = (BTreeSet::new(), false);
     for line in sources.lines().map(str::trim_start) {
@@ -107,7 +107,7 @@ fn a_function_is_a_test_by_what_stands_above_it() {
     assert_eq!(tests(source).into_iter().collect::<Vec<_>>(), ["one", "six", "three", "two"]);
 }
 
-/// All source files of the workspace's packages, one after the other.
+/// Appends the contents of every Rust file under `dir` to `all`.
 fn sources(dir: &Path, all: &mut String) {
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();

@@ -1,10 +1,10 @@
-//! Certificates, as operators make them.
+//! Creates test certificates with `process-hub certificate`.
 
 use tempfile::TempDir;
 
 use super::process::run;
 
-/// An authority, and the directories of the nodes that it has signed for.
+/// A temporary directory that holds certificate authorities and the node certificates that they sign.
 pub(crate) struct Certificates(TempDir);
 
 impl Certificates {
@@ -12,12 +12,12 @@ impl Certificates {
         Certificates(tempfile::tempdir().unwrap())
     }
 
-    /// A certificate for that name, new if there was one: where a node finds it.
+    /// Issues a certificate for `name`, replacing any earlier one. Returns the directory to pass to `--tls`.
     pub(crate) fn make(&self, name: &str) -> String {
         self.sign(name, "authority")
     }
 
-    /// The same, signed by another authority.
+    /// Like [`Self::make`], but signs with the named `authority`.
     pub(crate) fn sign(&self, name: &str, authority: &str) -> String {
         let [out, authority] = [name, authority].map(|dir| self.0.path().join(dir).to_str().unwrap().to_owned());
         let made = run(&["certificate", "--name", name, "--new-authority", "--authority", &authority, "--out", &out]);

@@ -1,4 +1,4 @@
-//! What nodes say about the cluster and the hub `demo`.
+//! Helpers that start clusters and query their members and the hub `demo`.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +12,12 @@ pub(crate) const CHILDREN: &str = "/v1/hubs/demo/children";
 /// Child → (node, pid).
 pub(crate) type Places = BTreeMap<String, (String, String)>;
 
-/// Nodes of these names, each told where the first one is, once they see each other.
+/// Starts the named nodes, joins them through the first, and waits until they all see each other.
 pub(crate) fn cluster<const N: usize>(names: [&str; N]) -> [Node; N] {
     cluster_with(names, &[])
 }
 
-/// The same, and each is told this, too.
+/// Like [`cluster`], but passes `args` to every node.
 pub(crate) fn cluster_with<const N: usize>(names: [&str; N], args: &[&str]) -> [Node; N] {
     let mut first: Option<String> = None;
     let nodes = names.map(|name| match &first {
@@ -33,7 +33,7 @@ pub(crate) fn cluster_with<const N: usize>(names: [&str; N], args: &[&str]) -> [
     nodes
 }
 
-/// Waits until exactly these nodes are up for each of them, and take part in the hub.
+/// Waits until each of `nodes` sees exactly `nodes` as up and in the hub.
 pub(crate) fn meet(nodes: &[&Node]) {
     let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
     for node in nodes {
@@ -41,7 +41,7 @@ pub(crate) fn meet(nodes: &[&Node]) {
     }
 }
 
-/// Waits until exactly these are up for `node`, and take part in the hub.
+/// Waits until `node` sees exactly `names` as up and in the hub.
 pub(crate) fn sees(node: &Node, names: &[&str]) {
     let mut names: Vec<String> = names.iter().map(ToString::to_string).collect();
     names.sort();
@@ -51,7 +51,7 @@ pub(crate) fn sees(node: &Node, names: &[&str]) {
     });
 }
 
-/// The members that `node` takes to be in that state.
+/// The sorted names of the members that `node` reports in `state`.
 pub(crate) fn with_state(node: &Node, state: &str) -> Vec<String> {
     let (_, members) = node.get("/v1/members");
     let rows = members.as_array().cloned().unwrap_or_default();
@@ -67,14 +67,14 @@ fn hub_nodes(node: &Node) -> Vec<String> {
     nodes.iter().map(|name| name.as_str().unwrap().to_owned()).collect()
 }
 
-/// The boot under which `node` knows `name`.
+/// The incarnation (boot number) of `name`, as `node` sees it.
 pub(crate) fn boot_of(node: &Node, name: &str) -> u64 {
     let (_, members) = node.get("/v1/members");
     let row = members.as_array().unwrap().iter().find(|row| row["name"] == name).cloned().unwrap();
     row["boot"].as_str().unwrap().parse().unwrap()
 }
 
-/// Counters `PREFIX0` to `PREFIX{count - 1}`, started through `node`.
+/// Starts the counters `PREFIX0` to `PREFIX{count - 1}` through `node`.
 pub(crate) fn start_counters(node: &Node, prefix: &str, count: usize) {
     let children: Vec<Value> = (0..count).map(|n| json!({"id": format!("{prefix}{n}"), "kind": "counter"})).collect();
     let (status, result) = node.post(CHILDREN, &json!({ "children": children }));
@@ -82,14 +82,14 @@ pub(crate) fn start_counters(node: &Node, prefix: &str, count: usize) {
     assert_eq!(result["started"].as_array().unwrap().len(), count);
 }
 
-/// What `node` has placed where; an error if anything is placed more or less than once.
+/// The placements in `node`'s registry. Fails unless every child is placed exactly once.
 pub(crate) fn places(node: &Node) -> Result<Places, String> {
     let (status, rows) = node.get("/v1/hubs/demo/registry");
     let rows = rows.as_object().ok_or_else(|| format!("{} answers {status}", node.name))?;
     let mut places = Places::new();
     for (id, row) in rows {
         match row["placements"].as_array().map(Vec::as_slice) {
-            // A row may arrive before its start, and calls need both.
+            // A child's placement may arrive before its spec, and calls need both.
             _ if row["spec"].is_null() => return Err(format!("{} lacks the spec of {id}", node.name)),
             Some([one]) => {
                 let text = |key: &str| one[key].as_str().unwrap().to_owned();
@@ -101,7 +101,7 @@ pub(crate) fn places(node: &Node) -> Result<Places, String> {
     Ok(places)
 }
 
-/// What all of `nodes` have placed where; an error if they differ.
+/// The placements on which all `nodes` agree. Fails if their registries differ.
 pub(crate) fn same_places(nodes: &[&Node]) -> Result<Places, String> {
     let first = places(nodes[0])?;
     for node in &nodes[1..] {
@@ -112,7 +112,7 @@ pub(crate) fn same_places(nodes: &[&Node]) -> Result<Places, String> {
     Ok(first)
 }
 
-/// Waits until all of `nodes` hold one registry of `count` children, each placed once, on one of them.
+/// Waits until all `nodes` agree on `count` children, each placed on exactly one of these nodes.
 pub(crate) fn agreed(nodes: &[&Node], count: usize) -> Places {
     let look = || {
         let first = same_places(nodes)?;
@@ -127,12 +127,12 @@ pub(crate) fn agreed(nodes: &[&Node], count: usize) -> Places {
     until(&format!("{} nodes hold the same {count} children", nodes.len()), look)
 }
 
-/// What a child answers to a message sent through `node`.
+/// Calls the child `id` through `node`, and returns the HTTP status and body.
 pub(crate) fn call(node: &Node, id: &str, message: &Value) -> (u16, Value) {
     node.post(&format!("{CHILDREN}/{id}/call"), message)
 }
 
-/// Adds to a counter through `node`; its value after that.
+/// Adds `n` to a counter through `node` and returns the new value.
 pub(crate) fn add(node: &Node, id: &str, n: i64) -> i64 {
     let (status, answer) = call(node, id, &json!({ "add": n }));
     assert_eq!(status, 200, "{answer}");

@@ -1,8 +1,8 @@
-//! What callers saw of counters, and whether it can have come from children that each ran once at a time.
+//! Checks that the callers' history of a counter is consistent with one instance running at a time.
 //!
-//! Every addition is of an amount of its own, so that the value answered says which additions the answering instance had
-//! carried out before. The answers of an instance form a chain from nought; an addition whose answer was lost may be anywhere
-//! in one chain, or nowhere.
+//! Every addition has a unique amount, so a returned value reveals which additions the instance had already applied. An
+//! instance's answers form a chain that starts at zero. An addition whose answer was lost may appear anywhere in one
+//! chain, or in none.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,25 +10,25 @@ use std::time::Duration;
 /// One addition to a counter.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Addition {
-    /// No other addition to this counter has it.
+    /// Unique among the additions to this counter.
     pub(crate) amount: i64,
-    /// When the caller asked, and when it had its answer, or gave up, since the beginning.
+    /// When the caller sent the request, relative to the start of the run. `done` is when it got an answer or gave up.
     pub(crate) asked: Duration,
     pub(crate) done: Duration,
-    /// The count after it, if there was an answer.
+    /// The counter's value after this addition, or `None` if the call was not answered.
     pub(crate) value: Option<i64>,
 }
 
-/// What one instance answered, in its order.
+/// The additions that one instance answered, in the order in which it applied them.
 pub(crate) type Chain = Vec<Addition>;
 
-/// Additions without an answer that may have been carried out between two that have one.
+/// The maximum number of unanswered additions that the checker considers between two answered ones.
 const UNANSWERED: usize = 3;
 
-/// The instances of a counter.
+/// Splits a counter's additions into one chain per instance.
 ///
 /// # Errors
-/// If an answer cannot be explained, an addition counts twice, or an order is not that in which callers asked.
+/// If an answer cannot be explained, an addition counts twice, or a chain contradicts the real-time order of the calls.
 pub(crate) fn chains(additions: &[Addition]) -> Result<Vec<Chain>, String> {
     let answered: BTreeMap<i64, Addition> =
         additions.iter().filter_map(|addition| Some((addition.value?, *addition))).collect();
@@ -37,7 +37,7 @@ pub(crate) fn chains(additions: &[Addition]) -> Result<Vec<Chain>, String> {
     }
     let mut lost: BTreeSet<i64> =
         additions.iter().filter(|addition| addition.value.is_none()).map(|addition| addition.amount).collect();
-    // After which count each count comes.
+    // Maps each value to the answered values that directly follow it.
     let mut next: BTreeMap<i64, Vec<i64>> = BTreeMap::new();
     for (value, addition) in &answered {
         let before = value - addition.amount;
@@ -63,7 +63,8 @@ pub(crate) fn chains(additions: &[Addition]) -> Result<Vec<Chain>, String> {
     Ok(chains)
 }
 
-/// The answered count, or nought, from which unanswered additions lead to `count`, and which: as few as will do.
+/// Finds the fewest `lost` amounts that lead to `count` from an answered value or zero. Returns that value and the
+/// amounts.
 fn origin(count: i64, answered: &BTreeMap<i64, Addition>, lost: &BTreeSet<i64>) -> Option<(i64, Vec<i64>)> {
     let known = |value: i64| value == 0 || answered.contains_key(&value);
     if known(count) {
@@ -81,7 +82,7 @@ fn origin(count: i64, answered: &BTreeMap<i64, Addition>, lost: &BTreeSet<i64>) 
     })
 }
 
-/// Tries what is left of `count` without each set of `most` amounts, until `stop` says so.
+/// Calls `stop` with `count` minus each subset of `most` amounts from `lost`, until `stop` returns true.
 fn subsets(
     lost: &BTreeSet<i64>,
     count: i64,
@@ -104,7 +105,7 @@ fn subsets(
     false
 }
 
-/// What was answered before another was asked for comes before it.
+/// Checks real-time order: an addition answered before another was sent must precede it in the chain.
 fn in_order(chain: &Chain) -> Result<(), String> {
     let mut latest = Duration::ZERO;
     for addition in chain {
@@ -116,7 +117,7 @@ fn in_order(chain: &Chain) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether no instance answered what was asked for after a later one had answered.
+/// Checks that no instance answered a call that was sent after a later instance had already answered.
 ///
 /// # Errors
 /// If two instances took turns.

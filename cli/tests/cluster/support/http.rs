@@ -1,4 +1,4 @@
-//! Requests to an admin API, raw: the status and whatever JSON came back.
+//! A minimal HTTP client for the admin API.
 
 use std::time::Duration;
 
@@ -6,36 +6,36 @@ use serde_json::{Value, json};
 use ureq::Agent;
 use ureq::http::Request;
 
-/// An answer's status and body. Status 0: none came.
+/// A response's status and JSON body. Status 0 means that no response arrived.
 pub(crate) type Answer = (u16, Value);
 
-/// The admin API's page.
+/// The manual's page on the admin API, which must list every error code.
 const MANUAL: &str = include_str!("../../../../docs/admin-api.md");
 
-/// Shown to every node; only those that are called from beyond loopback look at it.
+/// The `Authorization` header sent to every node. Only nodes started with a token file check it.
 pub(crate) const BEARER: &str = "Bearer the-token-of-these-tests-which-is-long-enough";
 const HEADERS: [(&str, &str); 2] = [("content-type", "application/json"), ("authorization", BEARER)];
 
-/// Sends one request with a JSON body, or without a body where it is null.
+/// Sends one request with a JSON body, or without a body if `body` is null.
 pub(crate) fn ask(method: &str, url: &str, body: &Value) -> Answer {
     let text = if body.is_null() { None } else { Some(body.to_string()) };
     raw(method, url, &HEADERS, text.as_deref())
 }
 
-/// The same, and gives up after `patience`.
+/// Sends one request with a JSON body and the given timeout.
 pub(crate) fn ask_within(patience: Duration, method: &str, url: &str, body: &Value) -> Answer {
     send(patience, method, url, &HEADERS, Some(&body.to_string()))
 }
 
-/// Sends one request as it is.
+/// Sends one request with the given headers and body, unchanged.
 pub(crate) fn raw(method: &str, url: &str, headers: &[(&str, &str)], body: Option<&str>) -> Answer {
     send(Duration::from_secs(120), method, url, headers, body)
 }
 
-/// What is there, as text.
+/// Fetches `url` as plain text.
 ///
 /// # Panics
-/// When it is no text, or another status than 200.
+/// If the request fails or the response is not `text/plain`.
 pub(crate) fn text(url: &str) -> String {
     let agent: Agent = Agent::config_builder().proxy(None).build().into();
     let mut answer = agent.get(url).header("authorization", BEARER).call().unwrap();
@@ -65,10 +65,10 @@ fn send(patience: Duration, method: &str, url: &str, headers: &[(&str, &str)], b
     (status, body)
 }
 
-/// A request that must be refused so.
+/// Asserts that the response is an error with the `wanted` status, the given `code` and a hint.
 pub(crate) fn refused((status, body): &Answer, wanted: u16, code: &str) {
     assert_eq!((*status, &body["error"]["code"]), (wanted, &json!(code)), "{body}");
-    assert!(body["error"]["hint"].as_str().is_some_and(|hint| !hint.is_empty()), "{body} says not what to do");
+    assert!(body["error"]["hint"].as_str().is_some_and(|hint| !hint.is_empty()), "{body} has no hint");
 }
 
 fn is_in_the_manual(status: u16, code: &str) -> bool {

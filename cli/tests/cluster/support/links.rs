@@ -1,35 +1,35 @@
-//! What lies between nodes that are to be cut off from each other.
+//! Test networks whose links can be cut.
 
 use rand_chacha::ChaCha8Rng;
 
 use super::network::{Door, Network};
 use super::process::Node;
 
-/// A network of some nodes, each of which has its place there.
+/// A test network with a fixed address for each node.
 pub(crate) trait Links {
-    /// Starts the node of that number, or starts it anew at the same address, and tells it where the others are.
+    /// Starts or restarts node number `at` on its fixed address, joining all other nodes.
     fn start(&mut self, at: usize, args: &[&str]) -> Node;
 
-    /// Cuts the links between every one of `left` and every one of `right`, in one of the ways that there are; says which.
+    /// Cuts all links between `left` and `right`. Returns the name of the method used.
     fn cut(&mut self, left: &[&str], right: &[&str], dice: &mut ChaCha8Rng) -> String;
 
-    /// Makes everything whole again.
+    /// Restores all links.
     fn heal(&self);
 }
 
-/// `--join` for all of the addresses but that of the node itself.
+/// The `--join` arguments for all of `addrs` except the one at index `at`.
 pub(super) fn join(addrs: &[String], at: usize) -> Vec<&str> {
     let others = addrs.iter().enumerate().filter(|(other, _)| *other != at);
     others.flat_map(|(_, addr)| ["--join", addr]).collect()
 }
 
-/// A door in front of each node: links are closed there.
+/// A network with a TCP proxy (a [`Door`]) in front of each node. The proxies cut links by closing connections.
 pub(crate) struct Doors {
     network: Network,
     names: Vec<String>,
-    /// The doors' addresses: what the nodes tell each other.
+    /// The proxies' addresses, which the nodes advertise.
     addrs: Vec<String>,
-    /// Where the nodes listen, behind their doors; and the doors of those that have not been started yet.
+    /// Each node's real listen address, or its unopened proxy if the node has not started yet.
     behind: Vec<Result<String, Door>>,
 }
 

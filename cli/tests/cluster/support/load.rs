@@ -1,4 +1,4 @@
-//! Callers that add to counters through the nodes that say at `/v1/ready` that they are ready, and the check of their books.
+//! A load generator that increments counters through nodes that report ready at `/v1/ready`, then checks the totals.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
@@ -17,7 +17,7 @@ const CALLERS: usize = 8;
 /// One of the addresses that callers choose from.
 struct Target {
     admin: String,
-    /// Its life as callers see it: even while it is not ready.
+    /// The number of readiness changes observed so far: odd while the node is ready, even otherwise.
     life: AtomicUsize,
 }
 
@@ -25,13 +25,13 @@ struct Target {
 #[derive(Default)]
 struct Book {
     over: AtomicBool,
-    /// By child.
+    /// The number of acknowledged additions per child.
     acknowledged: Vec<AtomicU64>,
     took: Mutex<Vec<Duration>>,
     failed: Mutex<Vec<String>>,
 }
 
-/// Looks whether a node is ready, as a load balancer does.
+/// Polls a node's readiness, as a load balancer does.
 fn watch(target: &Target, book: &Book) {
     while !book.over.load(SeqCst) {
         let is_ready = raw("GET", &format!("{}/v1/ready", target.admin), &[], None).0 == 200;
@@ -47,7 +47,7 @@ fn agent() -> Agent {
     config.timeout_global(Some(Duration::from_secs(30))).build().into()
 }
 
-/// Adds 1 to one child after the other, each time through the next node that is ready, once in each `interval`.
+/// Increments the children in turn, one call per `interval`, each through the next ready node.
 fn add_on(number: usize, targets: &[Target], book: &Book, interval: Duration) {
     let mut agents: Vec<(usize, Agent)> = targets.iter().map(|_| (0, agent())).collect();
     let (mut took, mut due) = (Vec::new(), Instant::now());
@@ -65,7 +65,7 @@ fn add_on(number: usize, targets: &[Target], book: &Book, interval: Duration) {
         };
         let life = targets[at].life.load(SeqCst);
         if agents[at].0 != life {
-            // Connections to a process that has ended are of no use.
+            // The node may have restarted, so discard the pooled connections.
             agents[at] = (life, agent());
         }
         let began = Instant::now();
@@ -85,7 +85,7 @@ fn add_on(number: usize, targets: &[Target], book: &Book, interval: Duration) {
     book.took.lock().unwrap().append(&mut took);
 }
 
-/// Calls under way.
+/// A running load generator.
 pub(crate) struct Load {
     book: Arc<Book>,
     threads: Vec<JoinHandle<()>>,
@@ -93,7 +93,8 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    /// Calls the counters `c0` and up through the addresses of these nodes: so often in a second, or without a pause.
+    /// Starts calling the counters `c0`, `c1`, … through `nodes`, at `rate` calls per second or, if `None`,
+    /// unthrottled.
     pub(crate) fn begin(nodes: &[&Node], children: usize, rate: Option<u32>) -> Load {
         let target = |node: &&Node| Target { admin: node.admin.clone(), life: AtomicUsize::new(0) };
         let targets: Arc<[Target]> = nodes.iter().map(target).collect();
@@ -112,7 +113,8 @@ impl Load {
         Load { book, threads, began: Instant::now() }
     }
 
-    /// Ends the calls. None has failed, and each counter holds exactly the acknowledged additions. Returns what the calls took.
+    /// Stops the load. Asserts that no call failed and that each counter holds exactly its acknowledged additions.
+    /// Returns a latency summary.
     pub(crate) fn check(mut self, nodes: &[&Node], what: &str) -> String {
         self.book.over.store(true, SeqCst);
         self.threads.drain(..).for_each(|thread| thread.join().unwrap());
@@ -120,7 +122,7 @@ impl Load {
         let failed = self.book.failed.lock().unwrap();
         for (n, acknowledged) in self.book.acknowledged.iter().enumerate() {
             let (node, id, count) = (nodes[n % nodes.len()], format!("c{n}"), acknowledged.load(SeqCst));
-            // Back to zero, for the next load.
+            // Subtract the expected count, which also resets the counter for the next load.
             let rest = call(node, &id, &json!({"add": -count.cast_signed()}));
             assert_eq!(rest, (200, json!({"value": 0})), "{what}: {id} after {count} additions; failed: {failed:#?}");
         }

@@ -1,4 +1,4 @@
-//! Processes, requests and waits.
+//! Shared test helpers: node processes, HTTP requests and polling.
 
 pub(crate) mod certificates;
 pub(crate) mod cluster;
@@ -8,7 +8,7 @@ pub(crate) mod links;
 pub(crate) mod load;
 #[cfg(target_os = "linux")]
 pub(crate) mod namespaces;
-/// The network of the demonstration: a door in front of each node, at which links can be cut.
+/// The demo's network: a proxy in front of each node, which can cut its links.
 #[path = "../../../src/demo/network.rs"]
 pub(crate) mod network;
 pub(crate) mod process;
@@ -18,13 +18,13 @@ use std::fmt::Debug;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Longer than anything here should take on a machine that is busy with other tests.
+/// The timeout for waits, long enough for a machine that is busy with other tests.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Looks until `look` finds something.
+/// Polls `look` until it returns `Ok`.
 ///
 /// # Panics
-/// When it finds nothing for [`PATIENCE`], with what it said last.
+/// After [`PATIENCE`], with the last error.
 pub(crate) fn until<T, E: Debug>(what: &str, mut look: impl FnMut() -> Result<T, E>) -> T {
     let end = Instant::now() + PATIENCE;
     loop {
@@ -36,7 +36,7 @@ pub(crate) fn until<T, E: Debug>(what: &str, mut look: impl FnMut() -> Result<T,
     }
 }
 
-/// `Ok` when `holds`, else what is there.
+/// Returns `Ok(found)` if `holds`, else `Err(found)`, so that [`until`] can report the last value.
 pub(crate) fn when<T>(holds: bool, found: T) -> Result<T, T> {
     if holds { Ok(found) } else { Err(found) }
 }

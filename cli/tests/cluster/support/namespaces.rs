@@ -1,8 +1,8 @@
-//! A network of its own for each node, as hosts have: cables that are pulled, packets that are dropped, reset and lost.
+//! Runs each node in a separate network namespace, to simulate unplugged cables, packet loss and connection resets.
 //!
-//! Each node has a network namespace with two cables, to a switch between the nodes and to one between them and their
-//! callers. They speak inside TLS. The switches are in one more namespace, where the callers are, too. None of these networks leads out of there.
-//! A namespace has a name only while it is made: so nothing of it is left however the test ends.
+//! Each node has two veth pairs ("cables"): one to a bridge between the nodes, which use TLS, and one to a bridge
+//! shared with the callers. The bridges and callers are in another namespace. No network has a route to the outside. A
+//! namespace's name is deleted right after creation, so nothing is left behind however the test ends.
 
 use std::fs::File;
 use std::io::{Write, stderr};
@@ -24,7 +24,7 @@ use super::http::BEARER;
 use super::links::{Links, join};
 use super::process::Node;
 
-/// A network namespace, which lasts as long as something is in it or holds this.
+/// A network namespace. It exists as long as a process runs in it or this handle is held.
 #[derive(Clone, Debug)]
 pub(crate) struct Namespace(Arc<File>);
 
@@ -38,7 +38,7 @@ impl Namespace {
         file.map(|file| Namespace(Arc::new(file))).map_err(|error| format!("/run/netns/{name}: {error}"))
     }
 
-    /// Does something there, on a thread of its own: the threads and processes that come of it stay there.
+    /// Runs `act` on a new thread inside the namespace. Threads and processes that it spawns inherit the namespace.
     pub(crate) fn within<T: Send>(&self, act: impl FnOnce() -> T + Send) -> T {
         let inside = || {
             move_into_link_name_space(self.0.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
@@ -47,7 +47,7 @@ impl Namespace {
         thread::scope(|scope| scope.spawn(inside).join().unwrap_or_else(|panic| resume_unwind(panic)))
     }
 
-    /// Where another process finds it.
+    /// A path by which other processes can open the namespace.
     fn path(&self) -> String {
         format!("/proc/{}/fd/{}", id(), self.0.as_raw_fd())
     }
@@ -56,17 +56,17 @@ impl Namespace {
 /// How links can be cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way {
-    /// The cables of those on the left are pulled: nobody reaches them.
+    /// The left nodes' interfaces go down, so no other node reaches them.
     Pulled,
-    /// Nothing arrives, and nobody is told.
+    /// Packets are silently dropped in both directions.
     Dropped,
-    /// Nothing that the left sends arrives at the right.
+    /// Packets from left to right are dropped.
     Muted,
-    /// Nothing that the right sends arrives at the left.
+    /// Packets from right to left are dropped.
     Deaf,
-    /// Whoever sends something is told that there is no such connection.
+    /// Packets are answered with a TCP reset.
     Reset,
-    /// Of a hundred packets so many are lost.
+    /// This percentage of packets is dropped.
     Lossy(u8),
 }
 
@@ -74,24 +74,25 @@ pub(crate) enum Way {
 pub(crate) struct Namespaces {
     names: Vec<String>,
     pub(crate) hosts: Vec<Namespace>,
-    /// Where the switches and the callers are.
+    /// The namespace that holds the bridges and the callers.
     middle: Namespace,
     /// The nodes' addresses.
     addrs: Vec<String>,
-    /// The cookie of the cluster, and the token of its callers.
+    /// A file that serves as both the cluster cookie and the admin token.
     secret: NamedTempFile,
     certificates: Certificates,
-    /// In which links are yet to be cut.
+    /// The ways of cutting a link that have not been used in this cycle.
     ways: Vec<Way>,
 }
 
 impl Namespaces {
-    /// A namespace and two cables for each name; nothing, and a word about it, where that cannot be had.
+    /// Creates a namespace and two veth pairs for each name. Prints a skip notice and returns `None` if the machine
+    /// does not support that.
     pub(crate) fn or_skipped(names: &[&str]) -> Option<Namespaces> {
         let middle = match Namespace::new().and_then(|middle| middle.within(try_out).map(|()| middle)) {
             Ok(middle) => middle,
             Err(lacks) => {
-                // Not by a macro: the words of tests that pass are kept back.
+                // Avoid `eprintln!`: the test harness hides its output when the test passes.
                 let _ = writeln!(stderr(), "SKIPPED: no network namespaces with cables and filters here: {lacks}");
                 return None;
             }
@@ -123,12 +124,12 @@ impl Namespaces {
         }
     }
 
-    /// Where the callers are.
+    /// The namespace in which callers must run.
     pub(crate) fn callers(&self) -> Namespace {
         self.middle.clone()
     }
 
-    /// Cuts links in this way.
+    /// Cuts the links between `left` and `right` in the given `way`.
     pub(crate) fn cut_by(&self, way: Way, left: &[&str], right: &[&str]) {
         if way == Way::Pulled {
             return self.plug(left, "down");
@@ -167,7 +168,7 @@ impl Links for Namespaces {
         self.hosts[at].within(|| Node::start(&self.names[at], &args))
     }
 
-    /// Each way has its turn before one comes again.
+    /// Uses every [`Way`] once, in random order, before repeating any.
     fn cut(&mut self, left: &[&str], right: &[&str], dice: &mut ChaCha8Rng) -> String {
         if self.ways.is_empty() {
             let lossy = Way::Lossy(dice.random_range(5..=20));
@@ -186,7 +187,8 @@ impl Links for Namespaces {
     }
 }
 
-/// Whether this machine has what the rest needs: from then on, all of it is expected to work.
+/// Creates the bridges and checks that veth pairs and nftables work. Later failures fail the test instead of skipping
+/// it.
 fn try_out() -> Result<(), String> {
     ip("link add name nodes type bridge\nlink add name callers type bridge\n")?;
     ip("link add name one type veth peer name other\nlink delete one\n")?;
@@ -194,12 +196,12 @@ fn try_out() -> Result<(), String> {
     filter(&[])
 }
 
-/// What becomes of what arrives in this namespace from these addresses, in place of what was said before.
+/// Replaces the current namespace's firewall rules with one rule for each source address in `from`.
 fn filter(from: &[(Ipv4Addr, Way)]) -> Result<(), String> {
     let rule = |(addr, way): &(Ipv4Addr, Way)| {
         let fate = match way {
             Way::Pulled | Way::Dropped | Way::Muted | Way::Deaf => "drop".to_owned(),
-            // But for the same words of the other end.
+            // Exempt RST packets, so that the other side's resets still arrive.
             Way::Reset => "tcp flags & rst == 0 reject with tcp reset".to_owned(),
             Way::Lossy(percent) => format!("numgen random mod 100 < {percent} drop"),
         };
@@ -215,7 +217,7 @@ fn ip(lines: &str) -> Result<(), String> {
     run("ip", &["-batch", "-"], lines)
 }
 
-/// The address of a node: among the nodes (0), or among the callers (1).
+/// The address of node `at` on the nodes' network (0) or the callers' network (1).
 pub(crate) fn host(network: u8, at: usize) -> Ipv4Addr {
     Ipv4Addr::new(10, 74, network, u8::try_from(at + 1).unwrap())
 }
@@ -224,15 +226,15 @@ fn cable(name: &str, switch: &str) -> String {
     format!("{name}-{switch}")
 }
 
-/// Runs a tool that reads `input`.
+/// Runs `tool` with `input` on its standard input.
 ///
 /// # Errors
-/// What it says if it fails.
+/// If the tool cannot run or fails. The error includes its standard error.
 fn run(tool: &str, args: &[&str], input: &str) -> Result<(), String> {
     let mut command = Command::new(tool);
     command.args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(|error| format!("{tool}: {error}"))?;
-    // One that has ended says why.
+    // Ignore write errors: if the tool exited early, its standard error explains why.
     let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
     let output = child.wait_with_output().map_err(|error| format!("{tool}: {error}"))?;
     if output.status.success() {

@@ -1,4 +1,4 @@
-//! One node, as the operating system sees it.
+//! Runs the `process-hub` program as a child process.
 
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
@@ -12,18 +12,18 @@ use serde_json::Value;
 use super::http::{self, Answer};
 use super::{PATIENCE, until};
 
-/// The program.
+/// The path of the `process-hub` binary.
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_process-hub");
 
-/// Runs the program to its end.
+/// Runs the program to completion.
 ///
 /// # Panics
-/// When it does not end.
+/// If it does not exit in time.
 pub(crate) fn run(args: &[&str]) -> Output {
     run_with(args, |_| {})
 }
 
-/// The same with more than its arguments, such as another standard input.
+/// Like [`run`], but lets `prepare` adjust the command, for example its standard input.
 pub(crate) fn run_with(args: &[&str], prepare: impl FnOnce(&mut Command)) -> Output {
     let mut command = Command::new(PROGRAM);
     command.args(args).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -43,14 +43,14 @@ pub(crate) fn run_with(args: &[&str], prepare: impl FnOnce(&mut Command)) -> Out
     Output { status: child.wait().unwrap(), stdout: stdout.join().unwrap(), stderr: stderr.join().unwrap() }
 }
 
-/// Runs a command against `node`: its status, and what it printed.
+/// Runs a client command against `node`. Returns its exit status, and its stdout followed by its stderr.
 pub(crate) fn client(node: &Node, args: &[&str]) -> (i32, String) {
     let output = run(&[args, &["--admin", &node.admin]].concat());
     let said = [output.stdout, output.stderr].concat();
     (output.status.code().unwrap(), String::from_utf8(said).unwrap())
 }
 
-/// A command that must succeed, and say these words.
+/// Asserts that a client command succeeds and that its output contains `words`.
 pub(crate) fn says(node: &Node, args: &[&str], words: &str) {
     let (status, said) = client(node, args);
     assert!(status == 0 && said.contains(words), "{args:?} ended with {status} and said {said:?}, not {words:?}");
@@ -71,31 +71,32 @@ pub(crate) struct Node {
     pub(crate) admin: String,
     child: Child,
     log: Arc<Mutex<Vec<String>>>,
-    /// What it has printed.
+    /// The lines that the node has printed to standard output.
     said: Arc<Mutex<Vec<String>>>,
 }
 
 impl Node {
-    /// A node on free ports, once it listens. It may have yet to join its hubs: see [`Node::ready`].
+    /// Starts a node on free ports and waits until it listens. It may not have joined its hubs yet: see
+    /// [`Node::ready`].
     pub(crate) fn start(name: &str, args: &[&str]) -> Node {
         Self::start_in(name, args, &[])
     }
 
-    /// The same with these variables in its environment.
+    /// Like [`Node::start`], with extra environment variables.
     pub(crate) fn start_in(name: &str, args: &[&str], variables: &[(&str, &str)]) -> Node {
         let mut command = Command::new(PROGRAM);
         command.envs(variables.iter().copied());
         Node::start_by(command, name, args)
     }
 
-    /// The same, in the place of a shell that has run `script`.
+    /// Like [`Node::start`], but a shell runs `script` first and then execs the node.
     pub(crate) fn start_after(script: &str, name: &str, args: &[&str]) -> Node {
         let mut shell = Command::new("sh");
         shell.args(["-c", &format!("{script}; exec \"$0\" \"$@\""), PROGRAM]);
         Node::start_by(shell, name, args)
     }
 
-    /// The same by a command that becomes the program, with the arguments that are added to it.
+    /// Like [`Node::start`], but appends the node's arguments to `command`, which must be or exec the program.
     pub(crate) fn start_by(mut command: Command, name: &str, args: &[&str]) -> Node {
         command.args(["node", "--name", name, "--log", "info,process_hub=debug"]);
         for place in ["--listen", "--admin"].iter().filter(|place| !args.contains(place)) {
@@ -111,7 +112,7 @@ impl Node {
         let runs = until(&format!("{name} runs"), || {
             let log = node.log();
             let runs = log.iter().find(|line| line.contains("the node runs")).cloned();
-            // One that has ended will say no more.
+            // Fail early if the process has already exited.
             assert!(runs.is_some() || node.runs(), "{name} did not start; its log: {log:#?}");
             runs.ok_or(log)
         });
@@ -120,7 +121,7 @@ impl Node {
         node
     }
 
-    /// Waits until it says that it is ready: the line.
+    /// Waits for the node's ready line and returns it.
     pub(crate) fn ready(&self) -> String {
         until(&format!("{} is ready", self.name), || {
             let said = self.said.lock().unwrap();
@@ -128,12 +129,12 @@ impl Node {
         })
     }
 
-    /// Tells it to leave, waits until it has, and starts it anew at the same addresses.
+    /// Stops the node with SIGTERM, waits for it to exit, and restarts it at the same addresses.
     pub(crate) fn restart(self, args: &[&str]) -> Node {
         self.restart_by(Command::new(PROGRAM), args)
     }
 
-    /// The same by another program, as in [`Node::start_by`].
+    /// Like [`Node::restart`], but starts the node with `command`, as in [`Node::start_by`].
     pub(crate) fn restart_by(self, command: Command, args: &[&str]) -> Node {
         let (name, listen, admin) = (self.name.clone(), self.listen.clone(), self.admin.clone());
         self.signal(Signal::TERM);
@@ -143,7 +144,7 @@ impl Node {
         Node::start_by(command, &name, &[&["--listen", &listen, "--admin", admin], args].concat())
     }
 
-    /// What it has logged so far.
+    /// The lines that the node has logged so far.
     pub(crate) fn log(&self) -> Vec<String> {
         self.log.lock().unwrap().clone()
     }
@@ -164,24 +165,25 @@ impl Node {
         self.child.id()
     }
 
-    /// Sends a signal. To be stopped takes a moment, in which a busy machine lets some threads go on: that is waited for.
+    /// Sends a signal. After SIGSTOP, waits until the process has stopped: on a busy machine, threads may run on
+    /// briefly.
     pub(crate) fn signal(&self, signal: Signal) {
         let pid = Pid::from_child(&self.child);
         kill_process(pid, signal).unwrap();
         if signal == Signal::STOP {
-            // Whoever waits for its end later is to find that, too.
+            // `NOWAIT` leaves the exit status available for a later `wait`.
             let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
             waitid(WaitId::Pid(pid), options).unwrap();
         }
     }
 
-    /// SIGKILL.
+    /// Kills the node with SIGKILL and reaps it.
     pub(crate) fn kill(mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
     }
 
-    /// Waits for it to end by itself.
+    /// Waits for the node to exit. Returns its exit status and log.
     pub(crate) fn ended(mut self) -> (ExitStatus, Vec<String>) {
         let status = until(&format!("{} ends", self.name), || self.child.try_wait().unwrap().ok_or("it runs"));
         (status, self.log())

@@ -77,7 +77,8 @@ impl<A: Args> Child for Counter<A> {
     }
 }
 
-/// Becomes that release of the program, 1 or 2, and takes the flags of `process-hub node`. Call it on the test's own thread.
+/// A command that runs `release` (1 or 2) of the user's program and takes the flags of `process-hub node`. Call it on
+/// the test's thread, whose name identifies the test.
 pub(crate) fn command(release: u8) -> Command {
     let mut shell = Command::new("sh");
     let script = format!("SERVICE=\"--release {release} $*\" exec \"$0\" --exact \"$TEST\" --nocapture");
