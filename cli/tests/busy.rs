@@ -40,8 +40,8 @@ impl Drop for Busy {
     }
 }
 
-/// `BUSY_RUNS`, `BUSY_CHILDREN` and `BUSY_SHELLS` set the number of runs, children and spinning shells. The defaults are
-/// small; `.ci/run overload` uses 3,000 children and 40 shells.
+/// `BUSY_RUNS`, `BUSY_CHILDREN` and `BUSY_SHELLS` set the number of runs, children and spinning shells. The defaults
+/// are small; `.ci/run overload` uses 3,000 children and 40 shells.
 #[test]
 fn on_a_busy_machine_nobody_is_taken_for_dead_and_each_child_runs_once() {
     let number = |name, usual| std::env::var(name).map_or(usual, |value| value.parse().unwrap());

@@ -229,8 +229,8 @@ struct Faults {
     links_cut: usize,
 }
 
-/// Injects each of the four basic faults once, then random faults until `end`. A fault affects at most two nodes, so the
-/// others are a majority.
+/// Injects each of the four basic faults once, then random faults until `end`. A fault affects at most two nodes, so
+/// the others are a majority.
 fn break_things(cluster: &mut Cluster, callers: &Callers, dice: &mut ChaCha8Rng, end: Instant) -> Faults {
     let mut faults = Faults::default();
     let wait =
