@@ -1,4 +1,4 @@
-//! The JSON body of a request, taken as it was sent: nothing of it is rounded, and what is too large need not be sent.
+//! Extracts JSON request bodies. Rejects integers that would be rounded, and oversized bodies before reading them.
 
 use axum::Json;
 use axum::body::{Body, Bytes};
@@ -12,7 +12,7 @@ use crate::error::ApiError;
 use crate::shared::api::LARGEST_BODY;
 use crate::shared::{exact, text};
 
-/// A body in JSON.
+/// An extractor for a JSON request body.
 pub(crate) struct Sent<T>(pub(crate) T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Sent<T> {
@@ -21,7 +21,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Sent<T> {
     async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
         let (parts, body) = request.into_parts();
         let length = parts.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
-        // A client that waits for `100 Continue` is spared the rest.
+        // Reject before reading the body, so that a client that waits for `100 Continue` need not send it.
         if let Some(length) = length.filter(|length| *length > LARGEST_BODY) {
             let message = format!("the body has {length} bytes, and at most {LARGEST_BODY} are read");
             let hint = "send it in several requests; nothing was done";
@@ -34,7 +34,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Sent<T> {
         if let Some(number) = exact::beyond_64_bits(text) {
             return Err(ApiError::bad("inexact_number", exact::problem(number), "send it as text; nothing was done"));
         }
-        // It begins with a byte order mark, or it does not.
+        // Skip the byte order mark, if there is one.
         let text = bytes.slice(bytes.len() - text.len()..);
         let Json(value) = Json::from_request(Request::from_parts(parts, Body::from(text)), state).await?;
         Ok(Self(value))

@@ -1,4 +1,4 @@
-//! At most so many connections at one time, and none whose client keeps silent: descriptors are for the links of the node, too.
+//! Limits the number of connections and closes idle ones, so that the node keeps file descriptors for its links.
 
 use std::collections::HashMap;
 use std::io;
@@ -31,20 +31,20 @@ use crate::shared::api::{ErrorBody, ErrorRow};
 
 /// The number of connections that [`Admin::serve`](crate::Admin::serve) handles at a time. Further clients wait.
 pub const MAX_CONNECTIONS: usize = 256;
-/// How long a client may take to say what it wants, from when it has connected, and to read any of an answer.
+/// The timeout for a client's first request, and for a stalled request body or response.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// How long a client that was answered may keep its connection until its next request is read. Longer than clients and proxies keep those
-/// that they do not use (Go 90 s, nginx 60 s): a request that is sent as its connection is closed is lost.
+/// How long a connection may be idle between requests. This is longer than clients and proxies keep idle connections
+/// (Go 90 s, nginx 60 s), because a request that is sent just as the server closes is lost.
 const IDLE: Duration = Duration::from_secs(120);
-/// How long a client may take for a request, however slowly it goes on.
+/// The total time allowed for a request body, even if the client keeps sending.
 const MOST: Duration = Duration::from_secs(120);
-/// Clients from one network, such as an address, at one time: it takes no token to be one. Loopback is exempt.
+/// The maximum number of connections from one network, because connecting needs no token. Loopback is exempt.
 const FROM_ONE: usize = 32;
-/// How long to wait after a connection could not be accepted: the cause (descriptors, memory) needs time to pass.
+/// The delay after a failed `accept`: a shortage of descriptors or memory takes time to pass.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Answers clients while there is room for them, until `stopped`, and ends when those are answered that had asked by then. The
-/// others wait in the socket's queue, unless there are too many from where they come.
+/// Serves up to `places` connections at a time until `stopped` resolves, then finishes the requests in flight. Further
+/// clients wait in the socket's backlog. A remote client that exceeds the limits in `RemoteClients` is dropped.
 pub(crate) async fn serve(listener: TcpListener, router: Router, places: usize, stopped: impl Future<Output = ()>) {
     let mut guests = Guests { from: HashMap::new(), most: places.div_ceil(2) };
     let places = Arc::new(Semaphore::new(places));
@@ -91,8 +91,8 @@ pub(crate) async fn serve(listener: TcpListener, router: Router, places: usize, 
     visits.shutdown().await;
 }
 
-/// Answers one request where the clock is before 1970, as on a machine without a battery that has not heard of the time yet: what answers
-/// all others cannot write such a date.
+/// Answers one request with 503 while the clock is before 1970, as on a machine that has not synchronized its time yet.
+/// hyper cannot format such a time for the `Date` header.
 async fn without_a_clock(mut client: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
     let error = ErrorRow {
         code: "no_clock".to_owned(),
@@ -107,22 +107,22 @@ async fn without_a_clock(mut client: impl AsyncRead + AsyncWrite + Unpin) -> io:
     client.shutdown().await
 }
 
-/// Whoever begins to send a request goes on with it, too, and comes to its end.
+/// Applies idle and total timeouts to the request body.
 pub(crate) async fn hurry(request: Request, next: Next) -> Response {
     next.run(request.map(|body| Body::new(DeadlineBody::new(MOST, TimeoutBody::new(PATIENCE, body))))).await
 }
 
-/// What a client holds while it is here.
+/// The guards that count an open connection against the total limit and the per-network limit.
 type Place = (Option<OwnedSemaphorePermit>, Arc<()>);
 
 async fn accept(listener: &TcpListener, places: &Arc<Semaphore>, guests: &mut Guests) -> (TcpStream, Place) {
-    // It is never closed.
+    // `acquire_owned` cannot fail: the semaphore is never closed.
     let place = places.clone().acquire_owned().await.ok();
     loop {
         match listener.accept().await {
             Ok((stream, from)) => {
                 let Some(guest) = guests.admit(&from) else { continue };
-                // Without it, answers wait for the other end's acknowledgement; a failure costs only that.
+                // Without `TCP_NODELAY`, responses wait for the client's ACK. A failure only adds latency.
                 let _ = stream.set_nodelay(true);
                 return (stream, (place, guest));
             }
@@ -134,11 +134,11 @@ async fn accept(listener: &TcpListener, places: &Arc<Semaphore>, guests: &mut Gu
     }
 }
 
-/// Who is here from other machines.
+/// Counts the open connections from other machines.
 struct Guests {
-    /// By network: each client holds what is counted.
+    /// One reference count per network. Each connection holds a clone of its network's `Arc`.
     from: HashMap<IpAddr, Arc<()>>,
-    /// In all: there is always room for an operator on this machine.
+    /// The limit on all remote connections together. It leaves room for an operator on this machine.
     most: usize,
 }
 
@@ -173,7 +173,7 @@ mod tests {
         addr
     }
 
-    /// What a client that says this is told until it is sent away.
+    /// Sends `says` and returns everything that the server writes until it closes the connection.
     async fn told(addr: SocketAddr, says: &str) -> String {
         let mut client = TcpStream::connect(addr).await.unwrap();
         client.write_all(says.as_bytes()).await.unwrap();
@@ -192,7 +192,7 @@ mod tests {
         assert!(next.await.unwrap().ends_with("hi"));
     }
 
-    /// Found by reading: a few addresses without a token could hold all places between them.
+    /// Otherwise a few remote addresses could together take all connection slots, without a token.
     #[test]
     fn there_is_room_for_this_machine_whoever_comes_from_elsewhere() {
         let mut guests = Guests { from: HashMap::new(), most: 3 };
@@ -204,7 +204,7 @@ mod tests {
         assert!(admit("10.0.0.9").is_some());
     }
 
-    /// Found by reading: one address without a token could hold all places.
+    /// Otherwise one address could take all connection slots, without a token.
     #[test]
     fn one_network_has_so_many_places_and_no_more() {
         let mut guests = Guests { from: HashMap::new(), most: 100 };
@@ -217,7 +217,7 @@ mod tests {
         assert!(admit("2001:db8::").is_some());
     }
 
-    /// Before it was asked for its token, one that had said a single letter kept its place for good.
+    /// Otherwise a client could send one byte and hold its slot forever, before any token check.
     #[tokio::test(start_paused = true)]
     async fn who_does_not_say_what_it_wants_is_sent_away_and_so_is_who_has_nothing_more_to_say() {
         let addr = serving(2).await;
@@ -241,7 +241,7 @@ mod tests {
                 assert_ne!(read, 0, "the connection was closed");
                 length += read;
             }
-            // As long as Go's clients keep one.
+            // Go's HTTP client keeps an idle connection for this long.
             tokio::time::sleep(Duration::from_secs(90)).await;
         }
     }
@@ -275,7 +275,7 @@ mod tests {
         assert_eq!(serde_json::from_str::<serde_json::Value>(body).unwrap()["error"]["code"], "no_clock");
     }
 
-    /// Found by reading: one that asked for much and read none of it kept its place for good.
+    /// Otherwise a client could request a large response, never read it, and hold its slot forever.
     #[tokio::test(start_paused = true)]
     async fn who_does_not_read_what_it_is_told_is_sent_away() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -290,7 +290,7 @@ mod tests {
         drop(idle);
     }
 
-    /// Found by reading: one that had sent the head of a request and nothing more kept its place for good.
+    /// Otherwise a client could send the request head, never finish the body, and hold its slot forever.
     #[tokio::test(start_paused = true)]
     async fn who_does_not_go_on_with_what_it_says_is_sent_away() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -1,4 +1,4 @@
-//! From what the hub knows to what the API says.
+//! Converts between the hub's types and the JSON types of the API.
 
 use data_encoding::HEXLOWER;
 use process_hub::{ChildLookup, Hub};
@@ -12,7 +12,7 @@ use crate::shared::api::{
     StoppedRow, hex_args,
 };
 
-/// What differs between two nodes' settings of a hub.
+/// Converts the settings that differ between two nodes of a hub to JSON rows.
 pub(crate) fn differences(fields: &[Difference]) -> Vec<DifferenceRow> {
     let row = |(setting, here, there): &Difference| DifferenceRow {
         setting: setting.to_string(),
@@ -22,7 +22,7 @@ pub(crate) fn differences(fields: &[Difference]) -> Vec<DifferenceRow> {
     fields.iter().map(row).collect()
 }
 
-/// A child, as the registry shows it.
+/// Converts a child's registry entry to its JSON row.
 pub(crate) fn child(hub: &Hub, lookup: &ChildLookup, exact: bool) -> ChildRow {
     let spec = lookup.spec.as_deref();
     let placements = lookup.placements.iter().map(|placement| PlacementRow {
@@ -45,7 +45,8 @@ pub(crate) fn child(hub: &Hub, lookup: &ChildLookup, exact: bool) -> ChildRow {
     }
 }
 
-/// Arguments that this node cannot read are shown as bytes. With `exact`, so are those whose JSON would not give the same bytes again.
+/// Returns a child's arguments as JSON, or as hex bytes if this node cannot decode them. With `exact`, also uses hex if
+/// the JSON would not encode back to the same bytes.
 fn args(hub: &Hub, spec: &ChildSpec, exact: bool) -> Value {
     let is_exact = |json: &Value| {
         hex_args(json).is_none() && hub.json_args(&spec.kind, json).is_ok_and(|bytes| *bytes == *spec.args)
@@ -62,7 +63,7 @@ fn metadata_out(metadata: &Metadata) -> Map<String, Value> {
     metadata.iter().map(|(key, value)| (key.to_string(), entry(value))).collect()
 }
 
-/// Metadata, from JSON.
+/// Converts a JSON object to child metadata.
 pub(crate) fn metadata_in(entries: &Map<String, Value>) -> Metadata {
     let entry = |value: &Value| match value {
         Value::String(text) => MetaValue::Text(text.into()),

@@ -1,4 +1,4 @@
-//! How the admin API fails: always as JSON, with a code for programs and a hint for people.
+//! Errors of the admin API. Each is sent as JSON, with a code for programs and a hint for people.
 
 use std::fmt;
 
@@ -10,14 +10,14 @@ use axum::response::{IntoResponse, Response};
 
 use crate::shared::api::{ErrorBody, ErrorRow};
 
-/// An answer other than 2xx.
+/// An error response: any status other than 2xx.
 #[derive(Debug)]
 pub struct ApiError {
     status: StatusCode,
     code: &'static str,
     message: String,
     hint: String,
-    /// The child of a batch that is at fault.
+    /// The id of the child that caused the error, in a batch request.
     child: Option<String>,
 }
 
@@ -26,17 +26,17 @@ impl ApiError {
         Self { status, code, message: message.to_string(), hint: hint.to_string(), child: None }
     }
 
-    /// 400: the request makes no sense.
+    /// 400: the request is invalid.
     pub(crate) fn bad(code: &'static str, message: impl ToString, hint: impl ToString) -> Self {
         Self::new(StatusCode::BAD_REQUEST, code, message, hint)
     }
 
-    /// 404: no such thing.
+    /// 404: the requested resource does not exist.
     pub(crate) fn not_found(code: &'static str, message: impl ToString, hint: impl ToString) -> Self {
         Self::new(StatusCode::NOT_FOUND, code, message, hint)
     }
 
-    /// A failure whose message says, after a colon, what to do about it.
+    /// Builds an error from a text of the form `message: hint`, split at the last colon.
     pub(crate) fn worded(status: StatusCode, code: &'static str, error: &impl ToString) -> Self {
         let text = error.to_string();
         match text.rsplit_once(": ") {
@@ -45,12 +45,12 @@ impl ApiError {
         }
     }
 
-    /// The same about one child of a batch.
+    /// Attributes the error to one child of a batch.
     pub(crate) fn of_child(self, id: &str) -> Self {
         Self { child: Some(id.to_owned()), ..self.about(format_args!("child `{id}`")) }
     }
 
-    /// The same about a part of the request.
+    /// Prefixes the message with the part of the request that caused the error.
     pub(crate) fn about(self, what: impl fmt::Display) -> Self {
         Self { message: format!("{what}: {}", self.message), ..self }
     }
@@ -71,7 +71,7 @@ impl IntoResponse for ApiError {
         let error = ErrorRow { code: self.code.to_owned(), message: self.message, hint: self.hint, child: self.child };
         let mut response = (self.status, Json(ErrorBody { error })).into_response();
         if self.status == StatusCode::UNAUTHORIZED {
-            // Some clients show a token only when they are asked for one in this way.
+            // Some clients send their token only after this challenge.
             response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"process-hub\""));
         }
         response
@@ -87,7 +87,7 @@ impl From<JsonRejection> for ApiError {
             _ => ("unreadable_body", "send a smaller, complete body"),
         };
         let status = match &rejection {
-            // What is well-formed JSON of the wrong shape is a malformed request like any other.
+            // Well-formed JSON of the wrong shape gets 400, like any other malformed request.
             JsonRejection::JsonDataError(_) => StatusCode::BAD_REQUEST,
             other => other.status(),
         };

@@ -19,10 +19,10 @@ use crate::routes::hub;
 use crate::shared::api::KEEP_ALIVE;
 use crate::{MAX_CONNECTIONS, encode, stopped};
 
-/// Open streams at a time. Each holds a connection, and probes and commands need the others.
+/// The maximum number of open event streams. Each holds a connection, and probes and commands need the rest.
 const STREAMS: usize = MAX_CONNECTIONS / 4;
 
-/// What the streams of one API share.
+/// State shared by all event streams of one admin API.
 #[derive(Clone)]
 pub(crate) struct Streams {
     permits: Arc<Semaphore>,

@@ -1,4 +1,4 @@
-//! Who may speak to the admin API: no page of another site (Host and Origin), and nobody without the token.
+//! Access control: checks `Host` and `Origin` to reject cross-site requests, and checks the bearer token.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -16,9 +16,9 @@ use crate::probe;
 /// The shortest token that is accepted beyond loopback, in bytes. `openssl rand -hex 16` prints one of this length.
 pub const MIN_SECRET_BYTES: usize = 32;
 
-/// What a request must show.
+/// The requirements that a request must meet.
 pub(crate) struct Guard {
-    /// Names, in lower case, that the API goes by beside `localhost` and plain addresses.
+    /// Accepted host names, in lower case. `localhost` and IP addresses are always accepted.
     hosts: Vec<String>,
     token: Option<String>,
 }
@@ -32,8 +32,8 @@ impl Guard {
         let host = one(headers, HOST.as_str())?.ok_or_else(|| {
             ApiError::bad("missing_host", "the request has no Host header", "send HTTP/1.1 with a Host header")
         })?;
-        // A site that points its own name at this machine is told from a client by the name: plain addresses cannot
-        // be pointed anywhere.
+        // Prevents DNS rebinding: a site that points its own name at this machine sends that name as `Host`. IP
+        // addresses cannot be rebound, so they are accepted.
         if !self.knows(host) {
             let hint =
                 "use localhost or an IP address, or start the node with --admin-host NAME (in a program: Admin::hosts)";
@@ -98,7 +98,7 @@ fn forbidden(code: &'static str, message: &str, hint: &str) -> ApiError {
     ApiError::new(StatusCode::FORBIDDEN, code, message, hint)
 }
 
-/// The middleware.
+/// Middleware that rejects requests that fail the [`Guard`]'s checks, except health and readiness probes.
 pub(crate) async fn guard(
     State(guard): State<Arc<Guard>>,
     mut request: Request,

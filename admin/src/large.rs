@@ -1,4 +1,5 @@
-//! A large request takes seconds to parse and to answer. The links of the node must not wait for that, or its peers close them.
+//! Moves large requests off tokio's workers. Parsing and answering one takes seconds, and peers would close the node's
+//! links if they stalled for that long.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -9,17 +10,17 @@ use axum::middleware::Next;
 use axum::response::Response;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-/// Bytes of a body that take a few milliseconds.
+/// The largest body, in bytes, that is handled directly on a worker. It takes a few milliseconds.
 const SMALL: u64 = 256 << 10;
 
-/// Handles a request that is large, or of unknown size, [`aside`].
+/// Middleware that runs a request through [`aside`] if its body is large or of unknown size.
 pub(crate) async fn off_the_workers(request: Request, next: Next) -> Response {
     let is_small = request.body().size_hint().upper().is_some_and(|bytes| bytes <= SMALL);
     if is_small { next.run(request).await } else { aside(next.run(request)).await }
 }
 
-/// Runs work that computes for long between its waits, while another thread takes over this worker's tasks and sockets. A runtime of
-/// one thread has no other.
+/// Polls a CPU-heavy future in `block_in_place`, so that another thread takes over this worker's tasks and sockets. On
+/// a single-threaded runtime, simply awaits the future.
 async fn aside<T>(work: impl Future<Output = T>) -> T {
     if Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread {
         return work.await;

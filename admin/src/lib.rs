@@ -1,4 +1,4 @@
-//! The admin API in your own program: every command of `process-hub` then works against it, with your kinds of children.
+//! Embeds the admin API in your program. Every `process-hub` command then works against it, with your child kinds.
 //!
 //! ```no_run
 //! # async fn example(node: process_hub::NodeHandle) -> Result<(), Box<dyn std::error::Error>> {
@@ -72,22 +72,23 @@ pub enum AdminError {
          `Admin::without_token` if your program authenticates requests itself"
     )]
     TokenNeeded,
-    /// No client could send the token in a header.
+    /// The token is empty or has characters other than visible ASCII, so clients could not send it in a header.
     #[error("the admin token is empty or not visible ASCII: make one with `openssl rand -hex 32`")]
     BadToken,
-    /// The listener has no address.
+    /// The listener's local address could not be read.
     #[error("cannot read the address of the admin API's listener: {0}")]
     Listener(#[source] io::Error),
 }
 
 impl Admin {
-    /// The API for all hubs of this node.
+    /// Creates the API for all hubs of this node.
     pub fn new(node: NodeHandle) -> Self {
         let (probes, stop) = (Arc::default(), watch::Sender::new(false));
         Self { node, hosts: Vec::new(), token: None, needs_token: true, metrics: None, probes, stop }
     }
 
-    /// Requires `authorization: Bearer TOKEN` on all routes but `/v1/health` and `/v1/ready`. Surrounding white space is ignored.
+    /// Requires `authorization: Bearer TOKEN` on all routes but `/v1/health` and `/v1/ready`.
+    /// Surrounding white space is ignored.
     pub fn token(mut self, token: impl AsRef<str>) -> Self {
         (self.token, self.needs_token) = (Some(token.as_ref().trim().to_owned()), true);
         self
@@ -105,31 +106,36 @@ impl Admin {
         self
     }
 
-    /// Adds `GET /metrics`, which refreshes the node's gauges and answers with the Prometheus text that `render` returns.
+    /// Adds `GET /metrics`, which refreshes the node's gauges and answers with the Prometheus text that
+    /// `render` returns.
     pub fn metrics(mut self, render: impl Fn() -> String + Send + Sync + 'static) -> Self {
         self.metrics = Some(Arc::new(render));
         self
     }
 
-    /// The switch that makes `/v1/ready` fail before the node leaves.
+    /// Returns a handle that can make `/v1/ready` fail before the node leaves.
     #[must_use]
     pub fn probes(&self) -> Arc<Probes> {
         self.probes.clone()
     }
 
-    /// The routes, to merge into your own axum router. The token and the checks of `Host` and `Origin` apply to these routes only.
-    /// Event streams end when the node does, so leave before you wait for a graceful shutdown of your server.
+    /// Returns the routes, to merge into your own axum router. The token, `Host` and `Origin` checks apply to these
+    /// routes only. Event streams end only with the node, so let the node leave before you wait for your server's
+    /// graceful shutdown.
     ///
     /// # Errors
-    /// Without a token of at least 32 bytes, unless [`Admin::without_token`] was called: a router does not know where it is served.
+    /// Fails without a token of at least 32 bytes, unless [`Admin::without_token`] was called. A router cannot know
+    /// whether it is served on loopback only.
     pub fn router<S: Clone + Send + Sync + 'static>(self) -> Result<Router<S>, AdminError> {
         Ok(routes::embedded(&self, self.guard(true)?))
     }
 
-    /// Serves the API on `listener` in a task of the current tokio runtime, with limits on connections and on slow clients.
+    /// Serves the API on `listener` in a task of the current tokio runtime, with limits on connections
+    /// and on slow clients.
     ///
     /// # Errors
-    /// Beyond loopback without a token of at least 32 bytes, unless [`Admin::without_token`] was called.
+    /// Fails if the listener is not on loopback and there is no token of at least 32 bytes, unless
+    /// [`Admin::without_token`] was called.
     pub fn serve(self, listener: TcpListener) -> Result<AdminServer, AdminError> {
         let is_exposed = !is_loopback(&listener.local_addr().map_err(AdminError::Listener)?);
         let router = routes::standalone(&self, self.guard(is_exposed)?);

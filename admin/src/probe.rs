@@ -1,7 +1,7 @@
-//! What load balancers, orchestrators and scripts ask before they go on: does the node live, and can it be sent requests?
+//! Liveness and readiness probes for load balancers, orchestrators and scripts.
 //!
-//! Both are answered without a token, and under any host name: a probe cannot show the one and does not choose the other. It learns no more
-//! than yes, or the reason why not.
+//! Both routes work without a token and under any host name, because probes often cannot set either. Such a request
+//! gets only `ok` or the reason why the node is not ready.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,7 +21,7 @@ use crate::shared::api::Health;
 const HEALTH: &str = "/v1/health";
 const READY: &str = "/v1/ready";
 
-/// After this long without a probe, no load balancer is assumed to depend on them.
+/// If `/v1/ready` was not requested for this long, the node assumes that no load balancer depends on it.
 const LATELY: Duration = Duration::from_secs(60);
 
 /// Makes `/v1/ready` fail, so that load balancers stop using a node before it leaves.
@@ -32,8 +32,8 @@ pub struct Probes {
 }
 
 impl Probes {
-    /// Reports the node as leaving from now on. Returns whether `/v1/ready` was requested in the last minute: if so, wait for one
-    /// probe interval before the node leaves.
+    /// Reports the node as leaving from now on. Returns whether `/v1/ready` was requested in the last minute: if so,
+    /// wait for one probe interval before the node leaves.
     pub fn leave(&self) -> bool {
         self.leaves.store(true, Ordering::Release);
         let asked = *self.asked.lock().unwrap_or_else(PoisonError::into_inner);
@@ -45,7 +45,7 @@ impl Probes {
         self.leaves.store(false, Ordering::Release);
     }
 
-    /// Why the node is not ready, and in which hub.
+    /// Returns a message prefix that names the hub, and the reason why the node is not ready. `None` if it is ready.
     fn obstacle(&self, node: &NodeHandle) -> Option<(String, NotReady)> {
         *self.asked.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
         if self.leaves.load(Ordering::Acquire) || !node.is_alive() {
@@ -55,11 +55,12 @@ impl Probes {
     }
 }
 
-/// A mark on a request of somebody who may not use the API, and is told yes or no.
+/// Marks a probe request that failed the guard's checks. Its response omits node and hub names.
 #[derive(Clone, Copy, Debug)]
 struct Stranger;
 
-/// Lets a request through that the guard has refused, if it is a probe. Pages of other sites are none, nor is whoever shows a wrong token.
+/// Admits a request that the guard rejected if it is a probe. Cross-origin requests and requests with a
+/// wrong token stay rejected.
 pub(crate) fn admit(request: &mut Request, refused: ApiError) -> Result<(), ApiError> {
     let asks =
         matches!(*request.method(), Method::GET | Method::HEAD) && [HEALTH, READY].contains(&request.uri().path());

@@ -1,4 +1,4 @@
-//! What can be read. Nothing here waits for the cluster: each answer is what this node knows.
+//! Read-only routes. They answer from this node's local state and never wait for the cluster.
 
 use std::collections::BTreeMap;
 
@@ -68,14 +68,14 @@ pub(crate) async fn child(
     Ok(Json(encode::child(&hub, &lookup, false)))
 }
 
-/// Which part of a registry is wanted.
+/// Query parameters for paging through the registry.
 #[derive(Deserialize)]
 pub(crate) struct Page {
-    /// At most so many children. All, if absent.
+    /// The maximum number of children to return. Unlimited if absent.
     limit: Option<usize>,
-    /// Only those after this one: the last id of the page before.
+    /// Return only children after this id, which is the last id of the previous page.
     after: Option<String>,
-    /// For an export: arguments lose nothing, and a node that may not know all children yet refuses.
+    /// For exports: encode arguments losslessly, and fail if this node's registry may still be incomplete.
     #[serde(default)]
     exact: bool,
 }

@@ -1,8 +1,8 @@
 //! The routes of the admin API, and the hubs and children that their paths name.
 //!
-//! Malformed requests are 4xx; what was carried out is 200 with its own status inside; an unknown hub or child is 404,
-//! a locked hub 503, a deadline 504. Every error is `{"error":{"code","message","hint"}}`, but for what is no request of HTTP or too large
-//! a one to be read: those are answered below the router.
+//! Malformed requests get 4xx. A request that was carried out gets 200, with its outcome in the body. An unknown hub or
+//! child gets 404, a locked hub 503, a timeout 504. Every error body is `{"error":{"code","message","hint"}}`, except
+//! for invalid HTTP and oversized request heads, which are rejected before they reach the router.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,13 +25,13 @@ use crate::{Admin, Metrics, connections, large, probe, read, steer, write};
 /// How long a busy node may take to refresh its gauges. After that, a scrape gets their last values.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// For a listener of its own: unknown paths are guarded and answered, too.
+/// The router for a dedicated listener. The guard and the JSON errors also cover unknown paths.
 pub(crate) fn standalone(admin: &Admin, checks: Guard) -> Router {
     let checks = middleware::from_fn_with_state(Arc::new(checks), guard);
     routes(admin).fallback(no_such_route).layer(checks).with_state(admin.node.clone())
 }
 
-/// For a user's router, which keeps all other paths.
+/// The routes to merge into a user's router. Other paths are not affected.
 pub(crate) fn embedded<S>(admin: &Admin, checks: Guard) -> Router<S> {
     routes(admin).route_layer(middleware::from_fn_with_state(Arc::new(checks), guard)).with_state(admin.node.clone())
 }
@@ -66,7 +66,7 @@ async fn metrics(State(node): State<NodeHandle>, Extension(render): Extension<Me
     ([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], render())
 }
 
-/// What an operator does about the nodes of a hub.
+/// The routes with which an operator manages the nodes of a hub.
 fn steering() -> Router<NodeHandle> {
     Router::new()
         .route("/v1/hubs/{hub}/steering", get(steer::steering))
@@ -102,7 +102,7 @@ async fn wrong_method(method: Method, uri: Uri) -> ApiError {
     )
 }
 
-/// The hub of that name.
+/// Looks up one of this node's hubs by name.
 pub(crate) fn hub(node: &NodeHandle, name: &str) -> Result<Hub, ApiError> {
     let id = HubId::new(name).map_err(|error| ApiError::worded(StatusCode::BAD_REQUEST, "bad_name", &error))?;
     node.get_hub(&id).ok_or_else(|| {
@@ -112,7 +112,7 @@ pub(crate) fn hub(node: &NodeHandle, name: &str) -> Result<Hub, ApiError> {
     })
 }
 
-/// A child's name.
+/// Parses a child id.
 pub(crate) fn child_id(text: &str) -> Result<ChildId, ApiError> {
     ChildId::new(text).map_err(|error| ApiError::worded(StatusCode::BAD_REQUEST, "bad_id", &error))
 }

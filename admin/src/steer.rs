@@ -1,4 +1,4 @@
-//! What an operator can do about where children run, and ask about it.
+//! Routes with which an operator controls and inspects where children run.
 
 use std::time::Duration;
 
@@ -22,9 +22,9 @@ use crate::shared::api::steering::{
 };
 use crate::write::{Wait, closed, known, wait_of};
 
-/// How long a move is waited for, if the request does not say.
+/// The default timeout of a migration request.
 const USUAL_MOVE: Duration = Duration::from_secs(10);
-/// How long a drain is waited for, if the request does not say.
+/// The default timeout of a drain or leave request.
 const USUAL_DRAIN: Duration = Duration::from_secs(60);
 
 type Named = Result<Path<String>, PathRejection>;
@@ -198,7 +198,7 @@ pub(crate) async fn plan(
     Ok(Json(hub.plan(change).await?))
 }
 
-/// Does what is done once it is answered.
+/// Runs `act` on the hub named in the path, and responds with [`Done`] if it succeeds.
 async fn done<E>(
     node: &NodeHandle,
     path: Named,
@@ -212,7 +212,7 @@ where
     Ok(Json(Done { status: Status::Ok, node: node.member().node.to_string() }))
 }
 
-/// A node's name.
+/// Parses a node name.
 pub(crate) fn node_id(text: &str) -> Result<NodeId, ApiError> {
     NodeId::new(text).map_err(|error| ApiError::worded(StatusCode::BAD_REQUEST, "bad_name", &error))
 }

@@ -1,4 +1,4 @@
-//! What can be done: start, stop, call.
+//! Routes that start, stop and call children.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -27,18 +27,19 @@ use crate::steer::node_id;
 const USUAL_WAIT: Duration = Duration::from_secs(10);
 const USUAL_CALL: Duration = Duration::from_secs(5);
 const LONGEST_WAIT: Duration = Duration::from_secs(3_600);
-/// How long a child may be unknown here that was started through another node just now. The news takes a millisecond.
+/// How long to wait for a child that was just started through another node to appear in the local registry. This
+/// usually takes a millisecond.
 const NEWS: Duration = Duration::from_millis(250);
-/// How often is looked whether they have come.
+/// How often to poll the local registry for such a child.
 const GLANCE: Duration = Duration::from_millis(5);
 
-/// What can be said in the query of a request about one child.
+/// Query parameters of the stop, call, drain and leave routes.
 #[derive(Deserialize)]
 pub(crate) struct Wait {
     pub(crate) timeout_ms: Option<u64>,
     #[serde(rename = "await")]
     wait: Option<bool>,
-    /// Leave a hub although children end by that.
+    /// Leave the hub even if that stops the last copy of some children.
     #[serde(default)]
     pub(crate) force: bool,
 }
@@ -113,7 +114,8 @@ pub(crate) async fn call(
     let (Path((name, id)), Query(wait), Sent(message)) = (path?, wait?, body?);
     let (hub, id) = (hub(&node, &name)?, child_id(&id)?);
     let timeout = wait_of(wait.timeout_ms, USUAL_CALL);
-    // Until then it knows of no child; a call would be refused for one that runs elsewhere.
+    // Until this node has joined, its registry is incomplete, and it would reject a call to a child
+    // that runs elsewhere.
     let _ = tokio::time::timeout(timeout, hub.joined()).await;
     known(&hub, std::slice::from_ref(&id)).await;
     let spec = hub.child_lookup(&id).and_then(|lookup| lookup.spec).ok_or_else(|| unknown_child(&hub, &id))?;
@@ -126,8 +128,8 @@ pub(crate) async fn call(
     })
 }
 
-/// Waits until this node has heard of all these children, for as long as news may be on their way: clients may have started them
-/// through another node, and go on with this one.
+/// Waits briefly until all `ids` are in the local registry. A client may have just started these
+/// children through another node.
 pub(crate) async fn known(hub: &Hub, ids: &[ChildId]) {
     let come = async {
         for id in ids {
@@ -136,13 +138,13 @@ pub(crate) async fn known(hub: &Hub, ids: &[ChildId]) {
             }
         }
     };
-    // A node by itself has nobody to hear of them from.
+    // A node without peers has no updates to wait for.
     if !hub.nodes(false).is_empty() {
         let _ = tokio::time::timeout(NEWS, come).await;
     }
 }
 
-/// Specs, from JSON. The whole batch is refused if one makes no sense.
+/// Converts a JSON batch to child specs. Rejects the whole batch if one child is invalid.
 pub fn specs(hub: &Hub, children: &[NewChild]) -> Result<Vec<ChildSpec>, ApiError> {
     let read = |(at, child)| spec(hub, at, child).map_err(|error| error.of_child(&child.id));
     let specs = children.iter().enumerate().map(read).collect::<Result<Vec<_>, _>>()?;
@@ -156,7 +158,7 @@ pub fn specs(hub: &Hub, children: &[NewChild]) -> Result<Vec<ChildSpec>, ApiErro
     }
 }
 
-/// The nodes of each child of a guided hub.
+/// Parses the child-to-nodes mapping for a guided hub.
 pub fn mapping(mapping: &Mapping) -> Result<Vec<(ChildId, Vec<NodeId>)>, ApiError> {
     let nodes = |(id, nodes): (&String, &Vec<String>)| {
         let named = nodes.iter().map(|node| node_id(node)).collect::<Result<Vec<_>, ApiError>>();
@@ -165,7 +167,7 @@ pub fn mapping(mapping: &Mapping) -> Result<Vec<(ChildId, Vec<NodeId>)>, ApiErro
     mapping.iter().map(nodes).collect()
 }
 
-/// The spec of the child that stands at that place of its batch.
+/// Converts one child to a spec. `at` is its index in the batch, for error messages.
 fn spec(hub: &Hub, at: usize, child: &NewChild) -> Result<ChildSpec, ApiError> {
     let id = child_id(&child.id).map_err(|error| error.about(format_args!("children[{at}].id")))?;
     let kind = Kind::new(&child.kind)
@@ -258,7 +260,7 @@ fn stop_refused(error: &StopError) -> ApiError {
     ApiError::worded(status_of(code), code, why)
 }
 
-/// The status of a batch that was refused.
+/// The HTTP status for the error code of a rejected batch.
 fn status_of(code: &str) -> StatusCode {
     match code {
         "no_children" | "too_large" => StatusCode::BAD_REQUEST,
@@ -290,7 +292,7 @@ fn call_failed(error: &CallError) -> ApiError {
         _ => (StatusCode::INTERNAL_SERVER_ERROR, "failed"),
     };
     match why {
-        // Their words hold no advice.
+        // These errors' messages contain no hint, so add one.
         Why::Timeout(_) | Why::Gone(_) => {
             ApiError::new(status, code, why, "read the child's state before you repeat it")
         }

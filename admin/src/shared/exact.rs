@@ -1,4 +1,4 @@
-//! Numbers that would not come through as they are.
+//! Detects JSON integers that parsing would round.
 
 /// The first integer in a JSON text that does not fit 64 bits, and that a parser would round.
 pub fn beyond_64_bits(json: &str) -> Option<&str> {
@@ -20,18 +20,19 @@ pub fn beyond_64_bits(json: &str) -> Option<&str> {
     None
 }
 
-/// What follows the text whose opening quote has been read.
+/// Skips the rest of a JSON string. `text` starts just after the opening quote.
 fn after_text(text: &str) -> Option<&str> {
     let mut rest = text;
     loop {
         let at = rest.find(['"', '\\'])?;
         let is_end = rest.as_bytes().get(at) == Some(&b'"');
-        // A backslash and what it escapes, which may be a character of several bytes in a malformed text.
+        // Skip the closing quote, or a backslash and the next byte. In malformed JSON that may split a character, and
+        // `get` returns `None`.
         rest = if is_end { return rest.get(at + 1..) } else { rest.get(at + 2..)? };
     }
 }
 
-/// What to do about it.
+/// The error message for a number found by [`beyond_64_bits`].
 pub fn problem(number: &str) -> String {
     format!("the number {number} has more than 64 bits, and would be rounded")
 }

@@ -17,7 +17,7 @@ pub const LARGEST_BODY: usize = 64 << 20;
 /// How often an idle event stream sends a comment.
 pub const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
-/// The digits of arguments that are shown as `{"hex":"…"}`.
+/// Returns the hex digits if `args` has the form `{"hex":"…"}`.
 #[must_use]
 pub fn hex_args(args: &Value) -> Option<&str> {
     args.as_object().filter(|object| object.len() == 1)?.get("hex")?.as_str()
@@ -28,50 +28,50 @@ pub fn hex_args(args: &Value) -> Option<&str> {
 pub struct Health {
     pub status: String,
     pub node: String,
-    /// A number, as text: it does not fit every JSON reader's numbers.
+    /// The node's boot number, as a string because some JSON parsers would round it.
     pub boot: String,
     pub cluster: String,
     pub hubs: Vec<String>,
 }
 
-/// One of `GET /v1/members`
+/// An element of the response to `GET /v1/members`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct MemberRow {
     pub name: String,
     pub boot: String,
     pub state: MemberState,
-    /// The highest protocol version that it speaks. Present where it shares a hub with the asked node.
+    /// The member's highest protocol version. Present only if it shares a hub with the queried node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub protocol: Option<u16>,
-    /// Hubs that it does not share with the asked node, and what differs. Present where there are some.
+    /// The settings that differ from the queried node's, by hub. The two nodes do not share these hubs.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub other_settings: BTreeMap<String, Vec<DifferenceRow>>,
 }
 
-/// A setting of a hub that must be equal on all its nodes and is not.
+/// A hub setting that must be equal on all nodes, but differs between two.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DifferenceRow {
     pub setting: String,
-    /// Its value on the asked node.
+    /// The value on the queried node.
     pub here: String,
-    /// Its value on the other.
+    /// The value on the other node.
     pub there: String,
 }
 
-/// One of `GET /v1/hubs`
+/// An element of the response to `GET /v1/hubs`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct HubRow {
     pub name: String,
     /// The hub's nodes, as this node sees them.
     pub nodes: Vec<String>,
-    /// How many children it has, as this node sees it.
+    /// The number of children in the hub, as this node sees it.
     pub children: usize,
     /// How many copies run on each node, as this node sees it.
     pub running: BTreeMap<String, usize>,
     /// Present if the hub has no quorum: nothing runs here, starts and stops are rejected, and lookups may be stale.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub locked: bool,
-    /// Nodes that run it with other settings and do not share it with the asked node, and what differs. Present where there are some.
+    /// The settings that differ from the queried node's, by node. These nodes do not share the hub with it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub other_settings: BTreeMap<String, Vec<DifferenceRow>>,
 }
@@ -79,11 +79,11 @@ pub struct HubRow {
 /// `GET /v1/hubs/{hub}/children/{id}`, and each value of `GET /v1/hubs/{hub}/registry`
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ChildRow {
-    /// Absent once the child was stopped and a copy of it is still ending.
+    /// Absent if the child was stopped but one of its copies is still shutting down.
     pub spec: Option<SpecRow>,
     pub metadata: Map<String, Value>,
     pub placements: Vec<PlacementRow>,
-    /// Present where the hub is locked, so that all of this may be out of date.
+    /// Present if the hub is locked, in which case this row may be out of date.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stale: bool,
 }
@@ -95,7 +95,7 @@ pub struct SpecRow {
     pub kind: String,
     pub args: Value,
     pub restart: Restart,
-    /// The labels that a node needs to run it.
+    /// The labels that a node needs to run the child.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub requires: Vec<String>,
 }
@@ -120,14 +120,14 @@ pub struct NewChild {
     pub kind: String,
     #[serde(default, skip_serializing_if = "Value::is_null")]
     pub args: Value,
-    /// In place of `args`: their encoded bytes.
+    /// The encoded arguments in hex, as an alternative to `args`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub args_hex: Option<String>,
     #[serde(default)]
     pub restart: Restart,
     #[serde(default)]
     pub metadata: Map<String, Value>,
-    /// The labels that a node needs to run it.
+    /// The labels that a node needs to run the child.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub requires: Vec<String>,
 }
@@ -144,7 +144,7 @@ pub struct StartBody {
     pub on_failure: OnFailure,
     #[serde(default = "yes")]
     pub check_existing: bool,
-    /// Leave children that do not start out of the node's log.
+    /// Do not log children that fail to start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub disable_logging: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -156,7 +156,7 @@ pub struct StartBody {
 }
 
 impl StartBody {
-    /// Children to be started with the defaults of the API.
+    /// Creates a request that starts `children` with the API's default options.
     pub fn of(children: Vec<NewChild>) -> Self {
         Self {
             children,
@@ -194,14 +194,14 @@ pub struct StartResultRow {
     pub rollback: bool,
 }
 
-/// One child that runs.
+/// A child that was started.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct StartedRow {
     pub id: String,
     pub placements: Vec<Place>,
 }
 
-/// Where it runs.
+/// The node and pid of a started copy.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Place {
     pub node: String,
@@ -231,26 +231,26 @@ pub struct StoppedRow {
     pub nodes: Vec<String>,
 }
 
-/// A start or stop that is not awaited.
+/// The response to a start or stop that is not awaited.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Initiated {
-    /// `initiated`
+    /// Always `initiated`.
     pub status: String,
 }
 
-/// Every error of the API.
+/// The body of every error response.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ErrorBody {
     pub error: ErrorRow,
 }
 
-/// What went wrong, for programs (`code`) and for people.
+/// An error: a `code` for programs, and a message and hint for people.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ErrorRow {
     pub code: String,
     pub message: String,
     pub hint: String,
-    /// The child of a batch that is at fault, if it is one.
+    /// The id of the child that caused the error, if one child of a batch did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub child: Option<String>,
 }

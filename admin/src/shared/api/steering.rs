@@ -1,4 +1,4 @@
-//! The JSON of steering: where children run, and why.
+//! The JSON types of the steering routes, which control and explain where children run.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +11,12 @@ use super::DifferenceRow;
 /// `GET /v1/hubs/{hub}/steering`
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SteeringRow {
-    /// Present where each start must name the nodes of its children.
+    /// Present if the hub is guided: each start must name the nodes of its children.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub guided: bool,
-    /// Whether copies stay where they are although they belong elsewhere.
+    /// Whether migration is paused, so that copies stay on their node even if their owner changes.
     pub paused: bool,
-    /// How many children may be on their way from a node to others at one time.
+    /// The maximum number of children that may migrate away from one node at a time.
     pub concurrent_moves: u32,
     pub nodes: BTreeMap<String, NodeRow>,
 }
@@ -26,12 +26,12 @@ pub struct SteeringRow {
 pub struct SettingsRow {
     /// The settings that all members follow, by name.
     pub effective: BTreeMap<String, String>,
-    /// The values that nodes wish for instead, by node and name.
+    /// Proposed values that are not in effect yet, by node and setting name.
     pub waiting: BTreeMap<String, BTreeMap<String, String>>,
-    /// Why the wish of the node that was asked waits.
+    /// Why the queried node's proposal is not in effect yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hindrance: Option<String>,
-    /// The nodes that have yet to follow the last change.
+    /// The nodes that have not applied the last change yet.
     pub behind: Vec<String>,
 }
 
@@ -48,9 +48,9 @@ pub struct SettingBody {
 pub struct NodeRow {
     pub weight: u32,
     pub labels: Vec<String>,
-    /// It gets no new children.
+    /// The node gets no new children.
     pub cordoned: bool,
-    /// It gets no children, and its own move away.
+    /// The node gets no new children, and its current children migrate away.
     pub draining: bool,
 }
 
@@ -58,7 +58,7 @@ pub struct NodeRow {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Done {
     pub status: Status,
-    /// The node that was asked.
+    /// The node that handled the request.
     pub node: String,
 }
 
@@ -71,7 +71,7 @@ pub struct MigrateBody {
     pub timeout_ms: Option<u64>,
 }
 
-/// A child that was given to a node, and runs there.
+/// The response to a migration: the child now runs on `node`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct MigratedRow {
     pub status: Status,
@@ -83,11 +83,12 @@ pub struct MigratedRow {
 /// The outcome of `POST /v1/hubs/{hub}/drain` or `/leave`
 #[derive(Debug, Serialize, Deserialize)]
 pub struct DrainedRow {
-    /// An error where some are left.
+    /// `Error` if `left` is not zero.
     pub status: Status,
-    /// The node that was asked.
+    /// The node that handled the request.
     pub node: String,
-    /// How many children still run there; at a leave, how many were ended because they had not moved in time.
+    /// After a drain, the number of children still on the node. After a leave, the number that were stopped because
+    /// they did not migrate in time.
     pub left: u64,
 }
 
@@ -148,24 +149,24 @@ fn normal() -> u32 {
 pub struct ExplanationRow {
     pub id: String,
     pub rule: RuleRow,
-    /// The nodes it belongs to, the first owner first.
+    /// The nodes on which the child should run, first owner first.
     pub owners: Vec<String>,
     pub copies: Vec<CopyRow>,
-    /// What keeps it from being where it belongs.
+    /// The reasons why the child does not run on its owners.
     pub obstacles: Vec<ObstacleRow>,
 }
 
-/// What decides where a child belongs.
+/// The rule that chooses a child's owners.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "by", rename_all = "snake_case")]
 pub enum RuleRow {
-    /// Its hash, in hexadecimal, and the members of the view.
+    /// Consistent hashing over the members of the view. `hash` is the child's hash in hexadecimal.
     ConsistentHashing { hash: String },
-    /// The nodes that the caller of its start named.
+    /// The nodes named in the child's start request.
     Mapping { nodes: Vec<String> },
     /// The nodes that the load balancer chose.
     LoadBalancer { nodes: Vec<String> },
-    /// The nodes that an operator, or a cordon, gave it to, and through which node.
+    /// An operator or a cordon pinned the child to `nodes`. `through` is the node that issued the pin.
     Assigned { nodes: Vec<String>, through: String },
     /// The load balancer has yet to choose.
     Unassigned,
@@ -182,7 +183,7 @@ pub struct CopyRow {
     pub serves: bool,
 }
 
-/// What keeps a child from being where it belongs.
+/// A reason why a child does not run on its owner.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "what", rename_all = "snake_case")]
 pub enum ObstacleRow {
@@ -213,7 +214,7 @@ pub enum ObstacleRow {
     AwaitsNode {
         node: String,
     },
-    /// One that this program does not know.
+    /// An obstacle that this version does not know.
     #[serde(other)]
     Other,
 }
