@@ -1,5 +1,5 @@
-//! Lookups, starts and their spreading, over real TCP on loopback: the nodes of a group share one process and one
-//! runtime, so that figures of three nodes are those of three nodes on one machine.
+//! Benchmarks lookups, starts and their replication over real TCP on loopback. All nodes of a benchmark share one
+//! process and one runtime, so they compete for the same cores.
 
 #![expect(clippy::unwrap_used, reason = "a bench ends where what it needs is not there")]
 
@@ -38,7 +38,7 @@ impl Cluster {
         cluster
     }
 
-    /// Until every node knows where each of `count` children runs.
+    /// Waits until every node knows where each of `count` children runs.
     async fn all_see(&self, count: usize) {
         for hub in &self.hubs {
             until(|| hub.child_count() == count && hub.copies_by_node().values().sum::<usize>() == count).await;
@@ -85,7 +85,7 @@ fn lookup(c: &mut Criterion) {
     let mut turn = 0;
     c.bench_function("get_pid of 100k", |b| {
         b.iter(|| {
-            // A stride that is prime to the count: neither the same child again nor its neighbour.
+            // The stride is coprime to `count`, so lookups visit every child and avoid neighbouring ones.
             turn = (turn + 7_919) % count;
             black_box(cluster.hubs[0].get_pid(&ids[turn]))
         });
@@ -93,7 +93,8 @@ fn lookup(c: &mut Criterion) {
     runtime.block_on(cluster.shutdown());
 }
 
-/// Starts `count` children in calls of `batch`, awaited, until every node sees them; stopping them is not measured.
+/// Measures the time to start `count` children in batches of `batch`, until every node sees them. Stopping them
+/// afterwards is not measured.
 async fn start_and_see(cluster: &Cluster, count: usize, batch: usize) -> Duration {
     let batches: Vec<Vec<ChildSpec>> =
         (0..count).step_by(batch).map(|from| specs(from..(from + batch).min(count))).collect();
@@ -139,7 +140,7 @@ fn start(c: &mut Criterion) {
     }
 }
 
-/// From a start asked of the first node until the third one finds the child.
+/// Measures the time from a start request on the first node until the third node finds the child.
 fn visible(c: &mut Criterion) {
     let runtime = Runtime::new().unwrap();
     let cluster = runtime.block_on(Cluster::start(3));
@@ -155,7 +156,7 @@ fn visible(c: &mut Criterion) {
                     }
                     took += began.elapsed();
                     cluster.stop(1).await;
-                    // Changes that follow closely are told together: what is measured is a start on an idle cluster.
+                    // Let the cluster become idle, because changes in quick succession are sent as one batch.
                     tokio::time::sleep(Duration::from_millis(10)).await;
                 }
                 took

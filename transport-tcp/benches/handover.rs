@@ -1,11 +1,11 @@
-//! State that moves with its children, over real TCP on loopback. Not statistics but runs, whose results are checked.
+//! Benchmarks state handover over real TCP on loopback. Each benchmark is a single run whose results are checked.
 //!
 //! `cargo bench -p process-hub-tcp --bench handover -- calls --children 1000`: counters under steady calls while nodes
-//! join, drain and leave one after another. Every increment has a number of its own: none that was acknowledged may be
-//! lost or applied twice.
+//! join, drain and leave one after another. Every increment has a unique number, to check that no acknowledged
+//! increment is lost or applied twice.
 //!
 //! `cargo bench -p process-hub-tcp --bench handover -- states --count 200 --mib 1`: states of that size move from one
-//! process to another; what that takes in memory at each end is held against its bound.
+//! process to another. The peak memory of each process is checked against a bound.
 
 #![expect(clippy::unwrap_used, reason = "a bench ends where what it needs is not there")]
 
@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use process_hub::core::config::{HubConfig, Migration};
 use process_hub::core::id::{ChildId, HubId};
 
-/// How long anything may take.
+/// The timeout for every wait in these benchmarks.
 const LIMIT: Duration = Duration::from_secs(120);
 
 fn main() {

@@ -1,8 +1,8 @@
-//! From a start asked of the first of three nodes until the third one finds the child, on an idle cluster: percentiles,
-//! which criterion does not give.
+//! Measures the time from a start request on one node of an idle cluster until another node finds the child. Reports
+//! percentiles, which criterion does not provide.
 //!
-//! `cargo bench -p process-hub-tcp --bench visible -- --times 2000`. The three nodes share one process and one runtime, and
-//! talk over loopback.
+//! `cargo bench -p process-hub-tcp --bench visible -- --times 2000`. The three nodes share one process and one runtime,
+//! and talk over loopback.
 
 #![expect(clippy::unwrap_used, reason = "a bench ends where what it needs is not there")]
 
@@ -25,7 +25,7 @@ async fn main() {
     for n in 0..times {
         took.push(one(&hubs, n).await);
         hubs[0].stop_child(id(n)).await.unwrap().unwrap();
-        // Changes that follow closely are told together: what is measured is a start on an idle cluster.
+        // Let the cluster become idle, because changes in quick succession are sent as one batch.
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     took.sort_unstable();
@@ -46,7 +46,7 @@ async fn one(hubs: &[Hub], n: usize) -> Duration {
         }
     }
     let took = began.elapsed();
-    assert!(hubs[2].get_pid(&id(n)).is_some(), "an event follows what it tells of");
+    assert!(hubs[2].get_pid(&id(n)).is_some(), "the child is visible before its event is emitted");
     took
 }
 

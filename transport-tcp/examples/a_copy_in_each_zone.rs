@@ -1,7 +1,8 @@
-//! A redundancy and a distribution of one's own that work together: three copies of each child, each in another zone.
+//! Custom redundancy and distribution strategies that together run three copies of each child, each in
+//! a different zone.
 //!
-//! How many copies run is one question, where they run another one: this answers both. The hub then sees to it that the copies
-//! are there, one of them active, whatever happens to the nodes.
+//! The redundancy decides how many copies run, and the distribution decides where. The hub then keeps those copies
+//! running, one of them active, as nodes come and go.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,11 +34,11 @@ impl Replicate for ThreeCopies {
     }
 }
 
-/// Nodes in an order that differs from child to child, those of zones that have no copy yet first.
+/// Ranks the nodes differently for each child, and prefers zones that have no copy yet.
 struct EachInAnotherZone;
 
 impl EachInAnotherZone {
-    /// A node's zone is what its label `zone=` says.
+    /// Reads a node's zone from its `zone=` label.
     fn zone(member: &Candidate) -> &str {
         member.labels.iter().find_map(|label| label.strip_prefix("zone=")).unwrap_or("")
     }
@@ -49,7 +50,7 @@ impl Distribute for EachInAnotherZone {
     }
 
     fn owners(&self, child: &ChildSpec, members: &[Candidate], copies: usize) -> Vec<NodeId> {
-        // The same on every node: a hash that is the same everywhere, of nothing but names.
+        // Every node must compute the same order, so use a stable hash of the names only.
         let mut ranked: Vec<&Candidate> = members.iter().collect();
         ranked.sort_by_key(|member| stable_hash(format!("{}@{}", child.id, member.node).as_bytes()));
         let mut zones = BTreeSet::new();
@@ -58,7 +59,7 @@ impl Distribute for EachInAnotherZone {
     }
 }
 
-/// Waits until something holds of a hub: whatever changes it is followed by an event.
+/// Waits until `holds` is true for the hub. Checks again after each event, since every change emits one.
 async fn until(hub: &Hub, holds: impl Fn(&Hub) -> bool) {
     let mut events = hub.events();
     while !holds(hub) && events.next().await.is_some() {}

@@ -1,7 +1,7 @@
-//! A migration of one's own: what a child counts moves with it where its id says that this matters, and is dropped elsewhere.
+//! A custom migration strategy that chooses by child id whether state is handed over.
 //!
-//! A node with twenty children; another one joins. Those called `ledger-…` go on from where they were, without a pause in
-//! which nobody serves them; those called `cache-…` start anew where they go, which costs nothing.
+//! One node runs twenty children, and a second node joins. The `ledger-…` children keep their count and stay available
+//! while they move. The `cache-…` children restart from zero on the new node, which is cheaper.
 
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ fn config() -> Result<HubConfig, Box<dyn std::error::Error>> {
     Ok(config)
 }
 
-/// Waits until a child runs where it belongs. A node that has just joined may not have heard of it yet.
+/// Waits until a child runs on its owner. A node that has just joined may not know the child yet.
 async fn settled(hub: &Hub, id: &ChildId) -> Result<NodeId, Box<dyn std::error::Error>> {
     let mut events = hub.events();
     loop {

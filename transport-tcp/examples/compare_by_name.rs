@@ -1,4 +1,4 @@
-//! A distribution of one's own: every child belongs to the node whose name comes first, or last, in the alphabet.
+//! A custom distribution strategy: every child runs on the node whose name is first, or last, in the alphabet.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use process_hub::{Hub, ListScope, SpecExt};
 use process_hub_tcp::Node;
 use process_hub_tcp::kinds::Counter;
 
-/// The nodes by name. A pure function of what it is given: all nodes come to the same answer.
+/// Chooses owners by node name. The choice depends only on the arguments, so all nodes agree.
 enum ByName {
     First,
     Last,
@@ -42,7 +42,7 @@ fn config(name: &str, distribution: ByName) -> Result<HubConfig, Box<dyn std::er
     Ok(config)
 }
 
-/// Waits until something holds of a hub: whatever changes it is followed by an event.
+/// Waits until `holds` is true for the hub. Checks again after each event, since every change emits one.
 async fn until(hub: &Hub, holds: impl Fn(&Hub) -> bool) {
     let mut events = hub.events();
     while !holds(hub) && events.next().await.is_some() {}
@@ -67,7 +67,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         assert!(started.nodes().all(|node| node.as_str() == expected));
     }
 
-    // Whoever is left is both the first and the last.
+    // After zoe leaves, anna is both the first and the last node, so it gets all children.
     zoe.leave(Duration::from_secs(5)).await?;
     for hub in anna.hubs() {
         until(&hub, |hub| hub.process_list(ListScope::Local).len() == 5).await;

@@ -1,7 +1,7 @@
-//! A partition rule of one's own: the side of the oldest member serves, the other one is locked.
+//! A custom partition rule: the side with the oldest member serves, and the other side is locked.
 //!
-//! It needs no number of nodes, and pays for that: when the oldest member is lost, all others are locked until it is back or
-//! an operator resets the hub. There are no leases behind it, so two sides may both serve until they have found each other lost.
+//! The rule needs no cluster size. In return, losing the oldest member locks all others until it is back or an operator
+//! resets the hub. The rule uses no leases, so both sides may serve until they detect the partition.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use process_hub::{Hub, SpecExt};
 use process_hub_tcp::Node;
 use process_hub_tcp::kinds::Counter;
 
-/// The oldest life of all that are known decides.
+/// Lets a side serve if it has the oldest of all known members.
 struct KeepOldest;
 
 impl Tolerate for KeepOldest {
@@ -39,7 +39,7 @@ fn config() -> Result<HubConfig, Box<dyn std::error::Error>> {
     Ok(config)
 }
 
-/// Waits until something holds of a hub: whatever changes it is followed by an event.
+/// Waits until `holds` is true for the hub. Checks again after each event, since every change emits one.
 async fn until(hub: &Hub, holds: impl Fn(&Hub) -> bool) {
     let mut events = hub.events();
     while !holds(hub) && events.next().await.is_some() {}
@@ -48,7 +48,7 @@ async fn until(hub: &Hub, holds: impl Fn(&Hub) -> bool) {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let old = Node::builder("old").start().await?;
-    // Lives are ordered by their boots, which are made from the clock.
+    // Boot numbers come from the clock, so this pause makes the second node younger.
     tokio::time::sleep(Duration::from_millis(20)).await;
     let young = Node::builder("young").join([old.listens_at().as_str()]).start().await?;
     let here = old.hub(config()?).child::<Counter>().start().await?;
@@ -58,7 +58,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let specs = (1..=5).map(|n| ChildSpec::of::<Counter>(format!("c{n}"), None)).collect::<Result<Vec<_>, _>>()?;
     here.start_children(specs).await?;
 
-    // The older node is gone without a goodbye: the younger one serves nothing.
+    // The older node shuts down without leaving the hub, so the younger node locks.
     old.shutdown().await;
     until(&there, Hub::is_locked).await;
     println!("the younger node is locked");

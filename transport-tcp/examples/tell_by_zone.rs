@@ -1,7 +1,7 @@
-//! A synchronization of one's own: changes cross from one zone to another once, and are told within each zone by its members.
+//! A custom synchronization strategy: each change is sent once to every other zone, and forwarded within that zone.
 //!
-//! Six nodes in two zones. With `PubSub`, a change would cross the (slow, dear) way between the zones once for each node of
-//! the other one.
+//! The example runs six nodes in two zones. With `PubSub`, a change would cross the slow, expensive link between the
+//! zones once for each node in the other zone.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use process_hub::{Hub, SpecExt};
 use process_hub_tcp::Node;
 use process_hub_tcp::kinds::Counter;
 
-/// A node's zone is what its label `zone=` says.
+/// Sends a change to all nodes of the local zone, and to one node of each other zone. Zones come from `zone=` labels.
 struct ByZone;
 
 fn zone(member: &Candidate) -> &str {
@@ -34,14 +34,14 @@ impl Synchronize for ByZone {
         }
         let told = zones.into_iter().flat_map(|(name, members)| match name == zone(teller) {
             true => members,
-            // Another one each time, so that the load is shared. It tells the others of its zone.
+            // Pick one node to forward the change within its zone. Rotate the choice to share the load.
             false => vec![members[change as usize % members.len()]],
         });
         told.map(|member| member.node.clone()).collect()
     }
 }
 
-/// Waits until something holds of a hub: whatever changes it is followed by an event.
+/// Waits until `holds` is true for the hub. Checks again after each event, since every change emits one.
 async fn until(hub: &Hub, holds: impl Fn(&Hub) -> bool) {
     let mut events = hub.events();
     while !holds(hub) && events.next().await.is_some() {}

@@ -8,7 +8,7 @@ use process_hub_tcp::Node;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// A child that counts, from where its argument says.
+/// A counter that starts at its argument.
 struct Counter(i64);
 
 #[derive(Serialize, Deserialize)]
@@ -35,7 +35,7 @@ impl Child for Counter {
     }
 }
 
-/// Waits until something holds of a hub: whatever changes it is followed by an event.
+/// Waits until `holds` is true for the hub. Checks again after each event, since every change emits one.
 async fn until(hub: &Hub, holds: impl Fn(&Hub) -> bool) {
     let mut events = hub.events();
     while !holds(hub) && events.next().await.is_some() {}
@@ -43,21 +43,21 @@ async fn until(hub: &Hub, holds: impl Fn(&Hub) -> bool) {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    // Two nodes, for once in one process. Without a cookie they speak over loopback only.
+    // Both nodes run in one process here. Without a cookie, they can only use loopback.
     let n1 = Node::builder("n1").start().await?;
     let n2 = Node::builder("n2").join([n1.listens_at().as_str()]).start().await?;
     let here = n1.hub(HubConfig::new(HubId::new("counters")?)).child::<Counter>().start().await?;
     let there = n2.hub(HubConfig::new(HubId::new("counters")?)).child::<Counter>().start().await?;
     until(&here, |hub| hub.nodes(true).len() == 2).await;
 
-    // Start ten children: each runs where it belongs, and every node can find it.
+    // Start ten children. The hub picks a node for each, and every node can find them.
     let specs = (1..=10).map(|n| ChildSpec::of::<Counter>(format!("c{n}"), 0)).collect::<Result<Vec<_>, _>>()?;
     let started = here.start_children(specs).await?;
     for (id, pids) in &started.started {
         println!("{id:<4} runs on {}", pids[0].node);
     }
 
-    // Call one by its name, from either node.
+    // Call a child by its id, from either node.
     let c7 = ChildId::new("c7")?;
     here.call::<Counter>(&c7, Ask::Add(3)).await?;
     println!("c7 holds {}", there.call::<Counter>(&c7, Ask::Get).await?);

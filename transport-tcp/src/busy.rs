@@ -89,7 +89,7 @@ mod tests {
 
     use super::*;
 
-    /// How often a reader is polled in vain after one byte, while another task takes a hundred turns.
+    /// Counts how often an idle reader is polled after reading one byte, while another task yields 100 times.
     async fn polls(window: Duration) -> usize {
         let (mut there, here) = tokio::io::duplex(8);
         there.write_all(b"1").await.unwrap();

@@ -1,4 +1,4 @@
-//! What a node's hubs have declared, in the files of a directory.
+//! The data directory, which stores the declared children of a node's hubs in files.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
@@ -17,17 +17,17 @@ use process_hub_core::id::HubId;
 
 use crate::private;
 
-/// Parts that may wait to be written, of some 200 KiB each.
+/// The capacity of the writer's queue, in parts of about 200 KiB each.
 const WAITING: usize = 32;
-/// How the files' names end, and what is put behind that while one is written.
+/// The extension of saved files. `UNFINISHED` is appended to it while a file is being written.
 const EXTENSION: &str = "phsaved";
 const UNFINISHED: &str = "new";
-/// How long what waits may take to be written as the directory is let go.
+/// How long `drop` waits for queued writes to finish.
 const LAST_WRITES: Duration = Duration::from_secs(1);
-/// What keeps another process out.
+/// The name of the lock file, which keeps other processes out of the directory.
 const LOCK: &str = "lock";
 
-/// A directory with one file a hub: `NAME-HASH.phsaved`. It belongs to one node, which holds a lock on it while it runs.
+/// A directory with one file per hub: `NAME-HASH.phsaved`. It belongs to one node, which locks it while running.
 ///
 /// Each save writes a new file, syncs it, and renames it over the old one, so a crash of the machine leaves one or the
 /// other. Writing happens on a separate thread, which ends with the node.
@@ -39,27 +39,27 @@ pub struct DataDir {
     writer: Option<JoinHandle<()>>,
 }
 
-/// How far the writer is with each hub.
+/// The writer thread's progress for each hub.
 type Progress = Arc<Mutex<BTreeMap<HubId, Written>>>;
 
 #[derive(Debug, Default)]
 struct Written {
-    /// Parts that were taken and are not written yet.
+    /// The number of parts that are queued but not written yet.
     waiting: usize,
-    /// The saving that was begun last is lost.
+    /// Whether the most recent save failed.
     lost: bool,
 }
 
-/// A directory cannot be used. Nothing in it has changed.
+/// A data directory cannot be used. Its contents are unchanged.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DataDirError {
-    /// Something in it cannot be read or written.
+    /// The directory or one of its files cannot be read or written.
     #[error("{} cannot hold the node's data ({source}): name a directory that can be written to", path.display())]
     Io {
         /// The file or directory.
         path: PathBuf,
-        /// Why not.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// Another process holds the lock.
@@ -73,7 +73,7 @@ pub enum DataDirError {
     File {
         /// The file.
         path: PathBuf,
-        /// In which way.
+        /// The problem with the file.
         source: SavedFileError,
     },
     /// A file was renamed or copied: a newer one of that hub may exist.
@@ -81,9 +81,9 @@ pub enum DataDirError {
     Copy {
         /// The file.
         path: PathBuf,
-        /// The hub that it belongs to.
+        /// The hub whose data the file contains.
         hub: HubId,
-        /// The name that a node looks for.
+        /// The expected file name for that hub.
         name: String,
     },
     /// A file belongs to another cluster.
@@ -91,17 +91,17 @@ pub enum DataDirError {
     OtherCluster {
         /// The file.
         path: PathBuf,
-        /// The cluster that it belongs to.
+        /// The cluster named in the file.
         of: String,
-        /// The node's.
+        /// This node's cluster.
         cluster: String,
     },
 }
 
-/// What to do about a file that cannot be restored.
+/// Advice for the operator about a file that cannot be restored.
 fn remedy(problem: &SavedFileError) -> &'static str {
     match problem {
-        // Nodes of another version may not be able to pass the children on.
+        // Do not suggest moving the file away: nodes of another version may be unable to replicate its children.
         SavedFileError::Version { .. } => {
             "start the version that wrote it; to change the version, follow docs/upgrading.md, or the children may be lost"
         }
@@ -146,7 +146,7 @@ impl DataDir {
     }
 }
 
-/// What waits is written and the lock given back, unless the disk hangs: nobody waits for that.
+/// Finishes queued writes and releases the lock. Stops waiting after a second if the disk hangs.
 impl Drop for DataDir {
     fn drop(&mut self) {
         self.to_writer = None;
@@ -154,7 +154,7 @@ impl Drop for DataDir {
     }
 }
 
-/// Waits for a writer that is given nothing more, but not for a disk that hangs.
+/// Waits up to [`LAST_WRITES`] for a writer thread to exit. The caller must have closed the thread's channel.
 pub(crate) fn last_writes(writer: Option<&JoinHandle<()>>) {
     let until = Instant::now() + LAST_WRITES;
     while writer.is_some_and(|writer| !writer.is_finished()) && Instant::now() < until {
@@ -174,7 +174,7 @@ impl SavedStore for DataDir {
     fn save(&self, part: Box<SavedPart>) -> Result<(), Box<SavedPart>> {
         let Some(to_writer) = &self.to_writer else { return Err(part) };
         let hub = part.hub().clone();
-        // Before it is sent, for the writer may be done with it at once.
+        // Count the part before sending it, because the writer may finish it and decrement the count at once.
         locked(&self.progress).entry(hub.clone()).or_default().waiting += 1;
         to_writer.try_send(part).map_err(|(TrySendError::Full(part) | TrySendError::Disconnected(part))| {
             locked(&self.progress).entry(hub).or_default().waiting -= 1;
@@ -191,7 +191,7 @@ impl SavedStore for DataDir {
     }
 }
 
-/// All that is in a directory. What was never finished goes.
+/// Reads all saved files in `dir`, then deletes the leftovers of unfinished saves.
 fn read(dir: &Path, cluster: &str) -> Result<BTreeMap<HubId, Vec<SavedPart>>, DataDirError> {
     let io = |path: &Path, source| DataDirError::Io { path: path.to_owned(), source };
     let (mut saved, mut unfinished) = (BTreeMap::new(), Vec::new());
@@ -228,7 +228,7 @@ struct Writer {
     progress: Progress,
     /// The files that are being written.
     files: BTreeMap<HubId, SavedWriter<BufWriter<File>>>,
-    /// Hubs that could not be saved, by a clock that began with this writer.
+    /// The save failures of each hub, for rate-limited logging. Their times are relative to `began`.
     troubles: BTreeMap<HubId, Trouble>,
     began: Instant,
     _lock: File,
@@ -241,7 +241,7 @@ impl Writer {
             let written = self.write(&part);
             if written.is_err() {
                 self.files.remove(&hub);
-                // It would keep a full disk full. There may be none.
+                // Remove the partial file, if there is one, or it would keep a full disk full.
                 let _ = fs::remove_file(self.unfinished(&hub));
             }
             let is_lost = {
@@ -255,7 +255,7 @@ impl Writer {
         }
     }
 
-    /// Logs that a hub cannot be saved, at growing intervals, and that it is again.
+    /// Logs a hub's save failures at growing intervals, and logs when saving works again.
     fn log(&mut self, hub: &HubId, error: Option<io::Error>, is_saved: bool) {
         let now = Time(u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX));
         let dir = self.dir.display();
@@ -275,7 +275,7 @@ impl Writer {
             let file = BufWriter::new(private::create(&unfinished)?);
             self.files.insert(hub.clone(), SavedWriter::begin(file, &self.cluster)?);
         }
-        // Of one that failed, the rest is of no use.
+        // If an earlier part of this save failed, there is no open file: drop the remaining parts.
         let Some(file) = self.files.get_mut(hub) else { return Ok(()) };
         file.part(part)?;
         if !part.is_last() {
@@ -289,20 +289,20 @@ impl Writer {
         sync_dir(&self.dir)
     }
 
-    /// Where a hub's file is until it is whole.
+    /// The temporary path of a hub's file while it is being written.
     fn unfinished(&self, hub: &HubId) -> PathBuf {
         self.dir.join(name(hub)).with_added_extension(UNFINISHED)
     }
 }
 
-/// Makes the directory and those above it, as far as they are not there, and has their names forced onto the disk: a file that is there
-/// is found by them only.
+/// Creates `dir` and any missing parents, and syncs their directory entries. Otherwise a synced file could be
+/// unreachable after a crash.
 fn create_dir(dir: &Path) -> io::Result<()> {
     let holders = holders(dir);
     private::create_dir(dir)?;
     for holder in holders {
         match sync_dir(&holder) {
-            // A directory may be closed to those who may go through it.
+            // The process may have permission to traverse a parent directory, but not to open it.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
             synced => synced?,
         }
@@ -310,13 +310,13 @@ fn create_dir(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The directories that hold the name of this one, which may have been made just before the machine crashed, and the names of those above
-/// it that are not there yet. The innermost comes first.
+/// The directories to sync after creating `dir`, innermost first: its ancestors up to the first that exists. The parent
+/// is included even if `dir` exists, because a previous run may have crashed before syncing it.
 fn holders(dir: &Path) -> Vec<PathBuf> {
     let mut holders = Vec::new();
     for dir in dir.ancestors() {
         let Some(holder) = dir.parent() else { break };
-        // Of a relative path the outermost part is in the working directory.
+        // The outermost parent of a relative path is empty, and means the working directory.
         holders.push(if holder.as_os_str().is_empty() { PathBuf::from(".") } else { holder.to_owned() });
         if holder.exists() {
             break;
@@ -325,19 +325,19 @@ fn holders(dir: &Path) -> Vec<PathBuf> {
     holders
 }
 
-/// Has the names in a directory forced onto the disk, where the system can do that.
+/// Syncs the entries of a directory to disk, on systems that support it.
 fn sync_dir(dir: &Path) -> io::Result<()> {
     if cfg!(not(unix)) {
         return Ok(());
     }
     match File::open(dir)?.sync_all() {
-        // Some file systems, such as folders that are shared with a virtual machine, have no such thing.
+        // Some file systems, such as shared folders of virtual machines, cannot sync directories.
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
         synced => synced,
     }
 }
 
-/// The name of a hub's file. Two hubs never share one, whatever of their names cannot be in it.
+/// The name of a hub's file. The hash keeps names distinct when special characters are replaced.
 fn name(hub: &HubId) -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() || "._".contains(c) { c } else { '_' };
     let text: String = hub.as_str().chars().map(plain).collect();
@@ -418,7 +418,7 @@ mod tests {
         assert!(dir.path().join("config.yaml.new").exists() && !dir.path().join("x.phsaved.new").exists());
     }
 
-    /// Found by reading: half a file stayed, and kept the disk full.
+    /// A partial file would keep the disk full.
     #[cfg(target_os = "linux")]
     #[test]
     fn nothing_is_left_of_a_saving_for_which_there_is_no_room() {

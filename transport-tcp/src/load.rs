@@ -9,10 +9,11 @@ use tokio::runtime::Handle;
 
 use crate::processors;
 
-/// Below this, a share of the processors' time is mostly the granularity of their clock: the last one is told again.
+/// The minimum interval between CPU measurements. Shorter ones mostly measure clock granularity, so the
+/// previous value is reused.
 const SHORTEST: Duration = Duration::from_millis(20);
 
-/// Measures from one sample to the next.
+/// Measures the CPU usage of this process between consecutive samples.
 #[derive(Debug)]
 pub(crate) struct LoadMeter(Mutex<Last>);
 
@@ -24,13 +25,13 @@ struct Last {
 }
 
 impl LoadMeter {
-    /// The first sample is measured from here.
+    /// Creates a meter. The first sample covers the time since this call.
     pub(crate) fn new() -> Self {
         Self(Mutex::new(Last { at: Instant::now(), used: ProcessTime::now(), cpu_permille: 0 }))
     }
 
-    /// How busy the process is. Of the tasks that wait to run, those count that no worker has taken yet: what lies before
-    /// one worker, tokio does not tell.
+    /// Samples the load of this process. `run_queue` counts only tasks in tokio's global queue, because tokio does not
+    /// expose the workers' local queues.
     pub(crate) fn sample(&self, runtime: &Handle) -> LoadSample {
         let memory = memory_stats::memory_stats().map_or(0, |stats| stats.physical_mem as u64);
         let run_queue = u32::try_from(runtime.metrics().global_queue_depth()).unwrap_or(u32::MAX);
@@ -49,7 +50,8 @@ impl LoadMeter {
     }
 }
 
-/// The share that `used` is of the time in `elapsed` of so many thousandths of a processor, in thousandths.
+/// Returns `used` CPU time in thousandths of the CPU time available during `elapsed`. `available` is in
+/// thousandths of a processor.
 fn share(used: Duration, elapsed: Duration, available: u32) -> u32 {
     let all = elapsed.as_micros().saturating_mul(available.into()).max(1);
     u32::try_from((used.as_micros().saturating_mul(1_000_000) / all).min(1_000)).unwrap_or(1_000)
@@ -64,7 +66,7 @@ mod tests {
         let ms = Duration::from_millis;
         assert_eq!(share(ms(50), ms(100), 1_000), 500);
         assert_eq!(share(ms(50), ms(100), 2_000), 250);
-        assert_eq!(share(ms(50), ms(100), 500), 1_000, "it has all that a quota of half a processor gives");
+        assert_eq!(share(ms(50), ms(100), 500), 1_000, "a quota of half a processor is fully used");
         assert_eq!(share(ms(500), ms(100), 2_000), 1_000);
         assert_eq!(share(ms(0), ms(0), 0), 0);
     }
@@ -73,13 +75,13 @@ mod tests {
     async fn a_busy_process_is_seen_to_be_busy() {
         let meter = LoadMeter::new();
         let begin = Instant::now();
-        // Work that is measured by what it used, not by how long that took.
+        // Spin until 60 ms of CPU time are used, however long that takes on the wall clock.
         let used = ProcessTime::now();
         while used.elapsed() < Duration::from_millis(60) || begin.elapsed() < SHORTEST {
             std::hint::black_box(begin.elapsed());
         }
         let sample = meter.sample(&Handle::current());
-        // On a machine so busy that this took a minute, a thousandth is not reached.
+        // On a heavily loaded machine, the share can round down to zero.
         assert!(sample.cpu_permille > 0 || begin.elapsed() > Duration::from_secs(10), "{sample:?}");
         assert!(sample.memory_bytes > 1 << 20, "{sample:?}");
     }

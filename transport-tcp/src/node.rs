@@ -1,4 +1,4 @@
-//! A node on tokio and TCP, in the making.
+//! The builder for a node on tokio and TCP.
 
 use std::io;
 use std::net::SocketAddr;
@@ -39,7 +39,7 @@ pub const DEVELOPMENT_COOKIE: &str = "process-hub development cookie: public, fo
 pub struct Node;
 
 impl Node {
-    /// A node of that name, unique in its cluster, to be configured and started.
+    /// Returns a builder for a node. `name` must be unique in the cluster.
     pub fn builder(name: impl Into<String>) -> NodeBuilder {
         NodeBuilder {
             name: name.into(),
@@ -107,24 +107,24 @@ enum Data {
 }
 
 impl NodeBuilder {
-    /// Where it listens, as `HOST:PORT`. Port 0 takes a free one. Default: a free port of 127.0.0.1.
+    /// The address to listen on, as `HOST:PORT`. Port 0 picks a free port. Default: a free port on 127.0.0.1.
     pub fn listen(mut self, addr: impl Into<String>) -> Self {
         self.listen = addr.into();
         self
     }
 
-    /// Where others reach it, if that is not where it listens.
+    /// The address at which other nodes reach this node, if it differs from the listen address.
     pub fn advertise(mut self, addr: impl Into<String>) -> Self {
         self.advertise = Some(addr.into());
         self
     }
 
-    /// Addresses of other nodes, as `HOST:PORT`; one text may hold several, separated by commas. The node retries them
-    /// for ever, so none has to be up. A host name may stand for several nodes, including this one: the node resolves
-    /// it repeatedly and finds all of them.
+    /// Addresses of other nodes, as `HOST:PORT`; one string may hold several, separated by commas. The node retries
+    /// them forever, so none has to be up. A host name may stand for several nodes, including this one: the node
+    /// resolves it repeatedly and finds all of them.
     ///
-    /// A node with a fixed port and no such addresses may be known to others from before a restart. So it waits up to 3
-    /// s to be found before it starts anything, unless a hub has
+    /// A node with a fixed port and no join addresses may be known to peers from before a restart. So it waits up to 3
+    /// s for them to connect before it starts any child, unless a hub has
     /// [`first_start`](process_hub_core::config::HubConfig::first_start).
     pub fn join<A: Into<String>>(mut self, addrs: impl IntoIterator<Item = A>) -> Self {
         for addrs in addrs {
@@ -169,7 +169,7 @@ impl NodeBuilder {
         self
     }
 
-    /// Its share of the children under consistent hashing; 0 is none. Default 1, at most 64.
+    /// The node's relative share of the children under consistent hashing; 0 means none. Default 1, at most 64.
     pub fn weight(mut self, weight: u32) -> Self {
         self.weight = weight;
         self
@@ -181,15 +181,15 @@ impl NodeBuilder {
         self
     }
 
-    /// The highest protocol version that it speaks. Give an upgraded node that of the previous release for as long as you may go
-    /// back. Default: [the newest](process_hub_core::wire::PROTOCOL).
+    /// The highest protocol version that the node uses. During an upgrade, set it to the previous release's version for
+    /// as long as you may need to roll back. Default: [the newest](process_hub_core::wire::PROTOCOL).
     pub fn max_protocol(mut self, version: u16) -> Self {
         self.max_protocol = Some(version);
         self
     }
 
-    /// Whether a node without addresses to [`join`](Self::join) waits up to 3 s for nodes that knew it before a restart.
-    /// Default: it waits if it listens on a fixed port.
+    /// Whether a node without addresses to [`join`](Self::join) waits up to 3 s for nodes that knew it before a
+    /// restart. Default: it waits if it listens on a fixed port.
     pub fn awaits_others(mut self, awaits: bool) -> Self {
         self.awaits_others = Some(awaits);
         self
@@ -207,7 +207,8 @@ impl NodeBuilder {
         self
     }
 
-    /// The node's incarnation: higher than any earlier one of its name. Default: from the wall clock and randomness.
+    /// The node's incarnation number. It must exceed all earlier ones for this node name. Default: derived from the
+    /// wall clock and randomness.
     pub fn boot(mut self, boot: Boot) -> Self {
         self.boot = Some(boot);
         self
@@ -247,8 +248,8 @@ impl NodeBuilder {
         self
     }
 
-    /// Starts the node on the tokio runtime that this is awaited on. It listens, and looks for the others, when this
-    /// returns.
+    /// Starts the node on the current tokio runtime. When this returns, the node is listening and
+    /// looking for its peers.
     ///
     /// # Errors
     /// See [`StartError`]; nothing is left running then.
@@ -256,8 +257,8 @@ impl NodeBuilder {
         self.start_boxed().await
     }
 
-    /// The body of an `async fn` is compiled in the crate that awaits it, and this one contains the whole generic driver.
-    /// Boxing compiles the driver once, in this crate and at this crate's optimisation level.
+    /// The body of an `async fn` is compiled in the crate that awaits it, and this one contains the whole generic
+    /// driver. Boxing compiles the driver once, in this crate and at this crate's optimisation level.
     #[inline(never)]
     fn start_boxed(self) -> Pin<Box<dyn Future<Output = Result<NodeHandle, StartError>> + Send>> {
         Box::pin(self.start_driver())
@@ -309,11 +310,11 @@ impl NodeBuilder {
         for addr in self.advertise.iter().chain(&self.join) {
             check_form(addr)?;
         }
-        // Not the name, which could lead elsewhere by now.
+        // Bind the checked IP address, not the host name, which could resolve differently by now.
         options.listen = Addr::new(usable(&resolved).to_string());
         options.advertise = self.advertise.as_deref().map(Addr::new);
         options.join = self.join.iter().map(Addr::new).collect();
-        // A port that the system chooses is another one after each restart: nobody can know it.
+        // A port chosen by the system changes on each restart, so former peers cannot reconnect to it.
         options.awaits_others = self.awaits_others.unwrap_or_else(|| resolved.iter().all(|addr| addr.port() != 0));
         if options.cookies.is_empty() {
             tracing::warn!("no cookie was given: using the public development cookie, on loopback only");
@@ -355,7 +356,7 @@ impl NodeBuilder {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// Its name is invalid.
+    /// The node's name is invalid.
     #[error(transparent)]
     Name(#[from] IdError),
     /// An address is invalid.
@@ -363,15 +364,15 @@ pub enum StartError {
     BadAddress {
         /// The address.
         addr: Addr,
-        /// Why not.
+        /// The reason why the address is invalid.
         problem: String,
     },
-    /// The host of the address to listen at cannot be looked up, perhaps only for a moment.
+    /// The host of the listen address cannot be resolved. This may be temporary.
     #[error("the host of {addr} cannot be looked up ({source}): check the name, and that the name server answers")]
     Unresolved {
         /// The address.
         addr: Addr,
-        /// Why not.
+        /// The resolver's error.
         source: io::Error,
     },
     /// The port is in use.
@@ -380,42 +381,42 @@ pub enum StartError {
         /// The address.
         addr: Addr,
     },
-    /// It would listen on every interface, and others could not know where to reach it.
+    /// The node would listen on all interfaces, but has no address to advertise to its peers.
     #[error("{addr} is every address of this machine: say at which one others reach it (advertise)")]
     AdvertiseNeeded {
-        /// Where it would listen.
+        /// The listen address.
         addr: Addr,
     },
-    /// It would listen beyond loopback without TLS, and that was not accepted.
+    /// The node would listen beyond loopback without TLS, and [`NodeBuilder::accept_plaintext`] was not called.
     #[error(
         "{addr} can be reached from other machines, and its traffic is not encrypted: listen at 127.0.0.1, give files for TLS, or accept plaintext"
     )]
     PlaintextRefused {
-        /// Where it would listen.
+        /// The listen address.
         addr: Addr,
     },
-    /// It would listen beyond loopback with the public development cookie.
+    /// The node would listen beyond loopback with the public development cookie.
     #[error("{addr} can be reached from other machines, and no cookie was given: give the cluster's secret")]
     CookieNeeded {
-        /// Where it would listen.
+        /// The listen address.
         addr: Addr,
     },
-    /// Its record cannot be written.
+    /// The flight recorder's directory cannot be written.
     #[error("{} cannot hold the node's record ({source}): name a directory that can be written to", dir.display())]
     Record {
         /// The directory.
         dir: PathBuf,
-        /// Why not.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// Its data directory cannot be read or written.
+    /// The data directory cannot be read or written.
     #[error(transparent)]
     Data(#[from] DataDirError),
-    /// Its files for TLS cannot be used.
+    /// The TLS files cannot be used.
     #[cfg(feature = "tls")]
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// Anything else.
+    /// Any other failure to start the node.
     #[error(transparent)]
     Node(StartNodeError),
 }
@@ -428,7 +429,7 @@ async fn secured(files: TlsFiles, options: &NodeOptions) -> Result<Tls, StartErr
     Ok(read.map_err(|error| TlsError::File { path, problem: error.to_string() })??)
 }
 
-/// Whether an address has the form `HOST:PORT` with a port that can be dialled. Its host need not be known yet.
+/// Checks that an address has the form `HOST:PORT` with a nonzero port. Does not resolve the host.
 fn check_form(addr: &str) -> Result<(), StartError> {
     let problem = match addr.rsplit_once(':') {
         _ if addr.is_empty() => "it is empty",
@@ -460,7 +461,8 @@ async fn resolve(addr: &str) -> Result<Vec<SocketAddr>, StartError> {
     }
 }
 
-/// The first of the addresses of a name at which this machine can listen. Where it can at none, listening there says why.
+/// Returns the first resolved address that this machine can bind. If there is none, returns the first address, so that
+/// the later bind reports the error.
 fn usable(resolved: &[SocketAddr]) -> SocketAddr {
     let can_listen = |addr: &&SocketAddr| std::net::TcpListener::bind(addr).is_ok();
     let first = resolved[0];
@@ -494,7 +496,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_cannot_work_is_refused_with_words() {
-        // No name server is asked for a part of a name that is so long.
+        // The label is too long for DNS, so the lookup fails without querying a name server.
         let nobody = "x".repeat(70) + ".invalid:7401";
         for (builder, words) in [
             (Node::builder(""), "a node name must not be empty"),
@@ -525,7 +527,7 @@ mod tests {
         }
     }
 
-    /// A name that is looked up again as the socket is bound could lead beyond loopback, unchecked.
+    /// If the host name were resolved again for the bind, it could yield an unchecked address beyond loopback.
     #[tokio::test]
     async fn a_node_listens_at_the_address_that_was_checked() {
         let options = Node::builder("n1").listen("localhost:0").options().await.unwrap();

@@ -1,10 +1,10 @@
-//! Files and directories for their owner alone, where the system can do that: arguments of children can be secret.
+//! Creates files and directories that only their owner can access (on Unix). Child arguments may contain secrets.
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io;
 use std::path::Path;
 
-/// An empty file; one that is there already keeps its mode.
+/// Creates or truncates a file. An existing file keeps its mode.
 pub(crate) fn create(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true);
@@ -13,7 +13,7 @@ pub(crate) fn create(path: &Path) -> io::Result<File> {
     options.open(path)
 }
 
-/// The directory and those above it, as far as they are not there.
+/// Creates a directory and any missing parents.
 pub(crate) fn create_dir(dir: &Path) -> io::Result<()> {
     let mut builder = DirBuilder::new();
     builder.recursive(true);
@@ -41,7 +41,7 @@ mod tests {
         node.hub(HubConfig::new(HubId::new("h").unwrap())).start().await.unwrap();
         node.shutdown().await;
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
-        // The lock, the hub; the beginning of the record.
+        // `data` has the lock file and the hub's file. `record` has the first segment.
         for (dir, files) in [(data, 2), (record, 1)] {
             assert_eq!(mode(&dir), 0o700);
             let modes: Vec<_> = fs::read_dir(&dir).unwrap().map(|file| mode(&file.unwrap().path())).collect();

@@ -2,7 +2,8 @@
 
 use std::thread::available_parallelism;
 
-/// The processors that this process may use, in thousandths of one: a container can be limited to half of one, or to one and a half.
+/// The number of processors that this process may use, in thousandths. A container's limit can be a
+/// fraction, such as 0.5 or 1.5.
 pub(crate) fn available() -> u32 {
     let allowed = allowed().saturating_mul(1_000);
     #[cfg(target_os = "linux")]
@@ -10,9 +11,9 @@ pub(crate) fn available() -> u32 {
     allowed.max(1)
 }
 
-/// Those that it may run on, whatever their time is limited to.
+/// The number of processors that this process may be scheduled on, ignoring any CPU quota.
 fn allowed() -> u32 {
-    // What the standard library says is the quota rounded down.
+    // Prefer the affinity mask: `available_parallelism` applies the quota and rounds it down.
     #[cfg(target_os = "linux")]
     if let Ok(processors) = rustix::thread::sched_getaffinity(None) {
         return processors.count();
@@ -20,7 +21,7 @@ fn allowed() -> u32 {
     available_parallelism().map_or(1, |count| u32::try_from(count.get()).unwrap_or(u32::MAX))
 }
 
-/// Limits by control groups, of either version.
+/// CPU quotas from cgroups v1 or v2.
 #[cfg(target_os = "linux")]
 mod quota {
     use std::fs;
@@ -31,7 +32,8 @@ mod quota {
         of(&fs::read_to_string("/proc/self/cgroup").ok()?, Path::new("/sys/fs/cgroup"))
     }
 
-    /// The same of the groups that are listed, one a line as `HIERARCHY:CONTROLLERS:PATH`, where they are mounted.
+    /// The lowest quota among `groups`, which has one `HIERARCHY:CONTROLLERS:PATH` per line. `mounted`
+    /// is the cgroup mount point.
     fn of(groups: &str, mounted: &Path) -> Option<u32> {
         let limits = groups.lines().filter_map(|group| {
             let (controllers, path) = group.split_once(':')?.1.split_once(':')?;
@@ -42,18 +44,19 @@ mod quota {
                 }
                 _ => return None,
             };
-            // A container sees its own group as the root, and may be told of a path that only its host has.
+            // Check all ancestors too: a container sees its own group as the root, and `path` may exist
+            // only on the host.
             let group = root.join(path.trim_start_matches('/'));
             group.ancestors().take_while(|dir| dir.starts_with(&root)).filter_map(limit).min()
         });
         limits.min()
     }
 
-    /// What one group sets, if anything.
+    /// The quota of one cgroup in thousandths of a processor, if it has one.
     fn limit(group: &Path) -> Option<u32> {
         let read = |file| fs::read_to_string(group.join(file)).ok();
         let text = read("cpu.max").or_else(|| Some(read("cpu.cfs_quota_us")? + " " + &read("cpu.cfs_period_us")?))?;
-        // No limit is `max`, or -1: no such number.
+        // An unlimited quota is `max` or -1. Neither parses as a `u64`, so both give `None`.
         let mut numbers = text.split_whitespace().map(str::parse::<u64>);
         let (Some(Ok(quota)), Some(Ok(period @ 1..))) = (numbers.next(), numbers.next()) else { return None };
         Some(u32::try_from(quota.saturating_mul(1_000) / period).unwrap_or(u32::MAX))
@@ -78,7 +81,7 @@ mod quota {
             assert_eq!(of("0::/pods/a/b\n"), Some(1_500));
             assert_eq!(of("0::/pods\n"), Some(4_000));
             assert_eq!(of("0::/\n"), None);
-            // The older version: the group is mounted as the root, as in a container.
+            // cgroups v1, with the group mounted as the root, as in a container.
             write("cpu,cpuacct", "cpu.cfs_quota_us", "50000\n");
             write("cpu,cpuacct", "cpu.cfs_period_us", "100000\n");
             assert_eq!(of("7:memory:/x\n4:cpu,cpuacct:/docker/0123\n"), Some(500));

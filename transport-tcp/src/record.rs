@@ -1,4 +1,4 @@
-//! The flight recorder's files: written by a thread of their own, bounded, and rotated.
+//! The flight recorder's files. A dedicated thread writes and rotates them within a size limit.
 
 use std::fs::{self, File};
 use std::io;
@@ -15,16 +15,16 @@ use process_hub_core::wire::record::Beginning;
 use crate::data::last_writes;
 use crate::private;
 
-/// What may wait to be written, in bytes. Beyond, steps are lost and a gap is written.
+/// The maximum backlog of the writer, in bytes. Further steps are dropped and recorded as a gap.
 const WAITING: usize = 16 << 20;
-/// The share of the limit that one file may have: the beginning is kept in half of it, the newest steps in the rest.
+/// The size limit is split into this many files. Half keep the start of the record, the rest the newest steps.
 const FILES: u64 = 16;
-/// The smallest limit, in bytes: files of less than this hold too little.
+/// The minimum size limit, in bytes. Below it, each file would hold too few steps.
 const LEAST: u64 = 1 << 20;
-/// How the files' names end.
+/// The extension of record files.
 const EXTENSION: &str = "phrec";
 
-/// Files in a directory that a node's record goes to: `NAME-BOOT-NUMBER.phrec`.
+/// Writes a node's flight record to files in a directory, named `NAME-BOOT-NUMBER.phrec`.
 ///
 /// They take `limit` bytes in total, plus at most a sixteenth. Half is for the beginning, which a replay needs and
 /// which is never deleted while the node runs. The other half is for the newest steps: when it is full, its oldest file
@@ -40,14 +40,14 @@ pub struct RecordFiles {
 }
 
 impl RecordFiles {
-    /// In this directory, which is made if it is not there; `limit` is in bytes, at least a mebibyte.
+    /// Records into `dir`, which is created if needed. `limit` is in bytes, and is raised to at least 1 MiB.
     ///
     /// # Errors
-    /// When the directory cannot be made or written to; no thread is left running.
+    /// Fails if the directory cannot be created or written to. No thread is left running.
     pub fn create(dir: impl Into<PathBuf>, limit: u64) -> io::Result<Self> {
         let dir = dir.into();
         private::create_dir(&dir)?;
-        // Better now than in the log of a node that runs.
+        // Check now that the directory is writable, so that the caller gets an error instead of a later log line.
         let probe = dir.join(".probe");
         private::create(&probe)?;
         fs::remove_file(&probe)?;
@@ -60,7 +60,7 @@ impl RecordFiles {
     }
 }
 
-/// The node has ended: what waits is written before its process may end, too, unless the disk hangs.
+/// Waits for the backlog to be written, because the process may exit next. Gives up after a second if the disk hangs.
 impl Drop for RecordFiles {
     fn drop(&mut self) {
         self.to_writer = None;
@@ -71,13 +71,13 @@ impl Drop for RecordFiles {
 impl RecordSink for RecordFiles {
     fn put(&self, piece: Piece) -> Result<(), Piece> {
         let size = size(&piece);
-        // The driver is the only one that adds. One step may be larger than all that may wait.
+        // Only the driver adds to the backlog, so this check cannot race. An empty backlog accepts a piece of any size.
         let waiting = self.waiting.load(Ordering::Acquire);
         if waiting > 0 && waiting + size > WAITING {
             return Err(piece);
         }
         self.waiting.fetch_add(size, Ordering::AcqRel);
-        // The writer has given up if it does not listen.
+        // Sending fails only if the writer thread has exited.
         match &self.to_writer {
             Some(to_writer) => to_writer.send(piece).map_err(|refused| refused.0),
             None => Err(piece),
@@ -96,17 +96,17 @@ struct Writer {
     record: Option<Record>,
 }
 
-/// The record of the node, once its beginning is known.
+/// The writer's state for one record, created when the `Beginning` piece arrives.
 struct Record {
     beginning: Box<Beginning>,
-    /// The file that is written to and its number; none before the next one is begun.
+    /// The segment number and writer of the current file. `None` between files.
     file: Option<(u32, SegmentWriter<File>)>,
-    /// The number of the next file, and of the next step.
+    /// The number of the next file. `next` is the number of the next step.
     segment: u32,
     next: u64,
     /// The number and size of each finished file.
     finished: Vec<(u32, u64)>,
-    /// The files of earlier lives and their sizes, the newest first.
+    /// The paths and sizes of the files of earlier incarnations, newest incarnation first.
     former: Vec<(PathBuf, u64)>,
 }
 
@@ -151,7 +151,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Ends a file that has its share.
+    /// Closes the current file once it has reached its share of the size limit.
     fn rotate(&mut self) {
         let Some(record) = &mut self.record else { return };
         let share = self.limit / FILES;
@@ -161,11 +161,11 @@ impl Writer {
         }
     }
 
-    /// Deletes files until there is room for one more: first those of earlier lives, then this one's.
+    /// Deletes files until one more fits the limit: first those of earlier incarnations, then those of the current one.
     fn make_room(&mut self) {
         let Some(record) = &mut self.record else { return };
         let share = self.limit / FILES;
-        // The beginning's half is kept; of the rest, the oldest goes.
+        // Keep the first files, up to half of the limit. Delete the oldest of the others.
         let head = record.finished.iter().scan(0, |sum, (_, size)| {
             *sum += size;
             Some(*sum)
@@ -182,7 +182,7 @@ impl Writer {
             } else {
                 break;
             };
-            // Somebody else may have deleted it.
+            // Another process may have deleted the file already.
             if let Err(error) = fs::remove_file(&path).or_else(|error| match error.kind() {
                 io::ErrorKind::NotFound => Ok(()),
                 _ => Err(error),
@@ -193,8 +193,9 @@ impl Writer {
         }
     }
 
-    /// The files of earlier lives of the node, those of the newest first, and of each from its beginning on: without that the others cannot
-    /// be replayed, so it goes last.
+    /// Lists the files of this node's earlier incarnations: newest incarnation first, and by file
+    /// number within each. Deletion starts at the end of the list, so an incarnation's first file,
+    /// which every replay needs, is deleted last.
     fn former(&self, beginning: &Beginning) -> io::Result<Vec<(PathBuf, u64)>> {
         let prefix = format!("{}-", plain(&beginning.config.name));
         let mut files = Vec::new();
@@ -205,7 +206,7 @@ impl Writer {
                 files.push((entry.path(), entry.metadata().map_or(0, |file| file.len())));
             }
         }
-        // A name ends in the boot and the number of the file.
+        // A file name ends in `-BOOT-NUMBER`. Strip the number to group files by incarnation.
         let life = |path: &PathBuf| path.to_string_lossy().rsplit_once('-').map(|(life, _)| life.to_owned());
         files.sort_by(|(one, _), (other, _)| life(other).cmp(&life(one)).then(one.cmp(other)));
         Ok(files)
@@ -213,8 +214,8 @@ impl Writer {
 }
 
 impl Record {
-    /// Writes of `count` steps from `first` on; to a new file where there is none, or writing to the last one has failed: what that
-    /// ends in is not known.
+    /// Calls `write` to record `count` steps starting at `first`. Opens a new file if none is open. A failed write
+    /// closes the file, because its tail may be corrupt.
     fn put(
         &mut self,
         dir: &Path,
@@ -245,12 +246,12 @@ fn begin(dir: &Path, beginning: &Beginning, segment: u32, first: u64) -> io::Res
     SegmentWriter::begin(file, &Head { program, segment, first, beginning: beginning.clone() })
 }
 
-/// The name of a file: in the order of names, the files of a node are in the order of time.
+/// The name of a segment file. Zero padding makes a node's files sort chronologically.
 fn name(beginning: &Beginning, segment: u32) -> String {
     format!("{}-{:020}-{segment:06}.{EXTENSION}", plain(&beginning.config.name), beginning.boot.0)
 }
 
-/// A node's name as a part of a file's.
+/// Replaces the characters of a node name that are unsafe in a file name.
 fn plain(name: &NodeId) -> String {
     name.as_str().chars().map(|c| if c.is_ascii_alphanumeric() || c == '.' || c == '_' { c } else { '_' }).collect()
 }
@@ -268,7 +269,7 @@ mod tests {
 
     use super::*;
 
-    /// Whoever cleans up the directory, or fills its disk for a moment, ends no record.
+    /// Recording must resume after the directory was deleted or the disk was briefly full.
     #[test]
     fn a_record_goes_on_behind_a_gap_where_writing_has_failed() {
         let dir = tempfile::tempdir().unwrap();
@@ -282,7 +283,7 @@ mod tests {
         };
         let config = NodeConfig::new(NodeId::new("n1").unwrap(), Addr::new("here"));
         put(Piece::Beginning(Box::new(Beginning { config, boot: Boot(7), seed: 0 })));
-        // Each fills a file.
+        // Each step is large enough to fill a file.
         let step = |first| Piece::Steps { first, count: 1, bytes: vec![0; 70_000] };
         put(step(0));
         fs::remove_dir_all(&records).unwrap();
@@ -297,7 +298,7 @@ mod tests {
         assert!(records.join("n1-00000000000000000007-000037.phrec").exists());
     }
 
-    /// Found by reading: the beginning went first of the life that had crashed, without which the rest cannot be replayed.
+    /// The other files of an incarnation cannot be replayed without its first file.
     #[test]
     fn the_beginning_of_the_last_life_is_kept_for_as_long_as_any_of_it() {
         let dir = tempfile::tempdir().unwrap();
@@ -318,7 +319,7 @@ mod tests {
         assert!(!kept(6, 0) && kept(7, 0) && kept(8, 0));
     }
 
-    /// Found by reading: one input as large as all that may wait ended the record of a disk that had nothing to do.
+    /// One step that exceeds the backlog limit must not interrupt the record while the disk is idle.
     #[test]
     fn a_step_may_be_larger_than_what_may_wait() {
         let dir = tempfile::tempdir().unwrap();
@@ -326,7 +327,7 @@ mod tests {
         assert!(files.put(Piece::Steps { first: 0, count: 1, bytes: vec![0; WAITING + 1] }).is_ok());
     }
 
-    /// A pipe that nobody reads stands for a disk that hangs.
+    /// A FIFO without a reader simulates a hanging disk.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_node_ends_although_the_disk_of_its_record_hangs() {
         let dir = tempfile::tempdir().unwrap();
@@ -335,7 +336,7 @@ mod tests {
         let node = crate::Node::builder("n1").boot(Boot(7)).record(dir.path(), 1 << 20).start().await.unwrap();
         tokio::time::sleep(Duration::from_millis(100)).await;
         let ended = tokio::time::timeout(Duration::from_secs(10), node.shutdown()).await;
-        // Lets the thread go, so that this process can end.
+        // Opening the FIFO unblocks the writer thread, so that the test process can exit.
         let _reader = std::fs::File::open(&file).unwrap();
         assert!(ended.is_ok(), "the node waits for the disk");
     }

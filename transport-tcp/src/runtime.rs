@@ -10,7 +10,7 @@ use tokio::runtime::Handle;
 
 use crate::load::LoadMeter;
 
-/// tokio, this machine's clocks and the operating system's randomness. Time counts from where it was made.
+/// A [`Runtime`] that uses tokio, the system clocks and the OS random source. Its time starts at zero on creation.
 #[derive(Clone, Debug)]
 pub struct Tokio {
     handle: Handle,
@@ -19,7 +19,7 @@ pub struct Tokio {
 }
 
 impl Tokio {
-    /// The runtime that this is called on.
+    /// Uses the current tokio runtime.
     ///
     /// # Panics
     /// Outside of a tokio runtime.
@@ -34,7 +34,7 @@ impl Runtime for Tokio {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        // Nothing waits for it: it ends by itself, or with the runtime.
+        // Detach the task: it ends by itself, or when the runtime shuts down.
         drop(self.handle.spawn(future));
     }
 
@@ -62,5 +62,5 @@ impl Runtime for Tokio {
     }
 }
 
-/// A hundred years: what is further away than that is never, and must not overflow the clock.
+/// A hundred years in microseconds. Later deadlines are clamped to this, so that they cannot overflow `Instant`.
 const FAR: u64 = 100 * 365 * 24 * 3_600 * 1_000_000;

@@ -1,6 +1,6 @@
-//! Text as people's programs save it.
+//! Decodes UTF-8 text, and reports other encodings with a helpful error.
 
-/// Why the bytes of a file are not the text that they should be.
+/// The reason why some bytes are not valid UTF-8 text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NotText {
     #[error("it is saved as UTF-16 or UTF-32, as some Windows programs do: save it as UTF-8")]
@@ -9,10 +9,10 @@ pub(crate) enum NotText {
     Other { line: usize },
 }
 
-/// The text without the byte order mark that some programs put before it.
+/// Decodes `bytes` as UTF-8 and strips a leading byte order mark.
 pub(crate) fn decode(bytes: &[u8]) -> Result<&str, NotText> {
     let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-    // Without a mark, every other byte of plain text is 0.
+    // Detect UTF-16 and UTF-32 by their byte order mark, or by the zero bytes in their ASCII characters.
     let is_wide =
         matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, (1..), ..] | [(1..), 0, ..] | [0, 0, 0, (1..), ..]);
     if is_wide {

@@ -1,4 +1,4 @@
-//! Plain TCP as the hub's network.
+//! The plain TCP transport.
 
 use std::io;
 use std::net::SocketAddr;
@@ -47,8 +47,8 @@ impl Transport for Tcp {
     async fn connect(&self, addr: &Addr) -> Result<Connection<TcpStream>, ConnectError> {
         let stream = first_of(lookup_host(addr.as_str()).await?).await?;
         let peer = stream.peer_addr()?;
-        // Where nobody listens on a port that this machine also gives out, a socket can come to be connected to itself,
-        // and would keep the port from the node that is to come back to it.
+        // Connecting to an unused local port in the ephemeral range can connect the socket to itself. That would block
+        // the port for the node that is about to restart on it.
         if stream.local_addr()? == peer {
             return Err(ConnectError::Refused);
         }
@@ -74,7 +74,7 @@ impl Listener for TcpIncoming {
     }
 }
 
-/// How long one address may keep silent before the next is tried beside it, as RFC 8305 advises.
+/// The delay before the next address is tried in parallel, as RFC 8305 (Happy Eyeballs) recommends.
 const APART: Duration = Duration::from_millis(250);
 
 /// A connection to the first of these addresses that answers.
@@ -96,9 +96,10 @@ async fn first_of(mut addrs: impl Iterator<Item = SocketAddr>) -> io::Result<Tcp
 }
 
 fn connection(stream: TcpStream, peer: Peer) -> io::Result<Connection<TcpStream>> {
-    // Frames are small and awaited: none may wait for the next one.
+    // Disable Nagle's algorithm: frames are small, and callers wait for them.
     stream.set_nodelay(true)?;
-    // A backlog stays in the link's outbox, where probes and small calls can overtake it. Links also work without this option.
+    // Limit unsent bytes in the kernel, so that a backlog stays in the link's outbox, where probes and small calls can
+    // overtake it. Links also work without this option.
     #[cfg(target_os = "linux")]
     let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(128 << 10);
     Ok(Connection { stream, peer, channel: Channel::default() })
@@ -114,8 +115,8 @@ mod tests {
 
     use super::*;
 
-    /// Found by reading: one that kept silent was all that was ever tried.
-    /// Linux answers no caller while a listener's queue is full; others refuse.
+    /// A silent address must not keep the next one from being tried. The test is Linux-only, because Linux ignores
+    /// connections while a listener's backlog is full, whereas other systems refuse them.
     #[tokio::test]
     async fn an_address_that_does_not_answer_is_not_the_only_one_that_is_tried() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

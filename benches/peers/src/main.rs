@@ -1,11 +1,11 @@
-//! Local calls beside kameo's and ractor's, and remote calls between two processes over loopback.
+//! Benchmarks local calls against kameo and ractor, and remote calls between two processes over loopback.
 //!
 //! ```sh
 //! cargo run --release --manifest-path benches/peers/Cargo.toml [-- local|remote]
 //! ```
 //!
-//! Each of 64 actors replies with the payload that it received. The frameworks take turns in short rounds, and a ratio is the median
-//! of the rounds' ratios, so that a busy machine slows all alike. Compare figures only within one run.
+//! Each of 64 actors replies with the payload that it received. The frameworks take turns in short rounds, and a ratio
+//! is the median of the rounds' ratios, so that a busy machine slows all alike. Compare figures only within one run.
 
 mod echo;
 mod remote;
@@ -89,7 +89,7 @@ fn cases() -> impl Iterator<Item = (usize, usize)> {
     PAYLOADS.into_iter().flat_map(|len| CALLERS.map(|callers| (len, callers)))
 }
 
-/// Thousands of calls a second in one round.
+/// Runs one round and returns its rate in thousands of calls per second.
 async fn rate(actors: &[impl Address], len: usize, callers: usize) -> f64 {
     let (began, mut tasks) = (Instant::now(), JoinSet::new());
     for actor in actors.iter().cycle().take(callers).cloned() {

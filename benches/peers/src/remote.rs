@@ -1,4 +1,4 @@
-//! Calls between two processes over loopback, beside a bare exchange of bytes.
+//! Benchmarks calls between two processes over loopback, compared with a round trip on bare sockets.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use crate::echo::{Address, Echo};
 use crate::{PAYLOADS, ROUND, ROUNDS, Result, cases, children, median, open, rate};
 
-/// Small calls are timed beside so many callers with a payload near the limit, for so long.
+/// The latency of small calls is also measured for `BESIDE`, while this many callers send `LARGE` payloads.
 const LARGE_CALLERS: usize = 8;
 const LARGE: usize = 500 << 10;
 const BESIDE: Duration = Duration::from_secs(2);

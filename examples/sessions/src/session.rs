@@ -16,7 +16,7 @@ pub struct Session {
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Status {
     last: u32,
-    /// Lines in the current hour. It is in no database, so it survives a move and not a crash.
+    /// The number of lines in the current hour. It is not stored, so it survives a migration but not a crash.
     recent: u32,
 }
 

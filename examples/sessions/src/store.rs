@@ -27,7 +27,7 @@ impl Store {
         self.run(move |db| db.execute("INSERT INTO lines VALUES (?, ?, ?)", (id.as_str(), number, text))).await
     }
 
-    /// SQLite blocks, so it runs on a thread of its own.
+    /// Runs a query on tokio's blocking pool, because SQLite blocks.
     async fn run<T: Send + 'static>(
         &self,
         query: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,

@@ -1,4 +1,4 @@
-//! Counters under steady calls while nodes come, are emptied and go.
+//! Counters under steady calls while nodes join, drain and leave.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -12,15 +12,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::{LIMIT, config, id, row, until};
 
-/// How many calls are under way at any time.
+/// The number of concurrent calls.
 const CALLERS: u64 = 16;
 
-/// Counts, and remembers by which increments.
+/// A child that records the number of each increment that it applies.
 struct Counter(Vec<u64>);
 
 #[derive(Serialize, Deserialize)]
 enum Ask {
-    /// Count one more; the number is this increment's own.
+    /// An increment, identified by a unique number.
     Increment(u64),
     Applied,
 }
@@ -55,7 +55,7 @@ impl Child for Counter {
     }
 }
 
-/// What was sent to one child, and what came back.
+/// The increments sent to one child, those that it acknowledged, and the longest call.
 #[derive(Default)]
 struct Sent {
     attempted: BTreeSet<u64>,
@@ -66,7 +66,7 @@ struct Sent {
 #[derive(Default)]
 struct Book {
     children: Vec<Sent>,
-    /// By what went on meanwhile, and why.
+    /// The number of failed calls, by phase and error message.
     errors: BTreeMap<(&'static str, String), usize>,
     phase: &'static str,
     over: bool,
@@ -139,7 +139,7 @@ async fn cluster(children: usize, rounds: usize) {
     first.shutdown().await;
 }
 
-/// Increments child after child until the book is closed.
+/// Increments the children in turn until `book.over` is set.
 async fn call(hub: Hub, caller: u64, book: Arc<Mutex<Book>>) {
     for number in (caller..).step_by(usize::try_from(CALLERS).unwrap()) {
         let child = {
@@ -170,7 +170,7 @@ async fn call(hub: Hub, caller: u64, book: Arc<Mutex<Book>>) {
     }
 }
 
-/// Until each child runs once, on the first node and these, and on each of them.
+/// Waits until each child has one copy, and the first node and all of `nodes` run some children.
 async fn settled(hub: &Hub, nodes: &[(NodeHandle, Hub)], children: usize) {
     until("all is placed", || {
         let copies = hub.copies_by_node();
@@ -196,7 +196,7 @@ async fn check(hub: &Hub, book: &Mutex<Book>) {
         assert_eq!(once.len(), told.len(), "{}: an increment was applied twice", id(n));
         let lost: Vec<_> = sent.acknowledged.difference(&once).collect();
         assert!(lost.is_empty(), "{}: acknowledged and lost: {lost:?}", id(n));
-        assert!(once.is_subset(&sent.attempted), "{}: nobody sent that", id(n));
+        assert!(once.is_subset(&sent.attempted), "{}: an increment was applied but never sent", id(n));
         attempted += sent.attempted.len();
         acknowledged += sent.acknowledged.len();
         applied += once.len();

@@ -1,4 +1,4 @@
-//! Large states from one process to another, and what that takes in memory at each end.
+//! Hands large states over from one process to another, and measures the peak memory of both.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child as Process, ChildStdin, ChildStdout, Command, Stdio};
@@ -14,10 +14,10 @@ use serde::{Deserialize, Serialize};
 use crate::{LIMIT, config, id, row, until};
 
 const MIB: u64 = 1 << 20;
-/// What an end may take beside two states.
+/// The memory that a process may use in addition to the states.
 const BESIDE: u64 = 16 * MIB;
 
-/// Holds many bytes, which can be known again.
+/// A child with a large state, which is generated from a seed so that it can be verified.
 struct Blob {
     seed: u64,
     words: u64,
@@ -30,17 +30,17 @@ enum Ask {
     Check,
 }
 
-/// What a seed makes.
+/// Generates the expected content for a seed, in words of eight bytes.
 fn content(seed: u64, words: u64) -> impl Iterator<Item = [u8; 8]> {
     (0..words).map(move |at| (seed ^ at).wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes())
 }
 
 impl Child for Blob {
     const KIND: &'static str = "blob";
-    /// Its seed, and how many words of eight bytes it is to hold.
+    /// The seed, and the size of the state in words of eight bytes.
     type Args = (u64, u64);
     type Message = Ask;
-    /// Whether it holds what its seed makes.
+    /// Whether the state matches the content generated from the seed.
     type Reply = bool;
 
     async fn start((seed, words): (u64, u64), _: &mut Context<Self>) -> Result<Self, ChildError> {
@@ -66,7 +66,7 @@ impl Child for Blob {
     }
 }
 
-/// Has two processes do it, and holds what they say against the bound.
+/// Runs the handover between two processes, and checks their reported memory against the bounds.
 pub(crate) fn run(count: usize, mib: usize) {
     let size = mib as u64 * MIB;
     let mut source = End::start("source", count, mib, &[]);
@@ -79,11 +79,11 @@ pub(crate) fn run(count: usize, mib: usize) {
     let taken = bytes(&destination.told("took"));
     println!("| {count} states of {mib} MiB from one process to another | |\n|---|---|");
     row("until all are there, and known to be whole", format!("{:.1?}", began.elapsed()));
-    // What it holds itself is one of the two.
+    // The source's baseline already includes its states, so it may use one extra copy of a state.
     let bound = size + BESIDE;
     row("the old end took beside what it held, at most", format!("{:.1} MiB of {} MiB", mebi(given), bound / MIB));
     assert!(given <= bound);
-    // All that it holds at the end, but for the last, it has held before.
+    // The destination ends up with all `count` states, and may use one extra copy of a state.
     let bound = (count as u64 + 1) * size + BESIDE;
     row("the new end took in all, at most", format!("{:.1} MiB of {} MiB", mebi(taken), bound / MIB));
     assert!(taken <= bound);
@@ -101,7 +101,7 @@ fn bytes(text: &str) -> u64 {
     text.parse().unwrap()
 }
 
-/// A process that is one end.
+/// The source or destination process, controlled through its standard input and output.
 struct End {
     process: Process,
     to: ChildStdin,
@@ -117,7 +117,7 @@ impl End {
         End { process, to, from }
     }
 
-    /// The next line, which must begin like this.
+    /// Reads the next line, which must start with `what`, and returns the rest of it.
     fn told(&mut self, what: &str) -> String {
         let mut line = String::new();
         self.from.read_line(&mut line).unwrap();
@@ -129,7 +129,7 @@ impl End {
         writeln!(self.to, "{what}").unwrap();
     }
 
-    /// It ends when nobody can tell it anything any more.
+    /// Closes the process's standard input, which makes it exit, and waits for it.
     fn finish(self) {
         let Self { mut process, to, .. } = self;
         drop(to);
@@ -148,7 +148,7 @@ fn block_on(end: impl Future<Output = ()>) {
     runtime.block_on(end);
 }
 
-/// The process that has the states at first.
+/// Runs the process that holds the states at the start.
 pub(crate) fn source(count: usize, mib: usize) {
     block_on(async {
         let (node, hub) = open("n1", None).await;
@@ -159,9 +159,9 @@ pub(crate) fn source(count: usize, mib: usize) {
         let before = memory("VmRSS:");
         forget_peak();
         println!("listens {}", node.listens_at());
-        // Some have gone to the other when it came; the rest follows.
+        // Wait for "go". Some children migrate as soon as the destination joins; the drain below moves the rest.
         heard().await;
-        // The other may have yet to take part, as this one sees it.
+        // This node may not see the destination as a member yet.
         until("it can take all", || hub.steering().nodes.len() == 2).await;
         assert_eq!(hub.drain(LIMIT).await.unwrap(), 0);
         println!("took {}", memory("VmHWM:").saturating_sub(before));
@@ -169,7 +169,7 @@ pub(crate) fn source(count: usize, mib: usize) {
     });
 }
 
-/// The process that has them in the end.
+/// Runs the process that receives the states.
 pub(crate) fn destination(count: usize, _: usize) {
     block_on(async {
         let join = std::env::args().skip_while(|argument| argument != "--join").nth(1);
@@ -188,24 +188,24 @@ pub(crate) fn destination(count: usize, _: usize) {
 async fn all_are(hub: &Hub, count: usize, ask: impl Fn() -> Ask) {
     for n in 0..count {
         let whole = hub.call_within::<Blob>(Target::Child(id(n)), ask(), LIMIT).await.unwrap();
-        assert!(whole, "{} is not what it was", id(n));
+        assert!(whole, "the state of {} is corrupt", id(n));
     }
 }
 
-/// Waits for a line, or the end of them.
+/// Waits for a line or EOF on standard input.
 async fn heard() {
     let wait = tokio::task::spawn_blocking(|| std::io::stdin().lock().read_line(&mut String::new()));
     tokio::time::timeout(LIMIT, wait).await.unwrap().unwrap().unwrap();
 }
 
-/// What the system says of this process, in bytes.
+/// Reads a memory figure from `/proc/self/status`, in bytes.
 fn memory(field: &str) -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find(|line| line.starts_with(field)).unwrap();
     line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() * 1_024
 }
 
-/// From here on, the peak of memory is measured anew.
+/// Resets the peak memory figure (`VmHWM`) of this process.
 fn forget_peak() {
     std::fs::write("/proc/self/clear_refs", "5").unwrap();
 }

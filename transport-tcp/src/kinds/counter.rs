@@ -1,10 +1,10 @@
-//! A number that can be added to.
+//! A child that holds a counter.
 
 use process_hub::{Child, ChildError, Context, Encoding, State};
 use serde::{Deserialize, Serialize};
 
-/// A child that counts, from its argument or 0. The count ends with the instance, but moves with the child if the hub's
-/// migration has handover.
+/// A counter that starts at its argument, or at 0. The count is lost when the instance ends, but moves with the child
+/// if the hub's migration uses handover.
 #[derive(Debug)]
 pub struct Counter(i64);
 
@@ -12,13 +12,13 @@ pub struct Counter(i64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CounterMessage {
-    /// Add this much, less if it is negative. In JSON: `{"add":3}`
+    /// Adds this amount, which may be negative. In JSON: `{"add":3}`
     Add(i64),
     /// Returns the count. In JSON: `{"get":null}`
     Get,
 }
 
-/// What a [`Counter`] answers to every message. In JSON: `{"value":3}`
+/// A [`Counter`]'s reply to every message. In JSON: `{"value":3}`
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Count {
     /// The count after the message. It saturates at the bounds of an `i64`.
@@ -30,7 +30,7 @@ impl Child for Counter {
     type Args = Option<i64>;
     type Message = CounterMessage;
     type Reply = Count;
-    // Every release can then start it from a data directory that any other wrote.
+    // Fixed encoding, so that any release can restore this child from another release's data directory.
     const ENCODING: Encoding = Encoding::Bincode;
 
     async fn start(args: Option<i64>, _: &mut Context<Self>) -> Result<Self, ChildError> {
@@ -54,8 +54,8 @@ impl Child for Counter {
         Ok(())
     }
 
-    /// Both copies had counted on from the same number, which nobody has kept: their sum would count it twice, so the
-    /// higher count stays.
+    /// Keeps the higher count. Both copies continued from the same unknown value, so a sum would count
+    /// that value twice.
     async fn merge(&mut self, other: State, _: &mut Context<Self>) -> Result<(), ChildError> {
         self.0 = self.0.max(other.read()?);
         Ok(())

@@ -1,10 +1,10 @@
-//! A child that answers with what it was sent.
+//! A child that replies with the message that it received.
 
 use process_hub::{Child, ChildError, Context, Encoding};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use serde_json::Value;
 
-/// A child that answers with what it was sent. It takes no arguments.
+/// A child that replies with the message that it received. It takes no arguments.
 #[derive(Debug)]
 pub struct Echo;
 
@@ -37,7 +37,7 @@ impl Child for Echo {
     type Args = ();
     type Message = AnyJson;
     type Reply = AnyJson;
-    // Every release can then start it from a data directory that any other wrote.
+    // Fixed encoding, so that any release can restore this child from another release's data directory.
     const ENCODING: Encoding = Encoding::Bincode;
 
     async fn start((): (), _: &mut Context<Self>) -> Result<Self, ChildError> {

@@ -8,7 +8,8 @@ pub use echo::{AnyJson, Echo};
 use process_hub::HubBuilder;
 
 /// Adds [`Counter`] and [`Echo`] to a hub, which can then run the same children as the program `process-hub`.
-// The program calls this instead of `HubBuilder::child`, so that the instances' loops are compiled in this optimised crate.
+// The program calls this instead of `HubBuilder::child`, so that the instances' loops are compiled in
+// this optimised crate.
 pub fn register(hub: HubBuilder) -> HubBuilder {
     hub.child::<Counter>().child::<Echo>()
 }

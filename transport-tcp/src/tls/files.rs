@@ -1,4 +1,4 @@
-//! What a node shows, and whom it believes: from files, which may be replaced while it runs.
+//! Loads the node's certificate, key and trusted authorities from files, which may be replaced while the node runs.
 
 #[cfg(unix)]
 use std::os::unix::fs::MetadataExt;
@@ -25,17 +25,17 @@ pub struct TlsFiles {
     /// The node's certificate, followed by any intermediate ones. It must name the node (see
     /// [`Identity`](super::Identity)), and allow both server and client usage.
     pub certificate: PathBuf,
-    /// The private key that belongs to it.
+    /// The private key of the node's certificate.
     pub key: PathBuf,
     /// The certificate of the cluster's authority; several while the authority is being replaced.
     pub authority: PathBuf,
 }
 
-/// What tells each file from the one before it: another stamp is another file.
+/// The stamps of the three TLS files. If a stamp changes, the files are reloaded.
 pub(super) type Stamp = [Option<FileStamp>; 3];
 
-/// When a file was written, how long it is, and on Unix which it is and when it was put there: copies can keep the time of what they are
-/// copied from.
+/// A file's modification time and length. On Unix it also has the inode and ctime, because a copy can preserve the
+/// modification time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct FileStamp {
     modified: SystemTime,
@@ -58,14 +58,14 @@ impl TlsFiles {
     }
 }
 
-/// What links are opened and accepted with.
+/// The rustls configurations for outgoing and incoming links.
 #[derive(Clone, Debug)]
 pub(super) struct Configs {
     pub(super) client: Arc<ClientConfig>,
     pub(super) server: Arc<ServerConfig>,
-    /// The node's own certificate, and those after it.
+    /// The node's own certificate, followed by any intermediate certificates.
     pub(super) own: Vec<CertificateDer<'static>>,
-    /// How dialled ends and dialling ones are judged: the node itself is both.
+    /// The verifiers for server (`dialled`) and client (`dialling`) certificates. The node's own must pass both.
     dialled: Arc<Signed>,
     dialling: Arc<dyn ClientCertVerifier>,
 }
@@ -109,7 +109,7 @@ impl Configs {
         Ok(Self { client: Arc::new(client), server: Arc::new(server), own: chain, dialled, dialling })
     }
 
-    /// Whether others that go by these very files would take the node's own certificate at that time.
+    /// Checks that peers with the same authority file would accept this node's certificate at time `at`.
     pub(super) fn would_serve(&self, at: SystemTime) -> Result<(), Error> {
         let (own, between) = self.own.split_first().ok_or(Error::NoCertificatesPresented)?;
         let at = UnixTime::since_unix_epoch(at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default());
@@ -118,7 +118,7 @@ impl Configs {
     }
 }
 
-/// All certificates of a file, at least one.
+/// Reads all certificates in a PEM file. Fails if there are none.
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let bytes = read(path)?;
     match CertificateDer::pem_slice_iter(text(path, &bytes)?).collect::<Result<Vec<_>, _>>() {
@@ -132,7 +132,7 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     std::fs::read(path).map_err(|error| refused(path, format!("which cannot be read ({error})")))
 }
 
-/// The text of a file in PEM, without a byte order mark: the line after one would not be seen.
+/// Strips the byte order mark from a PEM file, because the parser would otherwise miss the first line.
 fn text<'a>(path: &Path, bytes: &'a [u8]) -> Result<&'a [u8], TlsError> {
     let text = crate::text::decode(bytes).map_err(|problem| refused(path, format!("which is not PEM: {problem}")))?;
     Ok(text.as_bytes())
@@ -146,8 +146,8 @@ fn refused(path: &Path, problem: String) -> TlsError {
     TlsError::File { path: path.to_owned(), problem }
 }
 
-/// Has whoever was dialled show that the cluster's authority has signed its certificate. By which name it may go is for the hub's
-/// handshake to check: an address that is dialled says nothing of who is to be there.
+/// Verifies that the cluster's authority signed the server's certificate. The hub's handshake checks the name later,
+/// because the dialled address does not determine which node listens there.
 #[derive(Debug)]
 struct Signed {
     roots: Arc<RootCertStore>,

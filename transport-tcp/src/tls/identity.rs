@@ -1,4 +1,4 @@
-//! Which node a certificate is for.
+//! The node identity in a certificate.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,11 +10,11 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use webpki::EndEntityCert;
 
 const SCHEME: &str = "processhub://";
-/// All but what RFC 3986 calls unreserved.
+/// The characters to percent-encode: all except the unreserved characters of RFC 3986.
 const PART: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// A node of a cluster, as a certificate names it: `processhub://CLUSTER/NODE`, a URI among its alternative names. Within both
-/// parts, all but letters, digits and `-._~` is percent-encoded.
+/// A node's identity in a certificate: the URI `processhub://CLUSTER/NODE` among the subject alternative names. In both
+/// parts, characters other than letters, digits and `-._~` are percent-encoded.
 ///
 /// ```
 /// let identity: process_hub_tcp::Identity = "processhub://default/n1".parse()?;
@@ -33,7 +33,7 @@ impl Identity {
     /// All identities in a DER certificate; its other names are ignored. Does not verify the certificate.
     ///
     /// # Errors
-    /// When it is no certificate.
+    /// Fails if `der` is not a valid X.509 certificate.
     pub fn of_certificate(der: &[u8]) -> Result<Vec<Self>, IdentityError> {
         let der = CertificateDer::from(der);
         let certificate = EndEntityCert::try_from(&der).map_err(|_| IdentityError::Certificate)?;
@@ -56,7 +56,7 @@ impl FromStr for Identity {
         let (cluster, node) = parts.ok_or(IdentityError::Form)?;
         let decode = |part| percent_decode_str(part).decode_utf8().map_err(|_| IdentityError::Form);
         let cluster = decode(cluster)?;
-        // Further parts may come to mean something.
+        // Further path segments are reserved for future use.
         if cluster.is_empty() || node.contains('/') {
             return Err(IdentityError::Form);
         }
@@ -68,13 +68,13 @@ impl FromStr for Identity {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum IdentityError {
-    /// It has another form.
+    /// The text does not have the form `processhub://CLUSTER/NODE`.
     #[error("it names no node: write processhub://CLUSTER/NODE")]
     Form,
     /// The node's name is invalid.
     #[error(transparent)]
     Name(#[from] IdError),
-    /// The bytes are no certificate.
+    /// The bytes are not an X.509 certificate.
     #[error("it is not an X.509 certificate: give one of version 3")]
     Certificate,
 }

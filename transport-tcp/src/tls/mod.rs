@@ -1,4 +1,4 @@
-//! TLS as the hub's network: TCP, inside mutual TLS 1.3.
+//! The TLS transport: mutual TLS 1.3 over TCP.
 
 mod files;
 mod identity;
@@ -23,13 +23,13 @@ pub use identity::{Identity, IdentityError};
 
 use files::{Configs, Stamp};
 
-/// What is spoken inside.
+/// The ALPN identifier of the protocol inside TLS.
 const ALPN: &[u8] = b"processhub/1";
 /// The channel binding of RFC 9266.
 const EXPORTER: &[u8] = b"EXPORTER-Channel-Binding";
-/// How many bytes wait inside a stream to be written: about one record of TLS.
+/// The limit on a stream's write buffer, in bytes: about one TLS record.
 const BUFFER: usize = 16 << 10;
-/// The name that a client has to look for. Nodes have none that an address could tell: see [`Identity`].
+/// A placeholder for the server name that rustls requires. Nodes are identified by [`Identity`] instead.
 const ANYBODY: &str = "node.processhub.invalid";
 
 /// TCP with mutual TLS 1.3, which encrypts and authenticates all traffic. Both ends of a link present a certificate
@@ -42,29 +42,29 @@ struct Inner {
     files: TlsFiles,
     identity: Identity,
     loaded: Mutex<Loaded>,
-    /// Whether somebody is looking at the files: a disk that hangs must hold up one thread, and no link but one.
+    /// Set while a thread checks the files for changes, so that a hanging disk blocks only one thread and one link.
     looking: AtomicBool,
 }
 
 #[derive(Debug)]
 struct Loaded {
     configs: Configs,
-    /// The files that they were read from, as they were then.
+    /// The stamp of the files at the time when `configs` was loaded.
     stamp: Stamp,
-    /// What was wrong with those that came after them, when that was last said.
+    /// The last reload error that was logged, so that it is not logged again.
     complaint: String,
-    /// When the log was last told that the certificate will be over soon.
+    /// When the last warning about certificate expiry was logged.
     warned: Option<SystemTime>,
 }
 
-/// How often the files are looked at while no link opens.
+/// The interval of the background check for changed files.
 const LOOK: Duration = Duration::from_secs(3_600);
-/// How long before a certificate is over the log says so, and how often.
+/// How long before the certificate expires the warnings start. They repeat every `AGAIN`.
 const SOON: Duration = Duration::from_secs(14 * 24 * 3_600);
 const AGAIN: Duration = Duration::from_secs(24 * 3_600);
 
 impl Tls {
-    /// For the node `identity`, from these files. Blocks while they are read.
+    /// Creates the transport for the node `identity`. Blocks while it reads `files`.
     ///
     /// # Errors
     /// When a file cannot be used, or other nodes would reject the certificate for this node.
@@ -81,7 +81,8 @@ impl Tls {
         Self(Arc::new(Inner { files, identity, loaded, looking: AtomicBool::new(false) }))
     }
 
-    /// What the files say now; what they said before, while they make no sense.
+    /// Returns the current configurations, after reloading changed files. Keeps the previous ones if
+    /// the files are invalid.
     async fn configs(&self) -> io::Result<Configs> {
         if !self.0.looking.swap(true, Ordering::AcqRel) {
             let inner = self.0.clone();
@@ -94,12 +95,13 @@ impl Tls {
         Ok(self.0.loaded().configs.clone())
     }
 
-    /// What is known of the other end once the stream is secured.
+    /// Extracts the channel binding and the peer's certified node names after the TLS handshake.
     fn channel<D>(&self, stream: &mut ConnectionCommon<D>) -> io::Result<Channel> {
         if stream.alpn_protocol() != Some(ALPN) {
             return Err(io::Error::other("the peer uses another protocol inside TLS"));
         }
-        // What is written waits for a slow reader outside: a flush that makes headway is seen to.
+        // Keep the TLS buffer small, so that a backlog stays with the caller, who can then see a slow
+        // reader's progress.
         stream.set_buffer_limit(Some(BUFFER));
         let exporter = stream.export_keying_material([0; 32], EXPORTER, Some(&[])).map_err(io::Error::other)?;
         let shown = stream.peer_certificates().and_then(<[_]>::first);
@@ -114,7 +116,7 @@ impl Inner {
         self.loaded.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes up new files, if there are any and they can be used. Those that cannot are tried again: they may be half copied.
+    /// Reloads the files if they have changed. Invalid files are retried next time, because they may be half copied.
     fn renew(&self) {
         let stamp = self.files.stamp();
         if self.loaded().stamp != stamp {
@@ -137,7 +139,7 @@ impl Inner {
         self.warn();
     }
 
-    /// Says once a day that the certificate will be over soon.
+    /// Logs a warning, at most once a day, if the certificate has expired or will expire soon.
     fn warn(&self) {
         let now = SystemTime::now();
         let mut loaded = self.loaded();
@@ -146,7 +148,7 @@ impl Inner {
             return;
         }
         let serves = |at| loaded.configs.would_serve(at).is_ok();
-        // Of those that live for days the next one may be due each week.
+        // A short-lived certificate is always close to expiry, so warn only in its last two check intervals.
         let lives_for_days = !serves(now - SOON) && serves(now + 2 * LOOK);
         let when = match [now, now + SOON].map(serves) {
             [true, true] => return,
@@ -160,12 +162,13 @@ impl Inner {
     }
 }
 
-/// Looks at the files for as long as they serve: in a healthy cluster no link opens, and nobody else would.
+/// Checks the files periodically until the transport is dropped. Otherwise only new links would trigger a check, and a
+/// healthy cluster opens none.
 async fn look_after(inner: Weak<Inner>) {
     loop {
         tokio::time::sleep(LOOK).await;
         let Some(inner) = inner.upgrade() else { return };
-        // It fails only as the runtime ends.
+        // This fails only while the runtime shuts down.
         let _ = Tls(inner).configs().await;
     }
 }
@@ -183,7 +186,7 @@ fn load(files: &TlsFiles, identity: &Identity) -> Result<Configs, TlsError> {
     Ok(configs)
 }
 
-/// What is wrong with a certificate, or with what was said, in words that stay the same while it does.
+/// Describes a TLS error. The text has no timestamps, so repeats of the same error compare equal.
 fn why(error: &Error) -> String {
     use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext, UnknownIssuer};
     match error {
@@ -198,7 +201,7 @@ fn why(error: &Error) -> String {
     }
 }
 
-/// Why a stream was not secured. A certificate that either side does not take is a
+/// Converts a TLS handshake failure to a readable error. A certificate rejected by either side gives
 /// [`PermissionDenied`](io::ErrorKind::PermissionDenied).
 fn unsecured(error: io::Error) -> io::Error {
     let kind = match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
@@ -241,7 +244,7 @@ impl Transport for Tls {
 
     async fn establish(&self, (stream, peer): (TcpStream, Peer)) -> io::Result<Connection<Self::Stream>> {
         let Connection { stream, peer, .. } = Tcp.establish((stream, peer)).await?;
-        // Later, nobody could tell it from one that hangs up in the middle.
+        // Detect a client that closes without sending anything. Later this would look like an interrupted handshake.
         if !matches!(stream.peek(&mut [0]).await, Ok(1..)) {
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
@@ -251,7 +254,8 @@ impl Transport for Tls {
         Ok(Connection { stream: stream.into(), peer, channel })
     }
 
-    /// With TLS 1.3 the end that dials has its own handshake behind it when the other one looks at its certificate.
+    /// Explains a TLS alert on an open stream. In TLS 1.3 the client finishes its handshake before the server checks
+    /// the client's certificate, so a rejection arrives only on a later read.
     fn explain(&self, broken: &io::Error) -> Option<String> {
         let error = broken.get_ref()?.downcast_ref()?;
         matches!(error, Error::AlertReceived(_)).then(|| why(error))
@@ -265,9 +269,9 @@ pub enum TlsError {
     /// A file is unreadable or invalid.
     #[error("TLS needs {}, {problem}: give files such as `process-hub certificate` writes", path.display())]
     File {
-        /// Which.
+        /// The path of the file.
         path: PathBuf,
-        /// Why not.
+        /// The reason why the file cannot be used.
         problem: String,
     },
     /// The certificate names another node or cluster.
@@ -275,7 +279,7 @@ pub enum TlsError {
     Identity {
         /// The certificate's file.
         path: PathBuf,
-        /// The identity that it should name.
+        /// The identity that the certificate should name.
         identity: Identity,
     },
 }
@@ -306,7 +310,7 @@ mod tests {
             Self(issuer, tempfile::tempdir().unwrap())
         }
 
-        /// What `name` needs, with what `change` makes of its certificate.
+        /// Writes the TLS files for node `name`. `change` adjusts the certificate before it is signed.
         fn files(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> TlsFiles {
             let mut params = CertificateParams::default();
             let uri = Ia5String::try_from(identity(name).to_string()).unwrap();
@@ -335,13 +339,13 @@ mod tests {
         Identity { cluster: "c".into(), node: name.parse().unwrap() }
     }
 
-    /// What both ends make of a link from one to the other.
+    /// Opens a link and returns the results of the dialling and the accepting end.
     async fn link(from: &Tls, to: &Tls) -> [Result<Channel, String>; 2] {
         let mut listener = to.listen(&Addr::new("127.0.0.1:0")).await.unwrap();
         let addr = listener.local_addr();
         let dial = async {
             let mut dialled = from.connect(&addr).await.map_err(|error| error.to_string())?;
-            // What the other end thinks of a certificate is told after its own handshake is over.
+            // Read one byte: the server's rejection of a certificate arrives only after the client's handshake.
             let mut said = [0];
             let read = dialled.stream.read_exact(&mut said).await;
             read.map_err(|error| from.explain(&error).unwrap_or_else(|| error.to_string()))?;
@@ -376,7 +380,7 @@ mod tests {
     async fn certificates_that_are_over_or_for_something_else_or_of_others_give_no_link() {
         let authority = Authority::new();
         let n1 = authority.node("n1");
-        // One that is good for one end of a link only can be at that one.
+        // Each case has the number of directions that must fail. A client-only or server-only certificate fails in one.
         let changes: [(Change, usize); 4] = [
             (|params| params.not_after = rcgen::date_time_ymd(2020, 1, 1), 2),
             (|params| params.not_before = rcgen::date_time_ymd(4000, 1, 1), 2),
@@ -396,7 +400,7 @@ mod tests {
     #[tokio::test]
     async fn who_dials_learns_that_its_certificate_was_not_taken() {
         let (authority, other) = (Authority::new(), Authority::new());
-        // It believes both authorities: only the end that it dials has something against the other.
+        // n2 trusts both authorities, so only n1 rejects its peer's certificate.
         let files = other.files("n2", |_| ());
         std::fs::write(&files.authority, authority.0.pem() + &other.0.pem()).unwrap();
         let n2 = Tls::new(files, identity("n2")).unwrap();
@@ -405,7 +409,7 @@ mod tests {
         assert!(why.starts_with("the other side does not take this node's certificate"), "{why}");
     }
 
-    /// In how many of the two ways there is no link between them.
+    /// Counts in how many of the two directions a link between `a` and `b` fails.
     async fn refused(a: &Tls, b: &Tls) -> usize {
         let links = [link(a, b).await, link(b, a).await];
         links.iter().filter(|ends| ends.iter().all(Result::is_err)).count()
@@ -444,7 +448,7 @@ mod tests {
         assert!(link(&n1, &n2).await.iter().all(Result::is_ok));
     }
 
-    /// `cp -a`, `rsync -a` and images keep the time of a file, and keys all have one length.
+    /// `cp -a`, `rsync -a` and container images preserve modification times, and all keys have the same length.
     #[cfg(unix)]
     #[test]
     fn another_file_is_told_from_the_old_one_though_its_time_and_length_are_the_same() {
@@ -462,7 +466,7 @@ mod tests {
         assert_ne!(files.stamp(), before);
     }
 
-    /// Found by reading: while all links were up, nobody was warned.
+    /// The expiry warning must also appear in a stable cluster, where no new link triggers a check.
     #[tokio::test(start_paused = true)]
     async fn a_certificate_that_is_over_soon_is_told_of_though_no_link_opens() {
         let authority = Authority::new();
@@ -474,10 +478,10 @@ mod tests {
         assert!(n1.0.loaded().warned.is_some());
         let inner = Arc::downgrade(&n1.0);
         drop(n1);
-        assert!(inner.upgrade().is_none(), "nothing of a node is left");
+        assert!(inner.upgrade().is_none(), "the background check must not keep the transport alive");
     }
 
-    /// Writes a file until its time is another one.
+    /// Rewrites a file until its modification time changes.
     fn touch(path: &Path, bytes: &[u8]) {
         let time = || std::fs::metadata(path).unwrap().modified().unwrap();
         let before = time();
