@@ -32,21 +32,21 @@ use crate::shared::api::{ErrorBody, ErrorRow};
 /// The number of connections that [`Admin::serve`](crate::Admin::serve) handles at a time. Further clients wait.
 pub const MAX_CONNECTIONS: usize = 256;
 /// The timeout for a client's first request, and for a stalled request body or response.
-const PATIENCE: Duration = Duration::from_secs(20);
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a connection may be idle between requests. This is longer than clients and proxies keep idle connections
 /// (Go 90 s, nginx 60 s), because a request that is sent just as the server closes is lost.
 const IDLE: Duration = Duration::from_secs(120);
 /// The total time allowed for a request body, even if the client keeps sending.
-const MOST: Duration = Duration::from_secs(120);
+const BODY_DEADLINE: Duration = Duration::from_secs(120);
 /// The maximum number of connections from one network, because connecting needs no token. Loopback is exempt.
-const FROM_ONE: usize = 32;
+const MAX_PER_NETWORK: usize = 32;
 /// The delay after a failed `accept`: a shortage of descriptors or memory takes time to pass.
 const RETRY: Duration = Duration::from_millis(100);
 
 /// Serves up to `places` connections at a time until `stopped` resolves, then finishes the requests in flight. Further
 /// clients wait in the socket's backlog. A remote client that exceeds the limits in `RemoteClients` is dropped.
 pub(crate) async fn serve(listener: TcpListener, router: Router, places: usize, stopped: impl Future<Output = ()>) {
-    let mut guests = Guests { from: HashMap::new(), most: places.div_ceil(2) };
+    let mut guests = RemoteClients { from: HashMap::new(), most: places.div_ceil(2) };
     let places = Arc::new(Semaphore::new(places));
     let visits = GracefulShutdown::new();
     let mut http = http1::Builder::new();
@@ -60,7 +60,7 @@ pub(crate) async fn serve(listener: TcpListener, router: Router, places: usize, 
         };
         if SystemTime::now() < SystemTime::UNIX_EPOCH {
             tokio::spawn(async move {
-                let _ = timeout(PATIENCE, without_a_clock(stream)).await;
+                let _ = timeout(CLIENT_TIMEOUT, without_a_clock(stream)).await;
                 drop(place);
             });
             continue;
@@ -72,11 +72,11 @@ pub(crate) async fn serve(listener: TcpListener, router: Router, places: usize, 
             router.call(request)
         });
         let mut stream = TimeoutStream::new(stream);
-        stream.set_write_timeout(Some(PATIENCE));
+        stream.set_write_timeout(Some(CLIENT_TIMEOUT));
         let visit = visits.watch(http.serve_connection(TokioIo::new(Box::pin(stream)), service));
         tokio::spawn(async move {
             let mut visit = pin!(visit);
-            let ended = match timeout(PATIENCE, &mut visit).await {
+            let ended = match timeout(CLIENT_TIMEOUT, &mut visit).await {
                 Err(_) if has_asked.load(Ordering::Relaxed) => visit.await,
                 Err(_) => Ok(()),
                 Ok(ended) => ended,
@@ -108,14 +108,15 @@ async fn without_a_clock(mut client: impl AsyncRead + AsyncWrite + Unpin) -> io:
 }
 
 /// Applies idle and total timeouts to the request body.
-pub(crate) async fn hurry(request: Request, next: Next) -> Response {
-    next.run(request.map(|body| Body::new(DeadlineBody::new(MOST, TimeoutBody::new(PATIENCE, body))))).await
+pub(crate) async fn limit_body_time(request: Request, next: Next) -> Response {
+    next.run(request.map(|body| Body::new(DeadlineBody::new(BODY_DEADLINE, TimeoutBody::new(CLIENT_TIMEOUT, body)))))
+        .await
 }
 
 /// The guards that count an open connection against the total limit and the per-network limit.
 type Place = (Option<OwnedSemaphorePermit>, Arc<()>);
 
-async fn accept(listener: &TcpListener, places: &Arc<Semaphore>, guests: &mut Guests) -> (TcpStream, Place) {
+async fn accept(listener: &TcpListener, places: &Arc<Semaphore>, guests: &mut RemoteClients) -> (TcpStream, Place) {
     // `acquire_owned` cannot fail: the semaphore is never closed.
     let place = places.clone().acquire_owned().await.ok();
     loop {
@@ -135,14 +136,14 @@ async fn accept(listener: &TcpListener, places: &Arc<Semaphore>, guests: &mut Gu
 }
 
 /// Counts the open connections from other machines.
-struct Guests {
+struct RemoteClients {
     /// One reference count per network. Each connection holds a clone of its network's `Arc`.
     from: HashMap<IpAddr, Arc<()>>,
     /// The limit on all remote connections together. It leaves room for an operator on this machine.
     most: usize,
 }
 
-impl Guests {
+impl RemoteClients {
     fn admit(&mut self, from: &SocketAddr) -> Option<Arc<()>> {
         if is_loopback(from) {
             return Some(Arc::default());
@@ -150,7 +151,7 @@ impl Guests {
         self.from.retain(|_, here| Arc::strong_count(here) > 1);
         let all: usize = self.from.values().map(|here| Arc::strong_count(here) - 1).sum();
         let here = self.from.entry(Peer::network(from.ip())).or_default();
-        (all < self.most && Arc::strong_count(here) <= FROM_ONE).then(|| here.clone())
+        (all < self.most && Arc::strong_count(here) <= MAX_PER_NETWORK).then(|| here.clone())
     }
 }
 
@@ -183,19 +184,19 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_comes_when_it_is_full_waits_until_somebody_goes() {
+    async fn clients_wait_for_a_free_slot() {
         let addr = serving(1).await;
         let first = TcpStream::connect(addr).await.unwrap();
         let mut next = tokio::spawn(async move { told(addr, ASKS).await });
-        assert!(timeout(PATIENCE / 2, &mut next).await.is_err());
+        assert!(timeout(CLIENT_TIMEOUT / 2, &mut next).await.is_err());
         drop(first);
         assert!(next.await.unwrap().ends_with("hi"));
     }
 
     /// Otherwise a few remote addresses could together take all connection slots, without a token.
     #[test]
-    fn there_is_room_for_this_machine_whoever_comes_from_elsewhere() {
-        let mut guests = Guests { from: HashMap::new(), most: 3 };
+    fn remote_clients_leave_room_for_loopback() {
+        let mut guests = RemoteClients { from: HashMap::new(), most: 3 };
         let mut admit = |from: &str| guests.admit(&SocketAddr::new(from.parse().unwrap(), 1));
         let here: Vec<_> = (0..5).filter_map(|host| admit(&format!("10.0.0.{host}"))).collect();
         assert_eq!(here.len(), 3);
@@ -206,12 +207,12 @@ mod tests {
 
     /// Otherwise one address could take all connection slots, without a token.
     #[test]
-    fn one_network_has_so_many_places_and_no_more() {
-        let mut guests = Guests { from: HashMap::new(), most: 100 };
+    fn connections_per_network_are_limited() {
+        let mut guests = RemoteClients { from: HashMap::new(), most: 100 };
         let mut admit = |from: &str| guests.admit(&SocketAddr::new(from.parse().unwrap(), 1));
         let here: Vec<_> = (0..40).filter_map(|host| admit(&format!("2001:db8::{host}"))).collect();
         let local: Vec<_> = (0..40).filter_map(|_| admit("::1")).collect();
-        assert_eq!((here.len(), local.len()), (FROM_ONE, 40));
+        assert_eq!((here.len(), local.len()), (MAX_PER_NETWORK, 40));
         assert!(admit("2001:db8:0:1::").is_some() && admit("10.0.0.1").is_some());
         drop(here);
         assert!(admit("2001:db8::").is_some());
@@ -219,17 +220,17 @@ mod tests {
 
     /// Otherwise a client could send one byte and hold its slot forever, before any token check.
     #[tokio::test(start_paused = true)]
-    async fn who_does_not_say_what_it_wants_is_sent_away_and_so_is_who_has_nothing_more_to_say() {
+    async fn idle_connections_time_out() {
         let addr = serving(2).await;
-        for (says, is_told, after) in [("", "", PATIENCE), ("G", "", PATIENCE), (ASKS, "hi", IDLE)] {
+        for (says, is_told, after) in [("", "", CLIENT_TIMEOUT), ("G", "", CLIENT_TIMEOUT), (ASKS, "hi", IDLE)] {
             let began = Instant::now();
             assert!(told(addr, says).await.ends_with(is_told));
-            assert!((after..after + PATIENCE).contains(&began.elapsed()), "{says:?}: {:?}", began.elapsed());
+            assert!((after..after + CLIENT_TIMEOUT).contains(&began.elapsed()), "{says:?}: {:?}", began.elapsed());
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_connection_that_was_not_used_for_a_while_still_serves() {
+    async fn briefly_idle_connections_stay_open() {
         let addr = serving(1).await;
         let mut client = TcpStream::connect(addr).await.unwrap();
         for _ in 0..3 {
@@ -247,7 +248,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_has_closed_its_side_is_answered() {
+    async fn half_closed_clients_get_a_response() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
         let slow = || async {
@@ -264,7 +265,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn where_the_clock_was_never_set_clients_are_told_so() {
+    async fn unset_clock_gives_503() {
         let (mut client, server) = tokio::io::duplex(1 << 10);
         client.write_all(ASKS.as_bytes()).await.unwrap();
         without_a_clock(server).await.unwrap();
@@ -277,7 +278,7 @@ mod tests {
 
     /// Otherwise a client could request a large response, never read it, and hold its slot forever.
     #[tokio::test(start_paused = true)]
-    async fn who_does_not_read_what_it_is_told_is_sent_away() {
+    async fn stalled_readers_are_disconnected() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
         let router =
@@ -286,16 +287,16 @@ mod tests {
         let mut idle = TcpStream::connect(addr).await.unwrap();
         idle.write_all(ASKS.replace("GET /", "GET /all").as_bytes()).await.unwrap();
         let once = ASKS.replace("here", "here\r\nconnection: close");
-        assert!(timeout(3 * PATIENCE, told(addr, &once)).await.unwrap().ends_with("hi"));
+        assert!(timeout(3 * CLIENT_TIMEOUT, told(addr, &once)).await.unwrap().ends_with("hi"));
         drop(idle);
     }
 
     /// Otherwise a client could send the request head, never finish the body, and hold its slot forever.
     #[tokio::test(start_paused = true)]
-    async fn who_does_not_go_on_with_what_it_says_is_sent_away() {
+    async fn stalled_request_bodies_time_out() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
-        let router = Router::new().route("/", post(|body: String| async { body })).layer(from_fn(hurry));
+        let router = Router::new().route("/", post(|body: String| async { body })).layer(from_fn(limit_body_time));
         tokio::spawn(serve(listener, router, 1, std::future::pending()));
         let head = "POST / HTTP/1.1\r\nhost: here\r\ncontent-length: 9\r\n\r\nab";
         assert!(told(addr, head).await.starts_with("HTTP/1.1 4"));

@@ -126,7 +126,7 @@ mod tests {
     use super::*;
     use axum::http::HeaderValue;
 
-    fn said(guard: &Guard, headers: &[(&'static str, &str)]) -> &'static str {
+    fn verdict(guard: &Guard, headers: &[(&'static str, &str)]) -> &'static str {
         let mut map = HeaderMap::new();
         for (name, value) in headers {
             map.append(*name, HeaderValue::from_str(value).unwrap());
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_anybody_can_point_here_are_refused() {
+    fn unknown_host_names_are_rejected() {
         let guard = Guard::new(&["Hub.Example".to_owned()], None);
         for (host, answer) in [
             ("127.0.0.1:7501", "ok"),
@@ -148,19 +148,19 @@ mod tests {
             ("127.0.0.1.evil.example", "foreign_host"),
             ("", "foreign_host"),
         ] {
-            assert_eq!(said(&guard, &[("host", host)]), answer, "{host}");
+            assert_eq!(verdict(&guard, &[("host", host)]), answer, "{host}");
         }
-        assert_eq!(said(&guard, &[]), "missing_host");
-        assert_eq!(said(&guard, &[("host", "localhost"), ("host", "localhost")]), "malformed_header");
+        assert_eq!(verdict(&guard, &[]), "missing_host");
+        assert_eq!(verdict(&guard, &[("host", "localhost"), ("host", "localhost")]), "malformed_header");
     }
 
     #[test]
     fn pages_of_other_sites_are_refused() {
         let guard = Guard::new(&[], None);
         let host = ("host", "127.0.0.1:7501");
-        assert_eq!(said(&guard, &[host, ("origin", "http://127.0.0.1:7501")]), "ok");
+        assert_eq!(verdict(&guard, &[host, ("origin", "http://127.0.0.1:7501")]), "ok");
         for origin in ["http://evil.example", "http://127.0.0.1:7502", "null", "http://127.0.0.1:7501.evil.example"] {
-            assert_eq!(said(&guard, &[host, ("origin", origin)]), "foreign_origin", "{origin}");
+            assert_eq!(verdict(&guard, &[host, ("origin", origin)]), "foreign_origin", "{origin}");
         }
     }
 
@@ -168,9 +168,15 @@ mod tests {
     fn the_token_is_needed_when_there_is_one() {
         let guard = Guard::new(&[], Some("a-token-of-thirty-two-characters".to_owned()));
         let host = ("host", "localhost");
-        assert_eq!(said(&guard, &[host]), "unauthorized");
-        assert_eq!(said(&guard, &[host, ("authorization", "Bearer a-token-of-thirty-two-characterz")]), "unauthorized");
-        assert_eq!(said(&guard, &[host, ("authorization", "Basic a-token-of-thirty-two-characters")]), "unauthorized");
-        assert_eq!(said(&guard, &[host, ("authorization", "bearer a-token-of-thirty-two-characters")]), "ok");
+        assert_eq!(verdict(&guard, &[host]), "unauthorized");
+        assert_eq!(
+            verdict(&guard, &[host, ("authorization", "Bearer a-token-of-thirty-two-characterz")]),
+            "unauthorized"
+        );
+        assert_eq!(
+            verdict(&guard, &[host, ("authorization", "Basic a-token-of-thirty-two-characters")]),
+            "unauthorized"
+        );
+        assert_eq!(verdict(&guard, &[host, ("authorization", "bearer a-token-of-thirty-two-characters")]), "ok");
     }
 }

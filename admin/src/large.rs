@@ -44,7 +44,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_runtime_of_one_thread_does_the_work_itself() {
+    async fn single_threaded_runtime_runs_work_inline() {
         assert_eq!(super::aside(async { 1 }).await, 1);
     }
 }

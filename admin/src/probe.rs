@@ -22,7 +22,7 @@ const HEALTH: &str = "/v1/health";
 const READY: &str = "/v1/ready";
 
 /// If `/v1/ready` was not requested for this long, the node assumes that no load balancer depends on it.
-const LATELY: Duration = Duration::from_secs(60);
+const RECENT_PROBE: Duration = Duration::from_secs(60);
 
 /// Makes `/v1/ready` fail, so that load balancers stop using a node before it leaves.
 #[derive(Debug, Default)]
@@ -37,7 +37,7 @@ impl Probes {
     pub fn leave(&self) -> bool {
         self.leaves.store(true, Ordering::Release);
         let asked = *self.asked.lock().unwrap_or_else(PoisonError::into_inner);
-        asked.is_some_and(|asked| asked.elapsed() < LATELY)
+        asked.is_some_and(|asked| asked.elapsed() < RECENT_PROBE)
     }
 
     /// Undoes [`Probes::leave`].
@@ -57,7 +57,7 @@ impl Probes {
 
 /// Marks a probe request that failed the guard's checks. Its response omits node and hub names.
 #[derive(Clone, Copy, Debug)]
-struct Stranger;
+struct Unauthenticated;
 
 /// Admits a request that the guard rejected if it is a probe. Cross-origin requests and requests with a
 /// wrong token stay rejected.
@@ -71,7 +71,7 @@ pub(crate) fn admit(request: &mut Request, refused: ApiError) -> Result<(), ApiE
     if !asks || !is_probe {
         return Err(refused);
     }
-    request.extensions_mut().insert(Stranger);
+    request.extensions_mut().insert(Unauthenticated);
     Ok(())
 }
 
@@ -89,7 +89,7 @@ async fn ready(
     marks: Extensions,
 ) -> Result<Response, ApiError> {
     let Some((place, why)) = probes.obstacle(&node) else { return Ok(yes(&node, &marks)) };
-    let place = if marks.get::<Stranger>().is_some() { String::new() } else { place };
+    let place = if marks.get::<Unauthenticated>().is_some() { String::new() } else { place };
     let hint = match why {
         NotReady::Locked => "start more of its nodes",
         NotReady::ConfigMismatch => "give it the settings of the others: the log names those that differ",
@@ -100,7 +100,7 @@ async fn ready(
 }
 
 fn yes(node: &NodeHandle, marks: &Extensions) -> Response {
-    if marks.get::<Stranger>().is_some() {
+    if marks.get::<Unauthenticated>().is_some() {
         return Json(json!({"status": "ok"})).into_response();
     }
     let member = node.member();

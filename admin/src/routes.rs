@@ -57,7 +57,7 @@ fn routes(admin: &Admin) -> Router<NodeHandle> {
         .merge(probe::routes(admin.probes()))
         .method_not_allowed_fallback(wrong_method)
         .route_layer(DefaultBodyLimit::max(LARGEST_BODY))
-        .route_layer(middleware::from_fn(connections::hurry))
+        .route_layer(middleware::from_fn(connections::limit_body_time))
         .route_layer(middleware::from_fn(large::off_the_workers))
 }
 

@@ -23,9 +23,9 @@ use crate::shared::api::steering::{
 use crate::write::{Wait, closed, known, wait_of};
 
 /// The default timeout of a migration request.
-const USUAL_MOVE: Duration = Duration::from_secs(10);
+const DEFAULT_MOVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The default timeout of a drain or leave request.
-const USUAL_DRAIN: Duration = Duration::from_secs(60);
+const DEFAULT_DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 type Named = Result<Path<String>, PathRejection>;
 type Body<T> = Result<Sent<T>, ApiError>;
@@ -130,7 +130,7 @@ pub(crate) async fn drain(
 ) -> Result<Json<DrainedRow>, ApiError> {
     let (Path(name), Query(wait)) = (path?, wait?);
     let hub = hub(&node, &name)?;
-    let left = hub.drain(wait_of(wait.timeout_ms, USUAL_DRAIN)).await?;
+    let left = hub.drain(wait_of(wait.timeout_ms, DEFAULT_DRAIN_TIMEOUT)).await?;
     Ok(drained(&hub, left))
 }
 
@@ -141,7 +141,7 @@ pub(crate) async fn leave(
 ) -> Result<Json<DrainedRow>, ApiError> {
     let (Path(name), Query(wait)) = (path?, wait?);
     let hub = hub(&node, &name)?;
-    let limit = wait_of(wait.timeout_ms, USUAL_DRAIN);
+    let limit = wait_of(wait.timeout_ms, DEFAULT_DRAIN_TIMEOUT);
     let left = if wait.force { hub.leave(limit).await } else { hub.try_leave(limit).await };
     let left = left.map_err(|error| match &error {
         LeaveHubError::Refused(why) => ApiError::worded(StatusCode::NOT_FOUND, "unknown_hub", why),
@@ -167,7 +167,7 @@ pub(crate) async fn migrate(
     let (Path((name, id)), Sent(body)) = (path?, body?);
     let (hub, id, to) = (hub(&node, &name)?, child_id(&id)?, node_id(&body.to)?);
     known(&hub, std::slice::from_ref(&id)).await;
-    let pid = hub.migrate(&id, &to, wait_of(body.timeout_ms, USUAL_MOVE)).await?;
+    let pid = hub.migrate(&id, &to, wait_of(body.timeout_ms, DEFAULT_MOVE_TIMEOUT)).await?;
     let (id, node) = (id.to_string(), pid.node.to_string());
     Ok(Json(MigratedRow { status: Status::Ok, id, node, pid: pid.to_string() }))
 }

@@ -24,14 +24,14 @@ use crate::routes::{child_id, hub, unknown_child};
 use crate::shared::api::{Initiated, Mapping, NewChild, StartBody, StopBody};
 use crate::steer::node_id;
 
-const USUAL_WAIT: Duration = Duration::from_secs(10);
-const USUAL_CALL: Duration = Duration::from_secs(5);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+const DEFAULT_CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const LONGEST_WAIT: Duration = Duration::from_secs(3_600);
 /// How long to wait for a child that was just started through another node to appear in the local registry. This
 /// usually takes a millisecond.
-const NEWS: Duration = Duration::from_millis(250);
+const REPLICATION_WAIT: Duration = Duration::from_millis(250);
 /// How often to poll the local registry for such a child.
-const GLANCE: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Query parameters of the stop, call, drain and leave routes.
 #[derive(Deserialize)]
@@ -60,7 +60,7 @@ pub(crate) async fn start(
         .on_failure(body.on_failure)
         .check_existing(body.check_existing)
         .disable_logging(body.disable_logging)
-        .timeout(wait_of(body.timeout_ms, USUAL_WAIT));
+        .timeout(wait_of(body.timeout_ms, DEFAULT_TIMEOUT));
     if !body.wait {
         start.initiate().await.map_err(|error| start_refused(&error))?;
         return Ok(initiated());
@@ -113,7 +113,7 @@ pub(crate) async fn call(
 ) -> Result<Json<Value>, ApiError> {
     let (Path((name, id)), Query(wait), Sent(message)) = (path?, wait?, body?);
     let (hub, id) = (hub(&node, &name)?, child_id(&id)?);
-    let timeout = wait_of(wait.timeout_ms, USUAL_CALL);
+    let timeout = wait_of(wait.timeout_ms, DEFAULT_CALL_TIMEOUT);
     // Until this node has joined, its registry is incomplete, and it would reject a call to a child
     // that runs elsewhere.
     let _ = tokio::time::timeout(timeout, hub.joined()).await;
@@ -134,13 +134,13 @@ pub(crate) async fn known(hub: &Hub, ids: &[ChildId]) {
     let come = async {
         for id in ids {
             while hub.child_lookup(id).is_none() {
-                tokio::time::sleep(GLANCE).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
     };
     // A node without peers has no updates to wait for.
     if !hub.nodes(false).is_empty() {
-        let _ = tokio::time::timeout(NEWS, come).await;
+        let _ = tokio::time::timeout(REPLICATION_WAIT, come).await;
     }
 }
 
@@ -197,7 +197,7 @@ async fn stop_ids(
     wait: bool,
     timeout_ms: Option<u64>,
 ) -> Result<Option<StopResult>, ApiError> {
-    let stop = hub.stop_children(ids).timeout(wait_of(timeout_ms, USUAL_WAIT));
+    let stop = hub.stop_children(ids).timeout(wait_of(timeout_ms, DEFAULT_TIMEOUT));
     if !wait {
         stop.initiate().await.map_err(|error| stop_refused(&error))?;
         return Ok(None);

@@ -43,14 +43,14 @@ impl Drop for Busy {
 /// `BUSY_RUNS`, `BUSY_CHILDREN` and `BUSY_SHELLS` set the number of runs, children and spinning shells. The defaults
 /// are small; `.ci/run overload` uses 3,000 children and 40 shells.
 #[test]
-fn on_a_busy_machine_nobody_is_taken_for_dead_and_each_child_runs_once() {
+fn overload_causes_no_false_deaths_or_restarts() {
     let number = |name, usual| std::env::var(name).map_or(usual, |value| value.parse().unwrap());
     for _ in 0..number("BUSY_RUNS", 1) {
-        start_beside_much_else(number("BUSY_CHILDREN", 300), number("BUSY_SHELLS", 8));
+        start_under_load(number("BUSY_CHILDREN", 300), number("BUSY_SHELLS", 8));
     }
 }
 
-fn start_beside_much_else(count: usize, shells: usize) {
+fn start_under_load(count: usize, shells: usize) {
     let nodes = cluster(["n1", "n2", "n3"]);
     let over = AtomicBool::new(false);
     thread::scope(|scope| {

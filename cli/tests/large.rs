@@ -16,7 +16,7 @@ use support::process::{Node, run};
 /// Within ten seconds of a SIGKILL, both survivors agree on all 2,000 counters. Each counter then answers through
 /// either node. When a fourth node joins, it takes its share and no other child moves.
 #[test]
-fn two_thousand_counters_are_back_within_ten_seconds_of_a_kill() {
+fn large_hub_recovers_within_ten_seconds() {
     let [n1, n2, n3] = cluster(["n1", "n2", "n3"]);
     start_counters(&n2, "c", 2_000);
     agreed(&[&n1, &n2, &n3], 2_000);

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stream_is_polled_only_within_its_window_and_other_tasks_run_meanwhile() {
+    async fn busy_polling_is_bounded_and_yields() {
         assert_eq!(polls(Duration::ZERO).await, 1);
         assert_eq!(polls(Duration::from_nanos(1)).await, 1);
         assert!(polls(Duration::from_secs(3_600)).await >= 50);

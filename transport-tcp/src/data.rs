@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn each_hub_has_its_file_and_what_is_in_it_comes_back() {
+    fn each_hub_restores_from_its_own_file() {
         let dir = tempfile::tempdir().unwrap();
         let hubs = ["a/b", "a_b", "ü"];
         let data = DataDir::open(dir.path(), "c").unwrap();
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn the_names_of_new_directories_are_forced_onto_the_disk() {
+    fn parents_of_new_directories_are_synced() {
         let dir = tempfile::tempdir().unwrap();
         let at = |names: &str| dir.path().join(names);
         assert_eq!(holders(&at("a/b/c")), [at("a/b"), at("a"), dir.path().to_owned()]);
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_restored_is_said_and_left_as_it_is() {
+    fn unrestorable_files_are_reported_and_kept() {
         let dir = tempfile::tempdir().unwrap();
         DataDir::open(dir.path(), "c").unwrap().save(part("h")).unwrap();
         let other = DataDir::open(dir.path(), "other").unwrap_err().to_string();
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_beside_a_file_is_refused_and_foreign_files_stay() {
+    fn copies_are_rejected_and_foreign_files_kept() {
         let dir = tempfile::tempdir().unwrap();
         DataDir::open(dir.path(), "c").unwrap().save(part("h")).unwrap();
         let (own, copy) = (name(&HubId::new("h").unwrap()), dir.path().join("backup.phsaved"));
@@ -421,7 +421,7 @@ mod tests {
     /// A partial file would keep the disk full.
     #[cfg(target_os = "linux")]
     #[test]
-    fn nothing_is_left_of_a_saving_for_which_there_is_no_room() {
+    fn full_disk_leaves_no_partial_file() {
         let dir = tempfile::tempdir().unwrap();
         let unfinished = dir.path().join(name(&HubId::new("h").unwrap())).with_added_extension(UNFINISHED);
         let data = DataDir::open(dir.path(), "c").unwrap();
@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn a_saving_that_is_lost_is_told_and_the_former_file_stays() {
+    fn failed_save_keeps_the_previous_file() {
         let dir = tempfile::tempdir().unwrap();
         let hub = HubId::new("h").unwrap();
         let path = dir.path().join(name(&hub));

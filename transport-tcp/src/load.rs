@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_share_is_of_all_processors_and_never_above_all_of_it() {
+    fn cpu_share_is_scaled_and_capped() {
         let ms = Duration::from_millis;
         assert_eq!(share(ms(50), ms(100), 1_000), 500);
         assert_eq!(share(ms(50), ms(100), 2_000), 250);
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn a_busy_process_is_seen_to_be_busy() {
+    async fn busy_process_reports_cpu_load() {
         let meter = LoadMeter::new();
         let begin = Instant::now();
         // Spin until 60 ms of CPU time are used, however long that takes on the wall clock.

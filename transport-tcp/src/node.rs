@@ -495,7 +495,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_cannot_work_is_refused_with_words() {
+    async fn invalid_options_give_helpful_errors() {
         // The label is too long for DNS, so the lookup fails without querying a name server.
         let nobody = "x".repeat(70) + ".invalid:7401";
         for (builder, words) in [
@@ -529,7 +529,7 @@ mod tests {
 
     /// If the host name were resolved again for the bind, it could yield an unchecked address beyond loopback.
     #[tokio::test]
-    async fn a_node_listens_at_the_address_that_was_checked() {
+    async fn node_binds_the_checked_address() {
         let options = Node::builder("n1").listen("localhost:0").options().await.unwrap();
         let addr: SocketAddr = options.listen.as_str().parse().unwrap();
         assert!(addr.ip().is_loopback() && addr.port() == 0);

@@ -34,7 +34,7 @@ mod tests {
     use crate::Node;
 
     #[tokio::test]
-    async fn what_a_node_writes_is_for_its_owner_alone() {
+    async fn node_files_are_owner_only() {
         let dir = tempfile::tempdir().unwrap();
         let (data, record) = (dir.path().join("data"), dir.path().join("record"));
         let node = Node::builder("n1").data_dir(&data).record(&record, 1 << 20).start().await.unwrap();

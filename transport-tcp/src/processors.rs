@@ -67,7 +67,7 @@ mod quota {
         use super::*;
 
         #[test]
-        fn a_quota_is_a_fraction_and_the_lowest_of_all_groups_above_holds() {
+        fn lowest_ancestor_quota_applies() {
             let dir = tempfile::tempdir().unwrap();
             let write = |group: &str, file: &str, text: &str| {
                 let group = dir.path().join(group);

@@ -20,7 +20,7 @@ const WAITING: usize = 16 << 20;
 /// The size limit is split into this many files. Half keep the start of the record, the rest the newest steps.
 const FILES: u64 = 16;
 /// The minimum size limit, in bytes. Below it, each file would hold too few steps.
-const LEAST: u64 = 1 << 20;
+const MIN_LIMIT: u64 = 1 << 20;
 /// The extension of record files.
 const EXTENSION: &str = "phrec";
 
@@ -53,7 +53,7 @@ impl RecordFiles {
         fs::remove_file(&probe)?;
         let (to_writer, pieces) = channel();
         let waiting = Arc::new(AtomicUsize::new(0));
-        let limit = limit.max(LEAST);
+        let limit = limit.max(MIN_LIMIT);
         let writer = Writer { dir, limit, waiting: waiting.clone(), record: None };
         let writer = thread::Builder::new().name("record".to_owned()).spawn(move || writer.run(&pieces))?;
         Ok(Self { to_writer: Some(to_writer), waiting, writer: Some(writer) })
@@ -271,10 +271,10 @@ mod tests {
 
     /// Recording must resume after the directory was deleted or the disk was briefly full.
     #[test]
-    fn a_record_goes_on_behind_a_gap_where_writing_has_failed() {
+    fn recording_resumes_after_a_write_failure() {
         let dir = tempfile::tempdir().unwrap();
         let records = dir.path().join("records");
-        let files = RecordFiles::create(&records, LEAST).unwrap();
+        let files = RecordFiles::create(&records, MIN_LIMIT).unwrap();
         let put = |piece| {
             assert!(files.put(piece).is_ok());
             while files.waiting.load(Ordering::Acquire) > 0 {
@@ -300,11 +300,11 @@ mod tests {
 
     /// The other files of an incarnation cannot be replayed without its first file.
     #[test]
-    fn the_beginning_of_the_last_life_is_kept_for_as_long_as_any_of_it() {
+    fn first_segment_is_deleted_last() {
         let dir = tempfile::tempdir().unwrap();
         let config = || NodeConfig::new(NodeId::new("n1").unwrap(), Addr::new("here"));
         for boot in [6, 7, 8] {
-            let files = RecordFiles::create(dir.path(), LEAST).unwrap();
+            let files = RecordFiles::create(dir.path(), MIN_LIMIT).unwrap();
             let put = |piece| {
                 assert!(files.put(piece).is_ok());
                 while files.waiting.load(Ordering::Acquire) > 0 {
@@ -321,15 +321,15 @@ mod tests {
 
     /// One step that exceeds the backlog limit must not interrupt the record while the disk is idle.
     #[test]
-    fn a_step_may_be_larger_than_what_may_wait() {
+    fn empty_backlog_accepts_an_oversized_step() {
         let dir = tempfile::tempdir().unwrap();
-        let files = RecordFiles::create(dir.path(), LEAST).unwrap();
+        let files = RecordFiles::create(dir.path(), MIN_LIMIT).unwrap();
         assert!(files.put(Piece::Steps { first: 0, count: 1, bytes: vec![0; WAITING + 1] }).is_ok());
     }
 
     /// A FIFO without a reader simulates a hanging disk.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_node_ends_although_the_disk_of_its_record_hangs() {
+    async fn hanging_record_disk_does_not_block_shutdown() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("n1-00000000000000000007-000000.phrec");
         assert!(Command::new("mkfifo").arg(&file).status().unwrap().success());

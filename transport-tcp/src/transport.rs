@@ -75,7 +75,7 @@ impl Listener for TcpIncoming {
 }
 
 /// The delay before the next address is tried in parallel, as RFC 8305 (Happy Eyeballs) recommends.
-const APART: Duration = Duration::from_millis(250);
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// A connection to the first of these addresses that answers.
 async fn first_of(mut addrs: impl Iterator<Item = SocketAddr>) -> io::Result<TcpStream> {
@@ -87,7 +87,7 @@ async fn first_of(mut addrs: impl Iterator<Item = SocketAddr>) -> io::Result<Tcp
             None if tries.is_empty() => return Err(failed),
             None => {}
         }
-        match timeout(APART, tries.join_next()).await {
+        match timeout(ATTEMPT_DELAY, tries.join_next()).await {
             Ok(Some(Ok(Ok(stream)))) => return Ok(stream),
             Ok(Some(Ok(Err(error)))) => failed = error,
             _ => {}
@@ -118,7 +118,7 @@ mod tests {
     /// A silent address must not keep the next one from being tried. The test is Linux-only, because Linux ignores
     /// connections while a listener's backlog is full, whereas other systems refuse them.
     #[tokio::test]
-    async fn an_address_that_does_not_answer_is_not_the_only_one_that_is_tried() {
+    async fn silent_address_does_not_block_the_next() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let there = listener.local_addr().unwrap();
         let full = tokio::net::TcpSocket::new_v4().unwrap();

@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_byte_order_mark_is_no_part_of_the_text() {
+    fn byte_order_mark_is_stripped() {
         assert_eq!(decode(b"\xef\xbb\xbfid = 1\r\n"), Ok("id = 1\r\n"));
         assert_eq!(decode("é\n".as_bytes()), Ok("é\n"));
         assert_eq!(decode(b""), Ok(""));

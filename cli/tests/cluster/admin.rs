@@ -24,7 +24,7 @@ fn is(answer: &Answer, status: u16, name: &str) {
 }
 
 #[test]
-fn the_shapes_are_those_of_the_manual() {
+fn response_formats_match_the_manual() {
     let node = Node::start("n1", &["--cluster", "blue"]);
     let (status, health) = node.get("/v1/health");
     let boot = health["boot"].as_str().unwrap();
@@ -94,7 +94,7 @@ fn every_error_is_json_with_a_code() {
 }
 
 #[test]
-fn a_message_that_a_kind_does_not_take_is_refused_before_it_is_sent() {
+fn invalid_messages_are_rejected_before_sending() {
     let node = Node::start("n1", &[]);
     start_counters(&node, "c", 1);
     let path = format!("{CHILDREN}/c0/call");
@@ -107,7 +107,7 @@ fn a_message_that_a_kind_does_not_take_is_refused_before_it_is_sent() {
 }
 
 #[test]
-fn foreign_pages_and_names_are_kept_out() {
+fn foreign_hosts_and_origins_are_rejected() {
     let node = Node::start("n1", &["--admin-host", "hub.example"]);
     let url = format!("{}/v1/members", node.admin);
     let host = node.admin.strip_prefix("http://").unwrap();
@@ -121,7 +121,7 @@ fn foreign_pages_and_names_are_kept_out() {
 }
 
 #[test]
-fn a_token_is_asked_for_when_there_is_one() {
+fn configured_token_is_required() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("token");
     std::fs::write(&file, "a token is 32 visible characters\n").unwrap();
@@ -157,7 +157,7 @@ fn answer(node: &Node, request: &str) -> String {
 
 /// Some clients send a token only after a `WWW-Authenticate` challenge, which RFC 9110 requires with a 401.
 #[test]
-fn a_client_without_a_token_is_asked_for_one() {
+fn missing_token_gets_a_bearer_challenge() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("token");
     std::fs::write(&file, "0123456789abcdef0123456789abcdef\n").unwrap();
@@ -168,7 +168,7 @@ fn a_client_without_a_token_is_asked_for_one() {
 
 /// The HTTP server rejects these requests before routing, so the responses have no JSON body.
 #[test]
-fn what_is_no_request_or_too_large_a_one_is_answered_by_its_status_alone() {
+fn malformed_http_gets_a_bare_status() {
     let node = Node::start("n1", &[]);
     let headers: String = (0..101).map(|n| format!("x-{n}: 1\r\n")).collect();
     for (request, status) in [
@@ -182,7 +182,7 @@ fn what_is_no_request_or_too_large_a_one_is_answered_by_its_status_alone() {
 }
 
 #[test]
-fn a_large_registry_comes_whole_and_in_pages() {
+fn large_registry_lists_whole_or_paged() {
     let node = Node::start("n1", &[]);
     start_counters(&node, "c", 5_000);
     let (status, whole) = node.get("/v1/hubs/demo/registry");

@@ -73,7 +73,7 @@ fn a_batch_with_something_wrong_starts_nothing() {
 }
 
 #[test]
-fn a_taken_port_is_named_and_the_first_owner_is_unharmed() {
+fn port_in_use_is_reported() {
     let node = Node::start("n1", &[]);
     let admin = node.admin.strip_prefix("http://").unwrap();
     let (listen, free) = (node.listen.as_str(), "127.0.0.1:0");
@@ -83,7 +83,7 @@ fn a_taken_port_is_named_and_the_first_owner_is_unharmed() {
 }
 
 #[test]
-fn addresses_that_cannot_be_are_refused_before_anything_starts() {
+fn invalid_addresses_prevent_startup() {
     let node = |more: &[&str], words: &[&str]| {
         let args = ["node", "--name", "n1", "--admin", "off", "--listen", "127.0.0.1:0"];
         let args: Vec<&str> = args.iter().chain(more).copied().collect();
@@ -122,7 +122,7 @@ fn addresses_that_cannot_be_are_refused_before_anything_starts() {
 
 /// A DNS failure may be temporary, so the node exits with status 1 (worth a retry), not 2 (usage error).
 #[test]
-fn a_host_that_cannot_be_looked_up_is_no_wrong_usage() {
+fn dns_failure_is_not_a_usage_error() {
     // A DNS label this long is invalid, so the lookup fails without querying a name server.
     let nobody = format!("{}.invalid:7401", "x".repeat(70));
     fails(&["node", "--name", "n1", "--admin", "off", "--listen", &nobody], 1, &[&nobody, "name server"]);
@@ -133,7 +133,7 @@ fn a_host_that_cannot_be_looked_up_is_no_wrong_usage() {
 /// the container. systemd uses an access control list, whose mask appears as the group's permission bits.
 #[cfg(unix)]
 #[test]
-fn secrets_as_orchestrators_hand_them_over_are_taken() {
+fn group_readable_secrets_are_accepted() {
     use std::fs::{Permissions, set_permissions};
     use std::os::unix::fs::PermissionsExt;
 
@@ -182,7 +182,7 @@ fn a_malformed_manifest_starts_neither_node_nor_child() {
 
 /// The node validates strategies and the configuration file before it starts. Errors name the problem and the fix.
 #[test]
-fn strategies_that_make_no_sense_start_nothing() {
+fn invalid_strategies_prevent_startup() {
     let node = |args: &[&'static str]| [&["node", "--name", "n1", "--admin", "off"], args].concat();
     for (args, words) in [
         (&["--distribution", "ring"][..], &["--distribution", "use one of consistent-hashing, guided"][..]),
@@ -237,7 +237,7 @@ fn nodes_are_configured_by_a_file() {
 }
 
 #[test]
-fn garbage_on_the_port_of_a_node_harms_nobody() {
+fn garbage_on_the_node_port_is_harmless() {
     let [n1, n2] = cluster(["n1", "n2"]);
     start_counters(&n1, "c", 20);
     let before = agreed(&[&n1, &n2], 20);
@@ -271,7 +271,7 @@ fn garbage_on_the_port_of_a_node_harms_nobody() {
 }
 
 #[test]
-fn a_node_that_joins_through_something_else_says_so_and_goes_on() {
+fn node_survives_joining_a_web_server() {
     let web = TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = web.local_addr().unwrap().to_string();
     std::thread::spawn(move || {

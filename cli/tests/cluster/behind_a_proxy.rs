@@ -38,7 +38,7 @@ fn proxy(node: &Node) -> (String, String) {
 }
 
 #[test]
-fn commands_speak_tls_and_believe_whom_they_are_told_to() {
+fn commands_verify_the_proxy_certificate() {
     let node = Node::start("n1", &[]);
     let (url, certificate) = proxy(&node);
     let dir = tempfile::tempdir().unwrap();

@@ -150,7 +150,7 @@ impl Callers {
         }
     }
 
-    fn goes_on(&self) -> bool {
+    fn is_running(&self) -> bool {
         !self.over.load(Ordering::Relaxed)
     }
 
@@ -162,7 +162,7 @@ impl Callers {
     /// Adds random amounts to random counters through random nodes until the run ends.
     fn add(&self, caller: u64) {
         let mut dice = ChaCha8Rng::seed_from_u64(self.seed ^ (caller + 1) << 32);
-        while self.goes_on() {
+        while self.is_running() {
             let (counter, amount) = (dice.random_range(0..COUNTERS), dice.random_range(1..1_i64 << 44));
             let url = format!("{}{CHILDREN}/c{counter}/call?timeout_ms=1500", self.some_admin(&mut dice));
             let asked = self.began.elapsed();
@@ -179,7 +179,7 @@ impl Callers {
     fn start_and_stop(&self) {
         let mut dice = ChaCha8Rng::seed_from_u64(self.seed ^ 0xdead);
         for number in 0.. {
-            if !self.goes_on() {
+            if !self.is_running() {
                 return;
             }
             let id = format!("s{number}");
@@ -310,14 +310,14 @@ fn judge(counter: u64, additions: &[Addition], now: i64) -> Vec<Chain> {
 }
 
 #[test]
-fn callers_see_each_child_run_once_at_a_time_whatever_befalls_five_processes() {
+fn callers_see_single_instances_on_five_processes() {
     run("doors", Box::new(Doors::new(&NAMES)));
 }
 
 /// Runs the black-box test with a separate network namespace for each node.
 #[cfg(target_os = "linux")]
 #[test]
-fn callers_see_each_child_run_once_at_a_time_whatever_befalls_five_hosts() {
+fn callers_see_single_instances_on_five_hosts() {
     if let Some(network) = Namespaces::or_skipped(&NAMES) {
         network.callers().within(|| run("namespaces", Box::new(network)));
     }
@@ -399,7 +399,7 @@ mod cuts {
     use crate::support::until;
 
     #[test]
-    fn every_way_to_cut_a_link_cuts_it_until_it_is_healed() {
+    fn every_link_fault_lasts_until_healed() {
         let Some(network) = Namespaces::or_skipped(&["left", "right"]) else { return };
         let listener = network.hosts[1].within(|| TcpListener::bind((host(0, 1), 0)).unwrap());
         let addr = listener.local_addr().unwrap();
@@ -432,31 +432,31 @@ mod judge {
     }
 
     #[test]
-    fn instances_are_told_apart_by_what_they_had_counted() {
+    fn counts_distinguish_the_instances() {
         let found = chains(&of(&[(3, 0, 1, Some(3)), (10, 2, 3, Some(13)), (100, 4, 5, Some(100))])).unwrap();
         assert_eq!(found.iter().map(Vec::len).collect::<Vec<_>>(), [2, 1]);
         one_at_a_time(&found).unwrap();
     }
 
     #[test]
-    fn what_was_not_answered_may_have_been_counted() {
+    fn unanswered_additions_may_count() {
         let additions = of(&[(3, 0, 1, Some(3)), (10, 2, 9, None), (50, 2, 9, None), (100, 4, 5, Some(163))]);
         assert_eq!(chains(&additions).unwrap().len(), 1);
     }
 
     #[test]
-    fn what_is_counted_twice_is_found() {
+    fn double_counting_is_detected() {
         assert!(chains(&of(&[(3, 0, 1, Some(3)), (10, 2, 3, Some(23))])).is_err());
         assert!(chains(&of(&[(3, 0, 1, Some(3)), (7, 0, 9, None), (10, 2, 3, Some(27))])).is_err());
     }
 
     #[test]
-    fn two_instances_that_go_on_from_one_count_are_found() {
+    fn forked_counts_are_detected() {
         assert!(chains(&of(&[(3, 0, 1, Some(3)), (10, 2, 3, Some(13)), (20, 4, 5, Some(23))])).is_err());
     }
 
     #[test]
-    fn an_answer_from_before_what_it_counts_is_found() {
+    fn real_time_order_violations_are_detected() {
         assert!(chains(&of(&[(3, 5, 6, Some(3)), (10, 2, 3, Some(13))])).is_err());
     }
 

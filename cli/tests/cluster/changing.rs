@@ -74,7 +74,7 @@ impl Cluster {
 }
 
 #[test]
-fn every_command_of_the_page_does_what_it_says() {
+fn documented_upgrade_commands_work() {
     let [node_by_node, settings, hold_back, transfer, certificate, rename] = blocks();
     let mut cluster = Cluster { nodes: BTreeMap::new(), dir: tempfile::tempdir().unwrap() };
     for name in NAMES {

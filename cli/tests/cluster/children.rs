@@ -7,7 +7,7 @@ use crate::support::process::Node;
 use crate::support::{until, when};
 
 #[test]
-fn children_are_found_and_called_from_every_node() {
+fn children_are_reachable_from_every_node() {
     let nodes = cluster(["n1", "n2", "n3"]);
     let all: Vec<&Node> = nodes.iter().collect();
     start_counters(&nodes[1], "c", 60);
@@ -27,7 +27,7 @@ fn children_are_found_and_called_from_every_node() {
 }
 
 #[test]
-fn an_awaited_start_is_visible_where_it_was_asked() {
+fn awaited_start_is_visible_locally() {
     let nodes = cluster(["n1", "n2", "n3"]);
     for turn in 0..12 {
         let (node, id) = (&nodes[turn % 3], format!("c{turn}"));
@@ -38,7 +38,7 @@ fn an_awaited_start_is_visible_where_it_was_asked() {
 }
 
 #[test]
-fn a_stop_names_the_nodes_that_confirm_it() {
+fn stop_reports_the_confirming_nodes() {
     let nodes = cluster(["n1", "n2"]);
     start_counters(&nodes[0], "c", 10);
     let places = agreed(&[&nodes[0], &nodes[1]], 10);
@@ -55,7 +55,7 @@ fn a_stop_names_the_nodes_that_confirm_it() {
 }
 
 #[test]
-fn what_is_not_awaited_is_done_all_the_same() {
+fn unawaited_starts_and_stops_complete() {
     let nodes = cluster(["n1", "n2"]);
     let body = json!({"children": [{"id": "later", "kind": "echo"}], "await": false});
     let (status, answer) = nodes[0].post(CHILDREN, &body);
@@ -85,7 +85,7 @@ fn a_batch_can_be_rolled_back() {
 }
 
 #[test]
-fn the_same_manifest_on_two_nodes_runs_each_child_once() {
+fn shared_manifest_runs_each_child_once() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("children.toml");
     std::fs::write(&file, "[[child]]\nid = \"m{n}\"\ncount = 20\nkind = \"counter\"\nargs = 7\n").unwrap();
@@ -103,7 +103,7 @@ fn the_same_manifest_on_two_nodes_runs_each_child_once() {
 }
 
 #[test]
-fn ids_and_hubs_of_any_letters_can_be_said() {
+fn names_may_contain_special_characters() {
     let node = Node::start("n1", &["--hub", "demo", "--hub", "Zweiter/Hub"]);
     let id = "a/b c%2Fd?ü#.json";
     let path = "/v1/hubs/Zweiter%2FHub/children";

@@ -43,7 +43,7 @@ fn one_child_from_start_to_stop() {
 }
 
 #[test]
-fn listings_for_people_and_for_programs() {
+fn listings_print_tables_and_json() {
     let [n1, n2] = cluster(["n1", "n2"]);
     let (status, said) = client(&n1, &["ls"]);
     assert!(status == 0 && said.contains("no children in hub demo"), "{said}");
@@ -63,7 +63,7 @@ fn listings_for_people_and_for_programs() {
 }
 
 #[test]
-fn a_manifest_can_be_started_and_its_result_read() {
+fn manifest_start_reports_its_result() {
     let node = Node::start("n1", &[]);
     let manifest = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/children.toml");
     let (status, said) = client(&node, &["start", "--file", manifest, "--json"]);
@@ -78,7 +78,7 @@ fn a_manifest_can_be_started_and_its_result_read() {
 }
 
 #[test]
-fn children_that_do_not_start_are_left_out_of_the_log_if_that_is_asked() {
+fn disable_logging_hides_failed_starts() {
     let node = Node::start("n1", &[]);
     start_counters(&node, "c", 2);
     let again = |id: &str, more: &[&str]| {
@@ -93,7 +93,7 @@ fn children_that_do_not_start_are_left_out_of_the_log_if_that_is_asked() {
 }
 
 #[test]
-fn the_exit_status_says_what_went_wrong() {
+fn exit_status_identifies_the_failure() {
     let node = Node::start("n1", &["--hub", "one", "--hub", "two"]);
     let ends = |args: &[&str], status: i32, words: &str| {
         let output = run(args);
@@ -119,7 +119,7 @@ fn the_exit_status_says_what_went_wrong() {
 }
 
 #[test]
-fn children_are_listed_and_stopped_by_what_they_are() {
+fn ls_and_stop_filter_children() {
     let node = Node::start("n1", &[]);
     let start = |id: &str, more: &[&str]| {
         let args = [&["start", id, "--no-wait"], more].concat();
@@ -146,7 +146,7 @@ fn children_are_listed_and_stopped_by_what_they_are() {
 }
 
 #[test]
-fn a_manifest_comes_from_standard_input_in_toml_or_json() {
+fn stdin_manifest_accepts_toml_and_json() {
     let node = Node::start("n1", &[]);
     let file = tempfile::NamedTempFile::new().unwrap();
     for (text, count) in [
@@ -167,7 +167,7 @@ fn a_manifest_comes_from_standard_input_in_toml_or_json() {
 
 /// Error hints must name command-line flags, not the admin API's fields.
 #[test]
-fn errors_name_flags_and_are_json_where_that_is_asked() {
+fn errors_name_flags_and_support_json() {
     let node = Node::start("n1", &[]);
     start_counters(&node, "c", 1);
     let fails = |args: &[&str], status: i32| {

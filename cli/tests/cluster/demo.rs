@@ -23,12 +23,12 @@ fn every_check_of_the_demonstration_holds() {
 }
 
 #[test]
-fn the_story_of_children_whose_nodes_are_named_holds() {
+fn guided_demo_scenario_passes() {
     holds(&["--scenario", "guided"]);
 }
 
 #[test]
-fn a_demonstration_that_is_broken_off_leaves_nothing_behind() {
+fn interrupted_demo_leaves_no_processes() {
     let mut demo = Command::new(PROGRAM).args(["demo"]).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     let mut lines = BufReader::new(demo.stdout.take().unwrap()).lines().map_while(Result::ok);
     lines.find(|line| line.contains("PROCESS")).unwrap();

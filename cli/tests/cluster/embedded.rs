@@ -97,7 +97,7 @@ async fn commands_work_against_a_users_listener() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_users_router_keeps_its_own_routes_and_the_token_guards_ours() {
+async fn token_guards_only_the_admin_routes() {
     let (node, listener, url) = shop().await;
     let admin = || Admin::new(node.clone());
     assert!(matches!(admin().router::<()>(), Err(AdminError::TokenNeeded)));

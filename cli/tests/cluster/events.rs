@@ -45,7 +45,7 @@ impl Drop for Follower {
 }
 
 #[test]
-fn commands_follow_a_child_and_end_with_their_node() {
+fn event_commands_stream_until_node_exits() {
     let [n1, n2] = cluster_with(["n1", "n2"], &["--distribution", "guided"]);
     says(&n1, &["start", "c", "--kind", "counter", "--on", "n1", "--metadata", "tag=blue"], "1 started");
     says(&n1, &["start", "untagged", "--kind", "counter", "--on", "n2"], "1 started");

@@ -30,7 +30,7 @@ fn feed(node: &Node, command: &[&str], lines: &str, status: i32, words: &str) {
 }
 
 #[test]
-fn an_export_is_what_was_imported_even_of_children_that_cannot_run() {
+fn export_round_trips_even_unplaceable_children() {
     let lines = r#"{"id":"a/{n}","kind":"counter","args":-5,"restart":"transient","metadata":{"n":[0.1],"tag":"é"}}
 {"id":"b","kind":"echo","restart":"permanent","metadata":{},"requires":["gpu"]}
 "#;
@@ -52,7 +52,7 @@ fn an_export_is_what_was_imported_even_of_children_that_cannot_run() {
 }
 
 #[test]
-fn a_guided_child_is_exported_with_its_node_while_that_is_down() {
+fn export_keeps_a_guided_childs_dead_node() {
     let guided = ["--distribution", "guided"];
     let [n1, n2] = cluster_with(["n1", "n2"], &guided);
     says(&n1, &["start", "c", "--kind", "counter", "--args", "4", "--on", "n1"], "1 started");

@@ -9,7 +9,7 @@ use crate::support::process::{Node, PROGRAM};
 use crate::support::{until, when};
 
 #[test]
-fn the_children_of_a_killed_node_run_on_the_others() {
+fn killed_nodes_children_restart_elsewhere() {
     let [n1, n2, n3] = cluster(["n1", "n2", "n3"]);
     start_counters(&n1, "c", 90);
     let before = agreed(&[&n1, &n2, &n3], 90);
@@ -31,7 +31,7 @@ fn the_children_of_a_killed_node_run_on_the_others() {
 }
 
 #[test]
-fn a_call_of_a_child_whose_node_stands_still_is_answered_at_its_deadline() {
+fn call_to_paused_node_times_out() {
     let [n1, n2] = cluster(["n1", "n2"]);
     start_counters(&n1, "c", 10);
     let places = agreed(&[&n1, &n2], 10);
@@ -48,7 +48,7 @@ fn a_call_of_a_child_whose_node_stands_still_is_answered_at_its_deadline() {
 }
 
 #[test]
-fn a_node_comes_back_under_its_name_as_a_new_life() {
+fn restarted_node_gets_a_new_incarnation() {
     let [n1, n2, n3] = cluster(["n1", "n2", "n3"]);
     start_counters(&n1, "c", 60);
     agreed(&[&n1, &n2, &n3], 60);
@@ -70,7 +70,7 @@ fn a_node_comes_back_under_its_name_as_a_new_life() {
 }
 
 #[test]
-fn the_first_node_can_die_and_come_back_by_asking_another() {
+fn first_node_rejoins_through_another() {
     let [n1, n2, n3] = cluster(["n1", "n2", "n3"]);
     start_counters(&n2, "c", 30);
     n1.kill();
@@ -119,7 +119,7 @@ fn a_closed_terminal_is_a_graceful_leave() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn a_node_that_is_to_outlive_its_terminal_does() {
+fn node_under_nohup_ignores_sighup() {
     // Ignore SIGHUP, as `nohup` does.
     let node = Node::start_after("trap '' HUP", "n1", &[]);
     node.signal(Signal::HUP);
@@ -132,7 +132,7 @@ fn a_node_that_is_to_outlive_its_terminal_does() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn a_node_may_have_as_many_connections_as_the_system_lets_it() {
+fn node_raises_its_open_file_limit() {
     let open_files = |node: &Node| {
         let limits = std::fs::read_to_string(format!("/proc/{}/limits", node.os_pid())).unwrap();
         let line = limits.lines().find_map(|line| line.strip_prefix("Max open files")).unwrap().to_owned();
@@ -157,7 +157,7 @@ fn the_last_node_can_leave_too() {
 }
 
 #[test]
-fn a_fourth_node_takes_its_share_and_nothing_else_moves() {
+fn children_move_only_to_the_joiner() {
     let [n1, n2, n3] = cluster(["n1", "n2", "n3"]);
     start_counters(&n1, "c", 200);
     let before = agreed(&[&n1, &n2, &n3], 200);
@@ -221,7 +221,7 @@ fn a_node_of_another_cluster_is_refused() {
 /// A node must neither exit when a log write fails nor block when its log pipe is full.
 #[cfg(target_os = "linux")]
 #[test]
-fn a_log_that_cannot_be_written_is_no_end_of_a_node() {
+fn node_survives_an_unwritable_log() {
     use std::io::{BufRead, BufReader};
     use std::process::{Command, Stdio};
 
@@ -247,7 +247,7 @@ fn a_log_that_cannot_be_written_is_no_end_of_a_node() {
 
 /// A node logs a warning if it cannot resolve a `--join` host.
 #[test]
-fn a_host_that_nobody_knows_is_named_in_the_log() {
+fn unresolvable_join_host_is_logged() {
     let nobody = format!("{}.invalid:7401", "x".repeat(70));
     let node = Node::start("n1", &["--join", &nobody]);
     until("it says so", || {

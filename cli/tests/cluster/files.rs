@@ -26,7 +26,7 @@ fn write(dir: &Path, name: &str, bytes: impl AsRef<[u8]>) -> String {
 }
 
 #[test]
-fn a_byte_order_mark_and_the_line_ends_of_windows_change_nothing() {
+fn bom_and_crlf_are_accepted() {
     let dir = tempfile::tempdir().unwrap();
     let manifest = write(dir.path(), "children.toml", format!("{MARK}{MANIFEST}"));
     let config = write(dir.path(), "config.toml", format!("{MARK}[hubs.orders]\r\nmax_restarts = 7\r\n"));
@@ -48,7 +48,7 @@ fn a_byte_order_mark_and_the_line_ends_of_windows_change_nothing() {
 }
 
 #[test]
-fn certificates_are_read_behind_a_byte_order_mark() {
+fn certificates_may_start_with_a_bom() {
     let certificates = Certificates::new();
     let dir = certificates.make("n1");
     for file in ["node.pem", "node.key", "authority.pem"] {
@@ -65,7 +65,7 @@ fn certificates_are_read_behind_a_byte_order_mark() {
 }
 
 #[test]
-fn what_cannot_be_read_is_named_with_the_way_out() {
+fn encoding_errors_name_the_remedy() {
     let dir = tempfile::tempdir().unwrap();
     let wide: Vec<u8> = MANIFEST.encode_utf16().flat_map(u16::to_le_bytes).collect();
     let wide = write(dir.path(), "wide", wide);
@@ -83,7 +83,7 @@ fn what_cannot_be_read_is_named_with_the_way_out() {
 }
 
 #[test]
-fn a_configuration_that_sets_nothing_is_warned_of() {
+fn empty_configuration_logs_a_warning() {
     let dir = tempfile::tempdir().unwrap();
     let empty = write(dir.path(), "config.toml", "# ${HUB_OPTIONS}\n");
     let node = Node::start("n1", &["--config", &empty]);

@@ -44,7 +44,7 @@ fn address(number: usize) -> String {
 }
 
 /// Whether this machine supports a private `/etc/hosts` per process. Prints a skip notice if not.
-fn have_tables() -> bool {
+fn supports_private_hosts() -> bool {
     let output = Hosts::new().within().arg("true").output();
     let lacks = match output {
         Ok(output) if output.status.success() => return true,
@@ -75,8 +75,8 @@ fn cluster(count: usize, behind: impl Fn(usize) -> Vec<usize>) -> Vec<(Hosts, No
 
 /// Each node resolves the name to its own address first, as with a Kubernetes headless service.
 #[test]
-fn nodes_that_are_given_one_name_are_one_cluster() {
-    if !have_tables() {
+fn shared_dns_name_forms_one_cluster() {
+    if !supports_private_hosts() {
         return;
     }
     for count in [3, 5] {
@@ -90,7 +90,7 @@ fn nodes_that_are_given_one_name_are_one_cluster() {
 /// A name server may learn of nodes long after they have started, and of some before others.
 #[test]
 fn records_that_come_late_are_found() {
-    if !have_tables() {
+    if !supports_private_hosts() {
         return;
     }
     let nodes = cluster(3, |own| if own == 1 { Vec::new() } else { vec![own] });

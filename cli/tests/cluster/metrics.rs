@@ -78,7 +78,7 @@ fn logs(node: &Node, parts: &[&str]) {
 }
 
 #[test]
-fn the_page_lists_what_a_node_tells() {
+fn manual_lists_exactly_the_exported_metrics() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start("n1", &["--data-dir", dir.path().to_str().unwrap()]);
     start_counters(&node, "c", 3);
@@ -97,7 +97,7 @@ fn the_page_lists_what_a_node_tells() {
 }
 
 #[test]
-fn figures_agree_with_what_was_done() {
+fn metrics_match_the_operations_performed() {
     let nodes = cluster_with(["n1", "n2"], &["--migration", "hot", "--handover"]);
     start_counters(&nodes[0], "c", 40);
     let places = agreed(&nodes.each_ref(), 40);
@@ -154,7 +154,7 @@ fn figures_agree_with_what_was_done() {
 }
 
 #[test]
-fn the_route_asks_for_the_token_like_all_others() {
+fn metrics_route_requires_the_token() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("token");
     fs::write(&file, http::BEARER.trim_start_matches("Bearer ")).unwrap();
@@ -166,7 +166,7 @@ fn the_route_asks_for_the_token_like_all_others() {
 
 /// A persistent save failure is logged once when it begins and once when it ends.
 #[test]
-fn a_disk_that_cannot_be_written_to_is_logged_once_and_so_is_its_recovery() {
+fn save_failure_and_recovery_log_once() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start("n1", &["--data-dir", dir.path().to_str().unwrap()]);
     start_counters(&node, "c", 1);
@@ -213,7 +213,7 @@ impl Child for Foreign {
 /// A node that lacks a child kind joins a user's program. It cannot start children of that kind, and both its log and
 /// `explain` report the reason.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_child_that_cannot_be_started_is_in_the_log_and_in_explain() {
+async fn start_failure_is_logged_and_explained() {
     let own = process_hub_tcp::Node::builder("own").listen("127.0.0.1:0").start().await.unwrap();
     let hub = own.hub(HubConfig::new(HubId::new("demo").unwrap())).child::<Foreign>().start().await.unwrap();
     let children: Vec<_> = (0..20).map(|n| ChildSpec::of::<Foreign>(&format!("f{n}"), ()).unwrap()).collect();
@@ -250,7 +250,7 @@ async fn a_child_that_cannot_be_started_is_in_the_log_and_in_explain() {
 /// Running out of file descriptors is logged once, not on every retry. The recovery is logged too.
 #[cfg(target_os = "linux")]
 #[test]
-fn a_node_out_of_descriptors_says_so_once_and_when_it_accepts_links_again() {
+fn descriptor_exhaustion_is_logged_once() {
     use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
     let node = Node::start("n1", &[]);

@@ -14,7 +14,7 @@ fn links(node: &Node) -> usize {
 
 /// This happens when two processes on one machine both use the host name as their node name.
 #[test]
-fn a_second_process_of_a_name_ends_and_names_the_first() {
+fn duplicate_node_name_exits_with_error() {
     let n1 = Node::start("n1", &[]);
     let first = Node::start("host", &["--join", &n1.listen]);
     meet(&[&n1, &first]);
@@ -47,7 +47,7 @@ fn a_second_process_of_a_name_ends_and_names_the_first() {
 
 /// Restarts the node as a container runtime or service manager would: same name, at the same or a new address.
 #[test]
-fn a_node_that_is_killed_comes_back_at_once() {
+fn killed_node_can_rejoin_immediately() {
     let n1 = Node::start("n1", &[]);
     let n2 = Node::start("n2", &["--join", &n1.listen]);
     let mut host = Node::start("host", &["--join", &n1.listen]);

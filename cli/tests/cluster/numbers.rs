@@ -30,7 +30,7 @@ fn numbers_come_back_as_they_were_sent() {
 }
 
 #[test]
-fn what_cannot_come_through_is_refused() {
+fn oversized_integers_are_rejected() {
     let node = Node::start("n1", &[]);
     says(&node, &["start", "e", "--kind", "echo"], "1 started");
     let output = run(&["call", "e", "12345678901234567890123", "--admin", &node.admin]);
@@ -50,7 +50,7 @@ fn what_cannot_come_through_is_refused() {
 }
 
 #[test]
-fn negative_numbers_are_values_wherever_one_can_stand() {
+fn negative_numbers_parse_as_values() {
     let node = Node::start("n1", &[]);
     says(&node, &["start", "c", "--kind", "counter", "--args", "-10"], "1 started");
     says(&node, &["call", "c", "{\"get\":null}"], "{\"value\":-10}");

@@ -42,7 +42,7 @@ fn restore(fixture: &Path, flags: &[&str]) -> (TempDir, Node, Node) {
 }
 
 #[test]
-fn children_come_back_with_all_of_their_specs() {
+fn old_files_restore_complete_specs() {
     for fixture in fixtures("plain") {
         let (_dir, n1, n2) = restore(&fixture, &[]);
         agreed(&[&n1, &n2], 2);
@@ -66,7 +66,7 @@ fn guided_children_come_back_on_their_nodes() {
 }
 
 #[test]
-fn a_child_that_an_operator_moved_comes_back_where_it_was_moved() {
+fn old_files_restore_operator_moves() {
     for fixture in fixtures("moved") {
         let (_dir, n1, n2) = restore(&fixture, &[]);
         assert_eq!(agreed(&[&n1, &n2], 1)["c1"].0, "n1");
@@ -80,7 +80,7 @@ fn a_child_that_an_operator_moved_comes_back_where_it_was_moved() {
 
 /// Writing identical bytes keeps rollbacks possible, and forces a new fixture whenever the format changes.
 #[test]
-fn data_files_are_written_as_in_the_newest_fixture() {
+fn data_files_match_the_newest_fixture() {
     for file in CASES.into_iter().flat_map(|case| entries(&fixtures(case).pop().unwrap().join("data"))) {
         let bytes = fs::read(&file).unwrap();
         let saved = SavedFile::read(&bytes).unwrap();

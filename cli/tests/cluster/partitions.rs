@@ -30,7 +30,7 @@ fn three(network: &Network, told: &[&str]) -> [Node; 3] {
 }
 
 #[test]
-fn a_cut_link_between_live_nodes_is_no_death_and_calls_find_a_way() {
+fn calls_route_around_a_cut_link() {
     let network = Network::default();
     let [alpha, bravo, cedar] = three(&network, &[]);
     start_counters(&cedar, "c", 45);
@@ -59,7 +59,7 @@ fn a_cut_link_between_live_nodes_is_no_death_and_calls_find_a_way() {
 }
 
 #[test]
-fn what_one_side_of_a_partition_stops_does_not_come_back() {
+fn stops_survive_a_partition_heal() {
     let network = Network::default();
     let [alpha, bravo, cedar] = three(&network, &[]);
     start_counters(&alpha, "c", 30);
@@ -90,7 +90,7 @@ fn what_one_side_of_a_partition_stops_does_not_come_back() {
 
 /// Anti-entropy delivers the changes that a node missed. Covers the reference implementation's scenario I6.
 #[test]
-fn under_gossip_what_either_side_of_a_partition_missed_arrives_after_the_heal() {
+fn gossip_catches_up_after_a_heal() {
     let network = Network::default();
     let [alpha, bravo, cedar] = three(&network, &["--sync", "gossip:recipients=1:sync_interval=1s"]);
     start_counters(&bravo, "c", 30);

@@ -12,7 +12,7 @@ use crate::support::process::{Node, client, run, says};
 use crate::support::{until, when};
 
 #[test]
-fn probes_are_answered_without_a_token_and_under_any_name() {
+fn probes_need_no_token_or_known_host() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("token");
     std::fs::write(&file, "0123456789abcdef0123456789abcdef\n").unwrap();
@@ -35,7 +35,7 @@ fn probes_are_answered_without_a_token_and_under_any_name() {
 
 /// A node on a fixed port may be known to a running cluster, so it waits for peers before it reports ready.
 #[test]
-fn a_node_is_not_ready_before_others_could_find_it() {
+fn readiness_waits_for_possible_peers() {
     let free = Node::start("n0", &[]);
     free.ready();
     let began = Instant::now();
@@ -57,7 +57,7 @@ fn a_node_is_not_ready_before_others_could_find_it() {
 }
 
 #[test]
-fn a_node_that_is_not_there_is_waited_for() {
+fn ready_wait_retries_an_unreachable_node() {
     let free = Node::start("n0", &[]);
     let admin = free.admin.clone();
     free.kill();
@@ -70,7 +70,7 @@ fn a_node_that_is_not_there_is_waited_for() {
 /// A node prints its ready line even without a quorum. Otherwise a script that waits for that line before it starts the
 /// next node would hang.
 #[test]
-fn the_nodes_of_a_quorum_can_be_started_one_after_the_other() {
+fn quorum_nodes_can_start_sequentially() {
     let told = ["--partition", "static:2:startup-confirm", "--set", "first_start=true"];
     let n1 = Node::start("n1", &told);
     assert!(n1.ready().ends_with(" locked=demo"), "{}", n1.ready());
@@ -87,7 +87,7 @@ fn the_nodes_of_a_quorum_can_be_started_one_after_the_other() {
 
 /// The leave delay gives callers that poll readiness time to switch to other nodes.
 #[test]
-fn a_node_that_is_told_to_stop_says_so_and_serves_on_for_a_while() {
+fn leaving_node_serves_while_not_ready() {
     let [n1, n2] = cluster(["n1", "n2"]);
     start_counters(&n1, "c", 20);
     until("n2 is ready", || when(n2.get("/v1/ready").0 == 200, ()));
@@ -106,7 +106,7 @@ fn a_node_that_is_told_to_stop_says_so_and_serves_on_for_a_while() {
 }
 
 #[test]
-fn systemd_is_told_when_the_node_is_ready_and_when_it_stops() {
+fn systemd_receives_ready_and_stopping() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();

@@ -36,7 +36,7 @@ fn serves(node: &Node) {
 
 /// Asserts that `node` is locked: it runs no children, rejects changes and calls with a hint, and marks its `count`
 /// registry rows as stale.
-fn shows_its_lock(node: &Node, count: usize) {
+fn assert_locked(node: &Node, count: usize) {
     is_locked(node);
     until("it runs nothing", || {
         let hub = hub(node);
@@ -83,7 +83,7 @@ fn serves_all(nodes: &[&Node], count: usize) {
 
 /// Starts children until one runs on `node` with a token from a confirmed quorum. Returns how many were started.
 /// Without `startup-confirm`, a node serves alone until it has seen a quorum once.
-fn has_had_its_quorum(node: &Node) -> usize {
+fn wait_for_first_quorum(node: &Node) -> usize {
     let mut started = 0;
     until(&format!("{} has had its quorum", node.name), || {
         let round: Vec<String> = (started..started + 6).map(|n| format!("p{n}")).collect();
@@ -104,17 +104,17 @@ fn has_had_its_quorum(node: &Node) -> usize {
 }
 
 #[test]
-fn under_a_static_quorum_the_last_of_three_is_locked_until_another_one_is_back() {
+fn static_quorum_locks_the_last_node() {
     let told = told("static:2");
     let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &told);
     start_counters(&n1, "c", 30);
-    let count = 30 + has_had_its_quorum(&n1);
+    let count = 30 + wait_for_first_quorum(&n1);
     for id in agreed(&[&n1, &n2, &n3], count).keys() {
         add(&n1, id, 7);
     }
     n2.kill();
     n3.kill();
-    shows_its_lock(&n1, count);
+    assert_locked(&n1, count);
     let n2 = Node::start("n2", &[&told[..], &["--join", &n1.listen]].concat());
     meet(&[&n1, &n2]);
     serves_all(&[&n1, &n2], count);
@@ -123,7 +123,7 @@ fn under_a_static_quorum_the_last_of_three_is_locked_until_another_one_is_back()
 /// A node that has seen enough members and lost them must lock, even if no lease was granted yet. Covers the reference
 /// implementation's scenario I11.
 #[test]
-fn a_static_quorum_that_is_lost_before_its_first_lease_locks_too() {
+fn quorum_lost_before_first_lease_locks() {
     let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &told("static:2"));
     n2.kill();
     n3.kill();
@@ -131,7 +131,7 @@ fn a_static_quorum_that_is_lost_before_its_first_lease_locks_too() {
 }
 
 #[test]
-fn a_static_quorum_that_is_confirmed_at_the_start_serves_nothing_before_it_is_there() {
+fn startup_confirm_locks_until_first_quorum() {
     let told = [&told("static:2:startup-confirm")[..], &["--set", "first_start=true"]].concat();
     let n1 = Node::start("n1", &told);
     is_locked(&n1);
@@ -150,12 +150,12 @@ fn a_static_quorum_that_is_confirmed_at_the_start_serves_nothing_before_it_is_th
     let (status, log) = n2.ended();
     assert!(status.success(), "{status}: {log:#?}");
     sees(&n1, &["n1"]);
-    shows_its_lock(&n1, 10);
+    assert_locked(&n1, 10);
 }
 
 /// Covers the reference implementation's scenario I12.
 #[test]
-fn under_a_dynamic_quorum_two_of_three_serve_and_one_does_not() {
+fn dynamic_quorum_needs_two_of_three() {
     let told = told("dynamic:60:threshold_time=5m");
     let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &told);
     start_counters(&n2, "c", 30);
@@ -164,7 +164,7 @@ fn under_a_dynamic_quorum_two_of_three_serve_and_one_does_not() {
     meet(&[&n1, &n2]);
     serves_all(&[&n1, &n2], 30);
     n2.kill();
-    shows_its_lock(&n1, 30);
+    assert_locked(&n1, 30);
     let n2 = Node::start("n2", &[&told[..], &["--join", &n1.listen]].concat());
     meet(&[&n1, &n2]);
     serves_all(&[&n1, &n2], 30);

@@ -33,7 +33,7 @@ fn files(dir: &Path) -> Vec<(String, u64)> {
 }
 
 #[test]
-fn a_killed_node_is_done_again_to_the_last_effect_and_shown() {
+fn killed_nodes_record_replays_exactly() {
     let dir = tempfile::tempdir().unwrap();
     let (records, page) = (dir.path().join("records"), dir.path().join("page.html"));
     let (records, page) = (records.to_str().unwrap(), page.to_str().unwrap());
@@ -83,7 +83,7 @@ fn a_killed_node_is_done_again_to_the_last_effect_and_shown() {
 }
 
 #[test]
-fn records_are_bounded_and_what_is_missing_is_told() {
+fn records_are_bounded_and_report_gaps() {
     let dir = tempfile::tempdir().unwrap();
     let records = dir.path().to_str().unwrap();
     let node = Node::start("n1", &["--record", records, "--record-mb", "1"]);
@@ -110,7 +110,7 @@ fn records_are_bounded_and_what_is_missing_is_told() {
 }
 
 #[test]
-fn what_cannot_be_recorded_or_replayed_is_refused_with_words() {
+fn bad_record_paths_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("file");
     std::fs::write(&file, "no record at all").unwrap();

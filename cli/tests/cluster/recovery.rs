@@ -73,7 +73,7 @@ fn listens(nodes: &[Node; 3]) -> [String; 3] {
 
 /// Kills all nodes with SIGKILL, then kills them again before the recovery has settled.
 #[test]
-fn all_nodes_are_killed_and_the_children_come_back_once_each() {
+fn children_recover_after_killing_all_nodes() {
     let disks = Disks(tempfile::tempdir().unwrap());
     let nodes = disks.cluster(None);
     start_counters(&nodes[0], "c", 300);
@@ -123,7 +123,7 @@ fn a_cluster_that_was_switched_off_comes_back() {
 
 /// A restarted node must not revive children that were stopped while it was down.
 #[test]
-fn an_old_disk_brings_nothing_back() {
+fn stale_disk_revives_no_stopped_child() {
     let disks = Disks(tempfile::tempdir().unwrap());
     let [n1, n2, n3] = disks.cluster(None);
     start_counters(&n1, "c", 30);
@@ -145,7 +145,7 @@ fn an_old_disk_brings_nothing_back() {
 }
 
 #[test]
-fn a_directory_that_cannot_be_used_is_refused_in_words() {
+fn unusable_data_directory_is_rejected() {
     let disks = Disks(tempfile::tempdir().unwrap());
     let dir = disks.dir("n1");
     let text = dir.to_str().unwrap();

@@ -47,32 +47,32 @@ fn nothing_is_lost<const N: usize>(names: [&str; N], first: First) {
 }
 
 #[test]
-fn two_nodes_of_which_one_joins_the_other() {
+fn two_nodes_roll_joining_the_first() {
     nothing_is_lost(["n1", "n2"], First::Alone);
 }
 
 #[test]
-fn two_nodes_that_join_each_other() {
+fn two_nodes_roll_joining_each_other() {
     nothing_is_lost(["n1", "n2"], First::Joins);
 }
 
 #[test]
-fn three_nodes_that_join_the_first() {
+fn three_nodes_roll_joining_the_first() {
     nothing_is_lost(["n1", "n2", "n3"], First::Alone);
 }
 
 #[test]
-fn three_nodes_of_which_the_first_joins_all() {
+fn three_nodes_roll_with_first_joining_all() {
     nothing_is_lost(["n1", "n2", "n3"], First::Joins);
 }
 
 #[test]
-fn four_nodes_that_join_the_first() {
+fn four_nodes_roll_joining_the_first() {
     nothing_is_lost(["n1", "n2", "n3", "n4"], First::Alone);
 }
 
 #[test]
-fn five_nodes_of_which_the_first_joins_all() {
+fn five_nodes_roll_with_first_joining_all() {
     nothing_is_lost(["n1", "n2", "n3", "n4", "n5"], First::Joins);
 }
 
@@ -88,7 +88,7 @@ fn children_that_move_without_their_state_all_run() {
 /// The first node restarts without `--join` and with the shared manifest. It must not restart the children that already
 /// run on the other node.
 #[test]
-fn a_manifest_that_all_nodes_have_starts_nothing_anew_when_the_first_is_restarted() {
+fn shared_manifest_restarts_no_running_child() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("children.toml");
     std::fs::write(&file, "[[child]]\nid = \"m{n}\"\ncount = 40\nkind = \"counter\"\n").unwrap();
@@ -109,7 +109,7 @@ fn a_manifest_that_all_nodes_have_starts_nothing_anew_when_the_first_is_restarte
 /// A node that cannot follow the hub's settings never reports ready. That halts a rollout that would otherwise lose all
 /// children.
 #[test]
-fn a_node_that_comes_back_with_another_shared_setting_is_not_ready() {
+fn mismatched_shared_setting_blocks_readiness() {
     let [n1, n2] = cluster_with(["n1", "n2"], &[]);
     start_counters(&n1, "c", 20);
     let n1 = n1.restart(&["--redundancy", "replication:2", "--max-protocol", "2", "--join", &n2.listen]);

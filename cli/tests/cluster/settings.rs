@@ -36,7 +36,7 @@ fn logs_error(node: &Node, words: &[&str]) {
 }
 
 #[test]
-fn a_changed_restart_limit_is_rolled_out_and_all_children_stay() {
+fn restart_limit_rollout_keeps_all_children() {
     let [mut n1, mut n2, mut n3] = cluster(["n1", "n2", "n3"]);
     start_counters(&n1, "c", 50);
     agreed(&[&n1, &n2, &n3], 50);
@@ -57,7 +57,7 @@ fn a_changed_restart_limit_is_rolled_out_and_all_children_stay() {
 }
 
 #[test]
-fn a_wish_is_shown_while_it_waits_and_an_order_changes_all_nodes() {
+fn settings_show_pending_and_apply_everywhere() {
     let [n1, n2, n3] = cluster(["n1", "n2", "n3"]);
     start_counters(&n1, "c", 20);
     let n1 = restart(n1, &[&n2, &n3], &["--migration", "hot"]);
@@ -87,7 +87,7 @@ fn a_wish_is_shown_while_it_waits_and_an_order_changes_all_nodes() {
 }
 
 #[test]
-fn a_setting_that_must_be_equal_is_refused_aloud_and_nothing_is_lost() {
+fn settings_mismatch_is_reported_without_loss() {
     let [mut n1, mut n2, mut n3] = cluster_with(["n1", "n2", "n3"], &["--leave-timeout", "60"]);
     start_counters(&n1, "c", 50);
     agreed(&[&n1, &n2, &n3], 50);
@@ -131,7 +131,7 @@ fn sees_up(node: &Node, count: usize) {
 }
 
 #[test]
-fn who_insists_on_leaving_is_told_what_has_ended() {
+fn forced_leave_reports_lost_children() {
     let n1 = Node::start("n1", &[]);
     start_counters(&n1, "c", 20);
     let n2 = Node::start("n2", &["--join", &n1.listen, "--weight", "0"]);
@@ -148,7 +148,7 @@ fn who_insists_on_leaving_is_told_what_has_ended() {
 }
 
 #[test]
-fn what_is_on_disk_comes_back_with_its_node() {
+fn saved_children_return_with_their_node() {
     let dir = tempfile::tempdir().unwrap();
     let disk = ["--data-dir", dir.path().to_str().unwrap()];
     let n1 = Node::start("n1", &disk);
@@ -167,7 +167,7 @@ fn what_is_on_disk_comes_back_with_its_node() {
 
 /// When a supervisor stops all nodes, all must exit, even a node that at first refused to leave.
 #[test]
-fn nodes_that_are_all_told_to_leave_end_although_they_share_nothing() {
+fn mismatched_nodes_can_all_leave() {
     let n1 = Node::start("n1", &[]);
     start_counters(&n1, "c", 5);
     let n2 = Node::start("n2", &[&FIXED[..], &["--join", &n1.listen, "--migration", "hot"]].concat());

@@ -15,7 +15,7 @@ fn count_on(node: &Node, name: &str) -> Result<usize, String> {
 }
 
 #[test]
-fn a_child_is_given_to_a_node_and_stays_there() {
+fn migrated_child_stays_on_its_target() {
     let [n1, n2] = cluster(["n1", "n2"]);
     start_counters(&n1, "c", 10);
     let before = agreed(&[&n1, &n2], 10);
@@ -40,7 +40,7 @@ fn a_child_is_given_to_a_node_and_stays_there() {
 }
 
 #[test]
-fn a_drained_node_runs_nothing_and_takes_its_share_again() {
+fn drain_empties_and_undrain_refills() {
     let [n1, n2, n3] = cluster(["n1", "n2", "n3"]);
     start_counters(&n1, "c", 60);
     let before = agreed(&[&n1, &n2, &n3], 60);
@@ -70,7 +70,7 @@ fn a_drained_node_runs_nothing_and_takes_its_share_again() {
 }
 
 #[test]
-fn a_node_leaves_one_hub_and_keeps_the_other() {
+fn leaving_one_hub_keeps_the_other() {
     let both = ["--hub", "demo", "--hub", "other"];
     let n1 = Node::start("n1", &both);
     let n2 = Node::start("n2", &[&both[..], &["--join", &n1.listen]].concat());
@@ -96,7 +96,7 @@ fn the_last_node_cannot_be_drained() {
 }
 
 #[test]
-fn a_cordoned_node_keeps_what_it_has_and_is_given_nothing_new() {
+fn cordoned_node_gets_no_new_children() {
     let [n1, n2] = cluster(["n1", "n2"]);
     start_counters(&n1, "old", 20);
     let before = agreed(&[&n1, &n2], 20);
@@ -114,7 +114,7 @@ fn a_cordoned_node_keeps_what_it_has_and_is_given_nothing_new() {
 }
 
 #[test]
-fn a_paused_hub_moves_nothing_until_it_is_resumed() {
+fn pause_defers_moves_until_resume() {
     let [n1, n2] = cluster(["n1", "n2"]);
     start_counters(&n1, "c", 60);
     let before = agreed(&[&n1, &n2], 60);
@@ -144,7 +144,7 @@ fn a_paused_hub_moves_nothing_until_it_is_resumed() {
 }
 
 #[test]
-fn the_move_budget_of_a_running_hub_can_be_read() {
+fn move_budget_is_reported() {
     let node = Node::start("n1", &["--set", "concurrent_moves=7"]);
     let (status, steering) = node.get(&format!("{HUB}/steering"));
     assert_eq!((status, &steering["concurrent_moves"]), (200, &json!(7)), "{steering}");
@@ -152,7 +152,7 @@ fn the_move_budget_of_a_running_hub_can_be_read() {
 }
 
 #[test]
-fn a_node_that_is_gone_for_good_is_forgotten() {
+fn dead_node_can_be_forgotten() {
     let [n1, n2, n3] = cluster(["n1", "n2", "n3"]);
     start_counters(&n1, "c", 30);
     agreed(&[&n1, &n2, &n3], 30);
@@ -177,7 +177,7 @@ fn a_node_that_is_gone_for_good_is_forgotten() {
 }
 
 #[test]
-fn weights_and_labels_can_be_said_at_the_start_and_later() {
+fn weights_and_labels_change_at_runtime() {
     let n1 = Node::start("n1", &["--label", "disk", "--weight", "2"]);
     let n2 = Node::start("n2", &["--join", &n1.listen]);
     meet(&[&n1, &n2]);
@@ -201,7 +201,7 @@ fn weights_and_labels_can_be_said_at_the_start_and_later() {
 }
 
 #[test]
-fn a_guided_child_runs_on_its_nodes_and_mappings_that_make_no_sense_are_refused() {
+fn guided_mappings_are_validated_and_followed() {
     let n1 = Node::start("n1", &["--distribution", "guided"]);
     let n2 = Node::start("n2", &["--distribution", "guided", "--join", &n1.listen]);
     meet(&[&n1, &n2]);
@@ -227,7 +227,7 @@ fn a_guided_child_runs_on_its_nodes_and_mappings_that_make_no_sense_are_refused(
 }
 
 #[test]
-fn a_manifest_says_where_guided_children_run() {
+fn manifest_places_guided_children() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("children.toml");
     let text = "[[child]]\nid = \"w-{n}\"\ncount = 5\nkind = \"counter\"\nnodes = [\"n2\"]\n\
@@ -243,7 +243,7 @@ fn a_manifest_says_where_guided_children_run() {
 }
 
 #[test]
-fn the_size_of_a_cluster_is_reset_only_where_it_counts() {
+fn cluster_size_reset_requires_quorum_strategy() {
     let n1 = Node::start("n1", &[]);
     refused(&n1.post(&format!("{HUB}/cluster-size"), &json!({"size": 3})), 409, "no_quorum");
     let alone =

@@ -16,7 +16,7 @@ fn running(node: &Node) -> BTreeMap<String, usize> {
 
 /// Covers the reference implementation's scenario I5.
 #[test]
-fn under_gossip_children_are_found_from_every_node_and_stopped_from_any() {
+fn gossip_reaches_children_from_every_node() {
     let nodes = cluster_with(["n1", "n2", "n3", "n4"], &["--sync", "gossip:recipients=1:sync_interval=1s"]);
     let all = nodes.each_ref();
     let child = |n: usize| json!({"id": format!("c{n}"), "kind": "counter", "metadata": {"tag": "x", "n": n}});
@@ -41,7 +41,7 @@ fn under_gossip_children_are_found_from_every_node_and_stopped_from_any() {
 
 /// Covers the reference implementation's scenario I1, then kills the leader: the oldest node, which assigns children.
 #[test]
-fn the_load_balancer_gives_children_to_all_nodes_and_outlives_its_leader() {
+fn load_balancer_spreads_and_survives_leader_loss() {
     let told = ["--distribution", "load-balancer:push_interval=200ms"];
     let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &told);
     start_counters(&n2, "c", 90);
@@ -67,7 +67,7 @@ fn the_load_balancer_gives_children_to_all_nodes_and_outlives_its_leader() {
 
 /// With real load samples, a node that runs many children receives fewer new ones than idle nodes do.
 #[test]
-fn what_nodes_measure_decides_what_they_are_given() {
+fn loaded_nodes_receive_fewer_children() {
     const MANY: usize = 8_000;
     const BATCH: usize = 300;
     let told = ["--distribution", "load-balancer:push_interval=200ms:max_history_size=1"];
@@ -120,7 +120,7 @@ fn copied(nodes: &[&Node], count: usize, copies: usize) -> BTreeMap<String, BTre
 }
 
 #[test]
-fn each_child_has_two_copies_on_two_nodes_and_again_after_a_kill() {
+fn replicas_are_restored_after_a_kill() {
     let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &["--redundancy", "replication:2"]);
     start_counters(&n1, "c", 30);
     let before = copied(&[&n1, &n2, &n3], 30, 2);

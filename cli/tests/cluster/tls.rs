@@ -24,7 +24,7 @@ fn says(node: &Node, words: &str) {
 }
 
 #[test]
-fn a_cluster_inside_tls_loses_a_node_and_goes_on() {
+fn tls_cluster_survives_a_node_loss() {
     let certificates = Certificates::new();
     let n1 = secured(&certificates, "n1", &[]);
     let join = ["--join", n1.listen.as_str()];
@@ -41,7 +41,7 @@ fn a_cluster_inside_tls_loses_a_node_and_goes_on() {
 }
 
 #[test]
-fn who_has_no_certificate_of_the_cluster_stays_out() {
+fn nodes_without_trusted_certificates_are_rejected() {
     let certificates = Certificates::new();
     let n1 = secured(&certificates, "n1", &[]);
     let join = ["--join", n1.listen.as_str()];
@@ -63,7 +63,7 @@ fn who_has_no_certificate_of_the_cluster_stays_out() {
 /// In TLS 1.3 the client finishes its handshake before the server checks the client's certificate. The client must
 /// still report the rejection.
 #[test]
-fn a_node_learns_that_its_certificate_is_not_taken() {
+fn node_logs_rejection_of_its_certificate() {
     let certificates = Certificates::new();
     let n1 = secured(&certificates, "n1", &[]);
     let dir = certificates.sign("n2", "another");
@@ -84,7 +84,7 @@ fn openssl(args: &[&str]) -> bool {
 
 /// cert-manager writes keys as `openssl genrsa -traditional` does.
 #[test]
-fn an_authority_may_have_been_made_by_another_tool() {
+fn authorities_made_by_openssl_work() {
     let dir = tempfile::tempdir().unwrap();
     let at = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     let forms: [(&str, &[&str]); 5] = [
@@ -116,7 +116,7 @@ fn an_authority_may_have_been_made_by_another_tool() {
 
 /// The directory may already exist and contain other files, as a mounted volume does.
 #[test]
-fn an_authority_is_made_in_a_directory_that_is_there_already() {
+fn authority_can_use_an_existing_directory() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("README"), "ours").unwrap();
     let (authority, out) = (dir.path().to_str().unwrap(), dir.path().join("n1"));
@@ -132,7 +132,7 @@ fn an_authority_is_made_in_a_directory_that_is_there_already() {
 }
 
 #[test]
-fn certificates_and_their_authority_are_changed_while_nodes_run() {
+fn certificates_and_authority_reload_at_runtime() {
     let certificates = Certificates::new();
     let n1 = secured(&certificates, "n1", &[]);
     let join = ["--join", n1.listen.as_str()];
@@ -145,7 +145,7 @@ fn certificates_and_their_authority_are_changed_while_nodes_run() {
 }
 
 #[test]
-fn files_that_cannot_serve_are_refused_before_anything_starts() {
+fn invalid_tls_files_prevent_startup() {
     let certificates = Certificates::new();
     let (n1, n2) = (certificates.make("n1"), certificates.make("n2"));
     let fails = |dir: &str, words: &[&str]| {
@@ -168,7 +168,7 @@ fn files_that_cannot_serve_are_refused_before_anything_starts() {
 
 /// Concurrent `certificate --new-authority` commands must share one authority, without losing or exposing its key.
 #[test]
-fn an_authority_is_made_once_however_many_ask_for_it() {
+fn concurrent_commands_create_one_authority() {
     let certificates = Certificates::new();
     let names = ["n1", "n2", "n3", "n4", "n5", "n6"];
     let made = std::thread::scope(|scope| {
@@ -183,7 +183,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(1_000) })]
 
     #[test]
-    fn any_name_of_a_node_and_its_cluster_can_stand_in_a_certificate(
+    fn any_node_name_fits_a_certificate(
         text in "(processhub://)?(%[0-9a-fA-F]{2}|.){0,12}/?.{0,12}",
         flips in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
     ) {

@@ -129,7 +129,7 @@ fn flags(dir: &Path, name: &str, join: &str) -> Vec<String> {
 }
 
 #[test]
-fn every_change_is_rolled_out_and_back_under_load() {
+fn changes_roll_out_and_back_under_load() {
     service::run_if_asked();
     let dir = tempfile::tempdir().unwrap();
     let n1 = Release::Previous.start("n1", &["--handover", "--leave-delay", "1"]);
@@ -166,7 +166,7 @@ fn every_change_is_rolled_out_and_back_under_load() {
 }
 
 #[test]
-fn members_and_the_log_show_which_node_holds_the_version_back() {
+fn node_limiting_the_protocol_is_reported() {
     let [n1, n2] = cluster(["n1", "n2"]);
     let n3 = Release::Previous.start("n3", &["--join", &n1.listen]);
     meet(&[&n1, &n2, &n3]);
@@ -188,7 +188,7 @@ fn members_and_the_log_show_which_node_holds_the_version_back() {
 }
 
 #[test]
-fn the_previous_release_opens_what_this_one_has_saved() {
+fn previous_release_opens_current_files() {
     reopen(Release::This("--max-protocol 2"), Release::Previous);
 }
 
@@ -256,7 +256,7 @@ fn two_versions_apart(node: &Node) -> String {
 }
 
 #[test]
-fn a_node_two_versions_apart_is_refused_aloud_and_the_others_keep_their_children() {
+fn node_two_versions_apart_is_rejected() {
     let [n1, n2] = cluster(["n1", "n2"]);
     start_counters(&n1, "c", COUNT);
     let before = agreed(&[&n1, &n2], COUNT);

@@ -13,7 +13,7 @@ fn said(output: &Output) -> (i32, String) {
 }
 
 #[test]
-fn the_address_is_said_in_any_form_or_by_the_environment() {
+fn admin_address_accepts_several_forms() {
     let dir = tempfile::tempdir().unwrap();
     let token = dir.path().join("token");
     std::fs::write(&token, "0123456789abcdef0123456789abcdef\n").unwrap();
@@ -38,7 +38,7 @@ fn the_address_is_said_in_any_form_or_by_the_environment() {
 
 /// A resolver would read `7501` as the address 0.0.29.77. The client must reject such addresses before it connects.
 #[test]
-fn a_token_goes_to_nobody_who_was_not_meant() {
+fn ambiguous_admin_addresses_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let token = dir.path().join("token");
     std::fs::write(&token, "0123456789abcdef0123456789abcdef\n").unwrap();
@@ -80,7 +80,7 @@ fn a_node_is_steered_by_its_name() {
 /// usage would drain a node.
 #[test]
 #[cfg(target_os = "linux")]
-fn a_person_is_asked_which_node_is_meant() {
+fn terminal_prompts_for_the_node_name() {
     use rustix::pty::{OpenptFlags, grantpt, ioctl_tiocgptpeer, openpt, unlockpt};
     let node = Node::start("n1", &[]);
     let cordon = |typed: &str| {
@@ -105,7 +105,7 @@ fn a_person_is_asked_which_node_is_meant() {
 
 /// A client behind a load balancer may start a child through one node and immediately call it through another.
 #[test]
-fn a_child_is_found_through_any_node_once_its_start_is_answered() {
+fn started_child_is_immediately_callable_anywhere() {
     let [n1, n2, n3] = cluster(["n1", "n2", "n3"]);
     for n in 0..100 {
         let id = format!("c{n}");

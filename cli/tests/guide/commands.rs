@@ -43,7 +43,7 @@ fn unknown(args: &[String], workspace: &[Value]) -> Option<String> {
 }
 
 #[test]
-fn cargo_commands_name_packages_and_targets_that_exist() {
+fn cargo_commands_name_existing_targets() {
     let workspace = packages("Cargo.toml");
     let wrong = ["run", "-p", "process-hub-core", "--example", "scores"].map(String::from);
     assert_eq!(unknown(&wrong, &workspace).as_deref(), Some("--example scores"));

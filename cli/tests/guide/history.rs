@@ -5,7 +5,7 @@ use std::fs;
 use crate::{read, repository};
 
 #[test]
-fn the_guide_tells_the_present_and_no_history() {
+fn the_guide_contains_no_history() {
     for entry in fs::read_dir(repository().join("docs")).unwrap() {
         let path = entry.unwrap().path();
         if path.extension().is_some_and(|end| end == "md") {

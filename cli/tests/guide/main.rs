@@ -33,7 +33,7 @@ fn the_tutorial_shows_its_example() {
 }
 
 #[test]
-fn every_field_of_a_hub_is_in_the_guide_with_its_default() {
+fn guide_lists_every_hub_default() {
     let page = read("docs/configuration.md");
     for (name, value) in HubConfig::new(HubId::new("h").unwrap()).fields() {
         let row = format!("| `{name}` | `{value}` |");
@@ -99,7 +99,7 @@ fn tests(sources: &str) -> BTreeSet<&str> {
 }
 
 #[test]
-fn a_function_is_a_test_by_what_stands_above_it() {
+fn tests_are_recognized_by_their_attribute() {
     let source = "fn helper() {}\n#[test]\n#[cfg(unix)]\n/// Calls fn other().\nfn one() {\n    fn inner() {}\n}\n\
                   proptest! {\n    #[test]\n    fn two(\n        n: u8,\n    ) {}\n}\n\
                   #[tokio::test(start_paused = true)]\nasync fn three() {}\npub fn four() {}\n\
@@ -129,7 +129,7 @@ fn the_guide_lists_every_hook() {
 }
 
 #[test]
-fn the_manual_stays_within_its_words() {
+fn manual_stays_within_its_word_limit() {
     let summary = format!("(../README.md){}", read("docs/SUMMARY.md"));
     let (for_users, internals) = summary.split_once("# Internals").unwrap();
     for (part, most) in [(for_users, 20_000), (internals, 12_000)] {

@@ -160,12 +160,12 @@ pub(crate) fn source(count: usize, mib: usize) {
         forget_peak();
         println!("listens {}", node.listens_at());
         // Wait for "go". Some children migrate as soon as the destination joins; the drain below moves the rest.
-        heard().await;
+        wait_for_stdin().await;
         // This node may not see the destination as a member yet.
         until("it can take all", || hub.steering().nodes.len() == 2).await;
         assert_eq!(hub.drain(LIMIT).await.unwrap(), 0);
         println!("took {}", memory("VmHWM:").saturating_sub(before));
-        heard().await;
+        wait_for_stdin().await;
     });
 }
 
@@ -181,7 +181,7 @@ pub(crate) fn destination(count: usize, _: usize) {
         let peak = memory("VmHWM:");
         all_are(&hub, count, || Ask::Check).await;
         println!("took {}", peak.saturating_sub(before));
-        heard().await;
+        wait_for_stdin().await;
     });
 }
 
@@ -193,7 +193,7 @@ async fn all_are(hub: &Hub, count: usize, ask: impl Fn() -> Ask) {
 }
 
 /// Waits for a line or EOF on standard input.
-async fn heard() {
+async fn wait_for_stdin() {
     let wait = tokio::task::spawn_blocking(|| std::io::stdin().lock().read_line(&mut String::new()));
     tokio::time::timeout(LIMIT, wait).await.unwrap().unwrap().unwrap();
 }

@@ -30,7 +30,7 @@ const EXPORTER: &[u8] = b"EXPORTER-Channel-Binding";
 /// The limit on a stream's write buffer, in bytes: about one TLS record.
 const BUFFER: usize = 16 << 10;
 /// A placeholder for the server name that rustls requires. Nodes are identified by [`Identity`] instead.
-const ANYBODY: &str = "node.processhub.invalid";
+const PLACEHOLDER_NAME: &str = "node.processhub.invalid";
 
 /// TCP with mutual TLS 1.3, which encrypts and authenticates all traffic. Both ends of a link present a certificate
 /// signed by the cluster's authority, and must use a name from it.
@@ -58,7 +58,7 @@ struct Loaded {
 }
 
 /// The interval of the background check for changed files.
-const LOOK: Duration = Duration::from_secs(3_600);
+const CHECK_INTERVAL: Duration = Duration::from_secs(3_600);
 /// How long before the certificate expires the warnings start. They repeat every `AGAIN`.
 const SOON: Duration = Duration::from_secs(14 * 24 * 3_600);
 const AGAIN: Duration = Duration::from_secs(24 * 3_600);
@@ -149,10 +149,10 @@ impl Inner {
         }
         let serves = |at| loaded.configs.would_serve(at).is_ok();
         // A short-lived certificate is always close to expiry, so warn only in its last two check intervals.
-        let lives_for_days = !serves(now - SOON) && serves(now + 2 * LOOK);
+        let is_short_lived = !serves(now - SOON) && serves(now + 2 * CHECK_INTERVAL);
         let when = match [now, now + SOON].map(serves) {
             [true, true] => return,
-            [true, false] if lives_for_days => return,
+            [true, false] if is_short_lived => return,
             [true, false] => "less than two weeks from now no node will take",
             [false, _] => "no node takes",
         };
@@ -164,9 +164,9 @@ impl Inner {
 
 /// Checks the files periodically until the transport is dropped. Otherwise only new links would trigger a check, and a
 /// healthy cluster opens none.
-async fn look_after(inner: Weak<Inner>) {
+async fn watch_files(inner: Weak<Inner>) {
     loop {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         let Some(inner) = inner.upgrade() else { return };
         // This fails only while the runtime shuts down.
         let _ = Tls(inner).configs().await;
@@ -225,7 +225,7 @@ impl Transport for Tls {
 
     async fn listen(&self, addr: &Addr) -> io::Result<TcpIncoming> {
         let incoming = Tcp.listen(addr).await?;
-        tokio::spawn(look_after(Arc::downgrade(&self.0)));
+        tokio::spawn(watch_files(Arc::downgrade(&self.0)));
         Ok(incoming)
     }
 
@@ -235,7 +235,7 @@ impl Transport for Tls {
 
     async fn connect(&self, addr: &Addr) -> Result<Connection<Self::Stream>, ConnectError> {
         let Connection { stream, peer, .. } = Tcp.connect(addr).await?;
-        let anybody = ServerName::try_from(ANYBODY).map_err(io::Error::other)?;
+        let anybody = ServerName::try_from(PLACEHOLDER_NAME).map_err(io::Error::other)?;
         let stream = TlsConnector::from(self.configs().await?.client).connect(anybody, stream).await;
         let mut stream = stream.map_err(unsecured)?;
         let channel = self.channel(stream.get_mut().1)?;
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn both_ends_know_the_channel_and_each_others_names() {
+    async fn link_yields_channel_binding_and_names() {
         let authority = Authority::new();
         let (n1, n2) = (authority.node("n1"), authority.node("n2"));
         let [dialled, accepted] = link(&n1, &n2).await.map(Result::unwrap);
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn certificates_that_are_over_or_for_something_else_or_of_others_give_no_link() {
+    async fn invalid_certificates_give_no_link() {
         let authority = Authority::new();
         let n1 = authority.node("n1");
         // Each case has the number of directions that must fail. A client-only or server-only certificate fails in one.
@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_dials_learns_that_its_certificate_was_not_taken() {
+    async fn client_learns_of_its_rejected_certificate() {
         let (authority, other) = (Authority::new(), Authority::new());
         // n2 trusts both authorities, so only n1 rejects its peer's certificate.
         let files = other.files("n2", |_| ());
@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_hangs_up_without_a_word_is_told_from_who_says_half_of_one() {
+    async fn silent_close_differs_from_partial_handshake() {
         let n1 = Authority::new().node("n1");
         let mut listener = n1.listen(&Addr::new("127.0.0.1:0")).await.unwrap();
         for (says, kind) in [("", io::ErrorKind::ConnectionAborted), ("\x16", io::ErrorKind::UnexpectedEof)] {
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn new_files_serve_once_they_belong_together() {
+    async fn files_reload_once_key_matches_certificate() {
         let authority = Authority::new();
         let (n1, n2) = (authority.node("n1"), authority.node("n2"));
         let own = || n2.0.loaded.lock().unwrap().configs.own.clone();
@@ -451,7 +451,7 @@ mod tests {
     /// `cp -a`, `rsync -a` and container images preserve modification times, and all keys have the same length.
     #[cfg(unix)]
     #[test]
-    fn another_file_is_told_from_the_old_one_though_its_time_and_length_are_the_same() {
+    fn stamp_detects_replacement_with_same_mtime() {
         let authority = Authority::new();
         let files = authority.files("n1", |_| ());
         let next = files.key.with_extension("next");
@@ -468,13 +468,13 @@ mod tests {
 
     /// The expiry warning must also appear in a stable cluster, where no new link triggers a check.
     #[tokio::test(start_paused = true)]
-    async fn a_certificate_that_is_over_soon_is_told_of_though_no_link_opens() {
+    async fn expiry_warning_needs_no_new_link() {
         let authority = Authority::new();
         let files = authority.files("n1", |params| params.not_after = (SystemTime::now() + AGAIN).into());
         let n1 = Tls::new(files, identity("n1")).unwrap();
         n1.0.loaded().warned = None;
         let _listener = n1.listen(&Addr::new("127.0.0.1:0")).await.unwrap();
-        tokio::time::sleep(LOOK * 3 / 2).await;
+        tokio::time::sleep(CHECK_INTERVAL * 3 / 2).await;
         assert!(n1.0.loaded().warned.is_some());
         let inner = Arc::downgrade(&n1.0);
         drop(n1);

@@ -23,8 +23,8 @@ pub(crate) fn ask(method: &str, url: &str, body: &Value) -> Answer {
 }
 
 /// Sends one request with a JSON body and the given timeout.
-pub(crate) fn ask_within(patience: Duration, method: &str, url: &str, body: &Value) -> Answer {
-    send(patience, method, url, &HEADERS, Some(&body.to_string()))
+pub(crate) fn ask_within(timeout: Duration, method: &str, url: &str, body: &Value) -> Answer {
+    send(timeout, method, url, &HEADERS, Some(&body.to_string()))
 }
 
 /// Sends one request with the given headers and body, unchanged.
@@ -44,9 +44,9 @@ pub(crate) fn text(url: &str) -> String {
     answer.body_mut().read_to_string().unwrap()
 }
 
-fn send(patience: Duration, method: &str, url: &str, headers: &[(&str, &str)], body: Option<&str>) -> Answer {
+fn send(timeout: Duration, method: &str, url: &str, headers: &[(&str, &str)], body: Option<&str>) -> Answer {
     let config = Agent::config_builder().http_status_as_error(false).proxy(None).allow_non_standard_methods(true);
-    let agent: Agent = config.timeout_global(Some(patience)).build().into();
+    let agent: Agent = config.timeout_global(Some(timeout)).build().into();
     let mut request = Request::builder().method(method).uri(url);
     for (name, value) in headers {
         request = request.header(*name, *value);
