@@ -423,7 +423,8 @@ impl Oracle for Abort {
 pub(super) struct Autonomous {
     /// The hash of the view in which each host last ended its copy for a move.
     ended: BTreeMap<(HostId, u32, ChildId), u64>,
-    /// Children exempt because a request changed their placement. `all_given` exempts all children.
+    /// Children exempt because an operator moved them or a node cannot read them.
+    /// `all_given` exempts all children.
     given: BTreeSet<ChildId>,
     all_given: bool,
 }
@@ -434,7 +435,7 @@ impl Oracle for Autonomous {
     }
 
     fn wants(&self) -> u32 {
-        kind::REQUEST | kind::CHILD_EFFECT | kind::SENT
+        kind::REQUEST | kind::OTHER_INPUT | kind::CHILD_EFFECT | kind::SENT
     }
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
@@ -445,7 +446,7 @@ impl Oracle for Autonomous {
         }
         match *seen {
             Seen::Input { input: Input::Request { request, .. }, .. } => match request {
-                Request::Steer { act: Steer::Migrate { id, .. } | Steer::Unreadable { id, .. }, .. } => {
+                Request::Steer { act: Steer::Migrate { id, .. }, .. } => {
                     self.given.insert(id.clone());
                 }
                 // These actions only restore defaults, so by themselves they move no child.
@@ -454,6 +455,9 @@ impl Oracle for Autonomous {
                 Request::Start { options, .. } => self.all_given |= options.child_mapping.is_some(),
                 _ => {}
             },
+            Seen::Input { input: Input::Unreadable { id, .. }, .. } => {
+                self.given.insert(id.clone());
+            }
             Seen::Effect { host, effect } => match effect {
                 Effect::SampleLoad { .. } => self.all_given = true,
                 Effect::TakeState { id, .. } | Effect::GiveState { id, .. } => {

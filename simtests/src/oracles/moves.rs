@@ -83,7 +83,7 @@ impl PureOwner {
     fn note(&mut self, seen: &Seen<'_>) {
         match seen {
             Seen::Input { input: Input::Request { request, .. }, .. } => match request {
-                Request::Steer { act: Steer::Migrate { id, .. } | Steer::Unreadable { id, .. }, .. } => {
+                Request::Steer { act: Steer::Migrate { id, .. }, .. } => {
                     self.given.insert(id.clone());
                 }
                 // 1 is the default weight, so setting it changes nothing.
@@ -99,6 +99,9 @@ impl PureOwner {
                 }
                 _ => {}
             },
+            Seen::Input { input: Input::Unreadable { id, .. }, .. } => {
+                self.given.insert(id.clone());
+            }
             Seen::Effect { effect: Effect::SampleLoad { .. }, .. } => self.all_given = true,
             _ => {}
         }
@@ -184,7 +187,7 @@ impl Oracle for PureOwner {
     }
 
     fn wants(&self) -> u32 {
-        kind::ROW | kind::REQUEST | kind::CHILD_EFFECT
+        kind::ROW | kind::REQUEST | kind::OTHER_INPUT | kind::CHILD_EFFECT
     }
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {

@@ -178,6 +178,10 @@ impl World {
             Arrival::Load { hub, sample } => self.step(host, Input::Load { hub, sample }),
             Arrival::Request { id, request } => self.step(host, Input::Request { id, request }),
             Arrival::Altering => self.step(host, Input::Altering { hub: crate::base::names::hub_id(), wanted: true }),
+            Arrival::Unreadable { id } => {
+                let (hub, reason) = (self.hub_id().clone(), "its arguments do not fit".into());
+                self.step(host, Input::Unreadable { hub, id, reason });
+            }
             Arrival::Hungup { member } => self.step(host, Input::Link(LinkEvent::Down { member })),
             Arrival::Congested { link, dir } => {
                 let Some(member) = self.peer_of(host, link, 1 - dir) else { return };

@@ -89,6 +89,10 @@ pub(crate) enum Arrival {
     },
     /// The user has alter handlers.
     Altering,
+    /// The node's child types cannot read this child's arguments.
+    Unreadable {
+        id: ChildId,
+    },
     Load {
         hub: HubId,
         sample: LoadSample,

@@ -74,7 +74,7 @@ impl World {
         });
         self.tell(&Seen::Booted { host, member: &member });
         self.trace.mark(self.now, host, "boot", boot.0);
-        self.install_release(host);
+        let options = self.install_release(host);
         let mut hub = self.config.hub.clone();
         hub.first_start = self.hosts[host].lives == 1;
         if let Some(setting) = self.hosts[host].setting {
@@ -87,11 +87,11 @@ impl World {
             self.apply_flags(host, &mut hub);
         }
         self.note_wish(host, &hub);
-        self.request(host, Request::open_hub(hub));
+        self.request(host, Request::OpenHub(hub, options.clone()));
         if self.altering {
             self.arrive(host, Arrival::Altering);
         }
-        self.open_neighbour(host, second);
+        self.open_neighbour(host, second, options);
         self.restore(host);
         if self.want_moments {
             self.moments.push((host, Moment::Boot));

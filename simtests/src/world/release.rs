@@ -1,11 +1,9 @@
 //! Two releases in one cluster: nodes of the previous protocol version, and nodes whose children have other types.
 
-use process_hub_core::Input as FrozenInput;
-use process_hub_core::driver::Request;
+use process_hub_core::config::HubOptions;
 use process_hub_core::hashing::stable_hash;
 use process_hub_core::id::ChildId;
 use process_hub_core::internals::{Message, decode, encode_in};
-use process_hub_core::steering::Steer;
 use process_hub_core::wire::{PROTOCOL, VERSIONS};
 
 use super::World;
@@ -18,9 +16,10 @@ use crate::oracles::ledger;
 const DEPLOYMENT: u64 = 12_000_000;
 
 impl World {
-    /// Chooses the protocol version of a node that has just booted, before it opens a hub. First incarnations are
-    /// mixed; later ones get the release that is being deployed, so every restart may roll forward or back.
-    pub(super) fn install_release(&mut self, host: HostId) {
+    /// Chooses the protocol version of a node that has just booted, and returns the options for its hubs. First
+    /// incarnations are mixed; later ones get the release that is being deployed, so every restart may roll forward or
+    /// back.
+    pub(super) fn install_release(&mut self, host: HostId) -> HubOptions {
         let former = self.hosts[host].protocols.last().copied();
         let key = if former.is_some() { [u64::MAX, self.now / DEPLOYMENT] } else { [u64::MAX - 1, host as u64] };
         let is_older = self.two_releases && Random::keyed(self.config.seed, Purpose::Nodes, key).coin();
@@ -31,11 +30,9 @@ impl World {
             Some(former) if former > protocol => self.count("release_rolled_back"),
             _ => {}
         }
-        let Some(Ok(input)) = self.member(host).filter(|_| is_older).map(|me| FrozenInput::max_protocol(me, protocol))
-        else {
-            return;
-        };
-        self.step(host, input.into());
+        let mut options = HubOptions::default();
+        options.max_protocol = protocol;
+        options
     }
 
     /// The message as it arrives over `link`. On a link of the previous version it is always encoded and decoded in
@@ -102,8 +99,6 @@ impl World {
             return;
         }
         self.count("spec_unreadable");
-        let act = Steer::Unreadable { id: child.clone(), reason: "its arguments do not fit".into() };
-        let (id, request) = (self.next_request_id(), Request::Steer { hub: self.hub_id().clone(), act });
-        self.defer(host, Arrival::Request { id, request });
+        self.defer(host, Arrival::Unreadable { id: child.clone() });
     }
 }

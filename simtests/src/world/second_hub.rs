@@ -2,7 +2,7 @@
 //! the hub under test. Its children do nothing and never fail.
 
 use bytes::Bytes;
-use process_hub_core::config::HubConfig;
+use process_hub_core::config::{HubConfig, HubOptions};
 use process_hub_core::driver::{ChildEvent, Effect, Input, Packet, Request};
 use process_hub_core::id::{ChildId, HubId};
 use process_hub_core::internals::Message;
@@ -37,11 +37,11 @@ fn children() -> Vec<ChildSpec> {
 
 impl World {
     /// Opens the second hub on a node that has just booted, and starts its children.
-    pub(super) fn open_neighbour(&mut self, host: HostId, config: HubConfig) {
+    pub(super) fn open_neighbour(&mut self, host: HostId, config: HubConfig, options: HubOptions) {
         if !self.has_neighbour {
             return;
         }
-        self.ask_neighbour(host, Request::open_hub(HubConfig { id: name(), ..config }));
+        self.ask_neighbour(host, Request::OpenHub(HubConfig { id: name(), ..config }, options));
         self.start_neighbours_children(host);
     }
 

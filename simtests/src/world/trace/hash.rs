@@ -217,6 +217,7 @@ enums! {
     Input {
         0 Tick, 1 Message { from, message }, 1 Frame { from, bytes }, 2 Link(event), 3 Request { id, request },
         4 Child { hub, sequence, event }, 5 Altering { hub, wanted }, 6 Load { hub, sample },
+        7 Unreadable { hub, id, reason }, 8 DeferMove { hub, sequence, limit },
     }
     LinkEvent {
         0 Up { member, addr, dialled, known }, 1 Down { member }, 2 Failed { addr, reason, node }, 3 Congested { member },
@@ -240,8 +241,7 @@ enums! {
     MetaValue { 0 Text(text), 1 Json(text), }
     Steer {
         0 Migrate { id, to, timeout }, 1 Cordon, 2 Uncordon, 3 Drain { deadline }, 4 Undrain, 5 Weight(weight),
-        6 Labels(labels), 7 Pause, 8 Resume, 9 Forget { node }, 10 Unreadable { id, reason },
-        11 DeferMove { sequence, limit }, 12 Set { name, value },
+        6 Labels(labels), 7 Pause, 8 Resume, 9 Forget { node }, 12 Set { name, value },
     }
     Change { 0 Join { node, weight, labels }, 1 Leave(node), 2 Weight { node, weight }, }
 }
