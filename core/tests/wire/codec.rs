@@ -136,35 +136,26 @@ fn trailing_or_missing_bytes_are_rejected() {
     assert_eq!(decode(&vec![ENCODING; limits::FRAME + 1]), Err(DecodeError::TooLarge(limits::FRAME + 1)));
 }
 
-/// An encoded hub message whose last three bytes are replaced by `tail`.
-fn forged(tail: &[u8]) -> Vec<u8> {
-    let honest =
-        encoded(&Message::Hub { hub: hub(), body: HubMessage::BatchAck { epoch: 0, number: 0, told: (0, 0) } });
-    let mut bytes = honest[..honest.len() - 3].to_vec();
-    bytes.extend_from_slice(tail);
-    bytes
+/// Encodes a message that ends in an empty list or byte string, and makes that field claim [`MANY`] elements.
+fn forged(message: &Message) -> Vec<u8> {
+    let mut bytes = encoded(message);
+    assert_eq!(bytes.pop(), Some(0), "the last byte is the length");
+    [&bytes[..], &MANY].concat()
 }
 
+/// The number 2^63 - 1, encoded.
 const MANY: [u8; 9] = [253, 255, 255, 255, 255, 255, 255, 255, 127];
 
 #[test]
 fn lengths_that_lie_are_refused() {
-    // A `Digests` message with an empty context, whose bucket list claims 2^63 - 1 elements.
-    let digests = encoded(&Message::Hub {
-        hub: hub(),
-        body: HubMessage::Digests { round: 0, context: WireContext::default(), buckets: vec![] },
-    });
-    let mut claims = digests[..digests.len() - 1].to_vec();
-    claims.extend_from_slice(&MANY);
-    assert!(matches!(decode(&claims), Err(DecodeError::Malformed(_))));
-    // A string and a byte string that claim the same length.
-    let mut text = vec![ENCODING, 3];
-    text.extend_from_slice(&MANY);
-    assert!(decode(&text).is_err());
-    let mut swim = vec![ENCODING, 1];
-    swim.extend_from_slice(&MANY);
-    assert!(decode(&swim).is_err());
-    assert!(decode(&forged(&MANY)).is_err());
+    let digests = HubMessage::Digests { round: 0, context: WireContext::default(), buckets: vec![] };
+    let call = HubMessage::Call { number: 1, id: child("c"), sequence: 1, reply: true, payload: vec![].into() };
+    let [list, payload] = [digests, call].map(|body| forged(&Message::Hub { hub: hub(), body }));
+    // The first field of a hub message is a string, the hub's name.
+    let text = [&[ENCODING, 3][..], &MANY].concat();
+    for bytes in [list, payload, text, forged(&Message::Swim(vec![].into()))] {
+        assert!(matches!(decode(&bytes), Err(DecodeError::Malformed(_))), "{bytes:?}: {:?}", decode(&bytes));
+    }
 }
 
 /// Finds the list, string or byte string of length `len` in `bytes`, and inserts one more `element` into it.
