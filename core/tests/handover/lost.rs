@@ -329,9 +329,7 @@ fn successor_does_not_repeat_a_merge() {
     world.run_for(2_000);
     // Restart the owner's copy, so that it has the higher token of the two.
     for _ in 0..3 {
-        let sequence = world.live.remove(&(id(&child), node("n1"))).unwrap();
-        let event = ChildEvent::Exited { reason: ExitReason::Error("again".into()) };
-        world.input("n1", HubInput::Child { sequence, event });
+        world.exit("n1", &child, ExitReason::Error("again".into()));
         world.run_for(500);
     }
     assert_eq!(world.live.len(), 2);

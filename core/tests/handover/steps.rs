@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use process_hub_core::config::{HubConfig, Migration, Redundancy, limits};
 use process_hub_core::driver::{ChildEvent, Effect, Effects, Packet, Reply, Request};
-use process_hub_core::id::{Boot, Member, NodeId, Token};
+use process_hub_core::id::{Boot, Member, Token};
 use process_hub_core::internals::{HandoverStep, HubInput, HubMessage, Message};
 use process_hub_core::request::{CallError, Target};
 use process_hub_core::spec::ChildSpec;
@@ -105,22 +105,7 @@ impl Moving {
                 }
                 continue;
             }
-            let now = self.world.now;
-            let due: Vec<NodeId> = self
-                .world
-                .hubs
-                .iter()
-                .filter(|(_, hub)| hub.next_timeout().is_some_and(|at| at <= now))
-                .map(|(name, _)| name.clone())
-                .collect();
-            if due.is_empty() {
-                let soon = self.world.hubs.values().filter_map(process_hub_core::Hub::next_timeout).min();
-                match soon.filter(|at| at.since(now) <= Duration::from_millis(1)) {
-                    Some(at) => self.world.now = at,
-                    None => return,
-                }
-                continue;
-            }
+            let Some(due) = self.world.due_hubs() else { return };
             for name in due {
                 self.input(name.as_str(), HubInput::Tick);
             }

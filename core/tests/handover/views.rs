@@ -4,7 +4,6 @@ use crate::world::build::{handing_over, steer, way};
 use crate::world::{World, id, node, spec};
 use process_hub_core::ExitReason;
 use process_hub_core::config::{HubConfig, Partition};
-use process_hub_core::driver::ChildEvent;
 use process_hub_core::hook::HookKind;
 use process_hub_core::internals::{HandoverStep, HubInput, HubMessage, RowState};
 use process_hub_core::request::StartOptions;
@@ -23,11 +22,8 @@ fn early_standby_serves_once_view_completes() {
     let (new, old): (Vec<_>, Vec<_>) = world.live.clone().into_iter().partition(|((_, at), _)| at.as_str() == "n3");
     assert!(!new.is_empty());
     // The old copies fail while their successors are still starting.
-    for ((child, at), sequence) in old.into_iter().filter(|((child, _), _)| new.iter().any(|((id, _), _)| id == child))
-    {
-        world.live.remove(&(child, at.clone()));
-        let event = ChildEvent::Exited { reason: ExitReason::Error("it fails".into()) };
-        world.input(at.as_str(), HubInput::Child { sequence, event });
+    for ((child, at), _) in old.into_iter().filter(|((child, _), _)| new.iter().any(|((id, _), _)| id == child)) {
+        world.exit(at.as_str(), child.as_str(), ExitReason::Error("it fails".into()));
     }
     world.run();
     world.waits.insert(way("n1", "n3"));

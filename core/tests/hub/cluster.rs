@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use process_hub_core::ExitReason;
 use process_hub_core::config::limits;
-use process_hub_core::driver::{ChildEvent, Request};
+use process_hub_core::driver::Request;
 use process_hub_core::id::{Boot, ChildId, Kind, Member, NodeId, RequestId};
 use process_hub_core::internals::{HubInput, HubMessage};
 use process_hub_core::request::{CallError, ChildFailure, OnFailure, StartError, StartOptions, Status};
@@ -137,8 +137,7 @@ fn restart_rules_are_honoured() {
         ("u", ExitReason::Error("boom".into())),
         ("x", ExitReason::Error("boom".into())),
     ] {
-        let sequence = world.live.remove(&(id(child), node("n1"))).unwrap();
-        world.input("n1", HubInput::Child { sequence, event: ChildEvent::Exited { reason } });
+        world.exit("n1", child, reason);
     }
     world.run();
     world.assert_converged(2);
@@ -349,9 +348,8 @@ fn a_finished_job_ends_all_its_concurrent_starts() {
     world.release();
     world.run_for(1_000);
     assert_eq!(world.live.len(), 1);
-    let ((child, at), sequence) = world.live.pop_first().unwrap();
-    let event = ChildEvent::Exited { reason: ExitReason::Normal };
-    world.input(at.as_str(), HubInput::Child { sequence, event });
+    let (child, at) = world.live.keys().next().unwrap().clone();
+    world.exit(at.as_str(), child.as_str(), ExitReason::Normal);
     world.run_for(1_000);
     assert!(world.live.is_empty(), "it runs again");
     assert!(world.hubs.values().all(|hub| hub.registry().lookup(&child).is_none()));

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use process_hub_core::driver::{ChildEvent, Reply, Request};
+use process_hub_core::driver::{Reply, Request};
 use process_hub_core::hook::HookKind;
-use process_hub_core::id::{Boot, ChildId, Member, NodeId, RequestId};
+use process_hub_core::id::{Boot, Member, RequestId};
 use process_hub_core::internals::HubInput;
 use process_hub_core::request::{StartError, StartOptions};
 use process_hub_core::{ExitReason, Hub};
@@ -110,12 +110,8 @@ fn partly_connected_joiner_delays_no_restart() {
         assert!(knows(&world.hubs["n4"]) && knows(&world.hubs[met.node.as_str()]));
     }
     let (restarted, starts) = (world.hubs["n3"].local_len(), world.starts);
-    let here: Vec<((ChildId, NodeId), u64)> =
-        world.live.iter().filter(|((_, host), _)| *host == node("n3")).map(|(key, at)| (key.clone(), *at)).collect();
-    for (key, sequence) in here {
-        world.live.remove(&key);
-        let event = ChildEvent::Exited { reason: ExitReason::Error("broken".into()) };
-        world.input("n3", HubInput::Child { sequence, event });
+    for (child, _) in world.live.clone().into_keys().filter(|(_, host)| *host == node("n3")) {
+        world.exit("n3", child.as_str(), ExitReason::Error("broken".into()));
     }
     world.run_for(500);
     // Not all of them restart, since some now belong to the joiner or soon will.

@@ -108,9 +108,7 @@ fn exit_after_snapshot_keeps_child_declared() {
                 let (by, _, body) = world.wires.pop_front().unwrap();
                 world.input(from.as_str(), HubInput::Message { from: by, body });
             }
-            world.live.remove(&(id("c"), from.clone()));
-            let event = ChildEvent::Exited { reason: ExitReason::Normal };
-            world.input(from.as_str(), HubInput::Child { sequence: 1, event });
+            world.exit(from.as_str(), "c", ExitReason::Normal);
             world.run();
             world.input(to.as_str(), taken);
             world.run_for(3_000);

@@ -120,8 +120,8 @@ fn a_child_restarts_while_its_home_is_silent() {
     let (mut world, child) = guided();
     start_on(&mut world, "n2", &child, "n2");
     world.waits.insert(way("n1", "n2"));
-    while let Some((_, sequence)) = world.live.pop_first() {
-        world.input("n2", HubInput::Child { sequence, event: ChildEvent::Exited { reason: ExitReason::Killed } });
+    while !world.live.is_empty() {
+        world.exit("n2", &child, ExitReason::Killed);
         world.run();
     }
     assert_eq!((world.starts, world.hubs["n2"].local_len()), (2, 0), "the second restart waits");

@@ -263,7 +263,6 @@ fn guided_child_stays_on_draining_node() {
 #[test]
 fn failed_copy_restarts_beside_cordoned_copy() {
     use process_hub_core::ExitReason;
-    use process_hub_core::driver::ChildEvent;
     let mut world = World::with(&["n1", "n2", "n3"], copies(2, Model::ActiveActive));
     let child = (0..)
         .map(|at| format!("x{at}"))
@@ -277,9 +276,7 @@ fn failed_copy_restarts_beside_cordoned_copy() {
     ask(&mut world, "n1", Steer::Undrain);
     world.run_for(2_000);
     assert_eq!(hosts(&world, &child), ["n2", "n3"]);
-    let sequence = world.live.remove(&(id(&child), node("n3"))).unwrap();
-    let event = ChildEvent::Exited { reason: ExitReason::Error("broken".into()) };
-    world.input("n3", HubInput::Child { sequence, event });
+    world.exit("n3", &child, ExitReason::Error("broken".into()));
     world.run_for(60_000);
     assert_eq!(hosts(&world, &child), ["n2", "n3"]);
 }

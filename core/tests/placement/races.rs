@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use process_hub_core::ExitReason;
 use process_hub_core::config::{Distribution, Factor, HubConfig, LoadBalancer, Model, Redundancy, Signal};
-use process_hub_core::driver::{ChildEvent, Request};
+use process_hub_core::driver::Request;
 use process_hub_core::id::{ChildId, NodeId, RequestId};
 use process_hub_core::internals::{Batch, HubInput, HubMessage};
 use process_hub_core::request::{StartOptions, StopOptions};
@@ -105,9 +105,8 @@ fn a_partly_broadcast_pin_outlives_its_author() {
     let at = (child.clone(), node("n2"));
     assert!(world.live.contains_key(&at));
     // Fail the copy until it is in back-off. Its first restart is immediate, so this takes more than one failure.
-    while let Some(sequence) = world.live.remove(&at) {
-        let event = ChildEvent::Exited { reason: ExitReason::Error("it fails".into()) };
-        world.input("n2", HubInput::Child { sequence, event });
+    while world.live.contains_key(&at) {
+        world.exit("n2", child.as_str(), ExitReason::Error("it fails".into()));
         world.run();
     }
     world.crash("n3");
@@ -145,14 +144,11 @@ fn failover_survives_late_answers_and_view_changes() {
 #[test]
 fn continuous_owner_restarts_in_incomplete_view() {
     let mut world = four_with_a_child_that_was_moved();
-    let (at, sequence) = world.live.iter().find(|((_, at), _)| at.as_str() == "n1").expect("it has some");
-    let (at, sequence) = (at.clone(), *sequence);
+    let at = world.live.keys().find(|(_, at)| at.as_str() == "n1").expect("it has some").clone();
     world.loses =
         Some(|from, to, body| from.as_str() == "n4" && to.as_str() == "n1" && matches!(body, HubMessage::Batch { .. }));
     world.crash("n3");
-    world.live.remove(&at);
-    let event = ChildEvent::Exited { reason: ExitReason::Error("it fails".into()) };
-    world.input("n1", HubInput::Child { sequence, event });
+    world.exit("n1", at.0.as_str(), ExitReason::Error("it fails".into()));
     world.run_for(500);
     assert!(world.live.contains_key(&at), "it waits for n4");
 }

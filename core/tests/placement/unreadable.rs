@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use process_hub_core::ExitReason;
 use process_hub_core::config::{Distribution, HubConfig, Migration};
-use process_hub_core::driver::ChildEvent;
 use process_hub_core::hook::HookKind;
 use process_hub_core::id::ChildId;
 use process_hub_core::internals::HubInput;
@@ -56,8 +55,8 @@ fn child_runs_elsewhere_despite_early_announcement() {
 #[test]
 fn autonomous_owner_announces_again_after_crash() {
     let mut world = announced_early(Migration::Autonomous);
-    for sequence in std::mem::take(&mut world.live).into_values() {
-        world.input("n3", HubInput::Child { sequence, event: ChildEvent::Exited { reason: ExitReason::Killed } });
+    for (child, _) in world.live.clone().into_keys() {
+        world.exit("n3", child.as_str(), ExitReason::Killed);
     }
     world.run_for(20_000);
     assert_eq!(world.count("n3"), 8);

@@ -39,7 +39,7 @@ fn instantly_finished_job_counts_as_started() {
         world.takes = Duration::from_millis(10);
         let options = StartOptions { on_failure: OnFailure::Rollback, ..StartOptions::default() };
         let request = ask(&mut world, ChildSpec { restart, ..spec(&job) }, options);
-        let sequence = world.live.remove(&(id(&job), node("n2"))).unwrap();
+        let sequence = world.live[&(id(&job), node("n2"))];
         let done = HubInput::Child { sequence, event: ChildEvent::Exited { reason: ExitReason::Normal } };
         let at = world.later[0].0;
         world.later.push((at, node("n2"), done));
@@ -73,9 +73,7 @@ fn early_finished_replica_counts_as_started() {
             world.run_for(100);
             world.later.extend(slow.into_iter().map(|(at, name, event)| (at + Duration::from_secs(1), name, event)));
         }
-        let sequence = world.live.remove(&(id("job"), node("n1"))).unwrap();
-        let event = ChildEvent::Exited { reason: ExitReason::Normal };
-        world.input("n1", HubInput::Child { sequence, event });
+        world.exit("n1", "job", ExitReason::Normal);
         world.release();
         world.run_for(2_000);
         let result = answer(&mut world, request).unwrap();
@@ -94,15 +92,13 @@ fn job_finishing_during_lock_or_leave_ends() {
         let job = of(&world, "n1");
         world.hangs.insert(id(&job));
         ask(&mut world, spec(&job).restart(Restart::Temporary), StartOptions::default());
-        let sequence = world.live.remove(&(id(&job), node("n1"))).unwrap();
         if leaves {
             world.input("n1", HubInput::Leave);
         } else {
             world.partition(&["n1"], &["n2", "n3"]);
             assert!(world.hubs.values().all(Hub::is_locked));
         }
-        let done = ChildEvent::Exited { reason: ExitReason::Normal };
-        world.input("n1", HubInput::Child { sequence, event: done });
+        world.exit("n1", &job, ExitReason::Normal);
         world.heal();
         world.run_for(10_000);
         assert!(world.live.is_empty() && world.hubs.values().all(|hub| hub.registry().is_empty()), "{leaves}");
@@ -191,9 +187,7 @@ fn finished_job_spares_a_later_start() {
         world.request("n3", start(&job));
         world.run_for(takes);
         if world.live.get(&here) == Some(&first) {
-            world.live.remove(&here);
-            let event = ChildEvent::Exited { reason: ExitReason::Normal };
-            world.input("n1", HubInput::Child { sequence: first, event });
+            world.exit("n1", here.0.as_str(), ExitReason::Normal);
             world.run();
         }
         world.release();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use process_hub_core::ExitReason;
 use process_hub_core::config::HubConfig;
-use process_hub_core::driver::{ChildEvent, Reply, Request};
+use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::RequestId;
 use process_hub_core::internals::HubInput;
 use process_hub_core::request::{ChildFailure, OnFailure, StartOptions, StartOutcome, Status, StopOptions};
@@ -49,9 +49,7 @@ fn new_start_resets_restart_backoff() {
     let child = of(&world, "n2");
     world.request("n1", start(&child, true));
     for _ in 0..2 {
-        let sequence = world.live.remove(&(id(&child), node("n2"))).unwrap();
-        let event = ChildEvent::Exited { reason: ExitReason::Error("failed".into()) };
-        world.input("n2", HubInput::Child { sequence, event });
+        world.exit("n2", &child, ExitReason::Error("failed".into()));
         world.run_for(1_000);
     }
     assert_eq!(world.live.len(), 0, "it is held back for a while");

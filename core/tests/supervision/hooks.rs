@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use process_hub_core::ExitReason;
 use process_hub_core::config::{HubConfig, Migration, Redundancy};
-use process_hub_core::driver::ChildEvent;
 use process_hub_core::hook::{HookEvent, HookKind, StartedChild, TopologyChange};
 use process_hub_core::id::{Boot, Member, NodeId, Pid, Token};
 use process_hub_core::internals::HubInput;
@@ -174,9 +173,7 @@ fn start_failure_hook_fires_on_owner() {
     world.start(&owner, vec![spec("bad")], StartOptions::default()).unwrap();
     world.broken.insert(id("bad"));
     world.hooks.clear();
-    let sequence = world.live.remove(&(id("bad"), node(&owner))).unwrap();
-    let event = ChildEvent::Exited { reason: ExitReason::Normal };
-    world.input(&owner, HubInput::Child { sequence, event });
+    world.exit(&owner, "bad", ExitReason::Normal);
     world.run_for(500);
     let again = world.told(&owner, of(&[HookKind::ChildStartFailed]));
     assert!(again.len() > 1 && again.iter().all(|event| *event == failed), "{again:?}");
@@ -194,9 +191,7 @@ fn restart_intensity_fires_once_and_delays() {
     world.start_ok("n1", 1);
     let host = world.live.keys().next().unwrap().1.to_string();
     let fail = |world: &mut World| {
-        let sequence = world.live.remove(&(id("c0"), node(&host))).unwrap();
-        let event = ChildEvent::Exited { reason: ExitReason::Error("boom".into()) };
-        world.input(&host, HubInput::Child { sequence, event });
+        world.exit(&host, "c0", ExitReason::Error("boom".into()));
         world.run_for(200);
     };
     for _ in 0..2 {

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::config::HubConfig;
+use process_hub_core::driver::testing::{Due, Instances};
 use process_hub_core::driver::{ChildEvent, Effect, Effects, Packet, Reply, Request};
 use process_hub_core::hook::{HookEvent, HookKind};
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, RequestId};
@@ -19,6 +20,7 @@ use process_hub_core::request::{
 };
 use process_hub_core::spec::{ChildSpec, Role};
 use process_hub_core::{ExitReason, Hub, Time, wire};
+use smol_str::SmolStr;
 
 pub(crate) struct World {
     pub(crate) now: Time,
@@ -44,7 +46,9 @@ pub(crate) struct World {
     pub(crate) steps: Option<usize>,
     /// The highest number of effects that a hub has emitted in one step.
     pub(crate) most_effects: usize,
-    /// The sequence number of every live instance, by child and node.
+    /// Each node's instances. They check the hub's effects against the driver's contract.
+    hosts: BTreeMap<NodeId, Instances>,
+    /// An index of `hosts` for assertions: the sequence number of every instance, by child and node.
     pub(crate) live: BTreeMap<(ChildId, NodeId), u64>,
     pub(crate) starts: usize,
     pub(crate) replies: BTreeMap<RequestId, Reply>,
@@ -127,6 +131,7 @@ impl World {
             free: BTreeMap::new(),
             steps: None,
             most_effects: 0,
+            hosts: BTreeMap::new(),
             live: BTreeMap::new(),
             starts: 0,
             replies: BTreeMap::new(),
@@ -171,72 +176,69 @@ impl World {
     }
 
     pub(crate) fn input(&mut self, name: &str, input: HubInput) {
+        if let HubInput::Child { sequence, event } = &input
+            && let Some(ended) = self.hosts.get_mut(name).and_then(|host| host.report(&hub_id(), *sequence, event))
+        {
+            self.live.remove(&(ended.id, ended.pid.node));
+        }
         let mut effects = Effects::new();
         let Some(hub) = self.hubs.get_mut(name) else { return };
         hub.step(self.now, input, &mut effects);
         self.most_effects = self.most_effects.max(effects.len());
-        self.carry_out(name, effects);
-    }
-
-    pub(crate) fn carry_out(&mut self, name: &str, effects: Effects) {
         let Some(me) = self.member(name) else { return };
         for effect in effects {
-            match effect {
-                Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } => {
-                    self.wires.push_back((me.clone(), to, body))
-                }
-                Effect::Start { spec, pid, .. } => {
-                    self.starts += 1;
-                    let event = if self.broken.contains(&spec.id) || self.failing.contains(&me.node) {
-                        ChildEvent::StartFailed { reason: "broken".into() }
-                    } else {
-                        let before = self.live.insert((spec.id.clone(), me.node.clone()), pid.sequence);
-                        assert_eq!(before, None, "two instances of {} on {name}", spec.id);
-                        if let Some(states) = &mut self.states {
-                            states.insert((spec.id.clone(), me.node.clone()), Bytes::new());
-                        }
-                        ChildEvent::Started
-                    };
-                    let input = HubInput::Child { sequence: pid.sequence, event };
-                    if self.takes.is_zero() {
-                        self.events.push_back((me.node.clone(), input));
-                    } else {
-                        self.later.push((self.now + self.takes, me.node.clone(), input));
-                    }
-                }
-                Effect::Stop { id, .. } if self.hangs.contains(&id) => {}
-                Effect::Stop { id, sequence, .. } => {
-                    assert_eq!(self.live.remove(&(id, me.node.clone())), Some(sequence));
-                    let event = ChildEvent::Exited { reason: ExitReason::Shutdown };
-                    self.events.push_back((me.node.clone(), HubInput::Child { sequence, event }));
-                }
-                Effect::Deliver { sequence, call: Some(call), payload, .. } => {
-                    let event = ChildEvent::Replied { call, reply: Ok(payload) };
-                    self.events.push_back((me.node.clone(), HubInput::Child { sequence, event }));
-                }
-                Effect::TakeState { id, sequence, attempt, .. } => {
-                    if let Some(states) = &self.states {
-                        let state = states[&(id.clone(), me.node.clone())].clone();
-                        let state = if self.refuses.contains(&id) { Err("never".into()) } else { Ok(state) };
-                        let event = ChildEvent::State { attempt, state, queued: Vec::new() };
-                        self.events.push_back((me.node.clone(), HubInput::Child { sequence, event }));
-                    }
-                }
-                Effect::GiveState { id, sequence, state, .. } => {
-                    *self.given.entry((me.node.clone(), sequence)).or_default() += 1;
-                    if let Some(states) = &mut self.states {
-                        states.insert((id, me.node.clone()), state);
-                        let result = if self.takes_no_state { Err("never".into()) } else { Ok(()) };
-                        let event = ChildEvent::StateTaken { result };
-                        self.events.push_back((me.node.clone(), HubInput::Child { sequence, event }));
-                    }
-                }
-                Effect::Hook { event, .. } => self.hooks.push((me.node.clone(), event)),
-                Effect::SetRole { id, role, .. } => self.roles.push((id, me.node.clone(), role)),
-                Effect::Reply { id, reply } => assert!(self.replies.insert(id, reply).is_none(), "answered twice"),
-                _ => {}
+            let due = self.hosts.entry(me.node.clone()).or_default().apply(&effect);
+            let slow = matches!(due, Some(Due::Start(..))) && !self.takes.is_zero();
+            let answer = self.carry_out(&me, effect).and_then(|outcome| Instances::answer(due?, outcome));
+            match answer.map(|(_, sequence, event)| HubInput::Child { sequence, event }) {
+                Some(input) if slow => self.later.push((self.now + self.takes, me.node.clone(), input)),
+                input => self.events.extend(input.map(|input| (me.node.clone(), input))),
             }
         }
+    }
+
+    /// Returns the outcome of an effect on an instance, or `None` if no instance answers.
+    fn carry_out(&mut self, me: &Member, effect: Effect) -> Option<Result<Bytes, SmolStr>> {
+        let at = me.node.clone();
+        let unless = |fails, reason: &str, bytes| Some(if fails { Err(reason.into()) } else { Ok(bytes) });
+        match effect {
+            Effect::Start { spec, pid, .. } => {
+                let (fails, copy) =
+                    (self.broken.contains(&spec.id) || self.failing.contains(&at), (spec.id.clone(), at));
+                self.starts += 1;
+                if !fails {
+                    if let Some(states) = &mut self.states {
+                        states.insert(copy.clone(), Bytes::new());
+                    }
+                    self.live.insert(copy, pid.sequence);
+                }
+                return unless(fails, "broken", Bytes::new());
+            }
+            Effect::Stop { id, .. } if !self.hangs.contains(&id) => return Some(Ok(Bytes::new())),
+            Effect::Deliver { payload, .. } => return Some(Ok(payload)),
+            Effect::TakeState { id, .. } => {
+                return unless(self.refuses.contains(&id), "never", self.states.as_ref()?[&(id, at)].clone());
+            }
+            Effect::GiveState { id, sequence, state, .. } => {
+                *self.given.entry((at.clone(), sequence)).or_default() += 1;
+                self.states.as_mut()?.insert((id, at), state);
+                return unless(self.takes_no_state, "never", Bytes::new());
+            }
+            Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } => {
+                self.wires.push_back((me.clone(), to, body))
+            }
+            Effect::Hook { event, .. } => self.hooks.push((at, event)),
+            Effect::SetRole { id, role, .. } => self.roles.push((id, at, role)),
+            Effect::Reply { id, reply } => assert!(self.replies.insert(id, reply).is_none(), "answered twice"),
+            _ => {}
+        }
+        None
+    }
+
+    /// Makes the instance of `child` on node `name` exit on its own.
+    pub(crate) fn exit(&mut self, name: &str, child: impl AsRef<str>, reason: ExitReason) {
+        let sequence = self.live[&(id(child), node(name))];
+        self.input(name, HubInput::Child { sequence, event: ChildEvent::Exited { reason } });
     }
 
     pub(crate) fn member(&self, name: &str) -> Option<Member> {
@@ -296,25 +298,20 @@ impl World {
                 }
                 continue;
             }
-            let due: Vec<NodeId> = self
-                .hubs
-                .iter()
-                .filter(|(_, hub)| hub.next_timeout().is_some_and(|at| at <= self.now))
-                .map(|(name, _)| name.clone())
-                .collect();
-            if due.is_empty() {
-                // Hubs batch updates for a moment before sending them, so also run the timers that are due within 1 ms.
-                let soon = self.hubs.values().filter_map(Hub::next_timeout).min();
-                match soon.filter(|at| at.since(self.now) <= Duration::from_millis(1)) {
-                    Some(at) => self.now = at,
-                    None => return,
-                }
-                continue;
-            }
+            let Some(due) = self.due_hubs() else { return };
             for name in due {
                 self.input(name.as_str(), HubInput::Tick);
             }
         }
+    }
+
+    /// The hubs that have a timer due, or `None` if the cluster is idle. Hubs batch updates for a moment before sending
+    /// them, so a timer within the next 1 ms advances the clock and is due at the next call.
+    pub(crate) fn due_hubs(&mut self) -> Option<Vec<NodeId>> {
+        let (now, next) = (self.now, self.hubs.values().filter_map(Hub::next_timeout).min());
+        self.now = next.filter(|at| *at <= now + Duration::from_millis(1))?.max(now);
+        let due = self.hubs.iter().filter(|(_, hub)| hub.next_timeout().is_some_and(|at| at <= now));
+        Some(due.map(|(name, _)| name.clone()).collect())
     }
 
     pub(crate) fn run_for(&mut self, millis: u64) {
@@ -406,6 +403,7 @@ impl World {
     pub(crate) fn crash(&mut self, name: &str) {
         let gone = self.member(name).unwrap();
         self.hubs.remove(name);
+        self.hosts.remove(name);
         self.live.retain(|(_, node), _| node.as_str() != name);
         let left: Vec<NodeId> = self.hubs.keys().cloned().collect();
         for other in left {

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use process_hub_core::config::{Factor, HubConfig, Migration, Model, Redundancy, Signal};
+use process_hub_core::driver::testing::{Due, Instances};
 use process_hub_core::driver::{ChildEvent, Effect, Effects, Packet, Request};
 use process_hub_core::hashing::{Ring, stable_hash};
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, RequestId};
@@ -65,8 +66,8 @@ pub(crate) struct Real<'a> {
     hubs: [Option<Hub>; NODES],
     /// Messages and membership events in flight, by sender and receiver.
     wires: [[VecDeque<HubInput>; NODES]; NODES],
-    /// Sequence and phase of each node's instance.
-    instances: [Option<(u64, Phase)>; NODES],
+    /// Each node has at most one instance, since there is one child.
+    instances: [Instances; NODES],
     /// The requests of the script that are still to come.
     open: Vec<usize>,
     left: Left,
@@ -83,7 +84,7 @@ impl<'a> Real<'a> {
             now,
             hubs: std::array::from_fn(|at| Some(Hub::new(config(scenario), member(at), at == 0, now).unwrap())),
             wires: Default::default(),
-            instances: [None; NODES],
+            instances: Default::default(),
             open: vec![],
             left: Left::default(),
             seen: vec![],
@@ -144,9 +145,9 @@ impl<'a> Real<'a> {
         let mut actions: Vec<Action> = busy.map(|(from, to)| Action::Deliver(from, to)).collect();
         for (at, hub) in self.hubs.iter().enumerate() {
             let Some(hub) = hub else { continue };
-            match self.instances[at] {
-                Some((_, Phase::Ending { .. })) => actions.push(Action::Ended(at, 0)),
-                Some((_, Phase::Serving)) if self.left.failures > 0 => actions.push(Action::Fail(at, 0)),
+            match self.phase(at) {
+                Some(Phase::Ending { .. }) => actions.push(Action::Ended(at, 0)),
+                Some(Phase::Serving) if self.left.failures > 0 => actions.push(Action::Fail(at, 0)),
                 _ => {}
             }
             if self.left.crashes > 0 && self.scenario.crashable.contains(&at) {
@@ -195,7 +196,7 @@ impl<'a> Real<'a> {
     }
 
     fn exit(&mut self, at: usize, reason: ExitReason) {
-        let (sequence, _) = self.instances[at].take().unwrap();
+        let sequence = self.instances[at].iter().next().unwrap().pid.sequence;
         self.input(at, HubInput::Child { sequence, event: ChildEvent::Exited { reason } });
     }
 
@@ -225,36 +226,33 @@ impl<'a> Real<'a> {
 
     fn input(&mut self, at: usize, input: HubInput) {
         let Some(hub) = &mut self.hubs[at] else { return };
+        if let HubInput::Child { sequence, event } = &input {
+            self.instances[at].report(&hub.config().id, *sequence, event);
+        }
         let mut effects = Effects::new();
         hub.step(self.now, input, &mut effects);
         let answers: Vec<_> = effects.into_iter().filter_map(|effect| self.carry_out(at, effect)).collect();
-        answers.into_iter().for_each(|(sequence, event)| self.input(at, HubInput::Child { sequence, event }));
+        answers.into_iter().for_each(|(_, sequence, event)| self.input(at, HubInput::Child { sequence, event }));
     }
 
-    /// Returns the answer of the instance, if the effect has one.
-    fn carry_out(&mut self, at: usize, effect: Effect) -> Option<(u64, ChildEvent)> {
+    /// Returns the instance's answer, if it answers at once. A stop is answered later, by [`Action::Ended`].
+    fn carry_out(&mut self, at: usize, effect: Effect) -> Option<(HubId, u64, ChildEvent)> {
+        let (before, due) = (self.phase(at), self.instances[at].apply(&effect));
+        self.seen.extend(self.phase(at).and_then(|after| Seen::phase(before, after)).map(|seen| (at, seen)));
         match effect {
             Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } => {
                 self.wires[at][index(&to.node)].push_back(HubInput::Message { from: member(at), body });
             }
-            Effect::Start { pid, standby, .. } => {
-                self.enter(at, pid.sequence, if standby { Phase::Standby } else { Phase::Serving });
-                return Some((pid.sequence, ChildEvent::Started));
-            }
-            Effect::Serve { sequence, .. } => self.enter(at, sequence, Phase::Serving),
-            Effect::Stop { sequence, .. } => self.enter(at, sequence, Phase::Ending { serves: false }),
+            Effect::Serve { .. } => assert_eq!(self.phase(at), Some(Phase::Serving), "a stopping instance is resumed"),
             Effect::SetRole { role, .. } => self.seen.push((at, Seen::role(role == Role::Active))),
-            Effect::TakeState { sequence, attempt, .. } => {
-                return Some((sequence, ChildEvent::State { attempt, state: Ok("state".into()), queued: vec![] }));
-            }
-            Effect::GiveState { sequence, .. } => return Some((sequence, ChildEvent::StateTaken { result: Ok(()) })),
             _ => {}
         }
-        None
+        Instances::answer(due.filter(|due| !matches!(due, Due::Stop(..)))?, Ok("state".into()))
     }
 
-    fn enter(&mut self, at: usize, sequence: u64, phase: Phase) {
-        let before = self.instances[at].replace((sequence, phase)).filter(|(last, _)| *last == sequence);
-        self.seen.extend(Seen::phase(before.map(|(_, phase)| phase), phase).map(|seen| (at, seen)));
+    fn phase(&self, at: usize) -> Option<Phase> {
+        let instance = self.instances[at].iter().next()?;
+        let running = if instance.serves { Phase::Serving } else { Phase::Standby };
+        Some(if instance.ending { Phase::Ending { serves: false } } else { running })
     }
 }

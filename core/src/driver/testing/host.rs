@@ -12,9 +12,10 @@ use crate::driver::{
 use crate::id::{Boot, ChildId, HubId, Member, NodeId, Pid, RequestId};
 use crate::spec::ChildSpec;
 use crate::wire::codec::{decode, encode};
-use crate::{MemberInfo, MemberState, Node, StateUse, Time};
+use crate::{MemberInfo, MemberState, Node, Time};
 use bytes::Bytes;
 
+use super::instances::Instances;
 use super::requests::LONGEST;
 use super::{Draw, Machine, Newest, Traffic, hub, name};
 
@@ -41,20 +42,6 @@ pub enum Due {
     Alter(HubId, u64, Arc<ChildSpec>),
     /// [`Effect::SampleLoad`].
     Load(HubId),
-}
-
-/// An instance, from its start to its end.
-#[derive(Debug)]
-struct Instance {
-    id: ChildId,
-    pid: Pid,
-    up: bool,
-    ending: bool,
-    frozen: bool,
-    /// False while the instance is a standby.
-    serves: bool,
-    /// Whether the instance has received its predecessor's state.
-    given: bool,
 }
 
 /// One node and a model of its driver. The host panics unless all of these invariants hold after each step:
@@ -86,7 +73,7 @@ pub struct HostOf<T, R> {
     /// The hub's configuration, so that drawn hellos can match it.
     pub(super) config: HubConfig,
     fingerprint: Fingerprint,
-    instances: BTreeMap<(HubId, u64), Instance>,
+    instances: Instances,
     open: BTreeMap<RequestId, Vec<(ChildId, u64)>>,
     requests: u64,
     versions: u64,
@@ -140,7 +127,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
             due: VecDeque::new(),
             states: Vec::new(),
             fingerprint: Fingerprint::default(),
-            instances: BTreeMap::new(),
+            instances: Instances::default(),
             open: BTreeMap::new(),
             requests: 0,
             // Offset by the seed, so that hosts with different seeds never share a version.
@@ -169,24 +156,24 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
 
     /// The children that have an instance here, up or not.
     pub fn live(&self) -> impl Iterator<Item = &ChildId> {
-        self.instances.values().map(|instance| &instance.id)
+        self.instances.iter().map(|instance| &instance.id)
     }
 
     /// The children that are up here.
     pub fn running(&self) -> impl Iterator<Item = &ChildId> {
-        self.instances.values().filter(|instance| instance.up).map(|instance| &instance.id)
+        self.instances.iter().filter(|instance| instance.up).map(|instance| &instance.id)
     }
 
     /// How many copies of a child serve here, and how many are frozen.
     pub fn copies(&self, id: &ChildId) -> (usize, usize) {
-        let up = || self.instances.values().filter(|instance| instance.id == *id && instance.up && instance.serves);
+        let up = || self.instances.iter().filter(|instance| instance.id == *id && instance.up && instance.serves);
         (up().filter(|instance| !instance.frozen).count(), up().filter(|instance| instance.frozen).count())
     }
 
     /// Picks one of the host's instances by the index `which`, wrapping around; `None` if there are none.
     pub fn any_pid(&self, which: u8) -> Option<(ChildId, Pid)> {
-        let all = self.instances.len();
-        let instance = self.instances.values().nth(usize::from(which) % all.max(1))?;
+        let all = self.instances.all.len();
+        let instance = self.instances.iter().nth(usize::from(which) % all.max(1))?;
         Some((instance.id.clone(), instance.pid.clone()))
     }
 
@@ -237,51 +224,17 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
     }
 
     fn carry_out(&mut self, effect: Effect) {
+        self.due.extend(self.instances.apply(&effect));
         match effect {
             Effect::Send { to, message, .. } => self.send(to, message),
             Effect::Dial { addr } => self.traffic.extend(T::try_from(Traffic::Dial(addr)).ok()),
             Effect::Hangup { member, .. } => self.traffic.extend(T::try_from(Traffic::Hangup(member)).ok()),
-            Effect::Start { hub, spec, pid, standby, .. } => self.start(hub, &spec, pid, standby),
-            Effect::Stop { hub, id, sequence, .. } => {
-                let instance = self.instance(&hub, &id, sequence);
-                assert!(!instance.ending, "{id} is told to end twice");
-                instance.ending = true;
-                self.due.push_back(Due::Stop(hub, sequence));
-            }
-            Effect::TakeState { hub, id, sequence, attempt, .. } => {
-                let instance = self.instance(&hub, &id, sequence);
-                assert!(instance.up, "{id} is asked for its state before it is up");
-                instance.frozen = true;
-                self.due.push_back(Due::State(hub, sequence, attempt));
-            }
-            Effect::GiveState { hub, id, sequence, state, why, .. } => {
-                let instance = self.instance(&hub, &id, sequence);
-                assert!(instance.up, "{id} is given a state before it is up");
-                if why == StateUse::Handover {
-                    assert!(!instance.serves && !instance.given, "{id} is given a second state (S16)");
-                    instance.given = true;
-                }
-                self.states.push(state);
-                self.due.push_back(Due::Give(hub, sequence));
-            }
-            Effect::Serve { hub, id, sequence, .. } => {
-                let instance = self.instance(&hub, &id, sequence);
-                (instance.frozen, instance.serves) = (false, true);
-            }
-            Effect::SetRole { hub, id, sequence, .. } => drop(self.instance(&hub, &id, sequence)),
-            Effect::Alter { hub, pid, spec } => self.due.push_back(Due::Alter(hub, pid.sequence, spec)),
-            Effect::Deliver { hub, id, sequence, call, .. } => {
-                let instance = self.instance(&hub, &id, sequence);
-                assert!(instance.up && !instance.frozen, "{id} is handed a message: {instance:?}");
-                self.due.extend(call.map(|call| Due::Call(hub, sequence, call)));
-            }
+            Effect::Start { hub, spec, pid, .. } => self.check_start(&hub, &spec, &pid),
+            Effect::GiveState { state, .. } => self.states.push(state),
             Effect::Reply { id, reply } => self.answered(id, reply),
-            Effect::HubClosed { hub } => {
-                let closed = self.instances.extract_if(.., |(of, _), _| *of == hub);
-                self.killed += closed.filter(|(_, instance)| !instance.ending).count();
-            }
+            Effect::HubClosed { hub } => self.killed += self.instances.close(&hub),
             Effect::SampleLoad { hub } => self.due.push_back(Due::Load(hub)),
-            Effect::Hook { .. } | Effect::RegistryChanged { .. } | Effect::ViewChanged { .. } => {}
+            _ => {}
         }
     }
 
@@ -294,26 +247,12 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         self.traffic.extend(T::try_from(Traffic::Send(to, message)).ok());
     }
 
-    fn start(&mut self, hub: HubId, spec: &ChildSpec, pid: Pid, standby: bool) {
-        let id = spec.id.clone();
-        let is_other = |((of, _), instance): (&(HubId, u64), &Instance)| *of == hub && instance.id == id;
-        assert!(!self.instances.iter().any(is_other), "a second instance of {id}, {pid} (S1)");
-        assert!(!self.node.hub(&hub).is_some_and(|hub| hub.is_locked()), "{id} is started under a lock (S6)");
+    fn check_start(&self, hub: &HubId, spec: &ChildSpec, pid: &Pid) {
+        let id = &spec.id;
+        assert!(!self.node.hub(hub).is_some_and(|hub| hub.is_locked()), "{id} is started under a lock (S6)");
         assert_eq!(pid.node, self.node.member().node);
         let stopped = version(spec).is_some_and(|version| self.stopped.contains(&version));
         assert!(!stopped, "{id} was stopped and is started again (S7)");
-        let (up, ending, frozen, given) = (false, false, false, false);
-        let instance = Instance { id, pid: pid.clone(), up, ending, frozen, serves: !standby, given };
-        let before = self.instances.insert((hub.clone(), pid.sequence), instance);
-        assert!(before.is_none(), "{pid} was there before");
-        self.due.push_back(Due::Start(hub, pid.sequence));
-    }
-
-    fn instance(&mut self, hub: &HubId, id: &ChildId, sequence: u64) -> &mut Instance {
-        let instance = self.instances.get_mut(&(hub.clone(), sequence));
-        let instance = instance.unwrap_or_else(|| panic!("there is no instance {sequence} of {id}"));
-        assert_eq!(instance.id, *id);
-        instance
     }
 
     fn answered(&mut self, id: RequestId, reply: Reply) {
@@ -328,46 +267,25 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
     /// Answers a pending effect as a driver would. `how` selects the outcome: 0 is success, some other values are
     /// failures.
     pub fn answer(&mut self, due: Due, how: u8) {
-        let (hub, sequence, event) = match due {
+        let (fails, bytes) = match &due {
             Due::Load(hub) => {
                 let sample = LoadSample { cpu_permille: u32::from(how), ..LoadSample::default() };
-                return self.step(Input::Load { hub, sample });
+                return self.step(Input::Load { hub: hub.clone(), sample });
             }
-            Due::Alter(hub, sequence, spec) => (hub, sequence, ChildEvent::Altered { spec }),
-            Due::Start(hub, sequence) => {
-                let Some(instance) = self.instances.get_mut(&(hub.clone(), sequence)) else { return };
-                let fails = how % 4 == 3;
-                instance.up = !fails;
-                (
-                    hub,
-                    sequence,
-                    if fails { ChildEvent::StartFailed { reason: "no".into() } } else { ChildEvent::Started },
-                )
-            }
-            Due::Stop(hub, sequence) => {
-                let reason = if how.is_multiple_of(2) { ExitReason::Shutdown } else { ExitReason::Killed };
-                (hub, sequence, ChildEvent::Exited { reason })
-            }
-            Due::State(hub, sequence, attempt) => {
-                let state = if how % 4 == 3 { Err("no".into()) } else { Ok(Bytes::from_static(b"state")) };
-                (hub, sequence, ChildEvent::State { attempt, state, queued: Vec::new() })
-            }
-            Due::Give(hub, sequence) => {
-                let result = if how % 4 == 3 { Err("no".into()) } else { Ok(()) };
-                (hub, sequence, ChildEvent::StateTaken { result })
-            }
-            Due::Call(hub, sequence, call) => {
-                let reply = if how % 4 == 3 { Err("no".into()) } else { Ok(Bytes::from_static(b"yes")) };
-                (hub, sequence, ChildEvent::Replied { call, reply })
-            }
+            Due::Stop(..) => (how % 2 == 1, ""),
+            Due::State(..) => (how % 4 == 3, "state"),
+            _ => (how % 4 == 3, "yes"),
         };
-        self.child(hub, sequence, event);
+        let outcome = if fails { Err("no".into()) } else { Ok(bytes.into()) };
+        if let Some((hub, sequence, event)) = Instances::answer(due, outcome) {
+            self.child(hub, sequence, event);
+        }
     }
 
     /// Makes a running instance, picked by `which`, exit on its own.
     pub fn end(&mut self, which: u8, reason: ExitReason) {
         let up: Vec<_> =
-            self.instances.iter().filter(|(_, instance)| instance.up).map(|(key, _)| key.clone()).collect();
+            self.instances.all.iter().filter(|(_, instance)| instance.up).map(|(key, _)| key.clone()).collect();
         if let Some((hub, sequence)) = up.get(usize::from(which) % up.len().max(1)).cloned() {
             self.child(hub, sequence, ChildEvent::Exited { reason });
         }
@@ -375,16 +293,10 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
 
     /// Reports an instance's event to the node, unless the instance has ended.
     fn child(&mut self, hub: HubId, sequence: u64, event: ChildEvent) {
-        let key = (hub, sequence);
-        let ends = matches!(event, ChildEvent::Exited { .. } | ChildEvent::StartFailed { .. });
-        let altered = matches!(event, ChildEvent::Altered { .. });
-        if !self.instances.contains_key(&key) && !altered {
-            return;
+        if self.instances.all.contains_key(&(hub.clone(), sequence)) || matches!(event, ChildEvent::Altered { .. }) {
+            self.instances.report(&hub, sequence, &event);
+            self.step(Input::Child { hub, sequence, event });
         }
-        if ends {
-            self.instances.remove(&key);
-        }
-        self.step(Input::Child { hub: key.0, sequence, event });
     }
 
     fn check(&mut self) {
@@ -407,7 +319,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
                     let pid = placement.pid;
                     assert!(view.iter().any(|member| member.node == pid.node), "{pid} of {id} is not in view (S11)");
                     let key = (hub.config().id.clone(), pid.sequence);
-                    let here = self.instances.get(&key).is_some_and(|instance| instance.pid == pid && instance.up);
+                    let here = self.instances.all.get(&key).is_some_and(|instance| instance.pid == pid && instance.up);
                     assert!(here || pid.node != self.node.member().node, "{pid} of {id} does not run here (S10)");
                 }
             }
@@ -438,9 +350,8 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
     /// Answers all effects, except the starts of children that hang, and takes the traffic.
     pub(crate) fn settle(&mut self) -> Vec<T> {
         while let Some(due) = self.due.pop_front() {
-            let instance =
-                if let Due::Start(hub, sequence) = &due { self.instances.get(&(hub.clone(), *sequence)) } else { None };
-            if !instance.is_some_and(|instance| self.hangs.contains(&instance.id)) {
+            let hangs = |key| self.instances.all.get(&key).is_some_and(|instance| self.hangs.contains(&instance.id));
+            if !matches!(&due, Due::Start(hub, sequence) if hangs((hub.clone(), *sequence))) {
                 self.answer(due, 0);
             }
         }

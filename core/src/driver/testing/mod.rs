@@ -40,6 +40,7 @@
 mod act;
 mod draw;
 mod host;
+mod instances;
 mod messages;
 mod network;
 mod newest;
@@ -47,5 +48,7 @@ mod requests;
 
 pub use draw::{Draw, hub, name};
 pub use host::{Due, Host, HostOf};
+#[cfg(feature = "internals")]
+pub use instances::{Instance, Instances};
 pub use network::{Machine, Network, Power, Traffic};
 pub use newest::Newest;
