@@ -13,9 +13,9 @@ use core::time::Duration;
 use crate::config::limits;
 use crate::driver::{CallKey, Effect, Reply};
 use crate::hub::{Hub, Step};
-use crate::id::{ChildId, Member, RequestId};
-use crate::protocol::{Decision, HubMessage, Phase};
-use crate::registry::Key;
+use crate::id::{ChildId, Kind, Member, RequestId};
+use crate::protocol::{Decision, HubMessage, Phase, RowState};
+use crate::registry::{Key, Record};
 use crate::request::{ChildFailure, GetOrStartError, GetOrStartOutcome, StartError, StartOptions, StartOutcome};
 use crate::requests::Caller;
 use crate::spec::ChildSpec;
@@ -165,20 +165,26 @@ impl Hub {
         if self.quorum.locked {
             return Some(Err(GetOrStartError::Locked(self.config.id.clone())));
         }
-        let found = self.registry.lookup(id).and_then(|found| Some((found.spec?, !found.placements.is_empty())));
-        let runs = match found {
-            Some((spec, _)) if spec.kind != getter.spec.kind => {
-                return Some(Err(GetOrStartError::OtherKind(id.clone(), spec.kind.clone())));
-            }
-            Some((_, runs)) => runs,
-            None => false,
-        };
+        let record = self.registry.record(&Key::new(id));
+        let kind = record.and_then(Record::winner).map(|start| &start.spec.kind);
+        if let Some(kind) = kind.filter(|kind| **kind != getter.spec.kind) {
+            return Some(Err(GetOrStartError::OtherKind(id.clone(), kind.clone())));
+        }
+        let runs = record.is_some_and(|record| self.runs_as(record, &getter.spec.kind));
         let is_over = step.now >= getter.deadline;
         match (getter.started, runs) {
             (true, _) if runs || is_over => Some(Ok(GetOrStartOutcome::Started)),
             (false, true) => Some(Ok(GetOrStartOutcome::Found)),
             _ => is_over.then(|| Err(GetOrStartError::Timeout(id.clone()))),
         }
+    }
+
+    /// Whether a declared start of this kind has a running copy. The row of a stopped start does not count: it may
+    /// outlast the stop here, and its instance may be of any kind.
+    fn runs_as(&self, record: &Record, kind: &Kind) -> bool {
+        let is_wanted = |dot| record.starts().iter().any(|start| start.dot == dot && start.spec.kind == *kind);
+        let mut running = record.rows().iter().filter(|row| row.state == RowState::Running);
+        running.any(|row| self.registry.is_visible(row.host) && is_wanted(row.dot()))
     }
 
     fn answer_getter(&mut self, step: &mut Step<'_>, number: u64, outcome: Outcome) {

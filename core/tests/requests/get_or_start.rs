@@ -6,7 +6,7 @@ use process_hub_core::config::limits;
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{ChildId, Kind, RequestId};
 use process_hub_core::internals::{HubInput, HubMessage};
-use process_hub_core::request::{GetOrStartError, GetOrStartOutcome};
+use process_hub_core::request::{GetOrStartError, GetOrStartOutcome, StartOptions, StopOptions};
 use process_hub_core::spec::ChildSpec;
 
 use crate::world::build::{config, way};
@@ -73,6 +73,29 @@ fn another_kind_is_an_error() {
     get_or_start(&mut world, "n1", spec("c")).unwrap();
     let other = ChildSpec::new(id("c"), Kind::new("echo").unwrap(), Vec::new());
     assert_eq!(get_or_start(&mut world, "n2", other), Err(GetOrStartError::OtherKind(id("c"), spec("c").kind)));
+}
+
+#[test]
+fn a_stopped_instance_is_not_found() {
+    let mut world = settled();
+    get_or_start(&mut world, "n1", spec("c")).unwrap();
+    let others: Vec<_> = NODES.into_iter().filter(|name| !world.live.contains_key(&(id("c"), node(name)))).collect();
+    let (caller, replacer) = (others[0], others[1]);
+    // The caller's node receives the stop and the new start, but not the end of the old instance.
+    world.waits.extend(world.live.keys().map(|(_, owner)| (owner.clone(), node(caller))));
+    let other = ChildSpec::new(id("c"), Kind::new("echo").unwrap(), Vec::new());
+    world.request(replacer, Request::Stop { hub: hub_id(), ids: vec![id("c")], options: StopOptions::default() });
+    let (children, options) = (vec![other.clone()], StartOptions::default());
+    world.request(replacer, Request::Start { hub: hub_id(), children, options });
+    world.run_for(50);
+    let shown = world.hubs[caller].registry().lookup(&id("c")).unwrap();
+    assert_eq!((shown.spec.as_deref(), shown.placements.len()), (Some(&other), 1));
+
+    let request = ask(&mut world, caller, other);
+    assert!(!world.replies.contains_key(&request));
+    world.release();
+    world.run_for(100);
+    assert_eq!(outcome(&mut world, request), Ok(GetOrStartOutcome::Found));
 }
 
 #[test]
