@@ -145,6 +145,8 @@ defects! {
         AnyOf(&["L2", "R6", "S7", "S8"]);
     counting_aborted_comparisons_is_caught: CountBrokenOff, "a member that is lost in the middle of a comparison counts as compared", "",
         AnyOf(&["L2", "R6", "S7", "S8"]);
+    several_starters_are_caught: EveryStarter, "every node acts as the starter of a get-or-start", "", Each(&["ONCE"]);
+    finding_too_early_is_caught: FindEarly, "a get-or-start finds a child that is declared and does not run", "", Each(&["GOT"]);
 }
 
 /// A failing run of over a hundred events shrinks to a few events that violate the same oracle, reproducibly.

@@ -222,12 +222,16 @@ pub enum Sabotage {
     ClaimLater,
     /// The causal context of a member that is lost during anti-entropy is merged as if the round had finished.
     CountBrokenOff,
+    /// Every node acts as the starter of a get-or-start.
+    EveryStarter,
+    /// A get-or-start finds a child that is declared but does not run.
+    FindEarly,
 }
 
 #[cfg(feature = "sabotage")]
 impl Sabotage {
     /// Every defect.
-    pub const ALL: [Sabotage; 65] = [
+    pub const ALL: [Sabotage; 67] = [
         Sabotage::ForgetRemoval,
         Sabotage::RingInJoinOrder,
         Sabotage::AcceptOldBoot,
@@ -293,6 +297,8 @@ impl Sabotage {
         Sabotage::OneOfMapping,
         Sabotage::ClaimLater,
         Sabotage::CountBrokenOff,
+        Sabotage::EveryStarter,
+        Sabotage::FindEarly,
     ];
 }
 

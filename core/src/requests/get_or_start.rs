@@ -39,6 +39,10 @@ impl Hub {
         if has_copy || !compared || self.phase == Phase::Joining || !self.view.is_complete() {
             return None;
         }
+        #[cfg(feature = "sabotage")]
+        if self.is_sabotaged(crate::config::Sabotage::EveryStarter) {
+            return Some(self.me.clone());
+        }
         let (node, seat) = self.view.members().get_key_value(self.view.home(key.hash)?)?;
         (seat.phase == Phase::Ready).then(|| Member { node: node.clone(), boot: seat.boot })
     }
@@ -63,6 +67,8 @@ impl Hub {
         if let Err(error) = super::start::check_size(&spec) {
             return step.decide(number, Decision::Failed(error.to_string()));
         }
+        #[cfg(feature = "buggify")]
+        self.getters.count_attempt(number);
         match self.starter(&spec.id) {
             Some(starter) if starter.node == self.me.node => self.start_once(step, number, spec, timeout),
             Some(starter) => self.forward_start(step, number, &starter, spec, timeout),
@@ -182,6 +188,10 @@ impl Hub {
     /// Whether a declared start of this kind has a running copy. The row of a stopped start does not count: it may
     /// outlast the stop here, and its instance may be of any kind.
     fn runs_as(&self, record: &Record, kind: &Kind) -> bool {
+        #[cfg(feature = "sabotage")]
+        if self.is_sabotaged(crate::config::Sabotage::FindEarly) {
+            return record.is_declared();
+        }
         let is_wanted = |dot| record.starts().iter().any(|start| start.dot == dot && start.spec.kind == *kind);
         let mut running = record.rows().iter().filter(|row| row.state == RowState::Running);
         running.any(|row| self.registry.is_visible(row.host) && is_wanted(row.dot()))

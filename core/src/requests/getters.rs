@@ -67,6 +67,17 @@ impl Getters {
         self.open.get(&number)
     }
 
+    /// Gives the getter's next attempt different arguments, if they are a number followed by `+attempt`. One getter may
+    /// declare a child again after a stop, and the simulator distinguishes starts by that number.
+    #[cfg(feature = "buggify")]
+    pub(super) fn count_attempt(&mut self, number: u64) {
+        let Some(getter) = self.open.get_mut(&number) else { return };
+        if let Some((count, marker @ b"+attempt")) = getter.spec.args.split_first_chunk::<8>() {
+            let args = [u64::from_le_bytes(*count).wrapping_add(1).to_le_bytes().as_slice(), marker].concat();
+            Arc::make_mut(&mut getter.spec).args = args.into();
+        }
+    }
+
     pub(super) fn first(&self) -> Option<u64> {
         self.open.keys().next().copied()
     }

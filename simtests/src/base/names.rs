@@ -45,7 +45,15 @@ pub(crate) fn child_id(number: usize) -> ChildId {
     }
 }
 
-/// The kind of all simulated children.
+/// The kind that some get-or-starts ask for instead of [`counter`]. Such children behave the same.
+pub(crate) fn other_kind() -> Kind {
+    match Kind::new("other") {
+        Ok(kind) => kind,
+        Err(error) => unreachable!("a short name: {error}"),
+    }
+}
+
+/// The usual kind of simulated children.
 pub(crate) fn counter() -> Kind {
     match Kind::new("counter") {
         Ok(kind) => kind,

@@ -18,6 +18,7 @@ pub(crate) enum Purpose {
     Delays = 12,
     Quirks = 13,
     Trial = 14,
+    Getters = 15,
 }
 
 /// The streams of which a seed has exactly one. The discriminant holds the stream's purpose and key, so two streams
@@ -65,6 +66,8 @@ pub(crate) enum Stream {
     SettingChanges = keyed(Purpose::Strategies, u64::MAX - 9),
     /// The clients' draws before their first request.
     Clients = unkeyed(Purpose::Clients),
+    /// The callers of get-or-start.
+    Getters = unkeyed(Purpose::Getters),
     /// The first boots, and the fault injector's other draws before the first fault.
     Faults = unkeyed(Purpose::Faults),
     /// When the cluster is reconfigured.

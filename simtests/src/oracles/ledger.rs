@@ -1,16 +1,18 @@
 //! Tracks the starts and stops that clients requested, and which node incarnations may know of each start.
 //!
 //! Every simulated start carries a unique number in its arguments, its *version*. It links instances, registry rows and
-//! acknowledgements to their start.
+//! acknowledgements to their start. A get-or-start has a range of versions, one for each attempt, and its starts enter
+//! the ledger when a node declares them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use bytes::Bytes;
 use process_hub_core::ExitReason;
 use process_hub_core::driver::{ChildEvent, Effect, Input, Packet, Reply, Request};
 use process_hub_core::id::{ChildId, RequestId};
 use process_hub_core::internals::{HubMessage, Message, WireEntry};
-use process_hub_core::request::{ChildFailure, OnFailure, StartOutcome, StopOutcome};
+use process_hub_core::request::{ChildFailure, GetOrStartOutcome, OnFailure, StartOutcome, StopOutcome};
 use process_hub_core::spec::ChildSpec;
 
 use super::seen::Seen;
@@ -29,6 +31,29 @@ pub(crate) fn version(spec: &ChildSpec) -> u64 {
     spec.args.first_chunk::<8>().map_or(0, |bytes| u64::from_le_bytes(*bytes))
 }
 
+/// The versions of get-or-starts. Each request has `ATTEMPTS` of them.
+const OF_GETTERS: Range<u64> = 1 << 56..1 << 57;
+const ATTEMPTS: u64 = 1_000_000;
+
+/// The arguments of the get-or-start with this number. Because of the suffix, the core increments the version
+/// after each attempt.
+#[must_use]
+pub(crate) fn getter_args(number: u64) -> Vec<u8> {
+    [(OF_GETTERS.start + number * ATTEMPTS).to_le_bytes(), *b"+attempt"].concat()
+}
+
+/// Whether this version belongs to a get-or-start.
+#[must_use]
+pub(crate) fn is_of_getter(version: u64) -> bool {
+    OF_GETTERS.contains(&version)
+}
+
+/// The versions that a get-or-start with this spec may declare.
+#[must_use]
+pub(crate) fn attempts(spec: &ChildSpec) -> Range<u64> {
+    version(spec)..version(spec) + ATTEMPTS
+}
+
 /// A host and the number of one of its incarnations.
 pub(crate) type LifeKey = (HostId, u32);
 
@@ -37,8 +62,10 @@ pub(crate) type LifeKey = (HostId, u32);
 pub(crate) struct Start {
     /// The child to start.
     pub(crate) id: Option<ChildId>,
-    /// The node incarnation that received the request.
+    /// The node incarnation that received the request or, for a get-or-start, declared the child.
     pub(crate) by: LifeKey,
+    /// For a get-or-start: the time, the number of node deaths and the size of the view when the child was declared.
+    pub(crate) declared: Option<(u64, u32, usize)>,
     /// The start was refused, so it must never run.
     pub(crate) refused: bool,
     /// The start was accepted.
@@ -94,6 +121,7 @@ struct LifeLedger {
     shown: BTreeMap<ChildId, u64>,
     starts: BTreeMap<RequestId, OpenStart>,
     stops: BTreeMap<RequestId, OpenStop>,
+    getters: BTreeMap<RequestId, ChildSpec>,
 }
 
 /// All starts and stops.
@@ -127,6 +155,12 @@ impl Ledger {
     #[must_use]
     pub(crate) fn knows(&self, host: HostId, id: &ChildId, version: u64) -> bool {
         self.hosts[host].known.get(id).is_some_and(|known| known.contains(&version))
+    }
+
+    /// Whether a get-or-start of this child is open on the host.
+    #[must_use]
+    pub(crate) fn has_getter(&self, host: HostId, id: &ChildId) -> bool {
+        self.hosts[host].getters.values().any(|spec| spec.id == *id)
     }
 
     /// Whether these are two different starts, one of which is being stopped without confirmation so far. Their copies
@@ -190,7 +224,13 @@ pub(crate) fn see(truth: &mut Truth, seen: &Seen<'_>) {
             }
         }
         Seen::Effect { host, effect: Effect::Reply { id, reply } } => reply_seen(truth, host, *id, reply),
+        Seen::Effect { host, effect: Effect::Send { message: Packet(message), .. } } => {
+            entries(message).iter().for_each(|entry| note_getter(truth, host, &entry.spec));
+        }
         Seen::Row { host, id, lookup, .. } => {
+            if let Some(spec) = lookup.and_then(|lookup| lookup.spec.as_ref()) {
+                note_getter(truth, host, spec);
+            }
             let life = (host, truth.hosts[host].lives);
             let ledger = &mut truth.ledger;
             match lookup.and_then(|lookup| lookup.spec.as_ref()) {
@@ -213,6 +253,29 @@ pub(crate) fn see(truth: &mut Truth, seen: &Seen<'_>) {
     }
 }
 
+/// Records a start by get-or-start. The first node that shows or sends it has declared it.
+fn note_getter(truth: &mut Truth, host: HostId, spec: &ChildSpec) {
+    let version = version(spec);
+    if !is_of_getter(version) || truth.ledger.starts.contains_key(&version) {
+        return;
+    }
+    let (by, declared) = ((host, truth.hosts[host].lives), Some(stamp(truth, host)));
+    truth.ledger.starts.insert(version, Start { id: Some(spec.id.clone()), by, declared, ..Start::default() });
+    truth.ledger.learn(host, &spec.id, version);
+}
+
+/// Records that the last start of a get-or-start has succeeded.
+fn getter_started(truth: &mut Truth, spec: &ChildSpec) {
+    let Some((version, start)) = truth.ledger.starts.range_mut(attempts(spec)).next_back() else { return };
+    start.accepted = true;
+    // The starter acknowledged the start at some time since it declared it. Its view at that time is known only if it
+    // has not changed.
+    let starter = &truth.hosts[start.by.0];
+    let is_there = starter.member.is_some() && starter.lives == start.by.1;
+    start.acked = start.declared.filter(|(at, ..)| is_there && starter.view_since < *at);
+    truth.ledger.just_acked.extend(start.acked.map(|_| *version));
+}
+
 fn input_seen(truth: &mut Truth, host: HostId, input: &Input) {
     let by = (host, truth.hosts[host].lives);
     let joins = truth.joins(host);
@@ -231,6 +294,9 @@ fn input_seen(truth: &mut Truth, host: HostId, input: &Input) {
             // A start that is not awaited may be rolled back without notice.
             let silent = !options.wait && options.on_failure == OnFailure::Rollback;
             ledger.hosts[host].starts.insert(*id, OpenStart { versions, silent });
+        }
+        Input::Request { id, request: Request::GetOrStart { spec, .. } } => {
+            truth.ledger.hosts[host].getters.insert(*id, spec.clone());
         }
         Input::Request { id, request: Request::Stop { ids, .. } } => {
             let ledger = &mut truth.ledger;
@@ -288,13 +354,24 @@ fn entries(message: &Message) -> &[WireEntry] {
     }
 }
 
-fn reply_seen(truth: &mut Truth, host: HostId, id: RequestId, reply: &Reply) {
-    let by = (host, truth.hosts[host].lives);
-    // The reply may rely on a dead member that is still in the view, so count that death as after the reply.
+/// The time, the number of node deaths so far, and the size of the host's view.
+fn stamp(truth: &Truth, host: HostId) -> (u64, u32, usize) {
+    // A reply may rely on a dead member that is still in the view, so count that death as after the reply.
     let unnoticed = truth.hosts[host].view.iter().filter(|member| truth.has_died(member)).count();
     let deaths = truth.ledger.deaths.saturating_sub(u32::try_from(unnoticed).unwrap_or(u32::MAX));
-    let stamp = (truth.now, deaths, truth.hosts[host].view.len());
+    (truth.now, deaths, truth.hosts[host].view.len())
+}
+
+fn reply_seen(truth: &mut Truth, host: HostId, id: RequestId, reply: &Reply) {
+    let (by, stamp) = ((host, truth.hosts[host].lives), stamp(truth, host));
     match reply {
+        Reply::GetOrStart(outcome) => {
+            truth.ledger.just_acked.clear();
+            let spec = truth.ledger.hosts[host].getters.remove(&id);
+            if let (Some(spec), Ok(GetOrStartOutcome::Started)) = (spec, outcome) {
+                getter_started(truth, &spec);
+            }
+        }
         Reply::Start(outcome) => {
             truth.ledger.just_acked.clear();
             let Some(open) = truth.ledger.hosts[host].starts.remove(&id) else { return };

@@ -6,6 +6,7 @@ pub(crate) mod census;
 mod database;
 mod delivery;
 mod dropped;
+mod get_or_start;
 mod handover;
 mod homes;
 mod hooks;
@@ -113,6 +114,8 @@ fn all() -> Vec<Box<dyn Oracle>> {
         Box::new(handover::Last::default()),
         Box::new(liveness::Memory),
         Box::new(homes::SameDecisions),
+        Box::new(get_or_start::DeclaredOnce::default()),
+        Box::new(get_or_start::Ran::default()),
     ]
 }
 

@@ -228,6 +228,11 @@ impl Oracle for Acknowledged {
         if let Seen::Effect { host, effect: Effect::Reply { reply: Reply::Start(_), .. } } = *seen {
             return Self::answered(host, truth, verdict);
         }
+        if let Seen::Effect { effect: Effect::Reply { reply: Reply::GetOrStart(_), .. }, .. } = *seen
+            && let Some(start) = truth.ledger.just_acked.first().and_then(|version| truth.ledger.starts.get(version))
+        {
+            return Self::answered(start.by.0, truth, verdict);
+        }
         if !matches!(seen, Seen::Converged) || truth.census.is_empty() {
             return;
         }

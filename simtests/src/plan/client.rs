@@ -2,6 +2,7 @@
 
 use process_hub_core::config::Distribution;
 
+use super::getters::Getters;
 use super::{ClientPlan, Plan};
 use crate::base::HostId;
 use crate::base::random::{Purpose, Random, Stream};
@@ -40,6 +41,7 @@ pub(crate) struct Client {
     sooner: Option<(u64, HostId)>,
     /// The children that the current flurry targets, and how many of its requests remain.
     flurry: (Vec<usize>, u64),
+    getters: Getters,
 }
 
 impl Client {
@@ -50,6 +52,7 @@ impl Client {
         let nodes = plan.world.nodes.len();
         let guided = plan.world.hub.distribution == Distribution::Guided;
         let mapped = if guided { plan.world.hub.redundancy.copies(nodes) } else { 0 };
+        let getters = Getters::new(plan);
         let (plan, children, aims) = (plan.client.clone(), plan.children, plan.aim > 0);
         Self {
             aims,
@@ -65,12 +68,13 @@ impl Client {
             awaits: None,
             sooner: None,
             flurry: (Vec::new(), 0),
+            getters,
         }
     }
 
     /// When the next request comes.
     pub(crate) fn next_time(&self) -> u64 {
-        self.sooner.map_or(self.next, |(at, _)| at.min(self.next))
+        self.sooner.map_or(self.next, |(at, _)| at.min(self.next)).min(self.getters.next)
     }
 
     /// Whether a request waits for an interesting moment.
@@ -88,6 +92,9 @@ impl Client {
 
     /// The next request, or a burst of them.
     pub(crate) fn run_one(&mut self, world: &mut World) -> Vec<Act> {
+        if self.getters.next == self.next_time() {
+            return self.getters.run_one(&world.up()).into_iter().collect();
+        }
         self.begin();
         if let Some((_, host)) = self.sooner.take_if(|(at, _)| *at < self.next) {
             world.count("request_aimed");

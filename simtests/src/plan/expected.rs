@@ -1,7 +1,7 @@
 //! The faults that a large sweep must produce, to show that none is dead code.
 
 /// The faults that a sweep must have seen, by the names under which they are counted.
-pub(crate) const EXPECTED: [&str; 73] = [
+pub(crate) const EXPECTED: [&str; 83] = [
     "crash",
     "silent_crash",
     "restart",
@@ -68,6 +68,16 @@ pub(crate) const EXPECTED: [&str; 73] = [
     "rolled_out",
     "told_late",
     "flurry",
+    "getters_race",
+    "getters_race_after_stop",
+    "getter_forwards",
+    "getter_forwards_across_versions",
+    "getter_started",
+    "getter_found",
+    "getter_other_kind",
+    "getter_timed_out",
+    "getter_failed",
+    "trial_getters",
     "trial_lost_target",
     "trial_operators",
     "trial_paused",

@@ -7,6 +7,7 @@ pub(crate) mod expected;
 mod family;
 pub(crate) mod faults;
 pub(crate) mod focus;
+mod getters;
 mod options;
 pub(crate) mod profile;
 pub(crate) mod strategies;

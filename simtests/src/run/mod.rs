@@ -31,6 +31,7 @@ pub mod scenario;
 mod script;
 pub(crate) mod sweep;
 mod trial;
+mod trial_getters;
 mod trial_relays;
 mod trial_settings;
 mod trial_steering;

@@ -92,7 +92,8 @@ impl Run {
         self.converge(core, bound);
     }
 
-    /// Starts, calls and stops a child through a random host. Each request must succeed promptly.
+    /// Starts, calls and stops a child through a random host, then has all hosts get or start it. Each request must
+    /// succeed promptly.
     pub(super) fn ask(&mut self, core: &[HostId], random: &mut Random) {
         let Some(host) = random.pick(core) else { return };
         self.asked += 1;
@@ -105,9 +106,16 @@ impl Run {
             |reply| matches!(reply, Reply::Start(Ok(StartOutcome::Done(result))) if result.status == Status::Ok),
         );
         let payload = bytes::Bytes::copy_from_slice(&(OPERATION + self.asked as u64).to_le_bytes());
-        let call = Request::Call { hub: hub.clone(), to: Target::Child(id.clone()), payload, timeout };
+        let call = Request::Call { hub, to: Target::Child(id.clone()), payload, timeout };
         self.answered(host, "a call", call, |reply| matches!(reply, Reply::Call(Ok(_))));
-        let stop = Request::Stop { hub, ids: vec![id], options: StopOptions { timeout, ..StopOptions::default() } };
+        self.stop_promptly(host, id);
+        self.race_getters(core, host, child);
+    }
+
+    /// Stops a child through `host`. The request must succeed promptly.
+    pub(super) fn stop_promptly(&mut self, host: HostId, id: ChildId) {
+        let options = StopOptions { timeout: TRIAL_TIMEOUT, ..StopOptions::default() };
+        let stop = Request::Stop { hub: self.world.hub_id().clone(), ids: vec![id], options };
         self.answered(
             host,
             "a stop",
@@ -136,7 +144,13 @@ impl Run {
     }
 
     /// Waits up to `within` microseconds for `lacks` to return `None`, and reports the outcome to the oracles.
-    fn expect_within(&mut self, host: HostId, what: &'static str, within: u64, lacks: impl Fn(&Run) -> Option<String>) {
+    pub(super) fn expect_within(
+        &mut self,
+        host: HostId,
+        what: &'static str,
+        within: u64,
+        lacks: impl Fn(&Run) -> Option<String>,
+    ) {
         let until = self.world.now + within;
         while lacks(self).is_some() && self.world.now < until && !self.is_over() {
             self.run_until((self.world.now + 1_000).min(until));

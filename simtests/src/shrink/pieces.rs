@@ -63,6 +63,7 @@ pub(super) fn is_heal(act: &Act) -> bool {
 pub(super) fn children(act: &Act) -> Vec<usize> {
     match act {
         Act::Start { children, .. } => children.iter().map(|declared| declared.child).collect(),
+        Act::GetOrStart { declared, .. } => vec![declared.child],
         Act::Stop { children, .. } => children.clone(),
         Act::Call { child, .. } | Act::Cast { child, .. } | Act::Migrate { child, .. } | Act::Explain { child, .. } => {
             vec![*child]
@@ -78,6 +79,7 @@ pub(super) fn keep_children(act: &mut Act, keep: impl Fn(usize) -> bool) -> bool
             children.retain(|declared| keep(declared.child));
             !children.is_empty()
         }
+        Act::GetOrStart { declared, .. } => keep(declared.child),
         Act::Stop { children, .. } => {
             children.retain(|child| keep(*child));
             !children.is_empty()
@@ -135,7 +137,7 @@ fn sort(run: &Decisions, at: usize) -> Option<u8> {
         Act::Disconnect { .. } => 5,
         Act::Congest { .. } => 6,
         Act::Save { .. } => 7,
-        Act::Start { .. } => 8,
+        Act::Start { .. } | Act::GetOrStart { .. } => 8,
         Act::Stop { .. } => 9,
         Act::Call { .. } | Act::Cast { .. } => 10,
         Act::Explain { .. } | Act::Plan { .. } => 11,

@@ -186,6 +186,15 @@ pub enum Act {
         /// How many nodes the caller maps each child to; 0 for no mapping.
         mapped: usize,
     },
+    /// A caller waits for a child to run, and starts it if it is not declared.
+    GetOrStart {
+        #[serde(with = "host_name")]
+        host: HostId,
+        /// Its `version` has to be unique only among get-or-starts.
+        declared: Declared,
+        other_kind: bool,
+        timeout: u64,
+    },
     /// A caller stops children.
     Stop {
         #[serde(with = "host_name")]
@@ -395,6 +404,7 @@ impl Act {
         }
         world.count(match &request {
             Request::Start { .. } => "request_start",
+            Request::GetOrStart { .. } => "request_get_or_start",
             Request::Stop { .. } => "request_stop",
             Request::Call { .. } => "request_call",
             Request::Steer { .. } => "request_steer",
@@ -402,6 +412,9 @@ impl Act {
             Request::Leave { .. } | Request::LeaveHub { .. } => "leave",
             _ => "request_other",
         });
+        if let Request::GetOrStart { spec, .. } = &request {
+            world.count_race(host, &spec.id);
+        }
         world.request(host, request);
     }
 
@@ -421,6 +434,14 @@ impl Act {
                 let children = children.iter().map(|declared| declared.spec()).collect();
                 let options = StartOptions { wait, timeout: span(timeout), check_existing, on_failure, child_mapping };
                 (host, Request::Start { hub, children, options })
+            }
+            Act::GetOrStart { host, declared, other_kind, timeout } => {
+                let mut spec = declared.spec();
+                spec.args = ledger::getter_args(declared.version).into();
+                if other_kind {
+                    spec.kind = crate::base::names::other_kind();
+                }
+                (host, Request::GetOrStart { hub, spec, timeout: span(timeout) })
             }
             Act::Stop { host, ref children, wait, timeout } => {
                 let ids = children.iter().copied().map(child_id).collect();

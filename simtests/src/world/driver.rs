@@ -18,6 +18,7 @@ impl World {
         if self.want_moments {
             self.note_moment(host, &effect);
         }
+        self.count_getter(host, &effect);
         match effect {
             Effect::Send { to, lane, message: Packet(message) } => self.send(host, &to, lane, message),
             Effect::Dial { addr } => self.dial(host, life, &addr),

@@ -9,6 +9,7 @@ mod disk;
 mod driver;
 mod encodings;
 mod event;
+mod get_or_start;
 mod handover;
 pub(crate) mod history;
 mod hook_requests;

@@ -2,6 +2,7 @@
 
 mod callers;
 mod copies;
+mod get_or_start;
 mod guided;
 mod handover;
 mod hooks;
@@ -274,6 +275,7 @@ fn each_oracle_has_a_test_that_it_fires() {
         include_str!("outcome.rs"),
         include_str!("callers.rs"),
         include_str!("copies.rs"),
+        include_str!("get_or_start.rs"),
         include_str!("guided.rs"),
         include_str!("quorum.rs"),
         include_str!("roles.rs"),

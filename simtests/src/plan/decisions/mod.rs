@@ -116,6 +116,7 @@ impl Act {
             | Act::Leave { host, .. }
             | Act::ResetSize { host, .. }
             | Act::Start { host, .. }
+            | Act::GetOrStart { host, .. }
             | Act::Stop { host, .. }
             | Act::Call { host, .. }
             | Act::Cast { host, .. }

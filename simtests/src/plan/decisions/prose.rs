@@ -59,6 +59,7 @@ impl fmt::Display for Act {
             Act::Stop { host, children: of, .. } => {
                 write!(f, "stop({}) at {}", children(of.iter().copied()), Node(*host))
             }
+            Act::GetOrStart { host, declared, .. } => write!(f, "get_or_start(c{}) at {}", declared.child, Node(*host)),
             Act::Call { host, child, .. } => write!(f, "call(c{child}) at {}", Node(*host)),
             Act::Cast { host, child, .. } => write!(f, "cast(c{child}) at {}", Node(*host)),
             Act::Migrate { host, child, to, .. } => write!(f, "migrate(c{child} to {}) at {}", Node(*to), Node(*host)),

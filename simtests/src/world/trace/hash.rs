@@ -14,8 +14,9 @@ use process_hub_core::hook::{HookEvent, StartedChild, TopologyChange};
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, Pid, RequestId, Token};
 use process_hub_core::internals::{Message, encode};
 use process_hub_core::request::{
-    CallError, ChildFailure, Failure, LeaveHubError, OnFailure, ResetError, StartError, StartOptions, StartOutcome,
-    StartResult, Status, StopError, StopOptions, StopOutcome, StopResult, Target,
+    CallError, ChildFailure, Failure, GetOrStartError, GetOrStartOutcome, LeaveHubError, OnFailure, ResetError,
+    StartError, StartOptions, StartOutcome, StartResult, Status, StopError, StopOptions, StopOutcome, StopResult,
+    Target,
 };
 use process_hub_core::saved::{RestoreError, SavedPart};
 use process_hub_core::spec::{ChildSpec, Labels, MetaValue, Metadata, Restart, Role};
@@ -233,7 +234,7 @@ enums! {
         0 OpenHub(config, options), 1 Start { hub, children, options }, 2 Stop { hub, ids, options },
         3 Call { hub, to, payload, timeout }, 4 Cast { hub, to, payload }, 5 ResetClusterSize { hub, size },
         6 Restore { hub, part }, 7 Steer { hub, act }, 8 Explain { hub, id }, 9 Plan { hub, change },
-        10 LeaveHub { hub, deadline }, 11 Leave { deadline },
+        10 LeaveHub { hub, deadline }, 11 Leave { deadline }, 12 GetOrStart { hub, spec, timeout },
     }
     Target { 0 Child(id), 1 Pid(id, pid), }
     OnFailure { 0 Continue, 1 Rollback, }
@@ -281,6 +282,12 @@ enums! {
     Reply {
         0 Opened(result), 1 Start(result), 2 Stop(result), 3 Call(result), 4 Cast(result), 5 Reset(result), 6 Left(count),
         7 HubLeft(result), 8 Restored(result), 9 Steered(result), 10 Explained(result), 11 Planned(result),
+        12 GetOrStart(result),
+    }
+    GetOrStartOutcome { 0 Found, 1 Started, }
+    GetOrStartError {
+        0 UnknownHub(hub), 1 Locked(hub), 2 OtherKind(id, kind), 3 Failed(id, reason), 4 Timeout(id),
+        5 Overloaded(count),
     }
     StartOutcome { 0 Initiated, 1 Done(result), }
     StopOutcome { 0 Initiated, 1 Done(result), }

@@ -1,0 +1,178 @@
+//! Get-or-start (guarantee 23): ONCE and GOT.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use process_hub_core::driver::{Effect, Input, Reply, Request};
+use process_hub_core::id::{ChildId, Kind, Pid, RequestId};
+use process_hub_core::request::GetOrStartOutcome;
+use process_hub_core::spec::ChildSpec;
+
+use super::ledger::{self, LifeKey, Start};
+use super::seen::{Oracle, Seen, Verdict, kind};
+use super::truth::Truth;
+use crate::base::HostId;
+
+/// ONCE: a get-or-start does not declare a child beside a start that its node knows. Nor does it declare one beside
+/// another get-or-start's, unless the two declaring nodes have been outside each other's view.
+#[derive(Debug, Default)]
+pub(super) struct DeclaredOnce {
+    /// The versions of each child that any registry has shown.
+    shown: BTreeMap<ChildId, BTreeSet<u64>>,
+    /// The starts by get-or-start that their own node has shown, with the time.
+    declared: BTreeMap<u64, u64>,
+    /// Since when one node has had another in its view without a break, and whether it was ready before that.
+    together: BTreeMap<(LifeKey, LifeKey), (u64, bool)>,
+    /// The nodes that have become ready.
+    ready: BTreeSet<LifeKey>,
+}
+
+impl DeclaredOnce {
+    fn viewed(&mut self, host: HostId, truth: &Truth) {
+        let here = &truth.hosts[host];
+        let life = (host, here.lives);
+        let view: Vec<LifeKey> = here.view.iter().filter_map(|member| truth.members.get(member).copied()).collect();
+        self.together.retain(|(one, other), _| one.0 != host || *one == life && view.contains(other));
+        for other in view {
+            self.together.entry((life, other)).or_insert((truth.now, self.ready.contains(&life)));
+        }
+        if !truth.joins(host) {
+            self.ready.insert(life);
+        }
+    }
+
+    /// Whether `second` must know a start that `first` declared at time `at`: the two have been in each other's view
+    /// since then, or since `second` joined.
+    fn must_know(&self, first: LifeKey, second: LifeKey, at: u64, truth: &Truth) -> bool {
+        let is_there = truth.hosts[first.0].member.is_some() && truth.hosts[first.0].lives == first.1;
+        let (Some(there), Some(back)) = (self.together.get(&(first, second)), self.together.get(&(second, first)))
+        else {
+            return false;
+        };
+        is_there && (there.0 < at && back.0 < at || !back.1)
+    }
+
+    fn judge(&self, life: LifeKey, id: &ChildId, version: u64, truth: &Truth, verdict: &mut Verdict<'_>) {
+        verdict.checked();
+        for other in self.shown.get(id).into_iter().flatten().filter(|other| **other != version) {
+            let Some(start) = truth.ledger.starts.get(other) else { continue };
+            let text = match self.declared.get(other) {
+                Some(at) if stands(start) && (start.by == life || self.must_know(start.by, life, *at, truth)) => {
+                    let since = [(start.by, life), (life, start.by)].map(|pair| self.together.get(&pair));
+                    format!("which n{} declared at {at} us; in each other's view since {since:?}", start.by.0 + 1)
+                }
+                _ if start.is_wanted() && start.holders.contains(&life) => "which this node has shown".to_owned(),
+                _ => continue,
+            };
+            verdict.fails(Some(life.0), Some(id), format!("start {version} is declared beside {other}, {text}"));
+        }
+    }
+}
+
+/// Whether no node can have removed this start.
+fn stands(start: &Start) -> bool {
+    !start.maybe_stopped && start.stopped.is_empty()
+}
+
+impl Oracle for DeclaredOnce {
+    fn id(&self) -> &'static str {
+        "ONCE"
+    }
+
+    fn wants(&self) -> u32 {
+        kind::ROW | kind::VIEW
+    }
+
+    fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
+        match *seen {
+            Seen::View { host, .. } => self.viewed(host, truth),
+            Seen::Row { host, id, lookup, .. } => {
+                let Some(version) = lookup.and_then(|row| row.spec.as_deref()).map(ledger::version) else { return };
+                let life = (host, truth.hosts[host].lives);
+                if self.shown.get(id).is_some_and(|shown| shown.contains(&version)) {
+                    return;
+                }
+                self.shown.entry(id.clone()).or_default().insert(version);
+                let start = truth.ledger.starts.get(&version);
+                if start.is_some_and(|start| start.declared.is_some() && start.by == life) {
+                    self.judge(life, id, version, truth, verdict);
+                    self.declared.insert(version, truth.now);
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+/// GOT: a successful get-or-start is true. After `Started`, an instance has run from the caller's own spec. After
+/// `Found`, the caller's node lists an instance that has run with the caller's kind.
+#[derive(Debug, Default)]
+pub(super) struct Ran {
+    open: BTreeMap<(HostId, RequestId), ChildSpec>,
+    /// The kind of each instance.
+    kinds: BTreeMap<Pid, Kind>,
+    /// The versions of get-or-starts of which an instance has served.
+    served: BTreeSet<u64>,
+    /// The instances that each host's registry lists.
+    listed: BTreeMap<(HostId, ChildId), Vec<Pid>>,
+    /// The `Found` replies of this step that rely on a row which the oracles see only after the step's effects.
+    found: Vec<(HostId, ChildSpec)>,
+}
+
+impl Ran {
+    fn is_listed(&self, host: HostId, spec: &ChildSpec, truth: &Truth) -> bool {
+        let has_run = |pid: &Pid| truth.pids.get(pid).is_some_and(|key| truth.instances[key].up.is_some());
+        let mut listed = self.listed.get(&(host, spec.id.clone())).into_iter().flatten();
+        listed.any(|pid| has_run(pid) && self.kinds.get(pid) == Some(&spec.kind))
+    }
+}
+
+impl Oracle for Ran {
+    fn id(&self) -> &'static str {
+        "GOT"
+    }
+
+    fn wants(&self) -> u32 {
+        kind::REQUEST | kind::REPLY | kind::CHILD_EFFECT | kind::SERVING | kind::ROW | kind::STEP | kind::DIED
+    }
+
+    fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
+        match *seen {
+            Seen::Input { host, input: Input::Request { id, request: Request::GetOrStart { spec, .. } } } => {
+                self.open.insert((host, *id), spec.clone());
+            }
+            Seen::Effect { effect: Effect::Start { spec, pid, .. }, .. } => {
+                self.kinds.insert(pid.clone(), spec.kind.clone());
+            }
+            Seen::Serving { host, sequence } => {
+                let version = truth.instance(host, sequence).map(|instance| instance.version);
+                self.served.extend(version.filter(|version| ledger::is_of_getter(*version)));
+            }
+            Seen::Row { host, id, lookup, .. } => {
+                let pids = lookup.into_iter().flat_map(|row| &row.placements).map(|place| place.pid.clone());
+                self.listed.insert((host, id.clone()), pids.collect());
+            }
+            Seen::Effect { host, effect: Effect::Reply { id, reply: Reply::GetOrStart(outcome) } } => {
+                let Some(spec) = self.open.remove(&(host, *id)) else { return };
+                match outcome {
+                    Ok(GetOrStartOutcome::Started) => {
+                        let ran = self.served.range(ledger::attempts(&spec)).next().is_some();
+                        verdict.check(ran, host, &spec.id, || format!("request {} has started nothing that ran", id.0));
+                    }
+                    Ok(_) if self.is_listed(host, &spec, truth) => verdict.checked(),
+                    Ok(_) => self.found.push((host, spec)),
+                    Err(_) => {}
+                }
+            }
+            Seen::Step { .. } => {
+                while let Some((host, spec)) = self.found.pop() {
+                    verdict.check(self.is_listed(host, &spec, truth), host, &spec.id, || {
+                        let listed = self.listed.get(&(host, spec.id.clone()));
+                        format!("it is found, and none of {listed:?} has run with the kind {}", spec.kind)
+                    });
+                }
+            }
+            Seen::Died { host } => self.listed.retain(|(other, _), _| *other != host),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Get-or-start: ONCE and GOT, and the other oracles on its starts.
+
+use process_hub_core::request::GetOrStartOutcome::{self, Found, Started};
+
+use super::*;
+use crate::base::names::other_kind;
+use crate::oracles::ledger::{getter_args, version};
+use crate::oracles::seen::StepSize;
+
+impl Bench {
+    /// Asks for the child with this kind, and returns the version of the first attempt.
+    fn get_or_start(&mut self, host: HostId, id: u64, kind: process_hub_core::id::Kind) -> u64 {
+        let spec = ChildSpec::new(child(), kind, getter_args(id));
+        let version = version(&spec);
+        let request = Request::GetOrStart { hub: hub_id(), spec, timeout: Duration::from_secs(5) };
+        self.input(host, &Input::Request { id: RequestId(id), request });
+        version
+    }
+
+    /// The host declares the child for a new get-or-start.
+    fn declare(&mut self, host: HostId, id: u64) -> u64 {
+        let version = self.get_or_start(host, id, counter());
+        self.show(host, Some(&row(version, &[])), 0);
+        version
+    }
+
+    fn got(&mut self, host: HostId, id: u64, outcome: GetOrStartOutcome) {
+        self.reply(host, id, Reply::GetOrStart(Ok(outcome)));
+        self.see(&Seen::Step { host, size: StepSize::default() });
+    }
+}
+
+#[test]
+fn two_declarations_in_one_view_fire() {
+    let mut bench = Bench::settled(2);
+    bench.declare(0, 1);
+    bench.assert_quiet();
+    bench.declare(1, 2);
+    bench.assert_fired("ONCE");
+}
+
+#[test]
+fn separated_nodes_may_both_declare() {
+    let mut bench = Bench::settled(2);
+    bench.declare(0, 1);
+    bench.view(1, &[1]);
+    bench.declare(1, 2);
+    bench.assert_quiet();
+}
+
+#[test]
+fn a_stop_allows_another_declaration() {
+    let mut bench = Bench::settled(2);
+    bench.declare(0, 1);
+    bench.ask_stop(0, 2);
+    bench.show(0, None, 0);
+    bench.declare(0, 3);
+    bench.assert_quiet();
+}
+
+#[test]
+fn started_needs_the_callers_own_instance() {
+    for is_own in [true, false] {
+        let mut bench = Bench::settled(1);
+        let version = bench.declare(0, 1);
+        bench.get_or_start(0, 2, counter());
+        bench.run(0, 1, version);
+        bench.got(0, if is_own { 1 } else { 2 }, Started);
+        if is_own { bench.assert_quiet() } else { bench.assert_fired("GOT") }
+    }
+}
+
+#[test]
+fn found_needs_an_instance_of_the_kind() {
+    for (runs, kind) in [(true, counter()), (false, counter()), (true, other_kind())] {
+        let is_true = runs && kind == counter();
+        let mut bench = Bench::settled(1);
+        let version = bench.declare(0, 1);
+        bench.get_or_start(0, 2, kind);
+        if runs {
+            bench.run(0, 1, version);
+            bench.show(0, Some(&row(version, &[pid(0, 1)])), 0);
+        }
+        bench.got(0, 2, Found);
+        assert_eq!(bench.fired().contains(&"GOT"), !is_true);
+    }
+}
+
+#[test]
+fn started_needs_a_second_member_to_know() {
+    let mut bench = Bench::settled(2);
+    let version = bench.declare(0, 1);
+    bench.run(0, 1, version);
+    bench.got(0, 1, Started);
+    bench.assert_fired("R6");
+}

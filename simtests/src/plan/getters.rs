@@ -1,0 +1,60 @@
+//! Callers of get-or-start: bursts of requests for one child, from random nodes.
+
+use super::Plan;
+use crate::base::random::{Random, Stream};
+use crate::base::{HostId, SECOND};
+use crate::world::act::{Act, Declared, Restarts};
+
+/// The first of `NAMES` children that the other callers do not start.
+const FIRST_NAME: usize = 900;
+const NAMES: usize = 6;
+
+/// The callers of get-or-start in one run. Half of the seeds have them.
+#[derive(Debug)]
+pub(super) struct Getters {
+    random: Random,
+    children: usize,
+    /// The longest timeout, and (`every`) the mean wait between two bursts, in microseconds.
+    timeout: u64,
+    every: u64,
+    /// The time of the next request; `u64::MAX` in seeds without these callers.
+    pub(super) next: u64,
+    /// The child of the current burst, and how many of its requests remain.
+    burst: (usize, u64),
+    /// The number of the last request.
+    last: u64,
+}
+
+impl Getters {
+    pub(super) fn new(plan: &Plan) -> Self {
+        let mut random = Random::new(plan.world.seed, Stream::Getters);
+        let (on, every) = (random.coin(), random.log_between(SECOND / 10, 3 * SECOND));
+        let next = if on { random.wait(every) } else { u64::MAX };
+        Self { random, children: plan.children, timeout: plan.client.timeout, every, next, burst: (0, 0), last: 0 }
+    }
+
+    /// The next request, from one of the hosts `up`. Most bursts begin with a stop of their child.
+    pub(super) fn run_one(&mut self, up: &[HostId]) -> Option<Act> {
+        let (host, timeout) = (self.random.pick(up), self.random.log_between(50_000, self.timeout));
+        if self.burst.1 == 0 {
+            let is_shared = self.random.chance(300_000);
+            let child =
+                if is_shared { self.random.below(self.children) } else { FIRST_NAME + self.random.below(NAMES) };
+            self.burst = (child, self.random.between(2, 8));
+            if self.random.chance(600_000) {
+                self.next += self.random.log_between(1, 300_000);
+                return Some(Act::Stop { host: host?, children: vec![child], wait: true, timeout });
+            }
+        }
+        self.burst.1 -= 1;
+        self.next += if self.burst.1 > 0 { self.random.log_between(1, 20_000) } else { self.random.wait(self.every) };
+        self.last += 1;
+        let restart = match self.random.below(10) {
+            0 => Restarts::Transient,
+            1 => Restarts::Temporary,
+            _ => Restarts::Permanent,
+        };
+        let declared = Declared { child: self.burst.0, version: self.last, restart, tagged: self.random.coin() };
+        Some(Act::GetOrStart { host: host?, declared, other_kind: self.random.chance(100_000), timeout })
+    }
+}

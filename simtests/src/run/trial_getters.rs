@@ -1,0 +1,50 @@
+//! On a calm cluster, concurrent get-or-starts all succeed, and one of them starts the child.
+
+use process_hub_core::config::Distribution;
+use process_hub_core::driver::Reply;
+use process_hub_core::request::GetOrStartOutcome::{Found, Started};
+
+use super::Run;
+use super::trial::TRIAL_TIMEOUT;
+use crate::base::names::child_id;
+use crate::base::{HostId, micros};
+use crate::oracles::seen::Seen;
+use crate::world::act::{Act, Declared, Restarts};
+
+/// The first number of a trial's get-or-starts. The random callers never reach it.
+const FIRST: u64 = 1 << 32;
+
+impl Run {
+    /// Has all hosts of `core` ask at once for a child that `host` has just stopped, and then stops it again.
+    pub(super) fn race_getters(&mut self, core: &[HostId], host: HostId, child: usize) {
+        // A guided hub needs a mapping for each start, and get-or-start has none.
+        if self.is_over() || self.world.hub_in_effect().distribution == Distribution::Guided {
+            return;
+        }
+        self.world.count("trial_getters");
+        let mut asked = Vec::new();
+        for &host in core {
+            let version = FIRST + (self.asked * 100 + host) as u64;
+            let declared = Declared { child, version, restart: Restarts::Permanent, tagged: false };
+            let act = Act::GetOrStart { host, declared, other_kind: false, timeout: micros(TRIAL_TIMEOUT) };
+            asked.extend(act.request(&self.world).map(|(_, request)| (host, self.world.request(host, request))));
+        }
+        // Forwarding the start and showing its row take as long as a second request.
+        let (what, within) = ("a get-or-start on each node", 2 * self.bounds().answers);
+        self.expect_within(host, what, within, |run| {
+            let open = asked.iter().find(|key| !run.world.replies.contains_key(*key));
+            open.map(|(host, _)| format!("it is not answered on n{}", host + 1))
+        });
+        if self.is_over() {
+            return;
+        }
+        let replies: Vec<_> = asked.iter().filter_map(|key| self.world.replies.remove(key)).collect();
+        let count = |outcome| {
+            replies.iter().filter(|reply| matches!(reply, Reply::GetOrStart(Ok(got)) if *got == outcome)).count()
+        };
+        if (count(Started), count(Found)) != (1, core.len() - 1) {
+            self.world.tell(&Seen::Asked { host, what, lacks: Some(&format!("answered with {replies:?}")) });
+        }
+        self.stop_promptly(host, child_id(child));
+    }
+}

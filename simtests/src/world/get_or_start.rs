@@ -1,0 +1,43 @@
+//! Counts the cases of get-or-start, to show that a sweep reaches them.
+
+use process_hub_core::driver::{Effect, Packet, Reply};
+use process_hub_core::id::ChildId;
+use process_hub_core::internals::{HubMessage, Message};
+use process_hub_core::request::{GetOrStartError, GetOrStartOutcome};
+
+use super::World;
+use crate::base::HostId;
+
+impl World {
+    /// Counts a get-or-start for a child that its node does not know, while another node waits for the same child.
+    pub(super) fn count_race(&mut self, host: HostId, id: &ChildId) {
+        let ledger = &self.watch.truth.ledger;
+        let races = (0..self.hosts.len()).any(|other| other != host && ledger.has_getter(other, id));
+        if !races || ledger.shown(host, id).is_some() {
+            return;
+        }
+        let was_stopped =
+            ledger.starts.values().any(|start| start.id.as_ref() == Some(id) && !start.stopped.is_empty());
+        self.count(if was_stopped { "getters_race_after_stop" } else { "getters_race" });
+    }
+
+    /// Counts the replies to get-or-starts, and the starts that they forward.
+    pub(super) fn count_getter(&mut self, host: HostId, effect: &Effect) {
+        let name = match effect {
+            Effect::Reply { reply: Reply::GetOrStart(outcome), .. } => match outcome {
+                Ok(GetOrStartOutcome::Started) => "getter_started",
+                Ok(_) => "getter_found",
+                Err(GetOrStartError::OtherKind(..)) => "getter_other_kind",
+                Err(GetOrStartError::Timeout(_)) => "getter_timed_out",
+                Err(_) => "getter_failed",
+            },
+            Effect::Send { to, message: Packet(Message::Hub { body: HubMessage::StartOnce { .. }, .. }), .. } => {
+                let version = |host: HostId| self.hosts[host].protocols.last();
+                let is_mixed = self.host_named(&to.node).is_some_and(|starter| version(starter) != version(host));
+                if is_mixed { "getter_forwards_across_versions" } else { "getter_forwards" }
+            }
+            _ => return,
+        };
+        self.count(name);
+    }
+}
