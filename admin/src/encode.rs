@@ -49,9 +49,9 @@ pub(crate) fn child(hub: &Hub, lookup: &ChildLookup, exact: bool) -> ChildRow {
 /// the JSON would not encode back to the same bytes.
 fn args(hub: &Hub, spec: &ChildSpec, exact: bool) -> Value {
     let is_exact = |json: &Value| {
-        hex_args(json).is_none() && hub.json_args(&spec.kind, json).is_ok_and(|bytes| *bytes == *spec.args)
+        hex_args(json).is_none() && hub.json().encode_args(&spec.kind, json).is_ok_and(|bytes| *bytes == *spec.args)
     };
-    let json = hub.args_json(&spec.kind, &spec.args).ok().filter(|json| !exact || is_exact(json));
+    let json = hub.json().decode_args(&spec.kind, &spec.args).ok().filter(|json| !exact || is_exact(json));
     json.unwrap_or_else(|| json!({ "hex": HEXLOWER.encode(&spec.args) }))
 }
 

@@ -23,8 +23,9 @@ use crate::shared::api::{ChildRow, HubRow, MemberRow};
 const PIECE: usize = 512;
 
 pub(crate) async fn members(State(node): State<NodeHandle>) -> Json<Vec<MemberRow>> {
-    let hubs: Vec<(String, _)> = node.hubs().iter().map(|hub| (hub.id().to_string(), hub.mismatches())).collect();
-    let protocols: Vec<_> = node.hubs().iter().map(Hub::protocols).collect();
+    let hubs: Vec<(String, _)> =
+        node.hubs().iter().map(|hub| (hub.id().to_string(), hub.operator().mismatches())).collect();
+    let protocols: Vec<_> = node.hubs().iter().map(|hub| hub.operator().protocols()).collect();
     let members = node.members();
     let row = |info: &process_hub_core::MemberInfo| {
         let differing = hubs.iter().filter_map(|(hub, mismatches)| {
@@ -45,12 +46,12 @@ pub(crate) async fn members(State(node): State<NodeHandle>) -> Json<Vec<MemberRo
 pub(crate) async fn hubs(State(node): State<NodeHandle>) -> Json<Vec<HubRow>> {
     let row = |hub: &Hub| HubRow {
         name: hub.id().to_string(),
-        nodes: hub.nodes(true).iter().map(ToString::to_string).collect(),
-        children: hub.child_count(),
+        nodes: hub.members().iter().map(|member| member.node.to_string()).collect(),
+        children: hub.children().count(),
         locked: hub.is_locked(),
-        running: hub.copies_by_node().iter().map(|(node, count)| (node.to_string(), *count)).collect(),
+        running: hub.children().copies_by_node().iter().map(|(node, count)| (node.to_string(), *count)).collect(),
         other_settings: {
-            let mismatches = hub.mismatches();
+            let mismatches = hub.operator().mismatches();
             let row = |mismatch: &Mismatch| (mismatch.member.node.to_string(), encode::differences(&mismatch.fields));
             mismatches.iter().map(row).collect()
         },
@@ -64,7 +65,7 @@ pub(crate) async fn child(
 ) -> Result<Json<ChildRow>, ApiError> {
     let Path((name, id)) = path?;
     let (hub, id) = (hub(&node, &name)?, child_id(&id)?);
-    let lookup = hub.child_lookup(&id).ok_or_else(|| unknown_child(&hub, &id))?;
+    let lookup = hub.child(&id).lookup().ok_or_else(|| unknown_child(&hub, &id))?;
     Ok(Json(encode::child(&hub, &lookup, false)))
 }
 
@@ -97,7 +98,7 @@ pub(crate) async fn registry(
     let dump = {
         let hub = hub.clone();
         // A large registry takes a while to copy and to sort.
-        tokio::task::spawn_blocking(move || hub.registry_dump()).await
+        tokio::task::spawn_blocking(move || hub.children().lookups()).await
     };
     let mut rows =
         dump.map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "no_dump", error, "try again"))?;

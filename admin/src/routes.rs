@@ -120,7 +120,7 @@ pub(crate) fn child_id(text: &str) -> Result<ChildId, ApiError> {
 pub(crate) fn unknown_child(hub: &Hub, id: &ChildId) -> ApiError {
     let hint = if hub.is_locked() {
         "the hub is locked on this node, which may be out of date: ask one that has its quorum"
-    } else if !hub.mismatches().is_empty() {
+    } else if !hub.operator().mismatches().is_empty() {
         "start it first; nodes with other settings of the hub may run it: see process-hub hubs"
     } else {
         "start it first"

@@ -33,20 +33,21 @@ type Body<T> = Result<Sent<T>, ApiError>;
 pub(crate) async fn steering(State(node): State<NodeHandle>, path: Named) -> Result<Json<SteeringRow>, ApiError> {
     let Path(name) = path?;
     let hub = hub(&node, &name)?;
-    let steering = hub.steering();
+    let steering = hub.operator().steering();
     let nodes = steering.nodes.iter().map(|(name, steering)| {
         let labels = steering.labels.iter().map(ToString::to_string).collect();
         let row = NodeRow { weight: steering.weight, labels, cordoned: steering.cordoned, draining: steering.draining };
         (name.to_string(), row)
     });
     let concurrent_moves = hub.config().concurrent_moves;
-    let guided = hub.settings().effective.iter().any(|(name, value)| name == "distribution" && value == "guided");
+    let guided =
+        hub.operator().settings().effective.iter().any(|(name, value)| name == "distribution" && value == "guided");
     Ok(Json(SteeringRow { guided, paused: steering.paused, concurrent_moves, nodes: nodes.collect() }))
 }
 
 pub(crate) async fn settings(State(node): State<NodeHandle>, path: Named) -> Result<Json<SettingsRow>, ApiError> {
     let Path(name) = path?;
-    let settings = hub(&node, &name)?.settings();
+    let settings = hub(&node, &name)?.operator().settings();
     let wished =
         |fields: &[Difference]| fields.iter().map(|(name, _, to)| (name.to_string(), to.to_string())).collect();
     Ok(Json(SettingsRow {
@@ -63,28 +64,28 @@ pub(crate) async fn change_setting(
     body: Body<SettingBody>,
 ) -> Result<Json<SettingsRow>, ApiError> {
     let (Path(name), Sent(body)) = (path?, body?);
-    hub(&node, &name)?.change_setting(&body.name, &body.value).await?;
+    hub(&node, &name)?.operator().change_setting(&body.name, &body.value).await?;
     settings(State(node), Ok(Path(name))).await
 }
 
 pub(crate) async fn cordon(State(node): State<NodeHandle>, path: Named) -> Result<Json<Done>, ApiError> {
-    done(&node, path, async |hub| hub.cordon().await).await
+    done(&node, path, async |hub| hub.operator().cordon().await).await
 }
 
 pub(crate) async fn uncordon(State(node): State<NodeHandle>, path: Named) -> Result<Json<Done>, ApiError> {
-    done(&node, path, async |hub| hub.uncordon().await).await
+    done(&node, path, async |hub| hub.operator().uncordon().await).await
 }
 
 pub(crate) async fn undrain(State(node): State<NodeHandle>, path: Named) -> Result<Json<Done>, ApiError> {
-    done(&node, path, async |hub| hub.undrain().await).await
+    done(&node, path, async |hub| hub.operator().undrain().await).await
 }
 
 pub(crate) async fn pause(State(node): State<NodeHandle>, path: Named) -> Result<Json<Done>, ApiError> {
-    done(&node, path, async |hub| hub.pause().await).await
+    done(&node, path, async |hub| hub.operator().pause().await).await
 }
 
 pub(crate) async fn resume(State(node): State<NodeHandle>, path: Named) -> Result<Json<Done>, ApiError> {
-    done(&node, path, async |hub| hub.resume().await).await
+    done(&node, path, async |hub| hub.operator().resume().await).await
 }
 pub(crate) async fn weight(
     State(node): State<NodeHandle>,
@@ -92,7 +93,7 @@ pub(crate) async fn weight(
     body: Body<WeightBody>,
 ) -> Result<Json<Done>, ApiError> {
     let Sent(body) = body?;
-    done(&node, path, async |hub| hub.set_weight(body.weight).await).await
+    done(&node, path, async |hub| hub.operator().set_weight(body.weight).await).await
 }
 
 pub(crate) async fn labels(
@@ -101,7 +102,7 @@ pub(crate) async fn labels(
     body: Body<LabelsBody>,
 ) -> Result<Json<Done>, ApiError> {
     let Sent(body) = body?;
-    done(&node, path, async |hub| hub.set_labels(body.labels.iter().collect()).await).await
+    done(&node, path, async |hub| hub.operator().set_labels(body.labels.iter().collect()).await).await
 }
 
 pub(crate) async fn forget(
@@ -111,7 +112,7 @@ pub(crate) async fn forget(
 ) -> Result<Json<Done>, ApiError> {
     let Sent(body) = body?;
     let name = node_id(&body.node)?;
-    done(&node, path, async |hub| hub.forget_node(&name).await).await
+    done(&node, path, async |hub| hub.operator().forget_node(&name).await).await
 }
 
 pub(crate) async fn cluster_size(
@@ -120,7 +121,7 @@ pub(crate) async fn cluster_size(
     body: Body<SizeBody>,
 ) -> Result<Json<Done>, ApiError> {
     let Sent(body) = body?;
-    done(&node, path, async |hub| hub.reset_cluster_size(body.size).await).await
+    done(&node, path, async |hub| hub.operator().reset_cluster_size(body.size).await).await
 }
 
 pub(crate) async fn drain(
@@ -130,7 +131,7 @@ pub(crate) async fn drain(
 ) -> Result<Json<DrainedRow>, ApiError> {
     let (Path(name), Query(wait)) = (path?, wait?);
     let hub = hub(&node, &name)?;
-    let left = hub.drain(wait_of(wait.timeout_ms, DEFAULT_DRAIN_TIMEOUT)).await?;
+    let left = hub.operator().drain(wait_of(wait.timeout_ms, DEFAULT_DRAIN_TIMEOUT)).await?;
     Ok(drained(&hub, left))
 }
 
@@ -167,7 +168,7 @@ pub(crate) async fn migrate(
     let (Path((name, id)), Sent(body)) = (path?, body?);
     let (hub, id, to) = (hub(&node, &name)?, child_id(&id)?, node_id(&body.to)?);
     known(&hub, std::slice::from_ref(&id)).await;
-    let pid = hub.migrate(&id, &to, wait_of(body.timeout_ms, DEFAULT_MOVE_TIMEOUT)).await?;
+    let pid = hub.operator().migrate(&id, &to, wait_of(body.timeout_ms, DEFAULT_MOVE_TIMEOUT)).await?;
     let (id, node) = (id.to_string(), pid.node.to_string());
     Ok(Json(MigratedRow { status: Status::Ok, id, node, pid: pid.to_string() }))
 }
@@ -178,7 +179,7 @@ pub(crate) async fn explain(
 ) -> Result<Json<ExplanationRow>, ApiError> {
     let Path((name, id)) = path?;
     let (hub, id) = (hub(&node, &name)?, child_id(&id)?);
-    Ok(Json(explanation(&hub.explain(&id).await?)))
+    Ok(Json(explanation(&hub.operator().explain(&id).await?)))
 }
 
 pub(crate) async fn plan(
@@ -195,7 +196,7 @@ pub(crate) async fn plan(
         PlanBody::Leave { node } => Change::Leave(node_id(&node)?),
         PlanBody::Weight { node, weight } => Change::Weight { node: node_id(&node)?, weight },
     };
-    Ok(Json(hub.plan(change).await?))
+    Ok(Json(hub.operator().plan(change).await?))
 }
 
 /// Runs `act` on the hub named in the path, and responds with [`Done`] if it succeeds.

@@ -12,7 +12,7 @@ use data_encoding::HEXLOWER_PERMISSIVE;
 use process_hub::{CallError, JsonError, StartError, StopError};
 use process_hub::{Hub, NodeHandle};
 use process_hub_core::id::{ChildId, Kind, NodeId};
-use process_hub_core::request::{self, ChildFailure, StopResult, Target};
+use process_hub_core::request::{self, ChildFailure, StopResult};
 use process_hub_core::spec::ChildSpec;
 use serde::Deserialize;
 use serde_json::Value;
@@ -118,10 +118,11 @@ pub(crate) async fn call(
     // that runs elsewhere.
     let _ = tokio::time::timeout(timeout, hub.joined()).await;
     known(&hub, std::slice::from_ref(&id)).await;
-    let spec = hub.child_lookup(&id).and_then(|lookup| lookup.spec).ok_or_else(|| unknown_child(&hub, &id))?;
-    let payload = hub.message_from_json(&spec.kind, &message).map_err(|error| json_refused("bad_message", &error))?;
-    let reply = hub.call_raw(Target::Child(id), payload, timeout).await.map_err(|error| call_failed(&error))?;
-    let reply = hub.reply_to_json(&spec.kind, &reply);
+    let spec = hub.child(&id).lookup().and_then(|lookup| lookup.spec).ok_or_else(|| unknown_child(&hub, &id))?;
+    let payload =
+        hub.json().encode_message(&spec.kind, &message).map_err(|error| json_refused("bad_message", &error))?;
+    let reply = hub.child(&id).raw().with_timeout(timeout).call(payload).await.map_err(|error| call_failed(&error))?;
+    let reply = hub.json().decode_reply(&spec.kind, &reply);
     reply.map(Json).map_err(|error| {
         let hint = "the child's node and this one know different versions of its kind; it has handled the message";
         ApiError::new(StatusCode::BAD_GATEWAY, "bad_reply", error, hint)
@@ -133,13 +134,13 @@ pub(crate) async fn call(
 pub(crate) async fn known(hub: &Hub, ids: &[ChildId]) {
     let come = async {
         for id in ids {
-            while hub.child_lookup(id).is_none() {
+            while hub.child(id).lookup().is_none() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
     };
     // A node without peers has no updates to wait for.
-    if !hub.nodes(false).is_empty() {
+    if hub.members().iter().any(|member| member.node != hub.member().node) {
         let _ = tokio::time::timeout(REPLICATION_WAIT, come).await;
     }
 }
@@ -179,7 +180,7 @@ fn spec(hub: &Hub, at: usize, child: &NewChild) -> Result<ChildSpec, ApiError> {
 
 fn args(hub: &Hub, kind: &Kind, child: &NewChild) -> Result<Vec<u8>, ApiError> {
     let Some(hex) = &child.args_hex else {
-        return hub.json_args(kind, &child.args).map(Vec::from).map_err(|error| {
+        return hub.json().encode_args(kind, &child.args).map(Vec::from).map_err(|error| {
             let field = if matches!(error, JsonError::UnknownKind { .. }) { "kind" } else { "args" };
             json_refused("bad_args", &error).about(field)
         });

@@ -242,7 +242,7 @@ async fn has_joined(node: &NodeHandle, hub: &Hub) {
         return;
     }
     let mut events = hub.events();
-    while hub.nodes(false).is_empty() {
+    while hub.members().iter().all(|member| member.node == hub.member().node) {
         if events.next().await.is_none() {
             return;
         }

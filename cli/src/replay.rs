@@ -4,9 +4,10 @@ use std::fs::OpenOptions;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use process_hub::record::{Head, Item, RecordError, Replay, ReplayError, Replayed, Segment};
-use process_hub_core::wire::record::Entry;
-use process_hub_core::{Effect, Effects, Input, Node, Time};
+use process_hub::record::{Head, RecordError, Recorded, Replay, ReplayError, Replayed, Segment};
+use process_hub_core::driver::{Effect, Effects, Input};
+use process_hub_core::wire::record::RecordedStep;
+use process_hub_core::{Node, Time};
 use process_hub_viewer::{About, Recorder, What};
 
 use crate::args::ReplayArgs;
@@ -155,7 +156,7 @@ fn replay(files: &[PathBuf], args: &ReplayArgs) -> Outcome<Done> {
 
 /// Replays one file, up to the first unreadable block.
 fn take_all(path: &Path, segment: Segment<'_>, replay: &mut Replay, done: &mut Done) {
-    for item in segment {
+    for item in segment.items() {
         let item = match item {
             Ok(item) => item,
             Err(error) => {
@@ -164,7 +165,7 @@ fn take_all(path: &Path, segment: Segment<'_>, replay: &mut Replay, done: &mut D
             }
         };
         let exact = replay.is_exact();
-        let mut watch = |_, entry: Entry, outcome: Option<(&Effects, &Node)>| {
+        let mut watch = |_, entry: RecordedStep, outcome: Option<(&Effects, &Node)>| {
             let start = *done.start.get_or_insert(entry.now);
             let t = entry.now.0.saturating_sub(start.0);
             let Some(recorder) = &mut done.recorder else { return };
@@ -181,14 +182,14 @@ fn take_all(path: &Path, segment: Segment<'_>, replay: &mut Replay, done: &mut D
             }
         };
         let item = match item {
-            Item::Step(number, entry) if done.diverged.is_some() => {
+            Recorded::Step(number, entry) if done.diverged.is_some() => {
                 watch(number, entry, None);
                 done.after_divergence += 1;
-                Item::Gap { first: number, count: 1 }
+                Recorded::Gap { first: number, count: 1 }
             }
             item => item,
         };
-        if let Err(error) = replay.take(item, &mut watch) {
+        if let Err(error) = replay.play(item, &mut watch) {
             done.diverged = Some(error);
         }
     }
@@ -211,20 +212,20 @@ fn watched(head: &Head, files: &[PathBuf]) -> Recorder {
 }
 
 /// Adds one step to the viewer's history.
-fn record(recorder: &mut Recorder, t: u64, entry: &Entry, outcome: Option<(&Effects, &Node)>) {
+fn record(recorder: &mut Recorder, t: u64, entry: &RecordedStep, outcome: Option<(&Effects, &Node)>) {
     if let Input::Message { from, message } = &entry.input {
         let lane = recorder.lane(from.node.as_str());
-        let number = recorder.sent(t, lane, 0, message);
+        let number = recorder.add_packet(t, lane, 0, message);
         recorder.arriving(number);
     }
-    recorder.begin(t, 0, &entry.input);
+    recorder.begin_step(t, 0, &entry.input);
     let Some((effects, node)) = outcome else { return recorder.end(None) };
     for effect in effects {
         if let Effect::Send { to, message, .. } = effect {
             let lane = recorder.lane(to.node.as_str());
-            recorder.sent(t, 0, lane, message);
+            recorder.add_packet(t, 0, lane, message);
         }
-        recorder.effect(effect);
+        recorder.add_effect(effect);
     }
     recorder.end(Some(node));
 }

@@ -158,12 +158,12 @@ pub(crate) async fn run(hub: &Hub, bytes: &[u8], panics: bool, child: impl Fn(&s
                 let size = bytes.int_in_range(1..=3).unwrap_or(1);
                 let group: Vec<_> = (0..size).map(|_| ModelHandler::draw(&mut bytes, kind, panics)).collect();
                 let handlers = group.iter().map(|known| known.handler(kind, &notes, &other));
-                let was = hub.register_hook_handlers(kind, handlers).await;
+                let was = hub.hooks().register(kind, handlers).await;
                 assert_eq!(was, reference.register(kind, &group), "{group:?}");
             }
             3 => {
                 let ids: Vec<_> = (0..2).map(|_| format!("h{}", bytes.int_in_range(0..=7).unwrap_or(0))).collect();
-                hub.cancel_hook_handlers(kind, ids.iter().map(String::as_str)).await.expect("the hub runs");
+                hub.hooks().cancel(kind, ids.iter().map(String::as_str)).await.expect("the hub runs");
                 reference.cancel(kind, &ids);
             }
             _ => {
@@ -174,11 +174,12 @@ pub(crate) async fn run(hub: &Hub, bytes: &[u8], panics: bool, child: impl Fn(&s
                 tokio::time::sleep(Duration::from_secs(10)).await;
                 let noted = std::mem::take(&mut *notes.lock().unwrap_or_else(PoisonError::into_inner));
                 assert_eq!(noted, reference.start(), "{:?}", reference.0);
-                let is = hub.child_lookup(&declared.id).and_then(|lookup| lookup.spec).expect("the child is declared");
+                let is =
+                    hub.child(&declared.id).lookup().and_then(|lookup| lookup.spec).expect("the child is declared");
                 assert_eq!(*is, declared, "the declared spec is unchanged");
             }
         }
         let listed = |info: HandlerInfo| (info.kind, info.id.to_string(), info.priority);
-        assert_eq!(hub.hook_handlers().into_iter().map(listed).collect::<Vec<_>>(), reference.list());
+        assert_eq!(hub.hooks().list().into_iter().map(listed).collect::<Vec<_>>(), reference.list());
     }
 }

@@ -9,7 +9,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use process_hub::core::id::ChildId;
-use process_hub::core::request::{self, Target};
+use process_hub::core::request;
 use process_hub::{CallError, Child};
 use rand::RngExt;
 use serde::Serialize;
@@ -76,7 +76,8 @@ impl Cluster {
             let note = |text| self.world.log(via, if first { Event::Note(text) } else { Event::Detail(text) });
             note(format!("A caller sends {text} to {child} through {}.", name(via)));
             let mut expired = self.world.sleep(timeout);
-            let mut call = pin!(hub.call_within::<C>(Target::Child(id.clone()), message.clone(), timeout));
+            let target = hub.child(&id).typed::<C>().with_timeout(timeout);
+            let mut call = pin!(target.call(message.clone()));
             // A paused node cannot enforce the timeout, so the caller has a timer too.
             let outcome = poll_fn(|cx| match call.as_mut().poll(cx) {
                 Poll::Ready(outcome) => Poll::Ready(Some(outcome)),

@@ -174,7 +174,7 @@ impl Cluster {
     /// When that takes more than two simulated minutes.
     pub async fn complete(&self, members: usize) {
         let complete = |machine: &Arc<Machine>| {
-            machine.process().is_none() || machine.running().is_some_and(|it| it.hub.nodes(true).len() == members)
+            machine.process().is_none() || machine.running().is_some_and(|it| it.hub.members().len() == members)
         };
         // Let the simulator end the tasks of a machine that was just killed.
         self.sleep(Duration::from_millis(1)).await;

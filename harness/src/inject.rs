@@ -167,7 +167,7 @@ impl Injection<'_> {
             .cluster
             .running()
             .iter()
-            .all(|it| spared.disk.children(it.hub.id()).into_iter().eq(it.hub.registry_dump().into_keys()));
+            .all(|it| spared.disk.children(it.hub.id()).into_iter().eq(it.hub.children().lookups().into_keys()));
         if !saved || spared.running().is_none() {
             return;
         }
@@ -206,25 +206,25 @@ impl Injection<'_> {
         match self.fault.family {
             Fault::Drain => {
                 self.say_for_span(format!("An operator drains {node}"));
-                if hub.drain(span).await.is_ok() {
+                if hub.operator().drain(span).await.is_ok() {
                     end.await;
-                    let _ = hub.undrain().await;
+                    let _ = hub.operator().undrain().await;
                 }
             }
             Fault::Cordon => {
                 self.say_for_span(format!("An operator cordons {node}"));
-                if hub.cordon().await.is_ok() {
+                if hub.operator().cordon().await.is_ok() {
                     end.await;
-                    let _ = hub.uncordon().await;
+                    let _ = hub.operator().uncordon().await;
                 }
             }
             _ => {
-                let mut children = hub.registry_dump().into_keys();
+                let mut children = hub.children().lookups().into_keys();
                 let Some(child) = children.nth(usize::from(self.fault.choice) % children.len().max(1)) else { return };
-                let here = hub.get_pid(&child).is_some_and(|pid| pid.node == *node);
+                let here = hub.child(&child).pid().is_some_and(|pid| pid.node == *node);
                 let to = if here { self.cluster.hub(self.fault.peer).member().node.clone() } else { node.clone() };
                 self.say(format!("An operator moves {child} to {to}."));
-                let _ = hub.migrate(&child, &to, span).await;
+                let _ = hub.operator().migrate(&child, &to, span).await;
             }
         }
     }

@@ -97,16 +97,17 @@ impl Cluster {
         names.sort();
         // The instances' start and exit reports are visible only in flight records.
         let recorded = self.machines[0].software.recorded;
-        let registry = first.hub.registry_dump();
+        let registry = first.hub.children().lookups();
         for Running { hub, process, .. } in &nodes {
             let node = &hub.member().node;
-            if hub.nodes(true) != names {
-                return unsettled(format!("{node} sees {} instead of {}", list(&hub.nodes(true)), list(&names)));
+            let view: Vec<_> = hub.members().iter().map(|member| member.node.clone()).collect();
+            if view != names {
+                return unsettled(format!("{node} sees {} instead of {}", list(&view), list(&names)));
             }
             if let Err(reason) = hub.readiness() {
                 return unsettled(format!("{node} is not ready: {reason}"));
             }
-            equal((&first.hub.member().node, &registry), (node, &hub.registry_dump()))?;
+            equal((&first.hub.member().node, &registry), (node, &hub.children().lookups()))?;
             let instances = lock(&process.instances).iter().filter(|(id, _)| id == hub.id()).map(|it| it.1).collect();
             if recorded {
                 accurate(&registry, node, instances)?;
@@ -120,7 +121,7 @@ impl Cluster {
             let mut least = if failing { 0 } else { most };
             if lookup.placements.len() < least {
                 // Labels, drains and mappings can leave a child with fewer owners.
-                least = first.hub.explain(id).await.map_or(least, |explained| {
+                least = first.hub.operator().explain(id).await.map_or(least, |explained| {
                     explained.owners.iter().filter(|owner| names.contains(owner)).count().min(least)
                 });
             }

@@ -109,13 +109,13 @@ mod simulated {
         let operator = cluster.hub(thread_rng().gen_range(0..3));
         let drained = madsim::task::spawn(async move {
             sleep(Duration::from_millis(thread_rng().gen_range(0..2_000))).await;
-            operator.drain(Duration::from_secs(30)).await
+            operator.operator().drain(Duration::from_secs(30)).await
         });
 
         let mut taken = BTreeSet::new();
         for item in 0..60 {
             let cart = &names[thread_rng().gen_range(0..names.len())];
-            if cluster.hub(0).call::<Cart<FORGETS>>(cart, Ask::Put(item)).await.is_ok() {
+            if cluster.hub(0).child(cart).typed::<Cart<FORGETS>>().call(Ask::Put(item)).await.is_ok() {
                 taken.insert(item);
             }
             sleep(Duration::from_millis(thread_rng().gen_range(0..60))).await;
@@ -124,7 +124,7 @@ mod simulated {
 
         let mut held = BTreeSet::new();
         for cart in &names {
-            held.extend(cluster.hub(0).call::<Cart<FORGETS>>(cart, Ask::Show).await.unwrap());
+            held.extend(cluster.hub(0).child(cart).typed::<Cart<FORGETS>>().call(Ask::Show).await.unwrap());
         }
         let lost: Vec<_> = taken.difference(&held).collect();
         assert!(lost.is_empty(), "a cart has taken {lost:?}, and does not hold them any more");

@@ -14,7 +14,7 @@
 //!
 //! let members = simulate(7, || async {
 //!     let cluster = cluster(3, |hub| hub).await;
-//!     cluster.hub(0).nodes(true).len()
+//!     cluster.hub(0).members().len()
 //! });
 //! assert_eq!(members, 3);
 //! # }

@@ -14,7 +14,6 @@ mod simulated {
     use madsim::time::sleep;
     use process_hub::core::config::{HubConfig, Migration};
     use process_hub::core::id::ChildId;
-    use process_hub::core::request::Target;
     use process_hub::core::spec::ChildSpec;
     use process_hub::{Child, ChildError, Context, SpecExt, State};
     use process_hub_madsim::Simulation;
@@ -82,9 +81,9 @@ mod simulated {
             cluster.hub(0).start_child(spec).await.unwrap().unwrap();
             let [second, third] = [1, 2].map(|at| cluster.hub(at).member().node.clone());
             // The move fails if the child is already on that node.
-            let _ = cluster.hub(0).migrate(&anna, &second, Duration::from_secs(10)).await;
+            let _ = cluster.hub(0).operator().migrate(&anna, &second, Duration::from_secs(10)).await;
             let (hub, child) = (cluster.hub(0), anna.clone());
-            madsim::task::spawn(async move { hub.migrate(&child, &third, Duration::from_secs(10)).await });
+            madsim::task::spawn(async move { hub.operator().migrate(&child, &third, Duration::from_secs(10)).await });
             let (nodes, dies) = (cluster.clone(), thread_rng().gen_range(0..80));
             madsim::task::spawn(async move {
                 sleep(Duration::from_millis(dies)).await;
@@ -93,8 +92,9 @@ mod simulated {
             let pay = async |payment| {
                 let (hub, timeout) = (cluster.hub(0), Duration::from_millis(250));
                 loop {
-                    let to = Target::Child(anna.clone());
-                    if let Ok(balance) = hub.call_within::<Account>(to, Pay(payment), timeout).await {
+                    if let Ok(balance) =
+                        hub.child(&anna).typed::<Account>().with_timeout(timeout).call(Pay(payment)).await
+                    {
                         return balance;
                     }
                 }

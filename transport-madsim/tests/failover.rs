@@ -9,7 +9,7 @@ use std::time::Duration;
 use madsim::time::{Instant, sleep};
 use process_hub::core::id::ChildId;
 use process_hub::core::spec::ChildSpec;
-use process_hub::{Child, ChildError, Context, HubEvent, ListScope, SpecExt};
+use process_hub::{Child, ChildError, Context, HubEvent, SpecExt};
 use process_hub_madsim::{Cluster, cluster, seed, simulate, until};
 use serde::{Deserialize, Serialize};
 
@@ -49,12 +49,12 @@ fn specs() -> Vec<ChildSpec> {
 }
 
 fn running(cluster: &Cluster, machines: &[usize]) -> usize {
-    machines.iter().map(|index| cluster.hub(*index).process_list(ListScope::Local).len()).sum()
+    machines.iter().map(|index| cluster.hub(*index).children().local().running().len()).sum()
 }
 
 fn agree(cluster: &Cluster, machines: &[usize]) -> bool {
-    let first = cluster.hub(machines[0]).registry_dump();
-    machines.iter().all(|index| cluster.hub(*index).registry_dump() == first)
+    let first = cluster.hub(machines[0]).children().lookups();
+    machines.iter().all(|index| cluster.hub(*index).children().lookups() == first)
 }
 
 /// Records the events of a machine's hub in `trace`, with their times.
@@ -81,7 +81,7 @@ async fn story() -> Vec<String> {
     for index in 0..3 {
         for n in 0..CHILDREN {
             let child = ChildId::new(format!("c{n}")).unwrap();
-            let value = cluster.hub(index).call::<Counter>(&child, Ask::Add(1)).await.unwrap();
+            let value = cluster.hub(index).child(&child).typed::<Counter>().call(Ask::Add(1)).await.unwrap();
             assert_eq!(value % 1_000_000, n as i64 + index as i64 + 1);
             assert!(value >= 1_000_000, "its timer has run");
         }
@@ -101,7 +101,7 @@ async fn story() -> Vec<String> {
     assert!(cluster.node(2).member().boot > old);
     assert_eq!(running(&cluster, &[0, 1, 2]), CHILDREN);
 
-    let dump = cluster.hub(0).registry_dump();
+    let dump = cluster.hub(0).children().lookups();
     let mut trace = std::mem::take(&mut *trace.lock().unwrap());
     trace.extend(dump.into_iter().map(|(id, lookup)| format!("{id} {:?}", lookup.placements)));
     trace.extend((0..3).map(|index| format!("{:?}", cluster.node(index).stats())));
@@ -141,7 +141,7 @@ fn isolated_node_rejoins_without_stopped_children() {
         cluster.complete(3).await;
         until("one cluster again", || agree(&cluster, &[0, 1, 2]) && running(&cluster, &[0, 1, 2]) == CHILDREN - 1)
             .await;
-        assert_eq!(cluster.hub(2).child_lookup(&stopped), None, "a stopped child stays stopped");
+        assert_eq!(cluster.hub(2).child(&stopped).lookup(), None, "a stopped child stays stopped");
     });
 }
 
@@ -152,7 +152,7 @@ fn complete_ignores_killed_machines() {
         let cluster = cluster(3, |hub| hub.child::<Counter>()).await;
         cluster.kill(2);
         cluster.complete(2).await;
-        assert_eq!([0, 1].map(|index| cluster.hub(index).nodes(true).len()), [2, 2]);
+        assert_eq!([0, 1].map(|index| cluster.hub(index).members().len()), [2, 2]);
     });
 }
 

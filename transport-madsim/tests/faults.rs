@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use madsim::time::sleep;
 use process_hub::core::spec::ChildSpec;
-use process_hub::{Child, ChildError, Context, ListScope, SpecExt};
+use process_hub::{Child, ChildError, Context, SpecExt};
 use process_hub_madsim::{Cluster, cluster, seed, simulate, until};
 
 const CHILDREN: usize = 40;
@@ -38,8 +38,8 @@ fn survives(fault: impl AsyncFn(&Cluster) + Copy + Send + 'static) {
         assert_eq!(cluster.hub(0).start_children(specs).await.unwrap().errors(), []);
         fault(&cluster).await;
         cluster.complete(MACHINES).await;
-        let local = |index| cluster.hub(index).process_list(ListScope::Local).len();
-        let dump = |index| cluster.hub(index).registry_dump();
+        let local = |index| cluster.hub(index).children().local().running().len();
+        let dump = |index| cluster.hub(index).children().lookups();
         until("each child runs once, and all know where", || {
             (0..MACHINES).map(local).sum::<usize>() == CHILDREN && (1..MACHINES).all(|index| dump(index) == dump(0))
         })
@@ -91,7 +91,7 @@ fn bridged_sides_stay_one_cluster() {
         both(Cluster::cut);
         for _ in 0..20 {
             sleep(Duration::from_secs(1)).await;
-            assert!((0..MACHINES).all(|index| cluster.hub(index).nodes(true).len() == MACHINES));
+            assert!((0..MACHINES).all(|index| cluster.hub(index).members().len() == MACHINES));
         }
         both(Cluster::heal);
     });

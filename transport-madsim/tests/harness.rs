@@ -75,7 +75,7 @@ mod simulated {
             }
             let name = &names[thread_rng().gen_range(0..names.len())];
             // After an error, the payment may or may not have been applied.
-            if cluster.hub(0).call::<Till<EVERY>>(&ChildId::new(name).unwrap(), Pay(1)).await.is_ok() {
+            if cluster.hub(0).child_ref::<Till<EVERY>>(name).unwrap().call(Pay(1)).await.is_ok() {
                 *acknowledged.entry(name).or_default() += 1;
             }
             sleep(Duration::from_millis(thread_rng().gen_range(0..200))).await;
@@ -127,7 +127,7 @@ mod simulated {
         let scenario = |cluster: Arc<Cluster>| async move {
             let child = ChildSpec::of::<Fragile>("c", ()).unwrap();
             cluster.hub(0).start_child(child).await.unwrap().unwrap();
-            assert!(cluster.hub(0).call::<Fragile>(&ChildId::new("c").unwrap(), ()).await.is_err());
+            assert!(cluster.hub(0).child(&ChildId::new("c").unwrap()).typed::<Fragile>().call(()).await.is_err());
             // Restart every node: panics of earlier incarnations must count too.
             for index in 0..cluster.size() {
                 cluster.kill(index);
@@ -160,7 +160,7 @@ mod simulated {
         Simulation::of(|hub| hub.child::<Till<1>>()).nodes(5).seeds(0..3).run(|cluster| async move {
             cluster.isolate(&[3, 4]);
             process_hub_madsim::until("both sides have noticed", || {
-                cluster.hub(0).nodes(true).len() == 3 && cluster.hub(4).nodes(true).len() == 2
+                cluster.hub(0).members().len() == 3 && cluster.hub(4).members().len() == 2
             })
             .await;
             cluster.rejoin(&[3, 4]);

@@ -33,7 +33,7 @@ impl Cluster {
             cluster.nodes.push(node);
         }
         for hub in &cluster.hubs {
-            until(|| hub.nodes(true).len() == size).await;
+            until(|| hub.members().len() == size).await;
         }
         cluster
     }
@@ -41,7 +41,10 @@ impl Cluster {
     /// Waits until every node knows where each of `count` children runs.
     async fn all_see(&self, count: usize) {
         for hub in &self.hubs {
-            until(|| hub.child_count() == count && hub.copies_by_node().values().sum::<usize>() == count).await;
+            until(|| {
+                hub.children().count() == count && hub.children().copies_by_node().values().sum::<usize>() == count
+            })
+            .await;
         }
     }
 
@@ -87,7 +90,7 @@ fn lookup(c: &mut Criterion) {
         b.iter(|| {
             // The stride is coprime to `count`, so lookups visit every child and avoid neighbouring ones.
             turn = (turn + 7_919) % count;
-            black_box(cluster.hubs[0].get_pid(&ids[turn]))
+            black_box(cluster.hubs[0].child(&ids[turn]).pid())
         });
     });
     runtime.block_on(cluster.shutdown());
@@ -151,7 +154,7 @@ fn visible(c: &mut Criterion) {
                 for _ in 0..times {
                     let began = Instant::now();
                     cluster.hubs[0].start_children(specs(0..1)).initiate().await.unwrap();
-                    while cluster.hubs[2].get_pid(&id(0)).is_none() {
+                    while cluster.hubs[2].child(&id(0)).pid().is_none() {
                         tokio::task::yield_now().await;
                     }
                     took += began.elapsed();

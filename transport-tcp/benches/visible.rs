@@ -46,7 +46,7 @@ async fn one(hubs: &[Hub], n: usize) -> Duration {
         }
     }
     let took = began.elapsed();
-    assert!(hubs[2].get_pid(&id(n)).is_some(), "the child is visible before its event is emitted");
+    assert!(hubs[2].child(&id(n)).pid().is_some(), "the child is visible before its event is emitted");
     took
 }
 
@@ -59,7 +59,7 @@ async fn cluster() -> (Vec<NodeHandle>, Vec<Hub>) {
         hubs.push(node.hub(config).child::<Counter>().start().await.unwrap());
         nodes.push(node);
     }
-    while hubs.iter().any(|hub| hub.nodes(true).len() < 3) {
+    while hubs.iter().any(|hub| hub.members().len() < 3) {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     (nodes, hubs)

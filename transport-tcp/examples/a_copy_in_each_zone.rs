@@ -79,7 +79,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         nodes.push(node);
     }
     for hub in &hubs {
-        until(hub, |hub| hub.nodes(true).len() == 5).await;
+        until(hub, |hub| hub.members().len() == 5).await;
     }
     let specs = (1..=6).map(|n| ChildSpec::of::<Counter>(format!("c{n}"), None)).collect::<Result<Vec<_>, _>>()?;
     for (id, pids) in hubs[0].start_children(specs).await?.started {

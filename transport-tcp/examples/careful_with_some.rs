@@ -40,8 +40,8 @@ fn config() -> Result<HubConfig, Box<dyn std::error::Error>> {
 async fn settled(hub: &Hub, id: &ChildId) -> Result<NodeId, Box<dyn std::error::Error>> {
     let mut events = hub.events();
     loop {
-        if let Some(pid) = hub.get_pid(id)
-            && hub.explain(id).await?.owners.first() == Some(&pid.node)
+        if let Some(pid) = hub.child(id).pid()
+            && hub.operator().explain(id).await?.owners.first() == Some(&pid.node)
         {
             return Ok(pid.node);
         }
@@ -58,16 +58,16 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let specs = ids.iter().map(|id| ChildSpec::of::<Counter>(id.as_str(), None)).collect::<Result<Vec<_>, _>>()?;
     here.start_children(specs).await?;
     for id in &ids {
-        here.call::<Counter>(id, CounterMessage::Add(7)).await?;
+        here.child(id).typed::<Counter>().call(CounterMessage::Add(7)).await?;
     }
 
     let second = Node::builder("second").join([first.listens_at().as_str()]).start().await?;
     let there = second.hub(config()?).child::<Counter>().start().await?;
     let mut members = there.events();
-    while there.nodes(true).len() < 2 && members.next().await.is_some() {}
+    while there.members().len() < 2 && members.next().await.is_some() {}
     for id in &ids {
         let host = settled(&there, id).await?;
-        let value = there.call::<Counter>(id, CounterMessage::Get).await?.value;
+        let value = there.child(id).typed::<Counter>().call(CounterMessage::Get).await?.value;
         println!("{id} on {host} holds {value}");
         let moved_without = host.as_str() == "second" && id.as_str().starts_with("cache-");
         assert_eq!(value, if moved_without { 0 } else { 7 });

@@ -7,7 +7,7 @@ use process_hub::core::config::{Distribution, HubConfig};
 use process_hub::core::id::{HubId, NodeId};
 use process_hub::core::spec::ChildSpec;
 use process_hub::core::strategy::{Candidate, Distribute};
-use process_hub::{Hub, ListScope, SpecExt};
+use process_hub::{Hub, SpecExt};
 use process_hub_tcp::Node;
 use process_hub_tcp::kinds::Counter;
 
@@ -56,8 +56,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         let by_name = || if first { ByName::First } else { ByName::Last };
         let here = anna.hub(config(name, by_name())?).child::<Counter>().start().await?;
         let there = zoe.hub(config(name, by_name())?).child::<Counter>().start().await?;
-        until(&here, |hub| hub.nodes(true).len() == 2).await;
-        until(&there, |hub| hub.nodes(true).len() == 2).await;
+        until(&here, |hub| hub.members().len() == 2).await;
+        until(&there, |hub| hub.members().len() == 2).await;
         let specs = (1..=5).map(|n| ChildSpec::of::<Counter>(format!("c{n}"), None)).collect::<Result<Vec<_>, _>>()?;
         let started = here.start_children(specs).await?;
         for (id, pids) in &started.started {
@@ -70,7 +70,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     // After zoe leaves, anna is both the first and the last node, so it gets all children.
     zoe.leave(Duration::from_secs(5)).await?;
     for hub in anna.hubs() {
-        until(&hub, |hub| hub.process_list(ListScope::Local).len() == 5).await;
+        until(&hub, |hub| hub.children().local().running().len() == 5).await;
     }
     println!("all ten run on {}", anna.member().node);
     anna.shutdown().await;

@@ -53,8 +53,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let young = Node::builder("young").join([old.listens_at().as_str()]).start().await?;
     let here = old.hub(config()?).child::<Counter>().start().await?;
     let there = young.hub(config()?).child::<Counter>().start().await?;
-    until(&there, |hub| hub.nodes(true).len() == 2).await;
-    until(&here, |hub| hub.nodes(true).len() == 2).await;
+    until(&there, |hub| hub.members().len() == 2).await;
+    until(&here, |hub| hub.members().len() == 2).await;
     let specs = (1..=5).map(|n| ChildSpec::of::<Counter>(format!("c{n}"), None)).collect::<Result<Vec<_>, _>>()?;
     here.start_children(specs).await?;
 

@@ -61,12 +61,13 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         nodes.push(node);
     }
     for hub in &hubs {
-        until(hub, |hub| hub.nodes(true).len() == 6).await;
+        until(hub, |hub| hub.members().len() == 6).await;
     }
     let specs = (1..=60).map(|n| ChildSpec::of::<Counter>(format!("c{n}"), None)).collect::<Result<Vec<_>, _>>()?;
     hubs[0].start_children(specs).await?;
     for hub in &hubs {
-        until(hub, |hub| hub.child_count() == 60 && hub.copies_by_node().values().sum::<usize>() == 60).await;
+        until(hub, |hub| hub.children().count() == 60 && hub.children().copies_by_node().values().sum::<usize>() == 60)
+            .await;
         println!("{} knows where all 60 run", hub.member().node);
     }
     for node in nodes {

@@ -1,9 +1,9 @@
 //! Two nodes, ten children, a call, and a node that leaves: the first program of the guide.
 
 use process_hub::core::config::HubConfig;
-use process_hub::core::id::{ChildId, HubId};
+use process_hub::core::id::HubId;
 use process_hub::core::spec::ChildSpec;
-use process_hub::{Child, ChildError, Context, Hub, ListScope, SpecExt};
+use process_hub::{Child, ChildError, Context, Hub, SpecExt};
 use process_hub_tcp::Node;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -48,7 +48,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let n2 = Node::builder("n2").join([n1.listens_at().as_str()]).start().await?;
     let here = n1.hub(HubConfig::new(HubId::new("counters")?)).child::<Counter>().start().await?;
     let there = n2.hub(HubConfig::new(HubId::new("counters")?)).child::<Counter>().start().await?;
-    until(&here, |hub| hub.nodes(true).len() == 2).await;
+    until(&here, |hub| hub.members().len() == 2).await;
 
     // Start ten children. The hub picks a node for each, and every node can find them.
     let specs = (1..=10).map(|n| ChildSpec::of::<Counter>(format!("c{n}"), 0)).collect::<Result<Vec<_>, _>>()?;
@@ -58,13 +58,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
 
     // Call a child by its id, from either node.
-    let c7 = ChildId::new("c7")?;
-    here.call::<Counter>(&c7, Ask::Add(3)).await?;
-    println!("c7 holds {}", there.call::<Counter>(&c7, Ask::Get).await?);
+    here.child_ref::<Counter>("c7")?.call(Ask::Add(3)).await?;
+    println!("c7 holds {}", there.child_ref::<Counter>("c7")?.call(Ask::Get).await?);
 
     // A node leaves: its children start again on the other one, since this hub does not hand over state.
     n2.leave(Duration::from_secs(5)).await?;
-    until(&here, |hub| hub.process_list(ListScope::Local).len() == 10).await;
+    until(&here, |hub| hub.children().local().running().len() == 10).await;
     println!("all ten run on {}", n1.member().node);
     n1.shutdown().await;
     Ok(())

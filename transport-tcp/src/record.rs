@@ -263,7 +263,7 @@ mod tests {
     use std::process::Command;
     use std::time::Duration;
 
-    use process_hub::record::{Item, Segment};
+    use process_hub::record::{Recorded, Segment};
     use process_hub_core::config::NodeConfig;
     use process_hub_core::id::{Addr, Boot};
 
@@ -292,9 +292,9 @@ mod tests {
         fs::create_dir(&records).unwrap();
         (3..40).for_each(|first| put(step(first)));
         let bytes = fs::read(records.join("n1-00000000000000000007-000001.phrec")).unwrap();
-        let mut segment = Segment::open(&bytes).unwrap();
+        let segment = Segment::open(&bytes).unwrap();
         assert_eq!(segment.head().first, 1);
-        assert!(matches!(segment.next(), Some(Ok(Item::Gap { first: 1, count: 2 }))));
+        assert!(matches!(segment.items().next(), Some(Ok(Recorded::Gap { first: 1, count: 2 }))));
         assert!(records.join("n1-00000000000000000007-000037.phrec").exists());
     }
 

@@ -226,7 +226,7 @@ async fn start_failure_is_logged_and_explained() {
     let failed = |obstacle: &Obstacle| matches!(obstacle, Obstacle::Failed { reason, .. } if reason == said);
     let mut passed_over = 0;
     for id in (0..20).map(|n| ChildId::new(format!("f{n}")).unwrap()) {
-        let why = hub.explain(&id).await.unwrap();
+        let why = hub.operator().explain(&id).await.unwrap();
         assert_eq!(why.copies[0].pid.node.as_str(), "own");
         passed_over += usize::from(why.obstacles.iter().any(failed));
     }

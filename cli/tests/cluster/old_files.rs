@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use process_hub::record::{Item, Segment};
+use process_hub::record::{Recorded, Segment};
 use process_hub::saved::{SavedFile, SavedWriter};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -98,8 +98,12 @@ fn flight_records_are_read_to_their_last_step() {
         let then: Value = serde_json::from_slice(&fs::read(fixture.join("replay.json")).unwrap()).unwrap();
         let (record, mut steps) = (fixture.join("record"), 0);
         for file in entries(&record) {
-            for item in Segment::open(&fs::read(&file).unwrap()).unwrap() {
-                assert!(matches!(item, Ok(Item::Step(number, _)) if number == steps), "{}: {item:?}", file.display());
+            for item in Segment::open(&fs::read(&file).unwrap()).unwrap().items() {
+                assert!(
+                    matches!(item, Ok(Recorded::Step(number, _)) if number == steps),
+                    "{}: {item:?}",
+                    file.display()
+                );
                 steps += 1;
             }
         }

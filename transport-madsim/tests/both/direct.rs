@@ -58,7 +58,7 @@ async fn moves_under_calls(cluster: Arc<Cluster>) {
         let (hub, child, notes) = (cluster.hub(to), child(caller), number * 100..number * 100 + 30);
         if number.is_multiple_of(3) {
             // The move fails if the child is already on that node, or if a later move supersedes it.
-            let _ = hub.migrate(child.id(), &hub.member().node, Duration::from_secs(5)).await;
+            let _ = hub.operator().migrate(child.id(), &hub.member().node, Duration::from_secs(5)).await;
         }
         for note in notes.clone() {
             child.call(Some(Note(note, true))).await.unwrap();

@@ -60,7 +60,7 @@ fn symptoms(simulation: Simulation) -> BTreeSet<&'static str> {
             let boots = || [0, 1, 2].map(|index| cluster.node(index).member().boot);
             cluster.sleep(Duration::from_millis(300)).await;
             start(&cluster).await;
-            let (before, steering) = (boots(), cluster.hub(0).steering());
+            let (before, steering) = (boots(), cluster.hub(0).operator().steering());
             let call = async |id| {
                 let mut call = std::pin::pin!(cluster.call::<Probe<1>>(cluster.pick(id, &NAMES), id));
                 let mut slow = std::pin::pin!(cluster.sleep(Duration::from_millis(60)));
@@ -69,7 +69,7 @@ fn symptoms(simulation: Simulation) -> BTreeSet<&'static str> {
                     other => other.map(drop),
                 })
                 .await;
-                note("steering", cluster.hub(0).steering() != steering);
+                note("steering", cluster.hub(0).operator().steering() != steering);
             };
             let calls = cluster.workload(60, call).await.len() as u64;
             cluster.quiet().await;
@@ -79,7 +79,7 @@ fn symptoms(simulation: Simulation) -> BTreeSet<&'static str> {
             note("reboot", boots() != before);
             note("all reboot", boots().iter().zip(before).all(|(now, before)| *now != before));
             note("earlier boot", boots().iter().zip(before).any(|(now, before)| *now < before));
-            assert_eq!(cluster.hub(0).child_count(), NAMES.len());
+            assert_eq!(cluster.hub(0).children().count(), NAMES.len());
         }
     });
     all.lock().unwrap().clone()
@@ -124,7 +124,7 @@ fn surviving_full_restart_needs_writable_disks() {
             cluster.sleep(Duration::from_secs(2)).await;
             cluster.restart(0);
             cluster.quiet().await;
-            assert_eq!(cluster.hub(0).child_count(), left);
+            assert_eq!(cluster.hub(0).children().count(), left);
         });
     }
 }
@@ -147,8 +147,8 @@ fn new_settings_reach_all_nodes() {
         start(&cluster).await;
         cluster.quiet().await;
         for hub in (0..3).map(|index| cluster.hub(index)) {
-            assert_eq!((&hub.config().migration, hub.child_count()), (&Migration::hot_swap(), NAMES.len()));
-            assert_eq!(hub.settings().effective, hub.config().shared_fields());
+            assert_eq!((&hub.config().migration, hub.children().count()), (&Migration::hot_swap(), NAMES.len()));
+            assert_eq!(hub.operator().settings().effective, hub.config().shared_fields());
         }
     });
 }
@@ -157,7 +157,7 @@ async fn keeps_its_children(cluster: Arc<Cluster>) {
     start(&cluster).await;
     cluster.workload(20, async |id| cluster.call::<Probe<1>>(cluster.pick(id, &NAMES), id).await).await;
     cluster.quiet().await;
-    assert_eq!(cluster.hub(0).child_count(), NAMES.len());
+    assert_eq!(cluster.hub(0).children().count(), NAMES.len());
 }
 
 #[test]

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use process_hub::core::id::ChildId;
 use process_hub::core::spec::ChildSpec;
 use process_hub::{Child, ChildError, Context, SpecExt};
 
@@ -85,7 +84,7 @@ fn report_lists_manual_faults_and_calls() {
         start(&cluster).await;
         cluster.kill(2);
         cluster.quiet().await;
-        assert_eq!(cluster.hub(0).call::<Probe<1>>(&ChildId::new("a").unwrap(), 77).await, Ok(2));
+        assert_eq!(cluster.hub(0).child_ref::<Probe<1>>("a").unwrap().call(77).await, Ok(2));
     };
     let report = probes(Faults::none()).seeds(3..4).try_run(scenario).unwrap_err().to_string();
     assert!(report.contains("The test kills n3.") && report.contains("answers 77 with 1."), "{report}");

@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use process_hub::core::request::Target;
 use process_hub::core::spec::ChildSpec;
-use process_hub::{Child, ChildError, Context, Hub, ListScope, NodeHandle, SpecExt, State};
+use process_hub::{Child, ChildError, Context, Hub, NodeHandle, SpecExt, State};
 use process_hub_tcp::Node;
 use serde::{Deserialize, Serialize};
 
@@ -87,7 +86,7 @@ async fn cluster(children: usize, rounds: usize) {
     let (first, hub) = start("n1", None).await;
     let (second, drained) = start("n2", Some(&first)).await;
     let (third, leaver) = start("n3", Some(&first)).await;
-    until("three agree", || hub.nodes(true).len() == 3).await;
+    until("three agree", || hub.members().len() == 3).await;
     let specs: Vec<_> = (0..children).map(|n| ChildSpec::of::<Counter>(id(n), ()).unwrap()).collect();
     let started = hub.start_children(specs).timeout(LIMIT).await.unwrap();
     assert_eq!(started.errors(), []);
@@ -108,12 +107,12 @@ async fn cluster(children: usize, rounds: usize) {
         took[0].push(began.elapsed());
         let (node, drained) = nodes.remove(0);
         book.lock().unwrap().phase = "drain";
-        took[1].push(timed(async { assert_eq!(drained.drain(LIMIT).await.unwrap(), 0) }).await);
-        assert_eq!(drained.process_list(ListScope::Local).len(), 0);
+        took[1].push(timed(async { assert_eq!(drained.operator().drain(LIMIT).await.unwrap(), 0) }).await);
+        assert_eq!(drained.children().local().running().len(), 0);
         book.lock().unwrap().phase = "taking back";
         let back = async {
-            drained.undrain().await.unwrap();
-            until("it has its share", || !drained.process_list(ListScope::Local).is_empty()).await;
+            drained.operator().undrain().await.unwrap();
+            until("it has its share", || !drained.children().local().running().is_empty()).await;
         };
         took[2].push(timed(back).await);
         book.lock().unwrap().phase = "leave";
@@ -152,8 +151,8 @@ async fn call(hub: Hub, caller: u64, book: Arc<Mutex<Book>>) {
             child
         };
         let began = Instant::now();
-        let target = Target::Child(id(child));
-        let done = hub.call_within::<Counter>(target, Ask::Increment(number), Duration::from_secs(30)).await;
+        let counter = hub.child(&id(child)).typed::<Counter>().with_timeout(Duration::from_secs(30));
+        let done = counter.call(Ask::Increment(number)).await;
         let took = began.elapsed();
         let mut book = book.lock().unwrap();
         match done {
@@ -173,7 +172,7 @@ async fn call(hub: Hub, caller: u64, book: Arc<Mutex<Book>>) {
 /// Waits until each child has one copy, and the first node and all of `nodes` run some children.
 async fn settled(hub: &Hub, nodes: &[(NodeHandle, Hub)], children: usize) {
     until("all is placed", || {
-        let copies = hub.copies_by_node();
+        let copies = hub.children().copies_by_node();
         copies.len() == nodes.len() + 1
             && nodes.iter().all(|(node, _)| copies.contains_key(&node.member().node))
             && copies.values().sum::<usize>() == children
@@ -191,7 +190,7 @@ async fn check(hub: &Hub, book: &Mutex<Book>) {
     let book = std::mem::take(&mut *book.lock().unwrap());
     let (mut attempted, mut acknowledged, mut applied) = (0, 0, 0);
     for (n, sent) in book.children.iter().enumerate() {
-        let told = hub.call_within::<Counter>(Target::Child(id(n)), Ask::Applied, LIMIT).await.unwrap();
+        let told = hub.child(&id(n)).typed::<Counter>().with_timeout(LIMIT).call(Ask::Applied).await.unwrap();
         let once: BTreeSet<u64> = told.iter().copied().collect();
         assert_eq!(once.len(), told.len(), "{}: an increment was applied twice", id(n));
         let lost: Vec<_> = sent.acknowledged.difference(&once).collect();

@@ -5,9 +5,8 @@ use std::process::{Child as Process, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::Instant;
 
 use bytes::Bytes;
-use process_hub::core::request::Target;
 use process_hub::core::spec::ChildSpec;
-use process_hub::{Child, ChildError, Context, Hub, ListScope, NodeHandle, SpecExt, State};
+use process_hub::{Child, ChildError, Context, Hub, NodeHandle, SpecExt, State};
 use process_hub_tcp::Node;
 use serde::{Deserialize, Serialize};
 
@@ -162,8 +161,8 @@ pub(crate) fn source(count: usize, mib: usize) {
         // Wait for "go". Some children migrate as soon as the destination joins; the drain below moves the rest.
         wait_for_stdin().await;
         // This node may not see the destination as a member yet.
-        until("it can take all", || hub.steering().nodes.len() == 2).await;
-        assert_eq!(hub.drain(LIMIT).await.unwrap(), 0);
+        until("it can take all", || hub.operator().steering().nodes.len() == 2).await;
+        assert_eq!(hub.operator().drain(LIMIT).await.unwrap(), 0);
         println!("took {}", memory("VmHWM:").saturating_sub(before));
         wait_for_stdin().await;
     });
@@ -175,9 +174,9 @@ pub(crate) fn destination(count: usize, _: usize) {
         let join = std::env::args().skip_while(|argument| argument != "--join").nth(1);
         let before = memory("VmRSS:");
         let (_node, hub) = open("n2", join).await;
-        until("both agree", || hub.nodes(true).len() == 2 && hub.child_count() == count).await;
+        until("both agree", || hub.members().len() == 2 && hub.children().count() == count).await;
         println!("ready");
-        until("all are here", || hub.process_list(ListScope::Local).len() == count).await;
+        until("all are here", || hub.children().local().running().len() == count).await;
         let peak = memory("VmHWM:");
         all_are(&hub, count, || Ask::Check).await;
         println!("took {}", peak.saturating_sub(before));
@@ -187,7 +186,7 @@ pub(crate) fn destination(count: usize, _: usize) {
 
 async fn all_are(hub: &Hub, count: usize, ask: impl Fn() -> Ask) {
     for n in 0..count {
-        let whole = hub.call_within::<Blob>(Target::Child(id(n)), ask(), LIMIT).await.unwrap();
+        let whole = hub.child(&id(n)).typed::<Blob>().with_timeout(LIMIT).call(ask()).await.unwrap();
         assert!(whole, "the state of {} is corrupt", id(n));
     }
 }
