@@ -449,7 +449,8 @@ fn check_form(addr: &str) -> Result<(), StartError> {
 
 async fn resolve(addr: &str) -> Result<Vec<SocketAddr>, StartError> {
     let bad = |problem: String| StartError::BadAddress { addr: Addr::new(addr), problem };
-    if addr.starts_with(':') {
+    // An IPv6 address without brackets, such as `::1:7401`, also begins with a colon.
+    if addr.rsplit_once(':').is_some_and(|(host, _)| host.is_empty()) {
         return Err(bad("it has no host".to_owned()));
     }
     let unresolved = |source| StartError::Unresolved { addr: Addr::new(addr), source };
@@ -492,6 +493,11 @@ mod tests {
 
     async fn refusal(builder: NodeBuilder) -> String {
         builder.start().await.unwrap_err().to_string()
+    }
+
+    #[tokio::test]
+    async fn ipv6_addresses_need_no_brackets() {
+        assert_eq!(resolve("::1:7401").await.unwrap(), ["[::1]:7401".parse().unwrap()]);
     }
 
     #[tokio::test]
