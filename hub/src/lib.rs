@@ -50,6 +50,7 @@ mod wait;
 pub use child::{Child, ChildError, StartCause, StopCause};
 pub use codec::{CodecError, Encoding, OldArgs};
 #[doc(hidden)]
+#[allow(deprecated, reason = "existing programs import it")]
 pub use compat::ListScope;
 pub use context::Context;
 #[cfg(feature = "json")]

@@ -56,18 +56,18 @@ pub enum Steer {
         /// Its name.
         node: NodeId,
     },
-    /// Reports that this node cannot read the spec of a declared child, so the child is placed here only as a last
-    /// resort. A driver sends this right after the [`Effect::RegistryChanged`](crate::driver::Effect::RegistryChanged)
-    /// that shows the spec. The report applies to that start of the child, until this node restarts.
+    /// [`Input::Unreadable`](crate::driver::Input::Unreadable) as a request.
+    #[doc(hidden)]
+    #[deprecated(note = "use `driver::Input::Unreadable`")]
     Unreadable {
         /// The child.
         id: ChildId,
         /// Why, for operators.
         reason: SmolStr,
     },
-    /// Let a local instance keep serving for up to `limit` after its move is first granted. A driver sends this for a
-    /// busy child. It has no effect if the successor does not wait: under hot swap without handover, and under
-    /// autonomous migration.
+    /// [`Input::DeferMove`](crate::driver::Input::DeferMove) as a request.
+    #[doc(hidden)]
+    #[deprecated(note = "use `driver::Input::DeferMove`")]
     DeferMove {
         /// The instance's sequence number. The command is ignored if the instance has ended.
         sequence: u64,

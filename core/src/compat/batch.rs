@@ -3,6 +3,8 @@
 //! It has no fields for grants and unreadable specs. In memory it packs them into the last entry of `failures`, under a
 //! start that cannot exist. On the wire they are typed lists like any other change.
 
+#![deprecated(note = "use the opaque `driver::Packet`; the feature `internals` has the current message types")]
+
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;

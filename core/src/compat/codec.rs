@@ -11,10 +11,12 @@ use crate::wire::{DecodeError, EncodeError, PROTOCOL, VERSIONS};
 /// The protocol version whose messages were frozen.
 const FROZEN: u16 = 3;
 
+#[deprecated(note = "use `Packet::encode`")]
 pub fn encode(message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
     encode_in(PROTOCOL, message, out)
 }
 
+#[deprecated(note = "use `Packet::encode`")]
 pub fn encode_in(version: u16, message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
     // Direct encoding keeps the fields of a hello in the order in which the caller gave them.
     if version >= FROZEN && VERSIONS.contains(&version) && message.open().is_none() {
@@ -23,10 +25,12 @@ pub fn encode_in(version: u16, message: &Message, out: &mut Vec<u8>) -> Result<(
     Packet::try_from(message)?.encode(version, out)
 }
 
+#[deprecated(note = "use `Packet::encode_frame`")]
 pub fn encode_frame(version: u16, message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
     framed(out, |out| encode_in(version, message, out))
 }
 
+#[deprecated(note = "use `Packet::decode`")]
 pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
     let packet = Packet::decode(bytes)?;
     let plain = bytes.get(1..).and_then(|body| decode_body(body).ok());

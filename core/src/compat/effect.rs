@@ -21,6 +21,7 @@ use crate::spec::{ChildSpec, Role};
 use crate::steering::{Explanation, Plan, SteerError, Steered};
 
 #[derive(Clone, Debug, PartialEq)]
+#[deprecated(note = "use `driver::Effect`")]
 pub enum Effect {
     Send { to: Member, lane: Lane, message: Message },
     Dial { addr: Addr },
@@ -42,6 +43,7 @@ pub enum Effect {
 }
 
 #[derive(Clone, Debug, PartialEq)]
+#[deprecated(note = "use `driver::Reply`")]
 pub enum Reply {
     Opened(Result<(), ConfigError>),
     Start(Result<StartOutcome, StartError>),
@@ -95,6 +97,7 @@ impl Extend<driver::Effect> for Effects {
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
+#[deprecated(note = "use `driver::Effects`")]
 pub struct Effects(Vec<Effect>);
 
 impl Effects {
@@ -143,6 +146,7 @@ impl IntoIterator for Effects {
 }
 
 #[derive(Clone, Default)]
+#[deprecated(note = "use `driver::Fingerprint`")]
 pub struct Fingerprint(Xxh3);
 
 impl fmt::Debug for Fingerprint {

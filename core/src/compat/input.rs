@@ -20,6 +20,7 @@ use crate::steering::{Change, Steer};
 use crate::wire::bounded;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[deprecated(note = "use `driver::Input`")]
 pub enum Input {
     Tick,
     Message {
@@ -52,6 +53,7 @@ pub enum Input {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[deprecated(note = "use `driver::LinkEvent`")]
 pub enum LinkEvent {
     Up { member: Member, addr: Addr, dialled: Option<Addr>, known: Option<Boot> },
     Down { member: Member },
@@ -61,6 +63,7 @@ pub enum LinkEvent {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[deprecated(note = "use `driver::ChildEvent`")]
 pub enum ChildEvent {
     Started,
     StartFailed {
@@ -92,6 +95,7 @@ pub enum ChildEvent {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[deprecated(note = "use `driver::Request`")]
 pub enum Request {
     OpenHub(HubConfig),
     Start {

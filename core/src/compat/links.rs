@@ -14,12 +14,14 @@ use crate::time::Time;
 impl Links {
     /// [`Links::next_input`] with the frozen types.
     #[doc(hidden)]
+    #[deprecated(note = "use `Links::next_input`")]
     pub fn input(&mut self) -> Option<Input> {
         self.next_input().map(Input::carrying)
     }
 
     /// [`Links::apply`] with the frozen types.
     #[doc(hidden)]
+    #[deprecated(note = "use `Links::apply`")]
     pub fn carry_out(&mut self, now: Time, node: &Node, effect: Effect) -> Option<Effect> {
         self.apply(now, node, effect.into())?.try_into().ok()
     }
@@ -28,12 +30,14 @@ impl Links {
 impl SendQueue {
     /// [`SendQueue::enqueue`] with the frozen types.
     #[doc(hidden)]
+    #[deprecated(note = "use `SendQueue::enqueue`")]
     pub fn push(&mut self, lane: Lane, message: Message) -> Pushed {
         Packet::try_from(&message).map_or(Pushed::Dropped, |packet| self.enqueue(lane, packet))
     }
 
     /// [`SendQueue::dequeue`] with the frozen types.
     #[doc(hidden)]
+    #[deprecated(note = "use `SendQueue::dequeue`")]
     pub fn take(&mut self, room: usize, into: &mut Vec<Message>) -> bool {
         let mut packets = Vec::new();
         let drained = self.dequeue(room, &mut packets);
@@ -45,6 +49,7 @@ impl SendQueue {
 impl Pid {
     /// The sequence of no instance. A call to it goes to that member like any other call, for its driver to answer.
     #[doc(hidden)]
+    #[deprecated(note = "use `Request::GetOrStart`")]
     pub const DRIVER: u64 = u64::MAX;
 
     /// The member whose driver this pid addresses, if it does.

@@ -1,5 +1,7 @@
 //! The messages of protocol version 3, frozen. Their private successors in `protocol` are documented.
 
+#![deprecated(note = "use the opaque `driver::Packet`; the feature `internals` has the current message types")]
+
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 

@@ -9,6 +9,7 @@ use crate::wire::record::{self, RecordedStep};
 use crate::wire::{DecodeError, EncodeError};
 
 #[derive(Clone, Debug, PartialEq)]
+#[deprecated(note = "use `RecordedStep`")]
 pub struct Entry {
     pub now: Time,
     pub input: Input,

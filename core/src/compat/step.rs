@@ -15,6 +15,7 @@ use crate::time::Time;
 use crate::wire::versions_up_to;
 
 #[derive(Clone, Debug, PartialEq)]
+#[deprecated(note = "use `internals::HubInput`")]
 pub enum HubInput {
     Tick,
     MemberUp(Member),
@@ -61,6 +62,7 @@ impl HubInput {
 impl Node {
     /// [`Node::step`] with the frozen types.
     #[doc(hidden)]
+    #[deprecated(note = "use `Node::step`")]
     pub fn handle(&mut self, now: Time, input: Input, effects: &mut Effects) {
         let mut new = driver::Effects::new();
         self.step(now, input.into(), &mut new);
@@ -71,12 +73,14 @@ impl Node {
 impl Hub {
     /// One step of the hub, with the frozen types.
     #[doc(hidden)]
+    #[deprecated(note = "use `Hub::step`")]
     pub fn handle(&mut self, now: Time, input: HubInput, effects: &mut Effects) {
         self.handle_all(now, [input], effects);
     }
 
     /// Several inputs in one step of the hub, with the frozen types.
     #[doc(hidden)]
+    #[deprecated(note = "use `Hub::step_all`")]
     pub fn handle_all(&mut self, now: Time, inputs: impl IntoIterator<Item = HubInput>, effects: &mut Effects) {
         let mut new = driver::Effects::new();
         self.step_all(now, inputs.into_iter().filter_map(HubInput::raise), &mut new);
@@ -87,6 +91,7 @@ impl Hub {
 impl Input {
     /// Limits the protocol version of the hubs that the node `me` opens afterwards. The input is a keep-alive in that
     /// version from the node to itself.
+    #[deprecated(note = "use `HubOptions::max_protocol`")]
     pub fn max_protocol(me: Member, max_protocol: u16) -> Result<Input, ConfigError> {
         versions_up_to(max_protocol)?;
         let mut bytes = Vec::new();

@@ -11,9 +11,11 @@ use crate::driver::{self, Packet, testing};
 use crate::id::{Addr, Boot, Member, NodeId};
 use crate::time::Time;
 
+#[deprecated(note = "use `driver::testing::Host`")]
 pub type Host = testing::HostOf<Traffic, Reply>;
 
 #[derive(Clone, Debug)]
+#[deprecated(note = "use `driver::testing::Traffic`")]
 pub enum Traffic {
     Send(Member, Message),
     Dial(Addr),
@@ -31,6 +33,7 @@ convert! {
     }
 }
 
+#[deprecated(note = "use `driver::testing::Machine`")]
 pub trait Machine {
     fn member(&self) -> &Member;
     fn known_boot(&self, node: &NodeId) -> Option<Boot>;
@@ -94,22 +97,27 @@ fn frozen<T>(mut draw: impl FnMut() -> Option<T>) -> T {
 
 #[doc(hidden)]
 impl Draw<'_> {
+    #[deprecated(note = "use `Draw::start_request`")]
     pub fn start(&mut self, host: &mut Host) -> Request {
         frozen(|| self.start_request(host).try_into().ok())
     }
 
+    #[deprecated(note = "use `Draw::stop_request`")]
     pub fn stop(&mut self) -> Request {
         frozen(|| self.stop_request().try_into().ok())
     }
 
+    #[deprecated(note = "use `Draw::any_other_request`")]
     pub fn other_request(&mut self, host: &Host) -> Request {
         frozen(|| self.any_other_request(host).try_into().ok())
     }
 
+    #[deprecated(note = "use `Draw::packet`")]
     pub fn message(&mut self, config: &HubConfig, me: &Member) -> Message {
         Message::from(&self.packet(config, me))
     }
 
+    #[deprecated(note = "use `Draw::hub_message`")]
     pub fn said(&mut self, config: &HubConfig) -> HubMessage {
         frozen(|| {
             let body = self.hub_message(config);
@@ -123,10 +131,12 @@ impl Draw<'_> {
 
 #[doc(hidden)]
 impl Newest {
+    #[deprecated(note = "use `Newest::distrust`")]
     pub fn doubt(&mut self, message: &Message) {
         Packet::try_from(message).iter().for_each(|packet| self.distrust(packet));
     }
 
+    #[deprecated(note = "use `Newest::can_shrink`")]
     pub fn may_shrink(input: &Input) -> bool {
         Self::can_shrink(&input.clone().into())
     }

@@ -18,6 +18,7 @@ use crate::time::Time;
 impl Hub {
     pub(crate) fn steer(&mut self, step: &mut Step<'_>, id: RequestId, act: Steer) {
         let done = match act {
+            #[expect(deprecated, reason = "drivers of the frozen interface send it")]
             Steer::DeferMove { sequence, limit } => {
                 self.set_deferral(step, sequence, limit);
                 Ok(())
@@ -59,6 +60,7 @@ impl Hub {
             Steer::Labels(labels) => self.set_labels(step, labels),
             Steer::Set { name, value } => self.order_setting(step, &name, &value),
             Steer::Forget { node } => self.forget_name(&node),
+            #[expect(deprecated, reason = "drivers of the frozen interface send it")]
             Steer::Unreadable { id: child, reason } => self.cannot_read(step, &child, reason),
             Steer::Pause => {
                 self.set_pause(step, true);

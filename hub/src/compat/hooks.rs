@@ -7,6 +7,7 @@ use crate::shared::Hub;
 
 impl Hub {
     #[doc(hidden)]
+    #[deprecated(note = "use `hub.hooks().register(kind, handlers)`")]
     pub async fn register_hook_handlers(
         &self,
         kind: HookKind,
@@ -16,6 +17,7 @@ impl Hub {
     }
 
     #[doc(hidden)]
+    #[deprecated(note = "use `hub.hooks().cancel(kind, ids)`")]
     pub async fn cancel_hook_handlers<I: AsRef<str>>(
         &self,
         kind: HookKind,
@@ -25,6 +27,7 @@ impl Hub {
     }
 
     #[doc(hidden)]
+    #[deprecated(note = "use `hub.hooks().list()`")]
     #[must_use]
     pub fn hook_handlers(&self) -> Vec<HandlerInfo> {
         self.hooks().list()

@@ -8,11 +8,13 @@ use process_hub_core::{Effects, Node, driver};
 use crate::record::{RecordError, Recorded, Replay, ReplayError, Segment};
 
 #[derive(Clone, Debug, PartialEq)]
+#[deprecated(note = "use `Recorded`")]
 pub enum Item {
     Step(u64, Entry),
     Gap { first: u64, count: u64 },
 }
 
+#[deprecated(note = "use `Observer`")]
 pub type Watch<'a> = dyn FnMut(u64, Entry, Option<(&Effects, &Node)>) + 'a;
 
 #[doc(hidden)]
@@ -29,6 +31,7 @@ impl Iterator for Segment<'_> {
 
 impl Replay {
     #[doc(hidden)]
+    #[deprecated(note = "use `Replay::play`")]
     pub fn take(&mut self, item: Item, watch: &mut Watch<'_>) -> Result<(), ReplayError> {
         let item = match item {
             Item::Step(number, entry) => Recorded::Step(number, entry.into()),

@@ -13,11 +13,13 @@ use crate::shared::Hub;
 
 impl Hub {
     #[doc(hidden)]
+    #[deprecated(note = "use `hub.child(id).typed::<C>().call(message)`")]
     pub async fn call<C: Child>(&self, id: &ChildId, message: C::Message) -> Result<C::Reply, CallError> {
         self.call_child::<C>(id, None, message, CALL_TIMEOUT).await
     }
 
     #[doc(hidden)]
+    #[deprecated(note = "use `hub.child(id).typed::<C>().with_pid(pid).call(message)`")]
     pub async fn call_pid<C: Child>(
         &self,
         id: &ChildId,
@@ -28,6 +30,7 @@ impl Hub {
     }
 
     #[doc(hidden)]
+    #[deprecated(note = "use `hub.child(id).typed::<C>().with_timeout(timeout).call(message)`")]
     pub async fn call_within<C: Child>(
         &self,
         to: Target,
@@ -42,22 +45,26 @@ impl Hub {
     }
 
     #[doc(hidden)]
+    #[deprecated(note = "use `hub.child(id).raw().with_timeout(timeout).call(payload)`")]
     pub async fn call_raw(&self, to: Target, payload: Bytes, timeout: Duration) -> Result<Bytes, CallError> {
         self.call_bytes(to, payload, timeout).await
     }
 
     // Not an `async fn`, which would nest one more future on the direct path.
     #[doc(hidden)]
+    #[deprecated(note = "use `hub.child(id).typed::<C>().cast(message)`")]
     pub fn cast<C: Child>(&self, id: &ChildId, message: C::Message) -> impl Future<Output = Result<(), CallError>> {
         self.cast_child::<C>(id, None, message)
     }
 
     #[doc(hidden)]
+    #[deprecated(note = "use `hub.child(id).typed::<C>().with_pid(pid).cast(message)`")]
     pub async fn cast_pid<C: Child>(&self, id: &ChildId, pid: &Pid, message: C::Message) -> Result<(), CallError> {
         self.cast_child::<C>(id, Some(pid), message).await
     }
 
     #[doc(hidden)]
+    #[deprecated(note = "use `hub.child(id).raw().cast(payload)`")]
     pub async fn cast_raw(&self, to: Target, payload: Bytes) -> Result<(), CallError> {
         self.cast_bytes(to, payload).await
     }
