@@ -1,5 +1,5 @@
-//! The private message types and the input of a single hub, for simulators, model checkers and fuzzers. Needs the feature
-//! `internals`.
+//! The private message types and the input of a single hub, for simulators, model checkers and fuzzers. Needs the
+//! feature `internals`.
 //!
 //! **Unstable:** any release may change these items. With this feature, the message in a
 //! [`Packet`](crate::driver::Packet) is a public field.

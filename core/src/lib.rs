@@ -50,8 +50,8 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! Any input is valid in any state, and each call does bounded work. Equal inputs give equal effects, so a log of inputs
-//! replays a node exactly. Each effect documents the answer that it expects. [`links::Links`] carries out those
+//! Any input is valid in any state, and each call does bounded work. Equal inputs give equal effects, so a log of
+//! inputs replays a node exactly. Each effect documents the answer that it expects. [`links::Links`] carries out those
 //! that concern the network, and `examples/embed.rs` drives three nodes over TCP with it.
 
 #![no_std]
@@ -98,7 +98,7 @@ pub use protocol::{Attributes, Phase};
 pub use settings::Difference;
 pub use time::Time;
 
-// The frozen interface, under its old paths.
+// The deprecated first driver interface (`compat`), exported under the paths that old programs use.
 #[cfg(feature = "testing")]
 #[doc(hidden)]
 pub use compat::testing;

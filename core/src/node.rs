@@ -57,7 +57,7 @@ pub struct Node {
     /// Hubs that this node is leaving (`closing`) or has left (`closed`). This incarnation cannot rejoin them.
     closing: BTreeMap<HubId, Leaving>,
     closed: BTreeSet<HubId>,
-    /// A cap on [`HubOptions::max_protocol`], which only drivers of the frozen interface lower.
+    /// A cap on [`HubOptions::max_protocol`], which only drivers of the deprecated interface (`compat`) lower.
     max_protocol: u16,
     stops: Stops,
     now: Time,
@@ -396,7 +396,7 @@ impl Node {
         }
     }
 
-    /// Turns a membership fact into an effect, or returns the input that it implies for the hubs.
+    /// Turns an event (`Fact`) from the membership protocol into an effect, or into the input to pass to the hubs.
     fn membership_fact(&self, fact: Fact, effects: &mut Effects) -> Option<HubInput> {
         let effect = match fact {
             Fact::Up(member) => return Some(HubInput::MemberUp(member)),

@@ -9,7 +9,8 @@ use crate::hub::Hub;
 use crate::id::{ChildId, HubId};
 use crate::time::Time;
 
-/// How many earlier stops one step checks, plus one for each new stop. Also the limit on listed overdue stops.
+/// One step checks this many earlier stops, and one more for each stop that it emits. The list of overdue stops is also
+/// limited to this length.
 const SLICE: usize = 256;
 
 /// An instance that should have ended: see [`Node::overdue_stops`](crate::Node::overdue_stops).
@@ -20,7 +21,7 @@ pub struct OverdueStop {
     pub hub: HubId,
     /// Its child.
     pub id: ChildId,
-    /// Its sequence.
+    /// Its sequence number, the last part of its pid.
     pub sequence: u64,
 }
 

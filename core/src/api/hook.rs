@@ -79,14 +79,14 @@ pub enum HookEvent {
         /// The outcomes.
         children: Vec<StartedChild>,
     },
-    /// A row of the registry appeared or changed.
+    /// An instance was added to the registry, or its entry changed.
     ChildRegistered {
         /// The child.
         id: ChildId,
         /// The instance.
         pid: Pid,
     },
-    /// A row of the registry was removed.
+    /// An instance was removed from the registry.
     ChildUnregistered {
         /// The child.
         id: ChildId,
@@ -210,7 +210,7 @@ pub enum HookEvent {
         /// How many members the view has.
         members: u32,
     },
-    /// A member was rejected because one more name would allow two disjoint quorums.
+    /// A member was rejected because, with one more node in the hub, both sides of a partition could have a quorum.
     JoinerRefused {
         /// The rejected member.
         node: Member,
@@ -230,7 +230,7 @@ pub enum HookEvent {
     },
 }
 
-/// The kinds of [`HookEvent`], and the alter hook.
+/// The kinds of [`HookEvent`], plus [`HookKind::ChildDataAlter`], which has no event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum HookKind {
@@ -254,9 +254,9 @@ pub enum HookKind {
     ChildDataAlter,
     /// Starts on this node have finished.
     PostChildrenStart,
-    /// A row of the registry appeared or changed.
+    /// An instance was added to the registry, or its entry changed.
     ChildRegistered,
-    /// A row of the registry was removed.
+    /// An instance was removed from the registry.
     ChildUnregistered,
     /// A restarted child has a new instance.
     ChildPidUpdated,

@@ -234,12 +234,13 @@ pub struct PidError;
 
 /// The fencing token of an instance: a later owner of a child holds a greater one.
 ///
-/// Under `Divergence`, tokens are unique and only grow along a chain of owners that knew of each other: two sides of a
-/// partition may each hold one. Tokens are ordered by lineage, then counter, then node and boot.
+/// Without a quorum (`Partition::Divergence`), tokens are still unique, but an owner's token is sure to be greater only
+/// if it knew of the previous owner. Each side of a partition may hold a token for the same child. Tokens are ordered
+/// by lineage, then counter, then node and boot.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Token {
-    /// The most significant part of the token. It rises with an operator's reset of a quorum, or when no member
-    /// remembers the quorum's ballots.
+    /// The most significant part of the token. Under a quorum it rises when the counter cannot be trusted to continue:
+    /// after an operator's reset, or when no member remembers how far the counter had got.
     pub lineage: u32,
     /// A hub-wide counter. The issuing node uses the highest value that it has seen, plus one.
     pub counter: u64,

@@ -377,7 +377,7 @@ impl StartResult {
     pub fn errors(&self) -> &[Failure] {
         &self.errors
     }
-    /// The ids that started.
+    /// The ids of the children that started.
     pub fn cids(&self) -> impl Iterator<Item = &ChildId> {
         self.started.iter().map(|(id, _)| id)
     }

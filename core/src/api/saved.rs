@@ -19,7 +19,7 @@ use crate::wire::{DecodeError, EncodeError, bounded, record};
 pub struct SavedPart {
     /// The hub.
     pub(crate) hub: HubId,
-    /// The member that saved the part, with the boot that identifies its starts.
+    /// The member that saved the part. Its boot is the one that appears in the ids of the starts that it has issued.
     pub(crate) by: Member,
     /// The highest fencing token counter that the saving member knew.
     pub(crate) token: u64,
@@ -27,8 +27,8 @@ pub struct SavedPart {
     pub(crate) lineage: u32,
     /// The inclusive range of child hashes that this part covers. Parts are restored in ascending order of ranges.
     pub(crate) range: (u64, u64),
-    /// The starts that the member had seen when the save began. A context too large for one part is split across the
-    /// first parts.
+    /// The causal context: the ids of all starts that the member had seen when the save began, including those that
+    /// were stopped. A context too large for one part is split across the first parts.
     pub(crate) context: WireContext,
     /// The members that `entries` and `assigns` refer to.
     #[serde(with = "bounded::list")]
@@ -36,7 +36,7 @@ pub struct SavedPart {
     /// The starts.
     #[serde(with = "bounded::list")]
     pub(crate) entries: Vec<WireEntry>,
-    /// The pins that assign these starts to nodes.
+    /// The explicit assignments (pins) of these starts to nodes.
     #[serde(with = "bounded::list")]
     pub(crate) assigns: Vec<WireAssign>,
 }
@@ -114,11 +114,12 @@ impl SavedPart {
 /// The progress of a save: from [`crate::Hub::begin_saving`], for [`crate::Hub::save_part`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Saving {
-    /// The saving member. It may switch to a later boot before the last part is saved; starts that it issues after that
-    /// are either in no part or count as new.
+    /// The saving member. Its boot may change before the last part is saved. That is safe: a start issued under the
+    /// later boot is either missing from the snapshot, or treated as new when the snapshot is restored.
     pub(crate) by: Member,
-    /// The starts seen when the save began, split into one chunk per part. All remaining parts repeat the last chunk. A
-    /// stale context is safe: starts that arrived since count as unseen, so they are either in the part or new.
+    /// The starts seen when the save began, split into one chunk per part. All remaining parts repeat the last chunk.
+    /// It is safe that this misses later starts: a restore takes a start for stopped only if it is listed here and
+    /// absent from the part.
     pub(crate) contexts: VecDeque<WireContext>,
     /// The hash at which the next part begins; `None` after the last part.
     pub(crate) next: Option<u64>,

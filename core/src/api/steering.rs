@@ -51,7 +51,8 @@ pub enum Steer {
     /// Resume rebalancing.
     Resume,
     /// Remove a node that is gone for good, so that the hub can compact the history kept for it. If the node returns,
-    /// members ignore it until it is restarted with empty state. The removal spreads by anti-entropy.
+    /// members ignore it until it is restarted with empty state. Other members learn of the removal when they next
+    /// compare their registries.
     Forget {
         /// Its name.
         node: NodeId,
@@ -74,9 +75,9 @@ pub enum Steer {
         /// Replaces an earlier limit; zero lets the instance move.
         limit: Duration,
     },
-    /// Change one of the [shared settings](crate::config::HubConfig::shared_fields) on all members, both the effective
-    /// and the desired value. Answered once this node has applied the change; [`SharedSettings::behind`] lists the
-    /// members that have not.
+    /// Change one of the [shared settings](crate::config::HubConfig::shared_fields) on all members. This replaces both
+    /// the value in effect and the value that each member is configured with. Answered once this node has applied the
+    /// change; [`SharedSettings::behind`] lists the members that have not.
     Set {
         /// The setting.
         name: SmolStr,
@@ -187,7 +188,7 @@ pub struct SharedSettings {
     /// The members, this node included, that are configured with different settings. Each difference is (name,
     /// effective value, desired value).
     pub waiting: BTreeMap<NodeId, Vec<Difference>>,
-    /// Why this node's desired settings have not taken effect, if they are pending.
+    /// If this node is configured with settings that are not in effect yet, the reason why.
     pub hindrance: Option<Hindrance>,
     /// The members that still follow earlier settings, as far as this node knows.
     pub behind: Vec<NodeId>,
@@ -200,17 +201,18 @@ pub enum Hindrance {
     /// These members are configured with different settings.
     #[error("other settings are wished by {}: restart each with the same ones, or change the setting for all", names(.0))]
     OtherWishes(Vec<NodeId>),
-    /// These members were lost but may still be running. They are at least half of all members, or one of them uses an
-    /// older protocol version.
+    /// These members were lost but may still be running. That blocks the change if they are at least half of all
+    /// members, or if one of them uses a protocol version that cannot change settings.
     #[error("members were lost that may still run ({}): bring them back, or change the setting for all", names(.0))]
     MembersLost(Vec<NodeId>),
-    /// The hub would switch to guided distribution, which pins children permanently, while this many nodes of its
-    /// largest view are absent or draining.
+    /// The hub would switch to guided distribution, which ties children to their nodes for good, while some nodes take
+    /// no children. The `u32` counts those nodes: the most members that the hub has had under its current settings,
+    /// minus the members that can own children now.
     #[error(
         "the hub has had {0} more nodes than take children now: bring them back or undrain them. If they are gone for good, change the setting for all"
     )]
     NodesAway(u32),
-    /// These members speak a protocol version whose settings are fixed.
+    /// These members speak a protocol version in which settings cannot change while the hub runs.
     #[error("an older protocol version is spoken by {}: finish the upgrade first", names(.0))]
     OlderRelease(Vec<NodeId>),
     /// The hub has lost its quorum.
@@ -325,13 +327,13 @@ pub enum Obstacle {
     Locked,
     /// No eligible node is up and has the required labels.
     NoOwner,
-    /// Members have yet to install this node's view.
+    /// These members have not yet confirmed that they have the same view as this node.
     ViewIncomplete(Vec<NodeId>),
     /// Rebalancing is paused in the hub.
     Paused,
     /// Never reported. The variant remains so that programs that name it still compile.
     Held,
-    /// The misplaced copy on this node has to end first.
+    /// A copy still runs on the named node, where it does not belong, and has to end first.
     Occupied(NodeId),
     /// The child failed on this node, and its restart is backing off.
     BackOff,

@@ -80,14 +80,16 @@ pub trait Tolerate: Send + Sync {
     /// Whether the part of the cluster with these members may serve. `lost` lists members that vanished without leaving
     /// and have not returned. Both are sorted by name. After a panic the part does not serve.
     ///
-    /// A custom rule has no leases: two parts may both serve until they notice the partition.
+    /// Under a custom rule, nodes do not need leases (time-limited permissions to serve) from each other. Two parts may
+    /// therefore both serve until they notice the partition.
     fn holds(&self, members: &[Member], lost: &[Member]) -> bool;
 }
 
 /// A custom synchronization strategy: chooses how changes reach the other members.
 ///
 /// A node sends each batch of changes to some members, which forward it. The origin later resends it to members that
-/// missed it, and anti-entropy runs once an interval. A strategy can therefore delay changes but not lose them.
+/// missed it, and members periodically compare and repair their registries (anti-entropy). A strategy can therefore
+/// delay changes but not lose them.
 pub trait Synchronize: Send + Sync {
     /// Its name. Nodes compare strategies by name and version.
     fn name(&self) -> &str;
@@ -103,8 +105,8 @@ pub trait Synchronize: Send + Sync {
     }
 
     /// Chooses the members to which this node, `teller`, sends a change. `open` lists, by name, the members not known
-    /// to have it. `change` differs for each change of a node. Duplicates and nodes outside `open` are skipped. After a
-    /// panic the node sends to no member.
+    /// to have it. `change` is a number that differs for each change that a node makes. Duplicates and nodes outside
+    /// `open` are skipped. After a panic the node sends to no member.
     fn recipients(&self, teller: &Candidate, change: u64, open: &[Candidate]) -> Vec<NodeId>;
 }
 

@@ -137,7 +137,7 @@ impl<'de> Deserialize<'de> for Batch {
     }
 }
 
-/// No node mints this counter.
+/// The id of a start that cannot exist: no node's counter gets this high.
 const NO_START: WireDot = WireDot { origin: 0, counter: u64::MAX };
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

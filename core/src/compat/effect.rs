@@ -67,7 +67,7 @@ convert! {
         SetRole { hub, id, sequence, role, token }, Deliver { hub, id, sequence, call, payload }, Hook { hub, event },
         RegistryChanged { hub, id }, HubClosed { hub }, SampleLoad { hub }, ViewChanged { hub };
     up: {
-        // A link drops a message that it cannot encode. A keep-alive has no more effect than that.
+        // A link would drop a message that cannot be encoded. Send a keep-alive in its place, which does nothing.
         Effect::Send { to, lane, message } => {
             driver::Effect::Send { to, lane, message: Packet::try_from(&message).unwrap_or(Packet::KEEPALIVE) }
         },

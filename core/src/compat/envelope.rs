@@ -1,6 +1,7 @@
 //! Envelopes: newer messages and inputs in the shape of frozen ones.
 //!
-//! An envelope exists only between a node and an old driver. The frozen codec unwraps it, so the wire has the real message.
+//! An envelope exists only between a node and an old driver. The frozen codec unwraps it, so the wire has the real
+//! message.
 
 use alloc::vec::Vec;
 
@@ -17,10 +18,10 @@ use crate::wire::{EncodeError, record};
 
 /// The first bytes of an envelope. A membership datagram begins with the length of a name, which is never 0.
 const MARK: &[u8] = b"\0envelope";
-/// The hub and the child in the envelope of an input.
+/// The envelope of an input is a cast. This is the hub name and the child id to which it is addressed.
 const ADDRESS: &str = "envelope";
 
-/// A value of one type as a value of another with the same bytes.
+/// Converts between two types with the same encoding: encodes `value`, and decodes the bytes as `T`.
 fn transcode<T: serde::de::DeserializeOwned>(value: &impl serde::Serialize) -> Result<T, EncodeError> {
     let mut bytes = Vec::new();
     encode_body(value, usize::MAX, &mut bytes)?;
@@ -34,11 +35,12 @@ impl Message {
         decode_body(bytes.strip_prefix(MARK)?).ok()
     }
 
-    /// `plain`, unless it is missing or would be mistaken for an envelope. Then an envelope with `packet`.
+    /// Returns `plain`, the frozen form of `packet`. If there is none, or it would be mistaken for an envelope, wraps
+    /// `packet` in an envelope instead.
     pub(super) fn or_envelope(plain: Option<Self>, packet: &Packet) -> Self {
         plain.filter(|plain| plain.open().is_none()).unwrap_or_else(|| {
             let mut bytes = MARK.to_vec();
-            // A link drops a message that it cannot encode. A keep-alive has no more effect than that.
+            // A link would drop a message that cannot be encoded. A keep-alive, which does nothing, replaces it.
             encode_body(packet, usize::MAX, &mut bytes).map_or(Self::Keepalive, |()| Self::Swim(bytes.into()))
         })
     }
@@ -63,7 +65,7 @@ impl TryFrom<&Message> for Packet {
 }
 
 impl HubMessage {
-    /// `None` if it exceeds the limits of the wire.
+    /// Converts this message to the current type; `None` if it exceeds the limits of the wire.
     pub(super) fn raise(&self) -> Option<protocol::HubMessage> {
         let mut body: protocol::HubMessage = transcode(self).ok()?;
         body.restore_start();
@@ -72,7 +74,8 @@ impl HubMessage {
 }
 
 impl Input {
-    /// The frozen form of an input, or else an envelope: a cast, which only the node's own driver can request.
+    /// Converts an input to its frozen form. An input without one is wrapped in an envelope, which is a cast request.
+    /// Peers cannot forge that, because requests come only from the node's own driver.
     pub(super) fn carrying(input: driver::Input) -> Self {
         Self::try_from(input).unwrap_or_else(|input| {
             let mut payload = MARK.to_vec();

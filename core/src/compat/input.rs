@@ -1,4 +1,4 @@
-//! The frozen inputs and requests, and their conversions.
+//! The inputs and requests of the frozen (deprecated) driver interface, and their conversions.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -156,7 +156,8 @@ convert! {
     up: {
         Input::Message { from, message } => match Packet::try_from(&message) {
             Ok(message) => driver::Input::Message { from, message },
-            // No link could have carried it, so the node treats it as a bad frame.
+            // The message exceeds the limits of the wire. Pass an empty frame instead, which the node rejects as
+            // malformed.
             Err(_) => driver::Input::Frame { from, bytes: Bytes::new() },
         },
         Input::Link(event) => driver::Input::Link(event.into()),

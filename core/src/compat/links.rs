@@ -47,7 +47,8 @@ impl SendQueue {
 }
 
 impl Pid {
-    /// The sequence of no instance. A call to it goes to that member like any other call, for its driver to answer.
+    /// A sequence number that no instance has. A call to a pid with this number goes to the pid's node like any other
+    /// call, but that node's driver answers it.
     #[doc(hidden)]
     #[deprecated(note = "use `Request::GetOrStart`")]
     pub const DRIVER: u64 = u64::MAX;

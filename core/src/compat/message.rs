@@ -1,4 +1,5 @@
-//! The messages of protocol version 3, frozen. Their private successors in `protocol` are documented.
+//! The messages of protocol version 3, frozen. For their meaning, see the current types of the same names in
+//! `protocol`.
 
 #![deprecated(note = "use the opaque `driver::Packet`; the feature `internals` has the current message types")]
 

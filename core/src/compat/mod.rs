@@ -1,7 +1,7 @@
 //! The first driver interface, frozen, as an adapter over [`driver`](crate::driver).
 //!
-//! Old programs match these enums exhaustively and write literals of these structs, so no type here may change. They are
-//! exported under their old paths, and no other module of the core depends on their shape.
+//! Old programs match these enums exhaustively and write literals of these structs, so no type here may change. They
+//! are exported under their old paths, and no other module of the core depends on their shape.
 //!
 //! | new in `driver` | an old driver gets |
 //! |---|---|
@@ -11,8 +11,8 @@
 
 #![allow(deprecated, missing_docs, reason = "the successors of these items are documented")]
 
-/// Converts between a frozen enum and its successor. `same` lists the variants that are equal in both; `up` and `down` are
-/// the match arms for the others. A variant that only the successor has is returned as the error.
+/// Converts between a frozen enum and its successor. `same` lists the variants that are equal in both; `up` and `down`
+/// are the match arms for the others. A variant that only the successor has is returned as the error.
 macro_rules! convert {
     (
         $old:ident, $new:ty;

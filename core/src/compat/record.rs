@@ -32,7 +32,7 @@ impl Entry {
 
     pub fn decode(bytes: &[u8]) -> Result<(Self, usize), DecodeError> {
         let (step, used) = RecordedStep::decode(bytes)?;
-        // A frozen input is read directly, so that it comes back exactly as it was written.
+        // Try the frozen type first: a conversion through the current type might not return exactly what was written.
         match record::decode(bytes) {
             Ok(((now, input), _)) => Ok((Self { now, input, effects: step.effects }, used)),
             Err(_) => Ok((step.into(), used)),

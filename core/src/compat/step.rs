@@ -36,7 +36,7 @@ pub enum HubInput {
 }
 
 impl HubInput {
-    /// `None` for a message that no link could have carried.
+    /// Converts this input to the current type; `None` for a message that exceeds the limits of the wire.
     fn raise(self) -> Option<hub::HubInput> {
         Some(match self {
             Self::Tick => hub::HubInput::Tick,

@@ -86,7 +86,8 @@ impl Machine for Host {
     }
 }
 
-/// Draws until the value has a frozen form. This ends: once the bytes are used up, each draw gives the first kind.
+/// Calls `draw` until it generates a value that the frozen types can represent. The loop ends: once the fuzzer's bytes
+/// are used up, each draw gives the first variant, which they have.
 fn frozen<T>(mut draw: impl FnMut() -> Option<T>) -> T {
     loop {
         if let Some(value) = draw() {

@@ -42,7 +42,8 @@ pub mod limits {
     pub const CHUNK: usize = 256 << 10;
     /// Entries in one list of a wire message. Requests may be larger: they are split.
     pub const BATCH: usize = 4_096;
-    /// The most children of requests that one step processes, or lists for a member. The rest wait for the next step.
+    /// The most children that one step processes for start and stop requests, or puts into a listing for a member. The
+    /// rest wait for the next step.
     pub const SLICE: usize = 4_096;
     /// The most children that one step reconciles after a view change: about two milliseconds of work.
     pub const PASS: usize = 1_024;
@@ -55,7 +56,7 @@ pub mod limits {
     /// Members of a cluster.
     pub const MEMBERS: usize = 1_024;
     /// Children of one hub on one node, including those that are starting or stopping. Further ones fail to start
-    /// there, and a member's further claims are ignored.
+    /// there, and further instances that a member reports are ignored.
     pub const ROWS: usize = 1 << 20;
     /// Hubs on one node.
     pub const HUBS: usize = 256;
@@ -63,8 +64,8 @@ pub mod limits {
     pub const OPEN_REQUESTS: usize = 65_536;
     /// Messages that wait for one child to come up.
     pub const WAITING_MESSAGES: usize = 1_024;
-    /// Unacknowledged bytes sent to one member, per hub. New work waits at half of this. At twice this, the member is
-    /// brought up to date by a listing instead.
+    /// Unacknowledged bytes sent to one member, per hub. New work waits at half of this. At twice this, the node stops
+    /// queuing changes for that member, and later sends it a full listing instead.
     pub const WINDOW: usize = 4 << 20;
 }
 

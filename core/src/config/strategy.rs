@@ -17,8 +17,8 @@ pub enum Distribution {
     /// The caller of a start names the nodes of each child. A child runs there or nowhere: it waits for its node and
     /// comes back with it.
     Guided,
-    /// The most senior member scores the load of all members. It assigns each child when the child is declared, and
-    /// again when the child loses its node.
+    /// The member that has been in the hub longest scores the load of all members. It assigns each child when the child
+    /// is declared, and again when the child loses its node.
     CentralizedLoadBalancer(LoadBalancer),
     /// A custom strategy.
     Custom(Arc<dyn Distribute>),
@@ -426,8 +426,8 @@ pub enum Partition {
     Divergence,
     /// A side with fewer than `quorum_size` members stops serving.
     StaticQuorum {
-        /// How many members a part needs. Safe only for clusters of up to `2 * quorum_size - 1` names: further ones are
-        /// not admitted.
+        /// How many members a side needs. The hub admits at most `2 * quorum_size - 1` node names, because with more,
+        /// two sides could both have a quorum.
         quorum_size: u32,
         /// Whether the quorum is required from startup. If false, a node serves even before it has first seen a quorum.
         /// Default false.

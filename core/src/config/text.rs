@@ -423,7 +423,7 @@ impl HubConfig {
         "clock_drift_ppm",
     ];
 
-    /// Further fields of [`HubConfig::set`], which nodes do not exchange.
+    /// Further fields that [`HubConfig::set`] knows. A node does not send these to other nodes.
     pub const LOCAL_SETTINGS: &[&str] = &["first_start", "past_lives", "recovery_grace"];
 
     /// Sets one field from text: a strategy as `name:option=value:...`, a duration as `500ms` or `10s`.

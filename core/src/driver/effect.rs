@@ -72,7 +72,7 @@ pub enum Effect {
         hub: HubId,
         /// Its child.
         id: ChildId,
-        /// Its sequence.
+        /// The instance's `pid.sequence`.
         sequence: u64,
         /// The attempt number, which the driver echoes in its answer.
         attempt: u32,
@@ -86,7 +86,7 @@ pub enum Effect {
         hub: HubId,
         /// Its child.
         id: ChildId,
-        /// Its sequence.
+        /// The instance's `pid.sequence`.
         sequence: u64,
         /// The state from the other copy's [`crate::driver::ChildEvent::State`].
         state: Bytes,
@@ -101,7 +101,7 @@ pub enum Effect {
         hub: HubId,
         /// Its child.
         id: ChildId,
-        /// Its sequence.
+        /// The instance's `pid.sequence`.
         sequence: u64,
         /// Its fencing token, which may have changed.
         token: Token,
@@ -125,7 +125,7 @@ pub enum Effect {
         hub: HubId,
         /// Its child.
         id: ChildId,
-        /// Its sequence.
+        /// The instance's `pid.sequence`.
         sequence: u64,
         /// Why, for the child and the log.
         why: StopReason,
@@ -138,7 +138,7 @@ pub enum Effect {
         hub: HubId,
         /// Its child.
         id: ChildId,
-        /// Its sequence.
+        /// The instance's `pid.sequence`.
         sequence: u64,
         /// Its role.
         role: Role,
@@ -151,7 +151,7 @@ pub enum Effect {
         hub: HubId,
         /// Its child.
         id: ChildId,
-        /// Its sequence.
+        /// The instance's `pid.sequence`.
         sequence: u64,
         /// The key for the reply; `None` for a cast.
         call: Option<CallKey>,

@@ -15,7 +15,7 @@ use crate::spec::ChildSpec;
 use crate::wire::bounded;
 
 /// An event that the driver passes to the node.
-// Flight records hold these types, so new variants go at the end.
+// Flight records (saved logs of inputs) hold these types, so new variants go at the end.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Input {
@@ -54,7 +54,8 @@ pub enum Input {
         /// The event.
         event: ChildEvent,
     },
-    /// Whether the user has registered alter handlers. Initially false.
+    /// Whether the user has registered handlers that alter the spec of a new instance before it starts. Initially
+    /// false.
     Altering {
         /// The hub.
         hub: HubId,
@@ -79,8 +80,9 @@ pub enum Input {
         /// Why, for operators.
         reason: SmolStr,
     },
-    /// A busy instance keeps serving for up to `limit` after its move is first granted. This has no effect where the
-    /// successor does not wait: under hot swap without handover, and under autonomous migration.
+    /// Delays the move of a busy instance: it keeps serving for up to `limit`, counted from the first order to move it.
+    /// This has no effect where the successor does not wait: under hot swap without handover, and under autonomous
+    /// migration.
     DeferMove {
         /// Its hub.
         hub: HubId,

@@ -12,7 +12,7 @@ pub(crate) struct Subject<'a> {
     pub(crate) hash: u64,
     /// The child's spec, if it is declared.
     pub(crate) spec: Option<&'a Arc<ChildSpec>>,
-    /// Its pin, which overrides the distribution.
+    /// Its explicit assignment to nodes (pin), which overrides the distribution strategy.
     pub(crate) assigned: Option<&'a Assignment>,
 }
 

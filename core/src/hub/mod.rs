@@ -49,7 +49,7 @@ pub enum HubInput {
     MemberLeft(Member),
     /// A route to a member that is up has opened. Messages sent before may be lost.
     Reachable(Member),
-    /// This node's own boot was raised.
+    /// This node has raised its own boot while running, and is now this member.
     Raised(Member),
     /// A message arrived over a direct link to its sender.
     Message {
@@ -209,7 +209,7 @@ impl Hub {
         self.config.sabotage == Some(by)
     }
 
-    /// The effective configuration: this node's [wish](Hub::wish), with the hub's values for the
+    /// The effective configuration: the one that this node was given ([`Hub::wish`]), with the hub's values for the
     /// [shared fields](HubConfig::shared_fields).
     #[must_use]
     pub fn config(&self) -> &HubConfig {
@@ -235,7 +235,7 @@ impl Hub {
         self.view.hash()
     }
 
-    /// Whether the view is complete, and this node has nothing left to move, start or stop.
+    /// Whether all members have confirmed the view, and this node has nothing left to move, start or stop.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         let waits = self.supervisor.waiting() > 0 || self.supervisor.alters.deadline().is_some();
@@ -267,9 +267,9 @@ impl Hub {
         self.quorum.locked
     }
 
-    /// Lineage and ballot of the tokens that this node gives its children; `None` under a rule without leases. Both
-    /// only grow: the ballot with each confirmed view, the lineage with an operator's reset or when no member remembers
-    /// the ballots.
+    /// The two most significant parts, (lineage, ballot), of the fencing tokens that this node gives its children;
+    /// `None` under a partition strategy without leases. Both only grow: the ballot with each confirmed view, the
+    /// lineage with an operator's reset or when no member remembers the ballots.
     #[must_use]
     pub fn epoch(&self) -> Option<(u32, u64)> {
         self.quorum.needed().map(|_| (self.quorum.lineage, self.quorum.ballot))
@@ -363,7 +363,7 @@ impl Hub {
         self.registry.looks.count() + self.supervisor.looks.count()
     }
 
-    /// How many received changes are buffered behind a gap. The next step may apply them all.
+    /// How many received changes are buffered because an earlier one is missing. The next step may apply them all.
     #[cfg(feature = "buggify")]
     #[must_use]
     pub fn held_changes(&self) -> usize {

@@ -1,4 +1,5 @@
-//! Implementations of the deliberate defects that need more than a line or two.
+//! The deliberate defects ([`Sabotage`]), which tests switch on to show that their checks catch them. This file has
+//! those that need more than a line or two.
 
 use alloc::collections::BTreeMap;
 use core::sync::atomic::{AtomicU64, Ordering};
@@ -26,7 +27,8 @@ pub(crate) struct Defects {
 }
 
 impl Spans {
-    /// These spans, with a fence that is slightly too short.
+    /// Injects `ShortLease`, `ShortStop`, `ShortPause` or `IgnoreDrift`: makes `fence`, the wait until all instances
+    /// under an old lease have ended, slightly too short.
     pub(crate) fn cut_short(self, config: &HubConfig) -> Self {
         let less = |defect, span: Duration| if config.sabotage == Some(defect) { span * 4 / 5 } else { span };
         let lease = less(Sabotage::ShortLease, config.lease);
@@ -60,8 +62,8 @@ impl Hub {
         }
     }
 
-    /// Applies batches of a member's former incarnation, and replays its last rows late. Returns whether the message is
-    /// consumed.
+    /// Injects `AcceptOldBoot`: applies batches of a member's former incarnation, and replays its last rows late.
+    /// Returns whether the message is consumed.
     pub(crate) fn applies_old_batches(&mut self, step: &mut Step<'_>, from: &Member, body: &HubMessage) -> bool {
         let HubMessage::Batch { batch, .. } = body else { return false };
         let Some(peer) = self.peers.get(&from.node).filter(|_| self.is_sabotaged(Sabotage::AcceptOldBoot)) else {

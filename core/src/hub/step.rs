@@ -163,7 +163,8 @@ impl Hub {
         self.stop_locked(step);
         self.join(step);
         self.resume_deferred_leave(step);
-        // Before new work: the other members wait for this node's mark, and drop it if that takes too long.
+        // Do this before new work. The other members wait for this node to confirm (mark) the view, and remove the node
+        // from it if that takes too long.
         self.continue_claiming(step);
         self.request_slice(step);
         self.work_slice(step);
@@ -187,7 +188,8 @@ impl Hub {
         if tick {
             self.flush(step);
         }
-        // After the flush: without peers no acknowledgement would cause another step.
+        // Check this after the changes were sent: a node without peers gets no acknowledgement that would trigger
+        // another step.
         self.send_goodbye();
         self.begin_pull(step);
         self.migrations.count();

@@ -18,15 +18,16 @@ pub(crate) struct Pass {
 pub(crate) enum Job {
     /// Start or stop local instances so that they match the child's placement.
     Reconcile,
-    /// Sweep out rows of this retired host (and any other retired one).
+    /// Delete the registry rows of this host, and of any other host whose rows are hidden (retired).
     Sweep(HostIx),
 }
 
-/// The hub's work queue. It is level-triggered, so processing a child or range twice is harmless.
+/// The hub's work queue. It records only where to look, not what has changed, so processing a child or range twice is
+/// harmless.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Work {
     passes: VecDeque<Pass>,
-    /// Children that must be reconciled again once the view is complete.
+    /// Children that must be reconciled again once the view is complete, that is, confirmed by all its members.
     waiting: BTreeSet<Key>,
     /// `waiting` has overflowed, so all children are reconciled.
     many_wait: bool,

@@ -22,12 +22,12 @@ pub enum Snapshot {
     Last,
 }
 
-/// Changes, in the order in which they are to be applied: starts, stops, rows, rows that are gone, failures, marks,
-/// grants.
+/// Changes, in the order in which they are to be applied: starts, stops, rows, rows that are gone, failures, the mark
+/// of an installed view, grants. A row is the registry's entry for one instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Batch {
-    /// The members that dots refer to.
+    /// The members that issued the starts named in this batch. [`WireDot::origin`] is an index into this list.
     #[serde(with = "bounded::list")]
     pub origins: Vec<Member>,
     /// Children declared.
@@ -51,7 +51,8 @@ pub struct Batch {
     pub phase: Option<Phase>,
     /// The sender has installed this view, and all of its rows for that view are in this batch or earlier ones.
     pub installed: Option<Mark>,
-    /// Pins for starts in this batch or earlier ones. The receiver applies them before the starts.
+    /// Explicit assignments to nodes (pins) for starts in this batch or earlier ones. The receiver applies them before
+    /// the starts.
     #[serde(with = "bounded::list")]
     pub assigns: Vec<WireAssign>,
     /// The sender's attributes, if they have changed.

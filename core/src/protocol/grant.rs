@@ -12,7 +12,8 @@ use crate::spec::Role;
 pub struct WireGrant {
     /// The child.
     pub id: ChildId,
-    /// The start of the child that the home considers the winner.
+    /// The id of the child's start. If the child was declared more than once, it is the start that the home considers
+    /// the winner.
     pub dot: WireDot,
     /// The member that must carry out the grant.
     pub to: NodeId,
@@ -23,7 +24,8 @@ pub struct WireGrant {
     pub number: u64,
     /// The highest token that the home has seen.
     pub token: u64,
-    /// The member's claim as the home saw it. The grant expires when the claim changes.
+    /// The child's instance on `to` (that member's claim) as the home saw it, if any. The grant expires when that claim
+    /// changes.
     pub claim: Option<Stamp>,
     /// The action to carry out; `None` withdraws the last grant for this child.
     pub act: Option<Act>,
@@ -39,7 +41,7 @@ impl WireGrant {
     }
 }
 
-/// The state of a member's claim on a child at one moment.
+/// The state of a member's instance of a child (its claim on the child) at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Stamp {
     /// The sequence of its instance.

@@ -78,8 +78,8 @@ pub enum Message {
 }
 
 impl Message {
-    /// Whether a receiver may handle it ahead of its backlog, so that a busy node does not look dead. A goodbye keeps
-    /// its place, since all messages after it are dropped.
+    /// Whether a receiver may handle it ahead of its backlog, so that a busy node does not look dead. A member's
+    /// goodbye is not urgent: the messages that it overtook would be dropped.
     #[must_use]
     pub fn is_urgent(&self) -> bool {
         match self {
@@ -101,7 +101,8 @@ pub struct Attributes {
     pub labels: Labels,
     /// Whether the member takes no new children.
     pub cordoned: bool,
-    /// How often the member's hub has locked in this incarnation. Counting locks makes each one force a new view.
+    /// How often the member's hub has locked (lost its quorum) in this incarnation. Each lock changes this count, and
+    /// so forces a new view.
     pub term: u32,
     /// Whether the member moves its children away and takes no new ones.
     pub draining: bool,
@@ -170,14 +171,14 @@ pub enum HubMessage {
     Same {
         /// The requester's round number.
         round: u32,
-        /// The responder's causal context.
+        /// The starts that the responder has seen.
         context: WireContext,
     },
     /// Answers a `Pull` with a summary of the responder's declared children.
     Digests {
         /// The requester's round number.
         round: u32,
-        /// The responder's current causal context.
+        /// The starts that the responder has seen so far.
         context: WireContext,
         /// One digest for each bucket of child hashes.
         #[serde(with = "bounded::list")]
@@ -191,7 +192,7 @@ pub enum HubMessage {
         from: u64,
         /// The last hash of the range.
         to: u64,
-        /// The requester's causal context.
+        /// The starts that the requester has seen.
         context: WireContext,
     },
     /// Answers a `PullRange` with all declared children from `from` to `to`. The range may end earlier than requested.
@@ -202,7 +203,7 @@ pub enum HubMessage {
         from: u64,
         /// The last hash of the range that this listing is complete for.
         to: u64,
-        /// The responder's current causal context.
+        /// The starts that the responder has seen so far.
         context: WireContext,
         /// The members that `dots` and `entries` refer to.
         #[serde(with = "bounded::list")]
@@ -213,7 +214,7 @@ pub enum HubMessage {
         /// The starts that the requester has not seen, with their specs.
         #[serde(with = "bounded::list")]
         entries: Vec<WireEntry>,
-        /// The pins of the starts in `dots` and `entries`.
+        /// The assignments to nodes (pins) of the starts in `dots` and `entries`.
         #[serde(with = "bounded::list")]
         assigns: Vec<WireAssign>,
     },
@@ -255,7 +256,8 @@ pub enum HubMessage {
     LeaseAsk {
         /// The requester's round number, which increases with each round.
         round: u64,
-        /// The ballot under which the requester is about to issue fencing tokens. The receiver records it.
+        /// The ballot ([`Mark::ballot`]) under which the requester is about to issue fencing tokens. The receiver
+        /// records it.
         ballot: u64,
         /// The requester's quorum state.
         known: Known,
@@ -266,14 +268,15 @@ pub enum HubMessage {
         round: u64,
         /// Whether the responder grants the lease.
         granted: bool,
-        /// The epoch of the responder's current view, or zero if it has not marked that view.
+        /// The epoch of the responder's current view, or zero if it has not yet sent its [`Mark`] for that view.
         mark: u64,
         /// Whether the responder counts towards a quorum.
         standing: Standing,
         /// The responder's quorum state.
         known: Known,
     },
-    /// Releases the leases and promised places of all rounds up to `round`.
+    /// Gives back what the receiver granted to the sender in all rounds up to `round`: leases, and any promise to admit
+    /// the sender as a new member.
     LeaseRelease {
         /// The sender's last round.
         round: u64,
@@ -297,10 +300,12 @@ pub enum HubMessage {
         /// The step of the transfer.
         step: HandoverStep,
     },
-    /// An operator has reset the cluster's size at the sender: receivers may recover without reading from a quorum. It
-    /// is sent once, so that it does not apply to later incarnations.
+    /// An operator has reset the cluster's size at the sender: a restarted receiver may count towards the quorum again
+    /// without first learning its lost state from a quorum of members. It is sent once, so that it does not apply to
+    /// later incarnations.
     Reset(WireMemory),
-    /// Asks the child's starter to declare it, unless it is declared. A [`HubMessage::CallReply`] brings the decision.
+    /// Asks the receiver to declare a child, unless it is declared. All get-or-starts of one child go to the same
+    /// member, its starter. A [`HubMessage::CallReply`] brings the decision.
     StartOnce {
         /// The sender's number for this request, from the same sequence as its calls.
         number: u64,
@@ -374,7 +379,9 @@ pub struct Hello {
     pub terms: WireTerms,
     /// The sender's phase.
     pub phase: Phase,
-    /// The boot that appears in the sender's pids and starts. The sender's current boot may have been raised since.
+    /// The boot that appears in the sender's pids and in the ids of its starts. The sender's current boot can be
+    /// higher: a running node raises its boot, for example on learning that an earlier process of its name had a higher
+    /// one.
     pub minted: Boot,
     /// The sender's position in the receiver's stream: the epoch, and the next batch number that it expects.
     pub position: Option<(u32, u64)>,
@@ -483,7 +490,8 @@ pub enum StateUse {
 /// The lifecycle state of one of the sender's instances.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum RowState {
-    /// The instance is not up yet. Broadcast only when other members must know of the claim.
+    /// The instance is not up yet. This state is broadcast only when other members must know that the sender is
+    /// starting the child.
     Starting,
     /// The instance serves.
     Running,

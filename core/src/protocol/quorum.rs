@@ -7,14 +7,16 @@ use serde::{Deserialize, Serialize};
 use crate::id::NodeId;
 use crate::wire::bounded;
 
-/// A member's statement that it has installed a view, and that all its claims precede this in its stream.
+/// A member's statement that it has installed a view, and that it has reported all its instances earlier in its stream
+/// of changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Mark {
     /// The view's hash.
     pub view: u64,
     /// The epoch under which the view is installed. If the same members form a view again later, it has a new epoch.
     pub number: u64,
-    /// The highest ballot of fencing tokens that the member has recorded.
+    /// The highest ballot that the member has recorded. A ballot is the part of a fencing token that grows with each
+    /// view that a quorum confirms.
     pub ballot: u64,
 }
 
@@ -25,8 +27,8 @@ pub enum Standing {
     Counted,
     /// The member does not count, because leases that its earlier incarnation granted may still be valid.
     Waiting,
-    /// Leases from its earlier incarnation have expired, but the member counts only once it has recovered its quorum
-    /// memory.
+    /// Leases from its earlier incarnation have expired, but the member counts only once it has recovered the quorum
+    /// state ([`WireMemory`]) that it lost in the restart.
     Waited,
 }
 
@@ -38,9 +40,9 @@ pub struct Known {
     pub epoch: u32,
     /// The largest known cluster size in this epoch.
     pub size: u32,
-    /// The lineage of the hub's fencing tokens.
+    /// The most significant part of the hub's fencing tokens: see [`Token::lineage`](crate::id::Token::lineage).
     pub lineage: u32,
-    /// The highest known ballot of fencing tokens.
+    /// The highest known ballot: see [`Mark::ballot`].
     pub ballot: u64,
 }
 

@@ -38,7 +38,8 @@ pub struct WireContext {
 pub struct WireLife {
     /// Its newest incarnation.
     pub member: Member,
-    /// The boot that identifies the starts that this incarnation issues.
+    /// The boot in the ids of the starts that this incarnation issues. It can be lower than `member.boot`, which a node
+    /// may raise while it runs.
     pub mints: Boot,
     /// An operator has declared that this incarnation will never return.
     pub forgotten: bool,

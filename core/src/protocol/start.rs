@@ -19,7 +19,7 @@ use crate::wire::codec::{decode_body, encode_body};
 /// A sequence number that no instance has. It marks a call as a `StartOnce`.
 const STARTER: u64 = u64::MAX;
 
-/// The starter's answer to a [`HubMessage::StartOnce`].
+/// The answer to a [`HubMessage::StartOnce`], from the one member that decides whether to declare the child.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Decision {
     Started,

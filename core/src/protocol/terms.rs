@@ -33,7 +33,8 @@ pub struct WireTerms {
     pub wished: Vec<Field>,
     /// How often the shared settings were changed. `None` in protocol version 2, whose settings are fixed.
     pub generation: Option<u64>,
-    /// The most members that have completed a view under these settings.
+    /// The largest number of members that the hub has had under these settings. In a conflict between settings of the
+    /// same generation, the higher number wins.
     pub reach: u32,
     /// Before any member is ready: how many other nodes are configured with these settings.
     pub votes: u32,
@@ -73,7 +74,7 @@ impl WireTerms {
     }
 }
 
-/// Reads the list of a hello. A number that does not parse counts as missing.
+/// Parses the list of names and values in a hello. A number that does not parse counts as missing.
 impl From<Vec<Field>> for WireTerms {
     fn from(mut list: Vec<Field>) -> Self {
         let mut terms = Self::default();

@@ -19,7 +19,7 @@ use crate::config::limits;
 use crate::request::CallError;
 use crate::spec::{ChildSpec, Labels, MetaValue, Metadata};
 
-/// A list of at most [`limits::BATCH`] elements, in both directions.
+/// A list of at most [`limits::BATCH`] elements, checked when encoding and when decoding.
 pub(crate) mod list {
     use super::{Deserialize, Deserializer, List, PhantomData, Serialize, Serializer, Vec, limits};
 
@@ -65,7 +65,7 @@ impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for List<T, MAX> {
     }
 }
 
-/// Bytes without spare capacity, since each child keeps one such value.
+/// Bytes stored without spare capacity. That saves memory, since every child's spec holds such a value.
 pub(crate) mod boxed {
     use super::{Box, Deserializer, Serializer};
 
@@ -83,7 +83,7 @@ pub(crate) fn bytes<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Erro
     from.deserialize_bytes(Raw::<{ limits::FRAME }>)
 }
 
-/// At most [`limits::PAYLOAD`] bytes, in both directions: a message to a child.
+/// A message to a child: at most [`limits::PAYLOAD`] bytes, checked when encoding and when decoding.
 pub(crate) mod payload {
     use super::{Bytes, Deserializer, Raw, Serialize, Serializer, limits};
 
@@ -179,7 +179,7 @@ pub(crate) fn labels<'de, D: Deserializer<'de>>(from: D) -> Result<Labels, D::Er
     Ok(labels.into_iter().collect())
 }
 
-/// A spec of at most [`limits::SPEC`] bytes, in both directions.
+/// A spec of at most [`limits::SPEC`] bytes, checked when encoding and when decoding.
 pub(crate) mod spec {
     use super::{Arc, ChildSpec, Deserialize, Deserializer, Error, Serialize, Serializer, limits};
 

@@ -53,7 +53,8 @@ pub struct RecordedStep {
     pub effects: u64,
 }
 
-/// A claimed length allocates nothing: text and bytes are copied from the input, and lists grow as elements arrive.
+/// The bincode configuration. A length field alone cannot cause an allocation: text and bytes are copied from the
+/// input, and lists grow as elements arrive.
 const fn format() -> impl Config {
     config::standard().with_limit::<{ 1 << 30 }>()
 }

@@ -23,7 +23,8 @@ pub(crate) const PREVIOUS: u16 = PROTOCOL - 1;
 /// speak, and the handshake refuses a node that has none of them.
 pub const VERSIONS: RangeInclusive<u16> = PREVIOUS..=PROTOCOL;
 
-/// The first byte of a message in version [`PROTOCOL`]. Each version has its own, so a frame needs no context.
+/// The first byte of a message in version [`PROTOCOL`]. Each version has its own, so a frame can be decoded without
+/// knowing its link's version.
 pub const ENCODING: u8 = first_byte(PROTOCOL);
 
 /// The first byte of a message in `version`. The offset of 2 skips the bytes of two older encodings.

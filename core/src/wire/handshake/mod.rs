@@ -41,8 +41,8 @@ use secret::{Claim, HASH, Key, Prover};
 /// Random bytes that no handshake uses twice.
 pub type Nonce = [u8; HASH];
 
-/// A node's identity and secrets for one handshake. Build it from [`Node::member`](crate::Node::member) each time:
-/// the core may raise its boot.
+/// A node's identity and secrets for one handshake. Build it from [`Node::member`](crate::Node::member) each time,
+/// because a node's boot can increase while it runs.
 #[derive(Clone, Debug)]
 pub struct HandshakeConfig {
     member: Member,
@@ -245,8 +245,8 @@ impl Handshake {
     }
 
     /// Builds the message that rejects an authenticated peer because `holder`, at `addr`, has its name. Send only this,
-    /// then close the stream. The peer's [`Handshake::handle`] returns [`HandshakeError::NameTaken`] for it; a
-    /// responder passes in the first frame after its own proof.
+    /// then close the stream. The peer's [`Handshake::handle`] returns [`HandshakeError::NameTaken`] for it; a peer
+    /// that is the responder must therefore also pass `handle` the first frame that arrives after its own proof.
     ///
     /// # Errors
     /// When the peer is not authenticated.
