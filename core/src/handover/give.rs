@@ -187,7 +187,7 @@ impl Hub {
         let frozen = self.migrations.source(sequence).is_some_and(|source| source.stage == Stage::Frozen);
         let handover = sending.why == StateUse::Handover;
         match self.fate(key, sending) {
-            // The outcome may depend on a view that this node has not installed yet.
+            // Check the child again later: the outcome may depend on a view that this node has not installed yet.
             Fate::Pending => self.work.wait(key),
             // The receiver of a merge serves throughout the transfer, so a running row is no sign of completion.
             Fate::Served
@@ -261,7 +261,8 @@ impl Hub {
         }
     }
 
-    /// Whether a member has marked the installed view, so that this node has all its rows.
+    /// Whether a member has sent its mark for the installed view. The mark follows all the member's rows in its stream,
+    /// so this node then has them all.
     fn has_marked_view(&self, node: &NodeId) -> bool {
         self.peers.get(node).is_some_and(|peer| peer.mark_of(&self.view).is_some())
     }

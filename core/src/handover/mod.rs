@@ -167,7 +167,7 @@ impl Migrations {
         }
     }
 
-    /// Ends a step: indexes the source that was changed last.
+    /// Called at the end of a step: updates the totals and the deadline index for the source that was changed last.
     pub(crate) fn count(&mut self) {
         self.sources.count();
     }
@@ -270,7 +270,8 @@ impl Migrations {
         }
     }
 
-    /// Whether an instance has committed its state to this copy, and its token shows that it has not resumed since.
+    /// Whether this copy is the successor of `source`: that instance has sent it `Commit`, and its `token` shows that
+    /// it has not resumed serving since.
     pub(crate) fn has_succeeded(&self, sequence: u64, source: &Target, token: u64) -> bool {
         let its = |given: &Given| given.whose.0 == *source && token < given.frozen_below;
         self.taken.get(&sequence).is_some_and(|taken| taken.iter().any(its))

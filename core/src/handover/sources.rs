@@ -15,7 +15,8 @@ pub(super) struct Sources {
     ending: Tally,
     /// The tally of the other sources, except those that yield to a remote copy.
     moving: Tally,
-    /// The source that was last lent mutably. It is out of the tallies and of `due` until `count` puts it back.
+    /// The source that was last borrowed mutably. The borrower may change it, so it is left out of the tallies and of
+    /// `due` until `count` puts it back.
     changing: Option<u64>,
 }
 
@@ -114,7 +115,8 @@ impl Sources {
         self.due.iter().take_while(|(at, _)| *at <= now).take(most).map(|(_, sequence)| *sequence).collect()
     }
 
-    /// The tally of the ending sources, plus that of the moving ones unless `ending` is set.
+    /// With `ending`, the sums over the sources that are freezing or ending. Otherwise the sums include the other
+    /// sources too, except those that yield to a remote copy.
     pub(super) fn tally(&self, ending: bool) -> Tally {
         let (mut ends, mut moves) = (self.ending, self.moving);
         if let Some(source) = self.changing.and_then(|sequence| self.get(sequence))

@@ -132,7 +132,8 @@ impl Hub {
         self.received(step, key, mark);
     }
 
-    /// Names an instance by its node's first boot, which stays the same if the boot is raised during a transfer.
+    /// Identifies an instance by the boot in its pid: the one that its node's process started with. A running node
+    /// raises its boot when it learns that its name has had a higher one, but its pids do not change.
     pub(crate) fn as_minted(&self, (member, sequence): &Target) -> Target {
         let peer = self.peers.get(&member.node).filter(|peer| peer.member == *member);
         let boot = peer.map_or(member.boot, |peer| peer.minted);
@@ -210,7 +211,7 @@ impl Hub {
         if !stands_by {
             self.migrations.end_taker(sequence);
             self.take_next(step, &key, sequence);
-            // A move of the copy may have waited for the merge.
+            // Reconcile the child: a move of this copy may have been waiting for the merge to end.
             step.look_at(&key);
         } else if result.is_ok() {
             step.look_at(&key);
@@ -266,7 +267,8 @@ impl Hub {
         self.stop_instance(step, key, sequence, StopReason::NotNeeded);
     }
 
-    /// Whether the source of the state that was taken is gone, or has a lower token than the one that offers now.
+    /// Whether this copy has accepted a state whose source is gone, or has a lower token than the instance that now
+    /// offers another state (`by`).
     fn is_source_superseded(&self, key: &Key, by: Mark<'_>) -> bool {
         let taken = self.migrations.taker(by.to).and_then(|taker| taker.transfer.as_ref());
         let outdone = |taken: &Transfer| self.token_of(key, &by.target()) > self.token_of(key, &taken.from);

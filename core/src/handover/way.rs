@@ -80,7 +80,7 @@ impl Hub {
         self.registry.record(key).is_some_and(|record| record.theirs(&self.registry).any(serves))
     }
 
-    /// The instance that a grant names, once its row is here and in this state.
+    /// The remote instance that a grant names, if this node has received its row and the row is in `state`.
     pub(super) fn named(&self, key: &Key, (node, sequence): (&NodeId, u64), state: RowState) -> Option<Target> {
         let its = |row: &&Row| (row.sequence, row.state) == (sequence, state) && self.registry.node_of(row) == node;
         self.registry.record(key)?.theirs(&self.registry).find(its).map(|row| self.target(row))

@@ -179,7 +179,8 @@ impl Hub {
         }
     }
 
-    /// This node's boot was raised. Its existing pids and dots keep the old one.
+    /// Handles this node raising its boot above a higher one that its name has had. Existing pids and dots (start ids)
+    /// keep the old boot.
     pub(crate) fn raised(&mut self, step: &mut Step<'_>, me: Member) {
         self.registry.rename_me(me.clone());
         self.part

@@ -1,4 +1,5 @@
-//! Closes past incarnations once all members have seen the same dots of them, and lets operators forget names
+//! Closes past incarnations, which replaces the record of their dots (start ids) with one entry for each node name.
+//! That is safe once all members have seen the same dots of them. Also lets operators forget names
 //! (`docs/ALGORITHM.md`, "Closing incarnations").
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -16,7 +17,8 @@ use crate::registry::{ALL, Dot, digest_of_seen};
 use crate::requests::Open;
 use crate::steering::SteerError;
 
-/// The number of origins above which they are reclaimed even while requests are open.
+/// With more origins (incarnations in the registry's table) than this, unused ones are freed even while requests are
+/// open.
 const MANY: usize = 20_000;
 
 impl Hub {
@@ -95,7 +97,8 @@ impl Hub {
                 self.part.incarnations.settled(&node);
             }
         }
-        // Requests, moves and grants hold dots, calls do not. A busy node scans them only once origins are many.
+        // An origin cannot be freed while a request, move or grant holds one of its dots. Finding those takes a scan,
+        // so a node that has any waits until there are more than `MANY` origins.
         let idle = self.requests.len() + self.placement.moves.len() == 0 && self.placement.grants.is_empty();
         if (idle || self.registry.lives() > MANY) && !self.replication.pulls.keeps_context() {
             let named: BTreeSet<u16> = self
@@ -117,8 +120,8 @@ impl Hub {
     pub(crate) fn mint_above(&mut self, closed: Boot) {
         let member = |boot| Member { node: self.me.node.clone(), boot };
         let former = member(self.part.start_boot);
-        // The stride depends on the incarnation, because the next one may begin with the same disk and an equally wrong
-        // clock.
+        // Each incarnation adds a different amount. The next one may begin with the same disk and an equally wrong
+        // clock, and must not arrive at the same boot.
         let stride = 1 + (self.me.boot.0 & 0xf_ffff);
         let new = member(Boot(closed.0.max(self.me.boot.0).saturating_add(stride)));
         self.part.start_boot = new.boot;

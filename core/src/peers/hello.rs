@@ -18,7 +18,8 @@ impl Hub {
         let Some(peer) = self.peers.get_mut(to) else { return };
         peer.hello_sent(step.now);
         peer.missed = false;
-        // The hello acknowledges changes whose consequences may still be in the outbox, so count those batches in.
+        // The hello acknowledges changes whose consequences may still be in the outbox, so the stream position that it
+        // announces (`told`) includes the unsent batches.
         let (member, position, told) = (peer.member.clone(), peer.inb.position(), peer.position_after(unsent));
         let (config, terms) = self.settings.for_hello(peer.terms.as_ref(), is_fixed);
         let hello = Hello {
@@ -36,8 +37,9 @@ impl Hub {
         self.send(step, &member, HubMessage::Hello(hello));
     }
 
-    /// The phase for hellos and stream openings: `Joining` until this node may have started something. The real phase
-    /// follows in the stream, so peers keep their continuity (H4).
+    /// The phase for hellos and stream openings: `Joining` until this node may have started something. The change to
+    /// `Ready` follows in the stream. Peers can thus tell that this node has started nothing without their knowledge,
+    /// and may keep starting children in an incomplete view (rule H4 in `docs/placement.md`).
     pub(crate) fn greeting_phase(&self) -> Phase {
         match self.phase {
             Phase::Ready if self.part.acts_since.is_none() => Phase::Joining,

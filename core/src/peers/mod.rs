@@ -80,7 +80,7 @@ impl Participation {
         }
     }
 
-    /// The boot that this incarnation began with: the one in its pids and tokens.
+    /// The boot that this process started with. Its pids and tokens keep it, even if the node later raises its boot.
     pub(crate) fn pid_boot(&self) -> Boot {
         self.pid_boot
     }

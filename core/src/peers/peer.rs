@@ -131,7 +131,8 @@ impl Peer {
         advanced
     }
 
-    /// The peer's mark for `view`, if all rows that precede the mark have arrived.
+    /// The peer's mark for `view` (its announcement that it has installed the view and sent all its claims), if all
+    /// rows that precede the mark have arrived.
     pub(crate) fn mark_of(&self, view: &View) -> Option<Mark> {
         self.inb.mark().filter(|mark| view.is_marked_by(*mark))
     }

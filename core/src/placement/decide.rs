@@ -101,8 +101,8 @@ impl<'a> Child<'a> {
 
         let taken = match (self.how.autonomous, self.how.leased) {
             (false, _) => self.claims.len() - replaced,
-            // A starting copy may not have its token yet, so it counts. No copy overlaps with more than one
-            // predecessor.
+            // With leases, a starting copy occupies a slot even if it is misplaced, since it may not have its token
+            // yet. The second term keeps a new copy from overlapping with more than one predecessor.
             (true, true) => {
                 let starting = self.claims.iter().filter(|claim| claim.stamp.state == Starting).count();
                 (placed + starting).max(self.claims.len().saturating_sub(wanted))

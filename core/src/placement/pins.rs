@@ -52,9 +52,9 @@ impl Hub {
         next.distribution == Distribution::Guided && self.config.distribution != Distribution::Guided
     }
 
-    /// Prepares a switch to the guided distribution, which has no fallback: pins the children for which this node
-    /// stands in for a pinned node. The pins must precede this node's next mark, so that every home has them before it
-    /// decides. The scan is therefore not split into slices.
+    /// Prepares a switch to the guided distribution, under which no node replaces an absent pinned node. Each child for
+    /// which this node is such a replacement is pinned to its current targets. The pins must precede this node's next
+    /// mark, so that every home has them before it decides. The scan is therefore not split into slices.
     pub(crate) fn pin_fallbacks(&mut self, step: &mut Step<'_>, next: &HubConfig) {
         if !self.becomes_guided(next) || self.quorum.locked || !self.registry.has_exceptions() {
             return;

@@ -25,7 +25,7 @@ pub(crate) struct Unreadable {
     mine: BTreeMap<Key, (Dot, SmolStr)>,
     /// Other members' reports for each child, at most one for each node.
     theirs: BTreeMap<Key, Vec<(Member, Dot, SmolStr)>>,
-    /// The start of the part of `mine` that has not been announced in this view yet.
+    /// The key in `mine` at which this view's announcements continue; `None` once all are sent.
     unannounced: Option<Bound<Key>>,
 }
 

@@ -1,7 +1,8 @@
 //! The lease on which a node serves, and the grants by which it lets others serve.
 //!
 //! A node asks all members, in numbered rounds. A round that a quorum grants lets it serve until one lease after it
-//! *asked*. A member marks a view without that node only after the fence of its last grant has passed.
+//! *asked*. After each grant a member counts a longer period, the *fence*, by the end of which all instances that
+//! relied on the grant have ended. Until then it does not mark (agree to) a view without that node.
 
 use alloc::collections::BTreeMap;
 use core::time::Duration;

@@ -31,14 +31,15 @@ pub(crate) struct Quorum {
     pub(crate) custom: Verdict,
     /// The hub is locked: no child may run on this node.
     pub(crate) locked: bool,
-    /// While the hub locks: the sequence after which instances have yet to be stopped.
+    /// Locking stops the instances over several steps. Those with a sequence above this one are still to be stopped.
     locking: Option<u64>,
     token: u64,
     /// This incarnation has held a quorum at some time.
     pub(crate) seen: bool,
     /// Some view of this incarnation had enough members for a quorum.
     met: bool,
-    /// Whether this node counts towards a quorum. After a restart it first waits out its forgotten grants.
+    /// Whether this node counts towards a quorum. After a restart it first waits until any leases that it granted
+    /// before, and no longer remembers, have expired.
     pub(crate) standing: Standing,
     /// When the wait after a restart ends.
     pub(crate) waits_until: Time,

@@ -102,7 +102,8 @@ impl Hub {
         }
     }
 
-    /// Marks the installed view, once the leases that this node has granted to outsiders are fenced (V2).
+    /// Marks the installed view, once nothing can still run on a lease that this node has granted to a node outside the
+    /// view (rule V2 in `docs/placement.md`).
     pub(crate) fn mark_view(&mut self, step: &mut Step<'_>) {
         let view = &self.view;
         self.quorum.mark_at = self.quorum.lease.fenced_at(step.now, |member| view.has(member));
@@ -198,7 +199,7 @@ impl Hub {
     }
 
     /// Whether the view, which all members have marked, is complete. With leases they must hold a quorum, and a round
-    /// begun after the marks must find all of them still in it (V3).
+    /// begun after the marks must find all of them still in it (rule V3 in `docs/placement.md`).
     pub(crate) fn confirms_view(&mut self, step: &mut Step<'_>) -> bool {
         // A leaving node that has released its lease begins no rounds, and owns nothing.
         if !self.quorum.is_leased() || self.quorum.lease.is_released() {
@@ -344,7 +345,8 @@ impl Hub {
     pub(crate) fn wire_memory(&self, now: crate::time::Time) -> WireMemory {
         let memory = &self.quorum.memory;
         if self.config.partition == Partition::Divergence {
-            // Tokens keep the lineage of an earlier strategy, and a later one begins above its epoch.
+            // Send `known` even without a quorum: tokens keep the lineage from an earlier partition strategy, and a
+            // switch to another strategy must begin above the current epoch.
             return WireMemory { known: memory.known(), ..WireMemory::default() };
         }
         let micros = |span: core::time::Duration| u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
@@ -440,7 +442,8 @@ impl Hub {
         self.quorum.memory.reset(size);
         self.quorum.reset_by_operator = true;
         self.admit_members();
-        // Otherwise a node that learns the size but only some names would compute too small a quorum.
+        // Raise the size to the number of names. Otherwise a node that learns the size but only some names would
+        // compute too small a quorum.
         let names = self.quorum.memory.names().len();
         self.quorum.memory.grow(u32::try_from(names).unwrap_or(u32::MAX));
         self.evaluate_custom_rule();

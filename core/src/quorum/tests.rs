@@ -234,7 +234,7 @@ fn recovery_needs_a_quorum_or_all_names() {
         );
         answers(&mut quorum, Time::ZERO, &standings);
         assert_eq!(quorum.recovers(&name("me"), &others[..4]), recovery, "{counted} count, {waited} have waited");
-        // An absent name may be part of a quorum elsewhere, so it prevents recovery by all names.
+        // An absent name may be part of a quorum elsewhere, so it rules out `Recovery::AllThere`.
         quorum.memory.admit(&name("me"));
         assert_eq!(quorum.recovers(&name("me"), &others[..4]), recovery);
         let expected = recovery.filter(|recovery| *recovery == Recovery::FromQuorum || reset_by_operator);

@@ -21,7 +21,8 @@ pub(crate) const ME: HostIx = 0;
 pub(crate) struct Host {
     /// The member that writes these rows.
     pub(crate) member: Member,
-    /// The boot in this host's pids. It is the incarnation's first boot, even if the boot was raised later.
+    /// The boot in this host's pids. It is the boot that the member's process started with, even if the member has
+    /// since raised its boot above a higher one that its name has had.
     minted: Boot,
     /// Whether readers see this host's rows.
     visible: bool,

@@ -69,8 +69,8 @@ impl Hub {
         }
     }
 
-    /// Resolves as started the awaited jobs that finished before their rows were broadcast, or before all copies were
-    /// up.
+    /// Reports success to start requests whose job (a child that is not `Permanent`) has already finished on `from`. A
+    /// short job can finish before its row is broadcast, or before all its copies are up.
     fn jobs_done(&mut self, from: &NodeId, batch: &Batch, origins: &[Option<u16>], (key, stopped): (&Key, &[Dot])) {
         let Some(minted) = self.peers.get(from).map(|peer| peer.minted) else { return };
         for dot in stopped.iter().copied() {

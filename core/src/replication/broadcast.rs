@@ -197,7 +197,8 @@ impl Hub {
         }
         let complete = count < self.config.slice();
         if complete {
-            // This forces a batch: the listing needs an end even without rows or a mark.
+            // Add the phase so that the batch is never empty: the end of the listing must be sent even without rows or
+            // a mark.
             part.phase(self.phase);
             if let Some(mark) = self.quorum.marked {
                 part.installed(mark);

@@ -13,15 +13,15 @@ use crate::saved::{RestoreError, SavedPart, Saving};
 const TOKENS: u64 = 1 << 20;
 
 impl Hub {
-    /// Starts a save of the declared children. Nothing changes.
+    /// Starts a save of the declared children. Does not modify the hub.
     #[must_use]
     pub fn begin_saving(&self) -> Saving {
         let by = Member { node: self.me.node.clone(), boot: self.part.start_boot() };
         Saving { by, contexts: self.whole_context(), next: Some(0) }
     }
 
-    /// The next part, of about 200 KiB; `None` after the last. The hub may handle inputs between two parts. Nothing
-    /// changes.
+    /// The next part, of about 200 KiB; `None` after the last. The hub may handle inputs between two parts. Does not
+    /// modify the hub.
     pub fn save_part(&self, saving: &mut Saving) -> Option<SavedPart> {
         let from = saving.next?;
         // A context of several parts is saved ahead of the starts.
@@ -169,7 +169,7 @@ mod tests {
         assert_eq!((later.registry().len(), later.saved_print()), (1, print));
     }
 
-    /// A node must not return to a token lineage that an operator's reset has ended (oracle S5).
+    /// A node must not return to a token lineage that an operator's reset has ended (check S5 in `docs/simulation.md`).
     #[test]
     fn early_tokens_use_the_saved_lineage() {
         let partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: false };

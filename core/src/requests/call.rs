@@ -218,7 +218,8 @@ impl Hub {
         let Queued { call, payload } = message;
         match call {
             Some(call) if self.is_me(&call.caller.node) => {
-                // Answer as the member that it was sent to: this node's boot may have been raised since.
+                // This node sent the call to itself. Answer under the identity that it had then (`call.caller`), since
+                // it may have raised its boot meanwhile.
                 self.call_answered(step, &call.caller, call.number, Err(CallError::NotFound(key.id.clone())));
             }
             Some(call) => self.route_reply(step, &call, Err(CallError::NotFound(key.id.clone()))),

@@ -63,7 +63,8 @@ impl Recent {
     }
 }
 
-/// How many message numbers are remembered for each caller. A message overtaken by more is treated as a duplicate.
+/// How many message numbers are remembered for each caller. A message that arrives after more than this many later ones
+/// is treated as a duplicate.
 const REMEMBERED: usize = 4_096;
 
 /// All messages in flight on this node.

@@ -48,7 +48,8 @@ impl Hub {
         self.note_terms(from, terms.clone());
         self.count_votes(step);
 
-        // A node with fixed settings has no rank. A joiner that knows no other member follows it.
+        // A peer that cannot change its settings (protocol version 2) sends no rank. Give it one that wins only if the
+        // peer has finished joining, while this node is joining and knows no other member's settings.
         if terms.is_fixed {
             let is_new = self.phase == Phase::Joining && self.settings.agreed.reach == 0;
             theirs.reach = u32::from(is_new && hello.phase != Phase::Joining);
@@ -92,7 +93,8 @@ impl Hub {
         }
     }
 
-    /// While no member was ever ready, proposes this node's wish if more nodes share it than the present settings.
+    /// While no member was ever ready, proposes this node's wish (its configured settings) if more nodes wish for that
+    /// than for the present settings.
     fn count_votes(&mut self, step: &mut Step<'_>) {
         let Settings { agreed, wished, .. } = &self.settings;
         let wishes = || self.peers.values().filter_map(|peer| Some(&peer.terms.as_ref()?.wished));
@@ -143,7 +145,8 @@ impl Hub {
         if !self.view.is_complete() {
             return;
         }
-        // A rejected node is not ready. Its reach stays 0, so that it never outranks the hub that rejected it.
+        // A rejected node is not ready. Its `reach` (the member count that ranks its settings) stays 0, so that it
+        // never outranks the hub that rejected it.
         let members = if self.readiness().is_ok() { self.quorum.connected } else { 0 };
         let settings = &mut self.settings;
         settings.agreed.reach = settings.agreed.reach.max(members);

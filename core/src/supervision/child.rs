@@ -97,7 +97,8 @@ impl Hub {
         let failure = ChildFailure::StartFailed(reason.clone());
         self.hook(step, HookEvent::ChildStartFailed { id: key.id.clone(), reason: failure.clone() });
         self.plan_restart(step, &key, Some(dot));
-        // If the spec is unreadable here, the home has missed the announcement, which may have overtaken the start.
+        // If this node cannot read the spec, announce that again. The child's home has missed the first announcement,
+        // which may have reached it before the start did.
         self.announce_unreadable(&key);
         if stood_by {
             // Only a standby failed. The child still runs or its state is kept, so the start has not failed.

@@ -177,8 +177,8 @@ impl Membership {
         }
     }
 
-    /// Raises this node's boot above `known`, if possible, and reopens its links. The stride differs between
-    /// incarnations, so that two which rise above the same boot do not collide.
+    /// Raises this node's boot above `known`, if possible, and reopens its links. Each incarnation adds a different
+    /// amount, so that two which rise above the same boot do not collide.
     pub(super) fn raise(&mut self, known: Boot, facts: &mut Vec<Fact>) {
         let above = |by: u64| Some(Boot(known.0.checked_add(by)?)).filter(|boot| *boot <= Boot::MAX);
         let Some(boot) = above(1 + self.stride).or_else(|| above(1)) else { return };

@@ -119,7 +119,7 @@ pub(crate) fn is_goodbye(bytes: &[u8]) -> bool {
     Datagram::parse(bytes).is_ok_and(|datagram| identity::is_farewell(datagram.sender.generation))
 }
 
-/// The bound on the stride by which a boot is raised.
+/// The upper bound of `Membership::stride`, the amount that a node adds when it raises its boot.
 const STRIDES: u64 = 1 << 20;
 
 /// One node's state of the cluster membership.

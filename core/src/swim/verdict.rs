@@ -266,7 +266,7 @@ impl Membership {
                 witnesses += 1;
                 name.reports.get(other).is_some_and(recent) || gone(witness)
             });
-        // Without other members, or if they are all gone too, this node must have been refused itself.
+        // Without other members, or if they are all gone too, the evidence must be a refusal of this node's own dial.
         let witnessed = gone(name) || (witnesses > 0 && name.reports.values().any(recent));
         if !unanimous || !witnessed {
             return;

@@ -1,4 +1,5 @@
-//! Installs, marks and completes views, and drops members that do not mark in time (V1 to V4).
+//! Installs, marks and completes views, and drops members that do not mark in time (rules V1 to V4 in
+//! `docs/placement.md`). A member *marks* a view by announcing, after all its claims, that it has installed it.
 
 use alloc::vec::Vec;
 
@@ -73,7 +74,7 @@ impl Hub {
             let _ = peer.listing_advanced();
         }
         if self.acts_alone() {
-            // Autonomous nodes do not wait for the barrier.
+            // Autonomous nodes reconcile at once, without waiting for all members to mark the view.
             let ranges = self.view.moved_since(&ring, &self.registry.children(self.config.few()));
             self.work.add_ranges(ranges, Job::Reconcile);
         }
@@ -249,8 +250,9 @@ impl Hub {
         }
     }
 
-    /// A member has dropped this node or restarted its stream, and may have acted in views that this node never saw.
-    /// That ends continuity (H4) until the member marks the view again.
+    /// A member has dropped this node or restarted its stream, and may have acted in views that this node never saw. So
+    /// until the member marks the view again, this node loses its right to start children in an incomplete view
+    /// ("continuity", rule H4 in `docs/placement.md`).
     pub(crate) fn doubt_view(&mut self, step: &Step<'_>, member: &NodeId) {
         if self.view.members().contains_key(member) {
             self.view.doubt(step.now + self.barrier());
@@ -265,7 +267,7 @@ impl Hub {
     }
 
     /// Handles the barrier timeout: members that have not marked the view are dropped from it until their next hello
-    /// (V4).
+    /// (rule V4 in `docs/placement.md`).
     pub(crate) fn expire_view(&mut self, step: &mut Step<'_>) {
         if self.phase == Phase::Joining || self.view.deadline().is_none_or(|deadline| deadline > step.now) {
             return;

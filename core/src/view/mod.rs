@@ -70,6 +70,7 @@ pub(crate) type Owners<'a> = SmallVec<[&'a NodeId; 4]>;
 ///
 /// Homes decide once every member has published all its claims and then marked the same view: the view is then
 /// *complete* here. Until then a node starts only the children whose home it has been since the last complete view.
+/// That right is called *continuity* (rule H4 in `docs/placement.md`).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct View {
     me: NodeId,
@@ -91,9 +92,10 @@ pub(crate) struct View {
     complete: bool,
     /// The ring of the last complete view, then that of each view installed since, the present one included.
     since: Vec<Ring>,
-    /// Whether a complete view is known and none was left out of `since`.
+    /// Whether `since` begins with a complete view, and has the ring of every view installed after it.
     continuous: bool,
-    /// Continuity (H4) is lost until the view is complete again.
+    /// A member may have acted in views that this node never saw, so this node starts no child until the view is
+    /// complete again.
     doubted: bool,
     /// Children that may run without a visible row until the view is complete.
     left_behind: BTreeSet<Key>,
@@ -183,8 +185,8 @@ impl View {
         self.epoch
     }
 
-    /// Adopts the epoch that others have marked for the same set, or takes one above all marks (V1). Call it before
-    /// this node marks the view.
+    /// Adopts the epoch that others have marked for the same set, or takes one above all marks (rule V1 in
+    /// `docs/placement.md`). Call it before this node marks the view.
     pub(crate) fn meet(&mut self, marked: Marked) {
         let epoch = if marked.this >= self.epoch { marked.this } else { self.epoch.max(marked.any.saturating_add(1)) };
         self.epoch = epoch.min(LAST_EPOCH);
@@ -220,8 +222,8 @@ impl View {
         self.doubted
     }
 
-    /// Excludes a child from continuity (H4) until the view is complete. Called if a lost member claimed the child, or
-    /// a grant to start it was pending as the view changed.
+    /// Keeps this node from starting a child before the view is complete, even as its home all along. Called if a lost
+    /// member claimed the child, or a grant to start it was pending as the view changed.
     pub(crate) fn leave_behind(&mut self, key: &Key) {
         if !self.complete {
             self.left_behind.insert(key.clone());
@@ -308,7 +310,8 @@ impl View {
     pub(crate) fn moved_since(&self, before: &Ring, children: &Children) -> Vec<(u64, u64)> {
         let (was, is) = (self.copies_on(before), self.copies());
         match children {
-            // Without points any change of the members may change any home.
+            // A ring is empty (it has no owners, or the distribution does not use it), so any child's home may have
+            // changed.
             _ if self.ring.owner(0).is_none() || before.owner(0).is_none() => alloc::vec![(0, u64::MAX)],
             Children::Exceptions => alloc::vec![(0, u64::MAX)],
             Children::Few(hashes) => {
@@ -462,8 +465,8 @@ impl View {
         }
     }
 
-    /// The member that decides where a child runs (H1). On the ring that is the child's first owner, which can
-    /// therefore start it without a message.
+    /// The member that decides where a child runs (rule H1 in `docs/placement.md`). On the ring that is the child's
+    /// first owner, which can therefore start it without a message.
     pub(crate) fn home(&self, hash: u64) -> Option<&NodeId> {
         let first = match self.distribution {
             // The leader places all children, so that a single node weighs the members' loads.
