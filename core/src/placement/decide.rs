@@ -102,7 +102,7 @@ impl<'a> Child<'a> {
         let taken = match (self.how.autonomous, self.how.leased) {
             (false, _) => self.claims.len() - replaced,
             // With leases, a starting copy occupies a slot even if it is misplaced, since it may not have its token
-            // yet. The second term keeps a new copy from overlapping with more than one predecessor.
+            // yet. The `max` keeps a new copy from overlapping with more than one predecessor.
             (true, true) => {
                 let starting = self.claims.iter().filter(|claim| claim.stamp.state == Starting).count();
                 (placed + starting).max(self.claims.len().saturating_sub(wanted))

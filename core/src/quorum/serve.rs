@@ -42,8 +42,8 @@ impl Hub {
         true
     }
 
-    /// Ends all instances. Raises this node's term, so that all members mark a new view: its copy of their rows may be
-    /// stale by the time it serves again.
+    /// Ends all instances. Raises this node's `term`, an attribute that is part of the hash of a view, so that all
+    /// members mark a new view. That is needed because its copy of their rows may be stale by the time it serves again.
     fn lock(&mut self, step: &mut Step<'_>) {
         self.quorum.locked = true;
         self.quorum.lease.clear();

@@ -342,7 +342,8 @@ fn full_table_admits_several_new_members() {
     assert_eq!(membership.members().len(), limits::MEMBERS);
 }
 
-/// Otherwise foca would keep such a name even after the table of names has evicted it.
+/// An update that reports a member as alive in the generation that means "has left" is forged. If foca applied it, it
+/// would keep the name even after the table of names has evicted it.
 #[test]
 fn alive_update_after_goodbye_is_ignored() {
     let (mut membership, from) = linked();
