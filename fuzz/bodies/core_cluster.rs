@@ -88,7 +88,8 @@ fn quirk(draw: &mut Draw<'_>, nodes: usize) -> serde_json::Value {
 fn setup(draw: &mut Draw<'_>) -> Setup {
     let hub = strategies(draw);
     let leased = hub.partition.is_leased();
-    // Use odd sizes under leases: an even number of nodes that lost their state cannot tell whether all are present.
+    // Use odd sizes under leases. After all nodes have lost their state, a static quorum with an even number of nodes
+    // stays locked until an operator resets the cluster's size (see `docs/guarantees.md`).
     let nodes = if leased { draw.one(&[3, 3, 5]) } else { draw.one(&[3, 2, 4, 5]) };
     let spans = [("stop_timeout", 500), ("barrier_timeout", 1_000), ("restart_window", 1_000), ("lease", 600)];
     let mut settings: BTreeMap<String, String> =
@@ -141,7 +142,8 @@ fn setup(draw: &mut Draw<'_>) -> Setup {
         prompt: false,
         calm: false,
         faults_until: 0,
-        // A long quiet period makes the run many times slower, so it is rare.
+        // `long_quiet` keeps simulating after convergence, to check that nothing more happens. That makes the run many
+        // times slower, so it is rare.
         long_quiet: seed % 19 == 18,
         brief: seed % 19 != 18,
         sabotage: None,
@@ -186,7 +188,7 @@ struct Acts<'d, 'a> {
     draw: &'d mut Draw<'a>,
     nodes: usize,
     leased: bool,
-    /// How many nodes each child is mapped to.
+    /// How many nodes a start names for each child under guided distribution; 0 under any other distribution.
     mapped: usize,
     at: u64,
     last: u64,

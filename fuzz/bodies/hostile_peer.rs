@@ -192,7 +192,7 @@ impl Cluster {
                 if let Ok(message) = Packet::decode(&bytes) {
                     self.doubt(&message);
                 }
-                // The frame may follow a handshake that the node has just hung up on.
+                // If the node has already closed the link, send the frame under the identity that the liar claims.
                 let claimed = self.network.machines[self.hostile].member();
                 let from = self.network.peer(to, self.hostile).unwrap_or(claimed).clone();
                 self.host(to, |host| host.step(Input::Frame { from, bytes }));

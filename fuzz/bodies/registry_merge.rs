@@ -265,7 +265,8 @@ fn meet(replicas: &mut [&mut Replica]) {
     talk(replicas, &mut |_| {});
 }
 
-/// Takes all authors down and has an operator forget them. Returns the nodes whose history was compacted to one number.
+/// Reports all authors as down, and has an operator forget them. Returns the authors whose history was compacted: the
+/// replicas now record only that they have seen all of their starts (`upto == u64::MAX`).
 fn retire(replicas: &mut [&mut Replica]) -> BTreeSet<NodeId> {
     for at in 0..PEERS.len() {
         replicas.iter_mut().for_each(|replica| replica.input(HubInput::MemberDown(peer(at))));
@@ -280,7 +281,8 @@ fn retire(replicas: &mut [&mut Replica]) -> BTreeSet<NodeId> {
     retired
 }
 
-/// Runs anti-entropy between the replicas for four seconds. Calls `look` with each context that they exchange.
+/// Runs anti-entropy between the replicas for four seconds. Calls `look` with each `WireContext` that they exchange,
+/// which summarizes the starts that its sender has seen.
 fn talk(replicas: &mut [&mut Replica], look: &mut impl FnMut(&WireContext)) {
     let members: Vec<Member> = replicas.iter().map(|replica| replica.me.clone()).collect();
     // Long enough for three comparisons with each peer, including their follow-up messages.

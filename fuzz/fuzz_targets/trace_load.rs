@@ -1,4 +1,4 @@
-//! Fuzz target for `bodies/trace_load.rs`, which the core's tests run as well.
+//! Fuzz target for `bodies/trace_load.rs`, which the viewer's tests run as well.
 
 #![no_main]
 

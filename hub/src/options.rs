@@ -86,7 +86,8 @@ impl NodeOptions {
         wire::versions_up_to(self.max_protocol)?;
         let at_least = [
             ("mailbox_capacity", self.mailbox_capacity, 1),
-            // The registry listing that opens a stream must fit with room to spare: it pauses at half of this minimum.
+            // A node that syncs with a peer sends it the whole registry, and pauses when half of `WINDOW` is
+            // unacknowledged. The queue must hold that much with room to spare.
             ("outbound_bytes", self.limits.outbound_bytes, limits::WINDOW),
         ];
         for (field, value, least) in at_least {

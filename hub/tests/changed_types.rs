@@ -159,7 +159,8 @@ async fn all_count_to(hub: &Hub, total: u32) {
     }
 }
 
-/// With labels a child's home is often not its owner, so the owner must inform the home that it cannot read the spec.
+/// One member, the child's home, decides where it runs. With labels that is often not the owner, so the owner must
+/// inform the home that it cannot read the spec.
 #[tokio::test(start_paused = true)]
 async fn children_stay_if_owner_cannot_read_arguments() {
     let cold = Migration::cold_swap();

@@ -71,7 +71,8 @@ async fn children_start_once_during_a_join() {
         });
     }
     for number in (0..).take_while(|number| *number < 150 || hubs[3].readiness().is_err()) {
-        // Children move meanwhile, so instances cannot be counted. Their arguments show whose start they belong to.
+        // Children move meanwhile, so counting instances would not reveal a second start. Instead each hub passes
+        // different arguments, and all nodes must see the same spec for each child.
         for (args, hub) in (0..).zip(hubs.clone()) {
             callers.spawn(async move { hub.get_or_start::<Counter>(format!("c{number}"), args).await.unwrap() });
         }

@@ -183,7 +183,8 @@ async fn the_factor_sets_the_copy_count() {
         .await;
 }
 
-/// Defect 22 of the original ProcessHub: it counts every connected node, even those without the hub.
+/// The original ProcessHub counts every connected node, even those without the hub (defect 22 in
+/// `docs/conformance.md`).
 #[tokio::test(start_paused = true)]
 async fn cluster_size_counts_only_hub_members() {
     let network = Network::default();

@@ -1,4 +1,5 @@
-//! Flight records with the core's frozen types.
+//! The deprecated API for flight records. It uses the types of the core's first driver interface, which are frozen so
+//! that old programs still compile.
 
 #![allow(deprecated, missing_docs, reason = "the successors of these items are documented")]
 

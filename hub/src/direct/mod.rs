@@ -28,7 +28,8 @@ const SHARDS: usize = 256;
 pub(crate) struct Routes {
     seed: u64,
     shards: Box<[Shard]>,
-    /// The end of the lease, which callers check themselves: the driver may be late.
+    /// Until when the routes may be used: under a quorum with leases, the end of this node's lease. Callers check it
+    /// themselves, because a busy driver may close the routes too late.
     until: AtomicU64,
 }
 
@@ -37,7 +38,7 @@ pub(crate) struct Routes {
 #[repr(align(64))]
 struct Shard {
     routes: RwLock<HashTable<Route>>,
-    /// Its reference count is that of the shard's [`Ticket`]s, plus one.
+    /// Each [`Ticket`] of this shard holds a clone, so the reference count shows whether any exists.
     tickets: Arc<()>,
 }
 

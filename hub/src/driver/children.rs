@@ -42,7 +42,8 @@ struct Local {
 #[derive(Debug)]
 struct Instance {
     mailbox: Arc<Mailbox>,
-    /// The index of its kind in the hub's kinds. An alter handler may have changed the declared kind.
+    /// The index of the instance's kind in the hub's kinds. It can differ from the declared kind, because a
+    /// `ChildDataAlter` hook handler may change the spec.
     kind: u32,
     started: bool,
     /// The handover attempt for which the instance is frozen. Cleared when it serves again.
@@ -143,7 +144,8 @@ impl Children {
         self.hubs.get_mut(id).is_some_and(|Local { hub, hooks, .. }| hooks.alter(hub, sequence, spec, now))
     }
 
-    /// Starts an instance, as a standby if `standby` is set. Returns the reason if it cannot be started.
+    /// Starts an instance. A `standby` handles no messages until [`Self::serve`] is called. `awaits` delays the start
+    /// while a lost node may still return. Returns the reason if the instance cannot be started.
     pub(crate) fn start(
         &mut self,
         id: &HubId,
@@ -275,7 +277,8 @@ impl Children {
             .then(|| drop(local.routed.insert(sequence, id.clone())))
     }
 
-    /// The registry's entry of a child has changed, so the core decides where its next message goes.
+    /// Closes the direct route to a child whose registry entry has changed, so that the core decides where its next
+    /// message goes.
     pub(crate) fn close_route_to(&mut self, hub: &HubId, id: &ChildId) {
         if let Some(local) = self.hubs.get_mut(hub).filter(|local| !local.routed.is_empty())
             && let Some(sequence) = local.hub.shared().routes.close(id)
@@ -313,7 +316,8 @@ impl Children {
                 instance.started = true;
                 local.hub.shared().node.stats.children_started.one();
             }
-            // The snapshot is outdated: the instance has resumed since, and handles its queued messages itself.
+            // This state is from an aborted handover attempt. The instance has resumed since, and handles its queued
+            // messages itself.
             ChildEvent::State { attempt, .. } if instance.frozen != Some(*attempt) => return false,
             // The mailbox holds all unhandled messages, and the core delivers no more after this event.
             ChildEvent::State { queued, .. } => *queued = instance.mailbox.drain(),

@@ -60,9 +60,11 @@ impl Driver {
 
     fn link_opened(&mut self, now: Time, opened: Opened) {
         let Opened { link, member, addr, known, version, dialled, outbox, urgent, keep } = opened;
-        // Both ends follow the decision of the node that dialled: see `offer`.
+        // Drop a second link to a member that a name lookup has found again. The member will not keep it either,
+        // because the accepting end follows the decision of the dialling end (see the core's `Table::offer`).
         let superfluous = dialled.as_ref().is_some_and(Dialled::is_from_lookup) && self.links.has(&member)
-            // Two processes of one name connected at once. This one gets the reason when it dials again.
+            // Also drop the link if another process with the member's name has connected meanwhile. The rejected
+            // process learns the reason in the handshake of its next dial.
             || self.shared.is_taken(&member, &addr);
         let dialled = dialled.map(|dialled| dialled.asked);
         let kept = !superfluous && self.links.offer(link, &member, dialled.is_some(), outbox, urgent);

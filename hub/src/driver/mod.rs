@@ -84,7 +84,8 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
     let mut config = NodeConfig::new(options.name.clone(), &advertises);
     config.join.clone_from(&options.join);
     if config.join.is_empty() && options.awaits_others {
-        // A node whose only seed is its own address dials no peer, and waits for others to join it.
+        // With its own address as the only one to join, the node dials no peer, but waits for others to find it instead
+        // of assuming that it is the first node.
         config.join.push(advertises.clone());
     }
     config.membership = options.membership.clone();
@@ -485,7 +486,8 @@ impl Driver {
         if let Some(recorder) = &mut self.recorder {
             recorder.effects(&effects);
         }
-        // The step may have raised the boot. Links that its effects open must use the new one.
+        // The core raises this node's boot if it learns that peers know a later incarnation of its name. Publish the
+        // boot before applying the effects, because links that they open must use the new one.
         self.shared.boot.store(self.node.member().boot.0, Ordering::Release);
         self.shared.stats.effects.add(effects.len() as u64);
         for effect in effects.drain() {

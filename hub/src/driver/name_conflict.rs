@@ -43,8 +43,8 @@ impl Driver {
     pub(super) fn name_taken(&mut self, now: Time, holder: Member, addr: Addr, by: &Member) {
         let me = self.shared.current_member();
         if self.links.any() && (*by == holder || me.boot > holder.boot) {
-            // Both processes started at once, and some peers accepted this one. The peers will agree on the higher
-            // boot, and reject the other process.
+            // Both processes started at once, and some peers accepted this one. All peers will come to keep the process
+            // with the higher boot, so this rejection is no reason to shut down.
             tracing::debug!(%by, other = %addr, "one node knows another process under this node's name; others do not");
             return;
         }

@@ -18,7 +18,8 @@ const EVERY: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// How long the store may make no progress before an error is logged.
 const HANG_TIMEOUT: Duration = Duration::from_secs(10);
-/// After encoding a part, the saver pauses this many times as long, to limit its share of the driver's time.
+/// After each part, the saver pauses for this multiple of the time that the part took, to limit its share of the
+/// driver's time.
 const SHARE: u32 = 5;
 
 type Answer = oneshot::Sender<Result<(), SaveError>>;

@@ -10,8 +10,8 @@ use crate::child::StartCause;
 use crate::driver::Driver;
 use crate::shared::Hub;
 
-/// The children that were declared before this node joined and that it has not seen running. The read view remembers
-/// the others.
+/// Per hub, the children that were declared before this node joined and that it has never seen running. They start as
+/// [`StartCause::Recovered`]. For children that it has seen running, the read view knows the previous instance.
 #[derive(Debug, Default)]
 pub(super) struct Unseen(BTreeMap<HubId, BTreeSet<ChildId>>);
 

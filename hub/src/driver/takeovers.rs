@@ -39,12 +39,14 @@ struct Waiting {
 }
 
 impl Driver {
-    /// The lost node that a new instance waits for, and for how long after the loss.
+    /// The lost node whose return a new instance should wait for, and the longest wait, counted from the loss. `None`
+    /// if the instance starts at once.
     pub(super) fn awaited_node(&self, hub: &HubId, spec: &ChildSpec, cause: StartCause) -> Option<(NodeId, Duration)> {
         let shared = self.children.hub(hub).filter(|_| cause == StartCause::TakenOver)?.shared();
         let delay = *shared.takeover_delays.get(spec.kind.as_str())?;
         let core = self.node.hub(hub)?;
-        // The home promotes the first owner, so the replicas that run would stay passive for as long as this one waits.
+        // Do not wait if this instance is to become the active copy while other copies run. Under active-passive
+        // replication only the copy on the first owner is promoted, so the others would stay passive during the wait.
         let leads = core.config().redundancy.model() == Model::ActivePassive
             && core.owner(&spec.id) == Some(&self.shared.member.node)
             && shared.view.pid(&spec.id).is_some();

@@ -1,4 +1,5 @@
-//! Checks each spec as it arrives, so that no child is ended for a move to this node if it could not start here.
+//! Checks that this node can read each new spec: that it knows the kind and can decode the arguments. Otherwise a
+//! running child could be stopped for a move to this node, and then fail to start here.
 
 use std::sync::Arc;
 

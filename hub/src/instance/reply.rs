@@ -136,7 +136,8 @@ impl<C: Child> Deferred<C> {
             None => return Some(caller),
             Some(None) => {
                 if let Caller::Direct(call) = &caller {
-                    // The watchdog sees only the calls in a mailbox.
+                    // Make the caller start its own deadline timer now. The watchdog, which normally does that, sees
+                    // only calls that are in a mailbox or being handled.
                     call.mark_slow();
                 }
                 let number = state.last;

@@ -250,7 +250,8 @@ async fn authenticate_inbound<R: Runtime, T: Transport>(
                 Some(Err(Refusal::Open(OpenError::Handshake(why @ HandshakeError::Version { .. })))) => {
                     links.log_incompatible(&peer.ip.map_or(peer.addr, |ip| Addr::new(ip.to_string())), &why);
                 }
-                // The peer is sent no reason, and its log refers the operator to this node's log.
+                // The two nodes' settings differ. Warn here, because the peer is not told why it was rejected: its log
+                // only refers the operator to this node's log.
                 Some(Err(Refusal::Open(OpenError::Handshake(why)))) if why.is_setting() => {
                     links.log_rejected(peer, &why.to_string())
                 }

@@ -19,7 +19,8 @@ use crate::stats::Stats;
 pub(crate) struct NodeShared {
     /// The node's name and the boot that it started with, as they appear in its pids.
     pub(crate) member: Member,
-    /// The node's current boot. Higher than the one in `member` if the core has raised it.
+    /// The node's current boot. It is higher than the one in `member` if peers knew a later incarnation of this name,
+    /// which makes the core raise the boot above that one.
     pub(crate) boot: AtomicU64,
     pub(crate) cluster: SmolStr,
     pub(crate) listens_at: Addr,

@@ -180,8 +180,9 @@ impl ReadView {
         }
     }
 
-    /// Installs a new view, and hides the copies of all incarnations that are not in `shown`. The two lists can differ:
-    /// a member whose boot was raised has the new boot in `members`, but the old one in its pids.
+    /// Installs a new view, and hides the copies of all incarnations that are not in `shown`. `shown` names the members
+    /// as their pids do, by the boot that they started with. That differs from `members` for a node that has since
+    /// raised its boot to supersede an earlier process of its name.
     pub(crate) fn install(&self, members: Vec<Member>, shown: &[Member]) {
         let mut cells = self.cells.lock().unwrap_or_else(PoisonError::into_inner);
         cells.retain(|member, cell| {
@@ -256,7 +257,7 @@ impl ReadView {
         Some((row.spec.clone()?, row.live().next().is_some()))
     }
 
-    /// The member whose instance a new one on this node replaces.
+    /// The member that runs or last ran the instance which a new instance on this node would replace.
     pub(crate) fn predecessor(&self, id: &ChildId) -> Option<Member> {
         let hash = self.hash(id);
         let shard = self.read(hash);
@@ -400,7 +401,8 @@ impl Row {
         replaced.or_else(|| self.placed.first().filter(|_| wanted == 1)).map(|placed| placed.node().clone())
     }
 
-    /// Marks the copies of a start that was removed, in both rows.
+    /// If the child was stopped or declared again since the row `before`, marks the copies of the old declaration as
+    /// `former`, both in `before` and in this row.
     fn mark_former(&mut self, before: &mut Row) {
         let removed =
             before.spec.as_ref().is_some_and(|old| self.spec.as_ref().is_none_or(|new| !Arc::ptr_eq(old, new)));

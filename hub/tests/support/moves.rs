@@ -1,5 +1,5 @@
-//! Children move at random under calls and casts from every node. The crate's own tests run this against a planted
-//! defect.
+//! Children move at random under calls and casts from every node. `src/direct/tests.rs` also runs this with a
+//! deliberate bug in the driver, to show that it detects lost messages.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -15,7 +15,7 @@ const MAX_LOGGED: usize = 100;
 /// How long a child that failed after starting must run again before it counts as recovered.
 const RUNS: Duration = Duration::from_secs(10);
 
-/// The most unawaited starts that are remembered.
+/// How many children are remembered whose start no caller awaits.
 const INITIATED: usize = 1_000;
 
 /// The failing children of one hub.

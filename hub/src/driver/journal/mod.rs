@@ -138,7 +138,7 @@ impl Journal {
             ChildEvent::Exited { reason } => {
                 hub_log.paused.remove(&sequence);
                 let ExitReason::Error(why) = reason else { return };
-                // The failure of an instance that was being stopped anyway is ignored.
+                // `child_of` returns `None` for an instance that was being stopped anyway, so its failure is ignored.
                 if let Some(child) = hub.child_of(sequence).cloned() {
                     hub_log.counts.failed += 1;
                     hub_log.failing.failed(now, hub, &child, why, true);
