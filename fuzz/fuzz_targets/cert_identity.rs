@@ -1,4 +1,4 @@
-//! Fuzz target for `bodies/cert_identity.rs`, which the tests of the transport run as well.
+//! Fuzz target for `bodies/cert_identity.rs`, which `cli/tests/cluster/tls.rs` runs as well.
 
 #![no_main]
 
