@@ -38,7 +38,8 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(20);
 const IDLE: Duration = Duration::from_secs(120);
 /// The total time allowed for a request body, even if the client keeps sending.
 const BODY_DEADLINE: Duration = Duration::from_secs(120);
-/// The maximum number of connections from one network, because connecting needs no token. Loopback is exempt.
+/// The maximum number of connections from one client network (see `Peer::network`). Connecting needs no token, so
+/// without this limit anyone could take all connections. Loopback is exempt.
 const MAX_PER_NETWORK: usize = 32;
 /// The delay after a failed `accept`: a shortage of descriptors or memory takes time to pass.
 const RETRY: Duration = Duration::from_millis(100);
@@ -193,7 +194,8 @@ mod tests {
         assert!(next.await.unwrap().ends_with("hi"));
     }
 
-    /// Otherwise a few remote addresses could together take all connection slots, without a token.
+    /// Without a limit on all remote clients together, a few addresses could take all connection slots, even without a
+    /// token.
     #[test]
     fn remote_clients_leave_room_for_loopback() {
         let mut guests = RemoteClients { from: HashMap::new(), most: 3 };
@@ -205,7 +207,7 @@ mod tests {
         assert!(admit("10.0.0.9").is_some());
     }
 
-    /// Otherwise one address could take all connection slots, without a token.
+    /// Without a limit per network, one address could take all connection slots, even without a token.
     #[test]
     fn connections_per_network_are_limited() {
         let mut guests = RemoteClients { from: HashMap::new(), most: 100 };
@@ -218,7 +220,8 @@ mod tests {
         assert!(admit("2001:db8::").is_some());
     }
 
-    /// Otherwise a client could send one byte and hold its slot forever, before any token check.
+    /// Without a timeout for the request head, a client could send one byte and hold its connection slot forever,
+    /// before any token check.
     #[tokio::test(start_paused = true)]
     async fn idle_connections_time_out() {
         let addr = serving(2).await;
@@ -276,7 +279,8 @@ mod tests {
         assert_eq!(serde_json::from_str::<serde_json::Value>(body).unwrap()["error"]["code"], "no_clock");
     }
 
-    /// Otherwise a client could request a large response, never read it, and hold its slot forever.
+    /// Without a write timeout, a client could request a large response, never read it, and hold its connection slot
+    /// forever.
     #[tokio::test(start_paused = true)]
     async fn stalled_readers_are_disconnected() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -291,7 +295,8 @@ mod tests {
         drop(idle);
     }
 
-    /// Otherwise a client could send the request head, never finish the body, and hold its slot forever.
+    /// Without a timeout for the body, a client could send the request head, never finish the body, and hold its
+    /// connection slot forever.
     #[tokio::test(start_paused = true)]
     async fn stalled_request_bodies_time_out() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

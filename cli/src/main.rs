@@ -36,7 +36,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let command = args::parse();
-    // A node's standard output is incidental, so failing to write it does not fail the command.
+    // A node prints only status lines to standard output, so a failed write there does not fail the command.
     let is_node = matches!(command, Command::Node(_));
     let outcome = match command {
         Command::Node(args) => node::run(&args),

@@ -115,7 +115,8 @@ async fn start(args: &NodeArgs, membership: MembershipConfig) -> Outcome<NodeHan
     }
     if let Some(path) = &args.cookie_file {
         let cookies = secret::cookies(path)?;
-        // A node can listen beyond loopback only with TLS or `--accept-plaintext`.
+        // Reject a weak cookie if the node may listen beyond loopback, which it can only with TLS or
+        // `--accept-plaintext`.
         let leaves = args.accept_plaintext || args.tls.is_some();
         if let Some(weakness) = cookies.exposed.as_ref().or(cookies.short.as_ref()).filter(|_| leaves) {
             return Err(Failure::usage(weakness).hint("beyond loopback, the cookie must be long and private"));

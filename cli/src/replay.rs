@@ -27,8 +27,8 @@ struct Done {
     end: u64,
     /// The number of steps that were read for the HTML page but not replayed.
     beyond: usize,
-    /// The number of steps after the first divergence. They are still shown, since another release may have written
-    /// them.
+    /// The number of steps after the replay first differed from the record. They are not replayed but still shown,
+    /// because the difference may only mean that another release wrote the record.
     after_divergence: u64,
 }
 
@@ -48,7 +48,8 @@ pub(crate) fn run(args: &ReplayArgs) -> Outcome {
     }
     match (done.diverged, done.cut) {
         (Some(error), _) => Err(Failure::failed(error)),
-        // A torn record is not an error: the node may have been killed, which is often the reason for the replay.
+        // A torn record, one that ends in the middle of a write, is not an error: the node may have been killed, which
+        // is often the reason for the replay.
         (None, None | Some((_, RecordError::Torn { .. }))) => Ok(()),
         (None, Some((path, error))) => Err(Failure::failed(format!("{}: {error}", path.display()))),
     }

@@ -55,8 +55,8 @@ async fn received(signal: &mut Option<Signal>) {
     }
 }
 
-/// Whether SIGHUP is ignored, as under `nohup`. Also true if `/proc` does not show this, so that no handler is
-/// installed and SIGHUP keeps its usual effect.
+/// Whether this process ignores SIGHUP, as under `nohup`. Also true if `/proc` cannot tell: no handler is installed
+/// then, and SIGHUP keeps the effect that it had.
 #[cfg(unix)]
 fn ignores_hangup() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();

@@ -21,13 +21,14 @@ use crate::log::{Event, spell};
 use crate::platform::name;
 use crate::world::{World, lock, stream};
 
-/// How long the first attempt of a call may take. Each further one may take twice as long, up to the hub's default.
+/// How long the first attempt of a call may take. The timeout doubles with each further attempt, up to the hub's
+/// default call timeout.
 const FIRST_ATTEMPT: Duration = Duration::from_millis(250);
 const LONGEST_ATTEMPT: Duration = Duration::from_secs(5);
 
 impl Cluster {
-    /// Runs `count` operations concurrently, at random times in the window in which faults begin. Returns their results
-    /// in order.
+    /// Runs `count` operations concurrently, at random times in the window set by
+    /// [`Faults::between`](crate::Faults::between). Returns their results in order.
     ///
     /// Each operation gets a number that is unique in the run. Shrinking leaves operations out, so derive what you
     /// expect from the results, not from `count`.

@@ -28,10 +28,10 @@ pub struct Cluster {
     pub(crate) world: Arc<World>,
     pub(crate) machines: Vec<Arc<Machine>>,
     pub(crate) plan: Plan,
-    /// When the scenario began. The times of the plan count from here.
+    /// When the scenario began. The times of the planned faults and operations count from here.
     pub(crate) began: OnceLock<Duration>,
     pub(crate) injecting: AtomicBool,
-    /// While closed, replies do not reach callers.
+    /// While this gate is closed, replies do not reach callers.
     pub(crate) replies: Gate,
 }
 

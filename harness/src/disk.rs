@@ -11,7 +11,7 @@ use crate::world::lock;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Disk {
-    /// While closed, every write fails.
+    /// Simulates a full disk: while this gate is closed, every write fails.
     pub(crate) full: Arc<Gate>,
     files: Arc<Mutex<BTreeMap<HubId, File>>>,
 }

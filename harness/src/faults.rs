@@ -17,7 +17,7 @@ pub enum Fault {
     Crash,
     /// A node crashes and restarts at once.
     Restart,
-    /// All nodes crash and restart from their disks. Skipped while children are not saved yet.
+    /// All nodes crash and restart from their disks. Skipped if the declared children have not all been saved yet.
     PowerLoss,
     /// Up to half of the nodes are cut off from the others.
     Partition,
@@ -87,8 +87,8 @@ impl Fault {
 
 /// The faults that a simulation draws.
 ///
-/// In each run, one node goes down only in a [`Fault::PowerLoss`], because no guarantee covers the loss of all nodes
-/// that know a child.
+/// Each run spares one node from all crashes except a [`Fault::PowerLoss`], because no guarantee covers the loss of all
+/// nodes that know a child.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub struct Faults {
@@ -181,7 +181,7 @@ pub(crate) struct Planned {
     pub(crate) span: Duration,
     pub(crate) machine: usize,
     pub(crate) peer: usize,
-    /// A random number for the family's other choices.
+    /// A random number that decides the details of the fault, such as the size of a partition or of a clock jump.
     pub(crate) choice: u16,
 }
 
@@ -197,7 +197,7 @@ pub(crate) struct Plan {
     pub(crate) faults: Vec<Planned>,
     /// The machine that goes down only in a power loss.
     pub(crate) spared: usize,
-    /// The case's `timing`. It also varies the nodes that callers use.
+    /// A copy of `Case::timing`, the number that varies a run's delays. It also varies the nodes that callers use.
     pub(crate) timing: u64,
     pub(crate) window: Range<Duration>,
     /// The sorted events that take place, or `None` for all. Skipped events stay in the plan, because the times of

@@ -15,7 +15,8 @@ use crate::world::lock;
 /// How long a node may take to hand its children over before it restarts.
 const LEAVE: Duration = Duration::from_secs(10);
 
-/// Carries out every fault and its end, then completes the rollouts that faults began.
+/// Begins and ends every planned fault. If a fault gave some nodes a new version or new settings, then gives them to
+/// the other nodes too.
 pub(crate) async fn inject(cluster: &Cluster) {
     let kept = cluster.plan.faults.iter().enumerate().filter(|(number, _)| cluster.plan.keeps(Drawn::Fault(*number)));
     let faults = kept.map(|(number, &fault)| {
@@ -191,7 +192,7 @@ impl Injection<'_> {
 
     fn skew(&self) {
         let jump = i64::from(self.fault.choice % 7_200) - 3_600;
-        // Half of the bound, because two clocks may drift in opposite directions.
+        // Use half of the permitted drift, because two clocks may drift in opposite directions.
         let most = (self.cluster.hub(self.fault.machine).config().clock_drift_ppm / 2).cast_signed();
         let drift = if jump % 2 == 0 { most } else { -most };
         self.say(format!("The clock of {} jumps by {jump} s and drifts by {drift} ppm.", name(self.fault.machine)));

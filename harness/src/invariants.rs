@@ -15,9 +15,10 @@ use crate::platform::name;
 use crate::world::lock;
 
 const STEP: Duration = Duration::from_millis(100);
-/// For how many steps in a row the registry must stay the same.
+/// For how many checks in a row, `STEP` apart, the registry must stay the same before the cluster counts as at rest.
 const STABLE: u32 = 3;
-/// Children may keep starting and ending by themselves. After this long, a single successful check is enough.
+/// After this long, a single successful check counts as rest. The registry may never stop changing, because children
+/// may keep starting and ending by themselves.
 const BUSY: Duration = Duration::from_secs(20);
 
 type Registry = BTreeMap<ChildId, ChildLookup>;
@@ -73,8 +74,8 @@ impl Cluster {
         self.world.links().iter().any(Link::is_cut) || processes.any(|process| process.paused.is_closed())
     }
 
-    /// Checks the invariants once. `late` means that the cluster has had time to recover. The check then tolerates a
-    /// quorum that the scenario removed, and children that keep failing.
+    /// Checks the invariants once. `late` means that the cluster has had time to recover. The check then tolerates
+    /// children that keep failing, and a hub that is locked because the scenario took its quorum away.
     async fn check(&self, late: bool) -> Verdict<Registry> {
         let unsettled = |text: String| Err((Promise::Progress, text));
         if self.is_disturbed() {
@@ -95,7 +96,8 @@ impl Cluster {
         }
         let mut names: Vec<_> = nodes.iter().map(|node| node.hub.member().node.clone()).collect();
         names.sort();
-        // The instances' start and exit reports are visible only in flight records.
+        // The harness learns which instances really run only from flight records, so it can compare the registry with
+        // them only in a recorded run.
         let recorded = self.machines[0].software.recorded;
         let registry = first.hub.children().lookups();
         for Running { hub, process, .. } in &nodes {

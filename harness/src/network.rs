@@ -28,9 +28,9 @@ const LOSSY: f64 = 0.3;
 /// One direction between two machines.
 #[derive(Debug)]
 pub(crate) struct Link {
-    /// While closed, nothing arrives and no connection opens.
+    /// Closed while the harness cuts the link: nothing arrives and no connection opens.
     pub(crate) cut: Gate,
-    /// Closed while the simulator itself cuts the link.
+    /// Closed while the underlying simulator (see `Platform::cut`) cuts the link instead of the harness.
     pub(crate) cut_below: Gate,
     pub(crate) lossy: Gate,
     /// The share of packets that the link loses even without a fault.
@@ -111,7 +111,7 @@ pub(crate) struct Stream<S> {
     world: Arc<World>,
     from: usize,
     to: usize,
-    /// The link's count of resets when the stream was opened.
+    /// How often the link had been reset when the stream was opened. A later reset breaks the stream.
     resets: u64,
     stall: Option<Task>,
 }

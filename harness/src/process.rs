@@ -34,7 +34,7 @@ const MILLION: i128 = 1_000_000;
 /// The clocks of a machine. Times are in microseconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Clock {
-    /// The simulator's time at the last `skew`.
+    /// The simulator's time at the last call of `skew`, which makes the clocks jump and drift.
     since: u64,
     /// The monotonic clock's reading at `since`.
     showed: u64,

@@ -77,14 +77,15 @@ struct Replay<'a> {
     log: &'a Log,
     recorder: Recorder,
     story: Story,
-    /// The replayed core node of each lane. It is removed at the first gap in its flight record.
+    /// The replayed core of each node, by its lane (its row in the page's timeline). It is removed at the first gap in
+    /// the node's flight record.
     nodes: BTreeMap<u32, Node>,
     instances: BTreeMap<(u32, HubId, u64), Instance>,
     /// The text of each message that awaits a reply.
     calls: BTreeMap<(HubId, CallKey), String>,
     /// The messages that have not arrived, with their numbers, by sender, receiver and queue.
     in_flight: BTreeMap<(u32, u32, Lane), VecDeque<(u64, Packet)>>,
-    /// The time and the lane of the current event.
+    /// The time of the current event. `lane` is the timeline row of its node.
     t: u64,
     lane: u32,
 }

@@ -47,7 +47,7 @@ pub(crate) enum Purpose {
     Explain,
 }
 
-/// A summary of a run. Two runs of the same seed must have equal marks.
+/// A summary of a run. It must be equal for two runs of the same seed, which is how determinism is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {
     took: Duration,

@@ -3,11 +3,11 @@
 use crate::faults::Drawn;
 use crate::seeds::Case;
 
-/// Removing an event shifts delays, which can hide a race. So an event stays only if the run passes under this many
-/// timings.
+/// How many values of `Case::timing` are tried before an event counts as necessary for the failure. Removing an event
+/// shifts delays, so under a single timing a race may be missed by chance.
 const TIMINGS: u64 = 3;
 
-/// The smallest case found within `budget` runs that still `fails`. The whole seed, with all of `events`, must fail.
+/// The smallest case found within `budget` runs that still `fails`. The run of `seed` with all of `events` must fail.
 pub(crate) fn shrink(
     seed: u64,
     mut events: Vec<Drawn>,
@@ -19,7 +19,7 @@ pub(crate) fn shrink(
         let mut chunk = events.len().div_ceil(2);
         while chunk > 0 {
             let (before, mut end) = (events.len(), events.len());
-            // From the end, because later events cannot have caused earlier ones.
+            // Remove events starting from the end, because later events cannot have caused earlier ones.
             while end > 0 {
                 let start = end.saturating_sub(chunk);
                 let rest = [&events[..start], &events[end..]].concat();

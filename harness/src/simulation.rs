@@ -108,8 +108,9 @@ impl<S: Simulator> Simulation<S> {
         self
     }
 
-    /// The kinds of the next version, for [`Fault::Upgrade`](crate::Fault::Upgrade). Once one node has it, the others
-    /// follow after the last fault. Default: the node restarts with the same kinds.
+    /// Registers the child kinds of your program's next version, for [`Fault::Upgrade`](crate::Fault::Upgrade). If that
+    /// fault upgrades a node, the others are upgraded after the last fault. Default: the node restarts with the same
+    /// kinds.
     pub fn upgrade(mut self, kinds: fn(HubBuilder) -> HubBuilder) -> Self {
         self.search.runner.software.next_kinds = Some(kinds);
         self
@@ -184,8 +185,8 @@ impl<S: Simulator> Simulation<S> {
     /// Like [`Simulation::run`], but returns the failure.
     ///
     /// # Errors
-    /// At the first seed that breaks a [`Promise`]. If that seed shrinks badly, the next seed with the same failure may
-    /// be reported instead.
+    /// At the first seed that breaks a [`Promise`]. If many events remain after shrinking, the next seed with the same
+    /// failure may be reported instead.
     ///
     /// # Panics
     /// When there are no seeds or the case is invalid: a test that ran nothing must not pass.
@@ -204,7 +205,7 @@ impl<S> fmt::Debug for Simulation<S> {
     }
 }
 
-/// A failure that shrinks to no more events than this is reported as it is.
+/// If a failure shrinks to at most this many events, no further seeds are searched for a smaller one.
 const READABLE: usize = 8;
 /// How many further seeds are searched for a smaller failure.
 const FURTHER_SEEDS: usize = 50;

@@ -70,7 +70,8 @@ mod simulated {
         }
     }
 
-    /// The successor reads the database while the old instance is still writing, so its initial state is stale.
+    /// In a hot swap, the new instance reads the database while the old one is still writing, so it starts with stale
+    /// state. No acknowledged write may be lost if the old node crashes before the handover.
     #[test]
     fn acknowledged_writes_survive_crash_before_handover() {
         let seeds = std::env::var("DATABASE_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(150);

@@ -60,7 +60,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Busy<S> {
         if read.is_ready() {
             self.last_read = (!self.window.is_zero()).then(Instant::now);
         } else if self.last_read.is_some_and(|last| last.elapsed() < self.window) {
-            // Unlike a plain wake-up, this lets tokio run all other tasks and check its sockets first.
+            // Ask to be polled again. Unlike `wake_by_ref`, `yield_now` lets tokio run all other tasks and check its
+            // sockets first.
             let _ = pin!(tokio::task::yield_now()).poll(cx);
         }
         read

@@ -76,7 +76,8 @@ pub enum DataDirError {
         /// The problem with the file.
         source: SavedFileError,
     },
-    /// A file was renamed or copied: a newer one of that hub may exist.
+    /// A file does not have the name that its hub's file should have. It was renamed or copied, so it may be out of
+    /// date.
     #[error("{} holds the data of hub `{hub}`: rename it to {name} if it is to be restored, or move it away", path.display())]
     Copy {
         /// The file.
@@ -101,7 +102,8 @@ pub enum DataDirError {
 /// Advice for the operator about a file that cannot be restored.
 fn remedy(problem: &SavedFileError) -> &'static str {
     match problem {
-        // Do not suggest moving the file away: nodes of another version may be unable to replicate its children.
+        // Do not suggest moving the file away: if the other nodes run another version, this node may be unable to get
+        // the children back from them.
         SavedFileError::Version { .. } => {
             "start the version that wrote it; to change the version, follow docs/upgrading.md, or the children may be lost"
         }

@@ -101,7 +101,7 @@ struct Record {
     beginning: Box<Beginning>,
     /// The segment number and writer of the current file. `None` between files.
     file: Option<(u32, SegmentWriter<File>)>,
-    /// The number of the next file. `next` is the number of the next step.
+    /// The number of the next file. The field `next` is the number of the next step.
     segment: u32,
     next: u64,
     /// The number and size of each finished file.

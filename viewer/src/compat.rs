@@ -1,4 +1,4 @@
-//! Methods of [`Recorder`] that take the core's frozen types.
+//! Deprecated methods of [`Recorder`]. They take the types of the core's first driver interface, and convert them.
 
 #![allow(deprecated, reason = "these methods convert deprecated types")]
 

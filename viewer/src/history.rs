@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 ///
 /// Fields added since the first release of version 1 are optional, so older files can still be read.
 ///
-/// Times are microseconds since the start of the run. Lanes, steps and messages are identified by number. Steps and
-/// messages are numbered from the start of the run, even if the earliest ones were dropped.
+/// Times are microseconds since the start of the run. Lanes (one timeline row per node), steps (events on a lane) and
+/// messages are identified by number. Steps and messages are numbered from the start of the run, even if the earliest
+/// ones were dropped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
     /// Always [`History::FORMAT`].

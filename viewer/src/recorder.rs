@@ -46,7 +46,7 @@ struct Open {
 pub struct Recorder {
     history: History,
     values: Vec<Values>,
-    /// The hub that each node opened first. Steps and acts omit the name of this hub.
+    /// The hub that each node opened first. Recorded steps and effects omit the name of this hub.
     first_hubs: Vec<String>,
     most_steps: usize,
     open: Option<Open>,

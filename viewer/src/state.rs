@@ -14,7 +14,8 @@ pub(crate) type Values = BTreeMap<String, String>;
 /// The entries of `Values` that changed. `None` marks a removed entry.
 pub(crate) type Changes = BTreeMap<String, Option<String>>;
 
-/// The state that a step may have changed, apart from the values that are refreshed after every step.
+/// The parts of a node's displayed state that a step may have changed. Values that are refreshed after every step are
+/// not tracked here.
 #[derive(Debug, Default)]
 pub(crate) struct Touched {
     members: bool,

@@ -208,7 +208,8 @@ pub(crate) fn effect(effect: &Effect) -> Option<Act> {
         Effect::SetRole { hub, id, sequence, role: part, token } => {
             role_change(hub, id, *sequence, role(*part), token.to_string())
         }
-        // Only children with a single copy are frozen or stand by, so a copy that begins to serve is active.
+        // `Serve` ends a handover's `frozen` or `standby` phase. Only children with a single copy have those phases, so
+        // the new role is always active.
         Effect::Serve { hub, id, sequence, token } => {
             role_change(hub, id, *sequence, role(Role::Active), token.to_string())
         }

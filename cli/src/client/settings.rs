@@ -52,7 +52,7 @@ fn set(hub: &At, change: &str, timeout: Duration) -> Outcome<SettingsRow> {
 }
 
 fn print(settings: &SettingsRow) {
-    // A pending change (a "wish") may include lease times, which are not yet among the effective settings.
+    // List pending changes ("wishes") too: they may name lease times, which are not yet among the effective settings.
     let wished = settings.waiting.values().flat_map(BTreeMap::keys);
     let mut rows = table::plain(["SETTING", "EFFECTIVE", "WISHED"]);
     for name in settings.effective.keys().chain(wished).collect::<BTreeSet<_>>() {

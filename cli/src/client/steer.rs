@@ -22,7 +22,7 @@ use crate::args::{
 use crate::failure::{Failure, Outcome};
 use crate::output::line;
 
-/// The wait time for operations that complete immediately: only the client's default timeout applies.
+/// The extra time to wait for an operation that the node completes immediately: none beyond the client's usual timeout.
 const AT_ONCE: Duration = Duration::ZERO;
 
 /// `process-hub hubs`

@@ -189,7 +189,7 @@ fn check_counts(story: &mut Story, nodes: &[Node], watched: &mut Watched, before
 /// The expected value of each watched counter, by child id.
 type Watched = BTreeMap<String, i64>;
 
-/// How many of the counters are raised and watched.
+/// How many of the counters the demo adds to, so that it can check their values later ("watched" counters).
 const COUNTED: usize = 60;
 
 fn order(turn: usize) -> String {

@@ -16,9 +16,10 @@ use crate::api::{ChildRow, StopResultRow};
 use crate::failure::Outcome;
 
 const COUNT: usize = 60;
-/// How many of the counters are raised and watched.
+/// How many of the counters the demo adds to, so that it can check their values later.
 const RAISED: usize = 30;
-/// Flags for every node. They shorten the takeover, which takes 9 s with the default times.
+/// Flags for every node. They shorten the time until the majority takes over the minority's children, which is 9 s by
+/// default.
 const NODE_FLAGS: [&str; 10] = [
     "--partition",
     "majority:5",
@@ -217,7 +218,7 @@ fn count_on(copies: &Copies, name: &str) -> usize {
     copies.values().filter(|places| places.iter().any(|place| place.node == name)).count()
 }
 
-/// Extracts the parts by which fencing tokens are ordered under a quorum: the term, then the counter.
+/// Extracts the two numbers by which fencing tokens are ordered. A token is written `LINEAGE.COUNTER.NODE.BOOT`.
 fn rank(token: &str) -> Option<(u64, u64)> {
     let mut numbers = token.splitn(3, '.').map(|part| part.parse().ok());
     Some((numbers.next()??, numbers.next()??))

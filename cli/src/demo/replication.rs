@@ -15,7 +15,7 @@ use crate::client::table;
 use crate::failure::Outcome;
 
 const COUNT: usize = 60;
-/// How many of the counters are raised and watched.
+/// How many of the counters the demo adds to, so that it can check their values later.
 const RAISED: usize = 30;
 const NODE_FLAGS: [&str; 2] = ["--redundancy", "replication:2:active-passive"];
 

@@ -296,8 +296,8 @@ fn break_things(cluster: &mut Cluster, callers: &Callers, dice: &mut ChaCha8Rng,
     faults
 }
 
-/// Checks a counter's history and returns one chain per instance. The final value `now` must follow from an answered
-/// value or zero, plus some unanswered additions.
+/// Checks a counter's history, and returns the additions that each of its instances answered. The final value `now`
+/// must be zero or a value that a call returned, plus some of the additions that got no answer.
 fn judge(counter: u64, additions: &[Addition], now: i64) -> Vec<Chain> {
     let found = chains(additions).unwrap_or_else(|problem| panic!("c{counter}: {problem}"));
     one_at_a_time(&found).unwrap_or_else(|problem| panic!("c{counter}: {problem}"));

@@ -1,4 +1,4 @@
-//! The commands of the page "Changing a running cluster", run on three nodes with TLS and data directories.
+//! Runs the commands of the manual's page "Changing a running cluster" on three nodes with TLS and data directories.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -76,6 +76,7 @@ fn a_node_that_has_not_joined_exports_nothing() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let node = Node::start("n1", &["--join", &silent.local_addr().unwrap().to_string()]);
     let (status, said) = client(&node, &["export"]);
-    // On a busy machine the node may have given up looking for others by now.
+    // The export must fail while the node still looks for peers. On a busy machine, the node may have given up that
+    // search by now and be ready.
     assert!(status == 1 && said.contains("ready --wait") || node.get("/v1/ready").0 == 200, "{said}");
 }

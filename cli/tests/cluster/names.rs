@@ -12,7 +12,7 @@ fn links(node: &Node) -> usize {
     node.log().iter().filter(|line| line.contains("link up") || line.contains("link down")).count()
 }
 
-/// This happens when two processes on one machine both use the host name as their node name.
+/// Two processes get the same node name if, for example, they run on one machine and both use its host name.
 #[test]
 fn duplicate_node_name_exits_with_error() {
     let n1 = Node::start("n1", &[]);

@@ -88,7 +88,8 @@ fn stops_survive_a_partition_heal() {
     }
 }
 
-/// Anti-entropy delivers the changes that a node missed. Covers the reference implementation's scenario I6.
+/// The periodic comparison of registries delivers the changes that a node missed during a partition. This is scenario
+/// I6 in `docs/conformance.md`.
 #[test]
 fn gossip_catches_up_after_a_heal() {
     let network = Network::default();

@@ -81,8 +81,9 @@ fn serves_all(nodes: &[&Node], count: usize) {
     }
 }
 
-/// Starts children until one runs on `node` with a token from a confirmed quorum. Returns how many were started.
-/// Without `startup-confirm`, a node serves alone until it has seen a quorum once.
+/// Waits until `node` has had a quorum, by starting children until one runs there with a fencing token issued under
+/// that quorum. Returns how many were started. Until then, a node without the option `startup-confirm` would serve
+/// alone instead of locking.
 fn wait_for_first_quorum(node: &Node) -> usize {
     let mut started = 0;
     until(&format!("{} has had its quorum", node.name), || {
@@ -95,7 +96,8 @@ fn wait_for_first_quorum(node: &Node) -> usize {
         started += round.len();
         let (_, rows) = node.get("/v1/hubs/demo/registry");
         let tokens = round.iter().map(|id| &rows[id]["placements"][0]).filter(|place| place["node"] == node.name);
-        // A token is LINEAGE.COUNTER.NODE.BOOT; the upper half of its counter is the ballot of the quorum.
+        // A token is LINEAGE.COUNTER.NODE.BOOT. The upper 32 bits of COUNTER are the quorum's ballot number, which is
+        // zero before the first quorum.
         let counter = |place: &Value| place["token"].as_str()?.split('.').nth(1)?.parse::<u64>().ok();
         let counters: Vec<u64> = tokens.filter_map(counter).collect();
         when(counters.iter().any(|counter| counter >> 32 > 0), json!(counters))
@@ -120,8 +122,8 @@ fn static_quorum_locks_the_last_node() {
     serves_all(&[&n1, &n2], count);
 }
 
-/// A node that has seen enough members and lost them must lock, even if no lease was granted yet. Covers the reference
-/// implementation's scenario I11.
+/// A node that has seen enough members and lost them must lock, even if no lease was granted yet. This is scenario I11
+/// in `docs/conformance.md`.
 #[test]
 fn quorum_lost_before_first_lease_locks() {
     let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &told("static:2"));
@@ -153,7 +155,8 @@ fn startup_confirm_locks_until_first_quorum() {
     assert_locked(&n1, 10);
 }
 
-/// Covers the reference implementation's scenario I12.
+/// With a dynamic quorum of 60 %, two of three nodes serve and a single one locks. This is scenario I12 in
+/// `docs/conformance.md`.
 #[test]
 fn dynamic_quorum_needs_two_of_three() {
     let told = told("dynamic:60:threshold_time=5m");

@@ -100,7 +100,8 @@ fn records_are_bounded_and_report_gaps() {
     let kept = files(dir.path());
     let sum: u64 = kept.iter().map(|(_, size)| size).sum();
     assert!(sum <= (1 << 20) * 3 / 2, "{kept:?}");
-    // Only four files exist during rotation, after the oldest is deleted and before the next is created.
+    // The kill may come during a rotation, after one file is deleted and before the next is created. As few as four
+    // files are left then.
     assert!(kept.len() >= 4 && kept[0].0.ends_with("000000.phrec"), "the beginning is kept: {kept:?}");
     let done = outcome(records);
     assert!(done["replayed"].as_u64().unwrap() > 0 && done["missing"].as_u64().unwrap() > 0, "{done}");

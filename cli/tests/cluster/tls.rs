@@ -82,7 +82,7 @@ fn openssl(args: &[&str]) -> bool {
     true
 }
 
-/// cert-manager writes keys as `openssl genrsa -traditional` does.
+/// Covers each key format that `openssl` writes. That of `genrsa -traditional` is also the one that cert-manager uses.
 #[test]
 fn authorities_made_by_openssl_work() {
     let dir = tempfile::tempdir().unwrap();

@@ -71,7 +71,8 @@ const STEPS: &[Step] = &[
     ("back to the usual max_restarts", USUAL, |_| {}),
     ("hot swap", Release::This("--migration hot"), |nodes| follow(nodes, "migration", "hot:handover")),
     ("back to cold swap", USUAL, |nodes| follow(nodes, "migration", "cold:handover")),
-    // A restarted node waits out lease, stop_timeout and pause_bound.
+    // Shorten `stop_timeout`: under a quorum, a restarted node first waits for the sum of `lease`, `stop_timeout` and
+    // `pause_bound`.
     ("a majority quorum", Release::This("--partition majority:3 --set stop_timeout=1s"), |nodes| {
         follow(nodes, "partition", "majority:initial_cluster_size=3")
     }),

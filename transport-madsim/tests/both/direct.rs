@@ -1,4 +1,5 @@
-//! Children migrate while they receive calls on the direct path, which skips encoding.
+//! Children migrate while they receive calls on the direct path, on which a message from the child's own node reaches
+//! it without being encoded.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,5 @@
-//! Tests of the harness that `transport-turmoil` runs too. `crate::sim` is the simulator's crate.
+//! Tests of the harness that run on both madsim and turmoil: `transport-turmoil` includes this module too. `crate::sim`
+//! names the crate of the simulator in use.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 

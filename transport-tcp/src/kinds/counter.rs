@@ -54,8 +54,8 @@ impl Child for Counter {
         Ok(())
     }
 
-    /// Keeps the higher count. Both copies continued from the same unknown value, so a sum would count
-    /// that value twice.
+    /// Merges two copies that ran at the same time, by keeping the higher count. Both continued from the same unknown
+    /// value, so a sum would count that value twice.
     async fn merge(&mut self, other: State, _: &mut Context<Self>) -> Result<(), ChildError> {
         self.0 = self.0.max(other.read()?);
         Ok(())

@@ -8,8 +8,8 @@ use serde_json::Value;
 #[derive(Debug)]
 pub struct Echo;
 
-/// Any JSON value. Human-readable formats store it as it is; others store its text, since they may not describe their
-/// own structure.
+/// Any JSON value. Human-readable formats serialize the value itself. Binary formats such as bincode get its JSON text
+/// as a string, because they may be unable to decode a value whose type is not known in advance.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AnyJson(pub Value);
 

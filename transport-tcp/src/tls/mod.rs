@@ -25,7 +25,7 @@ use files::{Configs, Stamp};
 
 /// The ALPN identifier of the protocol inside TLS.
 const ALPN: &[u8] = b"processhub/1";
-/// The channel binding of RFC 9266.
+/// The label under which both ends export a value unique to their TLS session (the channel binding of RFC 9266).
 const EXPORTER: &[u8] = b"EXPORTER-Channel-Binding";
 /// The limit on a stream's write buffer, in bytes: about one TLS record.
 const BUFFER: usize = 16 << 10;
@@ -100,8 +100,8 @@ impl Tls {
         if stream.alpn_protocol() != Some(ALPN) {
             return Err(io::Error::other("the peer uses another protocol inside TLS"));
         }
-        // Keep the TLS buffer small, so that a backlog stays with the caller, who can then see a slow
-        // reader's progress.
+        // Keep the TLS buffer small, so that unsent data waits in the link's own queue, where the link can see whether
+        // a slow peer is still reading.
         stream.set_buffer_limit(Some(BUFFER));
         let exporter = stream.export_keying_material([0; 32], EXPORTER, Some(&[])).map_err(io::Error::other)?;
         let shown = stream.peer_certificates().and_then(<[_]>::first);

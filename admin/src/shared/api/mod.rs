@@ -132,7 +132,8 @@ pub struct NewChild {
     pub requires: Vec<String>,
 }
 
-/// In a guided hub: the nodes of each child, first owner first.
+/// The nodes on which each child is to run, by child id, first owner first. Only for a guided hub, in which the caller
+/// places the children.
 pub type Mapping = BTreeMap<String, Vec<String>>;
 
 /// `POST /v1/hubs/{hub}/children`

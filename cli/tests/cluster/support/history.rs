@@ -63,8 +63,8 @@ pub(crate) fn chains(additions: &[Addition]) -> Result<Vec<Chain>, String> {
     Ok(chains)
 }
 
-/// Finds the fewest `lost` amounts that lead to `count` from an answered value or zero. Returns that value and the
-/// amounts.
+/// Finds the fewest `lost` amounts (additions that got no answer) whose sum leads to `count` from zero or from a value
+/// that a call returned. Returns that starting value and the amounts.
 fn origin(count: i64, answered: &BTreeMap<i64, Addition>, lost: &BTreeSet<i64>) -> Option<(i64, Vec<i64>)> {
     let known = |value: i64| value == 0 || answered.contains_key(&value);
     if known(count) {

@@ -52,7 +52,8 @@ impl<A: Args> Child for Counter<A> {
     type Message = CounterMessage;
     type Reply = Count;
 
-    /// Takes over the counters that `process-hub` has started without arguments.
+    /// Converts the arguments of counters that the program `process-hub` started: accepts only those started without
+    /// any, and gives them this kind's default.
     fn migrate_args(old: OldArgs<'_>) -> Option<A> {
         old.read::<Option<i64>>().ok()?.is_none().then(A::default)
     }
