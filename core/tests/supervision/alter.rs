@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use process_hub_core::config::{HubConfig, limits};
+use process_hub_core::config::{HubConfig, Migration, limits};
 use process_hub_core::driver::{ChildEvent, Effect, Effects, Packet, Request};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, RequestId};
@@ -22,8 +22,12 @@ fn spec(id: &str) -> ChildSpec {
 
 /// A single-node hub, with alter handlers if `wanted`.
 fn hub(wanted: bool) -> Hub {
+    hub_with(HubConfig::new(hub_id()), wanted)
+}
+
+fn hub_with(config: HubConfig, wanted: bool) -> Hub {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
-    let mut hub = Hub::new(HubConfig::new(hub_id()), me, true, Time::ZERO).unwrap();
+    let mut hub = Hub::new(config, me, true, Time::ZERO).unwrap();
     give(&mut hub, 1, HubInput::Tick);
     give(&mut hub, 1, HubInput::Altering { wanted });
     hub
@@ -126,6 +130,29 @@ fn stop_during_alter_prevents_start() {
     assert_eq!(hub.local_len(), 0);
 }
 
+/// Starts twenty children, which wait for their handlers while a second member appears.
+fn meet_during_alter(hub: &mut Hub, phase: Phase, opening: Snapshot) -> Vec<ChildSpec> {
+    let children: Vec<ChildSpec> = (0..20).map(|n| spec(&format!("c{n}"))).collect();
+    let request = Request::Start { hub: hub_id(), children: children.clone(), options: StartOptions::default() };
+    give(hub, 1, HubInput::Request { id: RequestId(1), request });
+    let other = Member { node: NodeId::new("n2").unwrap(), boot: Boot(2) };
+    let effects = give(hub, 2, HubInput::MemberUp(other.clone()));
+    let said = effects.iter().find_map(|effect| match effect {
+        Effect::Send { message: Packet(Message::Hub { body: HubMessage::Hello(hello), .. }), .. } => {
+            Some(hello.clone())
+        }
+        _ => None,
+    });
+    // n2 reuses this node's hello. Its batch shows that it has just become ready or, with `Snapshot::Part`, that it
+    // was ready all along.
+    let hello = HubMessage::Hello(Hello { phase, minted: other.boot, ..said.unwrap() });
+    let batch = Arc::new(Batch { phase: Some(Phase::Ready), snapshot: opening, ..Batch::default() });
+    for body in [hello, HubMessage::Batch { epoch: 1, number: 0, batch }] {
+        give(hub, 3, HubInput::Message { from: other.clone(), body });
+    }
+    children
+}
+
 /// A copy waits for handlers while its node is alone, and then the child's owner appears. It must not start: a node
 /// that was ready before the two met may run any child.
 #[test]
@@ -134,24 +161,7 @@ fn owner_change_during_alter_prevents_start() {
     for (phase, opening) in ways {
         let has_acted = opening == Snapshot::Part;
         let mut hub = hub(true);
-        let children: Vec<ChildSpec> = (0..20).map(|n| spec(&format!("c{n}"))).collect();
-        let request = Request::Start { hub: hub_id(), children: children.clone(), options: StartOptions::default() };
-        give(&mut hub, 1, HubInput::Request { id: RequestId(1), request });
-        let other = Member { node: NodeId::new("n2").unwrap(), boot: Boot(2) };
-        let effects = give(&mut hub, 2, HubInput::MemberUp(other.clone()));
-        let said = effects.iter().find_map(|effect| match effect {
-            Effect::Send { message: Packet(Message::Hub { body: HubMessage::Hello(hello), .. }), .. } => {
-                Some(hello.clone())
-            }
-            _ => None,
-        });
-        // n2 reuses this node's hello. Its batch shows that it has just become ready or, with `Snapshot::Part`, that it
-        // was ready all along.
-        let hello = HubMessage::Hello(Hello { phase, minted: other.boot, ..said.unwrap() });
-        let batch = Arc::new(Batch { phase: Some(Phase::Ready), snapshot: opening, ..Batch::default() });
-        for body in [hello, HubMessage::Batch { epoch: 1, number: 0, batch }] {
-            give(&mut hub, 3, HubInput::Message { from: other.clone(), body });
-        }
+        let children = meet_during_alter(&mut hub, phase, opening);
         let mut kept = 0;
         for (sequence, child) in (1..).zip(children) {
             let mine = hub.owner(&child.id).unwrap().as_str() == "n1" && !has_acted;
@@ -163,6 +173,21 @@ fn owner_change_during_alter_prevents_start() {
         assert!(has_acted || (1..20).contains(&kept), "some stay and some do not");
         assert_eq!(hub.local_len(), kept);
     }
+}
+
+/// An autonomous owner waits for no complete view, so giving up its claim would only make it call the handlers again.
+#[test]
+fn autonomous_owner_alters_only_once() {
+    let mut hub = hub_with(HubConfig { migration: Migration::Autonomous, ..HubConfig::new(hub_id()) }, true);
+    let children = meet_during_alter(&mut hub, Phase::Ready, Snapshot::Part);
+    for (sequence, child) in (1..).zip(children) {
+        let mine = hub.owner(&child.id).unwrap().as_str() == "n1";
+        let event = ChildEvent::Altered { spec: Arc::new(child.clone()) };
+        let effects = give(&mut hub, 4, HubInput::Child { sequence, event });
+        assert_eq!(started(&effects).len(), usize::from(mine), "{}", child.id);
+        assert!(!effects.iter().any(|effect| matches!(effect, Effect::Alter { .. })), "{}", child.id);
+    }
+    assert!(hub.local_len() > 0);
 }
 
 /// A hub is not settled while an alter handler runs.
