@@ -4,7 +4,7 @@
 #![allow(deprecated, missing_docs, reason = "the successors of these items are documented")]
 
 use process_hub_core::wire::record::{Entry, Fingerprint};
-use process_hub_core::{Effects, Node, driver};
+use process_hub_core::{Effect, Effects, Message, Node, driver, wire};
 
 use crate::record::{RecordError, Recorded, Replay, ReplayError, Segment};
 
@@ -47,8 +47,22 @@ impl Replay {
 
 fn frozen(effects: &driver::Effects) -> Effects {
     let mut frozen = Effects::new();
-    frozen.extend(effects.iter().cloned());
+    for effect in effects {
+        // The wire may have a frozen form for a newer message, as it has for a relayed get-or-start.
+        match effect {
+            driver::Effect::Send { to, lane, message } if let Some(message) = through_wire(message) => {
+                frozen.push(Effect::Send { to: to.clone(), lane: *lane, message });
+            }
+            other => frozen.extend([other.clone()]),
+        }
+    }
     frozen
+}
+
+fn through_wire(packet: &driver::Packet) -> Option<Message> {
+    let mut bytes = Vec::new();
+    packet.encode(wire::PROTOCOL, &mut bytes).ok()?;
+    wire::decode(&bytes).ok()
 }
 
 /// The hash of effects in records that were written with the frozen types. A replay drops it at the first mismatch, so
@@ -70,5 +84,29 @@ impl FrozenHash {
             hash.value() != recorded
         });
         self.0.is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use process_hub_core::Lane;
+    use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId};
+    use process_hub_core::internals;
+    use process_hub_core::message::HubMessage;
+    use process_hub_core::spec::ChildSpec;
+
+    use super::*;
+
+    #[test]
+    fn a_relayed_start_is_hashed_as_a_call() {
+        let to = Member { node: NodeId::new("n2").unwrap(), boot: Boot(1) };
+        let spec = ChildSpec::new(ChildId::new("c").unwrap(), Kind::new("k").unwrap(), Vec::new()).into();
+        let body = internals::HubMessage::StartOnce { number: 1, spec, timeout: Default::default() };
+        let relayed = internals::Message::Relayed { origin: to.clone(), hub: HubId::new("h").unwrap(), body };
+        let mut effects = driver::Effects::new();
+        effects.push(driver::Effect::Send { to, lane: Lane::Bulk, message: driver::Packet(relayed) });
+        let sent = frozen(&effects).into_iter().next();
+        let Some(Effect::Send { message: Message::Relayed { body, .. }, .. }) = sent else { panic!("{sent:?}") };
+        assert!(matches!(body, HubMessage::Call { sequence: u64::MAX, .. }));
     }
 }
