@@ -120,6 +120,7 @@ impl Node {
             Input::Child { hub, sequence, event } => self.hub_input(&hub, HubInput::Child { sequence, event }, effects),
             Input::Altering { hub, wanted } => self.hub_input(&hub, HubInput::Altering { wanted }, effects),
             Input::Unreadable { hub, id, reason } => self.hub_input(&hub, HubInput::Unreadable { id, reason }, effects),
+            Input::Cancel { hub, id } => self.hub_input(&hub, HubInput::Cancel(id), effects),
             Input::DeferMove { hub, sequence, limit } => {
                 self.hub_input(&hub, HubInput::DeferMove { sequence, limit }, effects)
             }

@@ -54,6 +54,7 @@ impl Alone {
             listens_at: Addr::new("here"),
             advertises: Addr::new("here"),
             started: process_hub_core::Time::ZERO,
+            has_cancelled: Default::default(),
             failure: Default::default(),
             map_seed: 7,
             mailbox_capacity: 4,

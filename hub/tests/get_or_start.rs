@@ -93,6 +93,17 @@ async fn callers_retry_when_the_starter_is_lost() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn dropped_requests_do_not_undo_a_stop() {
+    let nodes = cluster_of::<Slow>(&Network::default(), 1, config()).await;
+    let hub = &nodes[0].1;
+    hub.start_children([ChildSpec::of::<Slow>("slow", Some(1_000)).unwrap()]).initiate().await.unwrap();
+    assert!(timeout(Duration::from_millis(100), hub.get_or_start::<Slow>("slow", Some(0))).await.is_err());
+    hub.stop_child(id("slow")).await.unwrap().unwrap();
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(hub.children().count(), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn errors_say_why_on_every_node() {
     for (_, hub) in cluster_of::<Slow>(&Network::default(), 2, config()).await {
         let failed = hub.get_or_start::<Slow>("bad", None).await.unwrap_err();

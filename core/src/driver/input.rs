@@ -91,6 +91,14 @@ pub enum Input {
         /// Replaces an earlier limit; zero lets the instance move.
         limit: Duration,
     },
+    /// The caller of an open request no longer waits. A [`Request::GetOrStart`] then asks for no further start, and is
+    /// answered at once with a timeout. Other requests continue.
+    Cancel {
+        /// The request's hub.
+        hub: HubId,
+        /// The request's id.
+        id: RequestId,
+    },
 }
 
 /// How busy a node is.

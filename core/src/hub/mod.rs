@@ -108,6 +108,8 @@ pub enum HubInput {
         /// How long it may keep serving.
         limit: Duration,
     },
+    /// See [`Input::Cancel`](crate::driver::Input::Cancel).
+    Cancel(RequestId),
 }
 
 /// One named group of nodes and its children, as seen by one node.

@@ -126,6 +126,7 @@ impl Hub {
                 HubInput::Altering { wanted } => self.supervisor.alters.set_wanted(wanted),
                 HubInput::Unreadable { id, reason } => self.report_unreadable(step, &id, reason),
                 HubInput::DeferMove { sequence, limit } => self.set_deferral(step, sequence, limit),
+                HubInput::Cancel(id) => self.cancel_getter(step, id),
             }
             self.reconcile_named(step);
         }

@@ -157,6 +157,14 @@ impl Hub {
         }
     }
 
+    /// Ends a get-or-start whose caller no longer waits, so that it cannot start the child again after a stop. A start
+    /// that it has already asked for continues.
+    pub(crate) fn cancel_getter(&mut self, step: &mut Step<'_>, caller: RequestId) {
+        let Some(number) = self.getters.of_caller(caller) else { return };
+        let Some(id) = self.getters.get(number).map(|getter| getter.spec.id.clone()) else { return };
+        self.answer_getter(step, number, Err(GetOrStartError::Timeout(id)));
+    }
+
     fn answer_or_back_off(&mut self, step: &mut Step<'_>, number: u64) {
         match self.outcome(step, number) {
             Some(outcome) => self.answer_getter(step, number, outcome),

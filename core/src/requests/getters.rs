@@ -31,6 +31,7 @@ pub(crate) struct Getter {
 pub(crate) struct Getters {
     next: u64,
     open: BTreeMap<u64, Getter>,
+    by_caller: BTreeMap<RequestId, u64>,
     /// The getters that are backing off, by time and by child.
     due: BTreeSet<(Time, u64)>,
     by_child: BTreeMap<ChildId, BTreeSet<u64>>,
@@ -56,6 +57,7 @@ impl Getters {
         self.next += 1;
         let getter = Getter { caller, spec: Arc::new(spec), deadline, started: false, pause: FIRST_PAUSE, due: None };
         self.open.insert(self.next, getter);
+        self.by_caller.insert(caller, self.next);
         self.next
     }
 
@@ -84,7 +86,14 @@ impl Getters {
 
     pub(super) fn remove(&mut self, number: u64) -> Option<Getter> {
         self.end_back_off(number);
-        self.open.remove(&number)
+        let getter = self.open.remove(&number)?;
+        self.by_caller.remove(&getter.caller);
+        Some(getter)
+    }
+
+    /// The number of the getter for this request.
+    pub(super) fn of_caller(&self, caller: RequestId) -> Option<u64> {
+        self.by_caller.get(&caller).copied()
     }
 
     /// Schedules the next look at the child, no later than the getter's deadline.

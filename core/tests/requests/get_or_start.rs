@@ -149,6 +149,18 @@ fn a_repeated_frame_does_not_undo_a_stop() {
 }
 
 #[test]
+fn a_cancelled_request_is_answered_once() {
+    let mut world = settled();
+    let child = child_of(&world, "n2");
+    let request = ask(&mut world, "n1", spec(&child));
+    world.input("n1", HubInput::Cancel(request));
+    assert_eq!(outcome(&mut world, request), Err(GetOrStartError::Timeout(child)));
+    world.input("n1", HubInput::Cancel(request));
+    world.run_for(3_000);
+    assert!(!world.replies.contains_key(&request));
+}
+
+#[test]
 fn a_locked_hub_refuses() {
     let mut world = World::with(&NODES, config(&[("partition", "majority:3")]));
     world.run_for(15_000);

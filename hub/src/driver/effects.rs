@@ -234,7 +234,7 @@ impl Driver {
         match (self.callers.remove(&id), reply) {
             // It is no error if the caller has stopped waiting, so failed sends are ignored.
             (Some(Caller::Handle(answer)), reply @ Reply::Left(_)) => drop(answer.send(self.leave_reply(None, reply))),
-            (Some(Caller::Handle(answer)), reply) => drop(answer.send(reply)),
+            (Some(Caller::Handle(answer) | Caller::GetOrStart(_, answer)), reply) => drop(answer.send(reply)),
             (Some(Caller::LeaveHub(hub, answer)), reply) => drop(answer.send(self.leave_reply(Some(&hub), reply))),
             (Some(Caller::Explain(hub, answer)), Reply::Explained(why)) => {
                 drop(answer.send(Reply::Explained(self.children.explain(&hub, why))));

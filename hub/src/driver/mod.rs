@@ -2,6 +2,7 @@
 //! input or timeout.
 
 mod blocked;
+mod cancel;
 mod children;
 mod effects;
 mod id_map;
@@ -105,6 +106,7 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
         listens_at,
         advertises,
         started: runtime.now(),
+        has_cancelled: Default::default(),
         failure: Default::default(),
         map_seed: runtime.random_u64(),
         mailbox_capacity: options.mailbox_capacity,
@@ -213,6 +215,7 @@ enum Caller {
     /// A handle that asked to leave this hub.
     LeaveHub(HubId, oneshot::Sender<Reply>),
     Explain(HubId, oneshot::Sender<Reply>),
+    GetOrStart(HubId, oneshot::Sender<Reply>),
     Open(Hub, oneshot::Sender<Result<(), OpenHubError>>),
     /// The driver itself, which is restoring this hub's saved data.
     Restore(HubId),
@@ -384,6 +387,7 @@ impl Driver {
     }
 
     fn tick(&mut self, now: Time) {
+        self.cancel_dropped(now);
         self.children.take_over(now);
         while let Some((hub, sequence, event)) = self.children.overdue(now) {
             self.handle(now, Input::Child { hub, sequence, event });
@@ -398,6 +402,11 @@ impl Driver {
             Command::Request { request: Request::LeaveHub { hub, deadline }, answer } => {
                 let caller = Caller::LeaveHub(hub.clone(), answer);
                 self.request(now, Request::LeaveHub { hub, deadline }, caller);
+            }
+            Command::Request { request: Request::GetOrStart { .. }, answer } if answer.is_closed() => {}
+            Command::Request { request: Request::GetOrStart { hub, spec, timeout }, answer } => {
+                let caller = Caller::GetOrStart(hub.clone(), answer);
+                self.request(now, Request::GetOrStart { hub, spec, timeout }, caller);
             }
             Command::Request { request: Request::Explain { hub, id }, answer } => {
                 self.request(now, Request::Explain { hub: hub.clone(), id }, Caller::Explain(hub, answer));

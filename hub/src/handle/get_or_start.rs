@@ -1,5 +1,6 @@
 //! Getting a child that may not exist yet.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use process_hub_core::driver::{Reply, Request};
@@ -15,6 +16,17 @@ use crate::spec::SpecExt;
 
 /// How long a caller waits before it asks an overloaded node again.
 const OVERLOAD_PAUSE: Duration = Duration::from_millis(64);
+
+/// Makes the driver look for dropped requests, unless the flag was taken out.
+struct CancelOnDrop<'a>(Option<&'a AtomicBool>);
+
+impl Drop for CancelOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(flag) = self.0 {
+            flag.store(true, Ordering::Release);
+        }
+    }
+}
 
 impl Hub {
     /// Returns the child with this name once it runs, and starts it as a permanent child if it does not exist. Waits up
@@ -51,7 +63,10 @@ impl Hub {
         let deadline = runtime.now() + timeout;
         while !self.runs::<C>(&id)? {
             let (hub, timeout) = (self.id().clone(), deadline.since(runtime.now()));
+            // The guard is declared first, so it is dropped after the request's receiver.
+            let mut guard = CancelOnDrop(Some(&self.0.node.has_cancelled));
             let reply = ask(self.commands(), Request::GetOrStart { hub, spec: spec.clone(), timeout }).await?;
+            guard.0.take();
             match reply {
                 Reply::GetOrStart(Ok(_)) => break,
                 Reply::GetOrStart(Err(Refusal::Overloaded(_))) if runtime.now() < deadline => {

@@ -1,7 +1,7 @@
 //! The state of a node that handles, hubs, links and the driver share.
 
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, RwLock};
 use std::time::Duration;
 
@@ -27,6 +27,8 @@ pub(crate) struct NodeShared {
     pub(crate) advertises: Addr,
     /// When this node started.
     pub(crate) started: Time,
+    /// A caller has dropped a get-or-start since the driver last looked.
+    pub(crate) has_cancelled: AtomicBool,
     /// The failure that made the node shut itself down, if any.
     pub(crate) failure: OnceLock<NodeFailure>,
     pub(crate) map_seed: u64,
