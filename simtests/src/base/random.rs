@@ -28,11 +28,11 @@ pub(crate) enum Purpose {
 pub(crate) enum Stream {
     /// The cluster, the hub's timeouts, the clients and the common faults.
     Cluster = unkeyed(Purpose::Config),
-    /// Which node is the insider.
+    /// Which node is the insider, the malicious member that forges messages.
     Insider = keyed(Purpose::Config, 0),
-    /// The focus of a seed.
+    /// The focus of a seed: the part of the protocol that it exercises most.
     Focus = keyed(Purpose::Config, 1),
-    /// How often operators steer.
+    /// How often operators send commands, such as a migration, a cordon or a drain.
     Steering = unkeyed(Purpose::Steering),
     /// Corrupted frames, repeated timers, and whether hosts have disks.
     Corruption = keyed(Purpose::Faults, u64::MAX),
@@ -42,15 +42,15 @@ pub(crate) enum Stream {
     Delivery = keyed(Purpose::Faults, u64::MAX - 2),
     /// Failing disks, hanging starts and jumping clocks.
     Failures = keyed(Purpose::Faults, u64::MAX - 3),
-    /// Pauses that exceed the pause bound.
+    /// Stalls of a process that last longer than the hub's `pause_bound` setting.
     Overlong = keyed(Purpose::Faults, u64::MAX - 4),
     /// Incompatible encodings.
     Versions = keyed(Purpose::Faults, u64::MAX - 5),
     /// How many children one step examines.
     Slices = keyed(Purpose::Faults, u64::MAX - 6),
-    /// The sizes of parts, and crashes between two parts.
+    /// The sizes of the parts in which large transfers and saves are split, and crashes between two parts.
     Parts = keyed(Purpose::Faults, u64::MAX - 7),
-    /// Steering that outlasts the faults, and the loss of a load balancer's leader.
+    /// Whether cordons, drains and pauses outlast the faults, and the loss of a load balancer's leader.
     LastingSteering = keyed(Purpose::Faults, u64::MAX - 8),
     /// Mixed releases and changed child types.
     Releases = keyed(Purpose::Faults, u64::MAX - 20),
@@ -68,7 +68,7 @@ pub(crate) enum Stream {
     Clients = unkeyed(Purpose::Clients),
     /// The callers of get-or-start.
     Getters = unkeyed(Purpose::Getters),
-    /// The first boots, and the fault injector's other draws before the first fault.
+    /// The times at which hosts first start, and the fault injector's other draws before the first fault.
     Faults = unkeyed(Purpose::Faults),
     /// When the cluster is reconfigured.
     Reconfigure = keyed(Purpose::Faults, 0),
@@ -76,11 +76,12 @@ pub(crate) enum Stream {
     Moments = unkeyed(Purpose::Moments),
     /// How the faults end.
     Heal = unkeyed(Purpose::Heal),
-    /// The final trial on the calm cluster, or the change of a setting that replaces it.
+    /// The trial (one more operation or fault, after the cluster has converged), or the change of a setting that
+    /// replaces it.
     Trial = unkeyed(Purpose::Trial),
-    /// The trial of steering that has outlasted the faults.
+    /// The trial of a converged cluster in which cordons, drains or pauses are still in effect.
     SteeredTrial = keyed(Purpose::Trial, 1),
-    /// The trial of relayed links.
+    /// The trial of a converged cluster in which two nodes communicate only through relays.
     RelayedTrial = keyed(Purpose::Trial, 2),
 }
 

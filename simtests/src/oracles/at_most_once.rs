@@ -1,4 +1,5 @@
-//! AMO: a message is handled at most once, by the right child, and its caller gets a true answer.
+//! Checks that a message is handled at most once, by the right child, and its caller gets a true answer: invariant AMO
+//! of `docs/simulation.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

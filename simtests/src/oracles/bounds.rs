@@ -46,14 +46,15 @@ pub(crate) fn bounds(
     let stop = micros(hub.stop_timeout);
     let barrier = micros(hub.barrier_timeout);
     let detect = micros(membership.suspicion) + 3 * keepalive + 2 * probe;
-    // Noticing a heal takes the longest redial back-off plus one failed dial. A child that failed too often waits for
-    // its restart window. One more second covers the work itself.
+    // To notice that a cut has ended takes the longest redial back-off plus one failed dial. A child that failed too
+    // often waits for its restart window. One more second covers the work itself.
     let constant = micros(membership.redial_max) + dial_timeout + micros(hub.restart_window) + SECOND;
     // A restarted member waits, consults a quorum, and then the leases of its earlier incarnation must expire.
     let leased = matches!(hub.partition, Partition::StaticQuorum { .. } | Partition::MajorityQuorum { .. });
     let fence = micros(hub.lease + hub.pause_bound) + stop;
     let quorum_takes = match hub.partition {
-        // A side unlocks at the latest when its lost members no longer count.
+        // Under a dynamic quorum, a locked side unlocks at the latest after `threshold_time`, when the members that it
+        // lost no longer count.
         Partition::DynamicQuorum { threshold_time, .. } => micros(threshold_time),
         _ if leased => 3 * fence + 2 * micros(hub.lease),
         _ => 0,

@@ -1,4 +1,5 @@
-//! READ: a standby never serves with stale data from the child's database.
+//! Checks that a standby never serves with stale data from the child's database: invariant READ of
+//! `docs/simulation.md`.
 
 use std::collections::BTreeMap;
 

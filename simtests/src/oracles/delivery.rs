@@ -1,4 +1,4 @@
-//! HEARD: a node does not silently drop messages for its children.
+//! Checks that a node does not silently drop messages for its children: invariant HEARD of `docs/simulation.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,7 +46,8 @@ impl Oracle for NoSilentDrop {
                     _ => return,
                 };
                 let HubMessage::Call { number, sequence, reply, .. } = body else { return };
-                // A node that loses the caller from its view treats all messages then in flight as duplicates.
+                // A node that drops the caller from its view discards the caller's messages that are in flight at that
+                // time, as if they were duplicates.
                 let caller = truth.host_of(from).filter(|_| truth.hosts[host].view.contains(from));
                 let of_view = caller.is_some_and(|caller| {
                     let sent = self.sent.get(&(caller, truth.hosts[caller].lives, *number));

@@ -1,4 +1,4 @@
-//! DROP: a handover is not abandoned without a reason.
+//! Checks that a handover is not abandoned without a reason: invariant DROP of `docs/simulation.md`.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};

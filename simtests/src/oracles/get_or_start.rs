@@ -1,4 +1,4 @@
-//! Get-or-start (guarantee 23): ONCE and GOT.
+//! Get-or-start (guarantee 23 in `docs/guarantees.md`): invariants ONCE and GOT of `docs/simulation.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,13 +12,13 @@ use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
 use crate::base::HostId;
 
-/// ONCE: a get-or-start does not declare a child beside a start that its node knows. Nor does it declare one beside
-/// another get-or-start's, unless the two declaring nodes have been outside each other's view.
+/// ONCE: a get-or-start does not declare a child again if its node knows of an earlier start that is still in force.
+/// Nor do two get-or-starts both declare a child, unless their nodes have been outside each other's view.
 #[derive(Debug, Default)]
 pub(super) struct DeclaredOnce {
-    /// The versions of each child that any registry has shown.
+    /// For each child, the versions (the unique numbers of its starts) that any registry has listed.
     shown: BTreeMap<ChildId, BTreeSet<u64>>,
-    /// The starts by get-or-start that their own node has shown, with the time.
+    /// For each start that a get-or-start declared, by version: when the declaring node's registry first listed it.
     declared: BTreeMap<u64, u64>,
     /// Since when one node has had another in its view without a break, and whether it was ready before that.
     together: BTreeMap<(LifeKey, LifeKey), (u64, bool)>,
@@ -103,8 +103,8 @@ impl Oracle for DeclaredOnce {
     }
 }
 
-/// GOT: a successful get-or-start is true. After `Started`, an instance has run from the caller's own spec. After
-/// `Found`, the caller's node lists an instance that has run with the caller's kind.
+/// GOT: a get-or-start reports success only if the child ran. After the reply `Started`, an instance has run from the
+/// caller's own spec. After `Found`, the caller's node lists an instance that has run with the caller's kind.
 #[derive(Debug, Default)]
 pub(super) struct Ran {
     open: BTreeMap<(HostId, RequestId), ChildSpec>,

@@ -1,4 +1,4 @@
-//! Moves of children: S15, S16, S17 and S18.
+//! Moves of children: invariants S15, S16, S17 and S18 of `docs/simulation.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -158,8 +158,9 @@ impl StateMoves {
             self.taken.get(other).is_some_and(|taken| taken.of == state.of && !merge)
                 || self.merged.get(other).is_some_and(|merged| merged.contains(&state.of))
         };
-        // A node that loses the target from its view before the acknowledgement resumes from its own state, so both
-        // have it until they meet. Under a quorum the other node has stopped serving by then.
+        // If the source node drops the target from its view before the handover is acknowledged, its copy resumes. Both
+        // copies then have the state until the nodes meet again. If the quorum lets only one side serve (`mutex`), the
+        // other node must have stopped serving by then.
         let sees = |other: HostId| {
             let member = truth.hosts[other].member.as_ref();
             member.is_some_and(|member| truth.hosts[host].view.contains(member))
@@ -196,8 +197,8 @@ impl StateMoves {
                 self.left.remove(id);
             }
             None => {
-                // A copy started before the state was left is no successor: it dates from before the two nodes met. It
-                // merges the state, and S3 limits the overlap.
+                // A copy that was started before the old one ended and left its state is no successor: it dates from
+                // before the two nodes met. It merges the state, and invariant S3 limits the overlap.
                 let left = self.left.get(id).filter(|left| instance.asked >= left.at);
                 let left = left.filter(|Left { of, at, taker }| {
                     let (other, life, _) = of;
@@ -238,7 +239,7 @@ impl StateMoves {
         }
         let kept = |left: &Left| {
             let instance = &truth.instances[&left.of];
-            // No copy adopts the state of a start that lost to another start of the same id.
+            // If the child was started twice and the registry kept the other start, no copy adopts this state.
             let carried_out = truth.ledger.shown(host, &instance.id) == Some(instance.version);
             let wanted =
                 carried_out && truth.ledger.starts.get(&instance.version).is_some_and(|start| start.is_wanted());

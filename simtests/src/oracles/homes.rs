@@ -1,9 +1,10 @@
-//! L11: no grants are pending after convergence.
+//! Checks that no placement decision is pending after convergence: invariant L11 of `docs/simulation.md`.
 
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
 
-/// L11: at rest the home of a child has nothing to grant: no decision was missed.
+/// L11: after convergence, a child's home (the member that decides where it runs) has no grant (an order to run, move
+/// or end a copy) left to issue. One that is left means that a decision was missed.
 #[derive(Debug)]
 pub(super) struct SameDecisions;
 

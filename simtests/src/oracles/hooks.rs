@@ -1,4 +1,4 @@
-//! Hook events: S23 and S24.
+//! Hook events: invariants S23 and S24 of `docs/simulation.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -35,8 +35,8 @@ pub(crate) fn version(spec: &ChildSpec) -> u64 {
 const OF_GETTERS: Range<u64> = 1 << 56..1 << 57;
 const ATTEMPTS: u64 = 1_000_000;
 
-/// The arguments of the get-or-start with this number. Because of the suffix, the core increments the version
-/// after each attempt.
+/// The child arguments for the get-or-start with this number: its first version, and the suffix `+attempt`. The suffix
+/// makes the core increment the version after each attempt to start the child.
 #[must_use]
 pub(crate) fn getter_args(number: u64) -> Vec<u8> {
     [(OF_GETTERS.start + number * ATTEMPTS).to_le_bytes(), *b"+attempt"].concat()
@@ -74,7 +74,7 @@ pub(crate) struct Start {
     pub(crate) acked: Option<(u64, u32, usize)>,
     /// A node that may have known of this start stopped the child, or the start may have been abandoned.
     pub(crate) maybe_stopped: bool,
-    /// The stops that certainly observed this start.
+    /// The stops whose node certainly knew of this start, and which therefore remove it.
     pub(crate) stopped: Vec<Stop>,
     /// When the start's batch was rolled back.
     pub(crate) rolled_back: Option<u64>,
@@ -90,7 +90,7 @@ impl Start {
     }
 }
 
-/// A stop that observed a start.
+/// A stop whose node knew of a given start, and which therefore removes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stop {
     /// The node incarnation that accepted the stop.
@@ -268,8 +268,8 @@ fn note_getter(truth: &mut Truth, host: HostId, spec: &ChildSpec) {
 fn getter_started(truth: &mut Truth, spec: &ChildSpec) {
     let Some((version, start)) = truth.ledger.starts.range_mut(attempts(spec)).next_back() else { return };
     start.accepted = true;
-    // The starter acknowledged the start at some time since it declared it. Its view at that time is known only if it
-    // has not changed.
+    // The declaring node acknowledged the start at some unknown time after declaring it. So its view at the
+    // acknowledgement is known only if the view has not changed since the declaration.
     let starter = &truth.hosts[start.by.0];
     let is_there = starter.member.is_some() && starter.lives == start.by.1;
     start.acked = start.declared.filter(|(at, ..)| is_there && starter.view_since < *at);

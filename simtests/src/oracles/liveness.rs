@@ -1,4 +1,4 @@
-//! After the faults: L6, L7, L8, L9 and L10.
+//! After the faults: invariants L6, L7, L8, L9 and L10 of `docs/simulation.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Placement of children: S14, S19 and S20.
+//! Placement of children: invariants S14, S19 and S20 of `docs/simulation.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -205,7 +205,7 @@ impl Oracle for PureOwner {
             return;
         }
         let here = &truth.hosts[host];
-        // Joining and leaving members own nothing, so the member set decides only in a settled view.
+        // Joining and leaving members own nothing, so the set of members determines the owners only in a settled view.
         if here.settled.is_none() || here.view.len() < 2 {
             return;
         }

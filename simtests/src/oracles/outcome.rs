@@ -1,4 +1,4 @@
-//! The state after convergence: L1, L2, L3, S8 and R6.
+//! The state after convergence: invariants L1, L2, L3, S8 and R6 of `docs/simulation.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use super::steering::misplaced;
 use super::truth::Truth;
 use crate::base::HostId;
 
-/// The first census, which all others must equal.
+/// The first host's census (the snapshot of its final state), which those of all other hosts must equal.
 fn reference(truth: &Truth) -> Option<(&HostId, &Census)> {
     truth.census.first_key_value()
 }
@@ -31,7 +31,8 @@ fn survives(truth: &Truth, life: LifeKey) -> bool {
     truth.core.contains(&life.0) && truth.hosts[life.0].lives == life.1
 }
 
-/// Whether an acknowledged request must have survived the node losses since. R6 covers one loss.
+/// Whether an acknowledged request must have survived the nodes that were lost since. Invariant R6 promises that for
+/// the loss of one node.
 fn outlives(truth: &Truth, acked: Option<(u64, u32, usize)>) -> bool {
     let Some((_, deaths, view)) = acked else { return false };
     let cut_off = (0..truth.hosts.len()).filter(|host| !truth.core.contains(host));
@@ -288,7 +289,7 @@ impl Oracle for NoZombie {
     }
 }
 
-/// S8: a stop removes only the starts that it observed. A start unknown to every stopping node survives.
+/// S8: a stop removes only the starts that its node knew of. A start unknown to every stopping node survives.
 #[derive(Debug)]
 pub(super) struct StopScope;
 

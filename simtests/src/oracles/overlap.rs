@@ -1,4 +1,4 @@
-//! Limits on the number of copies: S2, S3 and S12.
+//! Limits on the number of copies: invariants S2, S3 and S12 of `docs/simulation.md`.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,8 @@ fn serving<'a>(truth: &'a Truth, id: &ChildId) -> Vec<(Key, &'a Instance)> {
     known.filter(|(_, instance)| instance.serves()).collect()
 }
 
-/// The time since which two instances have coexisted in one settled component.
+/// The time since which two instances have coexisted in one settled component: a group of connected nodes that share a
+/// view and are not disturbed by faults.
 fn together(truth: &Truth, one: &(Key, &Instance), other: &(Key, &Instance)) -> Option<u64> {
     let settled = truth.settled_together(one.0.0, other.0.0)?;
     // If the old copy serves until the new one is up, a slow start does not count as overlap.

@@ -1,4 +1,4 @@
-//! Quorums and fencing tokens: S4, S5, S6 and L5.
+//! Quorums and fencing tokens: invariants S4, S5, S6 and L5 of `docs/simulation.md`.
 
 use std::collections::BTreeMap;
 
@@ -93,8 +93,8 @@ pub(super) struct TokenOrder {
     shown: BTreeMap<ChildId, Token>,
 }
 
-/// Whether `token` is later than `before`, both by `<`, as programs compare, and by lineage and counter alone, as a
-/// database would.
+/// Whether `token` is later than `before` in both ways of comparing: with `<`, as a Rust program would, and by the two
+/// numbers `lineage` and `counter` alone, as a database would.
 fn is_later(token: &Token, before: &Token) -> bool {
     let numbers = |token: &Token| (token.lineage, token.counter);
     before < token && numbers(before) < numbers(token)

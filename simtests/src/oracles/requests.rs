@@ -1,4 +1,4 @@
-//! Replies to requests: S21 and S22.
+//! Replies to requests: invariants S21 and S22 of `docs/simulation.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -115,8 +115,8 @@ impl Oracle for Once {
     }
 }
 
-/// S22: replies are true. A child reported as started did run, a refused start never runs, a confirmed stop has ended
-/// the instance, and a rolled-back batch leaves nothing behind.
+/// S22: replies match what happened. A child reported as started did run, a refused start never runs, a confirmed stop
+/// has ended the instance, and a rolled-back batch leaves nothing behind.
 #[derive(Debug, Default)]
 pub(super) struct Honest {
     starts: BTreeMap<(HostId, RequestId), (u64, BTreeMap<ChildId, u64>)>,

@@ -1,4 +1,4 @@
-//! S25: restarts of instances that exit by themselves.
+//! Checks the restarts of instances that exit by themselves: invariant S25 of `docs/simulation.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Active and passive copies: S13 and L4.
+//! Active and passive copies: invariants S13 and L4 of `docs/simulation.md`.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The contents of registries and views: S9, S10, S11, MIR and CFG.
+//! The contents of registries and views: invariants S9, S10, S11, MIR and CFG of `docs/simulation.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -86,7 +86,8 @@ impl OwnRows {
         for row in &batch.rows {
             let key = (host, truth.hosts[host].lives, row.sequence);
             let instance = truth.instances.get(&key).map(|instance| &instance.id).or_else(|| truth.claimed.get(&key));
-            // A claim without a token awaits a restart, so the child's last instance here must have exited by itself.
+            // A node lists a child without a token while the child waits to be restarted. So the child's last instance
+            // here must have exited by itself.
             let restarts = || {
                 let mut earlier = truth.instances.range((key.0, key.1, 0)..key).map(|(_, instance)| instance);
                 earlier.rfind(|one| one.id == row.id).is_some_and(|last| last.gone.is_some() && last.stopping.is_none())
@@ -164,7 +165,8 @@ impl Oracle for NoPhantom {
     }
 }
 
-/// Whether the incarnation that owns `pid` is in the view of `host` under another boot number, after a raise.
+/// Whether the process that runs `pid` is in the view of `host`, under any boot number. A running node raises its boot
+/// number if its peers know a higher one for its name, so the number in `pid` may be outdated.
 fn raised(truth: &Truth, host: HostId, pid: &Pid) -> bool {
     let Some((there, life, _)) = truth.pids.get(pid) else { return false };
     truth.hosts[host].view.iter().any(|member| truth.members.get(member) == Some(&(*there, *life)))
@@ -188,7 +190,7 @@ impl Oracle for Mirror {
     fn see(&mut self, seen: &Seen<'_>, _: &Truth, verdict: &mut Verdict<'_>) {
         match *seen {
             Seen::Booted { host, .. } | Seen::View { host, .. } => {
-                // A change of the view is mirrored as a whole.
+                // After a boot or a change of the view, the mirror is rebuilt from all rows.
                 self.hosts.remove(&host);
             }
             Seen::Row { host, id, lookup, .. } => {
@@ -214,7 +216,8 @@ impl Oracle for Mirror {
     }
 }
 
-/// CFG: a complete view has no member that never had the node's settings. No view has a member with another encoding.
+/// CFG: once a node is settled, every member of its view uses, or has used, the same shared settings as the node. No
+/// view has a member with another wire encoding.
 #[derive(Debug)]
 pub(super) struct Alike;
 

@@ -21,7 +21,7 @@ pub(crate) enum Seen<'a> {
     Speaks { host: HostId, encoding: i8 },
     /// A node died, with all its instances.
     Died { host: HostId },
-    /// A host stalls (`on`) or resumes.
+    /// A host stalls (`on`) or resumes. A stalled host handles nothing.
     Stalled { host: HostId, on: bool },
     /// Frames from one host to another are held from now on, or flow again.
     Cut { from: HostId, to: HostId, on: bool },
@@ -57,7 +57,7 @@ pub(crate) enum Seen<'a> {
     Step { host: HostId, size: StepSize },
     /// A hub has recomputed its registry's running counters. `wrong` describes any mismatch.
     Audited { host: HostId, wrong: Option<&'a str> },
-    /// Some time has passed.
+    /// A periodic event that lets oracles check their time limits.
     Probe,
     /// The faults are over. The hosts in `core` stay healthy and connected; the others are gone for good.
     Healed { core: &'a [HostId] },
@@ -188,7 +188,7 @@ pub(crate) struct Census {
     pub(crate) copies: usize,
     /// Children with too few owners, each with the actual and the expected number.
     pub(crate) lacking: Vec<(ChildId, usize, usize)>,
-    /// The grants that this node would issue for each child of which it is the home.
+    /// For each child whose placement this node decides (as its home): the orders that it would issue now.
     pub(crate) decides: Vec<(ChildId, Vec<Grant>)>,
     /// The operators' settings: cordons, drains, weights, labels and the pause.
     pub(crate) steering: Steering,

@@ -1,4 +1,4 @@
-//! Checks on starting instances: S1, S7 and PID.
+//! Checks on starting instances: invariants S1, S7 and PID of `docs/simulation.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,7 +57,8 @@ struct Known {
 struct Names {
     versions: BTreeMap<(Member, u64), u64>,
     names: BTreeMap<u64, (Member, u64)>,
-    /// Starts that were declared again under another name. A stop of the old name no longer applies to them.
+    /// Starts that were declared again under another name on the wire. A stop of the old name no longer applies to
+    /// them.
     renamed: BTreeSet<u64>,
 }
 

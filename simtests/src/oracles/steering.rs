@@ -1,4 +1,5 @@
-//! Checks the final placement against cordons, drains, weights and labels: a part of L2.
+//! Checks the final placement against cordons, drains, weights and labels: a part of invariant L2 of
+//! `docs/simulation.md`.
 
 use process_hub_core::id::NodeId;
 use process_hub_core::spec::ChildSpec;

@@ -206,7 +206,8 @@ pub(crate) struct Truth {
     pub(crate) instances: BTreeMap<Key, Instance>,
     /// The instances of each child whose end their node has not seen yet.
     pub(crate) live: BTreeMap<ChildId, Vec<Key>>,
-    /// The host and incarnation of every member so far. One incarnation can have several, since its boot can be raised.
+    /// The host and incarnation of every member so far. One incarnation can appear as several members: a running node
+    /// raises its boot number if its peers know a higher one for its name.
     pub(crate) members: BTreeMap<Member, (HostId, u32)>,
     /// Instances that were passed to the alter handlers before their start, with their child ids.
     pub(crate) claimed: BTreeMap<Key, ChildId>,
@@ -306,8 +307,8 @@ impl Truth {
     /// move in small batches, each of which needs an exchange with another node.
     pub(crate) fn overlap(&self) -> u64 {
         let words = (self.live.len() / self.slices.max(1)) as u64 * self.bounds.delay;
-        // A node may learn the winning start only from the last member that it compares with.
-        // A listing holds half of `slices`, and takes a round trip.
+        // If a child was started twice, a node may learn which start wins only from the last member that it compares
+        // registries with. Each message of a comparison lists `slices / 2` children, and takes a round trip.
         let comparisons = 4 * words * (self.hosts.len() as u64).saturating_sub(1);
         (self.bounds.overlap + words).max(comparisons)
     }

@@ -1,4 +1,4 @@
-//! Calls that wait for a child: WAIT.
+//! Calls that wait for a child: invariant WAIT of `docs/simulation.md`.
 
 use std::collections::BTreeMap;
 

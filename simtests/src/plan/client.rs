@@ -10,7 +10,7 @@ use crate::world::World;
 use crate::world::act::{Act, Declared, Operation, Restarts};
 use crate::world::moment::Moment;
 
-/// How many of the requests are followed by one that waits for an interesting moment, in millionths.
+/// How often a request is followed by one that is timed to hit a protocol step (a [`Moment`]), in millionths.
 const AIMED: u32 = 200_000;
 
 /// In a flurry (a quick series of requests for the same children): the share of operator requests, in millionths, and
@@ -27,7 +27,7 @@ pub(crate) struct Client {
     nodes: usize,
     /// How many nodes each child is mapped to; 0 where callers map none.
     mapped: usize,
-    /// Whether some requests come at interesting moments.
+    /// Whether some requests are timed to hit a protocol step.
     aims: bool,
     /// The random stream of the request that is being drawn. Each request has a separate stream.
     random: Random,
@@ -35,8 +35,8 @@ pub(crate) struct Client {
     next: u64,
     /// The number of the last start, or of the last operation.
     last: u64,
-    /// The moment that the next aimed request waits for. Once it has occurred, `sooner` has the request's time and
-    /// host.
+    /// The protocol step that the next timed request waits for. Once it has occurred, `sooner` has the request's time
+    /// and host.
     awaits: Option<Moment>,
     sooner: Option<(u64, HostId)>,
     /// The children that the current flurry targets, and how many of its requests remain.
@@ -77,7 +77,7 @@ impl Client {
         self.sooner.map_or(self.next, |(at, _)| at.min(self.next)).min(self.getters.next)
     }
 
-    /// Whether a request waits for an interesting moment.
+    /// Whether a request is waiting for a protocol step to occur.
     pub(crate) fn waits(&self) -> bool {
         self.awaits.is_some()
     }
@@ -167,8 +167,8 @@ impl Client {
             }
             Some(2) => {
                 let operation = self.number();
-                // Some calls use the longest timeout, since the bound for a serving child's answer is only slightly
-                // shorter.
+                // Some calls use the longest timeout. The oracles allow a serving child almost that long to answer, so
+                // they cannot judge calls that time out sooner.
                 let timeout = if operation.is_multiple_of(4) { self.plan.timeout } else { timeout };
                 Act::Call { host, child: self.child(), operation, timeout }
             }

@@ -18,11 +18,12 @@ use crate::world::child::ChildFaults;
 use crate::world::host::Clock;
 use crate::world::{NetFaults, WorldConfig};
 
-/// How many of the faults wait for an interesting moment, in millionths.
+/// The share of faults that are timed to hit a protocol step, such as a handover, in millionths.
 const AIMED: u32 = 200_000;
 
-/// In profiles that sample, one seed in this many waits for the full convergence bound and has the long quiet stage.
-/// The others move on once the nodes have agreed for an eighth of the bound.
+/// In profiles that save time by sampling, only one seed in this many waits for the whole time allowed for convergence
+/// and then checks that the cluster stays idle. The others move on once the nodes have agreed for an eighth of that
+/// time.
 const QUIET_SAMPLE: u64 = 20;
 
 /// The longest anti-entropy interval, in seeds that stretch it.
@@ -41,7 +42,8 @@ impl Plan {
         }
         let mut options = *options;
         if options.profile == Profile::Insider {
-            // Under a quorum the insider could lock the hub by inflating the cluster size, until an operator resets it.
+            // Use no quorum with a malicious member: it could inflate the cluster size, and so lock the hub until an
+            // operator resets the size.
             strategies::want(&mut options.wanted, "divergence").unwrap_or_default();
         }
         let is_fixed = options.fixed().next().is_some();
@@ -259,7 +261,8 @@ impl Plan {
         self.aliases = pairs.filter(|(host, other)| host != other && random.chance(share)).collect();
     }
 
-    /// Draws slow and misdirected deliveries, failing disks and clocks, incompatible encodings and small slices.
+    /// Draws slow and misdirected deliveries, failing disks and clocks, incompatible encodings, and a small limit on
+    /// the children that one step examines.
     fn draw_conditions(&mut self, hell: bool) {
         let mut random = Random::new(self.world.seed, Stream::Delivery);
         let mut rate = |share: u32, low: u64, high: u64| {
@@ -333,8 +336,8 @@ impl Plan {
         }
     }
 
-    /// Half of the seeds mix two releases, and half have nodes with other child types for a while. Seeds with
-    /// deliberately few faults never have such nodes, so the remaining seeds have them more often.
+    /// Half of the seeds mix two releases, and half have nodes with other child types for a while. Seeds that
+    /// deliberately have few faults never change child types, so the other seeds do it more often to make up the half.
     fn draw_releases(&mut self) {
         let mut random = Random::new(self.world.seed, Stream::Releases);
         self.conditions.two_releases = random.coin();
@@ -380,7 +383,8 @@ impl Plan {
         }
     }
 
-    /// Draws the sizes of parts, and how often a node is lost between two.
+    /// Draws the sizes of the parts in which large transfers and saves are split, and how often a node is lost between
+    /// two parts.
     fn draw_parts(&mut self, hell: bool) {
         let mut random = Random::new(self.world.seed, Stream::Parts);
         self.conditions.part = random.chance(800_000).then(|| random.log_between(1, 4) as usize);
@@ -455,7 +459,8 @@ mod tests {
 
     #[test]
     fn options_do_not_shift_other_draws() {
-        // Avoid quorums: their options depend on the number of nodes by design.
+        // Fix the partition strategy to `divergence`. A quorum strategy might be drawn otherwise, and its options
+        // depend on the number of nodes, so the two hubs compared below would differ.
         fn plan(nodes: Option<usize>) -> Plan {
             let mut options = Options::default().with("divergence").unwrap();
             (options.seed, options.nodes) = (11, nodes);

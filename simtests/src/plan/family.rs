@@ -23,7 +23,8 @@ pub(crate) enum Family {
     Skew,
     /// All hosts lose power.
     Blackout,
-    /// Three parts are cut off in turn. The part that stays connected across a switch may restart.
+    /// The hosts form three groups, which are cut off in turn. The group that stays connected while the other two swap
+    /// may restart.
     Rotate,
     /// Two majorities, one after the other, that share one host only.
     Hinge,

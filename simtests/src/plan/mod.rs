@@ -42,8 +42,8 @@ pub(crate) struct Conditions {
     pub(crate) disk_fails: u32,
     /// Whether wall clocks are far ahead now and then.
     pub(crate) clocks_jump: bool,
-    /// Whether processes stall for longer than the quorum allows. Two sides may then serve, and fencing tokens decide
-    /// which one counts.
+    /// Whether processes stall for longer than the hub's `pause_bound`. Two sides may then serve despite a quorum, and
+    /// fencing tokens decide which one counts.
     pub(crate) overlong: bool,
     /// Whether drains, cordons and pauses outlast the faults.
     pub(crate) steered: bool,
@@ -91,7 +91,7 @@ pub(crate) struct Plan {
     pub(crate) child_faults: ChildFaults,
     /// The families that are on, with the mean wait between two faults in microseconds.
     pub(crate) families: BTreeMap<Family, u64>,
-    /// How many of the faults wait for an interesting moment, in millionths.
+    /// The share of faults that are timed to hit a protocol step, such as a handover, in millionths.
     pub(crate) aim: u32,
     /// Whether crashed hosts restart before the faults are over.
     pub(crate) restarts: bool,
@@ -105,11 +105,11 @@ pub(crate) struct Plan {
     pub(crate) converges: bool,
     /// Whether a long quiet stage follows convergence, to check that nothing more happens.
     pub(crate) long_quiet: bool,
-    /// Whether the convergence stage ends early once the nodes have agreed for an eighth of its bound.
+    /// Whether the convergence stage ends early once the nodes have agreed for an eighth of the time allowed for it.
     pub(crate) brief: bool,
     /// Pairs of nodes in which the first dials the second at an address other than its advertised one.
     pub(crate) aliases: Vec<(usize, usize)>,
-    /// How often a restart comes with a lower boot, in millionths.
+    /// How often a node restarts with a lower boot number than before, in millionths.
     pub(crate) lower_boots: u32,
     /// Whether declared children are saved to disk and survive restarts.
     pub(crate) disks: bool,

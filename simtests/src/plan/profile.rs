@@ -110,7 +110,8 @@ impl Profile {
         }
         match self {
             Profile::Swarm | Profile::Permanent => true,
-            // `Hell` ends with its faults, so it has no size reset and no trials either.
+            // A `Hell` run ends when its faults do. So no operator resets the cluster size afterwards, and there are no
+            // trials (further operations on the converged cluster).
             Profile::Hell => {
                 let later = oracle_or_fault == "reset_size" || oracle_or_fault.starts_with("trial_");
                 !AFTERWARDS.contains(&oracle_or_fault) && !later

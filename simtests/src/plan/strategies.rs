@@ -1,5 +1,5 @@
-//! Draws the strategies of a seed's hub. Each axis is drawn independently, so that a sweep covers every pair of
-//! options. A combination that the core rejects is drawn again.
+//! Draws the strategies of a seed's hub. Each axis (a kind of strategy, such as distribution or migration) is drawn
+//! independently, so that a sweep covers every pair of options. A combination that the core rejects is drawn again.
 //!
 //! To have a new strategy drawn, add it to [`AXES`]. No other change is needed.
 

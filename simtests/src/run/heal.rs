@@ -99,8 +99,8 @@ impl Run {
         }
     }
 
-    /// Resets the cluster size, as an operator must if all nodes have lost their quorum state and fewer exist than the
-    /// quorum allows. Some seeds reset it needlessly.
+    /// Resets the cluster size. An operator must do that if all nodes have lost their quorum state, and the cluster has
+    /// fewer nodes than its quorum would admit (say four, with a quorum of three). Some seeds reset it needlessly.
     fn reset_size(&mut self, healed: u64, serves: bool) {
         let nodes = self.setup.nodes;
         let needless = serves || !nodes.is_multiple_of(2);

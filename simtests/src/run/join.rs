@@ -1,4 +1,4 @@
-//! L9: after any faults, a child can be started and a new node can join.
+//! Checks that after any faults, a child can be started and a new node can join: invariant L9 of `docs/simulation.md`.
 
 use std::time::Duration;
 

@@ -116,7 +116,7 @@ struct Run {
     converged_after: Option<u64>,
     /// The convergence bound, in microseconds.
     bound: u64,
-    /// How many children were started in trials.
+    /// How many children were started in trials, the operations that test the cluster after it has converged.
     asked: usize,
 }
 
@@ -292,7 +292,7 @@ impl Run {
         }
     }
 
-    /// Executes the whole run. A node's panic counts as a violation of `S27`.
+    /// Executes the whole run. A node's panic counts as a violation of invariant `S27` (`docs/simulation.md`).
     fn through(&mut self) {
         if let Err(panic) = panics::caught(|| self.all()) {
             self.world.watch.fail("S27", self.world.now, panic);
@@ -372,7 +372,8 @@ impl Run {
             // Nodes take a while to detect that a link is cut for good.
             let enough = if self.world.counts.contains_key(PARTED_FOR_GOOD) { bound / 3 } else { bound / 8 };
             let is_done = self.setup.brief && agreed_for >= enough && !self.has_more_to_do();
-            // A dead member that no view has is listed with its settings until it is found dead.
+            // Also wait for the settings to agree. A dead node that is in no view still counts with its own settings
+            // until its death is detected.
             if is_done && self.world.settings_lack(core).is_none() {
                 break;
             }
@@ -502,7 +503,7 @@ impl Run {
             return false;
         }
         if self.world.steered {
-            // Under cordons, drains or a pause, children may wait or run away from their owners.
+            // Under cordons, drains or a pause, children may wait, or run on nodes other than their owners.
             return hubs.iter().all(|hub| same(hub) && hub.is_settled()) && first.view().len() == core.len();
         }
         let truth = &self.world.watch.truth;
@@ -522,7 +523,8 @@ impl Run {
         if let Some(lacks) = self.world.neighbour_lacks(core) {
             self.world.watch.fail("L1", self.world.now, format!("the second hub: {lacks}"));
         }
-        // A restarted node may have to wait before it counts again, which then causes more work for the others.
+        // A restarted node may have to wait before it counts towards a quorum again, which then causes more work for
+        // the others.
         let settled = |world: &World| core.iter().all(|host| world.hub(*host).is_some_and(Hub::is_settled));
         while self.world.now < patience && !settled(&self.world) {
             while self.world.now < patience && !settled(&self.world) {

@@ -93,7 +93,7 @@ fn one(options: &Options) -> Report {
     report
 }
 
-/// S28: the same seed gives the same trace.
+/// Checks that the same seed gives the same trace: invariant S28 of `docs/simulation.md`.
 fn check_same_trace(report: &mut Report, again: &Report) {
     *report.checked.entry("S28").or_default() += 1;
     if again.trace_hash != report.trace_hash {

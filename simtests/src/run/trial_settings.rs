@@ -9,7 +9,8 @@ use crate::oracles::truth::Key;
 use crate::plan::faults::other_settings;
 
 impl Run {
-    /// All children end up where the new value places them, and none is restarted where it was.
+    /// Changes one shared setting. Checks that all children end up where the new value places them, and that no copy is
+    /// stopped on a node that still owns it.
     pub(super) fn change_setting(&mut self, core: &[HostId]) {
         let mut random = Random::new(self.setup.seed, Stream::Trial);
         self.wait_until_idle(core);
@@ -33,8 +34,9 @@ impl Run {
         self.agree(core);
         let Some(hub) = self.world.hub(by).filter(|_| !self.is_over()) else { return };
         let truth = &self.world.watch.truth;
-        // Once states are handed over, the home cannot tell replicas from the two ends of a move. The active or later
-        // one has the state, so the owner's copy makes room for a standby.
+        // One stop on an owner is allowed, after a change of `redundancy`. If children hand over their state, the
+        // member that places a child cannot tell two replicas from the source and target of a move. It assumes that the
+        // active or newer copy has the state, so the owner's copy is replaced by a standby that receives it.
         let makes_room = |key: &Key| {
             let instance = &truth.instances[key];
             let succeeds = |next: &Key| next != key && next.0 == key.0 && truth.instances[next].standby;

@@ -66,8 +66,9 @@ impl Run {
         self.agree(core);
     }
 
-    /// A lone node stays as operators left it, so a newcomer must take the next child. A guided child can only run
-    /// where it is mapped, and would wait for as long as that node is drained.
+    /// Under guided distribution, undoes the operators' commands if a node is still draining, which happens if it was
+    /// the only node left. The next check starts a child, and a child that is mapped to a draining node would never
+    /// run.
     fn open_to_mappings(&mut self, core: &[HostId]) {
         let Some(hub) = core.first().and_then(|host| self.world.hub(*host)) else { return };
         let is_drained = hub.steering().nodes.values().any(|node| node.draining);

@@ -15,7 +15,7 @@ use crate::world::act::Act;
 const FEW: usize = 60;
 
 impl Shrinker {
-    /// For a violation after the faults: tries to remove the heal, or else to shorten the later phases.
+    /// For a violation after the faults: tries to remove the final phase free of faults, or else to shorten it.
     pub(super) fn without_heal(&mut self) {
         if self.stage > Stage::Faults {
             let time = self.violation.time;
@@ -107,8 +107,8 @@ impl Shrinker {
         }
     }
 
-    /// Tries to move each quirk to its first occasion and drop earlier requests. Otherwise a quirk of a child's third
-    /// stop keeps two stops before it in the run.
+    /// Tries to move each quirk (a single mishap, such as a failed start) to the first occasion on which it can occur,
+    /// and to drop earlier requests. Otherwise a quirk of a child's third stop keeps two stops before it in the run.
     pub(super) fn earlier_quirks(&mut self) {
         for quirk in 0..self.best.quirks.len().min(FEW) {
             for from in (1..self.best.decisions.len().min(FEW)).rev() {
@@ -194,7 +194,7 @@ impl Shrinker {
     }
 }
 
-/// Moves the end of the faults to the heal decision or, without one, `by` microseconds earlier.
+/// Moves the end of the fault stage to the time of the run's `Act::Heal` or, without one, `by` microseconds earlier.
 fn end_sooner(run: &mut Decisions, by: u64) {
     let heal = run.decisions.iter().find(|decision| pieces::is_heal(&decision.act));
     run.setup.faults_until = heal.map_or(run.setup.faults_until.saturating_sub(by), |heal| heal.at);

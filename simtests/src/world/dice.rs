@@ -179,7 +179,7 @@ impl Dice {
         Roll { host, of, nth, random, least: self.least }
     }
 
-    /// Whether a child or host is faulty throughout the run. `rate` in a million are.
+    /// Whether the child or host named `of` is faulty throughout the run. The probability is `rate` in a million.
     pub(crate) fn is_marked(&self, of: &str, rate: u32) -> bool {
         rate > 0 && Random::keyed(self.seed, Purpose::Quirks, [u64::MAX, stable_hash(of.as_bytes())]).chance(rate)
     }

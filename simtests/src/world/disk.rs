@@ -124,7 +124,8 @@ impl World {
         self.count("saved");
         self.tell(&Seen::Saved { host });
         if self.slow_disks && self.want_moments {
-            // Invite a crash now: this save has parts from different times, and the next one would hide that.
+            // Offer this moment for a crash. The parts of this save date from different times, and the node should
+            // restore from it before the next save replaces it.
             self.moments.push((host, Moment::Part));
         }
         false
@@ -153,7 +154,8 @@ impl World {
             let (hub, is_last) = (self.hub_id().clone(), part.is_last());
             let request = Request::Restore { hub, part };
             self.count("restored");
-            // Only slow, lagging disks restore gradually. An orderly exit assumes a complete restore.
+            // Restore gradually only if disks are both slow and allowed to be out of date. Otherwise a process saves
+            // when it ends, which requires that its restore is complete.
             if !self.slow_disks || !self.disks_lag {
                 self.request(host, request);
                 continue;

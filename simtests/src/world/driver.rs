@@ -210,7 +210,8 @@ impl World {
             }
             other => matches!(other, Effect::Serve { .. }),
         };
-        // Aim at a third of the receipts, so that faults hit each of a move's three steps equally often.
+        // Offer only a third of these effects as targets for a fault. A waiting fault takes the first one offered, so
+        // it would otherwise nearly always hit the first of a move's three steps.
         if is_receipt && self.inputs.is_multiple_of(3) {
             self.moments.push((host, Moment::Receipt));
         }

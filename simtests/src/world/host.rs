@@ -277,7 +277,7 @@ pub(crate) fn change_shared_settings(hub: &mut HubConfig, which: u64, host: Host
         0 if hub.distribution == Distribution::ConsistentHashing => {
             hub.distribution = Distribution::CentralizedLoadBalancer(LoadBalancer::default());
         }
-        // Callers of a guided hub name a node for each copy.
+        // Leave a guided hub's number of copies alone: its callers name a node for each copy.
         1 if hub.distribution != Distribution::Guided => match &mut hub.redundancy {
             Redundancy::Replication { factor: Factor::Copies(copies), .. } => *copies += own,
             Redundancy::Singularity if !hub.migration.hands_over() => hub.redundancy = Redundancy::replication(1 + own),

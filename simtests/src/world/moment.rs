@@ -17,7 +17,8 @@ pub(crate) enum Moment {
     Declaration,
     /// An operation with several parts has done, sent or written some of them, but not all.
     Part,
-    /// A node has sent that it has taken a state, has committed a move, or has let the successor serve.
+    /// A step of a handover: a node has reported that it took a state, has committed the move, or has let the new copy
+    /// serve.
     Receipt,
 }
 

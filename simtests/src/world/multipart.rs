@@ -10,7 +10,7 @@ use super::World;
 use super::moment::Moment;
 use crate::base::HostId;
 
-/// The sender, if the input is part of a listing.
+/// The sender, if the input is part of a listing: the registry entries that a member sends in several messages.
 pub(super) fn lister(input: &Input) -> Option<Member> {
     match input {
         Input::Message { from, message: Packet(Message::Hub { body: HubMessage::Listing { .. }, .. }) } => {

@@ -33,7 +33,7 @@ pub(crate) struct End {
     pub(crate) life: u32,
     /// The identity that this end announced in the handshake.
     pub(crate) member: Member,
-    /// The highest boot that the *other* end knew of this end's name.
+    /// The highest boot number that the *other* end had seen for this end's node.
     pub(crate) known: Option<Boot>,
     pub(crate) open: bool,
 }
@@ -63,7 +63,7 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    /// Whether the node with the smaller name dialled.
+    /// Whether the node with the smaller name dialled. If two nodes dial each other, this is the link that they keep.
     pub(crate) fn is_preferred(&self) -> bool {
         self.ends[0].member.node < self.ends[1].member.node
     }

@@ -20,7 +20,7 @@ use crate::oracles::truth::Bounds;
 pub(crate) struct Settings {
     /// The initial bounds, set once any node may have other settings. Until then settings are not tracked.
     base: Option<Bounds>,
-    /// The setting overrides for each host's next process.
+    /// For each host, the settings that its next process starts with, as if given by command-line flags.
     flags: BTreeMap<HostId, BTreeMap<String, String>>,
     /// The effective configuration of each host when it was last looked at.
     last: BTreeMap<HostId, HubConfig>,
@@ -58,7 +58,8 @@ impl World {
         }
     }
 
-    /// Sets all hosts' wishes and flags to the settings in effect, so that no restart changes them again.
+    /// Makes the settings in effect the ones that every host wants, now and after a restart, so that they do not change
+    /// again.
     pub(crate) fn align_wishes(&mut self, host: HostId) {
         let in_effect = |world: &World| -> BTreeMap<String, String> {
             let fields = world.hub_in_effect().shared_fields().into_iter();
@@ -142,7 +143,7 @@ impl World {
         }
     }
 
-    /// Returns the oracles to a single set of settings, if all hosts have settled on it.
+    /// Once all hosts have settled on the same settings, has the oracles check all guarantees of those settings again.
     pub(super) fn narrow_promises(&mut self, should_rest: bool) {
         if !self.watch.truth.mixed {
             return;

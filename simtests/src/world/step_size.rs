@@ -4,7 +4,8 @@ use process_hub_core::driver::{Effect, Input, Packet, Reply, Request};
 use process_hub_core::internals::{HubMessage, Message};
 use process_hub_core::request::{StartOutcome, StopOutcome};
 
-/// The size allowed for a plan request: more than the arcs on any simulated cluster's ring.
+/// The size allowed for a request that asks which children would move if a node left. It exceeds the number of segments
+/// on any simulated cluster's hash ring.
 const PLAN: usize = 10_000;
 
 /// The number of children that an input concerns.

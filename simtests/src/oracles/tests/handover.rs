@@ -378,7 +378,7 @@ fn s16_a_node_that_leaves_with_a_state() {
     }
 }
 
-/// A state is dropped when another start outranks its own, even if that other start is later stopped.
+/// If a child was started twice, the state of the losing start is dropped, even if the winning start is later stopped.
 #[test]
 fn s16_exempts_state_of_outranked_start() {
     let mut bench = left();
@@ -443,7 +443,7 @@ fn s18_copy_returns_in_same_view() {
     bench.assert_fired("S18");
 }
 
-/// Operator actions that only restore defaults, as after a heal, do not allow a move to be undone.
+/// Operator actions that only restore defaults, like those at the end of the faults, are no excuse for undoing a move.
 #[test]
 fn s18_copy_returns_after_heal() {
     for (act, moves) in [(Steer::Weight(1), false), (Steer::Undrain, false), (Steer::Cordon, true)] {

@@ -59,7 +59,7 @@ fn s13_a_second_one_is_promoted() {
     bench.assert_fired("S13");
 }
 
-/// Host 0 is asked to stop the child that was declared as 10; 11 is its next declaration.
+/// Host 0 is asked to stop the child, whose start has version 10. The child's next start has version 11.
 fn stop_of_the_former(bench: &mut Bench, acked: bool) {
     bench.ask_start(0, 1, 10, false);
     bench.ask_start(0, 2, 11, false);

@@ -120,7 +120,8 @@ impl Script {
     /// Adds an action at the current time.
     pub fn act(&mut self, act: Act) -> &mut Self {
         let fault = u32::try_from(self.made.decisions.len()).unwrap_or(0);
-        // Actions after the heal belong to the convergence stage, so they do not extend the faults.
+        // Actions after `Act::Heal`, which ends all faults, belong to the convergence stage. They do not extend the
+        // fault stage.
         if !self.made.heals() {
             self.made.setup.faults_until = self.now;
         }
@@ -133,7 +134,7 @@ impl Script {
         self.act(Act::Boot { host: host(node), lower: false })
     }
 
-    /// The process of a node starts, with a boot below its last one.
+    /// Starts the process of a node with a lower boot number than its last one, as if its clock had stepped back.
     pub fn boot_lower(&mut self, node: &str) -> &mut Self {
         self.act(Act::Boot { host: host(node), lower: true })
     }
@@ -278,7 +279,7 @@ impl Script {
         self
     }
 
-    /// Sets the time at which a run without a heal ends.
+    /// Sets the time at which the run ends if it has no final phase free of faults (see [`Script::heal`]).
     pub fn until(&mut self, time: u64) -> &mut Self {
         self.at(time).made.setup.faults_until = time;
         self

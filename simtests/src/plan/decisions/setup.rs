@@ -65,7 +65,7 @@ pub struct Setup {
     /// Whether wall clocks, from which boot numbers derive, are occasionally far ahead.
     #[serde(default)]
     pub clocks_jump: bool,
-    /// Whether processes stall for longer than the quorum allows.
+    /// Whether processes stall for longer than the hub's `pause_bound`, on which the quorum's guarantees rely.
     #[serde(default)]
     pub overlong: bool,
     /// Whether drains, cordons and pauses outlast the faults.
@@ -108,7 +108,7 @@ pub struct Setup {
     /// Whether a long quiet stage follows convergence, to check that nothing more happens.
     #[serde(default = "yes")]
     pub long_quiet: bool,
-    /// Whether the convergence stage ends early once the nodes have agreed for an eighth of its bound.
+    /// Whether the convergence stage ends early once the nodes have agreed for an eighth of the time allowed for it.
     #[serde(default)]
     pub brief: bool,
     /// The name of a deliberate defect in the core. It needs the `sabotage` feature.

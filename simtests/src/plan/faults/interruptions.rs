@@ -1,4 +1,5 @@
-//! Faults in the middle of an exchange: a node is lost between two parts, or an answer is lost with its link.
+//! Faults in the middle of an exchange: a node is lost between two parts of a transfer, or an answer is lost with its
+//! link.
 
 use super::Chaos;
 use crate::base::HostId;
@@ -15,8 +16,8 @@ impl Chaos {
         }
     }
 
-    /// A host's links break just after a step of a handover that must count only once. They open again at once or
-    /// later, or the host crashes.
+    /// Breaks a host's links just after a handover step that must not take effect twice, so that its answer may be
+    /// lost. The links open again at once or later, or the host crashes.
     pub(super) fn lose_receipt(&mut self, world: &mut World, now: u64, host: HostId, until: u64) {
         world.count("receipt_lost");
         self.disconnect(world, now, host);

@@ -1,4 +1,5 @@
-//! Fault injection. Faults are drawn at random, some wait for a protocol step, and a final heal ends them.
+//! Fault injection. Faults are drawn at random, and some wait for a protocol step. A final action, the *heal*, ends
+//! them all.
 
 use std::collections::BTreeMap;
 
@@ -147,7 +148,7 @@ impl Chaos {
         }
     }
 
-    /// Whether a fault waits for an interesting moment.
+    /// Whether a fault is waiting for a protocol step to occur.
     pub(crate) fn waits(&self) -> bool {
         !self.armed.is_empty()
     }
@@ -307,8 +308,9 @@ impl Chaos {
         self.cut_pairs(world, now, until, |one, other| group[one] != group[other]);
     }
 
-    /// Splits the hosts into three parts and cuts off each in turn, as the previous one returns. The part that stays
-    /// connected across a switch must remember the last agreement, and may restart at that very moment.
+    /// Splits the hosts into three groups and cuts off each in turn, as the previous one returns. The group that stays
+    /// connected during such a swap is the only one that knows what the last majority agreed on, and it may restart at
+    /// that very moment.
     fn rotate(&mut self, world: &mut World, now: u64) {
         world.count("rotation");
         let mut parts = [0, 1, 2];
@@ -416,7 +418,7 @@ impl Chaos {
         }
     }
 
-    /// Directions are cut one after the other, and healed in another order.
+    /// Cuts about half of all link directions, each at a random time, and restores them in another random order.
     fn swizzle(&mut self, world: &mut World, now: u64, until: u64) {
         world.count("swizzle");
         for from in 0..world.hosts.len() {
@@ -475,7 +477,7 @@ impl Chaos {
             }
             core = part;
         }
-        // The insider is removed from the cluster.
+        // The malicious member is not among the hosts that must converge.
         core.retain(|host| Some(*host) != world.insider);
         if core.is_empty() {
             let one = random.below(hosts);

@@ -20,7 +20,8 @@ impl Chaos {
         if way == 3 {
             order = vec![host];
         }
-        // An operator who changes a setting for all may forget the flags.
+        // Also configure the hosts to start with the new values, except in way 2. There the operator changes the
+        // running cluster but forgets the nodes' command-line flags.
         if way != 2 {
             for (host, (field, value)) in
                 order.iter().flat_map(|host| changes.iter().map(move |change| (*host, change)))

@@ -1,4 +1,5 @@
-//! Scenario helpers that inspect the pending decisions of homes.
+//! Scenario helpers that inspect pending placement decisions. A child's *home* is the member that decides where it
+//! runs, and a *grant* is its order to run, move or end a copy.
 
 use std::time::Duration;
 
