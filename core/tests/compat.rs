@@ -1,4 +1,5 @@
-//! The frozen interface beside the current one. `promises/` runs whole programs that were written against it.
+//! Compares the frozen interface (deprecated, but kept for compatibility) with the current one. `promises/` runs whole
+//! programs that were written against the frozen one.
 
 #![allow(deprecated, reason = "these tests are about the deprecated items")]
 
@@ -17,7 +18,8 @@ use proptest::prelude::*;
 use crate::messages::{member, one_of_each};
 use crate::world::{hub_id, node, spec};
 
-/// The frozen form of a packet has the same bytes in each version, and converts back.
+/// Checks that a packet, converted to the deprecated `Message`, encodes to the same bytes in each protocol version, and
+/// converts back.
 fn check_frozen_form(packet: &Packet) {
     let frozen = Message::from(packet);
     assert_eq!(Packet::try_from(&frozen).as_ref(), Ok(packet));

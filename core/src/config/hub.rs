@@ -40,14 +40,14 @@ pub struct HubConfig {
     pub concurrent_moves: u32,
     /// How many restarts of one child are allowed within `restart_window`. Default 100.
     pub max_restarts: u32,
-    /// The window of the restart intensity. Default 4 s.
+    /// The period over which `max_restarts` counts the restarts of a child. Default 4 s.
     pub restart_window: Duration,
     /// The first restart of a child is immediate; later ones within the window wait this long, doubling. Default 10 ms.
     pub restart_backoff: Duration,
     /// How long an instance may take to stop. Default 5 s.
     pub stop_timeout: Duration,
-    /// How long a member may keep a view from completing before it leaves this hub's view until it answers again.
-    /// Default 5 s.
+    /// How long the hub waits for a member to confirm a new view. After that, the member is left out of this hub's view
+    /// until it answers again. Default 5 s.
     pub barrier_timeout: Duration,
     /// The duration of a quorum's lease, counted from its request. Default 3 s. A third of it must cover a round trip.
     /// A lost member is replaced after `lease` + `stop_timeout` + `pause_bound`.
@@ -61,9 +61,9 @@ pub struct HubConfig {
     /// Without it, the node counts in a quorum only after it has waited out old leases and recovered the quorum's
     /// state. If it has no addresses to join, it also waits for other nodes to find it.
     pub first_start: bool,
-    /// For how many earlier incarnations of a node, among those that declared children, the hub tracks single starts
-    /// (about 30 bytes each). Older ones are compacted. A start is lost if the only nodes that know it first meet the
-    /// others after more incarnations than this. Default 8.
+    /// How many past incarnations of each node the hub remembers start by start (about 30 bytes each). Only
+    /// incarnations that declared children count, and older ones are compacted to one number. If the only nodes that
+    /// know a start stay apart from the others for more incarnations than this, that start is lost. Default 8.
     pub past_lives: u32,
     /// How long a node that has restored children waits for other nodes before it starts them. The wait ends when it
     /// finds an active member. Default 10 s.
@@ -76,7 +76,7 @@ pub struct HubConfig {
     #[cfg(feature = "buggify")]
     #[serde(skip)]
     pub slice: Option<usize>,
-    /// Overrides the number of starts in one saved part, which is normally a few thousand.
+    /// Overrides how many starts go into each part of the state that is saved to disk, normally a few thousand.
     #[cfg(feature = "buggify")]
     #[serde(skip)]
     pub part: Option<usize>,
@@ -126,7 +126,7 @@ pub enum Sabotage {
     NeverUnlock,
     /// Each copy gets the same fencing token as its predecessor.
     RepeatTokens,
-    /// A first owner promotes its copy while another one is active.
+    /// A child's first owner promotes its copy while another copy is still active.
     PromoteEarly,
     /// No copy is ever promoted.
     NeverPromote,
@@ -154,7 +154,7 @@ pub enum Sabotage {
     NeverStop,
     /// A message is handed to its child twice.
     DeliverTwice,
-    /// A node broadcasts its quorum memory on every tick.
+    /// On every tick, a node broadcasts what it remembers about the quorum.
     Chatter,
     /// A tick reports the same registry change thousands of times.
     Shout,
@@ -182,7 +182,7 @@ pub enum Sabotage {
     AnswerAlone,
     /// The timing of anti-entropy depends on global state shared by all nodes in the process.
     OutsideState,
-    /// A member with other settings counts in a complete view.
+    /// A member whose shared settings differ from the hub's is counted in a complete view.
     LetIn,
     /// Lost chunks of a state transfer are not retransmitted.
     SayOnce,
@@ -222,7 +222,7 @@ pub enum Sabotage {
     ClaimLater,
     /// The causal context of a member that is lost during anti-entropy is merged as if the round had finished.
     CountBrokenOff,
-    /// Every node acts as the starter of a get-or-start.
+    /// Every node declares the child of a get-or-start itself, instead of forwarding the start to one node.
     EveryStarter,
     /// A get-or-start finds a child that is declared but does not run.
     FindEarly,
@@ -311,7 +311,7 @@ impl HubConfig {
         limits::WINDOW
     }
 
-    /// How many children of requests one step processes, and how many it lists for a member.
+    /// How many children one step processes for requests, and how many it lists when it sends its rows to a member.
     pub(crate) fn slice(&self) -> usize {
         #[cfg(feature = "buggify")]
         return self.slice.unwrap_or(limits::SLICE);
@@ -319,7 +319,7 @@ impl HubConfig {
         limits::SLICE
     }
 
-    /// The number of starts in one saved part.
+    /// How many starts go into each part of the state that is saved to disk.
     pub(crate) fn part(&self) -> usize {
         let usual = self.slice().div_ceil(2);
         #[cfg(feature = "buggify")]

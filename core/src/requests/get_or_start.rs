@@ -1,8 +1,8 @@
 //! Get-or-start: many callers on many nodes ask for one child, and the cluster declares it once.
 //!
-//! If two nodes declare one name at once, one start supersedes the other, and its instance ends with the messages that it
-//! has answered. So a node forwards the start to the name's [starter](Hub::starter), which rejects every start after the
-//! first. A caller whose start is rejected backs off, and looks at the child again.
+//! If two nodes declare one name at once, one start supersedes the other, and its instance ends with the messages that
+//! it has answered. So a node forwards the start to the name's [starter](Hub::starter), which rejects every start after
+//! the first. A caller whose start is rejected backs off, and looks at the child again.
 
 use alloc::string::ToString;
 use alloc::sync::Arc;
@@ -20,17 +20,19 @@ use crate::request::{ChildFailure, GetOrStartError, GetOrStartOutcome, StartErro
 use crate::requests::Caller;
 use crate::spec::ChildSpec;
 
-/// How long a caller waits for its node to show a child that it has started. A short job may end before the node sees it.
+/// How long a caller waits for its node to show a child that it has started. A short job may end before the node sees
+/// it.
 const VISIBLE: Duration = Duration::from_secs(1);
 
 type Outcome = Result<GetOrStartOutcome, GetOrStartError>;
 
 impl Hub {
-    /// The member that declares a child of this name on behalf of all others, so that no two starts of it are concurrent. It is
-    /// the child's home.
+    /// The member that declares a child of this name on behalf of all others, so that no two starts of it are
+    /// concurrent. It is the child's home, the node that decides where the child runs.
     ///
-    /// `None` while this node may lack a start by the starter of an earlier view: until the view is complete, until it has compared
-    /// its declared set with each member's, and while another node has a copy of the child.
+    /// Returns `None` while the starter of an earlier view may have declared the child without this node knowing. That
+    /// is the case until the view is complete, until this node has compared its declared children with each member's,
+    /// and while another node has a copy of the child.
     #[must_use]
     pub fn starter(&self, id: &ChildId) -> Option<Member> {
         let key = Key::new(id);
@@ -76,7 +78,7 @@ impl Hub {
         }
     }
 
-    /// Another member has forwarded a start to this node.
+    /// Handles a start that another member has forwarded to this node as the child's starter.
     pub(crate) fn start_arrived(
         &mut self,
         step: &mut Step<'_>,
@@ -104,7 +106,8 @@ impl Hub {
         self.start(step, Caller::GetOrStart(number), vec![Arc::unwrap_or_clone(spec)], options);
     }
 
-    /// Ends a step: applies the decisions that it has brought, and answers the getters whose children have changed.
+    /// Runs at the end of each step. Applies the starters' decisions that arrived in the step, and answers the getters
+    /// (open get-or-starts) whose children have changed.
     pub(crate) fn advance_getters(&mut self, step: &mut Step<'_>) {
         for (number, decision) in core::mem::take(&mut step.decided) {
             self.apply_decision(step, number, decision);
@@ -211,7 +214,8 @@ impl Hub {
         }
     }
 
-    /// Sends the start as an open call, which ends with the decision, at its deadline, or with the loss of the starter.
+    /// Sends the start to the starter and tracks it like a call. The call ends with the starter's decision, at its
+    /// deadline, or when the starter is lost.
     fn forward_start(
         &mut self,
         step: &mut Step<'_>,

@@ -19,14 +19,15 @@ pub(crate) struct Getter {
     pub(super) caller: RequestId,
     pub(super) spec: Arc<ChildSpec>,
     pub(super) deadline: Time,
-    /// The starter has declared the child with this spec.
+    /// Whether the starter has declared the child with this getter's spec.
     pub(super) started: bool,
     pause: Duration,
     /// When it looks at the child again; `None` while it waits for the starter's decision.
     due: Option<Time>,
 }
 
-/// Both tables share one sequence of numbers, by which a start or a call names the entry that waits for it.
+/// This node's open get-or-starts (`open`), and the starts that other members have forwarded to it (`forwarded`). Both
+/// are numbered from one counter, so the number in a decision identifies the entry that waits for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Getters {
     next: u64,

@@ -1,4 +1,4 @@
-//! A state is kept for the child's next owner, and then that owner or the link to it is lost.
+//! A node keeps the state of a stopped copy for the child's next owner, and then that owner or the link to it is lost.
 
 use std::time::Duration;
 

@@ -27,8 +27,8 @@ fn keeps_states_for_a_slow_joiner(names: &[&str], children: usize) -> usize {
     world.count("late")
 }
 
-/// With slow starts and few concurrent moves, kept states are taken over in the order in which they began to wait, not
-/// in the order of their ids.
+/// With slow starts and few concurrent moves, the states of stopped copies reach their successors in the order in which
+/// they began to wait, not in the order of the children's ids.
 #[test]
 fn kept_states_are_taken_in_order() {
     assert!(keeps_states_for_a_slow_joiner(&["n1", "n2", "n3"], 300) > 50);

@@ -77,7 +77,8 @@ fn rejected_state_is_never_reported_delivered() {
     assert!(told(HookKind::MigrationFailed) > 0);
 }
 
-/// Both copies' rows show them as serving, and the home no longer knows which one was the standby.
+/// A move is reversed while both copies' rows show them as serving, and the child's home no longer knows which one was
+/// the standby. The successor, which has the newer state, must survive.
 #[test]
 fn reversed_move_keeps_the_successor() {
     let quorum = Partition::DynamicQuorum { quorum_size: 50, threshold_time: Duration::from_secs(30) };

@@ -222,7 +222,7 @@ fn hello(world: &World) -> process_hub_core::internals::Hello {
 fn child_declared_in_incomplete_view_starts() {
     let mut world = World::new(&["n1", "n2"]);
     let ghost = Member { node: node("n3"), boot: Boot(1) };
-    // n3 enters the view but never marks it, so the view stays incomplete.
+    // n3 enters the view but never marks (confirms) it, so the view stays incomplete.
     for name in ["n1", "n2"] {
         world.input(name, HubInput::MemberUp(ghost.clone()));
         let body = HubMessage::Hello(hello(&world));
@@ -294,7 +294,8 @@ fn interim_owner_prevents_a_second_copy() {
     assert_eq!(world.live.keys().collect::<Vec<_>>(), [&(child, node("n1"))]);
 }
 
-/// Stopped copies have no rows, so a joiner must learn the highest token from the end of the listing.
+/// Stopped copies have no rows. So a joiner must learn the highest token from the end of a member's listing, the list
+/// of all its rows that it sends first.
 #[test]
 fn joiner_tokens_exceed_those_of_stopped_copies() {
     let mut world = World::new(&["n1"]);
@@ -380,7 +381,8 @@ fn stops_spread_however_large_the_context() {
     world.assert_converged(0);
 }
 
-/// A listing may take longer than the barrier timeout. Restarting it each time would run the member's children twice.
+/// Sending all of a member's rows (its listing) may take longer than `barrier_timeout`. Restarting the listing at each
+/// timeout would run the member's children twice.
 #[test]
 fn slow_listing_keeps_member_in_view() {
     let mut world = World::new(&["n1", "n2"]);

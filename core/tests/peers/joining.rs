@@ -114,6 +114,6 @@ fn partly_connected_joiner_delays_no_restart() {
         world.exit("n3", child.as_str(), ExitReason::Error("broken".into()));
     }
     world.run_for(500);
-    // Not all of them restart, since some now belong to the joiner or soon will.
+    // Not all of the children restart, since some now belong to the joiner or soon will.
     assert!(world.starts - starts > restarted / 2, "{} of {restarted}", world.starts - starts);
 }

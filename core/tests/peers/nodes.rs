@@ -80,7 +80,8 @@ impl Net {
     }
 }
 
-/// Defect 22: a copy on each member means each member of the hub, not each node of the cluster.
+/// Defect 22 in `docs/conformance.md`: a copy on each member means each member of the hub, not each node of the
+/// cluster.
 #[test]
 fn d22_cluster_size_counts_only_hub_members() {
     let mut net = Net::new(&["n1", "n2", "n3"]);

@@ -69,7 +69,8 @@ fn lost_grant_is_sent_again() {
     assert_eq!((hosts(&world), world.starts), (vec!["n2"], 1));
 }
 
-/// The new stream may repeat an old claim, which the home would mistake for the result of its grant.
+/// When the stream to a member restarts while a grant to it is pending, the view's epoch must rise, which cancels the
+/// grant. Otherwise the home could mistake a repeated old claim for the result of its grant.
 #[test]
 fn new_stream_with_pending_grant_raises_epoch() {
     let (mut world, child) = guided();
@@ -93,8 +94,8 @@ fn new_stream_with_pending_grant_raises_epoch() {
     assert_eq!((hosts(&world), world.starts), (vec!["n2"], 1));
 }
 
-/// n1 restarts with its clock set back, and grants starts before it learns that its boot number counts as retired. The
-/// starts are then renamed, and must be granted again.
+/// n1 restarts with its clock set back, so its boot number is lower than those of its compacted incarnations. It grants
+/// starts before it learns that. The starts then get new ids, and must be granted again.
 #[test]
 fn renamed_starts_are_granted_again() {
     let mut world = World::with(&["n2"], config(&[("redundancy", "replication:2"), ("past_lives", "1")]));

@@ -449,7 +449,8 @@ impl Tolerate for TwoAtLeast {
     }
 }
 
-/// One step must not start a child for the first loss and stop it for the second.
+/// Two members are lost in one step. The hub must not start children because of the first loss, only to stop them
+/// because the second loss costs it the quorum.
 #[test]
 fn double_loss_locks_without_starting_children() {
     let (migration, partition) = (Migration::Autonomous, Partition::Custom(Arc::new(TwoAtLeast)));
@@ -464,7 +465,8 @@ fn double_loss_locks_without_starting_children() {
     assert_eq!(started, []);
 }
 
-/// S19: if the sender crashed between a start and its mapping, the child would run nowhere.
+/// Invariant S19 in `docs/simulation.md`: if the sender crashed between a start and its mapping, the child would run
+/// nowhere.
 #[test]
 fn a_mapping_arrives_no_later_than_its_start() {
     // Each argument size puts the batch boundaries in different places.

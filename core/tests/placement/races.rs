@@ -170,7 +170,7 @@ impl Replicate for OnHalfOfThem {
     }
 }
 
-/// A new owner must not become active beside a copy that was promoted during the pause.
+/// A copy is promoted while rebalancing is paused. The copy on a new owner must not become active beside it.
 #[test]
 fn new_copy_respects_promotion_during_pause() {
     let redundancy = Redundancy::Custom(Arc::new(OnHalfOfThem));

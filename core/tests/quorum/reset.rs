@@ -171,7 +171,7 @@ fn only_names_that_were_members_can_be_lost() {
     assert!(told.iter().any(|body| matches!(body, HubMessage::Hello(hello) if hello.memory.losses.is_empty())));
 }
 
-/// A hostile member must not be able to make the ballot wrap around.
+/// A hostile member must not be able to make the ballot, the counter in lease requests, wrap around.
 #[test]
 fn ballot_never_wraps_around() {
     let mut config = HubConfig::new(HubId::new("h").unwrap());
@@ -197,7 +197,8 @@ fn ballot_never_wraps_around() {
     assert!(ballots.max().is_some_and(|ballot| ballot > 1 << 20));
 }
 
-/// New names are sent once, outside the stream, so they need repeating after a link breaks.
+/// The names of the quorum's members are sent once, outside the ordered stream of batches. So they must be sent again
+/// after a link breaks.
 #[test]
 fn names_are_resent_after_reconnect() {
     let mut n1 = Restarted::new();

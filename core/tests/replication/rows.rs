@@ -93,8 +93,8 @@ fn briefly_hidden_instance_is_reported_once() {
     assert_eq!(events(&mut hub, HubInput::Tick), [""; 0], "already reported");
 }
 
-/// Oracle MIR: a copy is promoted and demoted while its stream is cut. The next listing has its old role with a new
-/// token, which must be reported as a registry change.
+/// Invariant MIR in `docs/simulation.md`: a copy is promoted and demoted while its stream is cut. The next listing has
+/// its old role with a new token, which must be reported as a registry change.
 #[test]
 fn new_token_in_listing_is_reported() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
@@ -110,8 +110,8 @@ fn new_token_in_listing_is_reported() {
     assert_eq!(changes(3, 2), 1, "registry mirrors must be notified");
 }
 
-/// S22: a node restarts an instance before it receives the stop, and is then lost. The end of the former instance must
-/// not confirm the stop.
+/// Invariant S22 in `docs/simulation.md`: a node restarts an instance before it receives the stop, and is then lost.
+/// The end of the former instance must not confirm the stop.
 #[test]
 fn former_instances_end_confirms_no_stop() {
     let result = stopped_while_the_other_goes(true);
@@ -165,7 +165,8 @@ fn row(id: &str, sequence: u64) -> WireRow {
     WireRow { id, dot, sequence, lineage: 0, token: sequence, role, state }
 }
 
-/// S24: a rumor shows a copy as running. An older listing that shows it as still starting must not take it down.
+/// A rumor (a change spread by gossip) shows a copy as running. An older listing that shows it as still starting must
+/// not undo that.
 #[test]
 fn stale_stream_takes_no_copy_down() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
@@ -185,7 +186,7 @@ fn stale_stream_takes_no_copy_down() {
     assert_eq!((up("c"), up("d")), (1, 1));
 }
 
-/// S24: a rumor can overtake a new stream, which then repeats the changes before it.
+/// A rumor can overtake a new stream, which then repeats older changes. Those must not undo the rumor's change.
 #[test]
 fn stale_stream_does_not_undo_rumors() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
@@ -219,8 +220,8 @@ fn stale_stream_does_not_undo_rumors() {
     assert_eq!(shown(&hub), ["d", "e"]);
 }
 
-/// Oracle DROP: a row of the next instance may be the only sign that a transfer's source has ended. The next state must
-/// not wait for that transfer.
+/// Invariant DROP in `docs/simulation.md`: a row of the next instance may be the only sign that a transfer's source has
+/// ended. The next state must not wait for that transfer.
 #[test]
 fn ended_source_does_not_block_next_transfer() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };

@@ -197,7 +197,8 @@ fn finished_job_spares_a_later_start() {
     }
 }
 
-/// S8: a node that has a copy's row but not its start must not broadcast that start as stopped.
+/// Invariant S8 in `docs/simulation.md`: a node that has a copy's row but not its start must not broadcast that start
+/// as stopped.
 #[test]
 fn unseen_start_is_not_considered_stopped() {
     let mut world = World::new(&["n1", "n2", "n3"]);

@@ -21,7 +21,8 @@ fn delivered(world: &mut World, host: &NodeId, from: &Member, number: u64) -> us
     effects.into_iter().filter(|effect| matches!(effect, Effect::Deliver { .. })).count()
 }
 
-/// At most once (AMO): a relay repeats a frame after the host has lost the caller and met the same incarnation again.
+/// A message is handled at most once, even if a relay repeats its frame after the host has lost the caller and met the
+/// same incarnation again.
 #[test]
 fn duplicate_after_reconnect_is_not_delivered() {
     let mut world = World::new(&["n1", "n2"]);
@@ -112,8 +113,8 @@ fn reply_from_outside_the_view_counts() {
     assert_eq!(world.replies.get(&RequestId(77)), Some(&Reply::Call(Ok("y".into()))));
 }
 
-/// A call is queued while its node's boot is raised. The reply must still count as coming from the member that was
-/// called.
+/// A call is queued while its node takes a higher boot number, as a node does that was wrongly considered down. The
+/// reply must still count as coming from the member that was called.
 #[test]
 fn queued_call_survives_raised_boot() {
     let mut moving = Moving::new(cold());

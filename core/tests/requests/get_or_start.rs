@@ -1,4 +1,4 @@
-//! Get-or-start (guarantee 23).
+//! Get-or-start (guarantee 23 in `docs/guarantees.md`).
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ fn settled() -> World {
     world
 }
 
-/// A child whose starter is `starter`.
+/// A child id for which the node `starter` declares the child on behalf of all get-or-start callers.
 fn child_of(world: &World, starter: &str) -> ChildId {
     let is_its = |child: &ChildId| world.hubs["n1"].starter(child).is_some_and(|member| member.node == node(starter));
     (0..1_000).map(|number| id(format!("c{number}"))).find(is_its).unwrap()

@@ -47,7 +47,7 @@ fn stop_does_not_confirm_restarted_child() {
     assert_eq!(again.iter().find(stopped), None, "it runs on n1");
 }
 
-/// The call must not bounce between the copies until its deadline.
+/// While a child's copies are stopping, a call must not be passed back and forth between them until its deadline.
 #[test]
 fn rejected_call_does_not_bounce() {
     let redundancy = balanced().redundancy;

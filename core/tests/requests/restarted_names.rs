@@ -87,8 +87,8 @@ fn failed_concurrent_starts_leave_nothing() {
     world.assert_converged(0);
 }
 
-/// The node stalls, so that a member's loss and the request's timeout are due together. The result must match the
-/// outcome.
+/// The node stalls, so that a member's loss and the request's timeout are due together. The start must report success
+/// if the child runs, and a rollback if it does not.
 #[test]
 fn start_completing_at_deadline_is_consistent() {
     let mut world = World::new(&["n1", "n2"]);

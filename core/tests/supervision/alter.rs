@@ -175,7 +175,8 @@ fn owner_change_during_alter_prevents_start() {
     }
 }
 
-/// An autonomous owner waits for no complete view, so giving up its claim would only make it call the handlers again.
+/// Under autonomous migration an owner starts its children without waiting for a complete view. If it gave up a start
+/// whose alter handlers are running, it would only begin again and call them a second time.
 #[test]
 fn autonomous_owner_alters_only_once() {
     let mut hub = hub_with(HubConfig { migration: Migration::Autonomous, ..HubConfig::new(hub_id()) }, true);

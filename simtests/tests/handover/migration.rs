@@ -73,7 +73,8 @@ fn assert_counters_continue(c: &mut Cluster, node: &str, children: &[String], ex
     }
 }
 
-/// I15: one node runs a thousand children, and five nodes join. Every child that moves keeps its state.
+/// Scenario I15 in `docs/conformance.md`: one node runs a thousand children, and five nodes join. Every child that
+/// moves keeps its state.
 #[test]
 fn i15_states_move_to_nodes_that_join() {
     let mut c = Cluster::unbooted(6, hot);
@@ -98,7 +99,7 @@ fn i15_states_move_to_nodes_that_join() {
     c.assert_converged();
 }
 
-/// I16: a node leaves, and its children continue elsewhere with their states.
+/// Scenario I16 in `docs/conformance.md`: a node leaves, and its children continue elsewhere with their states.
 #[test]
 fn i16_a_node_that_leaves_hands_over() {
     for settings in [hot, cold] {
@@ -113,7 +114,7 @@ fn i16_a_node_that_leaves_hands_over() {
     }
 }
 
-/// The original's failure 4: after a hot swap without handover every moved child ran twice.
+/// Failure 4 in `docs/conformance.md`: after a hot swap without handover, the original ran every moved child twice.
 #[test]
 fn hot_swap_leaves_no_duplicates() {
     let mut c = Cluster::unbooted(3, |hub| hub.migration = Migration::hot_swap());
@@ -129,7 +130,8 @@ fn hot_swap_leaves_no_duplicates() {
     c.assert_converged();
 }
 
-/// The original's failure 5: a hot swap with handover did not settle, dead pids were registered, states were missing.
+/// Failure 5 in `docs/conformance.md`: in the original, a hot swap with handover did not settle, dead pids were
+/// registered, and states were missing.
 #[test]
 fn hot_handover_settles_without_losing_state() {
     let mut c = Cluster::with(3, hot);
@@ -301,8 +303,9 @@ fn a_copy_that_lost_is_merged_once() {
     c.assert_converged();
 }
 
-/// DROP: both sides of a partition have run all children, and a third node is to get some. One side's copy must end
-/// before the other's can move. The sides must not fill their budgets with moves that wait for each other.
+/// Both sides of a partition have run all children, and a third node is to get some. One side's copy must end before
+/// the other's can move. The sides must not use up `concurrent_moves` with moves that wait for each other, or states
+/// are dropped.
 #[test]
 fn full_move_budgets_do_not_deadlock() {
     for way in [cold, hot] {

@@ -2,7 +2,8 @@
 
 use process_hub_simtests::decisions::*;
 
-/// L9: a node joins minutes after an operator has moved a child. That move must not block the second copy.
+/// Invariant L9 in `docs/simulation.md`: a node joins minutes after an operator has moved a child. That move must not
+/// block the second copy.
 #[test]
 fn finished_move_does_not_block_a_joiner() {
     let mut script = Script::new(2089, 3);

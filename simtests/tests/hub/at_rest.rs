@@ -1,4 +1,4 @@
-//! What one thing does to a cluster in which nothing else is wrong.
+//! The effect of a single event, such as a drain or a pause, on an otherwise healthy cluster.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -18,8 +18,8 @@ fn per_mille(now: u64, before: u64, children: usize) -> u64 {
     (now - before) * 1_000 / children as u64
 }
 
-/// Failures 1 to 3: with many children, one node joins and one crashes. The registries agree each time, the work is
-/// proportional to the children that move, and idle nodes send nothing about their children.
+/// Failures 1 to 3 in `docs/conformance.md`: with many children, one node joins and one crashes. The registries agree
+/// each time, the work is proportional to the children that move, and idle nodes send nothing about their children.
 #[test]
 fn f1_f2_f3_large_registries_converge_cheaply() {
     let mut c = Cluster::unbooted(4, |_| {});
@@ -60,7 +60,7 @@ fn f1_f2_f3_large_registries_converge_cheaply() {
     }
 }
 
-/// Failure 7: a start of ten times as many children is no more than ten times the work.
+/// Failure 7 in `docs/conformance.md`: a start of ten times as many children is no more than ten times the work.
 #[test]
 fn f7_start_work_grows_linearly() {
     let work = |children: usize| {
@@ -74,8 +74,8 @@ fn f7_start_work_grows_linearly() {
     assert!(large.0 <= small.0 * 11 / 10 && large.1 <= small.1 * 11 / 10, "{small:?}, then {large:?}");
 }
 
-/// S27: a step visits only the children that its input concerns, plus one slice. The slice is 16 here, so the oracle
-/// would notice a step that visits all children.
+/// A step visits only the children that its input concerns, plus one slice of background work (S27 in
+/// `docs/simulation.md`). A slice is 16 children here, so the simulator would notice a step that visits all.
 #[test]
 fn a_step_never_goes_through_all_children() {
     let mut c = Cluster::unbooted(4, |hub| hub.slice = Some(16));

@@ -22,7 +22,7 @@ fn shares(c: &Cluster) -> BTreeMap<String, usize> {
     shares
 }
 
-/// I2: starts and removals reach every node.
+/// Scenario I2 in `docs/conformance.md`: starts and removals reach every node.
 #[test]
 fn started_and_removed_everywhere() {
     let mut c = Cluster::new(6);
@@ -47,7 +47,7 @@ fn started_and_removed_everywhere() {
     }
 }
 
-/// I4: anti-entropy repairs the changes that a node has missed.
+/// Scenario I4 in `docs/conformance.md`: anti-entropy repairs the changes that a node has missed.
 #[test]
 fn missed_changes_are_repaired() {
     let mut c = Cluster::new(6);
@@ -68,7 +68,7 @@ fn missed_changes_are_repaired() {
     }
 }
 
-/// I7: children that fail are restarted under new pids, and every registry has them.
+/// Scenario I7 in `docs/conformance.md`: children that fail are restarted under new pids, and every registry has them.
 #[test]
 fn failed_children_are_restarted() {
     let mut c = Cluster::new(6);
@@ -149,7 +149,8 @@ fn starting_children_are_reported_as_forwarded() {
     c.assert_converged();
 }
 
-/// Defect 21: every surviving node emits `ChildUnregistered` once for each instance of a crashed node.
+/// Defect 21 in `docs/conformance.md`: every surviving node emits `ChildUnregistered` once for each instance of a
+/// crashed node.
 #[test]
 fn instances_of_crashed_nodes_are_unregistered() {
     let mut c = Cluster::new(3);
@@ -173,7 +174,7 @@ fn instances_of_crashed_nodes_are_unregistered() {
     c.assert_converged();
 }
 
-/// I9: each child runs once, on its owner on the ring, and every node gets a share.
+/// Scenario I9 in `docs/conformance.md`: each child runs once, on its owner on the ring, and every node gets a share.
 #[test]
 fn each_child_runs_once() {
     let mut c = Cluster::new(6);
@@ -184,7 +185,8 @@ fn each_child_runs_once() {
     c.assert_converged();
 }
 
-/// I10: six nodes grow to twelve and shrink again. Each remaining node reports each leave once.
+/// Scenario I10 in `docs/conformance.md`: six nodes grow to twelve and shrink again. Each remaining node reports each
+/// leave once.
 #[test]
 fn nodes_come_and_go() {
     let mut c = Cluster::unbooted(12, |_| {});
@@ -227,8 +229,9 @@ fn redistributing(c: &Cluster, node: &str, wanted: TopologyChange) -> usize {
     reported.sum()
 }
 
-/// I10: six nodes join six others, then leave or crash one by one. Each node reports a redistribution for all twelve
-/// joins, including its own, and each remaining node for all six departures. No node ever loses its quorum.
+/// Scenario I10 in `docs/conformance.md`: six nodes join six others, then leave or crash one by one. Each node reports
+/// a redistribution for all twelve joins, including its own, and each remaining node for all six departures. No node
+/// ever loses its quorum.
 #[test]
 fn i10_each_membership_change_reports_redistribution() {
     let mut c = Cluster::unbooted(12, |hub| hub.partition = Partition::Divergence);
@@ -374,7 +377,7 @@ fn relayed_frames_may_come_late_and_twice() {
     c.assert_converged();
 }
 
-/// AMO: n3 has lost n1 and reconnected by the time the relay delivers the call a second time.
+/// A call is handled at most once, even if n3 has lost n1 and reconnected before a relay delivers the call again.
 #[test]
 fn repeated_call_is_handled_once_after_reconnect() {
     let mut script = Script::new(71_243, 4);
@@ -416,7 +419,8 @@ fn join_moves_only_the_joiners_share() {
     c.assert_converged();
 }
 
-/// The original ProcessHub takes ten seconds for this, returns errors and leaves children running.
+/// Children are started and then stopped at once. The original ProcessHub takes ten seconds for that, returns errors
+/// and leaves children running.
 #[test]
 fn started_and_stopped_at_once_on_six_nodes() {
     let mut c = Cluster::new(6);

@@ -2,8 +2,8 @@
 
 use process_hub_simtests::decisions::*;
 
-/// S11: an incarnation raises its boot and dies before saving. The next rises above the same boot, and must not
-/// collide.
+/// A node restarts with too low a boot number, raises it above the one that its peer knows, and dies before saving. Its
+/// next incarnation does the same, and must not end up with the same number.
 #[test]
 fn raised_boot_numbers_do_not_collide() {
     let mut script = Script::new(107, 2);

@@ -24,7 +24,7 @@ fn restart_and_declare(c: &mut Cluster, node: &str, at: usize) {
     assert_eq!(c.stop("n1", &[&child]).status, Status::Ok);
 }
 
-/// R4: once all nodes agree, the past incarnations of a node are compacted to one number. Their children stay declared.
+/// Once all nodes agree, the past incarnations of a node are compacted to one number. Their children stay declared.
 #[test]
 fn past_incarnations_compact_to_one_number() {
     let mut c = compacting_cluster(3);
@@ -166,7 +166,8 @@ fn incarnation_with_older_clock_loses_nothing() {
     c.assert_converged();
 }
 
-/// L10: after 10,000 children have come and gone (100,000 with `SIM_LONG=1`), the state is at most 1.2 times as large.
+/// Invariant L10 in `docs/simulation.md`: after 10,000 children have come and gone (100,000 with `SIM_LONG=1`), the
+/// state is at most 1.2 times as large.
 #[test]
 fn churn_leaves_nothing_behind() {
     let mut c = Cluster::new(3);

@@ -41,7 +41,7 @@ fn a_whole_cluster_comes_back_with_its_children() {
     c.assert_converged();
 }
 
-/// One disk is enough.
+/// The children are restored even if only one node still has its disk.
 #[test]
 fn one_disk_brings_all_of_it_back() {
     let mut c = saved();

@@ -40,7 +40,7 @@ fn restart_of_seedless_node_loses_nothing() {
     (2..=5).for_each(|nodes| survives(nodes, first_only, None));
 }
 
-/// While a roll-out lasts, some nodes have the former value and some the new one.
+/// The rolling restart changes a setting, so for a while some nodes have the old value and some the new one.
 #[test]
 fn local_settings_roll_out_without_loss() {
     (0..5).for_each(|setting| survives(3, |_| {}, Some(setting)));

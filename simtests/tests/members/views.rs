@@ -2,8 +2,9 @@
 
 use process_hub_simtests::decisions::*;
 
-/// L5: two of four nodes, of five possible, have forgotten their grants. Lease answers bring them the epoch of an
-/// operator's reset before the reset itself arrives.
+/// The quorum rule allows five nodes, and four run. Two restart, and so forget the leases that they granted. An
+/// operator then resets the cluster size. The two must apply that reset, although answers to their lease requests bring
+/// them its epoch before the reset itself arrives (L5 in `docs/simulation.md`).
 #[test]
 fn reset_applies_after_its_epoch_arrived() {
     let mut script = Script::new(42000, 4);
@@ -27,7 +28,8 @@ fn reset_applies_after_its_epoch_arrived() {
     script.assert_holds();
 }
 
-/// S3: two nodes that each ran the child meet again. A silent third must not keep them from comparing their pins.
+/// Invariant S3 in `docs/simulation.md`: two nodes that each ran the child meet again. A silent third must not keep
+/// them from comparing their pins.
 #[test]
 fn silent_member_does_not_block_comparisons() {
     let mut script = Script::new(2105, 4);

@@ -18,7 +18,7 @@ use crate::state::{Instance, Knows, Letter, Life, NODES, Side, State};
 pub(crate) enum Action {
     /// The oldest message on a link arrives. For a past incarnation, `from` is the node's index plus [`NODES`].
     Deliver { from: usize, to: usize },
-    /// The first action on the agenda moves to the back.
+    /// The oldest due action moves to the back of the queue, `State::agenda`.
     Delay,
     /// The oldest message on a link is lost.
     Lose { from: usize, to: usize },
@@ -284,7 +284,7 @@ impl Cluster {
         }
     }
 
-    /// Records that a copy becomes active, and checks S13.
+    /// Records that a copy becomes active, and checks invariant S13 of `docs/simulation.md`.
     fn activate(&self, state: &mut State, at: usize, sequence: u64) {
         let beside = mutual(state, at);
         let Some(mine) = instance(state, at, sequence) else { return };
@@ -300,7 +300,7 @@ impl Cluster {
     }
 
     /// Records the stops that a node has learnt of in this step, and checks that no stopped child is
-    /// declared again (S7).
+    /// declared again (S7 in `docs/simulation.md`).
     fn note_removed(&self, state: &mut State, at: usize, hub: &Hub) {
         let Some(side) = &mut state.sides[at] else { return };
         let is_declared = |hub: &Hub, child| hub.registry().lookup(child).is_some_and(|found| found.spec.is_some());
@@ -315,7 +315,7 @@ impl Cluster {
         }
     }
 
-    /// Removes from each instance's masks the nodes that no longer share a view with its node.
+    /// Removes from each instance's `beside` and `active_beside` the nodes that no longer share a view with its node.
     fn look(&self, state: &mut State) {
         for at in 0..NODES {
             let beside = mutual(state, at);

@@ -21,7 +21,7 @@ fn long() -> bool {
     std::env::var_os("SIM_LONG").is_some_and(|long| long == "1") || large() || writes()
 }
 
-/// Chooses a size by the kind of run.
+/// Chooses a value by the kind of run: the default, `SIM_LONG=1` or `MODEL=large`.
 #[allow(dead_code, reason = "only the protocol's tests, which share this file, have walks and traces")]
 pub(crate) fn size<T>(in_quick: T, in_long: T, in_large: T) -> T {
     match (large(), long()) {

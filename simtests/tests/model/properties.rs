@@ -1,4 +1,4 @@
-//! The safety properties. They are numbered like the simulator's oracles.
+//! The safety properties. They are numbered like the simulator's oracles in `docs/simulation.md`.
 
 use std::collections::BTreeSet;
 

@@ -2,7 +2,8 @@
 
 use process_hub_simtests::decisions::*;
 
-/// L9: the last node of a guided hub was drained or given weight 0. It must still be able to take a mapped child later.
+/// Invariant L9 in `docs/simulation.md`: the last node of a guided hub was drained or given weight 0. It must still be
+/// able to take a mapped child later.
 #[test]
 fn lone_drained_node_takes_mapped_children() {
     for empty in [Act::Drain { host: 0, deadline: 500_000 }, Act::Weight { host: 0, weight: 0 }] {

@@ -1,4 +1,5 @@
-//! Where children end up after operators and faults, with nothing left to grant.
+//! After random operator commands and faults, every child ends up where it belongs: no node wants to start, stop or
+//! move a copy any more.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,7 +5,8 @@ use process_hub_core::id::{ChildId, HubId};
 use process_hub_core::request::{StartOptions, StartOutcome, StopOptions, StopOutcome};
 use process_hub_simtests::scenario::Cluster;
 
-/// A caller that does not wait for the outcome is answered after the last slice of its request, not the first.
+/// A large request is processed in several slices. A caller that does not wait for the outcome is answered after the
+/// last slice, not the first.
 #[test]
 fn unawaited_request_is_answered_after_last_slice() {
     let mut c = Cluster::with(2, |hub| hub.slice = Some(2));

@@ -16,7 +16,8 @@ fn migrate(child: &str, to: &str) -> Request {
     Request::Steer { hub, act: Steer::Migrate { id, to, timeout: Duration::from_secs(30) } }
 }
 
-/// S5: members acknowledge a move to the operator's node, not to the target, which may not know of an earlier copy yet.
+/// Members acknowledge a move to the operator's node, not to the target. So the target may not know of a running copy
+/// yet, and must not start a second one.
 #[test]
 fn move_target_waits_for_all_claims() {
     let mut c = Cluster::new(3);
@@ -61,7 +62,8 @@ fn meets_while_paused(migration: Migration, hub: &HubId) -> Cluster {
     c
 }
 
-/// S3: the two copies must not both stay because one wins by node name and the other by token.
+/// One of the two copies wins by node name and the other by token. They must not both stay (S3 in
+/// `docs/simulation.md`).
 #[test]
 fn surplus_copy_ends_while_paused() {
     let hub = HubId::new("hub").expect("a name");

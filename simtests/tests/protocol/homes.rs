@@ -86,8 +86,9 @@ impl Node {
     }
 
     /// **H4. Continuity.** In a view that is not complete, a home may start a child on itself. It must have been the
-    /// child's home in its last complete view and in every view since: then no other member can have decided, since
-    /// that takes this node's mark. So a join, or a slow member, holds up no plain child.
+    /// child's home in its last complete view and in every view since. Then no other member can have decided about the
+    /// child, because it would have needed this node's mark of a view in which that member is the home. So neither a
+    /// join nor a slow member delays a child that runs on its home.
     fn has_continuity(&self, hub: &Hub, grant: &Grant) -> bool {
         grant.act == Act::Run
             && (grant.to == self.at || !hub.keeps(Rule::OnItself))

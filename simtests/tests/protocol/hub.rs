@@ -3,7 +3,7 @@
 use crate::declared::STARTS;
 use crate::words::{CHILDREN, NODES, View};
 
-/// A rule that a test can leave out, to show that it is needed.
+/// A rule that a test can leave out, to show that it is needed. Labels such as V1 are those of `docs/placement.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
     /// V1: a view has an epoch. Without it, a view is its set of members.
@@ -88,8 +88,9 @@ impl Hub {
         self.rings[child].into_iter().filter(|node| view.owns(*node))
     }
 
-    /// **H1.** The member that decides about a child in a view: the first on its ring. So a plain child's home is also
-    /// its owner, and starts it without a message. If all members drain, the home is the member with the lowest index.
+    /// **H1.** The member that decides about a child in a view: the first on its ring. So the home of a child without a
+    /// pin is also its owner, and starts it without a message. If all members drain, the home is the member with the
+    /// lowest index.
     pub(crate) fn home(&self, child: usize, view: &View) -> Option<usize> {
         self.ring(child, view).chain(view.nodes()).next()
     }

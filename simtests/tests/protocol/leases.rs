@@ -31,7 +31,7 @@ pub(crate) struct Round {
 }
 
 impl Lease {
-    /// The lease of a node that all nodes have just granted one.
+    /// The initial lease state: every node has granted this node a lease at `now`.
     pub(crate) fn new(now: u8) -> Self {
         let all = Nodes::all();
         let round = Round { asked: now, granted: all, in_my_view: all, confirms: false };

@@ -39,7 +39,7 @@ pub(crate) enum Ask {
 #[derive(Clone, Debug)]
 pub(crate) struct Scenario {
     pub(crate) hub: Hub,
-    /// The start of the first child that runs at the beginning.
+    /// The number of the start under which the first child runs at the beginning, if it does.
     pub(crate) runs: Option<u8>,
     /// Which nodes are up at the beginning. Others may join, as restarts.
     pub(crate) up: Vec<usize>,

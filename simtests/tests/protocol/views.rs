@@ -10,10 +10,10 @@ fn is_alike(hub: &Hub, a: &View, b: &View) -> bool {
 }
 
 impl Node {
-    /// **V1.** A node installs a new view when its members, their drains and cordons, or the pause
-    /// change. It takes the highest epoch that a member has marked for that view, if that is above its
-    /// own, and otherwise one above all that it knows. It also follows a higher mark of its current
-    /// view. So nodes soon agree on the epoch, and epochs never decrease.
+    /// **V1.** A node installs a new view when its members, their drains and cordons, or the pause change. If a member
+    /// has marked that view with an epoch above this node's, the node takes the highest such epoch. Otherwise it takes
+    /// an epoch above all that it knows. It also adopts a higher epoch with which a member marks its current view. So
+    /// nodes soon agree on the epoch, and epochs never decrease.
     pub(crate) fn install(&mut self, hub: &Hub) {
         let of =
             |node: usize| if self.peers[node] == 0 { 0 } else { member(self.peers[node], self.reports[node].term) };

@@ -9,7 +9,7 @@ pub(crate) const CHILDREN: usize = 2;
 /// One incarnation of a node, from 1 on. 0 stands for none.
 pub(crate) type Boot = u8;
 
-/// A node in one incarnation and one term of its lease, as one number. 0 stands for none.
+/// A node's incarnation and its lease term (how often it has lost its lease), as one number. 0 stands for none.
 pub(crate) type Member = u8;
 
 /// The exclusive upper bound of incarnation numbers.

@@ -79,8 +79,8 @@ fn staggered_shutdown_finishes_quickly() {
     }
 }
 
-/// T2: a node stalls far beyond `pause_bound`, and others take over its children. When it wakes, its instances have
-/// older tokens, so a resource that checks tokens rejects them.
+/// A node stalls far beyond `pause_bound`, and others take over its children. When it wakes, its instances have older
+/// tokens, so a resource that checks tokens rejects them.
 #[test]
 fn stalled_node_has_older_tokens() {
     let mut script = Script::new(1, 3);
@@ -129,7 +129,8 @@ fn use_up_first_start(c: &mut Cluster, nodes: &[&str]) {
     }
 }
 
-/// If two newcomers both got the last place, no view would complete, and a partition could leave two quorums.
+/// Two newcomers compete for the last free place in the quorum. If both got it, no view would complete, and a partition
+/// could leave two quorums.
 #[test]
 fn last_place_admits_only_one_newcomer() {
     let spans = [1, 10, 100, 3_000, 10_000, 20_000];
@@ -157,7 +158,8 @@ fn last_place_admits_only_one_newcomer() {
     }
 }
 
-/// Without a confirmed start the members must still converge on the same names, or no view completes.
+/// Two newcomers compete for the last free place in the quorum. Even without `startup_confirm`, the members must agree
+/// on which one gets it, or no view completes.
 #[test]
 fn members_agree_on_the_last_newcomer() {
     for millis in [1, 100, 3_000, 20_000] {
@@ -179,7 +181,8 @@ fn members_agree_on_the_last_newcomer() {
     }
 }
 
-/// A surplus node must not advertise itself as a member, which would make the others drop one.
+/// A node for which the quorum has no place must not advertise itself as a member, or the others would drop a real
+/// member.
 #[test]
 fn surplus_node_displaces_no_member() {
     let mut c = Cluster::unbooted(6, |hub| {
@@ -235,8 +238,8 @@ fn a_newcomer_that_leaves_returns_its_promised_place() {
     assert_eq!(c.view("n1"), ["n1", "n2", "n3", "n4", "n5"]);
 }
 
-/// A restart of all nodes must not admit a surplus one. After a reset to too small a size, a restarted node must need
-/// the same quorum as the others.
+/// A restart of all nodes must not admit a node for which the quorum has no place. After an operator has reset the
+/// cluster size to too small a value, a restarted node must need the same quorum as the others.
 #[test]
 fn restarts_preserve_members_and_quorum_size() {
     let mut c = Cluster::unbooted(4, |hub| {

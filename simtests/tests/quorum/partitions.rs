@@ -1,5 +1,5 @@
 //! Partition tolerance: the original ProcessHub's scenarios, and known pitfalls of quorums. The oracles S4, S5 and S6
-//! check all of them.
+//! (`docs/simulation.md`) check all of them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,7 +48,7 @@ fn serving(c: &Cluster) -> Vec<String> {
     nodes
 }
 
-/// I10: with no quorum configured, no node ever locks, even the last one.
+/// Scenario I10 in `docs/conformance.md`: with no quorum configured, no node ever locks, even the last one.
 #[test]
 fn divergence_never_locks() {
     let mut c = Cluster::new(12);
@@ -61,7 +61,7 @@ fn divergence_never_locks() {
     assert_eq!(c.placed().values().map(Vec::len).sum::<usize>(), 40);
 }
 
-/// I11: a static quorum of seven that is confirmed from the start.
+/// Scenario I11 in `docs/conformance.md`: a static quorum of seven that is confirmed from the start.
 #[test]
 fn static_quorum_with_confirmed_start() {
     let mut c = Cluster::unbooted(8, fixed(7));
@@ -78,7 +78,7 @@ fn static_quorum_with_confirmed_start() {
     assert_eq!((locked(&c), serving(&c)), (6, vec![]));
 }
 
-/// I12: a dynamic quorum of 80 % and a long window.
+/// Scenario I12 in `docs/conformance.md`: a dynamic quorum of 80 % and a long window.
 #[test]
 fn dynamic_quorum_locks_at_more_than_a_fifth() {
     let settings = |hub: &mut HubConfig| {
@@ -114,7 +114,7 @@ fn dynamic_quorum_forgets_losses_by_its_own_timer() {
     c.assert_converged();
 }
 
-/// I13: a majority of the largest cluster ever seen.
+/// Scenario I13 in `docs/conformance.md`: a majority of the largest cluster ever seen.
 #[test]
 fn majority_quorum_of_ten() {
     let mut c = Cluster::unbooted(10, majority(6));
@@ -317,7 +317,8 @@ fn a_leaver_is_not_waited_for() {
     assert_eq!((locked(&c), serving(&c)), (0, vec!["n1".to_owned(), "n2".to_owned()]));
 }
 
-/// Each end of a bridge reaches three of five nodes directly. Relays make it one cluster, which keeps serving.
+/// Two groups have direct links only to a node between them, so each reaches three of five nodes. That node relays
+/// their messages, which makes them one cluster that keeps serving.
 #[test]
 fn a_bridge_is_one_component() {
     let mut c = Cluster::with(5, fixed(3));
@@ -554,14 +555,15 @@ fn cut_off_with_drift(ppm: i64) -> Vec<&'static str> {
     report.violations.iter().map(|violation| violation.oracle).collect()
 }
 
-/// T1: a quorum's guarantee needs clocks that run at nearly the same rate. With 10 % drift, two nodes serve one child.
+/// A quorum's guarantee needs clocks that run at nearly the same rate. With 10 % drift, two nodes serve one child.
 #[test]
 fn mutual_exclusion_needs_bounded_drift() {
     assert_eq!(cut_off_with_drift(200), [""; 0]);
     assert!(cut_off_with_drift(100_000).contains(&"S4"));
 }
 
-/// If a restarted member admitted a surplus node, both sides of a later partition could hold a quorum.
+/// A restarted member must not admit a node for which the quorum has no place, or both sides of a later partition could
+/// hold a quorum.
 #[test]
 fn a_restarted_member_admits_no_surplus_node() {
     let mut c = Cluster::unbooted(4, fixed(2));

@@ -9,7 +9,8 @@ fn start(host: usize, children: impl IntoIterator<Item = usize>) -> Act {
     Act::Start { host, children, wait: true, timeout: 1_000_000, check_existing: true, rollback: false, mapped: 0 }
 }
 
-/// n3 and n4 share a view, but the custom rule locks only n3.
+/// n3 and n4 share a view, but the custom partition rule locks only n3. A switch to the load balancer must then lose no
+/// child.
 #[test]
 fn locked_leader_keeps_existing_children() {
     let mut script = Script::new(648, 4);
@@ -40,7 +41,8 @@ fn lease_change_during_partition_is_safe() {
     }
 }
 
-/// n4 adopts the settings of n2, then those of n6, whose quorum has no place for n2.
+/// n4 adopts the settings of n2, then those of n6, whose quorum has no place for n2. n4 must then stop showing the
+/// children on n2.
 #[test]
 fn children_of_displaced_member_are_hidden() {
     let mut script = Script::new(5167, 6);

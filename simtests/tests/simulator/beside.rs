@@ -6,8 +6,8 @@ use process_hub_simtests::decisions::{Decisions, Script};
 use process_hub_simtests::{History, beside, replay, replay_with_history};
 use process_hub_viewer::Beside;
 
-/// A run that violates S4: three nodes under a quorum have far too much clock drift. n1 is cut off and its children
-/// hang when stopped, so both sides serve them. Each boot and cut is scripted `times` times.
+/// A run that violates S4 (`docs/simulation.md`): three nodes under a quorum have far too much clock drift. n1 is cut
+/// off and its children hang when stopped, so both sides serve them. Each boot and cut is scripted `times` times.
 fn two_sides_serve(children: &[&str], times: usize) -> Decisions {
     let mut script = Script::new(1, 3);
     script.set("partition", "static:quorum_size=2:startup_confirm=true");
@@ -39,7 +39,7 @@ fn history(decisions: &Decisions) -> History {
     history
 }
 
-/// Finds the passing run beside one that violates S4, and checks that the two are equal until they diverge.
+/// Finds the passing run that is most similar to a failing one, and checks that the two are equal until they diverge.
 fn compared(decisions: &Decisions) -> Beside {
     let history = history(decisions);
     assert_eq!(history.violations.iter().map(|pin| pin.rule.as_str()).collect::<Vec<_>>(), ["S4"]);

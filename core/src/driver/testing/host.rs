@@ -1,4 +1,4 @@
-//! One node with an honest driver, and the invariants that hold whatever its peers send.
+//! One node with a driver that behaves correctly, and the invariants that hold whatever the node's peers send.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
@@ -24,7 +24,7 @@ const MOST_EFFECTS: usize = 1_000;
 /// An upper bound on the ticks that the node may request without time advancing.
 const MOST_TICKS: usize = 500;
 
-/// An effect that the node awaits an answer to, by hub and sequence: see [`Host::answer`].
+/// An effect whose answer the node awaits; see [`Host::answer`]. An instance is named by its hub and sequence number.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Due {
@@ -49,9 +49,12 @@ pub enum Due {
 /// - a child has one instance here (S1), and none starts under a lock (S6) or after its stop (S7);
 /// - the registry never goes back (S9), and shows only instances that run here or on members of the view (S10, S11);
 /// - each reply answers an open request (S21), and each message that is sent decodes to itself.
+///
+/// The labels in parentheses are those of `docs/simulation.md`.
 pub type Host = HostOf<Traffic, Reply>;
 
-/// A [`Host`] that keeps its traffic as `T` and its replies as `R`. Only the frozen interface uses other types.
+/// A [`Host`] that keeps its traffic as `T` and its replies as `R`. Only the deprecated `testing` interface uses other
+/// types than `Host` does.
 #[derive(Debug)]
 pub struct HostOf<T, R> {
     /// The node.
@@ -79,7 +82,7 @@ pub struct HostOf<T, R> {
     versions: u64,
     stopped: BTreeSet<u64>,
     boots: BTreeMap<NodeId, Boot>,
-    /// Checks that the registry never goes back (S9). Mark honest members with [`Newest::trust`].
+    /// Checks that the registry never goes back to an older instance. Mark honest members with [`Newest::trust`].
     pub newest: Newest,
 }
 

@@ -202,7 +202,7 @@ impl<M: Machine> Network<M> {
         (0..self.sites.len()).filter(|at| self.power(*at) == Power::Running)
     }
 
-    /// The member that `at` has a link to at `other`, as the handshake named it.
+    /// The member (name and boot) that machine `other` claimed to be in its handshake with `at`, if they have a link.
     pub fn peer(&self, at: usize, other: usize) -> Option<&Member> {
         Some(&self.links[*self.sites[at].links.get(&other)?].other(at).member)
     }

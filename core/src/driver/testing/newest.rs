@@ -1,5 +1,5 @@
-//! Checks invariant S9: within one view, a member's row in the registry never goes back to an older instance, and the
-//! known cluster size shrinks only because of a message or an operator's request.
+//! Checks invariant S9 of `docs/simulation.md`: within one view, a member's row in the registry never goes back to an
+//! older instance, and the known cluster size shrinks only because of a message or an operator's request.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
