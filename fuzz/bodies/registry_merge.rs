@@ -304,7 +304,8 @@ fn talk(replicas: &mut [&mut Replica], look: &mut impl FnMut(&WireContext)) {
     }
 }
 
-/// Answers a comparison on behalf of a forwarding peer, which has no registry and has seen no starts.
+/// Answers an anti-entropy `Pull` for a peer that only forwards messages. That peer has no registry, so it knows of no
+/// children.
 fn answer(replica: &mut Replica, from: Member, body: &HubMessage) {
     if let HubMessage::Pull { round, .. } = body {
         let body = HubMessage::Same { round: *round, context: WireContext::default() };

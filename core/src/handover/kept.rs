@@ -40,7 +40,7 @@ impl Hub {
         let token = self.registry.record(key).and_then(Record::mine).map(|row| self.registry.token(row));
         if let Some(source) = self.migrations.source_mut(sequence) {
             source.stage = Stage::Kept;
-            // An inherited state keeps its first deadline and token.
+            // A state that was already kept once expires at its original deadline, and retains its original token.
             source.until.get_or_insert(step.now + span);
             source.token = source.token.take().or(token);
         }

@@ -164,7 +164,7 @@ impl StartRequest {
     }
 }
 
-/// One child of a stop.
+/// One child's entry in a stop request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct StopSlot {
     pub(crate) id: ChildId,

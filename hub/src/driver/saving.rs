@@ -218,7 +218,7 @@ impl HubSaveState {
         if self.under_way.is_some() {
             return true;
         }
-        // Check only between saves: a save that is lost midway must be repeated as a whole.
+        // If the store has lost a save, repeat it. This is checked only between saves, since a save is repeated whole.
         if store.0.outcome(&hub.config().id) == Outcome::Lost {
             self.print = None;
         }

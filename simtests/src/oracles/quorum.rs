@@ -211,7 +211,7 @@ impl Oracle for TokenOrder {
 /// locked, by an expired lease or a custom rule, starts nothing and stops its children.
 #[derive(Debug, Default)]
 pub(super) struct NoStartWhenLocked {
-    /// Since when each host has been locked and not stalled.
+    /// For each host whose hub is locked, when the lock began. A pause of the host's process restarts this time.
     locked: BTreeMap<HostId, u64>,
 }
 

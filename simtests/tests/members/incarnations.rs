@@ -41,7 +41,7 @@ fn past_incarnations_compact_to_one_number() {
     }
     c.settle();
     c.assert_converged();
-    // A node that joins now receives only the compacted form.
+    // A node that joins now receives only a summary of the earlier incarnations, not an entry for each.
     c.crash("n1");
     c.boot("n1");
     c.settle();

@@ -9,7 +9,7 @@ use crate::oracles::ledger::{getter_args, version};
 use crate::oracles::seen::StepSize;
 
 impl Bench {
-    /// Asks for the child with this kind, and returns the version of the first attempt.
+    /// Sends a get-or-start with this kind. Returns the number by which the oracles recognise its spec.
     fn get_or_start(&mut self, host: HostId, id: u64, kind: process_hub_core::id::Kind) -> u64 {
         let spec = ChildSpec::new(child(), kind, getter_args(id));
         let version = version(&spec);
