@@ -5,10 +5,11 @@
 
 use std::time::Duration;
 
-use process_hub_core::config::{HubConfig, NodeConfig};
+use process_hub_core::config::{HubConfig, HubOptions, NodeConfig, limits};
 use process_hub_core::driver::{self, Packet};
 use process_hub_core::id::{Boot, RequestId};
 use process_hub_core::request::Request;
+use process_hub_core::spec::Metadata;
 use process_hub_core::testing::{Draw, Host};
 use process_hub_core::wire::record::{Entry, RecordedStep};
 use process_hub_core::wire::{self, PROTOCOL, VERSIONS};
@@ -61,15 +62,51 @@ fn a_newer_message_travels_in_an_envelope() {
     check_frozen_form(&Packet(internals::Message::Swim(bytes)));
 }
 
+/// `tests/data/inputs.bin` has a recorded step for each input that the frozen interface lacks. Append a new input here,
+/// and write the file with `PROCESS_HUB_WRITE_GOLDEN=1`; the bytes of the others must not change.
 #[test]
-fn a_newer_input_survives_an_old_reader() {
-    let input = driver::Input::DeferMove { hub: hub_id(), sequence: 3, limit: Duration::from_secs(1) };
+fn newer_inputs_keep_their_recorded_bytes() {
+    let (hub, id, second) = (hub_id, RequestId(4), Duration::from_secs(1));
+    let mut options = HubOptions::default();
+    options.max_protocol = 2;
+    let inputs = [
+        driver::Input::Request { id, request: driver::Request::OpenHub(HubConfig::new(hub()), options) },
+        driver::Input::Request {
+            id,
+            request: driver::Request::GetOrStart { hub: hub(), spec: spec("c"), timeout: second },
+        },
+        driver::Input::Unreadable { hub: hub(), id: spec("c").id, reason: "no such kind".into() },
+        driver::Input::DeferMove { hub: hub(), sequence: 3, limit: second },
+        driver::Input::Cancel { hub: hub(), id },
+    ];
+    let mut written = Vec::new();
+    for input in &inputs {
+        RecordedStep::open(Time::from_millis(5), input, &mut written).unwrap();
+        RecordedStep::close(9, &mut written);
+    }
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/inputs.bin");
+    if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_some() {
+        std::fs::write(path, &written).unwrap();
+    }
+    assert_eq!(written, std::fs::read(path).unwrap());
+
+    let mut rest = &written[..];
+    for input in inputs {
+        let (step, used) = RecordedStep::decode(rest).unwrap();
+        assert_eq!((step.now, &step.input, step.effects), (Time::from_millis(5), &input, 9));
+        // An old reader gets an envelope, which the node opens.
+        assert_eq!(driver::Input::from(Entry::decode(rest).unwrap().0.input), input);
+        rest = &rest[used..];
+    }
+}
+
+#[test]
+fn an_oversized_newer_input_does_not_read_back() {
+    let spec = spec("c").metadata(Metadata::new().with("tag", &"x".repeat(limits::METADATA)));
+    let request = driver::Request::GetOrStart { hub: hub_id(), spec, timeout: Duration::ZERO };
     let mut bytes = Vec::new();
-    RecordedStep::open(Time::from_millis(5), &input, &mut bytes).unwrap();
-    RecordedStep::close(9, &mut bytes);
-    let (entry, used) = Entry::decode(&bytes).unwrap();
-    assert_eq!((entry.now, entry.effects, used), (Time::from_millis(5), 9, bytes.len()));
-    assert_eq!(driver::Input::from(entry.input), input);
+    RecordedStep::open(Time::ZERO, &driver::Input::Request { id: RequestId(1), request }, &mut bytes).unwrap();
+    assert!(!RecordedStep::reads_back(&bytes));
 }
 
 #[test]

@@ -241,7 +241,7 @@ fn small() -> Vec<u8> {
 /// and update the file: `UPDATE_GOLDEN=1 cargo test -p process-hub --test it record`.
 #[test]
 fn records_match_the_golden_file() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/small-1.4.phrec");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/small-driver.phrec");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path, small()).unwrap();
     }
@@ -251,7 +251,7 @@ fn records_match_the_golden_file() {
 }
 
 #[test]
-fn a_record_of_format_1_3_is_read_and_replayed() {
+fn records_with_the_frozen_hash_replay() {
     check_small(include_bytes!("fixtures/small.phrec"));
 }
 
@@ -278,7 +278,7 @@ fn invalid_record_files_give_clear_errors() {
     let mut newer = good.clone();
     newer[8] = 2;
     let said = Segment::open(&newer).unwrap_err().to_string();
-    assert!(said.contains("format 2.4, this program reads 1.3 to 1.4"), "{said}");
+    assert!(said.contains("format 2.3, this program reads 1.3"), "{said}");
     for cut in 0..good.len() {
         match Segment::open(&good[..cut]) {
             Err(RecordError::Torn { .. }) => {}

@@ -98,3 +98,9 @@ pub(super) fn open_input(request: &Request) -> Option<driver::Input> {
         _ => None,
     }
 }
+
+/// Whether this is an envelope that could not be opened, because its input is unknown or exceeds a limit.
+pub(crate) fn is_envelope(input: &driver::Input) -> bool {
+    matches!(input, driver::Input::Request { request: driver::Request::Cast { hub, payload, .. }, .. }
+        if hub.as_str() == ADDRESS && payload.starts_with(MARK))
+}

@@ -59,8 +59,9 @@ pub mod testing;
 
 pub use codec::{decode, encode, encode_frame, encode_in};
 pub use effect::{Effect, Effects, Fingerprint, Reply};
+pub(crate) use envelope::is_envelope;
 pub use input::{ChildEvent, Input, LinkEvent, Request};
 pub use record::Entry;
-pub(crate) use record::decode_input;
+pub(crate) use record::{decode_step, encode_step};
 pub use step::HubInput;
 pub(crate) use step::max_protocol;

@@ -1,4 +1,4 @@
-//! The frozen step of a flight record. Records of version 3 hold its bytes.
+//! The frozen step of a flight record. Records hold its bytes.
 
 use alloc::vec::Vec;
 
@@ -31,12 +31,9 @@ impl Entry {
     }
 
     pub fn decode(bytes: &[u8]) -> Result<(Self, usize), DecodeError> {
-        let (step, used) = RecordedStep::decode(bytes)?;
-        // Try the frozen type first: a conversion through the current type might not return exactly what was written.
-        match record::decode(bytes) {
-            Ok(((now, input), _)) => Ok((Self { now, input, effects: step.effects }, used)),
-            Err(_) => Ok((step.into(), used)),
-        }
+        let ((now, input), used) = record::decode(bytes)?;
+        let effects = bytes[used..].first_chunk().ok_or(DecodeError::Truncated)?;
+        Ok((Self { now, input, effects: u64::from_le_bytes(*effects) }, used + effects.len()))
     }
 }
 
@@ -52,7 +49,12 @@ impl From<Entry> for RecordedStep {
     }
 }
 
-/// Decodes the frozen input at the start of `bytes`, and returns its length.
-pub(crate) fn decode_input(bytes: &[u8]) -> Result<(driver::Input, usize), DecodeError> {
-    record::decode::<Input>(bytes).map(|(input, used)| (input.into(), used))
+/// Appends the time and the input of a step, in the frozen form.
+pub(crate) fn encode_step(now: Time, input: &driver::Input, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+    Entry::open(now, &Input::carrying(input.clone()), out)
+}
+
+/// Decodes the time and the input at the start of `bytes`. Also returns their length in bytes.
+pub(crate) fn decode_step(bytes: &[u8]) -> Result<(Time, driver::Input, usize), DecodeError> {
+    record::decode::<(Time, Input)>(bytes).map(|((now, input), used)| (now, input.into(), used))
 }

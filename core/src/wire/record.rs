@@ -5,12 +5,12 @@
 //! another node.
 
 use alloc::vec::Vec;
-use core::ops::RangeInclusive;
 
 use bincode::config::{self, Config};
 use serde::{Deserialize, Serialize};
 
 use super::codec::{DecodeError, EncodeError};
+use crate::compat;
 use crate::config::NodeConfig;
 use crate::driver::Input;
 use crate::id::Boot;
@@ -20,15 +20,11 @@ use crate::time::Time;
 #[allow(deprecated, reason = "their old path")]
 pub use crate::compat::{Entry, Fingerprint};
 
-/// The version of the encodings that this release writes. A record names it.
-pub const VERSION: u16 = 4;
-
-/// The record versions that [`RecordedStep::decode`] can read.
-pub const READABLE: RangeInclusive<u16> = 3..=VERSION;
-
-/// The tag byte before an [`Input`]. Version 3 records have the deprecated input type there, whose first byte is always
-/// lower.
-const INPUT: u8 = 8;
+/// The version of these encodings. A record names it, and a reader rejects any other.
+///
+/// Inputs keep the bytes of the frozen interface, so that earlier releases can read a record too. Newer inputs are stored
+/// in an envelope, which those releases read as a cast.
+pub const VERSION: u16 = 3;
 
 /// The start of a flight record: the arguments of [`crate::Node::new`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,7 +103,7 @@ impl RecordedStep {
     /// # Errors
     /// When a field cannot be encoded. `out` is then unchanged.
     pub fn open(now: Time, input: &Input, out: &mut Vec<u8>) -> Result<(), EncodeError> {
-        encode(&(now, INPUT, input), out)
+        compat::encode_step(now, input, out)
     }
 
     /// Completes the step that was opened last.
@@ -120,7 +116,7 @@ impl RecordedStep {
     /// a limit of the decoder.
     #[must_use]
     pub fn reads_back(opened: &[u8]) -> bool {
-        decode_opened(opened).is_ok_and(|(_, _, used)| used == opened.len())
+        compat::decode_step(opened).is_ok_and(|(_, input, used)| used == opened.len() && !compat::is_envelope(&input))
     }
 
     /// Decodes a step from the start of `bytes`. Also returns its length in bytes.
@@ -128,18 +124,8 @@ impl RecordedStep {
     /// # Errors
     /// When `bytes` do not start with a valid step.
     pub fn decode(bytes: &[u8]) -> Result<(Self, usize), DecodeError> {
-        let (now, input, used) = decode_opened(bytes)?;
+        let (now, input, used) = compat::decode_step(bytes)?;
         let effects = bytes[used..].first_chunk().ok_or(DecodeError::Truncated)?;
         Ok((Self { now, input, effects: u64::from_le_bytes(*effects) }, used + effects.len()))
     }
-}
-
-/// Decodes the time and the input from the start of `bytes`. Also returns their length in bytes.
-fn decode_opened(bytes: &[u8]) -> Result<(Time, Input, usize), DecodeError> {
-    let (now, at) = decode(bytes)?;
-    let (input, used) = match &bytes[at..] {
-        [INPUT, rest @ ..] => decode(rest).map(|(input, used)| (input, used + 1))?,
-        frozen => crate::compat::decode_input(frozen)?,
-    };
-    Ok((now, input, at + used))
 }

@@ -93,7 +93,7 @@ struct Known;
 
 impl std::fmt::Display for Known {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{VERSION}.{} to {VERSION}.{}", record::READABLE.start(), record::READABLE.end())
+        write!(f, "{VERSION}.{}", record::VERSION)
     }
 }
 
@@ -222,7 +222,7 @@ impl<'a> Segment<'a> {
         let preamble = bytes.get(..PREAMBLE).ok_or(RecordError::Torn { at: 0 })?;
         let number = |at: usize| u16::from_le_bytes([preamble[at], preamble[at + 1]]);
         let (file, entries) = (number(8), number(10));
-        if file != VERSION || !record::READABLE.contains(&entries) {
+        if (file, entries) != (VERSION, record::VERSION) {
             return Err(RecordError::Version { file, entries });
         }
         let (body, at) = block(bytes, PREAMBLE)?.ok_or(RecordError::Torn { at: PREAMBLE })?;
