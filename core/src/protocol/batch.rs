@@ -27,7 +27,7 @@ pub enum Snapshot {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Batch {
-    /// The members that issued the starts named in this batch. [`WireDot::origin`] is an index into this list.
+    /// The members that issued the starts named in this batch. A dot's `origin` is an index into this list.
     #[serde(with = "bounded::list")]
     pub origins: Vec<Member>,
     /// Children declared.
