@@ -27,9 +27,12 @@ fn check_frozen_form(packet: &Packet) {
     assert_eq!(frozen.is_urgent(), packet.is_urgent());
     for version in VERSIONS {
         let (mut old, mut new) = (Vec::new(), Vec::new());
-        wire::encode_frame(version, &frozen, &mut old).unwrap();
-        packet.encode_frame(version, &mut new).unwrap();
-        assert_eq!(old, new);
+        let written = packet.encode_frame(version, &mut new);
+        assert_eq!((&wire::encode_frame(version, &frozen, &mut old), &old), (&written, &new));
+        if version < frozen.since() {
+            assert_eq!(written, Err(wire::EncodeError::Version(version)));
+            continue;
+        }
         let decoded = wire::decode(&new[wire::PREFIX..]).unwrap();
         assert_eq!(Packet::try_from(&decoded).ok(), Packet::decode(&new[wire::PREFIX..]).ok());
     }

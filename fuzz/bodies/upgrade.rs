@@ -5,14 +5,15 @@
 //! message's name and its bytes in hex.
 
 use process_hub_core::internals::{decode, encode, encode_in};
-use process_hub_core::wire::{DecodeError, ENCODING, PROTOCOL};
+use process_hub_core::wire::{DecodeError, ENCODING, PROTOCOL, VERSIONS};
 
 /// Each encoding version so far, with its fixture file.
-const FIXTURES: [(u8, &str); 4] = [
+const FIXTURES: [(u8, &str); 5] = [
     (1, include_str!("../fixtures/encoding-1.txt")),
     (2, include_str!("../fixtures/encoding-2.txt")),
     (3, include_str!("../fixtures/encoding-3.txt")),
     (4, include_str!("../fixtures/encoding-4.txt")),
+    (5, include_str!("../fixtures/encoding-5.txt")),
 ];
 
 /// All fixture messages, as name, encoding version and bytes.
@@ -30,14 +31,14 @@ fn bytes_of(hex: &str) -> Vec<u8> {
 /// Checks that a fixture decodes and re-encodes to the same bytes, or is rejected because its version is too old.
 pub(crate) fn check(name: &str, version: u8, bytes: &[u8]) {
     assert_eq!(bytes.first(), Some(&version), "{name} starts with its encoding version");
+    let protocol = PROTOCOL.saturating_sub(u16::from(ENCODING - version));
     match decode(bytes) {
         Ok(message) => {
             let mut again = Vec::new();
-            let protocol = PROTOCOL - u16::from(ENCODING - version);
             encode_in(protocol, &message, &mut again).expect("a decoded message encodes");
             assert_eq!(again, bytes, "{name} is written as it was");
         }
-        Err(DecodeError::Version(refused)) => assert!(refused == version && version < ENCODING - 1, "{name}"),
+        Err(DecodeError::Version(refused)) => assert!(refused == version && !VERSIONS.contains(&protocol), "{name}"),
         Err(error) => panic!("{name} was understood once: {error}"),
     }
 }

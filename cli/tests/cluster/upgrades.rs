@@ -2,8 +2,8 @@
 //!
 //! `.ci/run previous_release upgrades` builds two older programs and sets these variables:
 //!
-//! - `PROCESS_HUB_PREVIOUS`: a program with the previous protocol. Default: this program with `--max-protocol`.
-//! - `PROCESS_HUB_BASELINE`: an older program with the current protocol. Default: this program.
+//! - `PROCESS_HUB_PREVIOUS`, `PROCESS_HUB_OLDEST`: programs with the previous and with the oldest protocol. Default: this
+//!   program with `--max-protocol`.
 //! - `UPGRADE_STEPS=all`: rolls out every change. Default: one change of each kind.
 
 use std::io::{self, Read, Write};
@@ -12,7 +12,7 @@ use std::path::Path;
 use std::process::Command;
 use std::thread;
 
-use process_hub_core::wire::{PREFIX, PROTOCOL};
+use process_hub_core::wire::{PREFIX, PROTOCOL, VERSIONS};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -29,8 +29,8 @@ const CALLS_A_SECOND: u32 = 200;
 enum Release {
     /// The last release with the previous protocol.
     Previous,
-    /// An older release with the current protocol.
-    Baseline,
+    /// The last release with the oldest protocol that this build speaks.
+    Oldest,
     /// The current build, with these flags.
     This(&'static str),
     /// The given release (1 or 2) of the user's program in `support::service`.
@@ -39,14 +39,15 @@ enum Release {
 
 impl Release {
     fn program(self) -> (Command, String) {
-        match (self, std::env::var_os("PROCESS_HUB_PREVIOUS")) {
-            (Release::Previous, Some(program)) => (Command::new(program), String::new()),
-            (Release::Previous, None) => (Command::new(PROGRAM), format!("--max-protocol {}", PROTOCOL - 1)),
-            (Release::Baseline, _) => {
-                (Command::new(std::env::var_os("PROCESS_HUB_BASELINE").unwrap_or(PROGRAM.into())), String::new())
-            }
-            (Release::This(flags), _) => (Command::new(PROGRAM), flags.to_owned()),
-            (Release::Service(release), _) => (service::command(release), String::new()),
+        let older = |variable, version: u16| match std::env::var_os(variable) {
+            Some(program) => (Command::new(program), String::new()),
+            None => (Command::new(PROGRAM), format!("--max-protocol {version}")),
+        };
+        match self {
+            Release::Previous => older("PROCESS_HUB_PREVIOUS", PROTOCOL - 1),
+            Release::Oldest => older("PROCESS_HUB_OLDEST", *VERSIONS.start()),
+            Release::This(flags) => (Command::new(PROGRAM), flags.to_owned()),
+            Release::Service(release) => (service::command(release), String::new()),
         }
     }
 
@@ -65,8 +66,8 @@ const STEPS: &[Step] = &[
     ("the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
     ("back to the previous release", Release::Previous, |_| {}),
     ("the new release again", USUAL, |nodes| speak(nodes, PROTOCOL)),
-    ("back to the baseline", Release::Baseline, |nodes| speak(nodes, PROTOCOL)),
-    ("from the baseline to the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
+    ("back to the oldest release", Release::Oldest, |_| {}),
+    ("from the oldest to the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
     ("another max_restarts", Release::This("--set max_restarts=7"), |_| {}),
     ("back to the usual max_restarts", USUAL, |_| {}),
     ("hot swap", Release::This("--migration hot"), |nodes| follow(nodes, "migration", "hot:handover")),
@@ -173,29 +174,29 @@ fn node_limiting_the_protocol_is_reported() {
     meet(&[&n1, &n2, &n3]);
     let table = String::from_utf8(run(&["members", "--admin", &n2.admin]).stdout).unwrap();
     let column: Vec<&str> = table.lines().filter_map(|line| line.split_whitespace().next_back()).collect();
-    assert_eq!(column, ["PROTOCOL", "3", "3", "2"]);
+    assert_eq!(column, ["PROTOCOL", "4", "4", "3"]);
 
     n3.signal(Signal::TERM);
     n3.ended();
     until("the version has fallen and risen", || {
         let log = n1.log();
         let said: Vec<_> = log.iter().filter_map(|line| Some(line.split_once("members speak hub=demo ")?.1)).collect();
-        when(said == ["protocol=3", "protocol=2 held_by=\"n3\"", "protocol=3"], format!("{said:?}"))
+        when(said == ["protocol=4", "protocol=3 held_by=\"n3\"", "protocol=4"], format!("{said:?}"))
     });
 
     let refused = run(&["node", "--name", "n4", "--listen", "127.0.0.1:0", "--admin", "off", "--max-protocol", "1"]);
     let said = String::from_utf8(refused.stderr).unwrap();
-    assert!(refused.status.code() == Some(2) && said.contains("protocol versions 2 and 3"), "{said}");
+    assert!(refused.status.code() == Some(2) && said.contains("protocol versions 2 to 4"), "{said}");
+}
+
+#[test]
+fn oldest_release_opens_current_files() {
+    reopen(Release::This("--max-protocol 2"), Release::Oldest);
 }
 
 #[test]
 fn previous_release_opens_current_files() {
-    reopen(Release::This("--max-protocol 2"), Release::Previous);
-}
-
-#[test]
-fn the_baseline_opens_todays_files() {
-    reopen(USUAL, Release::Baseline);
+    reopen(USUAL, Release::Previous);
 }
 
 /// Checks that `reader` restores the data directory and reads the record that `writer` wrote.
@@ -241,15 +242,15 @@ fn shift(mut from: &TcpStream, mut to: &TcpStream, by: i16) -> io::Result<()> {
     to.write_all(&[&prefix[..], &frame].concat())
 }
 
-/// Starts a proxy for `node` and returns its address. Through it, the dialing node appears two protocol versions newer
-/// than `node`.
-fn two_versions_apart(node: &Node) -> String {
+/// Starts a proxy for `node` and returns its address. Through it, the two nodes appear to have no protocol version in
+/// common.
+fn far_apart(node: &Node) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (addr, target) = (listener.local_addr().unwrap().to_string(), node.listen.clone());
     thread::spawn(move || {
         for newer in listener.incoming().flatten() {
             let Ok(older) = TcpStream::connect(&target) else { return };
-            let _ = shift(&newer, &older, 2).and_then(|()| shift(&older, &newer, -2));
+            let _ = shift(&newer, &older, 3).and_then(|()| shift(&older, &newer, -3));
             let _ = newer.shutdown(Shutdown::Write);
         }
     });
@@ -257,14 +258,14 @@ fn two_versions_apart(node: &Node) -> String {
 }
 
 #[test]
-fn node_two_versions_apart_is_rejected() {
+fn node_without_a_common_version_is_rejected() {
     let [n1, n2] = cluster(["n1", "n2"]);
     start_counters(&n1, "c", COUNT);
     let before = agreed(&[&n1, &n2], COUNT);
 
-    let n3 = Node::start("n3", &["--join", &two_versions_apart(&n1)]);
-    for (node, theirs) in [(&n1, "4 to 5"), (&n3, "0 to 1")] {
-        let words = format!("the other side speaks protocol versions {theirs}, this node 2 to 3");
+    let n3 = Node::start("n3", &["--join", &far_apart(&n1)]);
+    for (node, theirs) in [(&n1, "5 to 7"), (&n3, "0 to 1")] {
+        let words = format!("the other side speaks protocol versions {theirs}, this node 2 to 4");
         until(&words, || {
             when(node.log().iter().any(|line| line.contains("ERROR") && line.contains(&words)), node.log())
         });

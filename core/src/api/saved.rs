@@ -13,8 +13,8 @@ use crate::protocol::{WireAssign, WireContext, WireEntry};
 use crate::spec::ChildSpec;
 use crate::wire::{DecodeError, EncodeError, bounded, record};
 
-/// One part of a snapshot of a hub's declared children. Releases with the same [`crate::wire::ENCODING`] can read its
-/// bytes ([`SavedPart::encode`]).
+/// One part of a snapshot of a hub's declared children. Its bytes ([`SavedPart::encode`]) do not depend on the
+/// protocol version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedPart {
     /// The hub.

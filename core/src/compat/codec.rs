@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use super::message::{HubMessage, Message};
 use crate::driver::Packet;
 use crate::wire::codec::{decode_body, encode_versioned, framed};
-use crate::wire::version::PREVIOUS;
+use crate::wire::version::OLDEST;
 use crate::wire::{DecodeError, EncodeError, PROTOCOL, VERSIONS};
 
 /// The protocol version whose messages were frozen.
@@ -47,13 +47,13 @@ impl Message {
 
     #[must_use]
     pub fn since(&self) -> u16 {
-        self.open().map_or(PREVIOUS, |packet| packet.0.since())
+        self.open().map_or(OLDEST, |packet| packet.0.since())
     }
 }
 
 impl HubMessage {
     #[must_use]
     pub fn since(&self) -> u16 {
-        PREVIOUS
+        OLDEST
     }
 }

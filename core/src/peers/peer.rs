@@ -94,7 +94,7 @@ impl Peer {
             congested: false,
             slow: false,
             listed: None,
-            protocol: crate::wire::version::PREVIOUS,
+            protocol: crate::wire::version::OLDEST,
             hello_at: now + HELLO_MIN,
             hello_wait: HELLO_MIN,
         }

@@ -8,11 +8,11 @@ use alloc::collections::BTreeMap;
 use crate::hub::Hub;
 use crate::id::NodeId;
 use crate::protocol::Hello;
-use crate::wire::version::{PREVIOUS, PROTOCOL};
+use crate::wire::version::{OLDEST, PROTOCOL};
 
 /// The highest version that the sender of a hello speaks.
 pub(super) fn announced(hello: &Hello) -> u16 {
-    hello.terms.protocol.map_or(PREVIOUS, |version| version.max(PREVIOUS))
+    hello.terms.protocol.map_or(OLDEST, |version| version.max(OLDEST))
 }
 
 impl Hub {
@@ -20,7 +20,7 @@ impl Hub {
     /// [`VERSIONS`](crate::wire::VERSIONS).
     #[must_use]
     pub fn with_max_protocol(mut self, max_protocol: u16) -> Hub {
-        self.options.max_protocol = max_protocol.clamp(PREVIOUS, PROTOCOL);
+        self.options.max_protocol = max_protocol.clamp(OLDEST, PROTOCOL);
         self
     }
 
@@ -48,7 +48,7 @@ impl Hub {
         if *node == self.me.node {
             return self.max_protocol();
         }
-        self.peers.get(node).map_or(PREVIOUS, |peer| peer.protocol)
+        self.peers.get(node).map_or(OLDEST, |peer| peer.protocol)
     }
 
     /// The version to announce in a hello; `None` for version 2, whose hellos carry none.

@@ -1,7 +1,7 @@
 //! The wire encoding of a get-or-start between two nodes.
 //!
-//! Protocol versions 2 and 3 have no tag for [`HubMessage::StartOnce`]. They encode it as a call to an instance that
-//! cannot exist, and the codec converts between the two.
+//! The wire has no tag for [`HubMessage::StartOnce`]. All protocol versions encode it as a call to an instance
+//! that cannot exist, and the codec converts between the two.
 
 use alloc::string::String;
 use alloc::sync::Arc;

@@ -41,7 +41,7 @@ pub enum DecodeError {
     #[error("a message of {0} bytes is over the limit of {limit}", limit = limits::FRAME)]
     TooLarge(usize),
     /// The first byte names a protocol version that this build does not support.
-    #[error("the message has encoding {0}, this node reads {previous} and {ENCODING}", previous = ENCODING - 1)]
+    #[error("the message has encoding {0}, this node reads {oldest} to {ENCODING}", oldest = version::first_byte(version::OLDEST))]
     Version(u8),
     /// The input ends in the middle of the message.
     #[error("the message is cut short")]

@@ -1,7 +1,7 @@
-//! The protocol version, and the conversion of messages to the previous version.
+//! The protocol version, and the conversion of messages to older versions.
 //!
 //! One version number covers all traffic on a link, both encoding and meaning, including membership datagrams. The
-//! types in `protocol` are those of the newest version. This file lists everything that the previous version lacks.
+//! types in `protocol` are those of the newest version. This file lists everything that older versions lack.
 //! `docs/wire.md` explains how to change a message.
 
 use alloc::borrow::Cow;
@@ -14,14 +14,14 @@ use crate::config::ConfigError;
 use crate::protocol::{Batch, HubMessage, Message};
 
 /// The newest protocol version that this build speaks.
-pub const PROTOCOL: u16 = 3;
+pub const PROTOCOL: u16 = 4;
 
 /// The oldest protocol version that this build speaks.
-pub(crate) const PREVIOUS: u16 = PROTOCOL - 1;
+pub(crate) const OLDEST: u16 = 2;
 
-/// The protocol versions that this build speaks: its own and the previous one. A link uses the highest that both ends
-/// speak, and the handshake refuses a node that has none of them.
-pub const VERSIONS: RangeInclusive<u16> = PREVIOUS..=PROTOCOL;
+/// The protocol versions that this build speaks, always including the previous one. A link uses the highest that both
+/// ends speak, and the handshake refuses a node that has none of them.
+pub const VERSIONS: RangeInclusive<u16> = OLDEST..=PROTOCOL;
 
 /// The first byte of a message in version [`PROTOCOL`]. Each version has its own, so a frame can be decoded without
 /// knowing its link's version.
@@ -44,10 +44,10 @@ pub(crate) fn of_first_byte(byte: u8) -> Option<u16> {
 /// When `max_protocol` is not among [`VERSIONS`].
 pub fn versions_up_to(max_protocol: u16) -> Result<RangeInclusive<u16>, ConfigError> {
     if !VERSIONS.contains(&max_protocol) {
-        let problem = format!("this release speaks protocol versions {PREVIOUS} and {PROTOCOL}: name one of them");
+        let problem = format!("this release speaks protocol versions {OLDEST} to {PROTOCOL}: name one of them");
         return Err(ConfigError::new("max_protocol", max_protocol, &problem));
     }
-    Ok(PREVIOUS..=max_protocol)
+    Ok(OLDEST..=max_protocol)
 }
 
 impl HubMessage {
@@ -55,7 +55,7 @@ impl HubMessage {
     #[must_use]
     pub(crate) fn since(&self) -> u16 {
         // A variant that is not listed is new.
-        let is_in_previous = matches!(
+        let is_in_oldest = matches!(
             self,
             HubMessage::Hello(_)
                 | HubMessage::Batch { .. }
@@ -79,11 +79,11 @@ impl HubMessage {
                 | HubMessage::Reset(_)
                 | HubMessage::StartOnce { .. }
         );
-        if is_in_previous { PREVIOUS } else { PROTOCOL }
+        if is_in_oldest { OLDEST } else { PROTOCOL }
     }
 
-    /// This message without the fields that the previous version lacks; `None` if it uses none of them.
-    fn in_previous(&self) -> Option<HubMessage> {
+    /// This message without the fields that version 2 lacks; `None` if it uses none of them.
+    fn in_version_2(&self) -> Option<HubMessage> {
         let older = |batch: &Batch| {
             (!batch.unreadable.is_empty()).then(|| Arc::new(Batch { unreadable: Vec::new(), ..batch.clone() }))
         };
@@ -104,7 +104,7 @@ impl Message {
     #[must_use]
     pub(crate) fn since(&self) -> u16 {
         match self {
-            Message::Keepalive | Message::Swim(_) | Message::Refused { .. } | Message::RelayFailed { .. } => PREVIOUS,
+            Message::Keepalive | Message::Swim(_) | Message::Refused { .. } | Message::RelayFailed { .. } => OLDEST,
             Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. } => body.since(),
         }
     }
@@ -118,7 +118,7 @@ impl Message {
         let (Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. }) = self else {
             return Some(Cow::Borrowed(self));
         };
-        let older = (version < PROTOCOL).then(|| body.in_previous()).flatten();
+        let older = (version == 2).then(|| body.in_version_2()).flatten();
         let Some(older) = older.or_else(|| body.start_as_call()) else {
             return Some(Cow::Borrowed(self));
         };

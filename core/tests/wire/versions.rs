@@ -1,4 +1,4 @@
-//! Compatibility with the previous protocol version, and how a hub chooses its version.
+//! Compatibility with older protocol versions, and how a hub chooses its version.
 
 use std::sync::Arc;
 
@@ -12,30 +12,33 @@ use process_hub_core::{Hub, Node, Time};
 use crate::messages::{member, one_of_each};
 use crate::world::{World, hub_id, node};
 
-const PREVIOUS: u16 = *VERSIONS.start();
-
-/// The bytes that the previous release wrote for each of its message types.
-const RELEASED: &str = include_str!("../../../fuzz/fixtures/encoding-4.txt");
+const OLDEST: u16 = *VERSIONS.start();
 
 #[test]
-fn previous_version_matches_released_bytes() {
+fn older_versions_match_released_bytes() {
+    check_released(2, include_str!("../../../fuzz/fixtures/encoding-4.txt"));
+    check_released(3, include_str!("../../../fuzz/fixtures/encoding-5.txt"));
+}
+
+/// Compares with `fixture`, the bytes that the last release of `version` wrote for each of its message types.
+fn check_released(version: u16, fixture: &str) {
     let mut compared = 0;
-    for (name, message) in one_of_each().into_iter().filter(|(name, _)| name != "hub.batch.unreadable") {
+    for (name, message) in one_of_each().into_iter().filter(|(name, _)| version > 2 || name != "hub.batch.unreadable") {
         let mut bytes = Vec::new();
-        let written = encode_in(PREVIOUS, &message, &mut bytes);
-        let Some(released) = RELEASED.lines().find_map(|line| line.strip_prefix(&name)?.strip_prefix(' ')) else {
-            assert_eq!((written, bytes.len()), (Err(EncodeError::Version(PREVIOUS)), 0), "{name} is new");
+        let written = encode_in(version, &message, &mut bytes);
+        let Some(released) = fixture.lines().find_map(|line| line.strip_prefix(&name)?.strip_prefix(' ')) else {
+            assert_eq!((written, bytes.len()), (Err(EncodeError::Version(version)), 0), "{name} is new");
             continue;
         };
         assert_eq!(bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), released, "{name}");
         assert_eq!(decode(&bytes), Ok(message), "{name}");
         compared += 1;
     }
-    assert_eq!(compared, RELEASED.lines().count());
+    assert_eq!(compared, fixture.lines().count());
 }
 
 #[test]
-fn previous_version_omits_new_fields() {
+fn version_2_omits_new_fields() {
     let batch = |name: &str| match one_of_each().into_iter().find(|(its, _)| its == name) {
         Some((_, Message::Hub { body: HubMessage::Batch { batch, .. }, .. })) => batch,
         other => panic!("{other:?}"),
@@ -52,7 +55,7 @@ fn previous_version_omits_new_fields() {
         })
     };
     for (new, old) in ways(batch("hub.batch.unreadable")).zip(ways(batch("hub.batch.grants"))) {
-        let [mut newest, previous] = [PROTOCOL, PREVIOUS].map(|version| {
+        let [mut newest, previous] = [PROTOCOL, OLDEST].map(|version| {
             let mut bytes = Vec::new();
             encode_in(version, &new, &mut bytes).unwrap();
             bytes
@@ -65,7 +68,7 @@ fn previous_version_omits_new_fields() {
 
 #[test]
 fn no_other_version_is_written() {
-    for version in [0, PREVIOUS - 1, PROTOCOL + 1, PROTOCOL + 256] {
+    for version in [0, OLDEST - 1, PROTOCOL + 1, PROTOCOL + 256] {
         assert_eq!(encode_in(version, &Message::Keepalive, &mut Vec::new()), Err(EncodeError::Version(version)));
     }
 }
@@ -76,10 +79,10 @@ fn hub_uses_highest_common_version() {
     let used = |world: &World| world.hubs.values().map(Hub::protocol).collect::<Vec<_>>();
     assert_eq!(used(&world), [PROTOCOL; 2]);
 
-    world.max_protocol = PREVIOUS;
+    world.max_protocol = OLDEST;
     world.join("n3", 1, false);
-    assert_eq!(used(&world), [PREVIOUS; 3]);
-    let spoken = [(node("n1"), PROTOCOL), (node("n2"), PROTOCOL), (node("n3"), PREVIOUS)];
+    assert_eq!(used(&world), [OLDEST; 3]);
+    let spoken = [(node("n1"), PROTOCOL), (node("n2"), PROTOCOL), (node("n3"), OLDEST)];
     assert!(world.hubs.values().all(|hub| hub.protocols() == spoken.clone().into()));
 
     world.crash("n3");
@@ -103,7 +106,7 @@ fn max_protocol_must_be_supported() {
         }
     };
     let refused = open(PROTOCOL + 1).unwrap_err().to_string();
-    assert!(refused.contains("max_protocol") && refused.contains("versions 2 and 3"), "{refused}");
-    assert_eq!(open(PREVIOUS), Ok(()));
-    assert_eq!(held.hub(&hub_id()).map(Hub::max_protocol), Some(PREVIOUS));
+    assert!(refused.contains("max_protocol") && refused.contains("versions 2 to 4"), "{refused}");
+    assert_eq!(open(OLDEST), Ok(()));
+    assert_eq!(held.hub(&hub_id()).map(Hub::max_protocol), Some(OLDEST));
 }

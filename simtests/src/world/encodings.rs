@@ -40,8 +40,8 @@ impl World {
             return true;
         }
         self.count("frame_of_other_encoding");
-        // Adjacent protocol versions are compatible, so each encoding step is two versions.
-        let first = ENCODING.wrapping_add_signed(newer.saturating_mul(2));
+        // A build speaks three protocol versions, so each encoding step is three versions.
+        let first = ENCODING.wrapping_add_signed(newer.saturating_mul(3));
         if super::codec::changed(&letter.message, |bytes| bytes[0] = first).is_ok() {
             let text = format!("n{} takes a message in another encoding for one in its own", host + 1);
             self.watch.fail("CFG", self.now, text);

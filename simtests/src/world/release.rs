@@ -1,4 +1,4 @@
-//! Two releases in one cluster: nodes of the previous protocol version, and nodes whose children have other types.
+//! Two releases in one cluster: nodes of older protocol versions, and nodes whose children have other types.
 
 use process_hub_core::config::HubOptions;
 use process_hub_core::hashing::stable_hash;
@@ -22,8 +22,12 @@ impl World {
     pub(super) fn install_release(&mut self, host: HostId) -> HubOptions {
         let former = self.hosts[host].protocols.last().copied();
         let key = if former.is_some() { [u64::MAX, self.now / DEPLOYMENT] } else { [u64::MAX - 1, host as u64] };
-        let is_older = self.two_releases && Random::keyed(self.config.seed, Purpose::Nodes, key).coin();
-        let protocol = if is_older { *VERSIONS.start() } else { PROTOCOL };
+        let mut random = Random::keyed(self.config.seed, Purpose::Nodes, key);
+        let protocol = match self.two_releases.then(|| (random.coin(), random.coin() && random.coin())) {
+            Some((true, _)) => *VERSIONS.start(),
+            Some((false, true)) => PROTOCOL - 1,
+            _ => PROTOCOL,
+        };
         self.hosts[host].protocols.push(protocol);
         match former {
             Some(former) if former < protocol => self.count("release_rolled_forward"),
@@ -35,7 +39,7 @@ impl World {
         options
     }
 
-    /// The message as it arrives over `link`. On a link of the previous version it is always encoded and decoded in
+    /// The message as it arrives over `link`. On a link of an older version it is always encoded and decoded in
     /// that version.
     pub(super) fn in_version_of(&mut self, link: u32, message: Message) -> Option<Message> {
         let ends = &self.net.links.get(&link)?.ends;

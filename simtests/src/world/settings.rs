@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use process_hub_core::config::{HubConfig, MembershipConfig, Synchronization};
 use process_hub_core::hashing::stable_hash;
 use process_hub_core::steering::{Hindrance, Steer};
-use process_hub_core::wire::PROTOCOL;
 use process_hub_core::{Hub, Phase};
 
 use super::World;
@@ -189,9 +188,9 @@ impl World {
         self.up().iter().find_map(takes_part).map_or(&self.config.hub, Hub::config)
     }
 
-    /// Whether a host runs the previous release, which cannot change settings, in a run where settings may differ.
+    /// Whether a host runs protocol version 2, which cannot change settings, in a run where settings may differ.
     pub(crate) fn is_held_back(&self, host: HostId) -> bool {
-        self.may_have_other_settings() && self.hosts[host].protocols.last().is_some_and(|version| *version < PROTOCOL)
+        self.may_have_other_settings() && self.hosts[host].protocols.last().is_some_and(|version| *version == 2)
     }
 
     pub(crate) fn may_have_other_settings(&self) -> bool {

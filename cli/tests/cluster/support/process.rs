@@ -12,8 +12,11 @@ use serde_json::Value;
 use super::http::{self, Answer};
 use super::{PATIENCE, until};
 
-/// The path of the `process-hub` binary.
-pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_process-hub");
+/// The path of the `process-hub` binary. Set `PROCESS_HUB_PROGRAM` to run the tests against another build.
+pub(crate) const PROGRAM: &str = match option_env!("PROCESS_HUB_PROGRAM") {
+    Some(program) => program,
+    None => env!("CARGO_BIN_EXE_process-hub"),
+};
 
 /// Runs the program to completion.
 ///

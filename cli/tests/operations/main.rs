@@ -1,0 +1,8 @@
+//! Process tests of what operators do to a cluster, and of the faults that it meets. They wait out real timeouts, which
+//! takes too long for `cargo test`. `.ci/run operations` runs them.
+
+#![expect(clippy::unwrap_used, reason = "a missing value fails the test")]
+
+#[path = "../cluster/support/mod.rs"]
+#[expect(dead_code, reason = "only the cluster tests use all of it")]
+mod support;
