@@ -292,6 +292,7 @@ impl From<SteerError> for ApiError {
             Why::Leaving => (StatusCode::SERVICE_UNAVAILABLE, "leaving"),
             Why::Locked(_) => (StatusCode::SERVICE_UNAVAILABLE, "locked"),
             Why::Overloaded(_) => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
+            Why::NotSaved => (StatusCode::INSUFFICIENT_STORAGE, "not_saved"),
             Why::Unanswered(_) => (StatusCode::GATEWAY_TIMEOUT, "unanswered"),
             Why::Timeout(_) => (StatusCode::GATEWAY_TIMEOUT, "timeout"),
             _ => (StatusCode::CONFLICT, "refused"),

@@ -63,6 +63,7 @@ mod api;
 mod compat;
 pub mod config;
 pub mod driver;
+mod durable;
 mod handover;
 pub mod hashing;
 mod hub;

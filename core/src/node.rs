@@ -6,6 +6,7 @@ use core::mem;
 
 use crate::config::{ConfigError, HubConfig, HubOptions, NodeConfig, limits};
 use crate::driver::{DialFailure, Effect, Effects, Input, Lane, LinkEvent, Packet, Reply, Request};
+use crate::durable::Disk;
 use crate::hub::{Hub, HubInput};
 use crate::id::{Addr, Boot, HubId, Member, NodeId, RequestId};
 use crate::overdue::{OverdueStop, Stops};
@@ -47,6 +48,8 @@ pub struct MemberInfo {
 pub struct Node {
     membership: Membership,
     hubs: BTreeMap<HubId, Hub>,
+    /// The storage that the driver has announced for the hub that it opens next.
+    disk: Option<(HubId, Disk)>,
     /// The attributes that this node announces in the hubs that it opens.
     attributes: Attributes,
     /// Whether any join address is configured. If so, the node waits for peers before it assumes that it is the first.
@@ -87,6 +90,7 @@ impl Node {
         Ok(Node {
             membership: Membership::new(&config, boot, seed),
             hubs: BTreeMap::new(),
+            disk: None,
             attributes: config.attributes(),
             waits: !config.join.is_empty(),
             seeks: config.join.iter().any(|addr| *addr != config.advertise),
@@ -121,6 +125,11 @@ impl Node {
             Input::Altering { hub, wanted } => self.hub_input(&hub, HubInput::Altering { wanted }, effects),
             Input::Unreadable { hub, id, reason } => self.hub_input(&hub, HubInput::Unreadable { id, reason }, effects),
             Input::Cancel { hub, id } => self.hub_input(&hub, HubInput::Cancel(id), effects),
+            Input::Disk { hub, last } => {
+                let disk = Disk::holding(last.map(|last| *last), &hub, self.member());
+                self.disk = Some((hub, disk));
+            }
+            Input::Persisted { hub, number } => self.hub_input(&hub, HubInput::Persisted(number), effects),
             Input::DeferMove { hub, sequence, limit } => {
                 self.hub_input(&hub, HubInput::DeferMove { sequence, limit }, effects)
             }
@@ -255,6 +264,7 @@ impl Node {
         mut options: HubOptions,
         effects: &mut Effects,
     ) -> Result<(), ConfigError> {
+        let disk = self.disk.take().filter(|(hub, _)| *hub == config.id).map(|(_, disk)| disk).unwrap_or_default();
         options.check()?;
         let id = config.id.clone();
         if self.hubs.contains_key(&id) {
@@ -280,7 +290,7 @@ impl Node {
         // On a first start no peer knows this node, so it need not wait to be found.
         let waits = self.seeks || (self.waits && !config.first_start);
         let alone = others.is_empty() && !waits;
-        let mut hub = Hub::with_attributes(config, me, self.attributes.clone(), alone, self.now)?;
+        let mut hub = Hub::create(config, me, self.attributes.clone(), alone, disk, self.now)?;
         options.max_protocol = options.max_protocol.min(self.max_protocol);
         hub.options = options;
         hub.step(self.now, HubInput::Tick, effects);

@@ -9,6 +9,7 @@ use process_hub_core::config::{HubConfig, HubOptions, NodeConfig, limits};
 use process_hub_core::driver::{self, Packet};
 use process_hub_core::id::{Boot, RequestId};
 use process_hub_core::request::Request;
+use process_hub_core::saved::DurableState;
 use process_hub_core::spec::Metadata;
 use process_hub_core::testing::{Draw, Host};
 use process_hub_core::wire::record::{Entry, RecordedStep};
@@ -81,6 +82,12 @@ fn newer_inputs_keep_their_recorded_bytes() {
         driver::Input::Unreadable { hub: hub(), id: spec("c").id, reason: "no such kind".into() },
         driver::Input::DeferMove { hub: hub(), sequence: 3, limit: second },
         driver::Input::Cancel { hub: hub(), id },
+        // Hub `h`, written by `n1` in boot 7, with the section `draining`.
+        driver::Input::Disk {
+            hub: hub(),
+            last: Some(DurableState::decode(b"\x01h\x02n1\x07\x01\x08draining\x01\x01").unwrap().into()),
+        },
+        driver::Input::Persisted { hub: hub(), number: 2 },
     ];
     let mut written = Vec::new();
     for input in &inputs {

@@ -1,19 +1,29 @@
-//! Reads arbitrary bytes as a hub's saved children. Reading must not panic, and parsed parts must survive a round trip.
-//! A node that restores them must pass the checks of [`Host`] and settle.
+//! Reads arbitrary bytes as a hub's saved children, and as its durable state. Reading must not panic, and the result
+//! must survive a round trip. A node that restores it must pass the checks of [`Host`] and settle.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use process_hub::core::config::{HubConfig, NodeConfig};
-use process_hub::core::driver::Request;
 use process_hub::core::driver::testing::{Host, hub, name};
+use process_hub::core::driver::{Input, Request};
 use process_hub::core::id::ChildId;
-use process_hub::saved::{SavedFile, SavedPart, SavedWriter};
+use process_hub::saved::{DurableState, SavedFile, SavedPart, SavedWriter, StateFile};
 
-/// Checks one fuzz input. If the first byte is odd, the rest is decoded as one part, which needs no checksum. Otherwise
-/// the input is a whole file.
+/// Checks one fuzz input. If the first byte is odd, the rest is decoded as one part or state, which needs no checksum.
+/// Otherwise the input is a whole file.
 pub(crate) fn run(bytes: &[u8]) {
     let Some((sort, rest)) = bytes.split_first() else { return };
+    let state = match sort % 2 {
+        0 => StateFile::read(bytes).ok().map(|file| file.state),
+        _ => DurableState::decode(rest).ok(),
+    };
+    if let Some(state) = state {
+        let mut file = Vec::new();
+        StateFile::write(&mut file, "c", &state).expect("a parsed state can be written");
+        assert_eq!(StateFile::read(&file).map(|file| file.state).as_ref(), Ok(&state));
+        restore_state(state);
+    }
     let parts = match sort % 2 {
         0 => SavedFile::read(bytes).map(|file| file.parts).unwrap_or_default(),
         _ => SavedPart::decode(rest).into_iter().collect(),
@@ -27,6 +37,15 @@ pub(crate) fn run(bytes: &[u8]) {
         assert_eq!(file.parts, parts);
     }
     restore(parts);
+}
+
+fn restore_state(state: DurableState) {
+    let mut host = Host::new(NodeConfig::new(state.by().node.clone(), "n1"), 1);
+    let config = HubConfig { first_start: true, ..HubConfig::new(state.hub().clone()) };
+    host.step(Input::Disk { hub: state.hub().clone(), last: Some(Box::new(state)) });
+    host.ask(Request::open_hub(config));
+    host.run_to(host.now + Duration::from_secs(5));
+    assert_eq!((host.open_requests(), host.node.hubs().count()), (0, 1));
 }
 
 fn restore(parts: Vec<SavedPart>) {

@@ -1,10 +1,11 @@
-//! The disk on which a node saves the declared children.
+//! The disk on which a node saves the declared children and the durable state.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::{Arc, Mutex};
 
 use process_hub::core::id::{ChildId, HubId};
-use process_hub::saved::{Outcome, SavedPart, SavedStore};
+use process_hub::saved::{DurableState, Outcome, SavedPart, SavedStore, StateStore, StateWrite};
 
 use crate::gate::Gate;
 use crate::world::lock;
@@ -21,6 +22,7 @@ struct File {
     complete: Vec<SavedPart>,
     partial: Vec<SavedPart>,
     failed: bool,
+    state: Option<DurableState>,
 }
 
 impl Disk {
@@ -55,5 +57,23 @@ impl SavedStore for Disk {
 
     fn outcome(&self, hub: &HubId) -> Outcome {
         if lock(&self.files).get(hub).is_some_and(|file| file.failed) { Outcome::Lost } else { Outcome::Written }
+    }
+
+    fn states(&self) -> Option<&dyn StateStore> {
+        Some(self)
+    }
+}
+
+impl StateStore for Disk {
+    fn load_state(&self, hub: &HubId) -> Option<DurableState> {
+        lock(&self.files).get(hub)?.state.clone()
+    }
+
+    fn save_state(&self, write: StateWrite) {
+        if self.full.is_closed() {
+            return write.finish(Err(io::ErrorKind::StorageFull.into()));
+        }
+        lock(&self.files).entry(write.state().hub().clone()).or_default().state = Some(write.state().clone());
+        write.finish(Ok(()));
     }
 }

@@ -11,6 +11,7 @@ mod custom_strategies;
 mod defects;
 mod defer_move;
 mod direct;
+mod durable;
 mod ends;
 mod get_or_start;
 mod handover;

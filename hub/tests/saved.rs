@@ -243,12 +243,13 @@ proptest! {
         flips in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
         noise in proptest::collection::vec(any::<u8>(), 0..200),
     ) {
-        let mut bytes = [vec![1], part()].concat();
-        for (at, to) in flips {
-            let at = 1 + at.index(bytes.len() - 1);
-            bytes[at] = to;
+        for mut bytes in [[vec![1], part()].concat(), include_bytes!("../../fuzz/seeds/saved_load/state").to_vec()] {
+            for (at, to) in &flips {
+                let at = 1 + at.index(bytes.len() - 1);
+                bytes[at] = *to;
+            }
+            saved_load::run(&bytes);
         }
-        saved_load::run(&bytes);
         saved_load::run(&noise);
     }
 }

@@ -177,6 +177,12 @@ pub enum SteerError {
     /// The setting cannot take effect now. Nothing changed.
     #[error("the setting cannot take effect: {0}")]
     Hindered(Hindrance),
+    /// The command is in effect, but this node's disk has not stored it in time. The node keeps trying.
+    #[error(
+        "the command is in effect, but this node could not save it, so a restart may undo it: check the node's disk and \
+         its log"
+    )]
+    NotSaved,
 }
 
 /// The settings that the members of a hub must agree on, as one node knows them.

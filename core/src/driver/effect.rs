@@ -1,5 +1,6 @@
 //! The actions that a node asks of its driver. The driver carries them out in order.
 
+use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::{self, Vec};
 use core::fmt;
@@ -15,6 +16,7 @@ use crate::driver::{CallKey, Reply};
 use crate::hook::HookEvent;
 use crate::id::{Addr, ChildId, HubId, Member, Pid, RequestId, Token};
 use crate::protocol::StateUse;
+use crate::saved::DurableState;
 use crate::spec::{ChildSpec, Role};
 
 /// An action for the driver.
@@ -195,6 +197,15 @@ pub enum Effect {
     ViewChanged {
         /// The hub whose view changed; `None` for the node's own list of members.
         hub: Option<HubId>,
+    },
+    /// Replace a hub's stored state now, atomically. Emitted only after [`crate::driver::Input::Disk`]. Answered by
+    /// [`crate::driver::Input::Persisted`], never after a failed write: repeat that. The driver may skip a state once
+    /// it has the next, and finishes the last write before it ends, even if the hub has closed.
+    Persist {
+        /// Counts the hub's writes in this process, from 1.
+        number: u64,
+        /// The state. It names its hub.
+        state: Box<DurableState>,
     },
 }
 

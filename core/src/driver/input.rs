@@ -1,5 +1,6 @@
 //! Everything that can happen to a node. A log of `(now, Input)` replays it exactly.
 
+use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -11,6 +12,7 @@ use smol_str::SmolStr;
 use super::Packet;
 use crate::driver::Request;
 use crate::id::{Addr, Boot, ChildId, HubId, Member, NodeId, RequestId};
+use crate::saved::DurableState;
 use crate::spec::ChildSpec;
 use crate::wire::bounded;
 
@@ -98,6 +100,22 @@ pub enum Input {
         hub: HubId,
         /// The request's id.
         id: RequestId,
+    },
+    /// The driver has durable storage for a hub, and carries out [`Effect::Persist`](super::Effect::Persist). Send this
+    /// right before the [`Request::OpenHub`]. Without it, the hub remembers nothing across restarts.
+    Disk {
+        /// The hub.
+        hub: HubId,
+        /// The state that the storage holds, if any.
+        last: Option<Box<DurableState>>,
+    },
+    /// The state of an [`Effect::Persist`](super::Effect::Persist) would now survive a crash of the machine. This also
+    /// answers the effects with lower numbers.
+    Persisted {
+        /// The state's hub.
+        hub: HubId,
+        /// The number, copied from the effect.
+        number: u64,
     },
 }
 

@@ -15,6 +15,7 @@ use smol_str::SmolStr;
 
 use crate::config::{ConfigError, HubConfig, HubOptions};
 use crate::driver::{ChildEvent, LoadSample, Request};
+use crate::durable::{Disk, DurableState};
 use crate::handover::Migrations;
 use crate::hashing::Subject;
 use crate::hub::work::Work;
@@ -110,6 +111,8 @@ pub enum HubInput {
     },
     /// See [`Input::Cancel`](crate::driver::Input::Cancel).
     Cancel(RequestId),
+    /// See [`Input::Persisted`](crate::driver::Input::Persisted).
+    Persisted(u64),
 }
 
 /// One named group of nodes and its children, as seen by one node.
@@ -136,6 +139,7 @@ pub struct Hub {
     pub(crate) requests: Requests,
     pub(crate) calls: Calls,
     pub(crate) getters: Getters,
+    pub(crate) disk: Disk,
     // Work deferred to later steps:
     pub(crate) outbox: Outbox,
     pub(crate) work: Work,
@@ -163,7 +167,37 @@ impl Hub {
         alone: bool,
         now: Time,
     ) -> Result<Hub, ConfigError> {
+        Self::create(config, me, attributes, alone, Disk::default(), now)
+    }
+
+    /// Like [`Hub::new`], with storage that holds `last`: see [`Input::Disk`](crate::driver::Input::Disk).
+    ///
+    /// # Errors
+    /// When `config` has a field out of its range.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    pub fn with_disk(
+        config: HubConfig,
+        me: Member,
+        last: Option<DurableState>,
+        alone: bool,
+        now: Time,
+    ) -> Result<Hub, ConfigError> {
+        let disk = Disk::holding(last, &config.id, &me);
+        Self::create(config, me, Attributes::default(), alone, disk, now)
+    }
+
+    pub(crate) fn create(
+        config: HubConfig,
+        me: Member,
+        mut attributes: Attributes,
+        alone: bool,
+        disk: Disk,
+        now: Time,
+    ) -> Result<Hub, ConfigError> {
         config.check()?;
+        if let Some(restored) = disk.restored().map(DurableState::sections) {
+            (attributes.cordoned, attributes.draining) = (restored.cordoned, restored.draining);
+        }
         #[cfg(feature = "sabotage")]
         let forgetful = config.sabotage == Some(crate::config::Sabotage::ForgetRemoval);
         let quorum = Quorum::new(&config, now);
@@ -195,6 +229,7 @@ impl Hub {
             requests: Requests::default(),
             calls: Calls::default(),
             getters: Getters::default(),
+            disk,
             options: HubOptions::default(),
             outbox: Outbox::of(&config),
             work: Work::default(),
@@ -344,7 +379,7 @@ impl Hub {
     /// The number of open requests and calls from this node's callers.
     #[must_use]
     pub fn open_requests(&self) -> usize {
-        self.requests.len() + self.calls.len() + self.placement.moves.len()
+        self.requests.len() + self.calls.len() + self.placement.moves.len() + self.disk.open_requests()
     }
 
     /// The largest backlogs: unacknowledged bytes sent to one member, and messages queued for one child. Bounded by

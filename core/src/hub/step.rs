@@ -127,6 +127,7 @@ impl Hub {
                 HubInput::Unreadable { id, reason } => self.report_unreadable(step, &id, reason),
                 HubInput::DeferMove { sequence, limit } => self.set_deferral(step, sequence, limit),
                 HubInput::Cancel(id) => self.cancel_getter(step, id),
+                HubInput::Persisted(number) => self.confirm_write(step, number),
             }
             self.reconcile_named(step);
         }

@@ -38,6 +38,8 @@ enum Timer {
     Join,
     /// The deadline of an operator's move or drain.
     Steering,
+    /// An operator's command stops waiting for the disk.
+    Disk,
     /// The rate limit on broadcasts allows pending changes to be sent.
     Broadcast,
 }
@@ -45,7 +47,7 @@ enum Timer {
 impl Timer {
     /// All timers, in the order in which one tick handles them. `Quorum` is first, so nothing starts before the quorum
     /// is checked.
-    const ALL: [Self; 16] = [
+    const ALL: [Self; 17] = [
         Self::Quorum,
         Self::Barrier,
         Self::Sync,
@@ -61,6 +63,7 @@ impl Timer {
         Self::Deferral,
         Self::Join,
         Self::Steering,
+        Self::Disk,
         Self::Broadcast,
     ];
 }
@@ -105,6 +108,7 @@ impl Hub {
             Timer::Deferral => self.placement.deferrals.deadline(),
             Timer::Join => self.join_deadline(),
             Timer::Steering => self.placement.moves.deadline(),
+            Timer::Disk => self.disk.deadline(),
             Timer::Broadcast => self.broadcast_at(),
         }
     }
@@ -138,6 +142,7 @@ impl Hub {
                 }
             }
             Timer::Deferral => self.expire_deferrals(step),
+            Timer::Disk => self.answer_saved(step, step.now),
             // Other inputs can end these waits too, so `finish` checks them at the end of every step.
             Timer::Join | Timer::Steering | Timer::Broadcast => {}
         }

@@ -64,6 +64,7 @@ impl Hub {
         }
         self.abandon_getters(step);
         self.abandon_moves(step);
+        self.answer_saved(step, END_OF_TIME);
         self.reconcile_named(step);
         // The stops of a rollback must precede `Bye`, whatever the rate limit.
         self.replication.hurry();
@@ -88,7 +89,7 @@ impl Hub {
     #[must_use]
     pub fn has_left(&self) -> bool {
         let locked = self.phase == Phase::Leaving && self.quorum.locked && self.supervisor.is_empty();
-        locked || (self.part.parted && self.is_idle_and_acknowledged())
+        (locked || (self.part.parted && self.is_idle_and_acknowledged())) && self.disk.open_requests() == 0
     }
 
     /// Whether nothing runs here, and all changes are sent and acknowledged.

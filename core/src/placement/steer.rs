@@ -17,6 +17,7 @@ use crate::time::Time;
 
 impl Hub {
     pub(crate) fn steer(&mut self, step: &mut Step<'_>, id: RequestId, act: Steer) {
+        let lasts = matches!(act, Steer::Cordon | Steer::Uncordon | Steer::Undrain);
         let done = match act {
             #[expect(deprecated, reason = "drivers of the frozen interface send it")]
             Steer::DeferMove { sequence, limit } => {
@@ -71,7 +72,10 @@ impl Hub {
                 Ok(())
             }
         };
-        answer(step, id, done.map(|()| Steered::Done));
+        match done {
+            Ok(()) if lasts => self.answer_when_saved(step, id, Steered::Done),
+            done => answer(step, id, done.map(|()| Steered::Done)),
+        }
     }
 
     /// Changes this node's attributes, and broadcasts them.
@@ -116,6 +120,7 @@ impl Hub {
             return Err(SteerError::NoTargetNodes);
         }
         self.describe(step, |attributes| attributes.draining = true);
+        self.persist(step);
         Ok(())
     }
 
@@ -241,7 +246,7 @@ impl Hub {
         let left = self.supervisor.len() as u64;
         for (caller, deadline) in core::mem::take(&mut self.placement.moves.draining) {
             if over || deadline <= step.now {
-                answer(step, caller, Ok(Steered::Drained(left)));
+                self.answer_when_saved(step, caller, Steered::Drained(left));
             } else {
                 self.placement.moves.draining.push((caller, deadline));
             }

@@ -91,6 +91,11 @@ impl Driver {
                 self.shared.members.send_replace(self.node.members().into());
             }
             Effect::ViewChanged { hub: Some(hub) } => self.install_view(now, &hub),
+            Effect::Persist { number, state } => {
+                if let Some(persister) = &mut self.persister {
+                    persister.write(now, number, state);
+                }
+            }
             other => tracing::error!(effect = ?other, "the driver does not know this effect of the core"),
         }
     }

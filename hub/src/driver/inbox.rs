@@ -1,4 +1,5 @@
-//! The driver's input channels: commands from handles, reports from children, and events from links.
+//! The driver's input channels: commands from handles, reports from children, events from links, and results from
+//! the store.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -8,6 +9,7 @@ use process_hub_core::Time;
 use tokio::sync::mpsc;
 
 use crate::runtime::{AnyRuntime, BoxFuture};
+use crate::saved::WriteResult;
 use crate::session::SessionEvent;
 use crate::shared::{ChildReport, Command};
 
@@ -19,6 +21,8 @@ pub(crate) struct Inbox {
     from_handles: mpsc::Receiver<Command>,
     from_children: mpsc::UnboundedReceiver<ChildReport>,
     from_links: mpsc::Receiver<SessionEvent>,
+    from_store: mpsc::UnboundedReceiver<WriteResult>,
+    written: Vec<WriteResult>,
     pub(crate) commands: Vec<Command>,
     pub(crate) reports: Vec<ChildReport>,
     pub(crate) news: Vec<SessionEvent>,
@@ -41,9 +45,26 @@ impl Inbox {
         from_handles: mpsc::Receiver<Command>,
         from_children: mpsc::UnboundedReceiver<ChildReport>,
         from_links: mpsc::Receiver<SessionEvent>,
+        from_store: mpsc::UnboundedReceiver<WriteResult>,
     ) -> Self {
         let (commands, reports, news) = (Vec::new(), Vec::new(), Vec::new());
-        Self { from_handles, from_children, from_links, commands, reports, news, sleep: None }
+        Self {
+            from_handles,
+            from_children,
+            from_links,
+            from_store,
+            written: Vec::new(),
+            commands,
+            reports,
+            news,
+            sleep: None,
+        }
+    }
+
+    /// Takes the results of all state writes that have finished.
+    pub(crate) fn take_written(&mut self) -> Vec<WriteResult> {
+        self.written.extend(std::iter::from_fn(|| self.from_store.try_recv().ok()));
+        std::mem::take(&mut self.written)
     }
 
     /// Waits for an input, or until the time `wake`. `now` may be slightly out of date.
@@ -64,6 +85,8 @@ impl Inbox {
             let reports = self.from_children.len().max(1);
             any |= matches!(self.from_children.poll_recv_many(cx, &mut self.reports, reports), Poll::Ready(1..));
             any |= matches!(self.from_links.poll_recv_many(cx, &mut self.news, BATCH), Poll::Ready(1..));
+            // This channel has ended if the node keeps no states.
+            any |= matches!(self.from_store.poll_recv_many(cx, &mut self.written, BATCH), Poll::Ready(1..));
             if any {
                 return Poll::Ready(Woken::Inputs);
             }

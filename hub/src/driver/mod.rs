@@ -15,6 +15,7 @@ mod links;
 mod measure;
 mod mismatches;
 mod name_conflict;
+mod persisting;
 mod saving;
 mod settings;
 mod start_cause;
@@ -44,6 +45,7 @@ use crate::driver::leave::LeaveLosses;
 use crate::driver::links::Links;
 use crate::driver::mismatches::Mismatches;
 use crate::driver::name_conflict::NameConflict;
+use crate::driver::persisting::Persister;
 use crate::driver::saving::Saver;
 use crate::driver::start_cause::Unseen;
 use crate::error::{OpenHubError, SaveError, StartNodeError};
@@ -127,13 +129,15 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
     let dialler = Dialler { links: links.clone(), span: span.clone() };
     let mut driver = Driver::new(node, shared.clone(), Box::new(dialler), stop);
     driver.name_conflict = NameConflict::new(&options.membership);
+    let (written, from_store) = mpsc::unbounded_channel();
+    driver.persister = options.store.clone().and_then(|store| Persister::new(store, written));
     driver.saver = options.store.map(Saver::new);
     driver.recorder = options.record.zip(beginning).and_then(|(sink, beginning)| Recorder::begin(sink, beginning));
     driver.hub_options.max_protocol = options.max_protocol;
     for addr in &options.join {
         runtime.spawn(session::resolve_periodically(links.clone(), addr.clone()).instrument(span.clone()));
     }
-    let inbox = Inbox::new(from_handles, from_children, from_links);
+    let inbox = Inbox::new(from_handles, from_children, from_links, from_store);
     runtime.spawn(session::accept(links, listener, stopped).instrument(span.clone()));
     runtime.spawn(driver.run(inbox).instrument(span));
     Ok(shared)
@@ -198,6 +202,8 @@ struct Driver {
     recorder: Option<Recorder>,
     /// Saves the hubs, if the node has a store.
     saver: Option<Saver>,
+    /// Writes the hubs' durable states, if the store keeps them.
+    persister: Option<Persister>,
     /// Counts the children that ended because this node left.
     leave_losses: LeaveLosses,
     /// Peers whose hub settings conflict with this node's.
@@ -262,6 +268,7 @@ impl Driver {
             stopping: false,
             recorder: None,
             saver: None,
+            persister: None,
             leave_losses: LeaveLosses::default(),
             mismatches: Mismatches::default(),
             settings_monitor: settings::SettingsMonitor::default(),
@@ -274,7 +281,8 @@ impl Driver {
         tracing::info!(addr = %self.shared.advertises, "node started");
         while !self.stopping {
             let saves = self.saver.as_ref().and_then(Saver::next_due);
-            let wake = [self.next_timeout(), self.children.next_deadline(), saves].into_iter().flatten().min();
+            let writes = self.persister.as_ref().and_then(Persister::next_due);
+            let wake = [self.next_timeout(), self.children.next_deadline(), saves, writes].into_iter().flatten().min();
             let woken = inbox.wait(&self.shared.runtime, self.maintained_at, wake).await;
             (self.maintained_at, self.steps) = (self.now(), 0);
             match woken {
@@ -313,6 +321,9 @@ impl Driver {
         if let Some(saver) = &mut self.saver {
             saver.save_due_parts(&self.node, &self.shared.runtime);
         }
+        if let Some(persister) = &mut self.persister {
+            persister.retry_due(now);
+        }
         self.maintained_at = self.now();
         self.journal.look(self.maintained_at, &self.node, &self.children);
         #[cfg(feature = "metrics")]
@@ -349,6 +360,12 @@ impl Driver {
 
     /// Handles all inputs that the inbox has received.
     async fn take(&mut self, inbox: &mut Inbox) {
+        for result in inbox.take_written() {
+            let now = self.now();
+            if let Some(confirmation) = self.persister.as_mut().and_then(|persister| persister.finished(now, result)) {
+                self.handle(now, confirmation);
+            }
+        }
         for news in inbox.news.drain(..) {
             let now = self.maintain_and_yield().await;
             self.news(now, news);
@@ -452,6 +469,9 @@ impl Driver {
         // Register the hub before the core opens it, because the core's first effects may refer to it.
         self.hubs_mut().insert(hub.clone());
         self.children.open(hub.clone());
+        if let Some(disk) = self.persister.as_ref().map(|it| it.load(hub.id(), &self.shared.member.node)) {
+            self.step(now, disk);
+        }
         let request = Request::OpenHub(hub.config().clone(), self.hub_options.clone());
         self.request(now, request, Caller::Open(hub.clone(), answer));
         if hub.shared().hooks.wants(HookKind::ChildDataAlter) {
@@ -534,6 +554,9 @@ impl Driver {
         let until = self.now() + FLUSH_TIMEOUT;
         if let Some(saver) = self.saver.take() {
             saver.finish(&self.node, &self.shared.runtime, until).await;
+        }
+        if let Some(persister) = self.persister.take() {
+            persister.finish(&mut inbox, &self.shared.runtime, until).await;
         }
         while (listening || !self.links.all_ended()) && self.now() < until {
             inbox.wait(&self.shared.runtime, self.now(), Some(until)).await;

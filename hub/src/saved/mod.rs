@@ -7,15 +7,21 @@
 //!
 //! If all nodes end at once, starts and stops since the last save are lost. A store has one file per hub
 //! ([`SavedWriter`], [`SavedFile`]); `process-hub-tcp` keeps these in a directory.
+//!
+//! A store may also keep a small [`DurableState`] per hub ([`StateStore`], [`StateFile`]). It holds the decisions of
+//! operators, and is written at once.
 
 mod file;
+mod state;
 
 use std::fmt;
 use std::sync::Arc;
 
 pub use file::{SavedFile, SavedFileError, SavedWriter};
 use process_hub_core::id::HubId;
-pub use process_hub_core::saved::SavedPart;
+pub use process_hub_core::saved::{DurableState, SavedPart};
+pub(crate) use state::WriteResult;
+pub use state::{StateFile, StateFileError, StateStore, StateWrite};
 
 /// Storage for the declared children of hubs.
 pub trait SavedStore: Send + Sync + 'static {
@@ -33,6 +39,12 @@ pub trait SavedStore: Send + Sync + 'static {
 
     /// The state of that hub's accepted parts. The driver repeats a lost save, for example after a full disk.
     fn outcome(&self, hub: &HubId) -> Outcome;
+
+    /// The storage for the hubs' durable states; the same on every call. With `None`, the default, a restarted node
+    /// remembers only the declared children.
+    fn states(&self) -> Option<&dyn StateStore> {
+        None
+    }
 }
 
 /// The state of a save.

@@ -131,12 +131,21 @@ impl World {
         false
     }
 
-    /// Restores a node from its disk. If the disk has failed, the node starts empty. With slow disks, timers and urgent
-    /// messages are handled between parts, as in the real driver.
-    pub(super) fn restore(&mut self, host: HostId) {
+    /// Before a node starts: if its disk has failed, it starts empty.
+    pub(super) fn check_disk(&mut self, host: HostId) {
         if self.has_failed(host) {
-            (self.hosts[host].disk, self.hosts[host].saved) = (Vec::new(), None);
+            self.wipe(host);
         }
+    }
+
+    pub(crate) fn wipe(&mut self, host: HostId) {
+        let this = &mut self.hosts[host];
+        (this.disk, this.saved, this.state.stored) = (Vec::new(), None, None);
+    }
+
+    /// Restores a node from its disk. With slow disks, timers and urgent messages are handled between parts, as in the
+    /// real driver.
+    pub(super) fn restore(&mut self, host: HostId) {
         let parts: VecDeque<_> = self.hosts[host].disk.iter().cloned().collect();
         if let Some(life) = &mut self.hosts[host].life {
             life.to_restore = parts;

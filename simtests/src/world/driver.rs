@@ -50,6 +50,7 @@ impl World {
             // Nothing to do: after `HubClosed`, the reply that follows ends the process.
             Effect::ViewChanged { .. } | Effect::HubClosed { .. } => {}
             Effect::SampleLoad { hub } => self.sample_load(host, hub),
+            Effect::Persist { number, state } => self.persist(host, number, &state),
             other => panic!("the simulator does not know the effect {other:?}"),
         }
     }
@@ -183,6 +184,7 @@ impl World {
                 let (hub, reason) = (self.hub_id().clone(), "its arguments do not fit".into());
                 self.step(host, Input::Unreadable { hub, id, reason });
             }
+            Arrival::Persisted { number } => self.step(host, Input::Persisted { hub: self.hub_id().clone(), number }),
             Arrival::Hungup { member } => self.step(host, Input::Link(LinkEvent::Down { member })),
             Arrival::Congested { link, dir } => {
                 let Some(member) = self.peer_of(host, link, 1 - dir) else { return };

@@ -36,6 +36,8 @@ pub(crate) enum Event {
     Save { host: HostId, life: u32 },
     /// A host's disk reads the next part of a restore.
     Restore { host: HostId, life: u32 },
+    /// A host's disk finishes a write of the durable state.
+    Persist { host: HostId, life: u32 },
 }
 
 /// A scheduled step of an instance.

@@ -11,6 +11,7 @@ use process_hub_core::id::{Boot, ChildId, HubId, Member, RequestId};
 use process_hub_core::{DialFailure, LoadSample, Node, Queued, Time};
 
 use super::disk::Unfinished;
+use super::durable::StateFile;
 use super::net::Letter;
 use crate::base::HostId;
 use crate::oracles::payload::SimState;
@@ -96,6 +97,10 @@ pub(crate) enum Arrival {
     Load {
         hub: HubId,
         sample: LoadSample,
+    },
+    /// The disk has written the durable state of this number.
+    Persisted {
+        number: u64,
     },
     Hungup {
         member: Member,
@@ -216,6 +221,7 @@ pub(crate) struct Host {
     pub(crate) saved: Option<(u32, u64)>,
     /// The save in progress.
     pub(crate) unfinished: Option<Unfinished>,
+    pub(crate) state: StateFile,
     pub(crate) inbox: VecDeque<Arrival>,
     /// The host handles nothing until this time, because it is paused or slow.
     pub(crate) busy_until: u64,
@@ -247,6 +253,7 @@ impl Host {
             disk: Vec::new(),
             saved: None,
             unfinished: None,
+            state: StateFile::default(),
             inbox: VecDeque::new(),
             busy_until: 0,
             service: 0,

@@ -426,6 +426,7 @@ impl World {
             self.net.set_slot(host, peer, None);
         }
         self.count("left");
+        self.persist_last(host);
         self.crash(host, false);
         self.hosts[host].has_left = true;
     }

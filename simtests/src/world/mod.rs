@@ -7,6 +7,7 @@ mod delays;
 pub(crate) mod dice;
 mod disk;
 mod driver;
+mod durable;
 mod encodings;
 mod event;
 mod get_or_start;
@@ -307,6 +308,7 @@ impl World {
             Event::Told { host, life } => self.deliver_delayed_event(host, life),
             Event::Save { host, life } => self.save_due(host, life),
             Event::Restore { host, life } => self.restore_due(host, life),
+            Event::Persist { host, life } => self.persist_due(host, life),
         }
         self.advance_rollout();
     }

@@ -87,6 +87,8 @@ impl World {
             self.apply_flags(host, &mut hub);
         }
         self.note_wish(host, &hub);
+        self.check_disk(host);
+        self.mount(host);
         self.request(host, Request::OpenHub(hub, options.clone()));
         if self.altering {
             self.arrive(host, Arrival::Altering);
@@ -107,6 +109,7 @@ impl World {
             self.save_last(host);
         }
         self.cut_short(host);
+        self.interrupt_write(host);
         self.tell(&Seen::Died { host });
         self.trace.mark(self.now, host, "crash", u64::from(silent));
         let this = &mut self.hosts[host];

@@ -144,9 +144,7 @@ impl Cluster {
 
     /// Erases a node's disk.
     pub fn wipe(&mut self, node: &str) {
-        let host = self.host(node);
-        self.world.hosts[host].disk.clear();
-        self.world.hosts[host].saved = None;
+        self.world.wipe(self.host(node));
     }
 
     /// Kills the process of a node; its sockets close.

@@ -18,7 +18,7 @@ use process_hub_core::request::{
     StartError, StartOptions, StartOutcome, StartResult, Status, StopError, StopOptions, StopOutcome, StopResult,
     Target,
 };
-use process_hub_core::saved::{RestoreError, SavedPart};
+use process_hub_core::saved::{DurableState, RestoreError, SavedPart};
 use process_hub_core::spec::{ChildSpec, Labels, MetaValue, Metadata, Restart, Role};
 use process_hub_core::steering::{
     Change, Copy as ExplainedCopy, Explanation, Hindrance, Move, Obstacle, Plan, Rule, Steer, SteerError, Steered,
@@ -185,6 +185,7 @@ values! {
     Arc<ChildSpec> => |spec, hash| ChildSpec::trace(spec, hash);
     Message => |message, hash| hash.encoded(|out| encode(message, out));
     Box<SavedPart> => |part, hash| hash.encoded(|out| SavedPart::encode(part, out));
+    Box<DurableState> => |state, hash| hash.encoded(|out| DurableState::encode(state, out));
     // The settings' text form, which nodes also exchange.
     HubConfig => |config, hash| (&config.id, config.fields()).trace(hash);
     // The wording of an error is not behaviour.
@@ -219,6 +220,7 @@ enums! {
         0 Tick, 1 Message { from, message }, 1 Frame { from, bytes }, 2 Link(event), 3 Request { id, request },
         4 Child { hub, sequence, event }, 5 Altering { hub, wanted }, 6 Load { hub, sample },
         7 Unreadable { hub, id, reason }, 8 DeferMove { hub, sequence, limit }, 9 Cancel { hub, id },
+        10 Disk { hub, last }, 11 Persisted { hub, number },
     }
     LinkEvent {
         0 Up { member, addr, dialled, known }, 1 Down { member }, 2 Failed { addr, reason, node }, 3 Congested { member },
@@ -256,7 +258,7 @@ enums! {
         8 RegistryChanged { hub, id }, 9 ViewChanged { hub }, 10 SetRole { hub, id, sequence, role, token },
         11 Alter { hub, pid, spec }, 12 SampleLoad { hub }, 13 TakeState { hub, id, sequence, attempt, deadline },
         14 GiveState { hub, id, sequence, state, why, deadline }, 15 Serve { hub, id, sequence, token },
-        16 HubClosed { hub },
+        16 HubClosed { hub }, 17 Persist { number, state },
     }
     Lane { 0 Probe, 1 Bulk, }
     Role { 0 Active, 1 Passive, }
@@ -311,7 +313,7 @@ enums! {
         0 UnknownHub(hub), 1 NotFound(id), 2 NotAMember(node), 3 SameNode { id, node }, 4 Draining, 5 Joining(hub), 6 Leaving,
         7 NoTargetNodes, 8 Locked(hub), 9 Timeout(id), 10 Unanswered(id), 11 TooHeavy(weight), 12 BadLabels,
         13 Superseded(id), 14 StillHere(node), 15 UnknownName(node), 16 Overloaded(count), 17 Unreadable { id, node, reason },
-        18 BadSetting(error), 19 Hindered(hindrance),
+        18 BadSetting(error), 19 Hindered(hindrance), 20 NotSaved,
     }
     Hindrance {
         0 OtherWishes(nodes), 1 MembersLost(nodes), 2 NodesAway(count), 3 OlderRelease(nodes), 4 Locked,

@@ -1,4 +1,6 @@
-//! The data directory, which stores the declared children of a node's hubs in files.
+//! The data directory, which stores the declared children and the durable state of a node's hubs in files.
+
+mod states;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
@@ -10,11 +12,14 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use process_hub::Trouble;
-use process_hub::saved::{Outcome, SavedFile, SavedFileError, SavedPart, SavedStore, SavedWriter};
+use process_hub::saved::{
+    DurableState, Outcome, SavedFile, SavedFileError, SavedPart, SavedStore, SavedWriter, StateFileError, StateStore,
+};
 use process_hub_core::Time;
 use process_hub_core::hashing::stable_hash;
 use process_hub_core::id::HubId;
 
+use self::states::States;
 use crate::private;
 
 /// The capacity of the writer's queue, in parts of about 200 KiB each.
@@ -27,16 +32,18 @@ const LAST_WRITES: Duration = Duration::from_secs(1);
 /// The name of the lock file, which keeps other processes out of the directory.
 const LOCK: &str = "lock";
 
-/// A directory with one file per hub: `NAME-HASH.phsaved`. It belongs to one node, which locks it while running.
+/// A directory with two files per hub: `NAME-HASH.phsaved` has the declared children, and `NAME-HASH.phstate` the
+/// durable state. It belongs to one node, which locks it while running.
 ///
 /// Each save writes a new file, syncs it, and renames it over the old one, so a crash of the machine leaves one or the
-/// other. Writing happens on a separate thread, which ends with the node.
+/// other. Writing happens on separate threads, which end with the node.
 #[derive(Debug)]
 pub struct DataDir {
     saved: Mutex<BTreeMap<HubId, Vec<SavedPart>>>,
     progress: Progress,
     to_writer: Option<SyncSender<Box<SavedPart>>>,
     writer: Option<JoinHandle<()>>,
+    states: States,
 }
 
 /// The writer thread's progress for each hub.
@@ -97,6 +104,14 @@ pub enum DataDirError {
         /// This node's cluster.
         cluster: String,
     },
+    /// A state file is damaged or unreadable.
+    #[error("{} cannot be restored, {source}: {}", path.display(), states::remedy(source))]
+    State {
+        /// The file.
+        path: PathBuf,
+        /// The problem with the file.
+        source: StateFileError,
+    },
 }
 
 /// Advice for the operator about a file that cannot be restored.
@@ -129,7 +144,9 @@ impl DataDir {
             TryLockError::WouldBlock => DataDirError::InUse { dir: dir.clone() },
             TryLockError::Error(source) => DataDirError::Io { path, source },
         })?;
-        let saved = read(&dir, cluster)?;
+        let lock = Arc::new(lock);
+        let Found { saved, states } = read(&dir, cluster)?;
+        let states = States::start(dir.clone(), cluster.to_owned(), states, lock.clone()).map_err(at(&dir))?;
         let progress = Progress::default();
         let (to_writer, parts) = sync_channel(WAITING);
         let (cluster, told) = (cluster.to_owned(), progress.clone());
@@ -144,7 +161,7 @@ impl DataDir {
         };
         let writer =
             thread::Builder::new().name("data".to_owned()).spawn(move || writer.run(parts)).map_err(at(&dir))?;
-        Ok(Self { saved: Mutex::new(saved), progress, to_writer: Some(to_writer), writer: Some(writer) })
+        Ok(Self { saved: Mutex::new(saved), progress, to_writer: Some(to_writer), writer: Some(writer), states })
     }
 }
 
@@ -191,37 +208,56 @@ impl SavedStore for DataDir {
             _ => Outcome::Written,
         }
     }
+
+    fn states(&self) -> Option<&dyn StateStore> {
+        Some(&self.states)
+    }
+}
+
+/// The content of a data directory.
+#[derive(Default)]
+struct Found {
+    saved: BTreeMap<HubId, Vec<SavedPart>>,
+    states: BTreeMap<HubId, DurableState>,
 }
 
 /// Reads all saved files in `dir`, then deletes the leftovers of unfinished saves.
-fn read(dir: &Path, cluster: &str) -> Result<BTreeMap<HubId, Vec<SavedPart>>, DataDirError> {
+fn read(dir: &Path, cluster: &str) -> Result<Found, DataDirError> {
     let io = |path: &Path, source| DataDirError::Io { path: path.to_owned(), source };
-    let (mut saved, mut unfinished) = (BTreeMap::new(), Vec::new());
+    let (mut found, mut unfinished) = (Found::default(), Vec::new());
     for entry in fs::read_dir(dir).map_err(|source| io(dir, source))? {
         let entry = entry.map_err(|source| io(dir, source))?;
         let (path, file_name) = (entry.path(), entry.file_name());
         let Some(file_name) = file_name.to_str() else { continue };
-        if file_name.ends_with(&format!(".{EXTENSION}.{UNFINISHED}")) {
+        if [EXTENSION, states::EXTENSION].iter().any(|it| file_name.ends_with(&format!(".{it}.{UNFINISHED}"))) {
             unfinished.push(path);
+        } else if file_name.ends_with(&format!(".{}", states::EXTENSION)) {
+            let state = states::read(&path, cluster)?;
+            found.states.insert(state.hub().clone(), state);
         } else if file_name.ends_with(&format!(".{EXTENSION}")) {
             let bytes = fs::read(&path).map_err(|source| io(&path, source))?;
             let file = SavedFile::read(&bytes).map_err(|source| DataDirError::File { path: path.clone(), source })?;
-            if file.cluster != cluster {
-                let (of, cluster) = (file.cluster, cluster.to_owned());
-                return Err(DataDirError::OtherCluster { path, of, cluster });
-            }
             let Some(hub) = file.parts.first().map(|part| part.hub().clone()) else { continue };
-            if file_name != name(&hub) {
-                let name = name(&hub);
-                return Err(DataDirError::Copy { path, hub, name });
-            }
-            saved.insert(hub, file.parts);
+            check_place(&path, (&file.cluster, cluster), &hub, EXTENSION)?;
+            found.saved.insert(hub, file.parts);
         }
     }
     for path in unfinished {
         fs::remove_file(&path).map_err(|source| io(&path, source))?;
     }
-    Ok(saved)
+    Ok(found)
+}
+
+/// Checks that a file, which names the cluster `of` and `hub`, belongs to this node's `cluster` and has its hub's name.
+fn check_place(path: &Path, (of, cluster): (&str, &str), hub: &HubId, extension: &str) -> Result<(), DataDirError> {
+    let (path, name) = (path.to_owned(), file_name(hub, extension));
+    if of != cluster {
+        return Err(DataDirError::OtherCluster { path, of: of.to_owned(), cluster: cluster.to_owned() });
+    }
+    if !path.ends_with(&name) {
+        return Err(DataDirError::Copy { path, hub: hub.clone(), name });
+    }
+    Ok(())
 }
 
 struct Writer {
@@ -233,7 +269,7 @@ struct Writer {
     /// The save failures of each hub, for rate-limited logging. Their times are relative to `began`.
     troubles: BTreeMap<HubId, Trouble>,
     began: Instant,
-    _lock: File,
+    _lock: Arc<File>,
 }
 
 impl Writer {
@@ -339,11 +375,16 @@ fn sync_dir(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// The name of a hub's file. The hash keeps names distinct when special characters are replaced.
+/// The name of the file with a hub's declared children.
 fn name(hub: &HubId) -> String {
+    file_name(hub, EXTENSION)
+}
+
+/// The name of one of a hub's files. The hash keeps names distinct when special characters are replaced.
+fn file_name(hub: &HubId, extension: &str) -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() || "._".contains(c) { c } else { '_' };
     let text: String = hub.as_str().chars().map(plain).collect();
-    format!("{text}-{:016x}.{EXTENSION}", stable_hash(hub.as_str().as_bytes()))
+    format!("{text}-{:016x}.{extension}", stable_hash(hub.as_str().as_bytes()))
 }
 
 #[cfg(test)]
@@ -418,6 +459,30 @@ mod tests {
         fs::remove_file(&copy).unwrap();
         assert_eq!(DataDir::open(dir.path(), "c").unwrap().load(&HubId::new("h").unwrap()).len(), 1);
         assert!(dir.path().join("config.yaml.new").exists() && !dir.path().join("x.phsaved.new").exists());
+    }
+
+    #[tokio::test]
+    async fn state_files_are_restored_or_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let hub = HubId::new("h").unwrap();
+        for cordoned in [false, true] {
+            let node = crate::Node::builder("n1").cluster("c").data_dir(dir.path()).start().await.unwrap();
+            let opened = node.hub(HubConfig::new(hub.clone())).start().await.unwrap();
+            assert_eq!(opened.operator().steering().nodes["n1"].cordoned, cordoned);
+            opened.operator().cordon().await.unwrap();
+            node.shutdown().await;
+        }
+        fs::remove_file(dir.path().join(name(&hub))).unwrap();
+        let refusal = |cluster| DataDir::open(dir.path(), cluster).unwrap_err().to_string();
+        assert!(refusal("other").contains(".phstate belongs to cluster `c`"));
+        let (path, copy) = (dir.path().join(file_name(&hub, states::EXTENSION)), dir.path().join("copy.phstate"));
+        fs::rename(&path, &copy).unwrap();
+        assert!(refusal("c").contains("copy.phstate holds the data of hub `h`"));
+        let bytes = fs::read(&copy).unwrap();
+        fs::remove_file(&copy).unwrap();
+        fs::write(&path, &bytes[..bytes.len() - 1]).unwrap();
+        let error = refusal("c");
+        assert!(error.starts_with(path.to_str().unwrap()) && error.contains("remove it, start the node"), "{error}");
     }
 
     /// A partial file would keep the disk full.

@@ -1,0 +1,53 @@
+//! Delays the answer to an operator's command until its result is durable.
+
+use core::time::Duration;
+
+use crate::driver::{Effect, Reply};
+use crate::hub::{Hub, Step};
+use crate::id::RequestId;
+use crate::steering::{SteerError, Steered};
+use crate::time::Time;
+
+/// How long an operator waits for the disk.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// An answer that waits for the write `number`.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Waiting {
+    caller: RequestId,
+    outcome: Steered,
+    number: u64,
+    deadline: Time,
+}
+
+impl super::Disk {
+    /// When the oldest answer stops waiting.
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.answers.first().map(|waiting| waiting.deadline)
+    }
+
+    /// The number of answers that wait.
+    pub(crate) fn open_requests(&self) -> usize {
+        self.answers.len()
+    }
+}
+
+impl Hub {
+    /// Writes the current state, and answers `caller` once it is durable.
+    pub(crate) fn answer_when_saved(&mut self, step: &mut Step<'_>, caller: RequestId, outcome: Steered) {
+        let number = self.persist(step);
+        self.disk.answers.push(Waiting { caller, outcome, number, deadline: step.now + TIMEOUT });
+        self.answer_saved(step, step.now);
+    }
+
+    /// Answers the callers whose write is confirmed, and fails those whose deadline is not after `now`.
+    pub(crate) fn answer_saved(&mut self, step: &mut Step<'_>, now: Time) {
+        let persisted = self.persisted();
+        // Numbers and deadlines both rise along the list.
+        let due = self.disk.answers.partition_point(|waiting| waiting.number <= persisted || waiting.deadline <= now);
+        for Waiting { caller, outcome, number, .. } in self.disk.answers.drain(..due) {
+            let result = if number <= persisted { Ok(outcome) } else { Err(SteerError::NotSaved) };
+            step.fx.push(Effect::Reply { id: caller, reply: Reply::Steered(result) });
+        }
+    }
+}

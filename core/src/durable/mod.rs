@@ -1,0 +1,94 @@
+//! The small state that a node keeps on its disk for one hub, so that its next incarnation starts from it.
+//!
+//! Unlike the declared children, which the driver saves lazily, this state is written on demand, and the driver
+//! confirms each write. A flow that must not act before a change is durable calls [`Hub::persist`], and waits until
+//! [`Hub::persisted`] reaches the returned number. `write_confirmed` runs whenever that number rises.
+//!
+//! | file | its job |
+//! |---|---|
+//! | `state` | the content, and its encoding in named sections |
+//! | `answers` | operators' commands that wait for the disk |
+
+mod answers;
+mod state;
+
+use alloc::vec::Vec;
+
+pub use state::DurableState;
+pub(crate) use state::Sections;
+
+use crate::driver::Effect;
+use crate::hub::{Hub, Step};
+use crate::id::{HubId, Member};
+
+/// A hub's access to the driver's storage. The default has no storage.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Disk {
+    is_present: bool,
+    /// The state that an earlier incarnation of this node wrote last.
+    restored: Option<DurableState>,
+    /// The last state that this incarnation asked the driver to write. Its number is `requested`.
+    latest: Option<DurableState>,
+    requested: u64,
+    confirmed: u64,
+    answers: Vec<answers::Waiting>,
+}
+
+impl Disk {
+    /// Storage that holds `last`. A state of another hub or node name is ignored: it was copied, or the node renamed.
+    pub(crate) fn holding(last: Option<DurableState>, hub: &HubId, me: &Member) -> Self {
+        let restored = last.filter(|state| state.hub() == hub && state.by().node == me.node);
+        Self { is_present: true, restored, ..Self::default() }
+    }
+
+    /// The state that an earlier incarnation of this node wrote last, confirmed or not.
+    pub(crate) fn restored(&self) -> Option<&DurableState> {
+        self.restored.as_ref()
+    }
+}
+
+impl Hub {
+    /// Whether the driver stores this hub's [`DurableState`].
+    #[must_use]
+    pub fn has_disk(&self) -> bool {
+        self.disk.is_present
+    }
+
+    /// Asks the driver to write the current state, unless the last request had the same one. Returns the number of the
+    /// write that covers it. Without a disk it returns 0, which counts as confirmed.
+    pub(crate) fn persist(&mut self, step: &mut Step<'_>) -> u64 {
+        if !self.has_disk() {
+            return 0;
+        }
+        let state = DurableState::new(self.config.id.clone(), self.me.clone(), self.sections());
+        if self.disk.latest.as_ref() != Some(&state) {
+            self.disk.requested += 1;
+            self.disk.latest = Some(state.clone());
+            step.fx.push(Effect::Persist { number: self.disk.requested, state: state.into() });
+        }
+        self.disk.requested
+    }
+
+    /// The number of the last write that is durable. A write replaces all earlier ones.
+    pub(crate) fn persisted(&self) -> u64 {
+        self.disk.confirmed
+    }
+
+    /// Collects the current state from the topics.
+    fn sections(&self) -> Sections {
+        Sections { cordoned: self.attributes.cordoned, draining: self.attributes.draining }
+    }
+
+    /// Handles the driver's confirmation. It ignores a number that is outdated or was never requested.
+    pub(crate) fn confirm_write(&mut self, step: &mut Step<'_>, number: u64) {
+        if self.disk.confirmed < number && number <= self.disk.requested {
+            self.disk.confirmed = number;
+            self.write_confirmed(step);
+        }
+    }
+
+    /// Continues everything that waits for [`Hub::persisted`] to rise.
+    fn write_confirmed(&mut self, step: &mut Step<'_>) {
+        self.answer_saved(step, step.now);
+    }
+}

@@ -1,0 +1,124 @@
+//! Passes each hub's durable state to the store, repeats failed writes, and confirms the others to the core.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use process_hub_core::Time;
+use process_hub_core::driver::Input;
+use process_hub_core::id::{HubId, NodeId};
+use process_hub_core::saved::DurableState;
+use tokio::sync::mpsc;
+
+use crate::driver::inbox::Inbox;
+use crate::log_backoff::Trouble;
+use crate::runtime::AnyRuntime;
+use crate::saved::{StateWrite, Store, WriteResult};
+
+/// The delay before a failed write is repeated.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// How long the store may leave a write unanswered before an error is logged.
+const HANG_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a node that ends waits for a write that has not failed.
+const LAST_WRITE: Duration = Duration::from_secs(5);
+
+/// Writes the durable states of one node.
+pub(super) struct Persister {
+    store: Store,
+    results: mpsc::UnboundedSender<WriteResult>,
+    /// The latest write of each hub, until it is durable. It outlasts a hub that closes.
+    unconfirmed: BTreeMap<HubId, Unconfirmed>,
+    troubles: BTreeMap<HubId, Trouble>,
+}
+
+struct Unconfirmed {
+    number: u64,
+    state: Box<DurableState>,
+    /// Whether the write has failed, and is repeated at `due`. Otherwise the store counts as hung from then on.
+    has_failed: bool,
+    due: Time,
+}
+
+impl Persister {
+    /// `None` if the store keeps no states.
+    pub(super) fn new(store: Store, results: mpsc::UnboundedSender<WriteResult>) -> Option<Self> {
+        store.0.states()?;
+        Some(Self { store, results, unconfirmed: BTreeMap::new(), troubles: BTreeMap::new() })
+    }
+
+    /// The input that announces the disk for a hub that the node `me` is about to open.
+    pub(super) fn load(&self, hub: &HubId, me: &NodeId) -> Input {
+        let last = self.store.0.states().and_then(|states| states.load_state(hub));
+        if let Some(by) = last.as_ref().map(|state| &state.by().node).filter(|by| *by != me) {
+            tracing::warn!(%hub, %by, "ignoring the hub's saved state, because a node of another name wrote it");
+        }
+        Input::Disk { hub: hub.clone(), last: last.map(Box::new) }
+    }
+
+    pub(super) fn write(&mut self, now: Time, number: u64, state: Box<DurableState>) {
+        let Some(states) = self.store.0.states() else { return };
+        let write = Unconfirmed { number, state: state.clone(), has_failed: false, due: now + HANG_TIMEOUT };
+        self.unconfirmed.insert(state.hub().clone(), write);
+        states.save_state(StateWrite { state, number, results: self.results.clone() });
+    }
+
+    /// Handles the result of a write. Returns the confirmation for the core if it has succeeded.
+    pub(super) fn finished(&mut self, now: Time, WriteResult { hub, number, result }: WriteResult) -> Option<Input> {
+        let latest = self.unconfirmed.get_mut(&hub).filter(|latest| latest.number == number);
+        if let Err(error) = result {
+            if let Some(latest) = latest {
+                (latest.has_failed, latest.due) = (true, now + RETRY_DELAY);
+            }
+            if let Some(times) = self.troubles.entry(hub.clone()).or_default().happened(now) {
+                tracing::error!(%hub, %error, times, "the hub's state is not saved; retrying");
+            }
+            return None;
+        }
+        if latest.is_some() {
+            self.unconfirmed.remove(&hub);
+        }
+        if let Some(lasted) = self.troubles.get_mut(&hub).and_then(|trouble| trouble.over(now)) {
+            tracing::info!(%hub, seconds = lasted.as_secs(), "the hub's state is saved again");
+        }
+        Some(Input::Persisted { hub, number })
+    }
+
+    /// When `retry_due` next has work to do.
+    pub(super) fn next_due(&self) -> Option<Time> {
+        self.unconfirmed.values().map(|write| write.due).min()
+    }
+
+    /// Repeats the writes that have failed, and logs those that hang.
+    pub(super) fn retry_due(&mut self, now: Time) {
+        let due: Vec<_> = self.unconfirmed.extract_if(.., |_, write| write.due <= now).collect();
+        for (hub, write) in due {
+            if write.has_failed {
+                self.write(now, write.number, write.state);
+                continue;
+            }
+            if self.troubles.entry(hub.clone()).or_default().happened(now).is_some() {
+                tracing::error!(%hub, "the hub's state is not saved: its disk hangs, or is too slow");
+            }
+            self.unconfirmed.insert(hub, Unconfirmed { due: now + HANG_TIMEOUT, ..write });
+        }
+    }
+
+    /// Waits for the last writes at shutdown. Repeats failed ones until `retry_until`.
+    pub(super) async fn finish(mut self, inbox: &mut Inbox, runtime: &AnyRuntime, retry_until: Time) {
+        let until = runtime.now() + LAST_WRITE;
+        loop {
+            let now = runtime.now();
+            for result in inbox.take_written() {
+                self.finished(now, result);
+            }
+            let is_given_up = |write: &Unconfirmed| now >= if write.has_failed { retry_until } else { until };
+            if self.unconfirmed.values().all(is_given_up) {
+                break;
+            }
+            self.retry_due(now);
+            runtime.sleep_until(now + Duration::from_millis(2)).await;
+        }
+        for hub in self.unconfirmed.keys() {
+            tracing::error!(%hub, "the hub's last state is not saved: this node restarts from an earlier one");
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! The store and the file format of a hub's small durable state.
+//!
+//! A file starts with magic bytes and a version, followed by two blocks: the cluster's name and the state.
+
+use std::fmt;
+use std::io::{self, Write};
+
+use process_hub_core::id::HubId;
+use process_hub_core::saved::DurableState;
+use process_hub_core::wire::DecodeError;
+use tokio::sync::mpsc;
+
+use crate::blocks::{self, BadBlock};
+
+const MARK: &[u8; 8] = b"PHSTATE\0";
+/// The version of the file's layout. The state itself grows without a new version.
+const VERSION: u8 = 1;
+
+/// Storage for each hub's [`DurableState`]. [`SavedStore::states`](super::SavedStore::states) provides it.
+///
+/// The state belongs to one node. Never share it between nodes, and never return one that is older than a write that
+/// was reported as successful.
+pub trait StateStore: Send + Sync {
+    /// The hub's last state, if there is one. The driver calls this when the hub is opened. It must not block, so read
+    /// the disk beforehand.
+    fn load_state(&self, hub: &HubId) -> Option<DurableState>;
+
+    /// Begins to replace the hub's state atomically, and calls [`StateWrite::finish`] afterwards. It must not block.
+    /// The hub waits for the result, so write at once, and not behind a save of the declared children.
+    ///
+    /// The writes of a hub must take effect in order. The store may drop a write when it gets the hub's next one.
+    fn save_state(&self, write: StateWrite);
+}
+
+/// A request to store a hub's state.
+pub struct StateWrite {
+    pub(crate) state: Box<DurableState>,
+    pub(crate) number: u64,
+    pub(crate) results: mpsc::UnboundedSender<WriteResult>,
+}
+
+/// The result of a [`StateWrite`], for the driver.
+#[derive(Debug)]
+pub(crate) struct WriteResult {
+    pub(crate) hub: HubId,
+    pub(crate) number: u64,
+    pub(crate) result: io::Result<()>,
+}
+
+impl StateWrite {
+    /// The state to store.
+    #[must_use]
+    pub fn state(&self) -> &DurableState {
+        &self.state
+    }
+
+    /// Reports the result, from any thread. `Ok` means that the state survives a crash of the machine. The driver logs
+    /// an error, and repeats the write.
+    pub fn finish(self, result: io::Result<()>) {
+        // The node may have ended meanwhile.
+        let _ = self.results.send(WriteResult { hub: self.state.hub().clone(), number: self.number, result });
+    }
+}
+
+impl fmt::Debug for StateWrite {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StateWrite").field("state", &self.state).finish_non_exhaustive()
+    }
+}
+
+/// The content of a hub's state file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StateFile {
+    /// The hub's cluster.
+    pub cluster: String,
+    /// The state.
+    pub state: DurableState,
+}
+
+/// A hub's state file cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum StateFileError {
+    /// It is another type of file.
+    #[error("it is not a hub's state file: it does not begin with PHSTATE")]
+    Mark,
+    /// It has this version of the format, which this release does not read.
+    #[error("it has format {0}, and this program reads {VERSION}")]
+    Version(u8),
+    /// It is incomplete or damaged.
+    #[error("it is damaged at byte {at}: {what}")]
+    Damaged {
+        /// Where the damaged block begins.
+        at: usize,
+        /// A description of the damage.
+        what: &'static str,
+    },
+    /// It is intact, but cannot be decoded.
+    #[error("its state cannot be read: {0}")]
+    Unreadable(DecodeError),
+}
+
+impl StateFile {
+    /// Reads a file with this content.
+    ///
+    /// # Errors
+    /// When the file is damaged, incomplete or in an unknown format.
+    pub fn read(bytes: &[u8]) -> Result<Self, StateFileError> {
+        match bytes.strip_prefix(MARK).and_then(<[u8]>::first) {
+            Some(&VERSION) => {}
+            Some(&version) => return Err(StateFileError::Version(version)),
+            None => return Err(StateFileError::Mark),
+        }
+        let (cluster, at) = block(bytes, MARK.len() + 1)?;
+        let (state, at) = block(bytes, at)?;
+        if at != bytes.len() {
+            return Err(StateFileError::Damaged { at, what: "something comes after the state" });
+        }
+        let state = DurableState::decode(state).map_err(StateFileError::Unreadable)?;
+        Ok(Self { cluster: String::from_utf8_lossy(cluster).into_owned(), state })
+    }
+
+    /// Writes the file for a hub of this cluster.
+    ///
+    /// # Errors
+    /// When the write fails. A partial file may remain, which a reader rejects.
+    pub fn write(mut to: impl Write, cluster: &str, state: &DurableState) -> io::Result<()> {
+        let mut body = Vec::new();
+        state.encode(&mut body).map_err(io::Error::other)?;
+        let mut bytes = [&MARK[..], &[VERSION]].concat();
+        blocks::write(&mut bytes, cluster.as_bytes())?;
+        blocks::write(&mut bytes, &body)?;
+        to.write_all(&bytes)
+    }
+}
+
+fn block(bytes: &[u8], at: usize) -> Result<(&[u8], usize), StateFileError> {
+    match blocks::read(bytes, at) {
+        Ok(Some(block)) => Ok(block),
+        Ok(None) | Err(BadBlock::Torn) => Err(StateFileError::Damaged { at, what: "the file ends too early" }),
+        Err(BadBlock::Damaged(what)) => Err(StateFileError::Damaged { at, what }),
+    }
+}

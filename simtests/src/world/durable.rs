@@ -1,0 +1,104 @@
+//! The durable state on a simulated disk. A write takes time and may fail, and a crash may or may not keep it.
+
+use process_hub_core::driver::Input;
+use process_hub_core::saved::DurableState;
+
+use super::World;
+use super::dice::{Occasion, Oddity};
+use super::event::Event;
+use super::host::Arrival;
+use super::moment::Moment;
+use crate::base::HostId;
+
+/// The range of times for a write, in microseconds, on a normal and on a slow disk.
+const WRITES: (u64, u64) = (200, 10_000);
+const SLOW_WRITES: (u64, u64) = (1_000, 300_000);
+/// The delay before a failed write is repeated, as in the real driver.
+const RETRY_DELAY: u64 = 200_000;
+/// Separates these rolls from those for saves of the declared children.
+const ROLLS: &str = "state";
+
+/// A host's state file, and the writes that have not reached it.
+#[derive(Debug, Default)]
+pub(crate) struct StateFile {
+    /// The encoded state.
+    pub(crate) stored: Option<Vec<u8>>,
+    /// The write in progress, with its number.
+    writing: Option<(u64, Vec<u8>)>,
+    /// The latest write that was requested meanwhile.
+    next: Option<(u64, Vec<u8>)>,
+}
+
+impl World {
+    /// Announces the disk to a node that is about to open its hub.
+    pub(super) fn mount(&mut self, host: HostId) {
+        if !self.disks {
+            return;
+        }
+        let last = self.hosts[host].state.stored.as_deref().map(|bytes| match DurableState::decode(bytes) {
+            Ok(state) => Box::new(state),
+            Err(error) => unreachable!("an encoded state decodes: {error}"),
+        });
+        self.step(host, Input::Disk { hub: self.hub_id().clone(), last });
+    }
+
+    pub(super) fn persist(&mut self, host: HostId, number: u64, state: &DurableState) {
+        let mut bytes = Vec::new();
+        if let Err(error) = state.encode(&mut bytes) {
+            return self.watch.fail("S27", self.now, format!("a durable state has no encoding: {error}"));
+        }
+        self.hosts[host].state.next = Some((number, bytes));
+        if self.hosts[host].state.writing.is_none() {
+            self.begin_write(host, 0);
+        }
+    }
+
+    /// Begins the next write after `delay`, or repeats the one in progress if there is no other.
+    fn begin_write(&mut self, host: HostId, delay: u64) {
+        let file = &mut self.hosts[host].state;
+        file.writing = file.next.take().or(file.writing.take());
+        if file.writing.is_none() {
+            return;
+        }
+        if self.want_moments {
+            self.moments.push((host, Moment::Part));
+        }
+        let (low, high) = if self.slow_disks && !self.healed { SLOW_WRITES } else { WRITES };
+        let takes = self.dice.roll(Occasion::Part, host, ROLLS).span(low, high);
+        self.queue.push(self.now + delay + takes, Event::Persist { host, life: self.hosts[host].lives });
+    }
+
+    pub(super) fn persist_due(&mut self, host: HostId, life: u32) {
+        if !self.is_up(host) || self.hosts[host].lives != life {
+            return;
+        }
+        let rate = self.disk_fails / 2;
+        if !self.healed && self.dice.roll_for(Oddity::SaveFails, rate, Occasion::Save, host, ROLLS).is_some() {
+            self.count("state_write_failed");
+            return self.begin_write(host, RETRY_DELAY);
+        }
+        let Some((number, bytes)) = self.hosts[host].state.writing.take() else { return };
+        self.hosts[host].state.stored = Some(bytes);
+        self.count("state_written");
+        self.begin_write(host, 0);
+        self.arrive(host, Arrival::Persisted { number });
+    }
+
+    /// On an orderly exit: finishes the last write.
+    pub(super) fn persist_last(&mut self, host: HostId) {
+        let file = &mut self.hosts[host].state;
+        if let Some((_, bytes)) = file.next.take().or(file.writing.take()) {
+            file.stored = Some(bytes);
+        }
+    }
+
+    /// On a crash: the write in progress may have reached the disk, although the node never got its confirmation.
+    pub(super) fn interrupt_write(&mut self, host: HostId) {
+        self.hosts[host].state.next = None;
+        let Some((_, bytes)) = self.hosts[host].state.writing.take() else { return };
+        self.count("state_write_interrupted");
+        if self.dice.roll(Occasion::Part, host, ROLLS).coin() {
+            self.hosts[host].state.stored = Some(bytes);
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! The state files of a data directory. They have their own thread, so that a large save does not delay them.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
+use std::sync::{Arc, Mutex};
+use std::thread::{self, JoinHandle};
+
+use process_hub::saved::{DurableState, StateFile, StateFileError, StateStore, StateWrite};
+use process_hub_core::id::HubId;
+
+use super::{DataDirError, UNFINISHED, check_place, file_name, last_writes, locked, sync_dir};
+use crate::private;
+
+/// The extension of state files.
+pub(super) const EXTENSION: &str = "phstate";
+
+/// The next write of each hub.
+type Queue = Arc<Mutex<BTreeMap<HubId, StateWrite>>>;
+
+#[derive(Debug)]
+pub(super) struct States {
+    /// The states that the directory held when it was opened.
+    found: BTreeMap<HubId, DurableState>,
+    queue: Queue,
+    wake: Option<SyncSender<()>>,
+    writer: Option<JoinHandle<()>>,
+}
+
+impl States {
+    /// Starts the writer, which holds the directory's `lock` until it ends.
+    pub(super) fn start(
+        dir: PathBuf,
+        cluster: String,
+        found: BTreeMap<HubId, DurableState>,
+        lock: Arc<File>,
+    ) -> io::Result<Self> {
+        let (queue, (wake, woken)) = (Queue::default(), sync_channel(1));
+        let writes = queue.clone();
+        let writer = thread::Builder::new().name("state".to_owned()).spawn(move || {
+            let _lock = lock;
+            for () in woken {
+                let batch = std::mem::take(&mut *locked(&writes));
+                for write in batch.into_values() {
+                    let result = replace(&dir, &cluster, write.state());
+                    write.finish(result);
+                }
+            }
+        })?;
+        Ok(Self { found, queue, wake: Some(wake), writer: Some(writer) })
+    }
+}
+
+impl Drop for States {
+    fn drop(&mut self) {
+        self.wake = None;
+        last_writes(self.writer.as_ref());
+    }
+}
+
+impl StateStore for States {
+    fn load_state(&self, hub: &HubId) -> Option<DurableState> {
+        self.found.get(hub).cloned()
+    }
+
+    fn save_state(&self, write: StateWrite) {
+        let hub = write.state().hub().clone();
+        locked(&self.queue).insert(hub.clone(), write);
+        // If the channel is full, the writer has yet to take the queue, and finds this write in it.
+        if let Some(Err(TrySendError::Disconnected(()))) = self.wake.as_ref().map(|wake| wake.try_send(()))
+            && let Some(write) = locked(&self.queue).remove(&hub)
+        {
+            write.finish(Err(io::Error::other("the thread that writes states has ended")));
+        }
+    }
+}
+
+/// Writes a new file, syncs it, and renames it over the old one.
+fn replace(dir: &Path, cluster: &str, state: &DurableState) -> io::Result<()> {
+    let path = dir.join(file_name(state.hub(), EXTENSION));
+    let unfinished = path.with_added_extension(UNFINISHED);
+    let write = || {
+        let file = private::create(&unfinished)?;
+        StateFile::write(&file, cluster, state)?;
+        file.sync_all()?;
+        fs::rename(&unfinished, &path)?;
+        sync_dir(dir)
+    };
+    write().map_err(|error| {
+        let _ = fs::remove_file(&unfinished);
+        io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+    })
+}
+
+/// Reads the state file at `path`.
+pub(super) fn read(path: &Path, cluster: &str) -> Result<DurableState, DataDirError> {
+    let bytes = fs::read(path).map_err(|source| DataDirError::Io { path: path.to_owned(), source })?;
+    let file = StateFile::read(&bytes).map_err(|source| DataDirError::State { path: path.to_owned(), source })?;
+    check_place(path, (&file.cluster, cluster), file.state.hub(), EXTENSION)?;
+    Ok(file.state)
+}
+
+/// Advice for the operator about a state file that cannot be read. An older copy is no remedy: the node would go back
+/// on its promises.
+pub(super) fn remedy(problem: &StateFileError) -> &'static str {
+    match problem {
+        StateFileError::Version(_) => "start the version that wrote it, and follow docs/upgrading.md to change it",
+        _ => "remove it, start the node while the others are up, and repeat any drain or cordon of this node",
+    }
+}
