@@ -1,0 +1,283 @@
+//! One open start or stop request: its children, their progress, and its result.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+
+use smallvec::SmallVec;
+
+use crate::id::{ChildId, NodeId, Pid};
+use crate::registry::Dot;
+use crate::request::{ChildFailure, ChildMapping, Failure, OnFailure, StartResult, Status, StopResult};
+use crate::requests::Caller;
+use crate::spec::ChildSpec;
+use crate::time::Time;
+
+/// The progress of one child of a start request.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Outcome {
+    Pending,
+    /// These copies are up.
+    Started(SmallVec<[Pid; 1]>),
+    Failed(Option<NodeId>, ChildFailure),
+}
+
+/// An open start request.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct StartRequest {
+    pub(super) reply: Option<Caller>,
+    /// Whether to reply with the outcome, rather than as soon as the batch is accepted.
+    pub(super) wait: bool,
+    pub(super) todo: VecDeque<ChildSpec>,
+    /// The nodes that the caller has chosen for the children in `todo`.
+    pub(super) mapping: ChildMapping,
+    /// How many of `todo` were checked against the registry; `None` once the check is over (or not wanted).
+    pub(super) checked: Option<usize>,
+    pub(super) existing: Vec<ChildId>,
+    pub(super) slots: Vec<(ChildId, Option<Dot>, Outcome)>,
+    /// For replicated children, the copies that failed to start, by the child's slot.
+    pub(super) failed: BTreeMap<usize, Vec<(NodeId, ChildFailure)>>,
+    pub(super) pending: usize,
+    pub(crate) op: u64,
+    pub(super) deadline: Time,
+    pub(super) on_failure: OnFailure,
+}
+
+impl StartRequest {
+    pub(crate) fn new(
+        reply: Option<Caller>,
+        children: Vec<ChildSpec>,
+        check: bool,
+        deadline: Time,
+        on_failure: OnFailure,
+    ) -> Self {
+        Self {
+            reply,
+            wait: true,
+            slots: Vec::with_capacity(children.len()),
+            todo: children.into(),
+            mapping: ChildMapping::new(),
+            checked: check.then_some(0),
+            existing: Vec::new(),
+            failed: BTreeMap::new(),
+            pending: 0,
+            op: 0,
+            deadline,
+            on_failure,
+        }
+    }
+
+    /// Adds a child that was declared, and returns the index of its slot.
+    pub(crate) fn minted(&mut self, id: ChildId, dot: Dot, op: u64) -> usize {
+        self.op = op;
+        self.pending += 1;
+        self.slots.push((id, Some(dot), Outcome::Pending));
+        self.slots.len() - 1
+    }
+
+    /// Adds a child that was rejected.
+    pub(crate) fn refused(&mut self, id: ChildId, why: ChildFailure) {
+        self.slots.push((id, None, Outcome::Failed(None, why)));
+    }
+
+    pub(crate) fn is_resolved(&self) -> bool {
+        self.todo.is_empty() && self.pending == 0
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        !self.failed.is_empty() || self.slots.iter().any(|(_, _, outcome)| matches!(outcome, Outcome::Failed(..)))
+    }
+
+    /// The starts that this request has declared.
+    pub(crate) fn dots(&self) -> impl Iterator<Item = (&ChildId, Dot)> {
+        self.slots.iter().filter_map(|(id, dot, _)| Some((id, (*dot)?)))
+    }
+
+    /// The children from slot `at` on, each with its start if it was declared.
+    pub(crate) fn children_from(&self, at: usize) -> impl ExactSizeIterator<Item = (&ChildId, Option<Dot>)> {
+        self.slots[at.min(self.slots.len())..].iter().map(|(id, dot, _)| (id, *dot))
+    }
+
+    /// The declared starts that have no outcome yet.
+    pub(crate) fn unresolved(&self) -> impl Iterator<Item = (&ChildId, Dot)> {
+        self.slots
+            .iter()
+            .filter(|(_, _, outcome)| *outcome == Outcome::Pending)
+            .filter_map(|(id, dot, _)| Some((id, (*dot)?)))
+    }
+
+    pub(super) fn resolve(&mut self, at: usize, outcome: Outcome) {
+        if let Some(slot) = self.slots.get_mut(at).filter(|slot| slot.2 == Outcome::Pending) {
+            slot.2 = outcome;
+            self.pending -= 1;
+        }
+    }
+
+    /// Turns successes into timeouts: too few members have acknowledged the starts for them to be durable.
+    pub(crate) fn unrecorded(&mut self) {
+        for (_, _, outcome) in &mut self.slots {
+            if let Outcome::Started(pids) = outcome {
+                let node = pids.first().map(|pid| pid.node.clone());
+                *outcome = Outcome::Failed(node, ChildFailure::Timeout);
+            }
+        }
+    }
+
+    /// The current result. Children that are still pending count as timed out.
+    pub(crate) fn result(mut self, rollback: bool) -> StartResult {
+        let (mut started, mut errors) = (Vec::new(), Vec::new());
+        let unminted = self.todo.into_iter().map(|spec| (spec.id, None, Outcome::Pending));
+        for (at, (id, _, outcome)) in self.slots.into_iter().chain(unminted).enumerate() {
+            let failed = self.failed.remove(&at).unwrap_or_default();
+            let several = !failed.is_empty();
+            let failure = |(node, reason)| Failure { id: id.clone(), node: Some(node), reason };
+            errors.extend(failed.into_iter().map(failure));
+            match outcome {
+                Outcome::Started(pids) => started.push((id, pids.into_vec())),
+                // The failure of each copy was already reported above.
+                Outcome::Failed(..) if several => {}
+                Outcome::Failed(node, reason) => errors.push(Failure { id, node, reason }),
+                Outcome::Pending => errors.push(Failure { id, node: None, reason: ChildFailure::Timeout }),
+            }
+        }
+        let status = if errors.is_empty() { Status::Ok } else { Status::Error };
+        StartResult { status, started, errors, rollback }
+    }
+}
+
+/// One child's entry in a stop request.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct StopSlot {
+    pub(crate) id: ChildId,
+    pub(crate) dots: SmallVec<[Dot; 1]>,
+    /// The nodes that ran the child.
+    pub(super) nodes: Vec<NodeId>,
+    pub(super) failure: Option<(Option<NodeId>, ChildFailure)>,
+    pub(super) pending: bool,
+}
+
+/// An open stop request.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct StopRequest {
+    pub(super) reply: Option<Caller>,
+    /// Whether to reply with the outcome, rather than as soon as the starts are removed.
+    pub(super) wait: bool,
+    /// The children left to process. A rollback names the one start that it removes.
+    pub(super) todo: VecDeque<(ChildId, Option<Dot>)>,
+    pub(crate) slots: Vec<StopSlot>,
+    pub(super) pending: usize,
+    pub(super) op: u64,
+    pub(super) deadline: Time,
+    /// Whether this stop is the rollback of a start request.
+    pub(super) undoes: bool,
+    /// For a rollback, the result to return to the start request's caller.
+    pub(super) rollback: Option<StartResult>,
+}
+
+impl StopRequest {
+    pub(crate) fn new(reply: Option<Caller>, ids: Vec<ChildId>, deadline: Time) -> Self {
+        Self {
+            reply,
+            wait: true,
+            slots: Vec::with_capacity(ids.len()),
+            todo: ids.into_iter().map(|id| (id, None)).collect(),
+            pending: 0,
+            op: 0,
+            deadline,
+            undoes: false,
+            rollback: None,
+        }
+    }
+
+    /// A stop that rolls back `start`, and takes over its caller.
+    pub(crate) fn undoing(mut start: StartRequest, deadline: Time) -> Self {
+        let todo = start.dots().map(|(id, dot)| (id.clone(), Some(dot))).collect();
+        let undo = Self::new(start.reply.take(), Vec::new(), deadline);
+        Self { todo, undoes: true, rollback: Some(start.result(true)), ..undo }
+    }
+
+    pub(crate) fn push(&mut self, slot: StopSlot) -> usize {
+        self.pending += usize::from(slot.pending);
+        self.slots.push(slot);
+        self.slots.len() - 1
+    }
+
+    pub(crate) fn is_resolved(&self) -> bool {
+        self.todo.is_empty() && self.pending == 0
+    }
+
+    /// The current result. A child without a failure times out if it is pending or the stop is not `confirmed`.
+    pub(crate) fn result(self, confirmed: bool) -> StopResult {
+        let (mut stopped, mut errors) = (Vec::new(), Vec::new());
+        for slot in self.slots {
+            match slot.failure {
+                Some((node, reason)) => errors.push(Failure { id: slot.id, node, reason }),
+                None if slot.pending || !confirmed => {
+                    errors.push(Failure { id: slot.id, node: None, reason: ChildFailure::Timeout });
+                }
+                None => stopped.push((slot.id, slot.nodes)),
+            }
+        }
+        errors.extend(self.todo.into_iter().map(|(id, _)| Failure { id, node: None, reason: ChildFailure::Timeout }));
+        let status = if errors.is_empty() { Status::Ok } else { Status::Error };
+        StopResult { status, stopped, errors }
+    }
+}
+
+/// An open request.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Open {
+    Start(StartRequest),
+    Stop(StopRequest),
+}
+
+impl Open {
+    pub(super) fn deadline(&self) -> Time {
+        match self {
+            Open::Start(start) => start.deadline,
+            Open::Stop(stop) => stop.deadline,
+        }
+    }
+
+    /// The operation whose acknowledgement covers the whole request.
+    pub(super) fn op(&self) -> u64 {
+        match self {
+            Open::Start(start) => start.op,
+            Open::Stop(stop) => stop.op,
+        }
+    }
+
+    pub(super) fn has_work(&self) -> bool {
+        match self {
+            Open::Start(start) => !start.todo.is_empty(),
+            Open::Stop(stop) => !stop.todo.is_empty(),
+        }
+    }
+
+    /// Whether none of the request's children has been processed yet.
+    pub(crate) fn is_untouched(&self) -> bool {
+        self.has_work()
+            && match self {
+                Open::Start(start) => start.slots.is_empty(),
+                Open::Stop(stop) => stop.slots.is_empty(),
+            }
+    }
+
+    /// The unprocessed children, as a request without a caller.
+    pub(super) fn rest(&self) -> Option<Open> {
+        if !self.has_work() {
+            return None;
+        }
+        Some(match self {
+            Open::Start(start) => {
+                let todo = start.todo.clone().into();
+                let mut rest = StartRequest::new(None, todo, false, start.deadline, OnFailure::Continue);
+                (rest.wait, rest.mapping) = (false, start.mapping.clone());
+                Open::Start(rest)
+            }
+            Open::Stop(stop) => {
+                let rest = StopRequest::new(None, Vec::new(), stop.deadline);
+                Open::Stop(StopRequest { todo: stop.todo.clone(), undoes: stop.undoes, ..rest })
+            }
+        })
+    }
+}
