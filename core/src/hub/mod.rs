@@ -29,6 +29,7 @@ use crate::registry::{Key, Registry};
 use crate::replication::Replication;
 use crate::replication::outbox::Outbox;
 use crate::requests::Requests;
+use crate::requests::callers::Callers;
 use crate::requests::calls::Calls;
 use crate::requests::getters::Getters;
 use crate::settings::Settings;
@@ -88,7 +89,7 @@ pub enum HubInput {
     Close,
     /// The transport drops messages to this member for now, so the hub pauses its stream.
     Congested(Member),
-    /// The congestion has ended, or the route has changed. Has no effect without an earlier `Congested`.
+    /// The congestion has ended, or the route has changed. The hub asks about its calls to this member.
     Drained(Member),
     /// Sets whether the hub emits `Alter` before it starts an instance.
     Altering {
@@ -138,6 +139,7 @@ pub struct Hub {
     pub(crate) migrations: Migrations,
     pub(crate) requests: Requests,
     pub(crate) calls: Calls,
+    pub(crate) callers: Callers,
     pub(crate) getters: Getters,
     pub(crate) disk: Disk,
     // Work deferred to later steps:
@@ -228,6 +230,7 @@ impl Hub {
             migrations: Migrations::default(),
             requests: Requests::default(),
             calls: Calls::default(),
+            callers: Callers::default(),
             getters: Getters::default(),
             disk,
             options: HubOptions::default(),

@@ -233,7 +233,11 @@ impl Hub {
             return self.reject_past(step, &from, &body);
         }
         match body {
-            HubMessage::Hello(hello) => self.hello(step, &from.node, hello, delivery),
+            HubMessage::Hello(hello) => {
+                self.hello(step, &from.node, hello, delivery);
+                // The member may have considered this node down, and dropped its calls meanwhile.
+                self.inquire(step, &from);
+            }
             HubMessage::Bye => self.member_left(step, &from),
             // Calls need no accepted hello, so they keep working while two members resynchronize.
             HubMessage::Call { number, id, sequence, reply, payload } => {
@@ -243,6 +247,8 @@ impl Hub {
                 self.start_arrived(step, CallKey { caller: from, number }, spec, timeout);
             }
             HubMessage::CallReply { number, reply } => self.call_answered(step, &from, number, reply),
+            HubMessage::CallInquiry(inquiry) => self.inquiry_arrived(step, &from, &inquiry),
+            HubMessage::CallReport(report) => self.report_arrived(step, &from, report),
             _ if !self.peers.get(&from.node).is_some_and(crate::peers::peer::Peer::is_accepted) => (),
             _ if body.is_about_quorum() && !self.peers.get(&from.node).is_some_and(|peer| self.has_my_rule(peer)) => (),
             HubMessage::Batch { epoch, number, batch } => self.batch(step, &from.node, epoch, number, &batch),

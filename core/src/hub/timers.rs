@@ -28,6 +28,8 @@ enum Timer {
     Request,
     /// The deadline of a call.
     Call,
+    /// Calls to other nodes are still unanswered, and may have been lost.
+    Inquiry,
     /// A get-or-start ends its back-off and checks its child again.
     GetOrStart,
     /// A child that failed, or failed to move, may be tried again.
@@ -58,6 +60,7 @@ impl Timer {
         Self::Handover,
         Self::Request,
         Self::Call,
+        Self::Inquiry,
         Self::GetOrStart,
         Self::BackOff,
         Self::Deferral,
@@ -103,6 +106,7 @@ impl Hub {
             Timer::Handover => self.migrations.deadline(),
             Timer::Request => self.requests.deadline(),
             Timer::Call => self.calls.deadline(),
+            Timer::Inquiry => self.calls.inquiry_at(),
             Timer::GetOrStart => self.getters.deadline(),
             Timer::BackOff => self.supervisor.deadline(),
             Timer::Deferral => self.placement.deferrals.deadline(),
@@ -134,6 +138,7 @@ impl Hub {
                     self.expire_call(step, number);
                 }
             }
+            Timer::Inquiry => self.inquire_slow(step),
             Timer::GetOrStart => self.expire_getters(step),
             Timer::BackOff => {
                 for _ in 0..self.config.pass() {

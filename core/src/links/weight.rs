@@ -34,6 +34,8 @@ fn body_weight(body: &HubMessage) -> usize {
         HubMessage::Call { payload, .. } => payload.len(),
         HubMessage::StartOnce { spec, .. } => spec.size(),
         HubMessage::CallReply { reply: Ok(reply), .. } => reply.len(),
+        HubMessage::CallInquiry(inquiry) => inquiry.numbers.len() * 8,
+        HubMessage::CallReport(report) => (report.missed.len() + report.answered.len() + report.unknown.len()) * 8,
         HubMessage::Handover { step: HandoverStep::Chunk { bytes, .. }, .. } => bytes.len(),
         HubMessage::Handover { step: HandoverStep::Taken(Err(reason)), .. } => reason.len(),
         HubMessage::Hello(hello) => hello_weight(hello),

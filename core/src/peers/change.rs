@@ -10,7 +10,6 @@ use crate::peers::peer::Peer;
 use crate::protocol::{HubMessage, Phase};
 use crate::registry::HostIx;
 use crate::replication::stream::Inbound;
-use crate::request::CallError;
 use crate::time::Time;
 
 impl Hub {
@@ -82,7 +81,7 @@ impl Hub {
         self.replication.forget(&member.node);
         self.part.forgotten_by.remove(&member.node);
         self.placement.forget(&member.node);
-        self.calls.caller_is_gone(member);
+        self.callers.is_gone(step.now, member);
         self.abandon_calls(step, member);
         self.requests.recount();
         true
@@ -112,16 +111,6 @@ impl Hub {
                 self.work.add_ranges(self.view.arcs_of(&member.node), Job::Sweep(host));
             }
             self.work.add_ranges([(0, u64::MAX)], Job::Sweep(host));
-        }
-    }
-
-    /// Fails the calls to a lost member. It may or may not have handled them.
-    fn abandon_calls(&mut self, step: &mut Step<'_>, member: &Member) {
-        for number in self.calls.sent_to(member) {
-            if let Some(call) = self.calls.remove(number) {
-                let id = call.key.id.clone();
-                Self::answer_call(step, &call, Err(CallError::Gone(id)));
-            }
         }
     }
 
@@ -155,6 +144,7 @@ impl Hub {
                 self.send_first(step, member, HubMessage::Memory(self.wire_memory(step.now)));
             }
         }
+        self.recover_calls(step, member);
     }
 
     /// Pauses the stream to a member whose link drops messages.
@@ -171,6 +161,7 @@ impl Hub {
             self.release(&member.node);
             self.retry(step, &member.node);
         }
+        self.inquire(step, member);
     }
 
     fn release(&mut self, node: &NodeId) {

@@ -6,6 +6,7 @@
 #![cfg_attr(not(feature = "internals"), allow(unreachable_pub, reason = "the feature `internals` exports these types"))]
 
 mod batch;
+mod call;
 mod grant;
 mod quorum;
 mod seen;
@@ -27,6 +28,7 @@ use crate::spec::{ChildSpec, Labels, Role};
 use crate::wire::bounded;
 
 pub use batch::{Batch, Snapshot};
+pub use call::{CallInquiry, CallReport};
 pub use grant::{Act, Stamp, WireGrant};
 pub use quorum::{Known, Mark, Standing, WireLoss, WireMemory};
 pub use seen::{WireContext, WireLife, WireSeen};
@@ -314,6 +316,10 @@ pub enum HubMessage {
         /// How long the sender waits.
         timeout: Duration,
     },
+    /// Asks what became of calls that have no answer.
+    CallInquiry(CallInquiry),
+    /// The answer to a [`HubMessage::CallInquiry`].
+    CallReport(CallReport),
 }
 
 impl HubMessage {

@@ -70,6 +70,7 @@ impl Hub {
         self.requests.recount();
         self.compact();
         self.replication.tombstones.expire(step.now);
+        self.callers.expire(step.now);
         self.supervisor.prune(step.now, self.config.restart_window);
     }
 

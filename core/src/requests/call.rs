@@ -46,8 +46,8 @@ impl Hub {
         };
         let key = Key::new(&child);
         let deadline = step.now + timeout;
-        let call =
-            Call { caller: Some(Caller::Driver(caller)), key, pid, payload, reply, deadline, sent: SmallVec::new() };
+        let (caller, sent) = (Some(Caller::Driver(caller)), SmallVec::new());
+        let call = Call { caller, key, pid, payload, reply, deadline, sent, is_remote: false };
         if len > limits::PAYLOAD {
             return Self::answer_call(step, &call, Err(CallError::TooLarge { len, limit: limits::PAYLOAD }));
         }
@@ -76,12 +76,12 @@ impl Hub {
         let Some(call) = self.calls.get_mut(number) else { return };
         let Some(sequence) = call.pid.as_ref().map(|pid| pid.sequence) else { return };
         let (id, payload) = (call.key.id.clone(), call.payload.clone());
-        call.send(Sent { to: to.clone(), sequence, token: 0 });
+        call.send(Sent { to: to.clone(), sequence, token: 0 }, true);
         self.send(step, to, HubMessage::Call { number, id, sequence, reply: true, payload });
     }
 
     /// Sends a message to a serving copy, or queues it until there is one.
-    fn dispatch(&mut self, step: &mut Step<'_>, number: u64) {
+    pub(super) fn dispatch(&mut self, step: &mut Step<'_>, number: u64) {
         let Some(call) = self.calls.get(number) else { return };
         let key = call.key.clone();
         let record = self.registry.record(&key);
@@ -107,16 +107,13 @@ impl Hub {
         let to = self.registry.host(host).member.clone();
         if self.peers.get(&to.node).is_some_and(|peer| peer.congested) {
             // The link would drop the message.
-            if let Some(call) = self.calls.remove(number) {
-                Self::answer_call(step, &call, Err(CallError::Overloaded(key.id)));
-            }
-            return;
+            return self.fail_call(step, number, CallError::Overloaded);
         }
         // A cast to a pid travels as a call: its host would forward an unhandled cast to the next instance.
         let (reply, payload) = (call.reply, call.payload.clone());
         let answered = reply || call.pid.is_some();
         if let Some(call) = self.calls.get_mut(number) {
-            call.send(Sent { to: to.clone(), sequence, token });
+            call.send(Sent { to: to.clone(), sequence, token }, host != ME);
         }
         if host == ME {
             let call = answered.then_some(CallKey { caller: to, number });
@@ -133,6 +130,9 @@ impl Hub {
         } else {
             let body = HubMessage::Call { number, id: key.id, sequence, reply: answered, payload };
             self.send(step, &to, body);
+            if reply {
+                self.calls.plan_inquiry(step.now);
+            }
         }
         if !reply && let Some(call) = self.calls.remove(number) {
             Self::answer_call(step, &call, Ok(Bytes::new()));
@@ -229,7 +229,8 @@ impl Hub {
                 let sent = smallvec![Sent { to: self.me.clone(), sequence, token }];
                 let (key, deadline) = (key.clone(), step.now + CAST_TIMEOUT);
                 let number = self.calls.number();
-                let call = Call { caller: None, key, pid: None, payload, reply: false, deadline, sent };
+                let call =
+                    Call { caller: None, key, pid: None, payload, reply: false, deadline, sent, is_remote: false };
                 self.calls.insert(number, call);
                 self.dispatch(step, number);
             }
@@ -247,7 +248,7 @@ impl Hub {
         reply: bool,
         payload: Bytes,
     ) {
-        if !self.calls.is_first(from, number) {
+        if !self.callers.is_first(from, number, reply) {
             return;
         }
         #[cfg(feature = "sabotage")]
@@ -256,15 +257,15 @@ impl Hub {
         }
         let running = self.supervisor.get(sequence).is_some_and(|local| local.key.id == *id && local.stop.is_none());
         let up = |row: &Row| row.sequence == sequence && row.state == RowState::Running;
-        if running && self.registry.record(&Key::new(id)).and_then(|record| record.mine()).is_some_and(up) {
-            let call = reply.then_some(CallKey { caller: from.clone(), number });
-            let delivered = self.deliver(step, id, sequence, Queued { call, payload });
-            if let Some(error) = delivered.err().filter(|_| reply) {
-                self.send(step, from, HubMessage::CallReply { number, reply: Err(error) });
-            }
-        } else if reply {
-            let reply = Err(CallError::NotFound(id.clone()));
-            self.send(step, from, HubMessage::CallReply { number, reply });
+        let serves = running && self.registry.record(&Key::new(id)).and_then(|record| record.mine()).is_some_and(up);
+        let call = || CallKey { caller: from.clone(), number };
+        let delivered = if serves {
+            self.deliver(step, id, sequence, Queued { call: reply.then(call), payload })
+        } else {
+            Err(CallError::NotFound(id.clone()))
+        };
+        if let Some(error) = delivered.err().filter(|_| reply) {
+            self.route_reply(step, &call(), Err(error));
         }
     }
 
@@ -333,7 +334,10 @@ impl Hub {
             if let Some(open) = self.calls.remove(call.number) {
                 Self::answer_call(step, &open, reply);
             }
-        } else if self.peers.get(&call.caller.node).is_some_and(|peer| peer.member == call.caller) {
+            return;
+        }
+        self.callers.replied(step.now, call, &reply);
+        if self.peers.get(&call.caller.node).is_some_and(|peer| peer.member == call.caller) {
             self.send(step, &call.caller, HubMessage::CallReply { number: call.number, reply });
         }
     }
@@ -343,9 +347,12 @@ impl Hub {
     }
 
     pub(crate) fn expire_call(&mut self, step: &mut Step<'_>, number: u64) {
+        self.fail_call(step, number, CallError::Timeout);
+    }
+
+    pub(super) fn fail_call(&mut self, step: &mut Step<'_>, number: u64, error: fn(ChildId) -> CallError) {
         if let Some(call) = self.calls.remove(number) {
-            let id = call.key.id.clone();
-            Self::answer_call(step, &call, Err(CallError::Timeout(id)));
+            Self::answer_call(step, &call, Err(error(call.key.id.clone())));
         }
     }
 

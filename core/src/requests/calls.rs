@@ -1,6 +1,8 @@
 //! Tracks messages to children: those that local callers have sent, and those delivered to local instances.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::vec::Vec;
+use core::time::Duration;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -26,6 +28,8 @@ pub(crate) struct Call {
     pub(super) deadline: Time,
     /// The copies that the message was sent to, at most one for each member, the latest last.
     pub(super) sent: SmallVec<[Sent; 1]>,
+    /// Whether the message has gone to another node under its present number.
+    pub(super) is_remote: bool,
 }
 
 /// A copy that a message was sent to. The message is not sent there again unless the copy's token changes.
@@ -43,29 +47,20 @@ impl Call {
         self.sent.last().is_some_and(|sent| sent.to == *member)
     }
 
-    pub(crate) fn send(&mut self, to: Sent) {
+    /// The other member that owes the answer, if any.
+    pub(super) fn host(&self) -> Option<&Member> {
+        self.sent.last().filter(|_| self.is_remote).map(|sent| &sent.to)
+    }
+
+    pub(crate) fn send(&mut self, to: Sent, is_remote: bool) {
+        self.is_remote = is_remote;
         self.sent.retain(|sent| sent.to != to.to);
         self.sent.push(to);
     }
 }
 
-/// The numbers of a caller's recent messages, used to drop duplicates.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Recent {
-    boot: Boot,
-    floor: u64,
-    numbers: BTreeSet<u64>,
-}
-
-impl Recent {
-    fn new(boot: Boot) -> Self {
-        Self { boot, floor: 0, numbers: BTreeSet::new() }
-    }
-}
-
-/// How many message numbers are remembered for each caller. A message that arrives after more than this many later ones
-/// is treated as a duplicate.
-const REMEMBERED: usize = 4_096;
+/// The interval at which a node asks about its calls that have no answer.
+const INQUIRY: Duration = Duration::from_millis(500);
 
 /// All messages in flight on this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -75,8 +70,8 @@ pub(crate) struct Calls {
     deadlines: BTreeSet<(Time, u64)>,
     waiting: BTreeMap<Key, VecDeque<u64>>,
     delivered: BTreeSet<(u64, CallKey)>,
-    /// Recent message numbers by calling node, for its latest incarnation that has called.
-    recent: BTreeMap<NodeId, Recent>,
+    /// When the next inquiry is due, and the highest number that it covers.
+    inquiry: Option<(Time, u64)>,
 }
 
 impl Calls {
@@ -100,7 +95,8 @@ impl Calls {
         let pid = Some(Pid { node: starter.node.clone(), boot: starter.boot, sequence: 0 });
         let sent = smallvec::smallvec![Sent { to: starter.clone(), sequence: 0, token: 0 }];
         let (caller, number) = (Some(Caller::GetOrStart(getter)), self.number());
-        self.insert(number, Call { caller, key, pid, payload: Bytes::new(), reply: true, deadline, sent });
+        let payload = Bytes::new();
+        self.insert(number, Call { caller, key, pid, payload, reply: true, deadline, sent, is_remote: true });
         number
     }
 
@@ -115,6 +111,9 @@ impl Calls {
     pub(crate) fn remove(&mut self, number: u64) -> Option<Call> {
         let call = self.open.remove(&number)?;
         self.deadlines.remove(&(call.deadline, number));
+        if self.open.is_empty() {
+            self.inquiry = None;
+        }
         if let Some(waiting) = self.waiting.get_mut(&call.key) {
             waiting.retain(|waiter| *waiter != number);
             if waiting.is_empty() {
@@ -128,7 +127,7 @@ impl Calls {
     pub(crate) fn renumber(&mut self, number: u64) -> Option<u64> {
         let call = self.remove(number)?;
         let number = self.number();
-        self.insert(number, call);
+        self.insert(number, Call { is_remote: false, ..call });
         Some(number)
     }
 
@@ -165,49 +164,34 @@ impl Calls {
         self.deadlines.first().filter(|(at, _)| *at <= now).map(|(_, number)| *number)
     }
 
-    /// The calls that were sent to a member and have no answer.
-    pub(crate) fn sent_to(&self, member: &Member) -> alloc::vec::Vec<u64> {
-        let sent = |call: &Call| call.asks(member);
-        self.open
-            .iter()
-            .filter(|(number, call)| sent(call) && !self.is_waiting(&call.key, **number))
-            .map(|(number, _)| *number)
-            .collect()
+    /// The calls that were sent to another member and have no answer.
+    pub(crate) fn sent_to(&self, member: &Member) -> Vec<u64> {
+        self.open.iter().filter(|(_, call)| call.host() == Some(member)).map(|(number, _)| *number).collect()
     }
 
-    fn is_waiting(&self, key: &Key, number: u64) -> bool {
-        self.waiting.get(key).is_some_and(|waiting| waiting.contains(&number))
+    /// The calls up to number `upto` that may have been lost, with their hosts. A host's core does not see the calls to
+    /// its driver, so it cannot be asked about those.
+    pub(super) fn in_doubt(&self, upto: u64) -> impl Iterator<Item = (u64, &Member)> {
+        let calls = self.open.range(..=upto).filter(|(_, call)| call.pid.as_ref().and_then(Pid::driver).is_none());
+        calls.filter_map(|(number, call)| Some((*number, call.host()?)))
     }
 
-    /// Records a caller's message number. Returns false if the message is a duplicate.
-    pub(crate) fn is_first(&mut self, caller: &Member, number: u64) -> bool {
-        if self.recent.get(&caller.node).is_none_or(|recent| recent.boot != caller.boot) {
-            self.recent.insert(caller.node.clone(), Recent::new(caller.boot));
-        }
-        let Some(recent) = self.recent.get_mut(&caller.node) else { return false };
-        if number <= recent.floor || !recent.numbers.insert(number) {
-            return false;
-        }
-        if recent.numbers.len() > REMEMBERED {
-            recent.floor = recent.numbers.pop_first().unwrap_or(recent.floor);
-        }
-        true
+    /// Makes sure that an inquiry follows the call that was just sent.
+    pub(super) fn plan_inquiry(&mut self, now: Time) {
+        self.inquiry.get_or_insert((now + INQUIRY, self.next));
     }
 
-    /// Compacts the record of a caller that is down: all numbers up to its highest now count as seen. The record stays,
-    /// since the caller may come back and a relay may repeat its frames.
-    pub(crate) fn caller_is_gone(&mut self, caller: &Member) {
-        if self.recent.len() > REMEMBERED {
-            // Evict the callers that went down earlier.
-            self.recent.retain(|_, recent| !recent.numbers.is_empty());
+    pub(crate) fn inquiry_at(&self) -> Option<Time> {
+        self.inquiry.map(|(at, _)| at)
+    }
+
+    /// Plans the inquiry after the one that is due. Returns the highest number that the due one covers.
+    pub(super) fn next_inquiry(&mut self, now: Time) -> u64 {
+        let upto = self.inquiry.take().map_or(0, |(_, upto)| upto);
+        if self.in_doubt(u64::MAX).next().is_some() {
+            self.plan_inquiry(now);
         }
-        let Some(recent) = self.recent.get_mut(&caller.node).filter(|recent| recent.boot == caller.boot) else {
-            return;
-        };
-        if let Some(highest) = recent.numbers.pop_last() {
-            recent.floor = highest;
-            recent.numbers.clear();
-        }
+        upto
     }
 
     /// Records that a call was delivered to a local instance.

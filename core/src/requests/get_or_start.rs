@@ -87,7 +87,7 @@ impl Hub {
         timeout: Duration,
     ) {
         // A repeated frame must not start a child again that was stopped since.
-        if !self.calls.is_first(&call.caller, call.number) {
+        if !self.callers.is_first(&call.caller, call.number, true) {
             return;
         }
         let is_starter = self.starter(&spec.id).is_some_and(|starter| starter.node == self.me.node);
@@ -215,7 +215,7 @@ impl Hub {
     }
 
     /// Sends the start to the starter and tracks it like a call. The call ends with the starter's decision, at its
-    /// deadline, or when the starter is lost.
+    /// deadline, or when the start or the starter is lost.
     fn forward_start(
         &mut self,
         step: &mut Step<'_>,
@@ -229,6 +229,7 @@ impl Hub {
         }
         let number = self.calls.await_decision(getter, Key::new(&spec.id), to, step.now + timeout);
         self.send(step, to, HubMessage::StartOnce { number, spec, timeout });
+        self.calls.plan_inquiry(step.now);
     }
 }
 

@@ -2,10 +2,12 @@
 
 mod answer;
 mod call;
+pub(crate) mod callers;
 pub(crate) mod calls;
 mod copies;
 mod get_or_start;
 pub(crate) mod getters;
+mod inquiry;
 mod open;
 mod start;
 mod stop;

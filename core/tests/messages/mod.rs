@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, Token};
 use process_hub_core::internals::{
-    Act, Assignment, Batch, HandoverStep, Hello, HubMessage, Known, Mark, Message, Pause, RowState, Snapshot, Stamp,
-    Standing, WireAssign, WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant, WireLife, WireLoss,
-    WireMemory, WireRow, WireSeen, WireStop,
+    Act, Assignment, Batch, CallInquiry, CallReport, HandoverStep, Hello, HubMessage, Known, Mark, Message, Pause,
+    RowState, Snapshot, Stamp, Standing, WireAssign, WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant,
+    WireLife, WireLoss, WireMemory, WireRow, WireSeen, WireStop,
 };
 use process_hub_core::request::CallError;
 use process_hub_core::spec::{ChildSpec, MetaValue, Metadata, Restart, Role};
@@ -221,6 +221,8 @@ fn bodies() -> Vec<HubMessage> {
         handover(HandoverStep::Abort),
         HubMessage::Load(LoadSample { cpu_permille: 250, run_queue: 3, children: 40_000, memory_bytes: 1 << 33 }),
         HubMessage::Bye,
+        HubMessage::CallInquiry(CallInquiry { first_boot: member("n2").boot, numbers: vec![11, 300], repeat: true }),
+        HubMessage::CallReport(CallReport { missed: vec![11], answered: vec![12, 300], unknown: vec![9] }),
     ]
 }
 
@@ -280,6 +282,8 @@ fn body_name(body: &HubMessage) -> String {
         HubMessage::Listing { .. } => "listing".into(),
         HubMessage::Call { .. } => "call".into(),
         HubMessage::StartOnce { .. } => "start_once".into(),
+        HubMessage::CallInquiry(_) => "call_inquiry".into(),
+        HubMessage::CallReport(_) => "call_report".into(),
         HubMessage::Rumor { .. } => "rumor".into(),
         HubMessage::LeaseAsk { .. } => "lease_ask".into(),
         HubMessage::LeaseGrant { .. } => "lease_grant".into(),

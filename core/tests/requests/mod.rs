@@ -4,5 +4,6 @@ mod answers;
 mod calls;
 mod get_or_start;
 mod limits;
+mod lost;
 mod races;
 mod restarted_names;

@@ -11,7 +11,8 @@ use super::truth::{Key, Truth};
 use crate::base::HostId;
 
 /// HEARD: when a member's message first arrives, the node delivers it to the target copy or answers the caller in the
-/// same step. The message may wait if the copy was asked for its state.
+/// same step. The message may wait if the copy was asked for its state. It is dropped if an inquiry about it has
+/// overtaken it, since the caller then sends it again.
 #[derive(Debug, Default)]
 pub(super) struct NoSilentDrop {
     /// The messages that have arrived: receiving host, its incarnation, sender and message number.
@@ -45,6 +46,10 @@ impl Oracle for NoSilentDrop {
                     Message::Relayed { origin, body, .. } => (origin, body, truth.hosts[host].settled.is_some()),
                     _ => return,
                 };
+                if let HubMessage::CallInquiry(inquiry) = body {
+                    let asked = |number: &u64| (host, truth.hosts[host].lives, from.clone(), *number);
+                    self.came.extend(inquiry.numbers.iter().map(asked));
+                }
                 let HubMessage::Call { number, sequence, reply, .. } = body else { return };
                 // A node that drops the caller from its view discards the caller's messages that are in flight at that
                 // time, as if they were duplicates.

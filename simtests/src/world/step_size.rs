@@ -24,6 +24,8 @@ pub(super) fn of_input(input: &Input) -> usize {
             HubMessage::Batch { batch, .. } | HubMessage::Rumor { batch, .. } => batch.changes(),
             HubMessage::Listing { dots, entries, assigns, .. } => dots.len() + entries.len() + assigns.len(),
             HubMessage::Digests { buckets, .. } => buckets.len(),
+            HubMessage::CallInquiry(inquiry) => inquiry.numbers.len(),
+            HubMessage::CallReport(report) => report.missed.len() + report.answered.len() + report.unknown.len(),
             _ => 1,
         },
         _ => 1,

@@ -9,9 +9,9 @@ use crate::config::HubConfig;
 use crate::driver::{LoadSample, Packet};
 use crate::id::{Member, Token};
 use crate::protocol::{
-    Act, Assignment, Attributes, Batch, HandoverStep, Hello, HubMessage, Known, Mark, Message, Pause, Phase, RowState,
-    Snapshot, Stamp, Standing, StateUse, WireAssign, WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant,
-    WireLife, WireLoss, WireMemory, WireRow, WireSeen, WireStop, WireTerms,
+    Act, Assignment, Attributes, Batch, CallInquiry, CallReport, HandoverStep, Hello, HubMessage, Known, Mark, Message,
+    Pause, Phase, RowState, Snapshot, Stamp, Standing, StateUse, WireAssign, WireContext, WireDot, WireEntry,
+    WireFailure, WireGone, WireGrant, WireLife, WireLoss, WireMemory, WireRow, WireSeen, WireStop, WireTerms,
 };
 use crate::request::CallError;
 use crate::wire::codec::encode;
@@ -113,6 +113,14 @@ impl Draw<'_> {
             14 => {
                 let (number, id, sequence) = (self.number(), self.child(), self.number());
                 HubMessage::Call { number, id, sequence, reply: self.coin(), payload: self.raw(4).into() }
+            }
+            15 if self.below(4) == 0 => {
+                let (first_boot, numbers) = (self.member().boot, self.some(Self::number));
+                HubMessage::CallInquiry(CallInquiry { first_boot, numbers, repeat: self.coin() })
+            }
+            15 if self.below(3) == 0 => {
+                let [missed, answered, unknown] = [(); 3].map(|()| self.some(Self::number));
+                HubMessage::CallReport(CallReport { missed, answered, unknown })
             }
             15 => {
                 let errors = [CallError::NotFound, CallError::Overloaded, CallError::Timeout, CallError::Gone];

@@ -1,0 +1,234 @@
+//! What a host remembers of other nodes' calls: enough to drop a duplicate, and to repeat a reply that was lost.
+
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use bytes::Bytes;
+
+use crate::driver::CallKey;
+use crate::id::{Boot, Member, NodeId};
+use crate::request::CallError;
+use crate::time::Time;
+
+/// How many message numbers are remembered for each caller. A message that arrives after more than this many later ones
+/// is treated as a duplicate.
+const REMEMBERED: usize = 4_096;
+/// How many bytes of replies are kept for each caller. Each reply counts [`OVERHEAD`] bytes more than it has.
+const KEPT_BYTES: usize = 2 << 20;
+const OVERHEAD: usize = 256;
+/// How long a reply is kept. A caller that cannot ask for so long has given up on this node.
+const KEPT_FOR: Duration = Duration::from_secs(30);
+
+/// What became of a call that is not in progress on its host.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Fate {
+    /// It has not arrived, and is dropped if it still does.
+    Missed,
+    Answered(Result<Bytes, CallError>),
+    Unknown,
+}
+
+impl Fate {
+    fn weight(&self) -> usize {
+        match self {
+            Fate::Answered(Ok(reply)) => OVERHEAD + reply.len(),
+            Fate::Answered(Err(CallError::Failed(_, reason))) => OVERHEAD + reason.len(),
+            _ => OVERHEAD,
+        }
+    }
+}
+
+/// The recent messages of one caller.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Recent {
+    boot: Boot,
+    /// All numbers up to this one count as seen.
+    floor: u64,
+    numbers: BTreeSet<u64>,
+    /// The calls that have arrived, and have no reply yet.
+    open: BTreeSet<u64>,
+    /// The latest fates, oldest first, and their weight.
+    fates: VecDeque<(Time, u64, Fate)>,
+    bytes: usize,
+    /// The caller's previous boot, and the highest number seen under any earlier boot.
+    former: Option<(Boot, u64)>,
+    /// Since when the caller has been down.
+    gone: Option<Time>,
+}
+
+impl Recent {
+    fn highest(&self) -> u64 {
+        self.numbers.last().copied().unwrap_or(self.floor)
+    }
+
+    fn is_first(&mut self, number: u64) -> bool {
+        if number <= self.floor || !self.numbers.insert(number) {
+            return false;
+        }
+        if self.numbers.len() > REMEMBERED {
+            self.floor = self.numbers.pop_first().unwrap_or(self.floor);
+        }
+        true
+    }
+
+    fn keep(&mut self, now: Time, number: u64, fate: Fate) {
+        self.bytes += fate.weight();
+        self.fates.push_back((now, number, fate));
+        while self.bytes > KEPT_BYTES {
+            self.drop_oldest();
+        }
+    }
+
+    fn drop_oldest(&mut self) {
+        self.bytes -= self.fates.pop_front().map_or(self.bytes, |(.., fate)| fate.weight());
+    }
+}
+
+/// The recent messages of each calling node, for its latest incarnation that has called.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Callers(BTreeMap<NodeId, Recent>);
+
+impl Callers {
+    fn of(&mut self, caller: &Member) -> &mut Recent {
+        let new = || Recent { boot: caller.boot, ..Recent::default() };
+        let recent = self.0.entry(caller.node.clone()).or_insert_with(new);
+        if recent.boot != caller.boot {
+            let highest = recent.highest().max(recent.former.map_or(0, |(_, highest)| highest));
+            *recent = Recent { former: Some((recent.boot, highest)), ..new() };
+        }
+        recent.gone = None;
+        recent
+    }
+
+    /// Records a message, which is owed a reply if `reply` is set. Returns false if the message is a duplicate.
+    pub(crate) fn is_first(&mut self, caller: &Member, number: u64, reply: bool) -> bool {
+        let recent = self.of(caller);
+        let is_first = recent.is_first(number);
+        if is_first && reply {
+            recent.open.insert(number);
+        }
+        is_first
+    }
+
+    /// Keeps the reply to a call, in case it is lost on its way.
+    pub(crate) fn replied(&mut self, now: Time, call: &CallKey, reply: &Result<Bytes, CallError>) {
+        if let Some(recent) = self.0.get_mut(&call.caller.node).filter(|recent| recent.boot == call.caller.boot)
+            && recent.open.remove(&call.number)
+        {
+            recent.keep(now, call.number, Fate::Answered(reply.clone()));
+        }
+    }
+
+    /// The fates of those of a caller's calls that are not in progress. The caller's process began with `first_boot`.
+    pub(crate) fn fates(&mut self, now: Time, caller: &Member, first_boot: Boot, numbers: &[u64]) -> Vec<(u64, Fate)> {
+        let recent = self.of(caller);
+        let ended = numbers.iter().filter(|number| !recent.open.contains(number));
+        let mut fates: BTreeMap<u64, Fate> = ended.map(|number| (*number, Fate::Unknown)).collect();
+        if fates.is_empty() {
+            return Vec::new();
+        }
+        for (_, number, kept) in &recent.fates {
+            if let Some(fate) = fates.get_mut(number) {
+                *fate = kept.clone();
+            }
+        }
+        // A process that has raised its boot goes on with its numbers, so a call may have arrived under the old boot.
+        let former = recent.former.filter(|(boot, _)| *boot >= first_boot).map_or(0, |(_, highest)| highest);
+        for (number, fate) in &mut fates {
+            if *number > former && recent.is_first(*number) {
+                *fate = Fate::Missed;
+                recent.keep(now, *number, Fate::Missed);
+            }
+        }
+        fates.into_iter().collect()
+    }
+
+    /// Compacts the record of a caller that is down: all numbers up to its highest now count as seen. The record stays,
+    /// since the caller may come back and a relay may repeat its frames.
+    pub(crate) fn is_gone(&mut self, now: Time, caller: &Member) {
+        if self.0.len() > REMEMBERED {
+            let gone = self.0.iter().filter_map(|(node, recent)| Some((recent.gone?, node)));
+            if let Some(longest) = gone.min().map(|(_, node)| node.clone()) {
+                self.0.remove(&longest);
+            }
+        }
+        if let Some(recent) = self.0.get_mut(&caller.node) {
+            (recent.floor, recent.gone) = (recent.highest(), Some(now));
+            recent.numbers.clear();
+        }
+    }
+
+    /// Drops the replies that have been kept long enough.
+    pub(crate) fn expire(&mut self, now: Time) {
+        for recent in self.0.values_mut() {
+            while recent.fates.front().is_some_and(|(since, ..)| *since + KEPT_FOR <= now) {
+                recent.drop_oldest();
+            }
+            if recent.fates.is_empty() {
+                recent.fates = VecDeque::new();
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+
+    use super::*;
+
+    const NOW: Time = Time::ZERO;
+
+    fn caller(boot: u64) -> Member {
+        Member { node: NodeId::new("n1").unwrap(), boot: Boot(boot) }
+    }
+
+    fn answer(callers: &mut Callers, number: u64, len: usize) -> Fate {
+        let reply = Ok(Bytes::from(vec![7; len]));
+        assert!(callers.is_first(&caller(5), number, true));
+        callers.replied(NOW, &CallKey { caller: caller(5), number }, &reply);
+        Fate::Answered(reply)
+    }
+
+    fn fate(callers: &mut Callers, boot: u64, first_boot: u64, number: u64) -> Option<Fate> {
+        callers.fates(NOW, &caller(boot), Boot(first_boot), &[number]).pop().map(|(_, fate)| fate)
+    }
+
+    #[test]
+    fn a_missed_call_stays_missed() {
+        let mut callers = Callers::default();
+        assert_eq!(fate(&mut callers, 5, 5, 1), Some(Fate::Missed));
+        assert!(!callers.is_first(&caller(5), 1, true));
+        assert_eq!(fate(&mut callers, 5, 5, 1), Some(Fate::Missed));
+    }
+
+    #[test]
+    fn a_slow_call_outlasts_many_later_ones() {
+        let mut callers = Callers::default();
+        assert!(callers.is_first(&caller(5), 1, true));
+        (3..10_000).for_each(|number| drop(answer(&mut callers, number, 0)));
+        callers.is_gone(NOW, &caller(5));
+        assert_eq!([1, 2].map(|number| fate(&mut callers, 5, 5, number)), [None, Some(Fate::Unknown)]);
+    }
+
+    #[test]
+    fn kept_replies_are_bounded_in_size_and_age() {
+        let mut callers = Callers::default();
+        let replies = [1, 2, 3, 4].map(|number| answer(&mut callers, number, KEPT_BYTES / 4));
+        assert_eq!(fate(&mut callers, 5, 5, 1), Some(Fate::Unknown));
+        assert_eq!(fate(&mut callers, 5, 5, 2).as_ref(), Some(&replies[1]));
+        callers.expire(NOW + KEPT_FOR);
+        assert_eq!(fate(&mut callers, 5, 5, 4), Some(Fate::Unknown));
+    }
+
+    #[test]
+    fn only_a_new_process_begins_its_numbers_again() {
+        for (first_boot, expected) in [(5, Fate::Unknown), (9, Fate::Missed)] {
+            let mut callers = Callers::default();
+            answer(&mut callers, 1, 0);
+            assert_eq!(fate(&mut callers, 9, first_boot, 1), Some(expected));
+            assert_eq!(fate(&mut callers, 9, first_boot, 2), Some(Fate::Missed));
+        }
+    }
+}
