@@ -29,6 +29,7 @@ mod steering;
 mod steps;
 #[cfg(test)]
 mod tests;
+mod transit;
 pub(crate) mod truth;
 mod waits;
 

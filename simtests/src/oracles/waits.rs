@@ -1,20 +1,22 @@
 //! Calls that wait for a child: invariant WAIT of `docs/simulation.md`.
 
 use std::collections::BTreeMap;
+use std::slice;
 
-use bytes::Bytes;
 use process_hub_core::driver::{Effect, Input, Packet, Reply, Request};
 use process_hub_core::id::{ChildId, RequestId};
 use process_hub_core::internals::{HubMessage, Message};
 use process_hub_core::request::{CallError, Target};
 use process_hub_core::spec::Role;
 
+use super::payload::operation_of as operation;
 use super::seen::{Oracle, Seen, Verdict, kind};
+use super::transit::Transit;
 use super::truth::{Key, Truth};
 use crate::base::HostId;
 
-/// WAIT: no call times out in its caller's queue while the child serves within reach. A call that was already sent or
-/// delivered may be lost, since it is sent only once.
+/// WAIT: no call times out in its caller's queue while the child serves within reach. Nor does a call time out
+/// because it or its reply was lost, once the link between the two nodes has worked for long enough.
 #[derive(Debug, Default)]
 pub(super) struct NoNeedlessTimeout {
     open: BTreeMap<(HostId, RequestId), Asked>,
@@ -24,6 +26,7 @@ pub(super) struct NoNeedlessTimeout {
     sent: BTreeMap<(HostId, u64), u64>,
     /// Since when each instance has served without a break.
     serving: BTreeMap<Key, u64>,
+    transit: Transit,
 }
 
 #[derive(Debug)]
@@ -32,9 +35,8 @@ struct Asked {
     operation: u64,
 }
 
-fn operation(payload: &Bytes) -> u64 {
-    payload.first_chunk::<8>().map_or(0, |bytes| u64::from_le_bytes(*bytes))
-}
+/// How long it may take to recover a lost call: a second until the inquiry, and two round trips on the slowest link.
+const RECOVERY: u64 = 7_000_000;
 
 /// How long a child must have been reachable before a timeout counts as a violation.
 fn grace_period(truth: &Truth) -> u64 {
@@ -47,11 +49,12 @@ impl Oracle for NoNeedlessTimeout {
     }
 
     fn wants(&self) -> u32 {
-        kind::REQUEST | kind::MESSAGE | kind::SENT | kind::CHILD_EFFECT | kind::REPLY | kind::SERVING | kind::MOVE
+        kind::INPUT | kind::SENT | kind::CHILD_EFFECT | kind::REPLY | kind::SERVING | kind::MOVE | kind::DIED
     }
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         let key = |host: HostId, sequence: u64| (host, truth.hosts[host].lives, sequence);
+        self.transit.see(seen, truth);
         match *seen {
             Seen::Serving { host, sequence } => drop(self.serving.insert(key(host, sequence), truth.now)),
             Seen::Frozen { host, sequence } => drop(self.serving.remove(&key(host, sequence))),
@@ -71,9 +74,12 @@ impl Oracle for NoNeedlessTimeout {
                 if !truth.hosts[host].view.contains(from) {
                     return;
                 }
-                if let HubMessage::CallReply { number, reply: Err(CallError::NotFound(_)) } = body
-                    && let Some(operation) = self.sent.remove(&(host, *number))
-                {
+                let returned = match body {
+                    HubMessage::CallReply { number, reply: Err(CallError::NotFound(_)) } => slice::from_ref(number),
+                    HubMessage::CallReport(report) => &report.missed,
+                    _ => &[],
+                };
+                for operation in returned.iter().filter_map(|number| self.sent.remove(&(host, *number))) {
                     self.here.insert(operation, truth.now);
                 }
             }
@@ -87,12 +93,16 @@ impl Oracle for NoNeedlessTimeout {
             Seen::Effect { effect: Effect::Deliver { payload, .. }, .. } => drop(self.here.remove(&operation(payload))),
             Seen::Effect { host, effect: Effect::Reply { id, reply: Reply::Call(outcome) } } => {
                 let Some(Asked { child, operation }) = self.open.remove(&(host, *id)) else { return };
-                let Some(since) = self.here.remove(&operation) else { return };
-                let long = |since: u64| truth.now - since > grace_period(truth);
+                let (queued, stuck) = (self.here.remove(&operation), self.transit.end(host, operation, truth));
                 if !matches!(outcome, Err(CallError::Timeout(_))) {
                     return;
                 }
-                if !long(since) {
+                if let Some(since) = stuck.filter(|since| truth.now - since > grace_period(truth).max(RECOVERY)) {
+                    let text = format!("a call or its reply was lost, and the link has worked since {since} us");
+                    verdict.fails(Some(host), Some(&child), text);
+                }
+                let long = |since: u64| truth.now - since > grace_period(truth);
+                if !queued.is_some_and(long) {
                     return;
                 }
                 verdict.checked();

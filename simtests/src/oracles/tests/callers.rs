@@ -1,7 +1,7 @@
 //! Tests of the oracles for requests and replies.
 
 use bytes::Bytes;
-use process_hub_core::driver::Packet;
+use process_hub_core::driver::{Lane, LinkEvent, Packet};
 use process_hub_core::internals::{HubMessage, Message};
 use process_hub_core::request::{CallError, StartError, StopOutcome, StopResult, Target};
 
@@ -181,6 +181,35 @@ fn wait_call_is_never_retried() {
     let mut bench = call_that_waits(false);
     bench.reply(0, 1, late());
     bench.assert_quiet();
+}
+
+#[test]
+fn wait_lost_call_is_never_recovered() {
+    let body = HubMessage::Call { number: 1, id: child(), sequence: 1, reply: true, payload: reply_to(7, 0) };
+    let reply = HubMessage::CallReply { number: 1, reply: Ok(reply_to(7, 1)) };
+    let packet = |body: &HubMessage| Packet(Message::Hub { hub: hub_id(), body: body.clone() });
+    // The call is lost, is still being handled, or its reply is lost; then the link returns or does not.
+    for (steps, returns, fires) in [(0, true, true), (1, true, false), (2, true, true), (0, false, false)] {
+        let mut bench = Bench::settled(2);
+        bench.run(1, 1, 10);
+        let (to, timeout) = (Target::Child(child()), Duration::from_secs(20));
+        let request = Request::Call { hub: hub_id(), to, payload: reply_to(7, 0), timeout };
+        bench.input(0, &Input::Request { id: RequestId(1), request });
+        bench.effect(0, &Effect::Send { to: member(1), lane: Lane::Bulk, message: packet(&body) });
+        if steps > 0 {
+            bench.input(1, &Input::Message { from: member(0), message: packet(&body) });
+        }
+        if steps > 1 {
+            bench.effect(1, &Effect::Send { to: member(0), lane: Lane::Bulk, message: packet(&reply) });
+        }
+        for host in [0, 1].into_iter().filter(|_| returns) {
+            let up = LinkEvent::Up { member: member(1 - host), addr: "n:1".into(), dialled: None, known: None };
+            bench.input(host, &Input::Link(up));
+        }
+        bench.wait(20 * SECOND);
+        bench.reply(0, 1, Reply::Call(Err(CallError::Timeout(child()))));
+        assert_eq!(bench.fired().contains(&"WAIT"), fires, "{steps} steps, the link returns: {returns}");
+    }
 }
 
 #[test]
