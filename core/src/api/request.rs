@@ -327,7 +327,7 @@ pub enum ChildFailure {
     /// No such child is declared.
     #[error("not_found")]
     NotFound,
-    /// The child's node left the view before it confirmed the outcome.
+    /// A node left the view before it confirmed the stop. It may still run the child, or start it.
     #[error("node_down")]
     NodeDown,
 }

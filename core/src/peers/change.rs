@@ -68,13 +68,13 @@ impl Hub {
         if self.peers.get(&member.node).is_none_or(|peer| peer.member != *member) {
             return false;
         }
+        self.doubt_stops(&member.node);
         let Some(peer) = self.peers.remove(&member.node) else { return false };
         self.part.lost_peer_while_leaving |= self.phase == Phase::Leaving && peer.phase != Some(Phase::Leaving);
         #[cfg(feature = "sabotage")]
         if self.is_sabotaged(crate::config::Sabotage::RetractInsteadOfFilter) {
             self.defects.retracted.insert(member.clone(), peer.inb.clone());
         }
-        self.doubt_stops(&member.node, peer.acked_op());
         self.forget_rows(&peer.inb, member);
         #[cfg(feature = "sabotage")]
         self.count_broken_off(&member.node);
@@ -89,10 +89,9 @@ impl Hub {
 
     /// Ignores a peer until its next hello, and hides its rows.
     pub(crate) fn reset_peer(&mut self, now: Time, node: &NodeId) {
+        self.doubt_stops(node);
         let Some(peer) = self.peers.get_mut(node) else { return };
-        let acked = peer.acked_op();
         let (rows, member) = (peer.reset(now), peer.member.clone());
-        self.doubt_stops(node, acked);
         self.forget_rows(&rows, &member);
     }
 

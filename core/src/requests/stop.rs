@@ -115,13 +115,15 @@ impl Hub {
         }
     }
 
-    /// Makes the stops after operation `acked` report `NodeDown` for a lost member, which may have missed them and
-    /// restarted their children.
-    pub(crate) fn doubt_stops(&mut self, node: &NodeId, acked: u64) {
+    /// Makes the stops that a member has not acknowledged report `NodeDown`, because the member is about to be dropped.
+    /// It may have missed them. If it can own children, it may then start any of them, and not only restart its own.
+    pub(crate) fn doubt_stops(&mut self, node: &NodeId) {
+        let Some(peer) = self.peers.get(node) else { return };
+        let (acked, may_own) = (peer.acked_op(), peer.phase == Some(Phase::Ready) && self.view.has(&peer.member));
         self.requests.restate(|open| {
             let Open::Stop(stop) = open else { return };
             let unacked = stop.op > acked;
-            for slot in stop.slots.iter_mut().filter(|slot| unacked && slot.nodes.contains(node)) {
+            for slot in stop.slots.iter_mut().filter(|slot| unacked && (may_own || slot.nodes.contains(node))) {
                 slot.failure.get_or_insert_with(|| (Some(node.clone()), ChildFailure::NodeDown));
             }
         });

@@ -7,3 +7,4 @@ mod limits;
 mod lost;
 mod races;
 mod restarted_names;
+mod stops;
