@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 
 use crate::hook::HookEvent;
 use crate::hub::{Hub, Step};
-use crate::id::{ChildId, Member, NodeId, Pid};
+use crate::id::{ChildId, Member, NodeId};
 use crate::protocol::{Batch, Phase, RowState, Snapshot, WireAssign, WireDot, WireEntry, WireFailure, WireRow};
 use crate::registry::{Assigned, Declared, Dot, HostIx, Key, ME, Record, Row};
 use crate::request::ChildFailure;
@@ -27,7 +27,6 @@ impl Hub {
         for stop in &batch.stops {
             let key = Key::new(&stop.id);
             let dots: SmallVec<[Dot; 1]> = stop.dots.iter().filter_map(|dot| resolve(&origins, *dot)).collect();
-            self.jobs_done(from, batch, &origins, (&key, &dots));
             self.undeclare(step, &key, &dots);
         }
         // A member that is still joining runs nothing, so its rows are ignored.
@@ -67,31 +66,6 @@ impl Hub {
                 self.receive_grant(step, from, dot, grant);
             }
         }
-    }
-
-    /// Reports success to start requests whose job (a child that is not `Permanent`) has already finished on `from`. A
-    /// short job can finish before its row is broadcast, or before all its copies are up.
-    fn jobs_done(&mut self, from: &NodeId, batch: &Batch, origins: &[Option<u16>], (key, stopped): (&Key, &[Dot])) {
-        let Some(minted) = self.peers.get(from).map(|peer| peer.minted) else { return };
-        for dot in stopped.iter().copied() {
-            if !self.awaits(dot) {
-                continue;
-            }
-            let its = |row: &&WireRow| row.state == RowState::Running && resolve(origins, row.dot) == Some(dot);
-            let received = batch.rows.iter().find(its).map(|row| row.sequence);
-            let Some(sequence) = received.or_else(|| self.job_at(from, key, dot)) else { continue };
-            let pid = Pid { node: from.clone(), boot: minted, sequence };
-            self.resolve(dot, || Outcome::Started(smallvec::smallvec![pid]));
-        }
-    }
-
-    /// The sequence of a job's running instance on `node`, if this node knows of one.
-    fn job_at(&self, node: &NodeId, key: &Key, dot: Dot) -> Option<u64> {
-        let record = self.registry.record(key)?;
-        record.starts().iter().find(|start| start.dot == dot && start.spec.restart != Restart::Permanent)?;
-        let runs =
-            |row: &&Row| row.dot() == dot && row.state == RowState::Running && self.registry.node_of(row) == node;
-        record.theirs(&self.registry).find(runs).map(|row| row.sequence)
     }
 
     /// Applies assignments before starts, so that a pinned start is never visible without its pin.
@@ -210,8 +184,11 @@ impl Hub {
         if is_new && removed.as_ref().is_none_or(|start| start.spec.restart != Restart::Permanent) {
             self.replication.tombstones.add(key, dot, now);
         }
-        if removed.is_some() {
+        if let Some(start) = &removed {
             self.is_decided(dot);
+            if start.spec.restart != Restart::Permanent && self.awaits(dot) {
+                self.awaited_job_is_removed(key, dot);
+            }
             self.resolve(dot, || Outcome::Failed(None, ChildFailure::Stopped));
         }
         removed.is_some()

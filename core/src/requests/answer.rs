@@ -17,6 +17,9 @@ impl Hub {
     pub(crate) fn answer_requests(&mut self, step: &mut Step<'_>) {
         while let Some(number) = self.requests.next_touched() {
             match self.requests.get(number) {
+                Some(Open::Start(start)) if start.is_resolved() && start.doubts > 0 && !self.is_confirmed(start.op) => {
+                    self.requests.awaits_ack(number);
+                }
                 Some(Open::Start(start)) if start.is_resolved() => {
                     let rollback = start.on_failure == OnFailure::Rollback && start.has_failed();
                     let recorded = start.reply.is_none() || self.is_recorded(start.op);

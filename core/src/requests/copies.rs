@@ -15,6 +15,9 @@ impl Hub {
     /// Resolves the start request for a copy that has come up, unless the request waits for more copies.
     pub(crate) fn copy_is_up(&mut self, step: &mut Step<'_>, key: &Key, row: &Row) {
         self.is_decided(row.dot());
+        if self.is_mine(row.dot()) {
+            self.requests.has_run(row.dot().counter(), || self.registry.pid(row));
+        }
         if !self.config.redundancy.is_several() {
             let pid = self.registry.pid(row);
             self.resolve(row.dot(), || Outcome::Started(smallvec::smallvec![pid]));

@@ -8,6 +8,7 @@ mod copies;
 mod get_or_start;
 pub(crate) mod getters;
 mod inquiry;
+mod jobs;
 mod open;
 mod start;
 mod stop;
@@ -45,6 +46,8 @@ pub(crate) struct Requests {
     busy: VecDeque<Number>,
     /// The start request and slot that wait for each local start, by its dot's counter.
     by_dot: BTreeMap<u64, (Number, usize)>,
+    /// Like `by_dot`, for the starts that look stopped, but may be jobs that have finished.
+    doubted: BTreeMap<u64, (Number, usize)>,
     /// Starts that were answered with `Superseded`, while they are declared and have not come up.
     pub(crate) superseded: BTreeSet<u64>,
     /// The stop requests and slots that wait for each child's rows to be removed.
@@ -313,6 +316,9 @@ impl Requests {
             Open::Start(start) => {
                 for (_, dot) in start.unresolved() {
                     self.by_dot.remove(&dot.counter());
+                }
+                if start.doubts > 0 {
+                    self.doubted.retain(|_, (waiter, _)| *waiter != number);
                 }
             }
             Open::Stop(stop) => {

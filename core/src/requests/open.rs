@@ -37,6 +37,8 @@ pub(crate) struct StartRequest {
     /// For replicated children, the copies that failed to start, by the child's slot.
     pub(super) failed: BTreeMap<usize, Vec<(NodeId, ChildFailure)>>,
     pub(super) pending: usize,
+    /// How many children look stopped, but may be jobs that have finished.
+    pub(super) doubts: usize,
     pub(crate) op: u64,
     pub(super) deadline: Time,
     pub(super) on_failure: OnFailure,
@@ -59,6 +61,7 @@ impl StartRequest {
             checked: check.then_some(0),
             existing: Vec::new(),
             failed: BTreeMap::new(),
+            doubts: 0,
             pending: 0,
             op: 0,
             deadline,

@@ -12,7 +12,7 @@ use crate::protocol::Phase;
 use crate::registry::{Dot, Key, Row};
 use crate::request::{ChildFailure, StopError, StopOptions, StopOutcome};
 use crate::requests::answer::{answer_rolled_back, answer_stopped};
-use crate::requests::{Caller, Number, Open, StopRequest, StopSlot};
+use crate::requests::{Caller, Number, Open, Outcome, StopRequest, StopSlot};
 
 impl Hub {
     pub(crate) fn stop(&mut self, step: &mut Step<'_>, id: RequestId, ids: Vec<ChildId>, options: StopOptions) {
@@ -83,6 +83,9 @@ impl Hub {
     pub(crate) fn retract(&mut self, step: &mut Step<'_>, key: &Key, dots: &[Dot]) {
         self.replication.count_op();
         self.outbox.stop(&self.registry, &key.id, dots);
+        for dot in dots {
+            self.resolve(*dot, || Outcome::Failed(None, ChildFailure::Stopped));
+        }
         self.undeclare(step, key, dots);
     }
 

@@ -8,6 +8,7 @@ use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::RequestId;
 use process_hub_core::internals::HubInput;
 use process_hub_core::request::{ChildFailure, OnFailure, StartOptions, StartOutcome, Status, StopOptions};
+use process_hub_core::spec::Restart;
 
 use crate::world::{World, hub_id, id, node, spec};
 
@@ -109,4 +110,45 @@ fn start_completing_at_deadline_is_consistent() {
         }
         other => panic!("{other:?}"),
     }
+}
+
+/// `n1` starts a job that runs on `n2`, and hears nothing from `n2`. `n3` starts the id again, after the job has
+/// finished or after `n3` has stopped it. Returns the errors of the first start.
+fn job_started_again(finishes: bool) -> Vec<ChildFailure> {
+    let mut world = World::new(&["n1", "n2", "n3"]);
+    world.run_for(500);
+    let child = of(&world, "n2");
+    let job = || {
+        let children = vec![spec(&child).restart(Restart::Temporary)];
+        Request::Start { hub: hub_id(), children, options: StartOptions::default() }
+    };
+    world.waits.insert((node("n2"), node("n1")));
+    if !finishes {
+        world.waits.extend([(node("n1"), node("n2")), (node("n3"), node("n2"))]);
+    }
+    let first = world.request("n1", job());
+    if finishes {
+        world.exit("n2", &child, ExitReason::Normal);
+        world.run();
+    } else {
+        world.request("n3", Request::Stop { hub: hub_id(), ids: vec![id(&child)], options: StopOptions::default() });
+    }
+    world.request("n3", job());
+    // `n2` learns of the stop before the start.
+    world.held_messages.make_contiguous().sort_by_key(|(from, ..)| from.node == node("n1"));
+    world.release();
+    match world.replies.remove(&first) {
+        Some(Reply::Start(Ok(StartOutcome::Done(result)))) => result.errors.into_iter().map(|it| it.reason).collect(),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_finished_job_is_not_reported_as_stopped() {
+    assert_eq!(job_started_again(true), []);
+}
+
+#[test]
+fn a_job_that_never_ran_is_reported_as_stopped() {
+    assert_eq!(job_started_again(false), [ChildFailure::Stopped]);
 }
