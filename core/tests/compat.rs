@@ -73,6 +73,7 @@ fn newer_inputs_keep_their_recorded_bytes() {
     let (hub, id, second) = (hub_id, RequestId(4), Duration::from_secs(1));
     let mut options = HubOptions::default();
     options.max_protocol = 2;
+    let child = |event| driver::Input::Child { hub: hub(), sequence: 3, event };
     let inputs = [
         driver::Input::Request { id, request: driver::Request::OpenHub(HubConfig::new(hub()), options) },
         driver::Input::Request {
@@ -88,6 +89,8 @@ fn newer_inputs_keep_their_recorded_bytes() {
             last: Some(DurableState::decode(b"\x01h\x02n1\x07\x01\x08draining\x01\x01").unwrap().into()),
         },
         driver::Input::Persisted { hub: hub(), number: 2 },
+        child(driver::ChildEvent::Unhandled { queued: vec![driver::Queued { call: None, payload: "hi".into() }] }),
+        child(driver::ChildEvent::Ending { reason: driver::ExitReason::Normal }),
     ];
     let mut written = Vec::new();
     for input in &inputs {

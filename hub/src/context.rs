@@ -6,16 +6,16 @@ use std::sync::Arc;
 use std::task::{self, Poll};
 use std::time::Duration;
 
-use process_hub_core::Time;
 use process_hub_core::id::{ChildId, Pid, Token};
-use process_hub_core::spec::{ChildSpec, Metadata, Role};
+use process_hub_core::spec::{ChildSpec, Metadata, Restart, Role};
+use process_hub_core::{ExitReason, Time};
 
 use crate::child::{Child, ChildError, StartCause, StopCause};
 use crate::instance::background::{Background, Event, SelfSender, Tasks};
 use crate::instance::reply::{Deferred, Responder};
 use crate::instance::timers::TimerKey;
 use crate::resources::MissingResource;
-use crate::shared::Hub;
+use crate::shared::{Hub, Report};
 
 /// A child's view of itself and its hub, handed to every callback.
 pub struct Context<C: Child> {
@@ -200,15 +200,31 @@ impl<C: Child> Context<C> {
     }
 
     /// Ends this instance normally after the current callback. A permanent child is restarted; any other is removed
-    /// from the hub.
+    /// from the hub. The messages in its mailbox go to the next instance, or fail with `NotFound` if there is none.
     pub fn stop(&mut self) {
-        self.end.get_or_insert_with(|| Box::new(StopCause::Done));
+        self.end_with(StopCause::Done, ExitReason::Normal);
     }
 
     /// Fails this instance after the current callback. The child is restarted unless it is temporary.
     pub fn fail(&mut self, error: impl Into<ChildError>) {
         let error = error.into();
-        self.end.get_or_insert_with(|| Box::new(StopCause::Failed(error)));
+        self.end_with(StopCause::Failed(error.clone()), ExitReason::Error(error.into_text()));
+    }
+
+    fn end_with(&mut self, cause: StopCause, reason: ExitReason) {
+        if self.end.is_none() {
+            self.end = Some(Box::new(cause));
+            self.report_ending(reason);
+        }
+    }
+
+    /// Reports that this instance will exit by itself. Call this before its last reply, so that the caller's next
+    /// `get_or_start` does not find it. A permanent child needs no report: its messages wait for the next instance.
+    pub(crate) fn report_ending(&self, reason: ExitReason) {
+        if self.spec.restart != Restart::Permanent {
+            let hub = self.hub.shared();
+            hub.report(self.sequence, Report::Ending(reason, hub.endings.clone()));
+        }
     }
 
     pub(crate) fn sequence(&self) -> u64 {

@@ -74,6 +74,7 @@ impl Alone {
             kinds: Kinds::default(),
             routes: crate::direct::Routes::new(7),
             watchdog: Default::default(),
+            endings: Arc::default(),
             direct: true,
             on_blocked: Default::default(),
             takeover_delays: Default::default(),

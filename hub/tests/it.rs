@@ -27,6 +27,7 @@ mod one_node;
 mod opening;
 mod options;
 mod overflow;
+mod passivation;
 mod record;
 mod resources;
 mod results;

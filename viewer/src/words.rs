@@ -131,6 +131,8 @@ fn child(event: &ChildEvent) -> String {
         ChildEvent::Replied { call, reply: Ok(_) } => format!("answers a call from {}", call.caller.node),
         ChildEvent::Replied { reply: Err(error), .. } => format!("cannot answer a call: {error}"),
         ChildEvent::Refused { .. } => "rejects a call, because its mailbox is full".to_owned(),
+        ChildEvent::Unhandled { queued } => format!("leaves {} messages unhandled", queued.len()),
+        ChildEvent::Ending { .. } => "begins to end by itself".to_owned(),
         ChildEvent::State { state: Ok(state), .. } => format!("hands over {} bytes of state", state.len()),
         ChildEvent::State { state: Err(error), .. } => format!("cannot hand its state over: {error}"),
         ChildEvent::StateTaken { result: Ok(()) } => "has taken the state over".to_owned(),

@@ -244,6 +244,18 @@ pub enum ChildEvent {
         /// The call's key, copied from the effect.
         call: CallKey,
     },
+    /// The messages that an instance has left in its mailbox. Send this right before [`ChildEvent::Exited`]. They go to
+    /// the child's next instance, or fail as not handled.
+    Unhandled {
+        /// The messages, oldest first.
+        queued: Vec<Queued>,
+    },
+    /// The instance handles no further message, and will exit by itself. If that ends the child, a get-or-start no longer
+    /// finds it. Send this before the instance's last reply.
+    Ending {
+        /// The reason with which it expects to exit.
+        reason: ExitReason,
+    },
 }
 
 /// A message that an instance has not handled.

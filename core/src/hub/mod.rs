@@ -31,6 +31,7 @@ use crate::replication::outbox::Outbox;
 use crate::requests::Requests;
 use crate::requests::callers::Callers;
 use crate::requests::calls::Calls;
+use crate::requests::finishing::Finishing;
 use crate::requests::getters::Getters;
 use crate::settings::Settings;
 use crate::supervision::Supervisor;
@@ -142,6 +143,7 @@ pub struct Hub {
     pub(crate) callers: Callers,
     pub(crate) getters: Getters,
     pub(crate) disk: Disk,
+    pub(crate) finishing: Finishing,
     // Work deferred to later steps:
     pub(crate) outbox: Outbox,
     pub(crate) work: Work,
@@ -233,6 +235,7 @@ impl Hub {
             callers: Callers::default(),
             getters: Getters::default(),
             disk,
+            finishing: Finishing::default(),
             options: HubOptions::default(),
             outbox: Outbox::of(&config),
             work: Work::default(),

@@ -248,6 +248,7 @@ impl Hub {
             }
             HubMessage::CallReply { number, reply } => self.call_answered(step, &from, number, reply),
             HubMessage::CallInquiry(inquiry) => self.inquiry_arrived(step, &from, &inquiry),
+            HubMessage::Finishing { instances } => self.finishing_arrived(step, &from, &instances),
             HubMessage::CallReport(report) => self.report_arrived(step, &from, report),
             _ if !self.peers.get(&from.node).is_some_and(crate::peers::peer::Peer::is_accepted) => (),
             _ if body.is_about_quorum() && !self.peers.get(&from.node).is_some_and(|peer| self.has_my_rule(peer)) => (),

@@ -32,6 +32,8 @@ enum Timer {
     Inquiry,
     /// A get-or-start ends its back-off and checks its child again.
     GetOrStart,
+    /// Instances that are ending their children have not exited yet, so all members are to know of them.
+    Finishing,
     /// A child that failed, or failed to move, may be tried again.
     BackOff,
     /// A busy instance reaches the limit for deferring its move.
@@ -49,7 +51,7 @@ enum Timer {
 impl Timer {
     /// All timers, in the order in which one tick handles them. `Quorum` is first, so nothing starts before the quorum
     /// is checked.
-    const ALL: [Self; 17] = [
+    const ALL: [Self; 19] = [
         Self::Quorum,
         Self::Barrier,
         Self::Sync,
@@ -62,6 +64,7 @@ impl Timer {
         Self::Call,
         Self::Inquiry,
         Self::GetOrStart,
+        Self::Finishing,
         Self::BackOff,
         Self::Deferral,
         Self::Join,
@@ -108,6 +111,7 @@ impl Hub {
             Timer::Call => self.calls.deadline(),
             Timer::Inquiry => self.calls.inquiry_at(),
             Timer::GetOrStart => self.getters.deadline(),
+            Timer::Finishing => self.finishing.deadline(),
             Timer::BackOff => self.supervisor.deadline(),
             Timer::Deferral => self.placement.deferrals.deadline(),
             Timer::Join => self.join_deadline(),
@@ -140,6 +144,7 @@ impl Hub {
             }
             Timer::Inquiry => self.inquire_slow(step),
             Timer::GetOrStart => self.expire_getters(step),
+            Timer::Finishing => self.announce_finishing(step),
             Timer::BackOff => {
                 for _ in 0..self.config.pass() {
                     let Some(key) = self.supervisor.next_due(step.now) else { break };

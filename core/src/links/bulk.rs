@@ -47,7 +47,8 @@ impl Bulk {
                 }
                 overtakes
             }
-            Message::Hub { body: HubMessage::CallReply { .. }, .. } => weight <= SMALL,
+            // `Finishing` must stay ahead of the instance's last reply.
+            Message::Hub { body: HubMessage::CallReply { .. } | HubMessage::Finishing { .. }, .. } => weight <= SMALL,
             _ => false,
         };
         self.pushed += 1;

@@ -34,6 +34,7 @@ fn body_weight(body: &HubMessage) -> usize {
         HubMessage::Call { payload, .. } => payload.len(),
         HubMessage::StartOnce { spec, .. } => spec.size(),
         HubMessage::CallReply { reply: Ok(reply), .. } => reply.len(),
+        HubMessage::Finishing { instances } => instances.iter().map(|it| GONE + it.id.as_str().len()).sum(),
         HubMessage::CallInquiry(inquiry) => inquiry.numbers.len() * 8,
         HubMessage::CallReport(report) => (report.missed.len() + report.answered.len() + report.unknown.len()) * 8,
         HubMessage::Handover { step: HandoverStep::Chunk { bytes, .. }, .. } => bytes.len(),

@@ -320,6 +320,12 @@ pub enum HubMessage {
     CallInquiry(CallInquiry),
     /// The answer to a [`HubMessage::CallInquiry`].
     CallReport(CallReport),
+    /// Announces instances of the sender that handle no further message, and whose exit will end their children.
+    Finishing {
+        /// The instances.
+        #[serde(with = "bounded::list")]
+        instances: Vec<WireGone>,
+    },
 }
 
 impl HubMessage {

@@ -163,6 +163,8 @@ impl Hub {
         }
         // A new start, possibly in the same batch, must not inherit the back-off of the removed starts.
         self.supervisor.removed(key, dots);
+        // Update the mirrors first: a caller that is rejected below may look the child up at once.
+        self.changed(step, &key.id);
         if !self.registry.record(key).is_some_and(|record| record.is_declared()) {
             self.supervisor.forget(key);
             self.supervisor.failing.forget(key);
@@ -170,7 +172,6 @@ impl Hub {
             self.migrations.arrived(key);
             self.refuse_waiting(step, key);
         }
-        self.changed(step, &key.id);
         step.look_at(key);
     }
 

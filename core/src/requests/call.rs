@@ -322,6 +322,16 @@ impl Hub {
         }
     }
 
+    /// Passes on the messages that an instance has left in its mailbox.
+    pub(crate) fn child_left_messages(&mut self, step: &mut Step<'_>, sequence: u64, queued: Vec<Queued>) {
+        let Some(key) = self.supervisor.get(sequence).map(|local| local.key.clone()) else { return };
+        for message in queued {
+            if message.call.as_ref().is_none_or(|call| self.calls.answered(sequence, call)) {
+                self.bounce(step, &key, sequence, message);
+            }
+        }
+    }
+
     /// Fails the calls that an ended instance left unanswered. It may or may not have handled them.
     pub(crate) fn answer_orphans(&mut self, step: &mut Step<'_>, sequence: u64, key: &Key) {
         while let Some(call) = self.calls.orphan(sequence) {

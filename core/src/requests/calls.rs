@@ -204,6 +204,12 @@ impl Calls {
         self.delivered.remove(&(sequence, call.clone()))
     }
 
+    /// The caller of each call that an instance has not answered.
+    pub(super) fn callers_of(&self, sequence: u64) -> impl Iterator<Item = &Member> {
+        let first = (sequence, CallKey { caller: lowest(), number: 0 });
+        self.delivered.range(first..).take_while(move |(of, _)| *of == sequence).map(|(_, call)| &call.caller)
+    }
+
     /// Takes one of the calls that an ended instance left unanswered.
     pub(crate) fn orphan(&mut self, sequence: u64) -> Option<CallKey> {
         let first = (sequence, CallKey { caller: lowest(), number: 0 });

@@ -196,16 +196,24 @@ impl Hub {
         }
     }
 
-    /// Whether a declared start of this kind has a running copy. The row of a stopped start does not count: it may
-    /// outlast the stop here, and its instance may be of any kind.
+    /// Whether a get-or-start of this child would find it at once. [`Effect::RegistryChanged`] reports a change.
+    #[must_use]
+    pub fn is_running(&self, id: &ChildId) -> bool {
+        let record = self.registry.record(&Key::new(id));
+        record.is_some_and(|record| record.winner().is_some_and(|start| self.runs_as(record, &start.spec.kind)))
+    }
+
+    /// Whether a declared start of this kind has a running copy, and no copy is ending the child. The row of a stopped
+    /// start does not count: it may outlast the stop here, and its instance may be of any kind.
     fn runs_as(&self, record: &Record, kind: &Kind) -> bool {
         #[cfg(feature = "sabotage")]
         if self.is_sabotaged(crate::config::Sabotage::FindEarly) {
             return record.is_declared();
         }
         let is_wanted = |dot| record.starts().iter().any(|start| start.dot == dot && start.spec.kind == *kind);
-        let mut running = record.rows().iter().filter(|row| row.state == RowState::Running);
-        running.any(|row| self.registry.is_visible(row.host) && is_wanted(row.dot()))
+        let running = record.rows().iter().filter(|row| row.state == RowState::Running);
+        let mut copies = running.filter(|row| self.registry.is_visible(row.host) && is_wanted(row.dot())).peekable();
+        copies.peek().is_some() && !copies.any(|row| self.is_finishing(row))
     }
 
     fn answer_getter(&mut self, step: &mut Step<'_>, number: u64, outcome: Outcome) {

@@ -5,6 +5,7 @@ mod call;
 pub(crate) mod callers;
 pub(crate) mod calls;
 mod copies;
+pub(crate) mod finishing;
 mod get_or_start;
 pub(crate) mod getters;
 mod inquiry;

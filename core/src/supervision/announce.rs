@@ -26,6 +26,7 @@ impl Hub {
             self.changed(step, &key.id);
             self.hook(step, HookEvent::ChildUnregistered { id: key.id.clone(), pid });
         }
+        self.has_finished(row);
         self.note_stopped(key, row, confirmed);
     }
 

@@ -25,6 +25,8 @@ impl Hub {
             ChildEvent::Exited { reason } => self.child_exited(step, sequence, &reason),
             ChildEvent::Replied { call, reply } => self.child_replied(step, sequence, call, reply),
             ChildEvent::Refused { call } => self.child_refused(step, sequence, &call),
+            ChildEvent::Unhandled { queued } => self.child_left_messages(step, sequence, queued),
+            ChildEvent::Ending { reason } => self.child_is_ending(step, sequence, &reason),
             ChildEvent::Altered { spec } => self.child_altered(step, sequence, spec),
             ChildEvent::State { attempt, state, queued } => self.child_state(step, sequence, attempt, state, queued),
             ChildEvent::StateTaken { result } => self.child_state_taken(step, sequence, result),
@@ -161,7 +163,7 @@ impl Hub {
     }
 
     /// Whether this exit ends the child for good, according to its restart rule.
-    fn is_over(&self, key: &Key, dot: Dot, reason: &ExitReason) -> bool {
+    pub(crate) fn is_over(&self, key: &Key, dot: Dot, reason: &ExitReason) -> bool {
         let starts = self.registry.record(key).map_or(&[][..], |record| record.starts());
         let Some(start) = starts.iter().find(|start| start.dot == dot) else { return false };
         match start.spec.restart {

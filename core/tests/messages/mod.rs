@@ -223,6 +223,7 @@ fn bodies() -> Vec<HubMessage> {
         HubMessage::Bye,
         HubMessage::CallInquiry(CallInquiry { first_boot: member("n2").boot, numbers: vec![11, 300], repeat: true }),
         HubMessage::CallReport(CallReport { missed: vec![11], answered: vec![12, 300], unknown: vec![9] }),
+        HubMessage::Finishing { instances: vec![WireGone { id: child("c1"), sequence: 5 }] },
     ]
 }
 
@@ -284,6 +285,7 @@ fn body_name(body: &HubMessage) -> String {
         HubMessage::StartOnce { .. } => "start_once".into(),
         HubMessage::CallInquiry(_) => "call_inquiry".into(),
         HubMessage::CallReport(_) => "call_report".into(),
+        HubMessage::Finishing { .. } => "finishing".into(),
         HubMessage::Rumor { .. } => "rumor".into(),
         HubMessage::LeaseAsk { .. } => "lease_ask".into(),
         HubMessage::LeaseGrant { .. } => "lease_grant".into(),

@@ -9,7 +9,7 @@ use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, HubId, Member, NodeId, Pid, Token};
 use process_hub_core::spec::{ChildSpec, Role};
 use process_hub_core::steering::{Explanation, SteerError};
-use process_hub_core::{CallKey, ExitReason, StopReason, Time};
+use process_hub_core::{CallKey, ExitReason, Queued, StopReason, Time};
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::child::StartCause;
@@ -301,16 +301,17 @@ impl Children {
         Ok(why)
     }
 
-    /// Applies an instance's event to this table. Returns whether to pass the event on to the core.
-    pub(crate) fn report(&mut self, hub: &HubId, sequence: u64, event: &mut ChildEvent) -> bool {
-        let Some(local) = self.hubs.get_mut(hub) else { return false };
+    /// Applies an instance's event to this table. Returns the messages that an ended instance has left, or `None` if the
+    /// core must not get the event.
+    pub(crate) fn report(&mut self, hub: &HubId, sequence: u64, event: &mut ChildEvent) -> Option<Vec<Queued>> {
+        let local = self.hubs.get_mut(hub)?;
         if matches!(event, ChildEvent::Altered { .. }) {
-            return true;
+            return Some(Vec::new());
         }
         if matches!(event, ChildEvent::StartFailed { .. } | ChildEvent::Exited { .. }) {
             local.blocked.ended(&local.hub, sequence);
         }
-        let Some(instance) = local.instances.get_mut(&sequence) else { return false };
+        let instance = local.instances.get_mut(&sequence)?;
         match event {
             ChildEvent::Started => {
                 instance.started = true;
@@ -318,13 +319,13 @@ impl Children {
             }
             // This state is from an aborted handover attempt. The instance has resumed since, and handles its queued
             // messages itself.
-            ChildEvent::State { attempt, .. } if instance.frozen != Some(*attempt) => return false,
+            ChildEvent::State { attempt, .. } if instance.frozen != Some(*attempt) => return None,
             // The mailbox holds all unhandled messages, and the core delivers no more after this event.
             ChildEvent::State { queued, .. } => *queued = instance.mailbox.drain(),
-            ChildEvent::StartFailed { .. } | ChildEvent::Exited { .. } => self.remove(hub, sequence),
+            ChildEvent::StartFailed { .. } | ChildEvent::Exited { .. } => return Some(self.remove(hub, sequence)),
             _ => {}
         }
-        true
+        Some(Vec::new())
     }
 
     /// The earliest stop deadline or delayed takeover.
@@ -338,8 +339,8 @@ impl Children {
     }
 
     /// Kills instances that are past their stop deadline. If a killed instance has still not ended, abandons it and
-    /// returns the event to pass to the core.
-    pub(crate) fn overdue(&mut self, now: Time) -> Option<(HubId, u64, ChildEvent)> {
+    /// returns the event to pass to the core, with the messages that the instance has left.
+    pub(crate) fn overdue(&mut self, now: Time) -> Option<(HubId, u64, ChildEvent, Vec<Queued>)> {
         while self.next_end()? <= now {
             let ((_, hub, sequence), id) = self.deadlines.pop_first()?;
             let Some(instance) = self.instance(&hub, sequence) else { continue };
@@ -361,8 +362,8 @@ impl Children {
             if local.hub.shared().on_blocked == OnBlocked::Wait {
                 continue;
             }
-            self.remove(&hub, sequence);
-            return Some((hub, sequence, event));
+            let unhandled = self.remove(&hub, sequence);
+            return Some((hub, sequence, event, unhandled));
         }
         None
     }
@@ -392,10 +393,12 @@ impl Children {
         self.hubs.get_mut(hub)?.instances.get_mut(&sequence)
     }
 
-    fn remove(&mut self, hub: &HubId, sequence: u64) {
-        let Some(local) = self.hubs.get_mut(hub) else { return };
-        let Some(instance) = local.instances.remove(&sequence) else { return };
+    /// Forgets an instance that has ended, and returns the messages that it has left in its mailbox.
+    fn remove(&mut self, hub: &HubId, sequence: u64) -> Vec<Queued> {
+        let Some(local) = self.hubs.get_mut(hub) else { return Vec::new() };
+        let Some(instance) = local.instances.remove(&sequence) else { return Vec::new() };
         local.close_route(sequence);
+        let unhandled = instance.mailbox.drain();
         instance.mailbox.close();
         if instance.started {
             local.hub.shared().node.stats.children_ended.one();
@@ -403,5 +406,6 @@ impl Children {
         if let Some(Ending { next, .. }) = instance.ending {
             self.deadlines.remove(&(next, hub.clone(), sequence));
         }
+        unhandled
     }
 }

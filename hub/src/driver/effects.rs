@@ -115,7 +115,8 @@ impl Driver {
         self.unseen.update(hub, child, lookup.as_ref());
         let spec = lookup.as_ref().and_then(|lookup| lookup.spec.as_ref());
         let unreadable = spec.and_then(|spec| super::unreadable::check(hub, spec).map(|reason| (spec.clone(), reason)));
-        if let Some(from) = view.apply(child, lookup) {
+        let found = lookup.as_ref().is_some_and(|lookup| !lookup.placements.is_empty()) && core.is_running(child);
+        if let Some(from) = view.apply(child, lookup, found) {
             self.journal.came(now, id, from);
         }
         if let Some((spec, reason)) = unreadable {

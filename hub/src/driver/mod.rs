@@ -28,7 +28,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use process_hub_core::config::{HubOptions, NodeConfig};
-use process_hub_core::driver::{ChildEvent, Effects, Input, Reply, Request};
+use process_hub_core::driver::{ChildEvent, Effects, Input, Queued, Reply, Request};
 use process_hub_core::hook::HookKind;
 use process_hub_core::id::{Addr, Boot, HubId, RequestId};
 use process_hub_core::saved::SavedPart;
@@ -376,6 +376,10 @@ impl Driver {
             let now = self.maintain_and_yield().await;
             match report {
                 Report::Event(event) => self.child_event(now, hub, sequence, event),
+                Report::Ending(reason, unapplied) => {
+                    self.child_event(now, hub, sequence, ChildEvent::Ending { reason });
+                    drop(unapplied);
+                }
                 Report::Deferral(unread) => {
                     self.handle(now, Input::DeferMove { hub, sequence, limit: unread.take().unwrap_or_default() });
                 }
@@ -388,15 +392,21 @@ impl Driver {
     }
 
     fn child_event(&mut self, now: Time, hub: HubId, sequence: u64, mut event: ChildEvent) {
-        if !self.children.report(&hub, sequence, &mut event) {
-            return;
-        }
+        let Some(unhandled) = self.children.report(&hub, sequence, &mut event) else { return };
+        self.pass_on(now, &hub, sequence, unhandled);
         if Journal::reads(&event)
             && let Some(core) = self.node.hub(&hub)
         {
             self.journal.report(now, core, sequence, &event);
         }
         self.handle(now, Input::Child { hub, sequence, event });
+    }
+
+    /// Returns the messages that an ended instance has left to the core.
+    fn pass_on(&mut self, now: Time, hub: &HubId, sequence: u64, queued: Vec<Queued>) {
+        if !queued.is_empty() {
+            self.handle(now, Input::Child { hub: hub.clone(), sequence, event: ChildEvent::Unhandled { queued } });
+        }
     }
 
     fn next_timeout(&mut self) -> Option<Time> {
@@ -406,7 +416,8 @@ impl Driver {
     fn tick(&mut self, now: Time) {
         self.cancel_dropped(now);
         self.children.take_over(now);
-        while let Some((hub, sequence, event)) = self.children.overdue(now) {
+        while let Some((hub, sequence, event, unhandled)) = self.children.overdue(now) {
+            self.pass_on(now, &hub, sequence, unhandled);
             self.handle(now, Input::Child { hub, sequence, event });
         }
         if self.next_timeout().is_some_and(|at| at <= now) {

@@ -150,6 +150,7 @@ impl HubBuilder {
         let hub = Hub(Arc::new(HubShared {
             routes: Routes::new(node.map_seed),
             watchdog: Default::default(),
+            endings: Arc::default(),
             direct: self.direct,
             on_blocked: self.on_blocked,
             takeover_delays: self.takeover_delays,

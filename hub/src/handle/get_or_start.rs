@@ -6,7 +6,7 @@ use std::time::Duration;
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::ChildId;
 use process_hub_core::request::{GetOrStartError as Refusal, StartOptions};
-use process_hub_core::spec::ChildSpec;
+use process_hub_core::spec::{ChildSpec, Restart};
 
 use crate::child::Child;
 use crate::error::{Closed, GetOrStartError, SpecError};
@@ -51,6 +51,9 @@ impl Hub {
 
     /// [`Hub::get_or_start`] with a restart rule, metadata or labels, and a timeout.
     ///
+    /// If a child that is not permanent is ending by itself, this waits and starts it again. The child can still end
+    /// before a message reaches it. That message then fails with `NotFound`, and is safe to send again.
+    ///
     /// # Errors
     /// See [`GetOrStartError`]. It is safe to try again.
     pub async fn get_or_start_spec<C: Child>(
@@ -87,7 +90,10 @@ impl Hub {
         if self.is_locked() {
             return Err(GetOrStartError::Locked(self.id().clone()));
         }
-        self.0.view.declared(id).map_or(Ok(false), |(spec, runs)| check_kind::<C>(&spec).map(|()| runs))
+        let is_behind = self.0.has_unapplied_endings();
+        let Some((spec, runs)) = self.0.view.declared(id) else { return Ok(false) };
+        check_kind::<C>(&spec)?;
+        Ok(runs && !(is_behind && spec.restart != Restart::Permanent))
     }
 }
 

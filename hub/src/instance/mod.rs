@@ -399,6 +399,7 @@ async fn answer<C: Child>(
         Err(Cut::Panicked(text)) => {
             // Count the panic in the node's statistics before the caller learns of it.
             let outcome = outcome(ctx, Some(Cut::Panicked(text.clone())));
+            ctx.report_ending(ExitReason::Error(text.clone()));
             caller.into_iter().for_each(|caller| caller.reply(ctx.hub(), ctx.sequence(), Err(text.clone())));
             outcome
         }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, btree_map};
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{Ordering, fence};
 use std::time::Duration;
 
 use process_hub_core::config::HubConfig;
@@ -42,6 +43,9 @@ pub(crate) struct HubShared {
     pub(crate) view: ReadView,
     pub(crate) routes: Routes,
     pub(crate) watchdog: Watchdog,
+    /// Each [`Report::Ending`] that the driver has not applied holds a clone, so the reference count shows whether any
+    /// exists.
+    pub(crate) endings: Arc<()>,
     /// Whether the driver opens direct routes to local children.
     pub(crate) direct: bool,
     pub(crate) on_blocked: OnBlocked,
@@ -60,6 +64,14 @@ impl HubShared {
     /// Sends an instance's report to the driver. The report is dropped if the node has ended.
     pub(crate) fn report(&self, sequence: u64, report: impl Into<Report>) {
         let _ = self.node.reports.send(ChildReport { hub: self.config.id.clone(), sequence, report: report.into() });
+    }
+
+    /// Whether the read view may still show an instance as running that has begun to end by itself.
+    pub(crate) fn has_unapplied_endings(&self) -> bool {
+        let any = Arc::strong_count(&self.endings) > 1;
+        // Pairs with the release of the last clone, which follows the update of the view.
+        fence(Ordering::Acquire);
+        any
     }
 
     /// Marks the hub as closed and wakes its waiters, because the node has left it or ended.

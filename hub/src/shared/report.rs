@@ -1,6 +1,8 @@
 //! Reports from instances to the driver.
 
-use process_hub_core::driver::ChildEvent;
+use std::sync::Arc;
+
+use process_hub_core::driver::{ChildEvent, ExitReason};
 use process_hub_core::id::HubId;
 use tokio::sync::mpsc;
 
@@ -18,6 +20,9 @@ pub(crate) struct ChildReport {
 pub(crate) enum Report {
     Event(ChildEvent),
     Deferral(PendingLimit),
+    /// The instance will exit by itself. The driver drops the `Arc`, a clone of `HubShared::endings`, once the read view
+    /// shows that.
+    Ending(ExitReason, Arc<()>),
 }
 
 impl From<ChildEvent> for Report {
@@ -32,6 +37,6 @@ impl From<PendingLimit> for Report {
     }
 }
 
-/// The channel from children to the driver. It needs no bound: an instance reports only its start, its end, one
+/// The channel from children to the driver. It needs no bound: an instance reports only its start, that it is ending, its end, one
 /// deferral at a time, and one reply per delivered message.
 pub(crate) type ChildReports = mpsc::UnboundedSender<ChildReport>;

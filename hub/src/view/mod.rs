@@ -63,6 +63,8 @@ struct Placed {
     gone: bool,
     /// The copy belongs to an earlier start of this child id, so it does not count as a predecessor.
     former: bool,
+    /// Whether a get-or-start finds the child. It is the same for all copies, and takes no room here.
+    found: bool,
 }
 
 /// A member, shared by the rows of its copies. A dead cell stays dead: a member that returns gets a new one.
@@ -126,13 +128,14 @@ impl ReadView {
         self.wanted.store(copies, Ordering::Relaxed);
     }
 
-    /// Mirrors the core's registry entry for `id`. If the child has just moved to this node, returns its previous node.
-    pub(crate) fn apply(&self, id: &ChildId, lookup: Option<Lookup>) -> Option<NodeId> {
+    /// Mirrors the core's registry entry for `id`. `found` says whether a get-or-start finds the child. If the child has
+    /// just moved to this node, returns its previous node.
+    pub(crate) fn apply(&self, id: &ChildId, lookup: Option<Lookup>, found: bool) -> Option<NodeId> {
         let hash = self.hash(id);
         let row = lookup.map(|lookup| Row {
             id: id.clone(),
             spec: lookup.spec,
-            placed: lookup.placements.into_iter().map(|placement| self.placed(placement)).collect(),
+            placed: lookup.placements.into_iter().map(|placement| self.placed(placement, found)).collect(),
         });
         let mut shard = self.shard(hash).write().unwrap_or_else(PoisonError::into_inner);
         let old = shard.find_mut(hash, |row| row.id == *id);
@@ -176,6 +179,7 @@ impl ReadView {
                 role,
                 gone: true,
                 former: false,
+                found: false,
             });
         }
     }
@@ -204,7 +208,7 @@ impl ReadView {
         }
     }
 
-    fn placed(&self, placement: Placement) -> Placed {
+    fn placed(&self, placement: Placement, found: bool) -> Placed {
         let Placement { pid, role, token } = placement;
         let sequence = pid.sequence;
         let issuer = Member { node: token.node, boot: token.boot };
@@ -219,6 +223,7 @@ impl ReadView {
             role,
             gone: false,
             former: false,
+            found,
         }
     }
 
@@ -249,12 +254,12 @@ impl ReadView {
         shard.find(hash, |row| row.id == *id)?.live().next().map(Placed::pid)
     }
 
-    /// The spec of a declared child, and whether an instance of it runs.
+    /// The spec of a declared child, and whether a get-or-start finds it.
     pub(crate) fn declared(&self, id: &ChildId) -> Option<(Arc<ChildSpec>, bool)> {
         let hash = self.hash(id);
         let shard = self.read(hash);
         let row = shard.find(hash, |row| row.id == *id)?;
-        Some((row.spec.clone()?, row.live().next().is_some()))
+        Some((row.spec.clone()?, row.live().any(|placed| placed.found)))
     }
 
     /// The member that runs or last ran the instance which a new instance on this node would replace.

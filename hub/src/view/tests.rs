@@ -24,7 +24,7 @@ fn lookups_return_the_applied_rows() {
     let view = ReadView::new(3, n1.clone());
     view.install(vec![n1.clone(), n2.clone()], &[n1.clone(), n2.clone()]);
     for (name, on) in [("a", &n1), ("b", &n2)] {
-        view.apply(&id(name), lookup(name, &[(on, 7)]));
+        view.apply(&id(name), lookup(name, &[(on, 7)]), true);
     }
     let put_in = lookup("b", &[(&n2, 7)]).map(|lookup| marked(lookup, false));
     assert_eq!(view.lookup(&id("b")), put_in, "token and issuer survive");
@@ -32,7 +32,7 @@ fn lookups_return_the_applied_rows() {
     assert_eq!(view.list(Some(&n1), |_| true).len(), 1);
     assert_eq!(view.list(None, |_| true).len(), 2);
     assert_eq!(view.copies(), BTreeMap::from([(n1.clone(), 1), (n2.clone(), 1)]));
-    view.apply(&id("a"), None);
+    view.apply(&id("a"), None, true);
     assert_eq!((view.pid(&id("a")), view.lookup(&id("a")), view.len()), (None, None, 1));
 }
 
@@ -41,8 +41,8 @@ fn departed_members_are_hidden_at_once() {
     let (n1, n2) = (member("n1", 1), member("n2", 5));
     let view = ReadView::new(3, n1.clone());
     view.install(vec![n1.clone(), n2.clone()], &[n1.clone(), n2.clone()]);
-    view.apply(&id("a"), lookup("a", &[(&n2, 7), (&n1, 8)]));
-    view.apply(&id("b"), lookup("b", &[(&n2, 9)]));
+    view.apply(&id("a"), lookup("a", &[(&n2, 7), (&n1, 8)]), true);
+    view.apply(&id("b"), lookup("b", &[(&n2, 9)]), true);
     view.install(vec![n1.clone()], std::slice::from_ref(&n1));
     assert_eq!(view.pids(&id("a")).len(), 1);
     assert_eq!(view.pid(&id("b")), None);
@@ -50,12 +50,12 @@ fn departed_members_are_hidden_at_once() {
     // The member returns, and its old rows stay hidden until they are applied again.
     view.install(vec![n1.clone(), n2.clone()], &[n1, n2.clone()]);
     assert_eq!(view.pid(&id("b")), None);
-    view.apply(&id("b"), lookup("b", &[(&n2, 9)]));
+    view.apply(&id("b"), lookup("b", &[(&n2, 9)]), true);
     assert_eq!(view.pid(&id("b")).unwrap().sequence, 9);
-    view.apply(&id("b"), lookup("b", &[(&n2, 10)]));
-    view.apply(&id("a"), lookup("a", &[(&n2, 7)]));
+    view.apply(&id("b"), lookup("b", &[(&n2, 10)]), true);
+    view.apply(&id("a"), lookup("a", &[(&n2, 7)]), true);
     assert_eq!(view.copies(), BTreeMap::from([(n2.clone(), 2)]), "counts follow returns, restarts and moves");
-    view.apply(&id("a"), None);
+    view.apply(&id("a"), None, true);
     assert_eq!(view.copies(), BTreeMap::from([(n2, 1)]));
 }
 
@@ -63,7 +63,7 @@ fn departed_members_are_hidden_at_once() {
 fn reads_of_a_locked_hub_are_stale() {
     let n1 = member("n1", 1);
     let view = ReadView::new(3, n1.clone());
-    view.apply(&id("a"), lookup("a", &[(&n1, 7)]));
+    view.apply(&id("a"), lookup("a", &[(&n1, 7)]), true);
     let marks = || (view.lookup(&id("a")).unwrap().stale, view.list(None, |_| true).stale, view.dump()[&id("a")].stale);
     assert_eq!(marks(), (false, false, false));
     view.lock(true);
@@ -89,14 +89,14 @@ fn concurrent_reads_never_miss_the_stale_flag() {
     let n1 = member("n1", 1);
     let view = ReadView::new(3, n1.clone());
     let rows = [lookup("a", &[(&n1, 7)]), lookup("a", &[(&n1, 8)])];
-    view.apply(&id("a"), rows[0].clone());
+    view.apply(&id("a"), rows[0].clone(), true);
     let done = AtomicBool::new(false);
     std::thread::scope(|threads| {
         threads.spawn(|| {
             for _ in 0..50_000 {
                 view.lock(true);
-                view.apply(&id("a"), rows[1].clone());
-                view.apply(&id("a"), rows[0].clone());
+                view.apply(&id("a"), rows[1].clone(), true);
+                view.apply(&id("a"), rows[0].clone(), true);
                 view.lock(false);
             }
             done.store(true, Ordering::Release);
@@ -117,7 +117,7 @@ fn comes_from(wanted: usize, steps: &[&[&str]]) -> Vec<String> {
     view.want(wanted);
     let apply = |on: &&[&str]| {
         let on: Vec<_> = members.iter().filter(|member| on.contains(&member.node.as_str())).map(|on| (on, 7)).collect();
-        let from = view.apply(&id("a"), lookup("a", &on));
+        let from = view.apply(&id("a"), lookup("a", &on), true);
         assert_eq!(view.pids(&id("a")).len(), on.len(), "ended copies must be hidden");
         from.map(|node| node.to_string())
     };
@@ -143,8 +143,8 @@ fn apply_returns_the_source_of_a_move() {
 fn unseen_copy_still_counts_as_predecessor() {
     let (n1, n2) = (member("n1", 1), member("n2", 1));
     let view = ReadView::new(3, n1.clone());
-    view.apply(&id("a"), lookup("a", &[]));
+    view.apply(&id("a"), lookup("a", &[]), true);
     view.was_on(&id("a"), &Pid { node: n2.node.clone(), boot: n2.boot, sequence: 4 });
     assert_eq!((view.pid(&id("a")), view.copies().len()), (None, 0));
-    assert_eq!(view.apply(&id("a"), lookup("a", &[(&n1, 1)])), Some(n2.node));
+    assert_eq!(view.apply(&id("a"), lookup("a", &[(&n1, 1)]), true), Some(n2.node));
 }

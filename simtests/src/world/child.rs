@@ -176,7 +176,9 @@ impl World {
             (ChildStep::Killed, Stage::Stopping) => self.child_exits(host, sequence, ExitReason::Killed),
             // A scheduled exit is skipped once the faults are over.
             (ChildStep::Done, Stage::Up) if !self.healed => {
+                let (hub, event) = (running.hub.clone(), ChildEvent::Ending { reason: ExitReason::Normal });
                 self.count("child_ends_content");
+                self.say(host, Arrival::Child { hub, sequence, event });
                 self.child_exits(host, sequence, ExitReason::Normal);
             }
             (ChildStep::Error, Stage::Up) if !self.healed => {
@@ -228,6 +230,12 @@ impl World {
     fn child_gone(&mut self, host: HostId, sequence: u64, event: ChildEvent) {
         let Some(this) = &mut self.hosts[host].life else { return };
         let Some(running) = this.instances.remove(&sequence) else { return };
+        // The message in hand is not returned: a real instance may have begun to handle it.
+        let queued: Vec<_> = running.mailbox.into_iter().skip(usize::from(running.in_hand)).collect();
+        if !queued.is_empty() {
+            let event = ChildEvent::Unhandled { queued };
+            self.say(host, Arrival::Child { hub: running.hub.clone(), sequence, event });
+        }
         self.say(host, Arrival::Child { hub: running.hub, sequence, event });
     }
 

@@ -1,6 +1,6 @@
 //! Counts the children in a step's input and replies. The oracles bound the step's work by these counts.
 
-use process_hub_core::driver::{Effect, Input, Packet, Reply, Request};
+use process_hub_core::driver::{ChildEvent, Effect, Input, Packet, Reply, Request};
 use process_hub_core::internals::{HubMessage, Message};
 use process_hub_core::request::{StartOutcome, StopOutcome};
 
@@ -26,8 +26,10 @@ pub(super) fn of_input(input: &Input) -> usize {
             HubMessage::Digests { buckets, .. } => buckets.len(),
             HubMessage::CallInquiry(inquiry) => inquiry.numbers.len(),
             HubMessage::CallReport(report) => report.missed.len() + report.answered.len() + report.unknown.len(),
+            HubMessage::Finishing { instances } => instances.len(),
             _ => 1,
         },
+        Input::Child { event: ChildEvent::Unhandled { queued }, .. } => queued.len(),
         _ => 1,
     }
 }

@@ -110,6 +110,9 @@ impl Draw<'_> {
             14 if self.below(4) == 0 => {
                 HubMessage::StartOnce { number: self.number(), spec: self.entry().spec, timeout: self.span() }
             }
+            14 if self.below(6) == 0 => {
+                HubMessage::Finishing { instances: vec![WireGone { id: self.child(), sequence: self.number() }] }
+            }
             14 => {
                 let (number, id, sequence) = (self.number(), self.child(), self.number());
                 HubMessage::Call { number, id, sequence, reply: self.coin(), payload: self.raw(4).into() }
