@@ -100,6 +100,7 @@ async fn without_a_clock(mut client: impl AsyncRead + AsyncWrite + Unpin) -> io:
         message: "the clock of this node's machine is before 1970".to_owned(),
         hint: "set the clock; the node keeps running and then answers again".to_owned(),
         child: None,
+        may_have_been_handled: None,
     };
     let body = serde_json::to_string(&ErrorBody { error })?;
     let head = "HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\ncontent-type: application/json";

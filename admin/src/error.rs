@@ -19,11 +19,13 @@ pub struct ApiError {
     hint: String,
     /// The id of the child that caused the error, in a batch request.
     child: Option<String>,
+    /// For a call: whether the child may have handled the message.
+    handled: Option<bool>,
 }
 
 impl ApiError {
     pub(crate) fn new(status: StatusCode, code: &'static str, message: impl ToString, hint: impl ToString) -> Self {
-        Self { status, code, message: message.to_string(), hint: hint.to_string(), child: None }
+        Self { status, code, message: message.to_string(), hint: hint.to_string(), child: None, handled: None }
     }
 
     /// 400: the request is invalid.
@@ -50,6 +52,11 @@ impl ApiError {
         Self { child: Some(id.to_owned()), ..self.about(format_args!("child `{id}`")) }
     }
 
+    /// Marks the error of a call with whether the child may have handled the message.
+    pub(crate) fn of_call(self, may_have_been_handled: bool) -> Self {
+        Self { handled: Some(may_have_been_handled), ..self }
+    }
+
     /// Prefixes the message with the part of the request that caused the error.
     pub(crate) fn about(self, what: impl fmt::Display) -> Self {
         Self { message: format!("{what}: {}", self.message), ..self }
@@ -68,7 +75,13 @@ impl fmt::Display for ApiError {
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        let error = ErrorRow { code: self.code.to_owned(), message: self.message, hint: self.hint, child: self.child };
+        let error = ErrorRow {
+            code: self.code.to_owned(),
+            message: self.message,
+            hint: self.hint,
+            child: self.child,
+            may_have_been_handled: self.handled,
+        };
         let mut response = (self.status, Json(ErrorBody { error })).into_response();
         if self.status == StatusCode::UNAUTHORIZED {
             // Some clients send their token only after this challenge.

@@ -111,22 +111,32 @@ pub(crate) async fn call(
     wait: Result<Query<Wait>, QueryRejection>,
     body: Result<Sent<Value>, ApiError>,
 ) -> Result<Json<Value>, ApiError> {
-    let (Path((name, id)), Query(wait), Sent(message)) = (path?, wait?, body?);
-    let (hub, id) = (hub(&node, &name)?, child_id(&id)?);
-    let timeout = wait_of(wait.timeout_ms, DEFAULT_CALL_TIMEOUT);
+    let prepared = async {
+        let (Path((name, id)), Query(wait), Sent(message)) = (path?, wait?, body?);
+        let (hub, id) = (hub(&node, &name)?, child_id(&id)?);
+        let timeout = wait_of(wait.timeout_ms, DEFAULT_CALL_TIMEOUT);
+        let kind = kind_of(&hub, &id, timeout).await?;
+        let payload =
+            hub.json().encode_message(&kind, &message).map_err(|error| json_refused("bad_message", &error))?;
+        Ok::<_, ApiError>((hub.child(&id).raw().with_timeout(timeout), hub, kind, payload))
+    };
+    let (child, hub, kind, payload) = prepared.await.map_err(|error| error.of_call(false))?;
+    let reply =
+        child.call(payload).await.map_err(|error| call_failed(&error).of_call(error.may_have_been_handled()))?;
+    hub.json().decode_reply(&kind, &reply).map(Json).map_err(|error| {
+        let hint = "the child's node and this one know different versions of its kind; it has handled the message";
+        ApiError::new(StatusCode::BAD_GATEWAY, "bad_reply", error, hint).of_call(true)
+    })
+}
+
+/// The kind of a declared child.
+async fn kind_of(hub: &Hub, id: &ChildId, timeout: Duration) -> Result<Kind, ApiError> {
     // Until this node has joined, its registry is incomplete, and it would reject a call to a child
     // that runs elsewhere.
     let _ = tokio::time::timeout(timeout, hub.joined()).await;
-    known(&hub, std::slice::from_ref(&id)).await;
-    let spec = hub.child(&id).lookup().and_then(|lookup| lookup.spec).ok_or_else(|| unknown_child(&hub, &id))?;
-    let payload =
-        hub.json().encode_message(&spec.kind, &message).map_err(|error| json_refused("bad_message", &error))?;
-    let reply = hub.child(&id).raw().with_timeout(timeout).call(payload).await.map_err(|error| call_failed(&error))?;
-    let reply = hub.json().decode_reply(&spec.kind, &reply);
-    reply.map(Json).map_err(|error| {
-        let hint = "the child's node and this one know different versions of its kind; it has handled the message";
-        ApiError::new(StatusCode::BAD_GATEWAY, "bad_reply", error, hint)
-    })
+    known(hub, std::slice::from_ref(id)).await;
+    let spec = hub.child(id).lookup().and_then(|lookup| lookup.spec);
+    spec.map(|spec| spec.kind.clone()).ok_or_else(|| unknown_child(hub, id))
 }
 
 /// Waits briefly until all `ids` are in the local registry. A client may have just started these

@@ -25,17 +25,19 @@ pub(crate) struct Failure {
     hint: Option<String>,
     /// The id of the child that the node's error refers to, if any.
     pub(crate) child: Option<String>,
+    /// For a call that the node has failed: whether the child may have handled the message.
+    handled: Option<bool>,
 }
 
 impl Failure {
     fn new(exit: Exit, code: &str, message: impl fmt::Display) -> Self {
-        Self { exit, code: code.to_owned(), message: message.to_string(), hint: None, child: None }
+        Self { exit, code: code.to_owned(), message: message.to_string(), hint: None, child: None, handled: None }
     }
 
     /// The node answered with an error: it rejected the request, or the operation failed.
     pub(crate) fn answered(error: ErrorRow) -> Self {
-        let child = error.child;
-        Self { code: error.code, child, ..Self::failed(error.message).hint(error.hint) }
+        let (child, handled) = (error.child, error.may_have_been_handled);
+        Self { code: error.code, child, handled, ..Self::failed(error.message).hint(error.hint) }
     }
 
     /// The operation was tried and failed.
@@ -69,7 +71,13 @@ impl Failure {
     /// Serializes the failure in the JSON format of the admin API's errors.
     pub(crate) fn to_json(&self) -> String {
         let (code, message) = (self.code.clone(), self.message.clone());
-        let error = ErrorRow { code, message, hint: self.hint.clone().unwrap_or_default(), child: self.child.clone() };
+        let error = ErrorRow {
+            code,
+            message,
+            hint: self.hint.clone().unwrap_or_default(),
+            child: self.child.clone(),
+            may_have_been_handled: self.handled,
+        };
         serde_json::to_string(&ErrorBody { error }).unwrap_or_else(|error| error.to_string())
     }
 }

@@ -188,6 +188,18 @@ pub enum CallError {
     Closed(#[from] Closed),
 }
 
+impl CallError {
+    /// Whether the child may have handled the message. If not, it never will, and the message is safe to send again.
+    #[must_use]
+    pub fn may_have_been_handled(&self) -> bool {
+        match self {
+            Self::Refused(why) => why.may_have_been_handled(),
+            Self::Codec(CodecError::Encode(_) | CodecError::TooLarge { .. }) => false,
+            Self::Codec(CodecError::Decode(_)) | Self::Closed(_) => true,
+        }
+    }
+}
+
 /// [`Hub::save`](crate::Hub::save) cannot confirm that the hub is saved.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]

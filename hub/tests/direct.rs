@@ -113,6 +113,7 @@ async fn kills_distinguish_handled_from_queued_calls() {
     let (seen, unseen, ()) = tokio::join!(child.call(Do::Sleep(60)), child.call(Do::Count(0)), stop);
     assert_eq!(seen, Err(CallRefusal::Gone(id("p")).into()));
     assert_eq!(unseen, Err(CallRefusal::NotFound(id("p")).into()));
+    assert_eq!([seen, unseen].map(|failed| failed.unwrap_err().may_have_been_handled()), [true, false]);
 }
 
 #[tokio::test(start_paused = true)]

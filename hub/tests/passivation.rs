@@ -93,6 +93,7 @@ async fn calls_behind_the_end_fail_as_not_handled() {
         assert_eq!(last, Ok(1));
         for behind in [first, second] {
             assert_eq!(behind, Err(CallRefusal::NotFound(id("r")).into()));
+            assert!(!behind.unwrap_err().may_have_been_handled());
         }
         sleep(Duration::from_secs(1)).await;
     }

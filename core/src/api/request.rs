@@ -282,7 +282,8 @@ pub enum CallError {
     /// No reply arrived in time. The child may or may not have handled the message.
     #[error("child `{0}` did not reply in time; it may or may not have handled the message")]
     Timeout(ChildId),
-    /// The instance ended, or its node was lost, before it replied. It may or may not have handled the message.
+    /// The instance ended before it replied, or its node or its reply was lost. It may or may not have handled the
+    /// message.
     #[error("child `{0}` ended before it replied; it may or may not have handled the message")]
     Gone(ChildId),
     /// The instance could not decode the message, panicked, or sent no usable reply. The text has the reason.
@@ -291,6 +292,19 @@ pub enum CallError {
     /// The hub has lost its quorum. The message was not handled.
     #[error("hub `{0}` is locked: it has lost its quorum; try again when enough nodes are back")]
     Locked(HubId),
+}
+
+impl CallError {
+    /// Whether the child may have handled the message. If not, it never will, and the message is safe to send again.
+    #[must_use]
+    pub fn may_have_been_handled(&self) -> bool {
+        match self {
+            Self::NotFound(_) | Self::UnknownHub(_) | Self::Overloaded(_) | Self::TooLarge { .. } | Self::Locked(_) => {
+                false
+            }
+            Self::Timeout(_) | Self::Gone(_) | Self::Failed(..) => true,
+        }
+    }
 }
 
 /// Whether every child of a batch succeeded.

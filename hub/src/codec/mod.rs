@@ -56,7 +56,7 @@ impl OldArgs<'_> {
     }
 }
 
-/// A value could not be encoded or decoded. Nothing was sent.
+/// A value could not be encoded or decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CodecError {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use process_hub_core::driver::{Effect, Input, Reply, Request};
 use process_hub_core::id::{ChildId, RequestId};
-use process_hub_core::request::{CallError, Target};
+use process_hub_core::request::Target;
 
 use super::payload::{operation_of, replied};
 use super::seen::{Oracle, Seen, Verdict, kind};
@@ -22,12 +22,6 @@ pub(super) struct AtMostOnce {
     meant: BTreeMap<u64, ChildId>,
     /// Operations that were reported to their caller as not handled.
     refused: BTreeSet<u64>,
-}
-
-/// Whether this error promises the caller that the message was not handled.
-fn was_not_handled(error: &CallError) -> bool {
-    use CallError::{Locked, NotFound, Overloaded, TooLarge, UnknownHub};
-    matches!(error, NotFound(_) | UnknownHub(_) | Overloaded(_) | Locked(_) | TooLarge { .. })
 }
 
 impl AtMostOnce {
@@ -86,7 +80,7 @@ impl Oracle for AtMostOnce {
                             verdict.fails(Some(host), child, text);
                         }
                     }
-                    Err(error) if was_not_handled(error) => {
+                    Err(error) if !error.may_have_been_handled() => {
                         self.refused.insert(operation);
                         if was_applied {
                             let text = format!("operation {operation} was applied, and its caller is told: {error}");

@@ -254,4 +254,7 @@ pub struct ErrorRow {
     /// The id of the child that caused the error, if one child of a batch did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub child: Option<String>,
+    /// For a call: whether the child may have handled the message.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub may_have_been_handled: Option<bool>,
 }
