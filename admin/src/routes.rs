@@ -105,7 +105,12 @@ async fn wrong_method(method: Method, uri: Uri) -> ApiError {
 /// Looks up one of this node's hubs by name.
 pub(crate) fn hub(node: &NodeHandle, name: &str) -> Result<Hub, ApiError> {
     let id = HubId::new(name).map_err(|error| ApiError::worded(StatusCode::BAD_REQUEST, "bad_name", &error))?;
-    node.get_hub(&id).ok_or_else(|| {
+    let hub = node.get_hub(&id);
+    // A node that is ending has no hubs, but the client has named the right one and should ask another node.
+    if !hub.as_ref().map_or(node.is_alive(), Hub::is_alive) {
+        return Err(write::closed());
+    }
+    hub.ok_or_else(|| {
         let names: Vec<String> = node.hubs().iter().map(|hub| hub.id().to_string()).collect();
         let hint = format!("its hubs are: {}", names.join(", "));
         ApiError::not_found("unknown_hub", format!("this node is not in hub `{name}`"), hint)
@@ -118,6 +123,9 @@ pub(crate) fn child_id(text: &str) -> Result<ChildId, ApiError> {
 }
 
 pub(crate) fn unknown_child(hub: &Hub, id: &ChildId) -> ApiError {
+    if !hub.is_alive() {
+        return write::closed();
+    }
     let hint = if hub.is_locked() {
         "the hub is locked on this node, which may be out of date: ask one that has its quorum"
     } else if !hub.operator().mismatches().is_empty() {

@@ -293,7 +293,8 @@ fn call_failed(error: &CallError) -> ApiError {
     };
     let (status, code) = match why {
         Why::NotFound(_) => (StatusCode::NOT_FOUND, "unknown_child"),
-        Why::UnknownHub(_) => (StatusCode::NOT_FOUND, "unknown_hub"),
+        // The route has found the hub, so the node has just left it.
+        Why::UnknownHub(_) => return closed(),
         Why::Locked(_) => (StatusCode::SERVICE_UNAVAILABLE, "locked"),
         Why::Overloaded(_) => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
         Why::TooLarge { .. } => (StatusCode::PAYLOAD_TOO_LARGE, "too_large"),

@@ -557,8 +557,8 @@ impl Driver {
         if let Some(recorder) = &mut self.recorder {
             recorder.flush();
         }
+        // The hubs stay listed while the node counts as alive, so that a caller can tell an ended hub from an unknown one.
         self.children.kill_all();
-        self.hubs_mut().clear();
         self.links.close_all();
         self.listening = None;
         let mut listening = true;

@@ -64,13 +64,14 @@ impl NodeHandle {
     /// The hubs that the node runs, sorted by name.
     #[must_use]
     pub fn hubs(&self) -> Vec<Hub> {
-        self.0.hubs.read().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
+        let hubs = self.0.hubs.read().unwrap_or_else(PoisonError::into_inner);
+        hubs.values().filter(|_| self.is_alive()).cloned().collect()
     }
 
     /// The hub with this name, if the node runs it.
     #[must_use]
     pub fn get_hub(&self, id: &HubId) -> Option<Hub> {
-        self.0.hubs.read().unwrap_or_else(PoisonError::into_inner).get(id).cloned()
+        self.0.hubs.read().unwrap_or_else(PoisonError::into_inner).get(id).filter(|_| self.is_alive()).cloned()
     }
 
     /// A new hub on this node: register its kinds of children on the returned value, then start it.
