@@ -1,7 +1,7 @@
-//! Fuzzes node, hub, child and kind names. Text is accepted unchanged or rejected with an accurate error. Pids survive
-//! printing and parsing, and names survive encoding and decoding.
+//! Fuzzes node, hub, child and kind names. Text is accepted unchanged or rejected with an accurate error. Pids and
+//! sortable tokens survive printing and parsing, and names survive encoding and decoding.
 
-use process_hub_core::id::{Boot, ChildId, HubId, IdError, Kind, Member, NodeId, Pid};
+use process_hub_core::id::{Boot, ChildId, HubId, IdError, Kind, Member, NodeId, Pid, Token};
 use process_hub_core::internals::{HubMessage, Message, decode, encode};
 
 /// Runs one fuzz input, read as text.
@@ -16,6 +16,13 @@ pub(crate) fn run(bytes: &[u8]) {
         assert_eq!(printed.parse(), Ok(pid.clone()), "{printed}");
         // A pid is split at its last two slashes, so the node name may contain slashes too.
         assert!(text.starts_with(pid.node.as_str()));
+    }
+    if let Ok(token) = Token::from_sortable_bytes(bytes) {
+        assert_eq!(token.to_sortable_bytes(), bytes);
+        assert_eq!(Token::from_sortable_text(&token.to_sortable_text()), Ok(token));
+    }
+    if let Ok(token) = Token::from_sortable_text(&text) {
+        assert_eq!(token.to_sortable_text(), text);
     }
     let (Ok(node), Ok(hub)) = (NodeId::new(&text), HubId::new(&text)) else { return };
     let pid = Pid { node: node.clone(), boot: Boot(bytes.len() as u64), sequence: 1 };

@@ -90,7 +90,7 @@ pub use process_hub_core::wire::{Cookie, CookieError};
 
 pub use process_hub_core::StopReason;
 pub use process_hub_core::config::{Distribution, HubConfig, Migration, Partition, Redundancy, Synchronization};
-pub use process_hub_core::id::{ChildId, HubId, IdError, NodeId, Pid, Token};
+pub use process_hub_core::id::{ChildId, HubId, IdError, NodeId, Pid, Token, TokenError};
 pub use process_hub_core::request::{ChildFailure, Failure, Target};
 pub use process_hub_core::spec::{ChildSpec, MetaValue, Metadata, Restart, Role};
 

@@ -6,6 +6,8 @@ use core::str::FromStr;
 use serde::{Deserialize, Deserializer, Serialize};
 use smol_str::SmolStr;
 
+pub use super::token::TokenError;
+
 /// Why a text cannot serve as a name. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -232,11 +234,14 @@ impl FromStr for Pid {
 #[error("a pid is written node/boot/sequence, such as n1/1763841600000/7")]
 pub struct PidError;
 
-/// The fencing token of an instance: a later owner of a child holds a greater one.
+/// The fencing token of an instance. No two instances have the same one.
 ///
-/// Without a quorum (`Partition::Divergence`), tokens are still unique, but an owner's token is sure to be greater only
-/// if it knew of the previous owner. Each side of a partition may hold a token for the same child. Tokens are ordered
-/// by lineage, then counter, then node and boot.
+/// Under a quorum, a later owner of a child holds a greater token, while a node or its disk remembers the earlier ones:
+/// after a restart of all nodes without disks, tokens begin again. Without a quorum (`Partition::Divergence`), an
+/// owner's token is sure to be greater only if it knew of the previous owner.
+///
+/// Tokens are ordered by lineage, then counter, then node and boot. The text of `Display` does not sort that way: store
+/// [`Token::to_sortable_bytes`] or [`Token::to_sortable_text`].
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Token {
     /// The most significant part of the token. Under a quorum it rises when the counter cannot be trusted to continue:

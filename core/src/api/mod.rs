@@ -8,3 +8,4 @@ pub mod spec;
 pub mod steering;
 pub mod strategy;
 pub(crate) mod time;
+mod token;

@@ -1,0 +1,109 @@
+//! Forms of a fencing token that sort as the token does, for resources that compare only bytes or text.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use crate::id::{Boot, NodeId, Token};
+
+const DIGITS: &[u8; 16] = b"0123456789abcdef";
+
+/// The bytes or the text are not the sortable form of a token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("this is not a sortable token: {0}; pass the unchanged result of `to_sortable_bytes` or `to_sortable_text`")]
+pub struct TokenError(&'static str);
+
+impl Token {
+    /// The token as at most 149 bytes. They compare byte by byte as the tokens do, as in PostgreSQL's `bytea`. The form
+    /// never changes: lineage, counter, the node's name, a zero byte and the boot, with the numbers in big-endian order.
+    #[must_use]
+    pub fn to_sortable_bytes(&self) -> Vec<u8> {
+        // A name has no control characters, so the zero puts it before all longer names that begin with it.
+        let (lineage, counter, boot) =
+            (self.lineage.to_be_bytes(), self.counter.to_be_bytes(), self.boot.0.to_be_bytes());
+        [&lineage[..], &counter, self.node.as_str().as_bytes(), &[0], &boot].concat()
+    }
+
+    /// The inverse of [`Token::to_sortable_bytes`].
+    ///
+    /// # Errors
+    /// When no token has these bytes.
+    pub fn from_sortable_bytes(bytes: &[u8]) -> Result<Token, TokenError> {
+        let short = TokenError("it is too short");
+        let (lineage, rest) = bytes.split_first_chunk().ok_or(short)?;
+        let (counter, rest) = rest.split_first_chunk().ok_or(short)?;
+        let (name, boot) = rest.split_last_chunk().ok_or(short)?;
+        let name = name.strip_suffix(&[0]).and_then(|name| str::from_utf8(name).ok());
+        let node = name.and_then(|name| NodeId::new(name).ok()).ok_or(TokenError("it holds no valid node name"))?;
+        let (lineage, counter) = (u32::from_be_bytes(*lineage), u64::from_be_bytes(*counter));
+        Ok(Token { lineage, counter, node, boot: Boot(u64::from_be_bytes(*boot)) })
+    }
+
+    /// [`Token::to_sortable_bytes`] in lowercase hexadecimal. These texts compare as the tokens do, which the result of
+    /// `Display` does not.
+    ///
+    /// ```
+    /// # use process_hub_core::id::{Boot, NodeId, Token};
+    /// let ninth = Token { lineage: 0, counter: 9, node: NodeId::new("n1")?, boot: Boot(1) };
+    /// let tenth = Token { counter: 10, ..ninth.clone() };
+    /// assert!(ninth.to_sortable_text() < tenth.to_sortable_text());
+    /// assert_eq!(Token::from_sortable_text(&ninth.to_sortable_text()), Ok(ninth));
+    /// # Ok::<(), process_hub_core::id::IdError>(())
+    /// ```
+    #[must_use]
+    pub fn to_sortable_text(&self) -> String {
+        let halves = self.to_sortable_bytes().into_iter().flat_map(|byte| [byte >> 4, byte & 15]);
+        halves.map(|half| char::from(DIGITS[usize::from(half)])).collect()
+    }
+
+    /// The inverse of [`Token::to_sortable_text`].
+    ///
+    /// # Errors
+    /// When no token has this text.
+    pub fn from_sortable_text(text: &str) -> Result<Token, TokenError> {
+        let half = |digit: &u8| (0u8..).zip(DIGITS).find(|(_, known)| *known == digit).map(|(value, _)| value);
+        let byte = |pair: &[u8]| Some(half(pair.first()?)? << 4 | half(pair.get(1)?)?);
+        let bytes: Option<Vec<u8>> = text.as_bytes().chunks(2).map(byte).collect();
+        Self::from_sortable_bytes(&bytes.ok_or(TokenError("it is not made of pairs of lowercase hexadecimal digits"))?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn token(lineage: u32, counter: u64, node: &str, boot: u64) -> Token {
+        Token { lineage, counter, node: NodeId::new(node).unwrap(), boot: Boot(boot) }
+    }
+
+    #[test]
+    fn sortable_forms_keep_the_order_and_read_back() {
+        let mut tokens = Vec::new();
+        for (lineage, counter) in [(0, 9), (0, 10), (0, 256), (0, u64::MAX), (1, 0), (256, 0), (u32::MAX, 1)] {
+            for node in ["N", "n", "n ", "n.1", "n1", "n10", "n2", "ñ"] {
+                tokens.extend([0, 255, 256, u64::MAX].map(|boot| token(lineage, counter, node, boot)));
+            }
+        }
+        assert!(tokens.is_sorted());
+        for pair in tokens.windows(2) {
+            assert!(pair[0].to_sortable_bytes() < pair[1].to_sortable_bytes(), "{pair:?}");
+            assert!(pair[0].to_sortable_text() < pair[1].to_sortable_text(), "{pair:?}");
+        }
+        for token in tokens {
+            assert_eq!(Token::from_sortable_text(&token.to_sortable_text()), Ok(token));
+        }
+    }
+
+    #[test]
+    fn the_stored_form_never_changes() {
+        assert_eq!(token(1, 258, "n1", 3).to_sortable_text(), "0000000100000000000001026e31000000000000000003");
+    }
+
+    #[test]
+    fn other_texts_are_rejected() {
+        let good = token(1, 258, "n1", 3).to_sortable_text();
+        let nameless = good.replace("6e31", "");
+        for bad in ["", "1.258.n1.3", &good[1..], &good[..good.len() - 2], &good.to_uppercase(), &nameless] {
+            assert!(Token::from_sortable_text(bad).is_err(), "{bad}");
+        }
+    }
+}
