@@ -93,6 +93,23 @@ async fn callers_retry_when_the_starter_is_lost() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn callers_outlast_a_broken_link() {
+    let network = Network::slow(Duration::from_millis(3));
+    let (nodes, hubs): (Vec<_>, Vec<_>) = cluster_of::<Counter>(&network, 2, config()).await.into_iter().unzip();
+    // The link breaks with the forwarded starts, with their decisions, or with the calls that follow.
+    for round in 0..12 {
+        sleep(Duration::from_secs(3)).await;
+        let breaks = async {
+            sleep(Duration::from_millis(round as u64)).await;
+            network.inject(vec![0xff; 8]);
+        };
+        let callers = timeout(Duration::from_secs(1), race(&hubs, round * 8..round * 8 + 8));
+        tokio::join!(breaks, callers).1.unwrap();
+    }
+    assert!(nodes[0].stats().links_down >= 6);
+}
+
+#[tokio::test(start_paused = true)]
 async fn dropped_requests_do_not_undo_a_stop() {
     let nodes = cluster_of::<Slow>(&Network::default(), 1, config()).await;
     let hub = &nodes[0].1;

@@ -6,3 +6,5 @@
 #[path = "../cluster/support/mod.rs"]
 #[expect(dead_code, reason = "only the cluster tests use all of it")]
 mod support;
+
+mod requests;
