@@ -92,10 +92,13 @@ pub use hub::Hub;
 pub use node::{MemberInfo, MemberState, Node};
 pub use overdue::OverdueStop;
 pub use peers::apart::{LastCopies, Mismatch, NotTaking};
+pub use peers::departure::{NeededForQuorum, Stayed};
+pub use peers::forget::Crowded;
 pub use peers::readiness::NotReady;
 #[cfg(any(test, feature = "buggify"))]
 pub use placement::Grant;
 pub use protocol::{Attributes, Phase};
+pub use quorum::margin::{Lock, Margin};
 pub use settings::Difference;
 pub use time::Time;
 

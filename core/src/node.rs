@@ -10,10 +10,12 @@ use crate::durable::Disk;
 use crate::hub::{Hub, HubInput};
 use crate::id::{Addr, Boot, HubId, Member, NodeId, RequestId};
 use crate::overdue::{OverdueStop, Stops};
+use crate::peers::departure::{self, Attempt};
+use crate::peers::forget;
 use crate::protocol::{Attributes, HubMessage, Message};
 use crate::request::{CallError, GetOrStartError, LeaveHubError, ResetError, StartError, StopError};
 use crate::saved::RestoreError;
-use crate::steering::SteerError;
+use crate::steering::{Steer, SteerError};
 use crate::swim::{Fact, Membership, Route};
 use crate::time::Time;
 use crate::wire::version;
@@ -57,6 +59,10 @@ pub struct Node {
     /// Whether the join addresses include another node's, which this node dials.
     seeks: bool,
     leaving: Option<Leaving>,
+    /// The leaves that wait for their turn.
+    attempts: Vec<Attempt>,
+    /// The digest of the hubs' names when membership last dropped the forgotten ones; `None` if it has changed since.
+    forgotten: Option<u64>,
     /// Hubs that this node is leaving (`closing`) or has left (`closed`). This incarnation cannot rejoin them.
     closing: BTreeMap<HubId, Leaving>,
     closed: BTreeSet<HubId>,
@@ -95,6 +101,8 @@ impl Node {
             waits: !config.join.is_empty(),
             seeks: config.join.iter().any(|addr| *addr != config.advertise),
             leaving: None,
+            attempts: Vec::new(),
+            forgotten: None,
             closing: BTreeMap::new(),
             closed: BTreeSet::new(),
             max_protocol: version::PROTOCOL,
@@ -134,8 +142,10 @@ impl Node {
                 self.hub_input(&hub, HubInput::DeferMove { sequence, limit }, effects)
             }
         }
+        self.check_attempts(effects);
         self.check_hubs_left(effects);
         self.check_left(effects);
+        self.hide_forgotten(effects);
         self.route(effects, begin);
         self.stops.watch(self.now, effects.since(begin), &self.hubs);
     }
@@ -236,6 +246,9 @@ impl Node {
                 return effects.push(Effect::Reply { id, reply: Reply::Opened(opened) });
             }
             Request::Leave { deadline } => return self.leave(id, self.now + deadline, effects),
+            Request::TryLeave { hub, deadline, guards_last_copies } => {
+                return self.attempts.push(Attempt::new(id, hub, self.now, deadline, guards_last_copies));
+            }
             Request::LeaveHub { ref hub, .. } => (hub, |hub| Reply::HubLeft(Err(LeaveHubError::UnknownHub(hub)))),
             Request::Start { ref hub, .. } => (hub, |hub| Reply::Start(Err(StartError::UnknownHub(hub)))),
             Request::Stop { ref hub, .. } => (hub, |hub| Reply::Stop(Err(StopError::UnknownHub(hub)))),
@@ -251,6 +264,11 @@ impl Node {
             Request::Plan { ref hub, .. } => (hub, |hub| Reply::Planned(Err(SteerError::UnknownHub(hub)))),
         };
         let hub = hub.clone();
+        if let Request::Steer { act: Steer::Forget { node }, .. } = &request
+            && let Some((hub, member)) = self.hubs.get_mut(&hub).zip(self.membership.absent(node))
+        {
+            hub.introduce_absent(&member);
+        }
         match request {
             _ if !self.hubs.contains_key(&hub) => effects.push(Effect::Reply { id, reply: unknown(hub) }),
             Request::LeaveHub { deadline, .. } => self.leave_hub(id, hub, self.now + deadline, effects),
@@ -314,6 +332,41 @@ impl Node {
         closing.callers.push(caller);
         closing.deadline = closing.deadline.min(deadline);
         self.hub_input(&hub, HubInput::Leave, effects);
+    }
+
+    /// Begins the leaves whose turn has come, and rejects those that can wait no longer.
+    fn check_attempts(&mut self, effects: &mut Effects) {
+        while !self.attempts.is_empty() {
+            self.announce_wishes(effects);
+            let mut attempts = self.attempts.iter().enumerate();
+            let decided = attempts.find_map(|(at, attempt)| Some((at, attempt.outcome(self, self.now)?)));
+            let Some((at, outcome)) = decided else { return };
+            let Attempt { id, hub, deadline, .. } = self.attempts.remove(at);
+            match (outcome, hub) {
+                (Err(why), _) => effects.push(Effect::Reply { id, reply: Reply::Stayed(why) }),
+                (Ok(()), None) => self.leave(id, deadline, effects),
+                (Ok(()), Some(hub)) => {
+                    self.request(id, Request::LeaveHub { hub, deadline: deadline.since(self.now) }, effects);
+                }
+            }
+            self.announce_wishes(effects);
+        }
+    }
+
+    fn announce_wishes(&mut self, effects: &mut Effects) {
+        for (hub, ticket) in departure::wishes(self, &self.attempts) {
+            self.hub_input(&hub, HubInput::WishToLeave(ticket), effects);
+        }
+    }
+
+    /// Takes the members that the hubs have forgotten out of the list of members, and stops dialling them.
+    fn hide_forgotten(&mut self, effects: &mut Effects) {
+        let digest = forget::digest(self.hubs.values());
+        if self.forgotten.replace(digest) != Some(digest)
+            && self.membership.hide(|member| forget::is_forgotten(self.hubs.values(), member))
+        {
+            effects.push(Effect::ViewChanged { hub: None });
+        }
     }
 
     /// Closes each hub that this node is leaving, once the hub has finished leaving or its deadline has passed.
@@ -401,6 +454,7 @@ impl Node {
     fn with_membership(&mut self, effects: &mut Effects, act: impl FnOnce(&mut Membership, Time, &mut Vec<Fact>)) {
         let mut facts = Vec::new();
         act(&mut self.membership, self.now, &mut facts);
+        self.forgotten = self.forgotten.filter(|_| !facts.contains(&Fact::Changed));
         let known: Vec<HubInput> = facts.into_iter().filter_map(|fact| self.membership_fact(fact, effects)).collect();
         if !known.is_empty() {
             self.step_hubs(&known, effects);
@@ -433,7 +487,8 @@ impl Node {
         let hubs = self.hubs.values().filter_map(Hub::next_timeout).min();
         let leaving = self.leaving.as_ref().filter(|leaving| !leaving.over).map(|leaving| leaving.deadline);
         let closing = self.closing.values().map(|closing| closing.deadline).min();
-        [self.membership.next_timeout(), hubs, leaving, closing].into_iter().flatten().min()
+        let attempts = self.attempts.iter().map(|attempt| attempt.until).min();
+        [self.membership.next_timeout(), hubs, leaving, closing, attempts].into_iter().flatten().min()
     }
 
     /// This node in its current incarnation.
@@ -442,7 +497,7 @@ impl Node {
         self.membership.me()
     }
 
-    /// Every member it knows of, itself included, sorted by name.
+    /// Every member it knows of, itself included, sorted by name. Members that its hubs have forgotten are left out.
     #[must_use]
     pub fn members(&self) -> Vec<MemberInfo> {
         self.membership.members()

@@ -91,6 +91,10 @@ fn newer_inputs_keep_their_recorded_bytes() {
         driver::Input::Persisted { hub: hub(), number: 2 },
         child(driver::ChildEvent::Unhandled { queued: vec![driver::Queued { call: None, payload: "hi".into() }] }),
         child(driver::ChildEvent::Ending { reason: driver::ExitReason::Normal }),
+        driver::Input::Request {
+            id,
+            request: driver::Request::TryLeave { hub: Some(hub()), deadline: second, guards_last_copies: true },
+        },
     ];
     let mut written = Vec::new();
     for input in &inputs {

@@ -50,9 +50,9 @@ pub enum Steer {
     Pause,
     /// Resume rebalancing.
     Resume,
-    /// Remove a node that is gone for good, so that the hub can compact the history kept for it. If the node returns,
-    /// members ignore it until it is restarted with empty state. Other members learn of the removal when they next
-    /// compare their registries.
+    /// Remove a node that is gone for good, so that the hub can compact the history kept for it. Once no hub of a node
+    /// knows the name, that node neither lists nor dials it. If the same incarnation returns, members ignore it until
+    /// it is restarted.
     Forget {
         /// Its name.
         node: NodeId,

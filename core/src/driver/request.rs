@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::{ConfigError, HubConfig, HubOptions};
 use crate::id::{ChildId, HubId};
+use crate::peers::departure::Stayed;
 use crate::request::{
     CallError, GetOrStartError, GetOrStartOutcome, LeaveHubError, ResetError, StartError, StartOptions, StartOutcome,
     StopError, StopOptions, StopOutcome, Target,
@@ -131,6 +132,18 @@ pub enum Request {
         /// The total time to wait.
         timeout: Duration,
     },
+    /// Like [`Request::Leave`] or [`Request::LeaveHub`], and answered like them, but the node first waits until no
+    /// quorum depends on it, or until all members wish to leave. It keeps serving meanwhile. After two thirds of
+    /// `deadline` it gives up, and answers [`Reply::Stayed`].
+    TryLeave {
+        /// The hub to leave; `None` to leave the cluster.
+        hub: Option<HubId>,
+        /// The total time for the wait and the leave.
+        deadline: Duration,
+        /// Whether the node also stays if it has [last copies](crate::Node::last_copies). A driver that saves its hubs
+        /// needs no such guard.
+        guards_last_copies: bool,
+    },
 }
 
 impl Request {
@@ -171,4 +184,6 @@ pub enum Reply {
     Planned(Result<Plan, SteerError>),
     /// To [`Request::GetOrStart`].
     GetOrStart(Result<GetOrStartOutcome, GetOrStartError>),
+    /// To [`Request::TryLeave`], if the node has not left.
+    Stayed(Stayed),
 }

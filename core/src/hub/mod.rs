@@ -86,6 +86,8 @@ pub enum HubInput {
     Load(LoadSample),
     /// Begins to leave the hub: this node hands its children over to other members.
     Leave,
+    /// Announces this node's wish to leave, with its place in the order of leaves. `None` withdraws the wish.
+    WishToLeave(Option<u64>),
     /// Closes the hub on this node: it answers all waiting callers and sends `Bye` to the other members.
     Close,
     /// The transport drops messages to this member for now, so the hub pauses its stream.

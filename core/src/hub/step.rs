@@ -120,6 +120,7 @@ impl Hub {
                 HubInput::Child { sequence, event } => self.child(step, sequence, event),
                 HubInput::Load(sample) => self.load(step, sample),
                 HubInput::Leave => self.leave(step),
+                HubInput::WishToLeave(ticket) => self.wish_to_leave(step, ticket),
                 HubInput::Close => return self.close(step),
                 HubInput::Congested(member) => self.congested(&member),
                 HubInput::Drained(member) => self.drained(step, &member),
@@ -154,7 +155,7 @@ impl Hub {
                 step.fx.push(Effect::Reply { id, reply: Reply::Restored(restored) });
             }
             // `Node` handles these requests itself and never forwards them to a hub.
-            Request::OpenHub(..) | Request::LeaveHub { .. } | Request::Leave { .. } => {}
+            Request::OpenHub(..) | Request::LeaveHub { .. } | Request::Leave { .. } | Request::TryLeave { .. } => {}
         }
     }
 
@@ -189,6 +190,7 @@ impl Hub {
         self.announce_moves(step);
         if tick {
             self.flush(step);
+            self.announce_forgotten(step);
         }
         // Check this after the changes were sent: a node without peers gets no acknowledgement that would trigger
         // another step.
@@ -206,6 +208,7 @@ impl Hub {
         let waiting = !self.work.is_empty() || self.has_requests_to_process() || self.has_moves_to_begin();
         (self.replication.owes_acks() && self.outbox.is_empty())
             || self.quorum.is_locking()
+            || self.part.incarnations().has_news()
             || self.has_claims_to_publish()
             || self.placement.moves.on_the_way.has_unchecked_moves()
             || (waiting && !self.is_congested())
@@ -285,6 +288,9 @@ impl Hub {
             HubMessage::LeaseRelease { round } => self.lease_released(step, &from, round),
             HubMessage::Memory(memory) => self.remember(step, &from.node, &memory),
             HubMessage::Reset(memory) => self.receive_reset(step, &from.node, &memory),
+            HubMessage::Departure { ticket, clock, answer } => {
+                self.receive_departure(step, &from, (ticket, clock), answer);
+            }
             HubMessage::Load(sample) => self.record_load(step, &from.node, &sample),
             HubMessage::Handover { id, source, to, attempt, step: handover } => {
                 self.receive_handover(step, &from, &id, source, to, attempt, handover);

@@ -40,6 +40,8 @@ enum Timer {
     Deferral,
     /// A joining node stops looking for others.
     Join,
+    /// A node that waits for its turn to leave asks the members again.
+    Departure,
     /// The deadline of an operator's move or drain.
     Steering,
     /// An operator's command stops waiting for the disk.
@@ -51,7 +53,7 @@ enum Timer {
 impl Timer {
     /// All timers, in the order in which one tick handles them. `Quorum` is first, so nothing starts before the quorum
     /// is checked.
-    const ALL: [Self; 19] = [
+    const ALL: [Self; 20] = [
         Self::Quorum,
         Self::Barrier,
         Self::Sync,
@@ -68,6 +70,7 @@ impl Timer {
         Self::BackOff,
         Self::Deferral,
         Self::Join,
+        Self::Departure,
         Self::Steering,
         Self::Disk,
         Self::Broadcast,
@@ -115,6 +118,7 @@ impl Hub {
             Timer::BackOff => self.supervisor.deadline(),
             Timer::Deferral => self.placement.deferrals.deadline(),
             Timer::Join => self.join_deadline(),
+            Timer::Departure => self.part.departure.deadline(),
             Timer::Steering => self.placement.moves.deadline(),
             Timer::Disk => self.disk.deadline(),
             Timer::Broadcast => self.broadcast_at(),
@@ -153,6 +157,7 @@ impl Hub {
             }
             Timer::Deferral => self.expire_deferrals(step),
             Timer::Disk => self.answer_saved(step, step.now),
+            Timer::Departure => self.repeat_wish(step),
             // Other inputs can end these waits too, so `finish` checks them at the end of every step.
             Timer::Join | Timer::Steering | Timer::Broadcast => {}
         }

@@ -51,6 +51,7 @@ fn body_weight(body: &HubMessage) -> usize {
         | HubMessage::LeaseRelease { .. }
         | HubMessage::Load(_)
         | HubMessage::Bye
+        | HubMessage::Departure { .. }
         | HubMessage::Handover { .. } => 0,
     }
 }

@@ -65,6 +65,11 @@ impl Hub {
     /// Counts a member's context as an acknowledgement for each name of which it has seen the same past dots as this
     /// node. Both must know the same incarnations.
     pub(crate) fn acknowledged(&mut self, from: &NodeId, theirs: &WireContext) {
+        for seen in theirs.seen.iter().filter(|seen| seen.upto != ALL) {
+            if self.registry.context().closed(&seen.origin.node) >= Some(seen.origin.boot) {
+                self.part.incarnations.prioritize(&seen.origin.node);
+            }
+        }
         if theirs.lives != self.part.incarnations.print() {
             return;
         }
@@ -201,6 +206,8 @@ impl Hub {
             self.drop_peer(step, &member);
         }
         self.leave(step);
+        // If the node was leaving already, `leave` has installed no view, and its children would wait for the others.
+        self.refresh_view(step);
     }
 
     /// Records an operator's declaration that the last incarnation of `node` will never return.

@@ -1,9 +1,13 @@
 //! The newest incarnation of each name, and the acknowledgements that a node needs before it closes older ones
 //! (`docs/ALGORITHM.md`).
+//!
+//! A forgotten name is a tombstone: it must outlast every old disk and every process that may still return. So the
+//! table keeps it for good, but messages carry only a bounded part of the table, and no routine work scans it.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
+use crate::config::limits;
 use crate::hashing::stable_hash;
 use crate::id::{Boot, Member, NodeId};
 use crate::protocol::WireLife;
@@ -37,13 +41,37 @@ struct Acks {
 /// The newest incarnation of each name, and the acknowledgements collected so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Incarnations {
+    /// The names that are not forgotten. Closing needs the acknowledgement of each.
     names: BTreeMap<NodeId, Incarnation>,
+    forgotten: BTreeMap<NodeId, Incarnation>,
+    /// The forgotten names on which members are most likely to differ, the latest last.
+    recent: VecDeque<NodeId>,
+    /// This node has forgotten a name, and has yet to announce that.
+    has_news: bool,
     print: u64,
     acks: BTreeMap<NodeId, Acks>,
 }
 
-/// The most names that are remembered. Once the table is full, no incarnation is closed any more.
-const MAX_NAMES: usize = 4_096;
+/// The most names that are remembered, forgotten ones included. It bounds the memory that a faulty member can take.
+/// Once the table is full, no incarnation is closed any more.
+const MAX_NAMES: usize = if cfg!(test) { 8_192 } else { 1 << 20 };
+
+/// How many recent forgotten names every list has.
+const RECENT: usize = 256;
+/// How many other forgotten names a list has. Consecutive rounds of comparison list consecutive ones.
+pub(crate) const WINDOW: usize = 1_024;
+/// How many names that are not forgotten fit into a list beside those.
+const OTHERS: usize = limits::BATCH - RECENT - WINDOW;
+
+/// The `size` entries whose turn it is in this round, or all entries if there are no more.
+fn window(
+    names: &BTreeMap<NodeId, Incarnation>,
+    round: u32,
+    size: usize,
+) -> impl Iterator<Item = (&NodeId, &Incarnation)> {
+    let first = (u64::from(round) * size as u64).checked_rem(names.len() as u64).unwrap_or(0);
+    names.iter().cycle().skip(usize::try_from(first).unwrap_or(0)).take(size.min(names.len()))
+}
 
 fn print(node: &NodeId, incarnation: &Incarnation) -> u64 {
     let mut text: Vec<u8> = Vec::with_capacity(node.as_str().len() + 17);
@@ -62,56 +90,115 @@ fn to_wire((node, incarnation): (&NodeId, &Incarnation)) -> WireLife {
 impl Incarnations {
     /// Records an incarnation, which replaces an earlier one of its name.
     pub(crate) fn meet(&mut self, node: &NodeId, met: Incarnation) {
-        let known = self.names.get(node).copied();
+        let known = self.get(node).copied();
         let incarnation = match known {
-            Some(known) if known.boot > met.boot => return,
+            Some(known) if known.boot > met.boot => known,
             Some(known) if known.boot == met.boot => {
                 Incarnation { mints: known.mints.max(met.mints), forgotten: known.forgotten || met.forgotten, ..met }
             }
-            None if self.names.len() >= MAX_NAMES => return,
+            None if self.is_full() => return,
             _ => met,
         };
-        if known == Some(incarnation) {
-            return;
+        if known != Some(incarnation) {
+            let before = known.map_or(0, |known| print(node, &known));
+            self.print = self.print.wrapping_sub(before).wrapping_add(print(node, &incarnation));
+            let (to, from) = match incarnation.forgotten {
+                true => (&mut self.forgotten, &mut self.names),
+                false => (&mut self.names, &mut self.forgotten),
+            };
+            from.remove(node);
+            to.insert(node.clone(), incarnation);
         }
-        let before = known.map_or(0, |known| print(node, &known));
-        self.print = self.print.wrapping_sub(before).wrapping_add(print(node, &incarnation));
-        self.names.insert(node.clone(), incarnation);
+        // Either this node has just learned that the name is forgotten, or the sender has yet to.
+        if known.is_some_and(|known| known != met) {
+            self.prioritize(node);
+        }
+    }
+
+    /// Puts a forgotten name into the next lists, because a member may lack its latest state.
+    pub(crate) fn prioritize(&mut self, node: &NodeId) {
+        if self.forgotten.contains_key(node) && !self.recent.contains(node) {
+            if self.recent.len() == RECENT {
+                self.recent.pop_front();
+            }
+            self.recent.push_back(node.clone());
+        }
     }
 
     /// Marks a name's last incarnation as forgotten. `None` if the name is unknown.
     pub(crate) fn forget(&mut self, node: &NodeId) -> Option<Incarnation> {
-        let incarnation = Incarnation { forgotten: true, ..*self.names.get(node)? };
+        let incarnation = Incarnation { forgotten: true, ..*self.get(node)? };
         self.meet(node, incarnation);
+        self.has_news = true;
         Some(incarnation)
     }
 
+    pub(crate) fn has_news(&self) -> bool {
+        self.has_news
+    }
+
+    /// Whether [`Incarnations::forget`] was called since the last call.
+    pub(crate) fn take_news(&mut self) -> bool {
+        core::mem::take(&mut self.has_news)
+    }
+
     pub(crate) fn get(&self, node: &NodeId) -> Option<&Incarnation> {
-        self.names.get(node)
+        self.names.get(node).or_else(|| self.forgotten.get(node))
+    }
+
+    /// How many names are known, forgotten ones included.
+    pub(crate) fn count(&self) -> usize {
+        self.names.len() + self.forgotten.len()
+    }
+
+    fn is_full(&self) -> bool {
+        self.count() >= MAX_NAMES
+    }
+
+    /// Whether the table is more than half full.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.count() > MAX_NAMES / 2
+    }
+
+    /// The names that are not forgotten.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &NodeId> {
+        self.names.keys()
     }
 
     /// Whether this member is superseded by a later incarnation, or forgotten.
     pub(crate) fn is_past(&self, member: &Member) -> bool {
-        self.names.get(&member.node).is_some_and(|incarnation| {
+        self.get(&member.node).is_some_and(|incarnation| {
             incarnation.boot > member.boot || (incarnation.forgotten && incarnation.boot == member.boot)
         })
     }
 
     /// The newest incarnation of `member`'s name, if `member` is superseded or forgotten.
     pub(crate) fn past(&self, member: &Member) -> Option<WireLife> {
-        let incarnation = self.names.get(&member.node).filter(|_| self.is_past(member))?;
+        let incarnation = self.get(&member.node).filter(|_| self.is_past(member))?;
         Some(to_wire((&member.node, incarnation)))
     }
 
     /// A digest of all incarnations. It is 0 once the table is full: full tables cannot converge, so exchanging them
     /// would be in vain.
     pub(crate) fn print(&self) -> u64 {
-        if self.names.len() < MAX_NAMES { self.print } else { 0 }
+        if self.is_full() { 0 } else { self.print }
     }
 
-    /// All incarnations in wire format.
+    /// All incarnations in wire format, the forgotten ones last.
     pub(crate) fn to_wire(&self) -> Vec<WireLife> {
-        self.names.iter().map(to_wire).collect()
+        self.names.iter().chain(&self.forgotten).map(to_wire).collect()
+    }
+
+    /// Whether a list has only a part of the forgotten names.
+    pub(crate) fn is_abridged(&self) -> bool {
+        self.forgotten.len() > WINDOW
+    }
+
+    /// The incarnations for the answer to this round of a comparison, sorted by name. They fit one message.
+    pub(crate) fn list(&self, round: u32) -> Vec<WireLife> {
+        let recent = self.recent.iter().filter_map(|node| self.forgotten.get_key_value(node));
+        let listed = window(&self.names, round, OTHERS).chain(window(&self.forgotten, round, WINDOW)).chain(recent);
+        listed.collect::<BTreeMap<_, _>>().into_iter().map(to_wire).collect()
     }
 
     /// Records that `by` knows the same incarnations as this node, and has the same digest `seen` for the past dots of
@@ -128,13 +215,14 @@ impl Incarnations {
     /// Whether all other names, except forgotten ones, have acknowledged the digest `seen` for `node`.
     pub(crate) fn is_acknowledged(&self, me: &NodeId, node: &NodeId, seen: u64) -> bool {
         let acks = self.acks.get(node).filter(|acks| acks.of == (self.print, seen));
-        let mut others = self.names.iter().filter(|(name, incarnation)| *name != me && !incarnation.forgotten);
-        self.names.len() < MAX_NAMES && others.all(|(name, _)| acks.is_some_and(|acks| acks.by.contains(name)))
+        let mut others = self.names.keys().filter(|name| *name != me);
+        !self.is_full() && others.all(|name| acks.is_some_and(|acks| acks.by.contains(name)))
     }
 
     /// Discards the acknowledgements for `node`, once its past incarnations are closed.
     pub(crate) fn settled(&mut self, node: &NodeId) {
         self.acks.remove(node);
+        self.prioritize(node);
     }
 }
 
@@ -200,6 +288,23 @@ mod tests {
         assert!(incarnations.forget(&node("b")).is_some());
         assert!(all_have(&mut incarnations, 8, "c"), "b need not acknowledge any more");
     }
+
+    #[test]
+    fn consecutive_lists_cover_all_names() {
+        let mut incarnations = Incarnations::default();
+        for at in 0..8_000 {
+            let name = node(&alloc::format!("n{at}"));
+            incarnations.meet(&name, Incarnation { forgotten: at % 8 > 2, ..incarnation(1, 1) });
+        }
+        let lists: Vec<Vec<WireLife>> = (7..12).map(|round| incarnations.list(round)).collect();
+        assert!(lists.iter().all(|list| list.len() <= limits::BATCH));
+        assert_eq!(lists.iter().flatten().map(|life| &life.member).collect::<BTreeSet<_>>().len(), 8_000);
+
+        // A member still lists a forgotten name as a member, so every list corrects that.
+        incarnations.meet(&node("n7"), incarnation(1, 1));
+        assert!((0..5).all(|round| incarnations.list(round).iter().any(|life| life.member.node == node("n7"))));
+    }
+
     /// A node that did not fit into the table may have seen more dots, and its acknowledgement would not be awaited.
     #[test]
     fn full_table_prevents_unanimous_acknowledgement() {

@@ -3,6 +3,8 @@
 pub(crate) mod apart;
 mod change;
 mod compact;
+pub(crate) mod departure;
+pub(crate) mod forget;
 mod hello;
 pub(crate) mod incarnations;
 mod join;
@@ -38,6 +40,7 @@ pub(crate) struct Participation {
     has_withdrawn: bool,
     /// The node was asked to leave, but defers that while a joiner needs it.
     leave_deferred: bool,
+    pub(crate) departure: departure::Departure,
     /// The node is leaving, runs nothing, and has begun the second round of its goodbye.
     parted: bool,
     /// A member that was not leaving was lost after this node began to leave. It may come back.
@@ -69,6 +72,7 @@ impl Participation {
             forgotten_at: now,
             has_withdrawn: false,
             leave_deferred: false,
+            departure: departure::Departure::default(),
             parted: false,
             lost_peer_while_leaving: false,
             searches_until: (!alone).then(|| now + SEARCH),

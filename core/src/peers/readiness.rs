@@ -19,14 +19,16 @@ pub enum NotReady {
     Comparing,
     /// Other nodes run the hub with shared settings that this node cannot follow.
     ConfigMismatch,
-    /// Too few nodes are up for the hub's quorum, or it was lost.
+    /// The hub lacks its quorum on this node. [`Hub::lock_cause`] has the reason.
     Locked,
     /// The node is leaving, or has left.
     Leaving,
+    /// The node was asked to leave. It keeps serving for now, because the hub would lose its quorum.
+    NeededForQuorum,
 }
 
 impl NotReady {
-    /// The reason as one word: `joining`, `comparing`, `config_mismatch`, `locked` or `leaving`.
+    /// The reason as one word: its name in snake case, such as `config_mismatch`.
     #[must_use]
     pub const fn code(self) -> &'static str {
         match self {
@@ -35,6 +37,7 @@ impl NotReady {
             Self::ConfigMismatch => "config_mismatch",
             Self::Locked => "locked",
             Self::Leaving => "leaving",
+            Self::NeededForQuorum => "needed_for_quorum",
         }
     }
 }
@@ -45,8 +48,9 @@ impl fmt::Display for NotReady {
             Self::Joining => "the node looks for the others",
             Self::Comparing => "the node is fetching the registry",
             Self::ConfigMismatch => "other nodes run the hub with other settings",
-            Self::Locked => "the hub has too few nodes for its quorum",
+            Self::Locked => "the hub is locked",
             Self::Leaving => "the node leaves",
+            Self::NeededForQuorum => "the node waits to leave, because the hub needs it for its quorum",
         })
     }
 }
@@ -78,6 +82,9 @@ impl Hub {
     pub fn readiness(&self) -> Result<(), NotReady> {
         if self.phase == Phase::Leaving || self.part.leave_deferred || self.part.has_withdrawn {
             return Err(NotReady::Leaving);
+        }
+        if self.waits_to_leave() {
+            return Err(NotReady::NeededForQuorum);
         }
         if self.quorum.locked && (self.part.was_ready.0 || self.lacks_members()) {
             return Err(NotReady::Locked);

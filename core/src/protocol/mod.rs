@@ -326,6 +326,15 @@ pub enum HubMessage {
         #[serde(with = "bounded::list")]
         instances: Vec<WireGone>,
     },
+    /// Whether the sender wishes to leave. Members take turns at that, so that a quorum stays.
+    Departure {
+        /// The sender's place in the order of leaves, the lowest first. 0 if it is leaving; `None` if it stays.
+        ticket: Option<u64>,
+        /// The highest ticket that the sender has seen. Its next one will be higher.
+        clock: u64,
+        /// Whether the sender wants a `Departure` in return.
+        answer: bool,
+    },
 }
 
 impl HubMessage {

@@ -2,6 +2,7 @@
 //! of the cluster, the leases that keep a verdict safe when nodes' views differ, and the fencing tokens.
 
 mod lease;
+pub(crate) mod margin;
 mod memory;
 mod serve;
 mod switch;

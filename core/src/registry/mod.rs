@@ -38,7 +38,7 @@ pub(crate) use context::{ALL, Context};
 pub(crate) use declared::{Declared, MAX_STARTS};
 use few::Few;
 pub(crate) use key::{Dot, Key};
-pub(crate) use origins::digest_of_seen;
+pub(crate) use origins::{MAX_ORIGINS, digest_of_seen};
 pub(crate) use placements::{Host, HostIx, ME, Row};
 
 /// How many buckets the digest of the declared set has.

@@ -9,7 +9,7 @@ use crate::hashing::stable_hash;
 use crate::id::{Boot, Member, NodeId};
 
 /// The maximum number of incarnations in a registry. Beyond it, starts and rows of new incarnations are rejected.
-const MAX_ORIGINS: usize = 60_000;
+pub(crate) const MAX_ORIGINS: usize = 60_000;
 
 /// One incarnation of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -105,6 +105,11 @@ impl Registry {
 
     pub(crate) fn origin_at(&self, origin: u16) -> &Member {
         &self.origins.slots[usize::from(origin)].member
+    }
+
+    /// Every incarnation that has an index, with that index.
+    pub(crate) fn all_origins(&self) -> impl Iterator<Item = (&Member, u16)> {
+        self.origins.index.iter().map(|(member, at)| (member, *at))
     }
 
     /// Whether any declared start or row refers to this origin.

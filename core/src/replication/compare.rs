@@ -1,7 +1,7 @@
 //! Anti-entropy: two members compare their declared sets. The asker adds the starts that it lacks, and drops those that
 //! the answerer has removed. The asker drives the exchange, and the answerer keeps no state.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 use smallvec::SmallVec;
@@ -10,6 +10,7 @@ use crate::config::limits;
 use crate::hashing::stable_hash;
 use crate::hub::{Hub, Step};
 use crate::id::{Boot, Member, NodeId};
+use crate::peers::incarnations::WINDOW;
 use crate::protocol::{HubMessage, WireAssign, WireContext, WireDot, WireEntry, WireSeen};
 use crate::registry::{ALL, BUCKETS, Context, Dot, Key, RangeStart, Registry};
 use crate::replication::apply::resolve;
@@ -92,7 +93,8 @@ impl Hub {
                 HubMessage::Pull { round, root: self.registry.root(), lives: self.part.incarnations().print() }
             }
             (round, Some(&(from, to))) => {
-                let mut context = self.wire_context(round, |life| self.registry.carries(life));
+                let carries = |life| self.registry.carries(life);
+                let mut context = self.wire_context(round, carries, self.names_of(carries));
                 self.claim_starts_at(&mut context, from);
                 #[cfg(feature = "sabotage")]
                 let context = if self.is_sabotaged(crate::config::Sabotage::ForgetRemoval) {
@@ -107,9 +109,11 @@ impl Hub {
     }
 
     pub(crate) fn pull_asked(&mut self, step: &mut Step<'_>, from: &Member, round: u32, (root, lives): (u64, u64)) {
-        let mut context = self.wire_context(round, |life| self.registry.carries(life));
+        let names = self.part.incarnations().list(round);
+        let listed = names.iter().map(|life| &life.member.node);
+        let mut context = self.wire_context(round, |life| self.registry.carries(life), listed);
         if lives != self.part.incarnations().print() {
-            context.names = self.part.incarnations().to_wire();
+            context.names = names;
         }
         let body = if root == self.registry.root() {
             HubMessage::Same { round, context }
@@ -203,7 +207,8 @@ impl Hub {
         let entries = part.unseen.into_iter().map(|start| table.entry(&self.registry, start)).collect();
         let assigns = part.assigned.into_iter().map(|assigned| table.assign(&self.registry, assigned)).collect();
         // If the context must be truncated, prefer origins that the asker listed: they cover its declared starts.
-        let context = self.wire_context(round, |life| asker.knows(life));
+        let named = self.names_of(|life| asker.knows(life)).chain(asker.all_closed().map(|(node, _)| node));
+        let context = self.wire_context(round, |life| asker.knows(life), named);
         let origins = table.into_members();
         let body = HubMessage::Listing { round, from: range.0, to: part.to, context, origins, dots, entries, assigns };
         self.send(step, from, body);
@@ -268,10 +273,19 @@ impl Hub {
 
     /// This node's context, truncated to fit a message. Truncation is safe but repairs less, so `wanted` origins come
     /// first and the rest are shuffled in each round. Entries are grouped by node name, as closing incarnations
-    /// requires.
-    pub(crate) fn wire_context(&self, round: u32, wanted: impl Fn(u16) -> bool) -> WireContext {
+    /// requires. If many names are forgotten, it has the closed incarnations only of those that are `named` or still
+    /// have open ones.
+    fn wire_context<'a>(
+        &'a self,
+        round: u32,
+        wanted: impl Fn(u16) -> bool,
+        named: impl Iterator<Item = &'a NodeId>,
+    ) -> WireContext {
+        let known = self.part.incarnations();
+        let open = self.registry.context().iter().map(|(life, ..)| &self.registry.origin_at(life).node);
+        let only = known.is_abridged().then(|| known.names().chain(open).chain(named).collect());
         let tagged = |(life, seen): (Option<u16>, WireSeen)| (life.is_some_and(&wanted), seen);
-        let mut seen: Vec<(bool, WireSeen)> = self.seen(MOST_BEYOND).map(tagged).collect();
+        let mut seen: Vec<(bool, WireSeen)> = self.seen(MOST_BEYOND, only).map(tagged).collect();
         if seen.len() > limits::BATCH || seen.iter().map(|(_, seen)| size(seen)).sum::<usize>() > CONTEXT_BYTES {
             let rank = |node: &NodeId| stable_hash(node.as_str().as_bytes()) ^ stable_hash(&round.to_le_bytes());
             seen.sort_by_cached_key(|(wanted, seen)| (!wanted, rank(&seen.origin.node), seen.origin.clone()));
@@ -288,16 +302,20 @@ impl Hub {
         WireContext { seen, lives: self.part.incarnations().print(), names: Vec::new() }
     }
 
-    /// This node's whole context, in parts that each fit a message. The first part also lists all nodes' incarnations.
+    /// The names of the origins that `wanted` accepts.
+    fn names_of(&self, wanted: impl Fn(u16) -> bool) -> impl Iterator<Item = &NodeId> {
+        self.registry.all_origins().filter(move |(_, life)| wanted(*life)).map(|(member, _)| &member.node)
+    }
+
+    /// This node's whole context, in parts that each fit a message. The first parts also list all nodes' incarnations.
     pub(crate) fn whole_context(&self) -> VecDeque<WireContext> {
-        let mut parts = VecDeque::new();
-        let mut part = WireContext {
-            seen: Vec::new(),
-            lives: self.part.incarnations().print(),
-            names: self.part.incarnations().to_wire(),
-        };
+        let (lives, names) = (self.part.incarnations().print(), self.part.incarnations().to_wire());
+        let parts =
+            names.chunks(limits::BATCH).map(|names| WireContext { seen: Vec::new(), lives, names: names.to_vec() });
+        let mut parts: VecDeque<WireContext> = parts.collect();
+        let mut part = parts.pop_back().unwrap_or_default();
         let mut bytes = 0;
-        for (_, WireSeen { origin, upto, beyond }) in self.seen(usize::MAX) {
+        for (_, WireSeen { origin, upto, beyond }) in self.seen(usize::MAX, None) {
             let mut later = beyond.chunks(MOST_BEYOND);
             let mut next = Some(later.next().unwrap_or_default());
             while let Some(beyond) = next {
@@ -318,9 +336,18 @@ impl Hub {
     }
 
     /// The context's entries, with at most `most` dots beyond a gap, and with their origin's index unless closed.
-    fn seen(&self, most: usize) -> impl Iterator<Item = (Option<u16>, WireSeen)> {
+    /// `only` limits the names whose closed incarnations are included.
+    fn seen<'a>(
+        &'a self,
+        most: usize,
+        only: Option<BTreeSet<&'a NodeId>>,
+    ) -> impl Iterator<Item = (Option<u16>, WireSeen)> {
         let context = self.registry.context();
-        let closed = context.all_closed().map(|(node, boot)| {
+        let closed: Vec<(&NodeId, Boot)> = match only {
+            Some(only) => only.into_iter().filter_map(|node| Some((node, context.closed(node)?))).collect(),
+            None => context.all_closed().collect(),
+        };
+        let closed = closed.into_iter().map(|(node, boot)| {
             let origin = Member { node: node.clone(), boot };
             (None, WireSeen { origin, upto: ALL, beyond: Vec::new() })
         });
@@ -356,7 +383,12 @@ impl Hub {
 
     /// Reads the answerer's context, and records its incarnations and acknowledgements.
     fn answer_context(&mut self, from: &NodeId, wire: &WireContext) -> Context {
+        let known = self.part.incarnations().count();
         self.merge_incarnations(from, &wire.names);
+        if wire.names.len() >= WINDOW && self.part.incarnations().count() > known {
+            // The list may be abridged, and the next round brings its next part.
+            self.replication.pulls.want(from);
+        }
         self.acknowledged(from, wire);
         self.context(wire)
     }

@@ -73,8 +73,8 @@ impl Hub {
         if from == 0 {
             self.quorum.saw_token(part.token.saturating_add(TOKENS).min(1 << 62));
             self.quorum.memory.continue_lineage(part.lineage);
-            self.merge_incarnations(&self.me.node.clone(), &part.context.names);
         }
+        self.merge_incarnations(&self.me.node.clone(), &part.context.names);
         if !part.entries.is_empty() {
             self.await_recovery(step);
         }

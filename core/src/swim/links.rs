@@ -203,6 +203,7 @@ impl Membership {
     fn drop_link(&mut self, node: &NodeId, facts: &mut Vec<Fact>) -> Option<(Addr, Duration)> {
         let name = self.names.get_mut(node)?;
         let link = name.link.take()?;
+        self.changed |= name.is_hidden();
         facts.push(Fact::LinkDown(Member { node: node.clone(), boot: link.boot }));
         Some((name.id.addr.clone(), self.now.since(link.since)))
     }
@@ -251,7 +252,7 @@ impl Membership {
         }
         let mut linked = false;
         for (_, name) in self.names.iter().filter(|(_, name)| name.id.addr == *addr) {
-            if name.link.is_none() && !name.id.has_left() {
+            if name.link.is_none() && !name.id.has_left() && !name.is_hidden() {
                 return true;
             }
             linked |= name.link.is_some();

@@ -228,6 +228,7 @@ impl Membership {
         let mut members: Vec<_> = self
             .names
             .iter()
+            .filter(|(_, name)| !name.is_hidden())
             .map(|(node, name)| MemberInfo {
                 member: name.id.member(),
                 addr: name.id.addr.clone(),
@@ -242,6 +243,26 @@ impl Membership {
         let at = members.partition_point(|other| other.member.node < me.member.node);
         members.insert(at, me);
         members
+    }
+
+    /// The last known incarnation of `node`, if it is down or has left.
+    pub(crate) fn absent(&self, node: &NodeId) -> Option<Member> {
+        self.names.get(node).filter(|name| name.up.is_none()).map(|name| name.id.member())
+    }
+
+    /// Stops listing and dialling the absent members that `is_forgotten` accepts, and resumes both for the others.
+    /// Returns whether that changes [`Membership::members`].
+    pub(crate) fn hide(&mut self, is_forgotten: impl Fn(&Member) -> bool) -> bool {
+        let mut changed = false;
+        for (_, name) in self.names.iter_mut().filter(|(_, name)| name.up.is_none()) {
+            let was_hidden = name.is_hidden();
+            name.forgotten = is_forgotten(&name.id.member()).then_some(name.id.boot);
+            changed |= was_hidden != name.is_hidden();
+            if was_hidden && !name.is_hidden() && !self.left {
+                self.dials.later(&name.id.addr, self.now, &mut self.queue);
+            }
+        }
+        changed
     }
 
     /// When to call [`Membership::tick`] next.

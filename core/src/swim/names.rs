@@ -55,6 +55,8 @@ pub(super) struct Name {
     pub(super) contested: Option<Time>,
     /// The relays that failed to reach the node, and when.
     pub(super) dead_ends: BTreeMap<NodeId, Time>,
+    /// The incarnation that the node's hubs have forgotten.
+    pub(super) forgotten: Option<Boot>,
     pub(super) hash: u64,
 }
 
@@ -76,7 +78,13 @@ impl Name {
             called: false,
             contested: None,
             dead_ends: BTreeMap::new(),
+            forgotten: None,
         }
+    }
+
+    /// Whether the node is forgotten and has not returned. Its record stays, or old gossip would bring it back.
+    pub(super) fn is_hidden(&self) -> bool {
+        self.forgotten == Some(self.id.boot) && self.up.is_none() && self.link.is_none()
     }
 
     pub(super) fn rose(&mut self, boot: Boot, now: Time) {
@@ -181,11 +189,11 @@ impl Names {
         self.names.len() + 1 < limits::MEMBERS
     }
 
-    /// The name to evict: one never linked first, then the one down longest. A name learned just now is spared, since
-    /// it may be about to come up.
+    /// The name to evict: a forgotten one first, then one never linked, then the one down longest. A name learned just
+    /// now is spared, since it may be about to come up.
     pub(super) fn eviction_candidate(&self, now: Time) -> Option<NodeId> {
         let idle = self.names.iter().filter(|(_, name)| name.up.is_none() && name.link.is_none() && name.since < now);
-        idle.min_by_key(|(_, name)| (name.met, name.since)).map(|(node, _)| node.clone())
+        idle.min_by_key(|(_, name)| (!name.is_hidden(), name.met, name.since)).map(|(node, _)| node.clone())
     }
 
     pub(super) fn forget(&mut self, node: &NodeId) {

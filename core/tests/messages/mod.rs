@@ -224,6 +224,7 @@ fn bodies() -> Vec<HubMessage> {
         HubMessage::CallInquiry(CallInquiry { first_boot: member("n2").boot, numbers: vec![11, 300], repeat: true }),
         HubMessage::CallReport(CallReport { missed: vec![11], answered: vec![12, 300], unknown: vec![9] }),
         HubMessage::Finishing { instances: vec![WireGone { id: child("c1"), sequence: 5 }] },
+        HubMessage::Departure { ticket: Some(7), clock: 300, answer: true },
     ]
 }
 
@@ -293,6 +294,7 @@ fn body_name(body: &HubMessage) -> String {
         HubMessage::Memory(_) => "memory".into(),
         HubMessage::Reset(_) => "reset".into(),
         HubMessage::Load(_) => "load".into(),
+        HubMessage::Departure { .. } => "departure".into(),
         HubMessage::Bye => "bye".into(),
         HubMessage::Handover { step, .. } => format!("handover.{}", step_name(step)),
         HubMessage::CallReply { reply: Ok(_), .. } => "call_reply.ok".into(),

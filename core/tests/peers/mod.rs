@@ -1,5 +1,7 @@
 //! Nodes that join, leave and come back.
 
+mod departures;
+mod forgetting;
 mod hellos;
 mod incarnations;
 mod joining;

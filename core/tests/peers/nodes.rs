@@ -16,11 +16,11 @@ use crate::world::{hub_id, id, node, spec};
 /// The id of a child that never finishes starting.
 const HANGS: &str = "hangs";
 
-struct Net(Network<Host>);
+pub(super) struct Net(pub(super) Network<Host>);
 
 impl Net {
     /// Starts nodes that join each other but have no hub open.
-    fn new(names: &[&str]) -> Net {
+    pub(super) fn new(names: &[&str]) -> Net {
         let mut network = Network::new(0);
         for (seed, name) in (0..).zip(names) {
             let mut config = NodeConfig::new(node(name), *name);
@@ -33,26 +33,26 @@ impl Net {
         Net(network)
     }
 
-    fn index(&self, name: &str) -> usize {
+    pub(super) fn index(&self, name: &str) -> usize {
         self.0.machines.iter().position(|host| host.node.member().node == node(name)).unwrap()
     }
 
-    fn node(&self, name: &str) -> &Node {
+    pub(super) fn node(&self, name: &str) -> &Node {
         &self.0.machines[self.index(name)].node
     }
 
-    fn request(&mut self, at: &str, request: Request) -> RequestId {
+    pub(super) fn request(&mut self, at: &str, request: Request) -> RequestId {
         self.0.with(self.index(at), |host, now| {
             host.run_to(now);
             host.ask(request)
         })
     }
 
-    fn reply(&self, at: &str, id: RequestId) -> Option<Reply> {
+    pub(super) fn reply(&self, at: &str, id: RequestId) -> Option<Reply> {
         self.0.machines[self.index(at)].replies.get(&id).cloned()
     }
 
-    fn ask(&mut self, at: &str, request: Request) -> Reply {
+    pub(super) fn ask(&mut self, at: &str, request: Request) -> Reply {
         let id = self.request(at, request);
         for _ in 0..100 {
             if let Some(reply) = self.reply(at, id) {
@@ -63,7 +63,7 @@ impl Net {
         panic!("{at} does not answer");
     }
 
-    fn open_with(&mut self, at: &str, config: HubConfig) {
+    pub(super) fn open_with(&mut self, at: &str, config: HubConfig) {
         self.ask(at, Request::open_hub(config));
         self.0.run(Duration::from_secs(10));
     }

@@ -237,6 +237,7 @@ enums! {
         3 Call { hub, to, payload, timeout }, 4 Cast { hub, to, payload }, 5 ResetClusterSize { hub, size },
         6 Restore { hub, part }, 7 Steer { hub, act }, 8 Explain { hub, id }, 9 Plan { hub, change },
         10 LeaveHub { hub, deadline }, 11 Leave { deadline }, 12 GetOrStart { hub, spec, timeout },
+        13 TryLeave { hub, deadline, guards_last_copies },
     }
     Target { 0 Child(id), 1 Pid(id, pid), }
     OnFailure { 0 Continue, 1 Rollback, }

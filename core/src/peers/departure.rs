@@ -1,0 +1,258 @@
+//! Leaves that must not end a quorum. Nodes that wish to leave take turns, as in Ricart and Agrawala's mutual exclusion.
+//!
+//! Each announces a *ticket* above all that it has seen. It leaves once a quorum would stay, counting only members that
+//! have no earlier ticket and can no longer take one. So the last of several nodes to leave has counted none of the
+//! others. If every member wishes to leave, the hub is being stopped on purpose, and all leave.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::fmt;
+use core::time::Duration;
+
+use crate::hub::{Hub, Step};
+use crate::id::{HubId, Member, NodeId, RequestId};
+use crate::node::Node;
+use crate::peers::apart::LastCopies;
+use crate::peers::peer::Peer;
+use crate::protocol::{HubMessage, Phase};
+use crate::quorum::margin::list;
+use crate::time::Time;
+
+/// How often a waiting node repeats its wish, since messages may be lost and members may join.
+const REPEAT: Duration = Duration::from_millis(500);
+
+/// The protocol version that has [`HubMessage::Departure`].
+const SINCE: u16 = 4;
+
+/// A hub that would lose its quorum if this node left.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct NeededForQuorum {
+    /// The hub.
+    pub hub: HubId,
+    /// How many nodes make a quorum.
+    pub needed: u32,
+    /// The other nodes that count and would stay.
+    pub staying: Vec<NodeId>,
+    /// The nodes that leave before this one, or have not answered whether they do.
+    pub leaving: Vec<NodeId>,
+    /// The nodes that are up but do not count yet.
+    pub waiting: Vec<NodeId>,
+    /// The names that the quorum's size includes, but whose nodes are not connected.
+    pub absent: Vec<NodeId>,
+}
+
+impl fmt::Display for NeededForQuorum {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (hub, needed, staying) = (&self.hub, self.needed, self.staying.len());
+        write!(f, "hub `{hub}` needs {needed} nodes for its quorum, and would keep {staying} without this one")?;
+        let others = [("leaving", &self.leaving), ("not counting yet", &self.waiting), ("absent", &self.absent)];
+        let mut others = others.into_iter().filter(|(_, nodes)| !nodes.is_empty());
+        others.try_for_each(|(state, nodes)| write!(f, " ({state}: {})", list(nodes)))
+    }
+}
+
+/// Why a node has not left. Nothing changed.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Stayed {
+    /// These hubs needed the node for their quorums for as long as it could wait.
+    Quorum(Vec<NeededForQuorum>),
+    /// Other nodes stay, but none can take these children.
+    LastCopies(Vec<LastCopies>),
+}
+
+/// This node's part in the taking of turns.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Departure {
+    /// The highest ticket that this node has seen.
+    clock: u64,
+    wish: Option<Wish>,
+}
+
+/// This node's wish to leave.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Wish {
+    ticket: u64,
+    ask_at: Time,
+    /// The members have had time to answer.
+    is_repeated: bool,
+    /// Enough members were connected for a quorum when the wish began.
+    was_held: bool,
+    /// The ticket of each member that has answered, if it has one.
+    answers: BTreeMap<Member, Option<u64>>,
+}
+
+impl Departure {
+    /// When to repeat the wish.
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.wish.as_ref().map(|wish| wish.ask_at)
+    }
+}
+
+impl Hub {
+    /// Announces this node's wish to leave under a ticket, or withdraws it.
+    pub(crate) fn wish_to_leave(&mut self, step: &mut Step<'_>, ticket: Option<u64>) {
+        let (ask_at, was_held, answers) = (step.now + REPEAT, self.has_enough_members(), BTreeMap::new());
+        let departure = &mut self.part.departure;
+        departure.clock = departure.clock.max(ticket.unwrap_or(0));
+        departure.wish = ticket.map(|ticket| Wish { ticket, ask_at, is_repeated: false, was_held, answers });
+        self.announce_departure(step);
+    }
+
+    pub(crate) fn repeat_wish(&mut self, step: &mut Step<'_>) {
+        let Some(wish) = &mut self.part.departure.wish else { return };
+        (wish.ask_at, wish.is_repeated) = (step.now + REPEAT, true);
+        wish.answers.retain(|member, _| self.peers.get(&member.node).is_some_and(|peer| peer.member == *member));
+        self.announce_departure(step);
+    }
+
+    fn announce_departure(&self, step: &mut Step<'_>) {
+        for peer in self.peers.values().filter(|peer| peer.is_accepted()) {
+            self.send_departure(step, &peer.member, self.part.departure.wish.is_some());
+        }
+    }
+
+    fn send_departure(&self, step: &mut Step<'_>, to: &Member, answer: bool) {
+        let Departure { clock, wish } = &self.part.departure;
+        let ticket = if self.is_leaving() { Some(0) } else { wish.as_ref().map(|wish| wish.ticket) };
+        if self.protocol_of(&to.node).min(self.max_protocol()) >= SINCE {
+            self.send_first(step, to, HubMessage::Departure { ticket, clock: *clock, answer });
+        }
+    }
+
+    pub(crate) fn receive_departure(
+        &mut self,
+        step: &mut Step<'_>,
+        from: &Member,
+        (ticket, clock): (Option<u64>, u64),
+        answer: bool,
+    ) {
+        let departure = &mut self.part.departure;
+        departure.clock = departure.clock.max(clock);
+        // A member without a ticket may still take an earlier one, until it has seen this node's.
+        if let Some(wish) = &mut departure.wish {
+            if ticket.is_some() || clock >= wish.ticket {
+                wish.answers.insert(from.clone(), ticket);
+            } else {
+                wish.answers.remove(from);
+            }
+        }
+        if answer {
+            self.send_departure(step, from, false);
+        }
+    }
+
+    fn has_enough_members(&self) -> bool {
+        self.quorum.holds_with(self.quorum.connected as usize)
+    }
+
+    fn is_leaving(&self) -> bool {
+        self.phase == Phase::Leaving || self.part.leave_deferred
+    }
+
+    /// Why a leave of this node would now end the hub's quorum. `None` if it would not, if the quorum is lost already,
+    /// or if all members leave.
+    #[must_use]
+    pub fn needed_for_quorum(&self) -> Option<NeededForQuorum> {
+        self.objection(self.part.departure.wish.as_ref().is_some_and(|wish| wish.is_repeated))
+    }
+
+    /// Whether this node wishes to leave, and waits because the quorum needs it.
+    #[must_use]
+    pub fn waits_to_leave(&self) -> bool {
+        self.part.departure.wish.is_some() && self.needed_for_quorum().is_some()
+    }
+
+    /// Like [`Hub::needed_for_quorum`]. With `needs_answers`, a member that has not answered does not count.
+    fn objection(&self, needs_answers: bool) -> Option<NeededForQuorum> {
+        if self.phase != Phase::Ready || self.is_leaving() || self.all_wish_to_leave() {
+            return None;
+        }
+        let margin = self.margin()?;
+        // A joiner can raise the quorum's size a moment before it counts. That must not release a waiting node.
+        let was_held = self.part.departure.wish.as_ref().is_some_and(|wish| wish.was_held);
+        let may_hold = was_held && self.quorum.holds_with(self.quorum.connected as usize + margin.waiting.len());
+        if !self.has_enough_members() && !may_hold {
+            return None;
+        }
+        let stays = |node: &NodeId| {
+            let Some((wish, peer)) = self.part.departure.wish.as_ref().zip(self.peers.get(node)) else { return true };
+            match wish.answers.get(&peer.member) {
+                Some(ticket) => ticket.is_none_or(|ticket| (ticket, node) > (wish.ticket, &self.me.node)),
+                None => !needs_answers || peer.protocol.min(self.max_protocol()) < SINCE,
+            }
+        };
+        let others = margin.counting.into_iter().filter(|node| *node != self.me.node);
+        let (staying, mut leaving): (Vec<NodeId>, Vec<NodeId>) = others.partition(stays);
+        leaving.extend(margin.leaving);
+        leaving.sort_unstable();
+        let (hub, needed, waiting, absent) = (self.config.id.clone(), margin.needed, margin.waiting, margin.absent);
+        let is_needed = !self.quorum.holds_with(staying.len());
+        is_needed.then_some(NeededForQuorum { hub, needed, staying, leaving, waiting, absent })
+    }
+
+    fn has_ticket(&self, peer: &Peer) -> bool {
+        self.part.departure.wish.as_ref().is_some_and(|wish| matches!(wish.answers.get(&peer.member), Some(Some(_))))
+    }
+
+    /// Whether no other member means to stay. A joiner does: it may be the replacement for which the others wait.
+    fn all_wish_to_leave(&self) -> bool {
+        let mut members = self.peers.values().filter(|peer| peer.is_accepted());
+        members.all(|peer| peer.phase == Some(Phase::Leaving) || self.has_ticket(peer))
+    }
+
+    /// Whether this node waits for its turn together with all other members.
+    fn stops_with_all(&self) -> bool {
+        self.all_wish_to_leave() && self.peers.values().any(|peer| self.has_ticket(peer))
+    }
+}
+
+/// An open [`Request::TryLeave`](crate::driver::Request::TryLeave).
+#[derive(Debug)]
+pub(crate) struct Attempt {
+    pub(crate) id: RequestId,
+    /// The hub to leave; `None` for all hubs and the cluster.
+    pub(crate) hub: Option<HubId>,
+    /// When the node stops waiting for its turn.
+    pub(crate) until: Time,
+    pub(crate) deadline: Time,
+    guards_last_copies: bool,
+}
+
+impl Attempt {
+    pub(crate) fn new(id: RequestId, hub: Option<HubId>, now: Time, span: Duration, guards_last_copies: bool) -> Self {
+        // The last third is left for the children to move or stop.
+        Self { id, hub, until: now + span / 3 * 2, deadline: now + span, guards_last_copies }
+    }
+
+    fn concerns(&self, hub: &Hub) -> bool {
+        !hub.is_leaving() && self.hub.as_ref().is_none_or(|id| *id == hub.config.id)
+    }
+
+    /// Whether the node leaves or stays; `None` while it waits.
+    pub(crate) fn outcome(&self, node: &Node, now: Time) -> Option<Result<(), Stayed>> {
+        let hubs = || node.hubs().filter(|hub| self.concerns(hub));
+        if now < self.until && hubs().any(|hub| hub.objection(true).is_some()) {
+            return None;
+        }
+        let needed: Vec<NeededForQuorum> = hubs().filter_map(Hub::needed_for_quorum).collect();
+        if !needed.is_empty() {
+            return Some(Err(Stayed::Quorum(needed)));
+        }
+        let guarded = hubs().filter(|hub| self.guards_last_copies && !hub.stops_with_all());
+        let last: Vec<LastCopies> = guarded.filter_map(|hub| node.last_copies(&hub.config.id)).collect();
+        Some(if last.is_empty() { Ok(()) } else { Err(Stayed::LastCopies(last)) })
+    }
+}
+
+/// The hubs that must announce a ticket for these attempts, or withdraw theirs. All get the same ticket: with another
+/// order in each hub, two nodes could wait for each other.
+pub(crate) fn wishes(node: &Node, attempts: &[Attempt]) -> Vec<(HubId, Option<u64>)> {
+    let ticket = node.hubs().map(|hub| hub.part.departure.clock).max().unwrap_or(0).saturating_add(1);
+    let change = |hub: &Hub| {
+        let wishes = hub.quorum.has_margin() && attempts.iter().any(|attempt| attempt.concerns(hub));
+        (wishes != hub.part.departure.wish.is_some()).then(|| (hub.config.id.clone(), wishes.then_some(ticket)))
+    };
+    node.hubs().filter_map(change).collect()
+}

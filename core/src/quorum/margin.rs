@@ -1,0 +1,221 @@
+//! Reports on the quorum: how many more nodes may fail, and why a hub is locked. Nothing here changes state.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt;
+use core::time::Duration;
+
+use super::{Count, Quorum, Verdict, verdict};
+use crate::config::Partition;
+use crate::hub::Hub;
+use crate::id::NodeId;
+use crate::protocol::{Phase, Standing};
+use crate::time::Time;
+
+/// The nodes on which a hub's quorum depends, as one node sees them. Each list is sorted.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct Margin {
+    /// How many nodes make a quorum.
+    pub needed: u32,
+    /// The nodes that count and are not leaving.
+    pub counting: Vec<NodeId>,
+    /// The nodes that count until they have left.
+    pub leaving: Vec<NodeId>,
+    /// The nodes that are up but do not count yet, because they have just started.
+    pub waiting: Vec<NodeId>,
+    /// The names that the quorum's size includes, but whose nodes are down, cut off or have left.
+    pub absent: Vec<NodeId>,
+    /// `needed` after an orderly leave, which a dynamic quorum does not count as a loss.
+    needed_after_leave: u32,
+}
+
+impl Margin {
+    /// How many more nodes may fail before the quorum is lost. If negative, that many are lacking.
+    #[must_use]
+    pub fn spare(&self) -> i64 {
+        i64::from(len(&self.counting)) - i64::from(self.needed)
+    }
+
+    /// [`Margin::spare`] after an orderly leave of `node`.
+    #[must_use]
+    pub fn spare_without(&self, node: &NodeId) -> i64 {
+        if !self.counting.contains(node) {
+            return self.spare();
+        }
+        i64::from(len(&self.counting)) - 1 - i64::from(self.needed_after_leave)
+    }
+
+    /// How many nodes are up, whether they count yet or not.
+    fn up(&self) -> u32 {
+        len(&self.counting) + len(&self.leaving) + len(&self.waiting)
+    }
+}
+
+fn len(nodes: &[NodeId]) -> u32 {
+    u32::try_from(nodes.len()).unwrap_or(u32::MAX)
+}
+
+/// The first few names, for a message.
+pub(crate) fn list(nodes: &[NodeId]) -> String {
+    const MOST: usize = 8;
+    let first = nodes.iter().take(MOST).map(NodeId::as_str).collect::<Vec<_>>().join(", ");
+    if nodes.len() > MOST { format!("{first} and {} more", nodes.len() - MOST) } else { first }
+}
+
+/// Why a hub is locked on one node. It displays as the cause.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Lock {
+    /// Too few nodes are connected.
+    TooFewNodes(Margin),
+    /// Enough nodes are in the view, but too few have answered in time for this node to hold a lease.
+    NoLease(Margin),
+    /// Enough nodes are connected, but some have just started and do not count yet.
+    Restarting(Margin),
+    /// The hub's custom partition strategy does not let these nodes serve.
+    CustomRule,
+}
+
+impl Lock {
+    /// The cause as one word: `too_few_nodes`, `no_lease`, `restarting` or `custom_rule`.
+    #[must_use]
+    pub const fn code(&self) -> &'static str {
+        match self {
+            Self::TooFewNodes(_) => "too_few_nodes",
+            Self::NoLease(_) => "no_lease",
+            Self::Restarting(_) => "restarting",
+            Self::CustomRule => "custom_rule",
+        }
+    }
+
+    /// How an operator ends the lock.
+    #[must_use]
+    pub fn remedy(&self) -> String {
+        let missing = |margin: &Margin| match margin.absent.as_slice() {
+            [] => String::from("the other nodes"),
+            absent => list(absent),
+        };
+        match self {
+            Self::TooFewNodes(margin) => format!(
+                "start or reconnect {}. Once the hub serves, `forget` the nodes that are gone for good; if too many are, \
+                 run `reset-cluster-size`",
+                missing(margin)
+            ),
+            Self::NoLease(_) => "it unlocks as soon as they answer. If that recurs, look for stalls and network cuts, \
+                                 or raise `lease`"
+                .into(),
+            Self::Restarting(margin) if len(&margin.counting) >= margin.needed => {
+                "wait until the leases from before the start have expired".into()
+            }
+            Self::Restarting(margin) => format!(
+                "wait until the leases from before the start have expired. If the lock outlasts them, start {}; if they \
+                 are gone for good, run `reset-cluster-size`",
+                missing(margin)
+            ),
+            Self::CustomRule => "start or reconnect the nodes that the strategy needs".into(),
+        }
+    }
+}
+
+impl fmt::Display for Lock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let margin = match self {
+            Self::TooFewNodes(margin) => {
+                write!(f, "it needs {} nodes for its quorum and reaches {}", margin.needed, margin.up())?;
+                margin
+            }
+            Self::NoLease(margin) => {
+                let (up, needed) = (margin.up(), margin.needed);
+                write!(
+                    f,
+                    "it has {up} nodes and needs {needed}, but this node has no lease: too few answered in time"
+                )?;
+                margin
+            }
+            Self::Restarting(margin) => {
+                let (needed, waiting) = (margin.needed, list(&margin.waiting));
+                write!(
+                    f,
+                    "it needs {needed} nodes for its quorum, and newly started ones do not count yet: {waiting}"
+                )?;
+                margin
+            }
+            Self::CustomRule => return f.write_str("its custom partition strategy does not let these nodes serve"),
+        };
+        if margin.absent.is_empty() { Ok(()) } else { write!(f, " (absent: {})", list(&margin.absent)) }
+    }
+}
+
+impl Quorum {
+    /// Whether the rule is one that counts nodes.
+    pub(crate) fn has_margin(&self) -> bool {
+        !matches!(self.partition, Partition::Divergence | Partition::Custom(_))
+    }
+
+    /// The losses that count against a dynamic quorum. A timer removes those that have expired.
+    fn recent_losses(&self) -> impl Iterator<Item = &NodeId> {
+        self.memory.losses(Time::ZERO, Duration::ZERO).map(|(node, _)| node)
+    }
+
+    /// How many nodes make a quorum, if the hub has `nodes` beside those that it has lost.
+    fn needed_of(&self, nodes: u32) -> u32 {
+        self.needed().unwrap_or_else(|| {
+            let all = nodes.saturating_add(self.memory.lost(Time::ZERO));
+            let holds = |connected| verdict(&self.partition, Count { connected, lost: all - connected, size: 0 });
+            (0..all).find(|connected| holds(*connected) == Verdict::Held).unwrap_or(all)
+        })
+    }
+
+    /// Whether `nodes` hold the quorum, once the other connected ones have left in order.
+    pub(crate) fn holds_with(&self, nodes: usize) -> bool {
+        let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
+        nodes >= self.needed_of(nodes)
+    }
+}
+
+impl Hub {
+    /// The nodes on which the quorum depends. `None` under `divergence` or a custom partition strategy.
+    #[must_use]
+    pub fn margin(&self) -> Option<Margin> {
+        if !self.quorum.has_margin() {
+            return None;
+        }
+        let seated = |phase: Phase| -> Vec<NodeId> {
+            let seats = self.view.members().iter().filter(|(_, seat)| seat.counts() && seat.phase == phase);
+            seats.map(|(node, _)| node.clone()).collect()
+        };
+        let (counting, leaving) = (seated(Phase::Ready), seated(Phase::Leaving));
+        let joiners = self.peers.values().filter(|peer| peer.phase == Some(Phase::Joining)).map(|peer| &peer.member);
+        let me = (self.phase == Phase::Joining).then_some(&self.me);
+        let mut waiting: Vec<NodeId> = joiners.chain(me).map(|member| member.node.clone()).collect();
+        waiting.sort_unstable();
+        let is_absent =
+            |node: &&NodeId| [&counting, &leaving, &waiting].iter().all(|up| up.binary_search(node).is_err());
+        let absent = match self.quorum.needed() {
+            Some(_) => self.quorum.memory.names().iter().filter(is_absent).cloned().collect(),
+            None => self.quorum.recent_losses().filter(is_absent).cloned().collect(),
+        };
+        let needed = self.quorum.needed_of(len(&counting));
+        let needed_after_leave = self.quorum.needed_of(len(&counting).saturating_sub(1));
+        Some(Margin { needed, counting, leaving, waiting, absent, needed_after_leave })
+    }
+
+    /// Why the hub is locked on this node; `None` if it is not.
+    #[must_use]
+    pub fn lock_cause(&self) -> Option<Lock> {
+        if !self.quorum.locked {
+            return None;
+        }
+        let Some(margin) = self.margin() else { return Some(Lock::CustomRule) };
+        let has_enough = self.quorum.needed().is_some_and(|needed| self.quorum.connected >= needed);
+        Some(if has_enough && self.quorum.standing == Standing::Counted {
+            Lock::NoLease(margin)
+        } else if margin.up() >= margin.needed && !margin.waiting.is_empty() {
+            Lock::Restarting(margin)
+        } else {
+            Lock::TooFewNodes(margin)
+        })
+    }
+}
