@@ -38,6 +38,11 @@ impl ApiError {
         Self::new(StatusCode::NOT_FOUND, code, message, hint)
     }
 
+    /// 503: the node cannot serve the request now.
+    pub(crate) fn unavailable(code: &'static str, message: impl ToString, hint: impl ToString) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, code, message, hint)
+    }
+
     /// Builds an error from a text of the form `message: hint`, split at the last colon.
     pub(crate) fn worded(status: StatusCode, code: &'static str, error: &impl ToString) -> Self {
         let text = error.to_string();
@@ -83,6 +88,9 @@ impl IntoResponse for ApiError {
             may_have_been_handled: self.handled,
         };
         let mut response = (self.status, Json(ErrorBody { error })).into_response();
+        if self.code == "locked" {
+            response.extensions_mut().insert(crate::quorum::Locked);
+        }
         if self.status == StatusCode::UNAUTHORIZED {
             // Some clients send their token only after this challenge.
             response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"process-hub\""));

@@ -22,6 +22,7 @@ mod events;
 mod guard;
 mod large;
 mod probe;
+mod quorum;
 mod read;
 mod routes;
 #[doc(hidden)]

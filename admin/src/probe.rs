@@ -89,9 +89,13 @@ async fn ready(
     marks: Extensions,
 ) -> Result<Response, ApiError> {
     let Some((place, why)) = probes.obstacle(&node) else { return Ok(yes(&node, &marks)) };
+    let is_trusted = marks.get::<Unauthenticated>().is_none();
+    if let Some(error) = crate::quorum::not_ready(&node, why == NotReady::Leaving, is_trusted) {
+        return Err(error);
+    }
     let place = if marks.get::<Unauthenticated>().is_some() { String::new() } else { place };
     let hint = match why {
-        NotReady::Locked => "start more of its nodes",
+        NotReady::Locked => "`process-hub hubs` and the log name the cause and the remedy",
         NotReady::ConfigMismatch => "give it the settings of the others: the log names those that differ",
         NotReady::Leaving => "ask another node",
         _ => "ask again soon",

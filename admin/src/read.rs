@@ -49,6 +49,8 @@ pub(crate) async fn hubs(State(node): State<NodeHandle>) -> Json<Vec<HubRow>> {
         nodes: hub.members().iter().map(|member| member.node.to_string()).collect(),
         children: hub.children().count(),
         locked: hub.is_locked(),
+        lock: crate::quorum::lock_row(hub),
+        quorum: hub.operator().margin().as_ref().map(crate::quorum::quorum_row),
         running: hub.children().copies_by_node().iter().map(|(node, count)| (node.to_string(), *count)).collect(),
         other_settings: {
             let mismatches = hub.operator().mismatches();

@@ -56,6 +56,7 @@ fn routes(admin: &Admin) -> Router<NodeHandle> {
         .merge(steering())
         .merge(probe::routes(admin.probes()))
         .method_not_allowed_fallback(wrong_method)
+        .route_layer(middleware::from_fn_with_state(admin.node.clone(), crate::quorum::explain_locks))
         .route_layer(DefaultBodyLimit::max(LARGEST_BODY))
         .route_layer(middleware::from_fn(connections::limit_body_time))
         .route_layer(middleware::from_fn(large::off_the_workers))
@@ -63,7 +64,19 @@ fn routes(admin: &Admin) -> Router<NodeHandle> {
 
 async fn metrics(State(node): State<NodeHandle>, Extension(render): Extension<Metrics>) -> impl IntoResponse {
     let _ = tokio::time::timeout(REFRESH_TIMEOUT, node.publish_metrics()).await;
-    ([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], render())
+    ([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], without_forgotten(&render(), &node))
+}
+
+/// Removes the series that count the instances on forgotten nodes. A recorder offers no way to delete a series, so the
+/// node can only set it to zero.
+fn without_forgotten(metrics: &str, node: &NodeHandle) -> String {
+    let members = node.members();
+    let is_forgotten = |line: &str| {
+        let labels = line.trim_end().strip_prefix("process_hub_instances{")?.strip_suffix("\"} 0")?;
+        let (_, on) = labels.rsplit_once("on=\"")?;
+        Some(members.iter().all(|info| info.member.node.as_str() != on))
+    };
+    metrics.split_inclusive('\n').filter(|line| is_forgotten(line) != Some(true)).collect()
 }
 
 /// The routes with which an operator manages the nodes of a hub.

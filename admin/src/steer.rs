@@ -10,12 +10,13 @@ use process_hub::{Hub, LeaveHubError, NodeHandle, ResetError, SteerError};
 use process_hub_core::Difference;
 use process_hub_core::id::NodeId;
 use process_hub_core::request::{ResetError as NoReset, Status};
-use process_hub_core::steering::{Change, Explanation, Obstacle, Plan, Rule, SteerError as Why};
+use process_hub_core::steering::{Change, Explanation, Obstacle, Rule, SteerError as Why};
 
 use crate::body::Sent;
 use crate::encode;
 use crate::error::ApiError;
 use crate::routes::{child_id, hub};
+use crate::shared::api::quorum::PlanRow;
 use crate::shared::api::steering::{
     CopyRow, Done, DrainedRow, ExplanationRow, ForgetBody, LabelsBody, MigrateBody, MigratedRow, NodeRow, ObstacleRow,
     PlanBody, RuleRow, SettingBody, SettingsRow, SizeBody, SteeringRow, WeightBody,
@@ -150,6 +151,10 @@ pub(crate) async fn leave(
             let hint = "fix the other nodes, or leave anyway: leave-hub --force, or ?force=true";
             ApiError::new(StatusCode::CONFLICT, "last_copies", last, hint)
         }
+        LeaveHubError::Quorum(needed) => {
+            let hint = "start another node first, or leave anyway: leave-hub --force, or ?force=true";
+            ApiError::new(StatusCode::CONFLICT, "needed_for_quorum", needed, hint)
+        }
         _ => closed(),
     })?;
     Ok(drained(&hub, left))
@@ -186,7 +191,7 @@ pub(crate) async fn plan(
     State(node): State<NodeHandle>,
     path: Named,
     body: Body<PlanBody>,
-) -> Result<Json<Plan>, ApiError> {
+) -> Result<Json<PlanRow>, ApiError> {
     let (Path(name), Sent(body)) = (path?, body?);
     let hub = hub(&node, &name)?;
     let change = match body {
@@ -196,7 +201,11 @@ pub(crate) async fn plan(
         PlanBody::Leave { node } => Change::Leave(node_id(&node)?),
         PlanBody::Weight { node, weight } => Change::Weight { node: node_id(&node)?, weight },
     };
-    Ok(Json(hub.operator().plan(change).await?))
+    let (margin, quorum) = match (&change, hub.operator().margin()) {
+        (Change::Leave(node), Some(now)) => (Some(now.spare_without(node)), Some(crate::quorum::quorum_row(&now))),
+        _ => (None, None),
+    };
+    Ok(Json(PlanRow { plan: hub.operator().plan(change).await?, margin, quorum }))
 }
 
 /// Runs `act` on the hub named in the path, and responds with [`Done`] if it succeeds.

@@ -2,12 +2,12 @@
 
 use std::{fmt, io};
 
-use process_hub_core::LastCopies;
 use process_hub_core::config::ConfigError;
 use process_hub_core::id::{Addr, ChildId, HubId, IdError, Kind, NodeId};
 use process_hub_core::request;
 use process_hub_core::steering;
 use process_hub_core::wire::CookieError;
+use process_hub_core::{LastCopies, NeededForQuorum};
 
 use crate::codec::CodecError;
 use crate::hooks::HookError;
@@ -148,11 +148,14 @@ pub enum LeaveError {
     /// The node was shut down. If that happened while the leave was awaited, the children were ended with the node.
     #[error(transparent)]
     Closed(#[from] Closed),
+    /// These hubs needed the node for their quorums for as long as it could wait.
+    #[error("{}: start another node first, or leave anyway", Sentences(.0))]
+    Quorum(Vec<NeededForQuorum>),
 }
 
-struct Sentences<'a>(&'a [LastCopies]);
+struct Sentences<'a, T>(&'a [T]);
 
-impl fmt::Display for Sentences<'_> {
+impl<T: fmt::Display> fmt::Display for Sentences<'_, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().enumerate().try_for_each(|(at, last)| write!(f, "{}{last}", if at == 0 { "" } else { ". " }))
     }
@@ -171,6 +174,9 @@ pub enum LeaveHubError {
     /// The node was shut down. If that happened while the leave was awaited, the children were ended with the node.
     #[error(transparent)]
     Closed(#[from] Closed),
+    /// The hub needed the node for its quorum for as long as it could wait.
+    #[error("{0}: start another node first, or leave anyway")]
+    Quorum(Box<NeededForQuorum>),
 }
 
 /// A message was not delivered, or no reply came back.

@@ -239,7 +239,7 @@ pub(crate) struct DrainArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct LeaveHubArgs {
-    /// Leave even if that stops children that no other node can take
+    /// Leave even if that ends the hub's quorum, or stops children that no other node can take
     #[arg(long)]
     pub(crate) force: bool,
     #[command(flatten)]

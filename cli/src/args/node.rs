@@ -47,8 +47,8 @@ pub(crate) struct NodeArgs {
     /// The highest protocol version to speak: that of the previous release, for as long as you may go back to it
     #[arg(long, value_name = "VERSION", default_value_t = process_hub_core::wire::PROTOCOL)]
     pub(crate) max_protocol: u16,
-    /// How long children may take to move or end when the node leaves, in seconds. The service manager must wait longer
-    /// than this (Docker's --stop-timeout defaults to 10)
+    /// How long a leave may take, in seconds. A node that the cluster needs waits for two thirds of it. The service
+    /// manager must wait longer than this (Docker's --stop-timeout defaults to 10)
     #[arg(long, value_name = "SECONDS", default_value_t = 15)]
     pub(crate) leave_timeout: u64,
     /// How long to keep serving after a signal, in seconds, so that load balancers can switch nodes. Skipped if

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use process_hub_core::request::Status;
-use process_hub_core::steering::Plan;
 use serde_json::{Value, json};
 
 use super::http::{Client, segment};
 use super::named::at_node;
 use super::{At, at, print_json, say, table, to_json};
-use crate::api::HubRow;
+use crate::api::quorum::{PlanRow, QuorumRow};
 use crate::api::steering::{
     Done, DrainedRow, ExplanationRow, ForgetBody, LabelsBody, MigrateBody, MigratedRow, NodeRow, ObstacleRow, PlanBody,
     RuleRow, SizeBody, SteeringRow, WeightBody,
 };
+use crate::api::{HubRow, MemberRow};
 use crate::args::{
     ClientArgs, DrainArgs, ExplainArgs, ForgetArgs, HubArgs, LabelsArgs, LeaveHubArgs, MigrateArgs, OneNodeArgs,
     PlanArgs, PlanChange, ResetArgs, WeightArgs,
@@ -43,9 +43,16 @@ pub(crate) fn hubs(args: &ClientArgs) -> Outcome {
         return print_json(&rows.iter().map(with).collect::<Outcome<Vec<Value>>>()?);
     }
     for (hub, steering) in &rows {
-        let locked = if hub.locked { "; locked: it has no quorum" } else { "" };
+        let locked = if hub.locked { "; locked" } else { "" };
         let paused = if steering.paused { "; paused: nothing is moved" } else { "" };
         line(format_args!("hub {}: {} children{locked}{paused}", hub.name, hub.children));
+        if let Some(lock) = &hub.lock {
+            line(format_args!("locked because {}", lock.message));
+            line(format_args!("remedy: {}", lock.hint));
+        }
+        if let Some(quorum) = &hub.quorum {
+            line(quorum_words(quorum));
+        }
         line(format_args!("at most {} at a time move away from a node", steering.concurrent_moves));
         table::print(&nodes(hub, steering));
         for (node, differs) in &hub.other_settings {
@@ -53,6 +60,19 @@ pub(crate) fn hubs(args: &ClientArgs) -> Outcome {
         }
     }
     Ok(())
+}
+
+fn quorum_words(quorum: &QuorumRow) -> String {
+    let margin = match quorum.margin {
+        ..0 => format!("{} lacking", -quorum.margin),
+        spare => format!("{spare} more may fail"),
+    };
+    let mut parts = vec![format!("quorum: {} needed, {} counting, {margin}", quorum.needed, quorum.counting.len())];
+    let others = [("leaving", &quorum.leaving), ("not counting yet", &quorum.waiting), ("absent", &quorum.absent)];
+    for (state, nodes) in others.into_iter().filter(|(_, nodes)| !nodes.is_empty()) {
+        parts.push(format!("{state}: {}", nodes.join(", ")));
+    }
+    parts.join("; ")
 }
 
 fn nodes(hub: &HubRow, steering: &SteeringRow) -> comfy_table::Table {
@@ -121,7 +141,7 @@ fn obstacle_words(obstacle: &ObstacleRow) -> String {
             "its copy on this node stays for now: a move was refused or failed, and is tried again".to_owned()
         }
         ObstacleRow::Queued => "it waits until fewer children are moving".to_owned(),
-        ObstacleRow::Locked => "the hub is locked on this node: it has lost its quorum".to_owned(),
+        ObstacleRow::Locked => "the hub is locked on this node: process-hub hubs says why".to_owned(),
         ObstacleRow::Starting { node } => format!("{node} has yet to start it"),
         ObstacleRow::Failed { node, reason } => format!("it failed on {node}: {reason}"),
         ObstacleRow::OtherSettings { node, differs } => {
@@ -148,10 +168,11 @@ pub(crate) fn plan(args: &PlanArgs) -> Outcome {
         }
     };
     let hub = at(hub_args)?;
-    let plan: Plan = hub.post("/plan", &to_json(&body)?, AT_ONCE)?;
+    let row: PlanRow = hub.post("/plan", &to_json(&body)?, AT_ONCE)?;
     if hub_args.client.json {
-        return print_json(&plan);
+        return print_json(&row);
     }
+    let PlanRow { plan, margin, quorum } = row;
     let mut ways: BTreeMap<[String; 2], usize> = BTreeMap::new();
     for planned in &plan.moves {
         *ways.entry([&planned.from, &planned.to].map(|nodes| joined(nodes))).or_default() += 1;
@@ -166,6 +187,13 @@ pub(crate) fn plan(args: &PlanArgs) -> Outcome {
     let listed = plan.moves.len() as u64;
     let part = if listed < plan.total { format!("; the table counts the first {listed}") } else { String::new() };
     line(format_args!("if {what}, {} children would belong elsewhere{part}", plan.total));
+    if let Some((margin, quorum)) = margin.zip(quorum) {
+        line(quorum_words(&quorum));
+        match margin {
+            ..0 => line(format_args!("if {what}, the hub would have no quorum")),
+            spare => line(format_args!("if {what}, {spare} more could fail")),
+        }
+    }
     Ok(())
 }
 
@@ -276,7 +304,13 @@ pub(crate) fn set_labels(args: &LabelsArgs) -> Outcome {
 /// `process-hub forget`
 pub(crate) fn forget(args: &ForgetArgs) -> Outcome {
     let body = to_json(&ForgetBody { node: args.node.clone() })?;
-    simple(&args.at, &at(&args.at)?, "forget", &body, |_| format!("{} is forgotten", args.node))
+    let hub = at(&args.at)?;
+    simple(&args.at, &hub, "forget", &body, |_| format!("{} is forgotten", args.node))?;
+    let members: Vec<MemberRow> = hub.client.get("/v1/members")?;
+    if members.iter().any(|member| member.name == args.node) {
+        say(args.at.client.json, "it stays among the members until the node's other hubs forget it too: use --hub");
+    }
+    Ok(())
 }
 
 /// `process-hub reset-cluster-size`

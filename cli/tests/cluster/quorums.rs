@@ -50,7 +50,7 @@ fn assert_locked(node: &Node, count: usize) {
     refused(&node.post(&format!("{child}/migrate"), &json!({ "to": node.name })), 503, "locked");
     refused(&node.post("/v1/hubs/demo/drain", &json!({})), 503, "locked");
     let (status, said) = client(node, &["start", "new", "--kind", "counter"]);
-    assert!(status == 1 && said.contains("try again when enough nodes are back"), "{said}");
+    assert!(status == 1 && said.contains("is locked: it needs 2 nodes for its quorum"), "{said}");
 
     let (status, row) = node.get(&child);
     assert_eq!((status, &row["stale"], &row["placements"]), (200, &json!(true), &json!([])), "{row}");
@@ -148,6 +148,7 @@ fn startup_confirm_locks_until_first_quorum() {
     [&n1, &n2].into_iter().for_each(serves);
     start_counters(&n1, "c", 10);
     agreed(&[&n1, &n2], 10);
+    says(&n2, &["leave-hub", "--force"], "n2 has left hub demo");
     n2.signal(Signal::TERM);
     let (status, log) = n2.ended();
     assert!(status.success(), "{status}: {log:#?}");

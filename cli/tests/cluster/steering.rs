@@ -253,7 +253,7 @@ fn cluster_size_reset_requires_quorum_strategy() {
         let (_, hubs) = alone.get("/v1/hubs");
         when(hubs[0]["locked"] == json!(true), hubs)
     });
-    says(&alone, &["hubs"], "locked: it has no quorum");
+    says(&alone, &["hubs"], "locked because it needs 2 nodes for its quorum and reaches 1");
     says(&alone, &["reset-cluster-size", "1"], "the cluster's size is now 1");
     until("it serves", || {
         let (_, hubs) = alone.get("/v1/hubs");

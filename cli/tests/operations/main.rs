@@ -8,3 +8,4 @@
 mod support;
 
 mod requests;
+mod shrinking;

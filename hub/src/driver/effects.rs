@@ -138,6 +138,7 @@ impl Driver {
     }
 
     fn install_view(&mut self, now: Time, id: &HubId) {
+        self.mirror_quorum(id);
         let Some(core) = self.node.hub(id) else { return };
         let members = core.view();
         self.children.install_view(now, id, &members);
@@ -248,6 +249,7 @@ impl Driver {
             (Some(Caller::Open(hub, answer)), Reply::Opened(Ok(()))) => {
                 // A hub that still needs its quorum is locked from its first step, and no view change reports that.
                 hub.shared().view.lock(self.node.hub(hub.id()).is_some_and(process_hub_core::Hub::is_locked));
+                self.mirror_quorum(hub.id());
                 self.publish_readiness();
                 drop(answer.send(Ok(())));
             }

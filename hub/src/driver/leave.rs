@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use process_hub_core::driver::Reply;
+use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{ChildId, HubId};
 use process_hub_core::{Hub, LastCopies, Phase, Time};
+use tokio::sync::oneshot;
 
-use crate::driver::Driver;
+use crate::driver::{Caller, Driver};
 
 /// Per hub, the children that ended with this node because no other node took them over.
 #[derive(Debug, Default)]
@@ -23,12 +24,30 @@ struct Ended {
 }
 
 impl Driver {
-    /// The children that would be lost if this node left `hub`, or all hubs. Empty if the node has a store, because
-    /// saved children return when it restarts.
-    pub(super) fn last_copies(&self, hub: Option<&HubId>) -> Vec<LastCopies> {
-        let hubs = self.node.hubs().map(|hub| &hub.config().id).filter(|id| hub.is_none_or(|hub| hub == *id));
-        let last = hubs.filter(|_| self.saver.is_none()).filter_map(|hub| self.node.last_copies(hub));
-        last.collect()
+    /// Passes a request to leave to the core. Warns of each quorum that a forced leave ends.
+    pub(super) fn leave(&mut self, now: Time, request: Request, answer: oneshot::Sender<Reply>) {
+        let hub = match &request {
+            Request::LeaveHub { hub, .. } | Request::TryLeave { hub: Some(hub), .. } => Some(hub.clone()),
+            _ => None,
+        };
+        if !matches!(request, Request::TryLeave { .. }) {
+            let hubs = self.node.hubs().filter(|core| hub.as_ref().is_none_or(|hub| *hub == core.config().id));
+            for needed in hubs.filter_map(Hub::needed_for_quorum) {
+                tracing::warn!(hub = %needed.hub, "this leave ends a quorum, and all of the hub's children stop: {needed}");
+            }
+        }
+        let caller = match hub {
+            Some(hub) => Caller::LeaveHub(hub, answer),
+            None => Caller::Handle(answer),
+        };
+        self.request(now, request, caller);
+    }
+
+    /// The children that would be lost if this node left. Empty if the node has a store, because saved children return
+    /// when it restarts.
+    pub(super) fn last_copies(&self) -> Vec<LastCopies> {
+        let hubs = self.node.hubs().filter(|_| self.saver.is_none());
+        hubs.filter_map(|hub| self.node.last_copies(&hub.config().id)).collect()
     }
 
     /// Counts a child that is stopped because this node leaves and no other node takes it over.

@@ -135,6 +135,11 @@ impl Driver {
 
     fn measure_hub(&self, sheet: &mut Sheet<'_>, hub: &Hub) {
         sheet.show("process_hub_locked", f64::from(u8::from(hub.is_locked())));
+        let margin = hub.margin();
+        // Without a quorum there is no margin. Zero would raise an alert, and comparisons with NaN raise none.
+        let spare = margin.as_ref().and_then(|margin| i32::try_from(margin.spare()).ok());
+        sheet.show("process_hub_quorum_margin", spare.map_or(f64::NAN, f64::from));
+        sheet.show_count("process_hub_quorum_absent_nodes", None, margin.map_or(0, |margin| margin.absent.len()));
         sheet.show_count("process_hub_nodes", None, hub.view().len());
         sheet.show_count("process_hub_declared_children", None, hub.registry().len());
         let (all, starting) = (hub.local_len(), hub.starting_len());
@@ -198,6 +203,8 @@ fn describe() {
             "The longest time in which the node did not get to its timers",
         ),
         ("process_hub_locked", Unit::Count, "1 while the hub has no quorum on this node, else 0"),
+        ("process_hub_quorum_margin", Unit::Count, "How many more nodes may fail before the hub loses its quorum"),
+        ("process_hub_quorum_absent_nodes", Unit::Count, "Nodes that count in the quorum's size and are not connected"),
         ("process_hub_nodes", Unit::Count, "Nodes of the hub, as this node sees it"),
         ("process_hub_declared_children", Unit::Count, "Children that should run somewhere in the hub"),
         ("process_hub_children", Unit::Count, "Children of this node, by state"),

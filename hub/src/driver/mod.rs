@@ -16,6 +16,7 @@ mod measure;
 mod mismatches;
 mod name_conflict;
 mod persisting;
+mod quorum;
 mod saving;
 mod settings;
 mod start_cause;
@@ -209,6 +210,7 @@ struct Driver {
     /// Peers whose hub settings conflict with this node's.
     mismatches: Mismatches,
     settings_monitor: settings::SettingsMonitor,
+    quorum_monitor: quorum::QuorumMonitor,
     /// Tracks rejections caused by another process that has this node's name.
     name_conflict: NameConflict,
     /// Limits the rate of log lines about specs that this node cannot read.
@@ -272,6 +274,7 @@ impl Driver {
             leave_losses: LeaveLosses::default(),
             mismatches: Mismatches::default(),
             settings_monitor: settings::SettingsMonitor::default(),
+            quorum_monitor: quorum::QuorumMonitor::default(),
             name_conflict: NameConflict::new(&Default::default()),
             unreadable: Default::default(),
         }
@@ -330,6 +333,7 @@ impl Driver {
         self.measure_if_due(self.maintained_at);
         self.check_mismatches(self.maintained_at);
         self.check_settings(self.maintained_at);
+        self.check_quorums(self.maintained_at);
     }
 
     /// Lets other tasks run. A task that the driver woke, such as a link's writer, may be scheduled next on this
@@ -427,10 +431,10 @@ impl Driver {
 
     fn command(&mut self, now: Time, command: Command) {
         match command {
-            Command::Request { request: Request::LeaveHub { hub, deadline }, answer } => {
-                let caller = Caller::LeaveHub(hub.clone(), answer);
-                self.request(now, Request::LeaveHub { hub, deadline }, caller);
-            }
+            Command::Request {
+                request: request @ (Request::Leave { .. } | Request::LeaveHub { .. } | Request::TryLeave { .. }),
+                answer,
+            } => self.leave(now, request, answer),
             Command::Request { request: Request::GetOrStart { .. }, answer } if answer.is_closed() => {}
             Command::Request { request: Request::GetOrStart { hub, spec, timeout }, answer } => {
                 let caller = Caller::GetOrStart(hub.clone(), answer);
@@ -444,7 +448,7 @@ impl Driver {
                 self.request(now, request, Caller::Handle(answer));
             }
             Command::Request { request, answer } => self.request(now, request, Caller::Handle(answer)),
-            Command::LastCopies { hub, answer } => drop(answer.send(self.last_copies(hub.as_ref()))),
+            Command::LastCopies { answer } => drop(answer.send(self.last_copies())),
             Command::Save { hub, answer } => match &mut self.saver {
                 Some(saver) => saver.save_now(now, hub, answer),
                 None => drop(answer.send(Err(SaveError::NoStore(hub)))),

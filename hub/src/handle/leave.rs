@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use process_hub_core::Stayed;
 use process_hub_core::driver::{Reply, Request};
 
 use crate::error::{Closed, LeaveHubError};
-use crate::shared::{Hub, ask, last_copies};
+use crate::shared::{Hub, ask};
 
 impl Hub {
     /// Moves this node's children of this hub to other nodes, and leaves the hub. The node stays in the cluster and its
@@ -13,7 +14,7 @@ impl Hub {
     /// node could take. To rejoin the hub, restart the node.
     ///
     /// Pending operations of this hub on this node end as if they had timed out. Later ones fail with `UnknownHub`, and
-    /// lookups find nothing.
+    /// lookups find nothing. This forces the leave, even if it ends the hub's quorum: prefer [`Hub::try_leave`].
     ///
     /// # Errors
     /// When this node has left the hub already, or was shut down: nothing changed.
@@ -24,15 +25,19 @@ impl Hub {
         }
     }
 
-    /// Like [`Hub::leave`], but fails if children would be lost although other nodes stay, as
-    /// [`NodeHandle::try_leave`](crate::NodeHandle::try_leave) does.
+    /// Like [`Hub::leave`], but waits while the hub needs this node for its quorum, and fails rather than end the quorum
+    /// or lose children, as [`NodeHandle::try_leave`](crate::NodeHandle::try_leave) does.
     ///
     /// # Errors
-    /// [`LeaveHubError::LastCopies`], and as [`Hub::leave`]: nothing changed.
+    /// [`LeaveHubError::Quorum`], [`LeaveHubError::LastCopies`], and as [`Hub::leave`]: nothing changed.
     pub async fn try_leave(&self, deadline: Duration) -> Result<u64, LeaveHubError> {
-        match last_copies(self.commands(), Some(self.id().clone())).await?.pop() {
-            Some(last) => Err(LeaveHubError::LastCopies(last)),
-            None => self.leave(deadline).await,
-        }
+        let (hub, guards_last_copies) = (Some(self.id().clone()), !self.shared().node.has_store);
+        let refusal = match ask(self.commands(), Request::TryLeave { hub, deadline, guards_last_copies }).await? {
+            Reply::HubLeft(left) => return Ok(left?),
+            Reply::Stayed(Stayed::Quorum(mut needed)) => needed.pop().map(|it| LeaveHubError::Quorum(Box::new(it))),
+            Reply::Stayed(Stayed::LastCopies(mut last)) => last.pop().map(LeaveHubError::LastCopies),
+            _ => None,
+        };
+        Err(refusal.unwrap_or(Closed.into()))
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use process_hub_core::config::HubConfig;
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{Addr, HubId, Member};
-use process_hub_core::{LastCopies, MemberInfo};
+use process_hub_core::{LastCopies, MemberInfo, Stayed};
 
 use crate::error::{Closed, LeaveError, NodeFailure};
 use crate::handle::{HubBuilder, WatchMembers};
@@ -83,6 +83,8 @@ impl NodeHandle {
     /// with the node: those still running here at `deadline`, and those that no remaining node could take. Saved
     /// children and those of a cluster's last node are not counted.
     ///
+    /// This forces the leave, even if it ends a hub's quorum: prefer [`NodeHandle::try_leave`].
+    ///
     /// # Errors
     /// When the node was shut down before or meanwhile.
     pub async fn leave(&self, deadline: Duration) -> Result<u64, Closed> {
@@ -100,21 +102,30 @@ impl NodeHandle {
     /// # Errors
     /// When the node was shut down.
     pub async fn last_copies(&self) -> Result<Vec<LastCopies>, Closed> {
-        last_copies(&self.0.commands, None).await
+        last_copies(&self.0.commands).await
     }
 
-    /// Like [`NodeHandle::leave`], but fails if children would be lost although other nodes stay: because those have
-    /// incompatible settings, do not run the hub, or accept no children. The node then keeps running.
+    /// Like [`NodeHandle::leave`], but the node keeps running rather than end a quorum or lose children.
+    ///
+    /// While a hub needs this node for its quorum, the node waits and serves, for up to two thirds of `deadline`. Nodes
+    /// that try at the same time take turns. If all nodes of the hub try, they all leave. Dropping the future does not
+    /// cancel the leave.
     ///
     /// # Errors
-    /// [`LeaveError::LastCopies`]: nothing changed. [`LeaveError::Closed`] when the node was shut down before or
-    /// meanwhile.
+    /// [`LeaveError::Quorum`] after that wait. [`LeaveError::LastCopies`] if other nodes stay, but have incompatible
+    /// settings, do not run the hub, or accept no children. After both nothing has changed, and [`NodeHandle::leave`]
+    /// forces the leave. [`LeaveError::Closed`] when the node was shut down before or meanwhile.
     pub async fn try_leave(&self, deadline: Duration) -> Result<u64, LeaveError> {
-        let last = self.last_copies().await?;
-        if !last.is_empty() {
-            return Err(LeaveError::LastCopies(last));
+        let request = Request::TryLeave { hub: None, deadline, guards_last_copies: !self.0.has_store };
+        match ask(&self.0.commands, request).await? {
+            Reply::Left(remaining) => {
+                self.shutdown().await;
+                Ok(remaining)
+            }
+            Reply::Stayed(Stayed::Quorum(needed)) => Err(LeaveError::Quorum(needed)),
+            Reply::Stayed(Stayed::LastCopies(last)) => Err(LeaveError::LastCopies(last)),
+            _ => Err(Closed.into()),
         }
-        Ok(self.leave(deadline).await?)
     }
 
     /// Ends the node at once, and returns when it has ended. Children are dropped without their `stop` callback; links

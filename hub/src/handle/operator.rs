@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use process_hub_core::Mismatch;
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{ChildId, NodeId, Pid};
 use process_hub_core::spec::Labels;
 use process_hub_core::steering::{Change, Explanation, Plan, SharedSettings, Steer, Steered, Steering};
+use process_hub_core::{Lock, Margin, Mismatch};
 
 use crate::error::{Closed, ResetError, SteerError};
 use crate::shared::{Hub, ask};
@@ -119,8 +119,9 @@ impl Operator<'_> {
         self.steer(Steer::Resume).await.map(drop)
     }
 
-    /// Removes a node that is down and gone for good, so that the hub drops the history it kept for that node. If the
-    /// same incarnation returns, it is ignored until it restarts. The other members follow within a few sync intervals.
+    /// Removes a node that is down and gone for good, so that the hub drops the history it kept for that node. Once no
+    /// hub of a node knows the name, that node neither lists nor dials it. If the same incarnation returns, it is
+    /// ignored until it restarts.
     ///
     /// # Errors
     /// `StillHere`, `UnknownName`, `Leaving`: nothing changed.
@@ -160,6 +161,19 @@ impl Operator<'_> {
     #[must_use]
     pub fn mismatches(self) -> Arc<[Mismatch]> {
         self.hub.shared().view.mismatches()
+    }
+
+    /// The nodes on which the hub's quorum depends, and how many more may fail. `None` under `divergence` or a custom
+    /// partition strategy. Never waits.
+    #[must_use]
+    pub fn margin(self) -> Option<Margin> {
+        self.hub.shared().view.margin()
+    }
+
+    /// Why the hub is locked on this node, and how to end that. `None` if it is not locked. Never waits.
+    #[must_use]
+    pub fn lock_cause(self) -> Option<Lock> {
+        self.hub.shared().view.lock_cause()
     }
 
     /// The highest protocol version that each member of the view speaks. The hub uses the lowest of them.

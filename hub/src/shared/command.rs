@@ -27,8 +27,8 @@ pub(crate) enum Command {
     /// Report the metrics now.
     #[cfg(feature = "metrics")]
     Measure { answer: oneshot::Sender<()> },
-    /// List the children that would be lost if this node left `hub`, or all hubs.
-    LastCopies { hub: Option<HubId>, answer: oneshot::Sender<Vec<LastCopies>> },
+    /// List the children that would be lost if this node left.
+    LastCopies { answer: oneshot::Sender<Vec<LastCopies>> },
     /// Shut the node down at once.
     Shutdown,
 }
@@ -51,13 +51,10 @@ pub(crate) async fn answered<T>(
     }
 }
 
-/// The children that would be lost for good if this node left `hub`, or all hubs, although other nodes stay.
-pub(crate) async fn last_copies(
-    commands: &mpsc::Sender<Command>,
-    hub: Option<HubId>,
-) -> Result<Vec<LastCopies>, Closed> {
+/// The children that would be lost for good if this node left, although other nodes stay.
+pub(crate) async fn last_copies(commands: &mpsc::Sender<Command>) -> Result<Vec<LastCopies>, Closed> {
     let (answer, last) = oneshot::channel();
-    commands.send(Command::LastCopies { hub, answer }).await.map_err(|_| Closed)?;
+    commands.send(Command::LastCopies { answer }).await.map_err(|_| Closed)?;
     answered(commands, last).await
 }
 

@@ -18,6 +18,7 @@ use process_hub_core::id::{ChildId, Member, NodeId, Pid, Token};
 use process_hub_core::registry::{Lookup, Placement};
 use process_hub_core::spec::{ChildSpec, Role};
 use process_hub_core::steering::{SharedSettings, Steering};
+use process_hub_core::{Lock, Margin};
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -37,6 +38,8 @@ pub(crate) struct ReadView {
     cells: Mutex<HashMap<Member, Arc<MemberCell>>>,
     /// Counts the hub's locks and unlocks. Odd while the hub has no quorum, and the view may be out of date.
     locks: AtomicU64,
+    /// The margin of the quorum, and the cause of a lock.
+    quorum: RwLock<(Option<Margin>, Option<Lock>)>,
     steering: RwLock<Arc<Steering>>,
     settings: RwLock<Arc<SharedSettings>>,
     /// Members that cannot share the hub because their settings conflict.
@@ -85,6 +88,7 @@ impl ReadView {
             members: RwLock::new(Arc::new([local])),
             cells: Mutex::default(),
             locks: AtomicU64::new(0),
+            quorum: RwLock::default(),
             steering: RwLock::default(),
             settings: RwLock::default(),
             mismatches: RwLock::new(Arc::new([])),
@@ -110,6 +114,10 @@ impl ReadView {
 
     pub(crate) fn set_settings(&self, settings: SharedSettings) {
         *self.settings.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(settings);
+    }
+
+    pub(crate) fn set_quorum(&self, margin: Option<Margin>, lock: Option<Lock>) {
+        *self.quorum.write().unwrap_or_else(PoisonError::into_inner) = (margin, lock);
     }
 
     /// Mirrors the members that cannot share the hub.
@@ -348,6 +356,14 @@ impl ReadView {
 
     pub(crate) fn settings(&self) -> Arc<SharedSettings> {
         self.settings.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn margin(&self) -> Option<Margin> {
+        self.quorum.read().unwrap_or_else(PoisonError::into_inner).0.clone()
+    }
+
+    pub(crate) fn lock_cause(&self) -> Option<Lock> {
+        self.quorum.read().unwrap_or_else(PoisonError::into_inner).1.clone()
     }
 
     pub(crate) fn steering(&self) -> Arc<Steering> {

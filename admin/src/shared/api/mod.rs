@@ -1,5 +1,6 @@
 //! The JSON of the admin API, as its server writes it and its client reads it.
 
+pub mod quorum;
 pub mod steering;
 
 use std::collections::BTreeMap;
@@ -71,6 +72,12 @@ pub struct HubRow {
     /// Present if the hub has no quorum: nothing runs here, starts and stops are rejected, and lookups may be stale.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub locked: bool,
+    /// Why the hub is locked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lock: Option<quorum::LockRow>,
+    /// Present if the hub's partition strategy counts nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quorum: Option<quorum::QuorumRow>,
     /// The settings that differ from the queried node's, by node. These nodes do not share the hub with it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub other_settings: BTreeMap<String, Vec<DifferenceRow>>,

@@ -120,7 +120,7 @@ pub struct SizeBody {
     pub size: u32,
 }
 
-/// `POST /v1/hubs/{hub}/plan`: one change. The answer is the core's `Plan`.
+/// `POST /v1/hubs/{hub}/plan`: one change. The answer is a `PlanRow`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum PlanBody {

@@ -102,7 +102,11 @@ impl Journal {
             HookEvent::PreNodeLeave { node } if node.node != me => gone(hub, node),
             HookEvent::QuorumLost { members, needed } => {
                 let children = hub.local_len();
-                tracing::warn!(hub = %id, nodes = members, needed, children, "the hub is locked: it has lost its quorum, and its children on this node end");
+                // The same step may have unlocked the hub again.
+                let lock = hub.lock_cause();
+                let why = lock.as_ref().map(|lock| format!(": {lock}; {}", lock.remedy())).unwrap_or_default();
+                let cause = lock.as_ref().map(process_hub_core::Lock::code);
+                tracing::warn!(hub = %id, nodes = members, needed, children, cause, "the hub is locked, and its children on this node end{why}");
             }
             HookEvent::SettingsChanged { fields } => {
                 tracing::info!(hub = %id, "the hub's settings have changed: {}", super::settings::describe(fields));

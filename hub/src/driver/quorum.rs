@@ -1,0 +1,98 @@
+//! Mirrors each hub's margin and lock for handles. Logs lasting locks, leaves that a quorum delays, and a history of
+//! nodes that grows too large.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use process_hub_core::id::HubId;
+use process_hub_core::{Hub, Time};
+
+use crate::driver::Driver;
+use crate::log_backoff::Trouble;
+
+/// How often the driver polls the quorums. The core emits no effect when a joiner appears or a wish to leave changes.
+const EVERY: Duration = Duration::from_millis(200);
+/// How often the driver checks the size of the hubs' histories, which takes a scan.
+const HISTORY_EVERY: Duration = Duration::from_secs(10);
+/// A lock is logged again once it has lasted this long. Most end sooner, and so does the search of a new node.
+const LASTING: Duration = Duration::from_secs(4);
+
+#[derive(Debug, Default)]
+pub(super) struct QuorumMonitor {
+    next: Time,
+    next_history: Time,
+    hubs: BTreeMap<HubId, Troubles>,
+}
+
+#[derive(Debug, Default)]
+struct Troubles {
+    /// The code of the lock's cause, and since when it has been the cause.
+    lock: Option<(&'static str, Time, Trouble)>,
+    leave: Option<Trouble>,
+    history: Trouble,
+}
+
+impl Driver {
+    pub(super) fn check_quorums(&mut self, now: Time) {
+        if self.quorum_monitor.next > now {
+            return;
+        }
+        self.quorum_monitor.next = now + EVERY;
+        self.node.hubs().for_each(|core| self.mirror_quorum(&core.config().id));
+        let monitor = &mut self.quorum_monitor;
+        let checks_history = monitor.next_history <= now;
+        if checks_history {
+            monitor.next_history = now + HISTORY_EVERY;
+        }
+        monitor.hubs.retain(|hub, _| self.node.hub(hub).is_some());
+        for core in self.node.hubs() {
+            let troubles = monitor.hubs.entry(core.config().id.clone()).or_default();
+            troubles.log_lock(now, core);
+            troubles.log_leave(now, core);
+            if checks_history {
+                troubles.log_history(now, core);
+            }
+        }
+    }
+
+    pub(super) fn mirror_quorum(&self, id: &HubId) {
+        if let Some((hub, core)) = self.children.hub(id).zip(self.node.hub(id)) {
+            hub.shared().view.set_quorum(core.margin(), core.lock_cause());
+        }
+    }
+}
+
+impl Troubles {
+    fn log_lock(&mut self, now: Time, core: &Hub) {
+        let lock = core.lock_cause();
+        self.lock.take_if(|(code, ..)| lock.as_ref().is_none_or(|lock| lock.code() != *code));
+        let Some(lock) = lock else { return };
+        let (cause, since, trouble) = self.lock.get_or_insert_with(|| (lock.code(), now, Trouble::default()));
+        if now.since(*since) >= LASTING && trouble.happened(now).is_some() {
+            tracing::warn!(hub = %core.config().id, cause, "the hub is still locked: {lock}; {}", lock.remedy());
+        }
+    }
+
+    fn log_leave(&mut self, now: Time, core: &Hub) {
+        let Some(needed) = core.waits_to_leave().then(|| core.needed_for_quorum()).flatten() else {
+            self.leave = None;
+            return;
+        };
+        if self.leave.get_or_insert_default().happened(now).is_some() {
+            tracing::warn!(
+                hub = %needed.hub,
+                "the node waits to leave, and keeps serving: {needed}; start another node, stop all, or force the leave"
+            );
+        }
+    }
+
+    fn log_history(&mut self, now: Time, core: &Hub) {
+        match core.crowded() {
+            Some(crowded) if self.history.happened(now).is_some() => {
+                tracing::warn!(hub = %core.config().id, "the hub remembers many nodes: {crowded}");
+            }
+            Some(_) => {}
+            None => self.history = Trouble::default(),
+        }
+    }
+}
