@@ -315,3 +315,63 @@ async fn durable_requests_wait_for_the_disk() {
     assert_eq!(refused, Err(StartError::NotSaved(SaveError::NoStore(diskless.id().clone()))));
     assert!(diskless.children().lookups().is_empty());
 }
+
+/// A disk whose save of the hub `demo` has about 40 parts, and the number of its children.
+async fn large_disk() -> (Disk, usize) {
+    let (disk, count) = (Disk::default(), 500);
+    let (node, hub) = node_on(&Network::default(), "n1", &[], &disk).await;
+    let large = Metadata::new().with("large", &"x".repeat(15 << 10));
+    hub.start_children(counters(0..count).map(|spec| spec.metadata(large.clone()))).await.unwrap();
+    node.shutdown().await;
+    assert_eq!(disk.kept(), count);
+    (disk, count)
+}
+
+/// Runs a test as a task, which takes turns with the driver. The runtime polls a test's own future far less often.
+async fn in_a_task(test: impl Future<Output = ()> + Send + 'static) {
+    tokio::spawn(test).await.unwrap();
+}
+
+/// Opens the hub `demo` without a grace period, and returns it with another hub of its node.
+async fn restoring(disk: &Disk) -> (NodeHandle, Hub, Hub) {
+    let mut options = options("n1", &[]);
+    options.store = Some(Store::new(disk.clone()));
+    let node = process_hub::start(options, TestRuntime::current(), Network::default()).await.unwrap();
+    let other = hub_with(&node, HubConfig::new(HubId::new("other").unwrap())).await;
+    let hub = hub_with(&node, HubConfig { recovery_grace: Duration::ZERO, ..crate::support::config() }).await;
+    (node, hub, other)
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_serves_during_a_large_restore() {
+    in_a_task(async {
+        let (disk, count) = large_disk().await;
+        let (_node, hub, other) = restoring(&disk).await;
+        other.start_children(counters(0..1)).await.unwrap();
+        assert!(hub.readiness().is_err() && hub.children().lookups().len() < count);
+        // A save waits for the restore.
+        hub.save(Duration::from_secs(5)).await.unwrap();
+        assert_eq!(disk.0.lock().unwrap().whole[hub.id()].iter().map(SavedPart::len).sum::<usize>(), count);
+        hub.ready().await.unwrap();
+        assert_eq!(hub.children().lookups().len(), count);
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn unfinished_restores_overwrite_nothing() {
+    in_a_task(async {
+        let (disk, _) = large_disk().await;
+        let saved = || disk.0.lock().unwrap().whole[&crate::support::config().id].clone();
+        let before = saved();
+        restoring(&disk).await.0.shutdown().await;
+        assert!(saved() == before, "the node ended in the middle");
+
+        disk.0.lock().unwrap().whole.values_mut().for_each(|parts| parts.truncate(3));
+        let (node, hub, _) = restoring(&disk).await;
+        hub.ready().await.unwrap();
+        node.shutdown().await;
+        assert!(saved() == before[..3], "the last parts are missing");
+    })
+    .await;
+}

@@ -82,9 +82,13 @@ pub enum Request {
     Restore {
         /// The hub.
         hub: HubId,
-        /// One saved part. Restore all parts in the order in which they were saved. Until the last part, hold back all
-        /// messages that are not [urgent](super::Packet::is_urgent): they may declare children that the snapshot
-        /// records as stopped.
+        /// One saved part. Restore all parts in the order in which they were saved, the first one right after opening
+        /// the hub. The node may handle any input between two parts: the hub stays joining and ignores other members
+        /// until the last part, a rejected one, or ten seconds without a part. Do not save the hub meanwhile.
+        ///
+        /// If the hub has already met other members, hold back all messages that are not
+        /// [urgent](super::Packet::is_urgent) until the last part: they may declare children that the snapshot records
+        /// as stopped.
         part: Box<SavedPart>,
     },
     /// Steer where children run. Answered by [`Reply::Steered`].

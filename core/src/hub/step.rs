@@ -236,6 +236,7 @@ impl Hub {
             return self.reject_past(step, &from, &body);
         }
         match body {
+            HubMessage::Hello(_) if self.is_restoring() => (),
             HubMessage::Hello(hello) => {
                 self.hello(step, &from.node, hello, delivery);
                 // The member may have considered this node down, and dropped its calls meanwhile.

@@ -38,6 +38,8 @@ enum Timer {
     BackOff,
     /// A busy instance reaches the limit for deferring its move.
     Deferral,
+    /// A joining node stops waiting for the next part of a restore.
+    Restore,
     /// A joining node stops looking for others.
     Join,
     /// A node that waits for its turn to leave asks the members again.
@@ -53,7 +55,7 @@ enum Timer {
 impl Timer {
     /// All timers, in the order in which one tick handles them. `Quorum` is first, so nothing starts before the quorum
     /// is checked.
-    const ALL: [Self; 20] = [
+    const ALL: [Self; 21] = [
         Self::Quorum,
         Self::Barrier,
         Self::Sync,
@@ -69,6 +71,7 @@ impl Timer {
         Self::Finishing,
         Self::BackOff,
         Self::Deferral,
+        Self::Restore,
         Self::Join,
         Self::Departure,
         Self::Steering,
@@ -117,8 +120,9 @@ impl Hub {
             Timer::Finishing => self.finishing.deadline(),
             Timer::BackOff => self.supervisor.deadline(),
             Timer::Deferral => self.placement.deferrals.deadline(),
-            Timer::Join => self.join_deadline(),
             Timer::Departure => self.part.departure.deadline(),
+            Timer::Restore => self.replication.restoring_until,
+            Timer::Join => self.join_deadline().filter(|_| !self.is_restoring()),
             Timer::Steering => self.placement.moves.deadline(),
             Timer::Disk => self.disk.deadline(),
             Timer::Broadcast => self.broadcast_at(),
@@ -158,6 +162,7 @@ impl Hub {
             Timer::Deferral => self.expire_deferrals(step),
             Timer::Disk => self.answer_saved(step, step.now),
             Timer::Departure => self.repeat_wish(step),
+            Timer::Restore => self.end_restore(step),
             // Other inputs can end these waits too, so `finish` checks them at the end of every step.
             Timer::Join | Timer::Steering | Timer::Broadcast => {}
         }

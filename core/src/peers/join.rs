@@ -16,7 +16,7 @@ const APART: Duration = Duration::from_secs(1);
 impl Hub {
     /// Becomes ready once this node has the declared set, or knows that no member can send it.
     pub(crate) fn join(&mut self, step: &mut Step<'_>) {
-        if self.phase != Phase::Joining || self.quorum.standing != Standing::Counted {
+        if self.phase != Phase::Joining || self.quorum.standing != Standing::Counted || self.is_restoring() {
             return;
         }
         let accepted = || self.peers.values().filter(|peer| peer.is_accepted());

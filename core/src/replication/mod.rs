@@ -41,6 +41,8 @@ pub(crate) struct Replication {
     /// While restoring: the hash at which the next saved part begins, and the context of the parts so far.
     restored_to: u64,
     restored_context: Vec<WireSeen>,
+    /// While a joining hub restores: when it stops waiting for the next part.
+    pub(crate) restoring_until: Option<Time>,
 }
 
 impl Replication {

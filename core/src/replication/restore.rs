@@ -1,9 +1,11 @@
 //! Saves and restores the declared set: see [`crate::saved`].
 
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use crate::hub::{Hub, Step};
 use crate::id::{Boot, Member};
+use crate::protocol::Phase;
 use crate::registry::Context;
 use crate::replication::compare::{LISTING_BYTES, Listing};
 use crate::replication::outbox::Table;
@@ -11,6 +13,9 @@ use crate::saved::{RestoreError, SavedPart, Saving};
 
 /// A restore skips this many tokens, since they may have been issued after the last save.
 const TOKENS: u64 = 1 << 20;
+
+/// How long a joining hub waits for the next part of a restore. Then it takes the driver to have given up.
+const NEXT_PART: Duration = Duration::from_secs(10);
 
 impl Hub {
     /// Starts a save of the declared children. Does not modify the hub.
@@ -56,7 +61,33 @@ impl Hub {
         self.registry.root() ^ self.registry.context().print() ^ self.part.incarnations().print() ^ lineage
     }
 
+    /// Restores one part. A joining hub stays joining until the last part, or one that it rejects.
     pub(crate) fn restore(&mut self, step: &mut Step<'_>, part: SavedPart) -> Result<(), RestoreError> {
+        let is_last = part.is_last();
+        let restored = self.merge_part(step, part);
+        if restored.is_ok() && !is_last && self.phase == Phase::Joining {
+            self.replication.restoring_until = Some(step.now + NEXT_PART);
+        } else {
+            self.end_restore(step);
+        }
+        restored
+    }
+
+    /// Whether a joining hub waits for further parts. It accepts no member meanwhile: the member could declare children
+    /// that the snapshot records as stopped, or take a part of the snapshot for the whole.
+    pub(crate) fn is_restoring(&self) -> bool {
+        self.replication.restoring_until.is_some()
+    }
+
+    /// Stops waiting for parts, and greets the members whose hellos were dropped.
+    pub(crate) fn end_restore(&mut self, step: &Step<'_>) {
+        if self.replication.restoring_until.take().is_some() && !self.peers.is_empty() {
+            self.extend_search(step.now);
+            self.peers.values_mut().for_each(|peer| peer.greet_at(step.now));
+        }
+    }
+
+    fn merge_part(&mut self, step: &mut Step<'_>, part: SavedPart) -> Result<(), RestoreError> {
         if part.hub != self.config.id {
             return Err(RestoreError::OtherHub { hub: self.config.id.clone(), of: part.hub });
         }
@@ -75,10 +106,10 @@ impl Hub {
             self.quorum.memory.continue_lineage(part.lineage);
         }
         self.merge_incarnations(&self.me.node.clone(), &part.context.names);
-        if !part.entries.is_empty() {
+        let last = part.is_last();
+        if !part.entries.is_empty() || !last {
             self.await_recovery(step);
         }
-        let last = part.is_last();
         let SavedPart { mut context, origins, entries, assigns, .. } = part;
         if from == 0 {
             self.replication.restored_context.clear();

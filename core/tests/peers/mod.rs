@@ -5,6 +5,7 @@ mod forgetting;
 mod hellos;
 mod incarnations;
 mod joining;
+mod large_restores;
 mod leaving;
 mod nodes;
 mod readiness;

@@ -259,12 +259,7 @@ impl Driver {
                 let _ = answer.send(Err(OpenHubError::Config(error)));
             }
             (Some(Caller::Restore(_)), Reply::Restored(Ok(()))) => {}
-            (Some(Caller::Restore(hub)), Reply::Restored(Err(error))) => {
-                tracing::error!(%hub, %error, "the saved data could not be restored completely; it is left unchanged, and saving is off: stop the node, move the hub's data away or put a copy in its place, and start it again");
-                if let Some(saver) = &mut self.saver {
-                    saver.mark_unrestored(hub);
-                }
-            }
+            (Some(Caller::Restore(hub)), Reply::Restored(Err(error))) => self.restore_failed(hub, &error),
             (Some(Caller::Open(..) | Caller::Explain(..) | Caller::Restore(_)), _) | (None, _) => {
                 tracing::error!(request = id.0, "a reply matches no open request")
             }

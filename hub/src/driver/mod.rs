@@ -17,6 +17,7 @@ mod mismatches;
 mod name_conflict;
 mod persisting;
 mod quorum;
+mod restoring;
 mod saving;
 mod settings;
 mod start_cause;
@@ -32,7 +33,6 @@ use process_hub_core::config::{HubOptions, NodeConfig};
 use process_hub_core::driver::{ChildEvent, Effects, Input, Queued, Reply, Request};
 use process_hub_core::hook::HookKind;
 use process_hub_core::id::{Addr, Boot, HubId, RequestId};
-use process_hub_core::saved::SavedPart;
 use process_hub_core::wire::record::Beginning;
 use process_hub_core::{Node, Time};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -47,9 +47,10 @@ use crate::driver::links::Links;
 use crate::driver::mismatches::Mismatches;
 use crate::driver::name_conflict::NameConflict;
 use crate::driver::persisting::Persister;
+use crate::driver::restoring::Restores;
 use crate::driver::saving::Saver;
 use crate::driver::start_cause::Unseen;
-use crate::error::{OpenHubError, SaveError, StartNodeError};
+use crate::error::{OpenHubError, StartNodeError};
 use crate::instance::yield_now;
 use crate::options::NodeOptions;
 use crate::record::Recorder;
@@ -201,6 +202,7 @@ struct Driver {
     stopping: bool,
     /// The flight recorder, if recording is on.
     recorder: Option<Recorder>,
+    restores: Restores,
     /// Saves the hubs, if the node has a store.
     saver: Option<Saver>,
     /// Writes the hubs' durable states, if the store keeps them.
@@ -269,6 +271,7 @@ impl Driver {
             steps: 0,
             stopping: false,
             recorder: None,
+            restores: Restores::default(),
             saver: None,
             persister: None,
             leave_losses: LeaveLosses::default(),
@@ -286,6 +289,7 @@ impl Driver {
             let saves = self.saver.as_ref().and_then(Saver::next_due);
             let writes = self.persister.as_ref().and_then(Persister::next_due);
             let wake = [self.next_timeout(), self.children.next_deadline(), saves, writes].into_iter().flatten().min();
+            let wake = if self.restores.is_empty() { wake } else { Some(Time::ZERO) };
             let woken = inbox.wait(&self.shared.runtime, self.maintained_at, wake).await;
             (self.maintained_at, self.steps) = (self.now(), 0);
             match woken {
@@ -314,6 +318,7 @@ impl Driver {
             self.report_live_peers();
         }
         let is_lone = self.steps == 1;
+        self.continue_restores(now);
         self.tick(now);
         self.shared.stats.timeout_factor.set(self.node.timeout_factor().into());
         self.links.flush(is_lone);
@@ -449,10 +454,7 @@ impl Driver {
             }
             Command::Request { request, answer } => self.request(now, request, Caller::Handle(answer)),
             Command::LastCopies { answer } => drop(answer.send(self.last_copies())),
-            Command::Save { hub, answer } => match &mut self.saver {
-                Some(saver) => saver.save_now(now, hub, answer),
-                None => drop(answer.send(Err(SaveError::NoStore(hub)))),
-            },
+            Command::Save { hub, answer } => self.save(now, hub, answer),
             Command::Open { hub, answer } => self.open(now, hub, answer),
             Command::Hooks { hub, change, answer } => drop(answer.send(self.change_hooks(now, hub, change))),
             #[cfg(feature = "metrics")]
@@ -488,28 +490,15 @@ impl Driver {
             self.step(now, disk);
         }
         let request = Request::OpenHub(hub.config().clone(), self.hub_options.clone());
-        self.request(now, request, Caller::Open(hub.clone(), answer));
+        // Answer after the first part of the restore: until then a node without seeds looks ready.
+        let (opened, mut outcome) = oneshot::channel();
+        self.request(now, request, Caller::Open(hub.clone(), opened));
         if hub.shared().hooks.wants(HookKind::ChildDataAlter) {
             self.handle(now, Input::Altering { hub: hub.id().clone(), wanted: true });
         }
-        self.restore(hub.id());
-    }
-
-    /// Restores a newly opened hub from the data that an earlier incarnation saved, then starts saving it.
-    fn restore(&mut self, hub: &HubId) {
-        let Some(saver) = self.saver.as_mut().filter(|_| self.node.hub(hub).is_some()) else { return };
-        let parts = saver.load(hub);
-        let children: usize = parts.iter().map(SavedPart::len).sum();
-        for part in parts {
-            let now = self.maintain_if_due();
-            self.request(
-                now,
-                Request::Restore { hub: hub.clone(), part: Box::new(part) },
-                Caller::Restore(hub.clone()),
-            );
-        }
-        if self.saver.as_mut().is_some_and(|saver| saver.open(hub.clone())) && children > 0 {
-            tracing::info!(%hub, children, "restored what was saved");
+        self.begin_restore(now, hub.id());
+        if let Ok(outcome) = outcome.try_recv() {
+            let _ = answer.send(outcome);
         }
     }
 

@@ -22,7 +22,7 @@ const HANG_TIMEOUT: Duration = Duration::from_secs(10);
 /// driver's time.
 const SHARE: u32 = 5;
 
-type Answer = oneshot::Sender<Result<(), SaveError>>;
+pub(super) type Answer = oneshot::Sender<Result<(), SaveError>>;
 
 /// Saves the hubs of one node.
 pub(super) struct Saver {
@@ -104,6 +104,11 @@ impl Saver {
     /// Records that the saved data of `hub` could not be restored completely.
     pub(super) fn mark_unrestored(&mut self, hub: HubId) {
         self.unrestored.insert(hub);
+    }
+
+    /// Whether the restore of `hub` has failed.
+    pub(super) fn is_unrestored(&self, hub: &HubId) -> bool {
+        self.unrestored.contains(hub)
     }
 
     /// Starts saving `hub` after its restore. Returns false, and never saves it, if the restore failed.
