@@ -235,6 +235,7 @@ impl Hub {
         if self.part.incarnations().is_past(&from) {
             return self.reject_past(step, &from, &body);
         }
+        self.note_progress(step.now, &from.node, &body);
         match body {
             HubMessage::Hello(_) if self.is_restoring() => (),
             HubMessage::Hello(hello) => {

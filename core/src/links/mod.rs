@@ -23,6 +23,7 @@ use rand_chacha::ChaCha20Rng;
 pub use opening::{OpenError, Opening, Proved, holder};
 pub use queue::{Pushed, SendQueue};
 pub use table::{LinkId, OpenLink, Table};
+pub(crate) use weight::body_weight;
 
 use crate::driver::{DialFailure, Effect, Input, Lane, LinkEvent, Packet};
 use crate::id::{Addr, Member};

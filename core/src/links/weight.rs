@@ -20,7 +20,7 @@ pub(super) fn weight(message: &Message) -> usize {
     OVERHEAD + carried
 }
 
-fn body_weight(body: &HubMessage) -> usize {
+pub(crate) fn body_weight(body: &HubMessage) -> usize {
     match body {
         HubMessage::Batch { batch, .. } => batch_weight(batch),
         HubMessage::Rumor { told, batch, .. } => told.len() + batch_weight(batch),

@@ -59,8 +59,8 @@ pub(crate) struct Peer {
     pub(crate) ack: Option<(u32, u64)>,
     /// The link to the peer drops messages, so the stream to it is paused.
     pub(crate) congested: bool,
-    /// How far the peer's listing of its rows had arrived at the last progress check.
-    listed: Option<(u32, u64)>,
+    /// When the link to the peer last made progress that brings its next mark closer.
+    pub(crate) advanced_at: Time,
     /// The peer has lagged for too long, so new work does not wait for it until it has caught up.
     pub(crate) slow: bool,
     /// The highest protocol version that the peer speaks, according to its hello.
@@ -93,7 +93,7 @@ impl Peer {
             ack: None,
             congested: false,
             slow: false,
-            listed: None,
+            advanced_at: Time(0),
             protocol: crate::wire::version::OLDEST,
             hello_at: now + HELLO_MIN,
             hello_wait: HELLO_MIN,
@@ -158,13 +158,6 @@ impl Peer {
         self.hello_at = now + HELLO_MIN;
         self.hello_wait = HELLO_MIN;
         core::mem::take(&mut self.inb)
-    }
-
-    /// Whether more of the peer's listing has arrived since the last call. If so, the peer is slow, not silent.
-    pub(crate) fn listing_advanced(&mut self) -> bool {
-        let now = self.inb.listing();
-        let before = core::mem::replace(&mut self.listed, now);
-        now.is_some_and(|now| before.is_none_or(|before| now.0 == before.0 && now.1 > before.1))
     }
 
     /// The position of the outbound stream to the peer.

@@ -258,6 +258,7 @@ impl Hub {
         while let Some((number, batch)) = next {
             let Some(peer) = self.peers.get_mut(from) else { return };
             peer.inb.applied(&batch);
+            peer.advanced_at = step.now;
             #[cfg(feature = "sabotage")]
             if self.config.sabotage == Some(crate::config::Sabotage::AnswerLate) && number % 8 == 7 {
                 return self.apply(step, from, &batch);
@@ -300,9 +301,13 @@ impl Hub {
         (epoch, number): (u32, u64),
         told: (u32, u64),
     ) {
+        let is_progress = self.is_probe_ahead_of(from);
         let Some(peer) = self.peers.get_mut(from) else { return };
         let Some(out) = peer.out.as_mut() else { return };
         if out.ack(epoch, number, told, step.now) {
+            if is_progress {
+                peer.advanced_at = step.now;
+            }
             let batches = out.go_on(number);
             peer.slow &= !out.has_caught_up();
             self.repeat(step, from, batches);
@@ -315,8 +320,10 @@ impl Hub {
         let Some(peer) = self.peers.get_mut(from) else { return };
         let before = peer.acked_op();
         if peer.settle_acks() {
-            self.requests.acked(before, peer.acked_op());
-            let freed = self.placement.grants.acknowledged(from, peer.acked_op());
+            let acked = peer.acked_op();
+            self.requests.acked(before, acked);
+            self.check_probe(from, acked);
+            let freed = self.placement.grants.acknowledged(from, acked);
             self.work.add_ranges(freed.iter().map(|key| (key.hash, key.hash)), Job::Reconcile);
         }
     }

@@ -1,5 +1,5 @@
-//! Installs, marks and completes views, and drops members that do not mark in time (rules V1 to V4 in
-//! `docs/placement.md`). A member *marks* a view by announcing, after all its claims, that it has installed it.
+//! Installs, marks and completes views (rules V1 to V3 in `docs/placement.md`). A member *marks* a view by announcing,
+//! after all its claims, that it has installed it.
 
 use alloc::vec::Vec;
 
@@ -68,10 +68,6 @@ impl Hub {
         self.view.meet(self.marked());
         if meets {
             self.view.doubt(step.now + self.barrier());
-        }
-        for peer in self.peers.values_mut() {
-            // Sets the baseline for the check of progress in `expire_view`.
-            let _ = peer.listing_advanced();
         }
         if self.acts_alone() {
             // Autonomous nodes reconcile at once, without waiting for all members to mark the view.
@@ -146,7 +142,7 @@ impl Hub {
 
     /// How long a member may take to mark a view. With leases this includes the fence that it may have to wait out
     /// first.
-    fn barrier(&self) -> core::time::Duration {
+    pub(super) fn barrier(&self) -> core::time::Duration {
         let fence = self.quorum.needed().map_or(core::time::Duration::ZERO, |_| self.quorum.lease.spans().fence);
         self.config.barrier_timeout + fence
     }
@@ -264,26 +260,6 @@ impl Hub {
         let agrees = |peer: &Peer| peer.mark_of(&self.view).is_some() && self.has_my_settings(peer);
         let installed = move |node: &NodeId| self.peers.get(node).is_some_and(agrees);
         self.view.members().keys().filter(move |node| **node != self.me.node && !installed(node))
-    }
-
-    /// Handles the barrier timeout: members that have not marked the view are dropped from it until their next hello
-    /// (rule V4 in `docs/placement.md`).
-    pub(crate) fn expire_view(&mut self, step: &mut Step<'_>) {
-        if self.phase == Phase::Joining || self.view.deadline().is_none_or(|deadline| deadline > step.now) {
-            return;
-        }
-        self.view.extend(step.now + self.barrier());
-        self.end_founding();
-        let silent: Vec<NodeId> = self.silent().cloned().collect();
-        for node in silent {
-            let Some(peer) = self.peers.get_mut(&node) else { continue };
-            if peer.listing_advanced() {
-                continue;
-            }
-            self.reset_peer(step.now, &node);
-            self.send_hello(step, &node, true);
-        }
-        self.refresh_view(step);
     }
 }
 

@@ -1,5 +1,6 @@
 //! The view: the members on which a hub decides, the owners and homes among them, and whether it is complete.
 
+mod barrier;
 mod install;
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -9,6 +10,7 @@ use core::fmt::Write as _;
 
 use smallvec::SmallVec;
 
+use self::barrier::Barrier;
 use crate::config::{Distribution, HubConfig, Redundancy};
 use crate::hashing::{Ring, Subject, moved_owners, stable_hash};
 use crate::id::{Boot, Member, NodeId};
@@ -99,7 +101,7 @@ pub(crate) struct View {
     doubted: bool,
     /// Children that may run without a visible row until the view is complete.
     left_behind: BTreeSet<Key>,
-    deadline: Time,
+    barrier: Barrier,
     /// While claims are published ahead of the mark: the sequence after which starting instances are still unpublished.
     claiming: Option<u64>,
     /// The owners that have joined since the last redistribution ended. `went` has those that have left.
@@ -142,7 +144,7 @@ impl View {
             continuous: false,
             doubted: false,
             left_behind: BTreeSet::new(),
-            deadline: Time::ZERO,
+            barrier: Barrier::until(Time::ZERO),
             claiming: None,
             came: Vec::new(),
             went: Vec::new(),
@@ -196,7 +198,7 @@ impl View {
     pub(crate) fn follow(&mut self, epoch: u64, deadline: Time) {
         self.epoch = epoch.min(LAST_EPOCH);
         self.complete = false;
-        self.deadline = deadline;
+        self.barrier = Barrier::until(deadline);
     }
 
     /// Whether `mark` is for this view's members and epoch.
@@ -207,7 +209,7 @@ impl View {
     /// Makes the view incomplete, with a new `deadline`. A view that is incomplete already keeps its deadline.
     pub(crate) fn reopen(&mut self, deadline: Time) {
         if core::mem::take(&mut self.complete) {
-            self.deadline = deadline;
+            self.barrier = Barrier::until(deadline);
         }
     }
 
@@ -215,7 +217,7 @@ impl View {
     pub(crate) fn doubt(&mut self, deadline: Time) {
         self.complete = false;
         self.doubted = true;
-        self.deadline = deadline;
+        self.barrier = Barrier::until(deadline);
     }
 
     pub(crate) fn is_doubted(&self) -> bool {
@@ -255,11 +257,7 @@ impl View {
 
     /// When members that have not marked this view are dropped; `None` once it is complete.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        (!self.complete).then_some(self.deadline)
-    }
-
-    pub(crate) fn extend(&mut self, deadline: Time) {
-        self.deadline = deadline;
+        (!self.complete).then_some(self.barrier.deadline)
     }
 
     /// Installs the view of these members, under an epoch that is new here. It is not complete.
@@ -291,7 +289,7 @@ impl View {
         self.members = members;
         self.mine = self.ring.nodes().binary_search(&self.me).ok();
         self.complete = false;
-        self.deadline = deadline;
+        self.barrier = Barrier::until(deadline);
         if before != self.ring {
             self.since.push(self.ring.clone());
         }
@@ -326,6 +324,7 @@ impl View {
     /// view.
     pub(crate) fn completed(&mut self, children: &Children) -> Vec<(u64, u64)> {
         self.complete = true;
+        self.barrier = Barrier::until(self.barrier.deadline);
         self.doubted = false;
         self.left_behind.clear();
         let ranges = match self.since.first() {

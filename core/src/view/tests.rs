@@ -95,8 +95,6 @@ fn brief_change_of_home_ends_continuity() {
     let (mine, theirs) = (child_of(&view, "a"), child_of(&view, "b"));
     view.install(plain(&["a"]), Time::ZERO);
     assert!(view.was_home_all_along(mine.hash) && view.is_owner(&theirs) && !view.was_home_all_along(theirs.hash));
-    view.extend(Time::from_millis(9));
-    assert_eq!(view.deadline(), Some(Time::from_millis(9)));
 }
 
 #[test]

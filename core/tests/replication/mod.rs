@@ -4,3 +4,4 @@ mod idle;
 mod large_starts;
 mod merge;
 mod rows;
+mod slow_links;

@@ -40,6 +40,8 @@ pub(crate) struct World {
     pub(crate) behind: BTreeMap<(NodeId, NodeId), Duration>,
     /// The minimum interval between two batches on a link. Simulates a slow link.
     pub(crate) trickle: Duration,
+    /// The bytes a second that each link (from, to) carries, in order. Other links take no time.
+    pub(crate) rates: BTreeMap<(NodeId, NodeId), u32>,
     /// When the last batch queued on each link arrives.
     free: BTreeMap<(NodeId, NodeId), Time>,
     /// How many more steps `run` may take, or `None` for no limit.
@@ -128,6 +130,7 @@ impl World {
             held_messages: VecDeque::new(),
             behind: BTreeMap::new(),
             trickle: Duration::ZERO,
+            rates: BTreeMap::new(),
             free: BTreeMap::new(),
             steps: None,
             most_effects: 0,
@@ -283,9 +286,15 @@ impl World {
                     self.later.push((self.now + *takes, to.node, HubInput::Message { from, body }));
                     continue;
                 }
-                if !self.trickle.is_zero() && matches!(body, HubMessage::Batch { .. }) {
-                    let free = self.free.entry((from.node.clone(), to.node.clone())).or_default();
-                    *free = (*free).max(self.now) + self.trickle;
+                let way = (from.node.clone(), to.node.clone());
+                let takes = match self.rates.get(&way) {
+                    Some(rate) => Duration::from_secs(encoded(&body) as u64) / *rate,
+                    None if matches!(body, HubMessage::Batch { .. }) => self.trickle,
+                    None => Duration::ZERO,
+                };
+                if !takes.is_zero() {
+                    let free = self.free.entry(way).or_default();
+                    *free = (*free).max(self.now) + takes;
                     self.later.push((*free, to.node, HubInput::Message { from, body }));
                     continue;
                 }

@@ -13,6 +13,10 @@ use crate::time::Time;
 /// Unacknowledged batches are sent again after this long without progress, then after twice as long, and so on.
 pub(crate) const RETRANSMIT: Duration = Duration::from_millis(500);
 
+/// A batch gets [`RETRANSMIT`] for each this many bytes before it is sent again, up to the longest timeout. Otherwise
+/// a slow link would fill with copies of batches that are still on their way.
+const SLOW_BYTES: usize = 16 << 10;
+
 /// How many times the retransmission timeout doubles at most.
 const DOUBLINGS: u32 = 3;
 
@@ -101,6 +105,11 @@ impl Outbound {
     /// The operation up to which the peer has applied all changes, and this node has received the consequences.
     pub(crate) fn acked_op(&self) -> u64 {
         self.acked_op
+    }
+
+    /// The operation up to which the peer has applied all changes, whether or not the consequences have arrived.
+    pub(crate) fn received_op(&self) -> u64 {
+        self.pending_acks.iter().map(|(op, _)| *op).fold(self.acked_op, u64::max)
     }
 
     /// Whether the peer is so far behind that new work should wait for it.
@@ -299,7 +308,9 @@ impl Outbound {
 
     /// When to retransmit, or to begin a new epoch.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        let wait = if self.next_is_unsent() { GOSSIP_TIMEOUT } else { RETRANSMIT * (1 << self.tries.min(DOUBLINGS)) };
+        let by_size = self.unacked.front().map_or(0, |sent| u32::try_from(sent.bytes / SLOW_BYTES).unwrap_or(u32::MAX));
+        let times = (1 << self.tries.min(DOUBLINGS)).max(by_size.min(1 << DOUBLINGS));
+        let wait = if self.next_is_unsent() { GOSSIP_TIMEOUT } else { RETRANSMIT * times };
         (self.lagging || !self.unacked.is_empty()).then(|| self.progress + wait)
     }
 
@@ -476,11 +487,6 @@ impl Inbound {
 
     pub(crate) fn position(&self) -> Option<(u32, u64)> {
         self.epoch.map(|epoch| (epoch, self.expected))
-    }
-
-    /// The stream's position, if the listing that opens its epoch is still under way.
-    pub(crate) fn listing(&self) -> Option<(u32, u64)> {
-        self.staged.and(self.position())
     }
 
     pub(crate) fn epoch(&self) -> u32 {

@@ -1,0 +1,115 @@
+//! Drops members that do not mark a view in time (rule V4 in `docs/placement.md`).
+//!
+//! A mark may be in time and still wait behind a backlog, or the news of the view may. So at the timeout this node
+//! sends a probe through its stream. A member's acknowledgement follows all that the member had sent by then: if no
+//! mark came before it, the member is late. Until then it stays, as long as its link makes progress.
+
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+
+use crate::hub::{Hub, Step};
+use crate::id::NodeId;
+use crate::links::body_weight;
+use crate::peers::peer::Peer;
+use crate::protocol::{HubMessage, Phase};
+use crate::time::{Time, earlier};
+
+/// For how many barrier timeouts a member's progress can delay a view.
+const MOST_TIMEOUTS: u32 = 120;
+
+/// A message of this many bytes is progress whatever it holds, since a mark may wait behind it.
+const BULKY: usize = 16 << 10;
+
+/// The wait for the marks of the installed view.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Barrier {
+    /// When this node next checks the members that have not marked the view.
+    pub(super) deadline: Time,
+    probe: Option<Probe>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Probe {
+    /// The operation that the members acknowledge.
+    op: u64,
+    /// The members that had no mark at the timeout. One that has marked this view and moves on to the next is not late.
+    awaited: BTreeSet<NodeId>,
+    /// When progress stops counting.
+    until: Time,
+}
+
+impl Barrier {
+    pub(super) fn until(deadline: Time) -> Self {
+        Self { deadline, probe: None }
+    }
+}
+
+impl Hub {
+    /// Handles the barrier timeout: members that have not marked the view are dropped from it until their next hello,
+    /// unless their marks may be under way.
+    pub(crate) fn expire_view(&mut self, step: &mut Step<'_>) {
+        if self.phase == Phase::Joining || self.view.deadline().is_none_or(|deadline| deadline > step.now) {
+            return;
+        }
+        self.end_founding();
+        let next_round = Barrier::until(step.now + self.barrier());
+        let probe = core::mem::replace(&mut self.view.barrier, next_round).probe;
+        let is_due = |node: &&NodeId| probe.as_ref().is_none_or(|probe| probe.awaited.contains(*node));
+        let silent: Vec<NodeId> = self.silent().filter(is_due).cloned().collect();
+        let (mut awaited, mut next) = (BTreeSet::new(), None);
+        for node in silent {
+            let until = self.peers.get(&node).and_then(|peer| self.spared_until(peer, probe.as_ref()));
+            if until.is_some_and(|until| until > step.now) {
+                next = earlier(next, until);
+                awaited.insert(node);
+            } else {
+                self.reset_peer(step.now, &node);
+                self.send_hello(step, &node, true);
+            }
+        }
+        if let Some(deadline) = next {
+            let (op, until) = probe.map_or_else(|| self.send_probe(step.now), |probe| (probe.op, probe.until));
+            self.view.barrier = Barrier { deadline, probe: Some(Probe { op, awaited, until }) };
+        }
+        self.refresh_view(step);
+    }
+
+    /// Until when a member without a mark stays in the view if it makes no more progress; `None` if it is late.
+    fn spared_until(&self, peer: &Peer, probe: Option<&Probe>) -> Option<Time> {
+        let until = peer.advanced_at + self.config.barrier_timeout;
+        let Some(probe) = probe else { return Some(until) };
+        (peer.acked_op() < probe.op).then_some(until.min(probe.until))
+    }
+
+    /// Broadcasts a change that alters nothing. Returns its operation, and the end of the wait for it.
+    fn send_probe(&mut self, now: Time) -> (u64, Time) {
+        self.replication.count_op();
+        self.outbox.phase(self.phase);
+        (self.replication.op(), now + self.config.barrier_timeout * MOST_TIMEOUTS)
+    }
+
+    /// Records the progress that a message shows outside the streams, which share the link with it.
+    pub(crate) fn note_progress(&mut self, now: Time, from: &NodeId, body: &HubMessage) {
+        // A small step of a handover may acknowledge the chunks that this node's stream waits behind.
+        let is_progress = || matches!(body, HubMessage::Handover { .. }) || body_weight(body) >= BULKY;
+        if !self.view.is_complete()
+            && let Some(peer) = self.peers.get_mut(from).filter(|_| is_progress())
+        {
+            peer.advanced_at = now;
+        }
+    }
+
+    /// Whether a member's next acknowledgement is progress: it brings the probe, if there is one, closer to the member.
+    pub(crate) fn is_probe_ahead_of(&self, node: &NodeId) -> bool {
+        let Some(probe) = &self.view.barrier.probe else { return true };
+        self.peers.get(node).and_then(|peer| peer.out.as_ref()).is_some_and(|out| out.received_op() < probe.op)
+    }
+
+    /// Checks the members at once if an awaited one has acknowledged the probe.
+    pub(crate) fn check_probe(&mut self, node: &NodeId, acked_op: u64) {
+        let Barrier { deadline, probe } = &mut self.view.barrier;
+        if probe.as_ref().is_some_and(|probe| probe.op <= acked_op && probe.awaited.contains(node)) {
+            *deadline = Time::ZERO;
+        }
+    }
+}
