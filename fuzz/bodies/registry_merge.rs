@@ -121,7 +121,8 @@ impl History {
                 _ if !declared.is_empty() => {
                     let to = draw.one(&declared);
                     let version = draw.number() % (1 << 48);
-                    let assignment = Assignment { version, by: draw.node(), nodes: vec![draw.node()], held: false };
+                    let assignment =
+                        Assignment { version, by: draw.node(), nodes: vec![draw.node()], is_preference: false };
                     history.changes.push(Change::Assign(id, to, assignment));
                 }
                 _ => {}

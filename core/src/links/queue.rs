@@ -141,7 +141,7 @@ mod tests {
         let names: Vec<_> = (0..200).map(|n| NodeId::new(format!("node-{n:05}")).unwrap()).collect();
         let memory = WireMemory { names: names.clone(), ..WireMemory::default() };
         let nodes = names.clone();
-        let assignment = Assignment { version: 1, by: names[0].clone(), nodes, held: false };
+        let assignment = Assignment { version: 1, by: names[0].clone(), nodes, is_preference: false };
         let assigns = vec![WireAssign { id: id.clone(), dot: WireDot { origin: 0, counter: 1 }, assignment }];
         let origin = Member { node: names[0].clone(), boot: Boot(1) };
         let told = Bytes::from(vec![1; 2 * KIB]);

@@ -16,7 +16,8 @@ pub(super) struct Decision {
     /// The winning start, or `None` if the child is not declared.
     start: Option<Dot>,
     grants: Several<Grant>,
-    /// The targets differ from the owners, or are too few. A pin may fix that, as may a later view with the same ring.
+    /// The targets differ from the owners, are too few, or are not mapped yet. A pin may fix that, as may a later view
+    /// with the same ring.
     is_provisional: bool,
     /// A member that runs a start which this node has not seen.
     unseen_start_on: Option<NodeId>,
@@ -125,7 +126,7 @@ impl Hub {
         let grants = decide(&claims, &targets, self.how(record));
         #[cfg(feature = "sabotage")]
         let grants = self.decide_wrongly(&claims, &wanted, self.how(record)).unwrap_or(grants);
-        let is_provisional = targets != wanted.owners || targets.len() < wanted.copies;
+        let is_provisional = targets != wanted.owners || targets.len() < wanted.copies || self.lacks_mapping(&subject);
         Decision { start: record.winner().map(|start| start.dot), grants, is_provisional, unseen_start_on }
     }
 

@@ -30,7 +30,8 @@ impl Hub {
     pub(super) fn assign(&mut self, step: &mut Step<'_>, key: &Key, nodes: Vec<NodeId>) -> Option<Assignment> {
         let start = self.registry.record(key).and_then(Record::winner)?;
         let (dot, version) = (start.dot, start.assigned.as_ref().map_or(0, |assigned| assigned.version + 1));
-        let assignment = Assignment { version, by: self.me.node.clone(), nodes, held: false };
+        let is_preference = self.config.distribution != Distribution::Guided;
+        let assignment = Assignment { version, by: self.me.node.clone(), nodes, is_preference };
         self.replication.count_op();
         self.outbox.assign(&self.registry, &key.id, dot, assignment.clone());
         self.assigned(step, key, dot, assignment.clone());
@@ -40,10 +41,9 @@ impl Hub {
     /// As the home, pins nodes for the copies that have no target. Returns whether it wrote a pin.
     pub(super) fn pin(&mut self, step: &mut Step<'_>, key: &Key) -> bool {
         let nodes = match self.config.distribution {
-            Distribution::ConsistentHashing => self.past_cordons(key),
+            Distribution::ConsistentHashing | Distribution::Custom(_) => self.past_cordons(key),
             Distribution::CentralizedLoadBalancer(_) => self.balance(key),
             Distribution::Guided => self.in_place(key),
-            Distribution::Custom(_) => None,
         };
         nodes.and_then(|nodes| self.assign(step, key, nodes)).is_some()
     }
@@ -72,31 +72,43 @@ impl Hub {
         }
     }
 
-    /// Chooses nodes for an unpinned child from before the hub became guided: first the nodes that run it, then others
-    /// by its hash.
+    /// Whether a child is from before the hub became guided, and has no mapping yet.
+    pub(super) fn lacks_mapping(&self, subject: &Subject<'_>) -> bool {
+        self.config.distribution == Distribution::Guided && subject.assigned.is_none_or(|pin| pin.is_preference)
+    }
+
+    /// Chooses the mapping of a child that lacks one: first its pinned nodes, then those that run it, then others by its
+    /// hash. Absent pinned nodes get the places that are left.
     pub(super) fn in_place(&self, key: &Key) -> Option<Vec<NodeId>> {
-        let record = self.registry.record(key).filter(|_| self.config.distribution == Distribution::Guided)?;
-        let subject = record.subject(key).filter(|subject| subject.assigned.is_none())?;
+        let record = self.registry.record(key)?;
+        let subject = record.subject(key).filter(|subject| self.lacks_mapping(subject))?;
+        let pinned = subject.assigned.map_or(&[][..], |pin| &pin.nodes);
         let (claims, mut takers) = (self.claims(record), self.view.takers(&subject));
         let running = claims.iter().filter(|claim| !claim.outdated).map(|claim| claim.node);
         let first = key.hash.checked_rem(takers.len() as u64).unwrap_or(0);
         takers.rotate_left(usize::try_from(first).unwrap_or(0));
         let mut nodes: Vec<NodeId> = Vec::new();
-        for node in running.chain(takers) {
+        for node in pinned.iter().chain(running).chain(takers) {
             if nodes.len() < self.view.copies() && !nodes.contains(node) && self.view.can_own(node, &subject) {
                 nodes.push(node.clone());
             }
         }
-        (!nodes.is_empty()).then_some(nodes)
+        if nodes.is_empty() {
+            return None;
+        }
+        let absent: Vec<NodeId> = pinned.iter().filter(|node| !nodes.contains(node)).cloned().collect();
+        let left = pinned.len().saturating_sub(nodes.len());
+        nodes.extend(absent.into_iter().take(left));
+        Some(nodes)
     }
 
-    /// The child's owners, with cordoned ones replaced: first by nodes that already run it, then by the next nodes on
-    /// the ring.
+    /// The child's owners, with cordoned ones replaced: first by nodes that already run it, then by the distribution's
+    /// next choices.
     fn past_cordons(&self, key: &Key) -> Option<Vec<NodeId>> {
         let record = self.registry.record(key)?;
         let (subject, claims) = (record.subject(key)?, self.claims(record));
         let wanted = Some(self.wanted(&subject, &claims)).filter(|wanted| !wanted.cordoned.is_empty())?;
-        let mut others = self.view.takers(&subject);
+        let mut others = self.substitutes(key, &subject, &claims);
         others.retain(|node| !wanted.owners.contains(node) && self.unreadable_on(node, key).is_none());
         others.sort_by_key(|node| claims.iter().all(|claim| claim.node != *node));
         others.truncate(wanted.cordoned.len());

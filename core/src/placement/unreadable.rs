@@ -127,14 +127,29 @@ impl Hub {
             let is_coming = claim.is(RowState::Starting) && !claim.backs_off;
             (claim.is(RowState::Running) || claim.is(RowState::Kept) || is_coming) && is_ready && is_other(claim.node)
         };
-        let has_taker = || {
-            self.config.distribution == Distribution::ConsistentHashing
-                && self.view.takers(subject).into_iter().any(is_other)
-        };
+        let has_taker = || self.substitutes(&key, subject, claims).into_iter().any(is_other);
         if !unable.is_empty() && !claims.iter().any(stays) && !has_taker() {
             unable.clear();
         }
         unable
+    }
+
+    /// The nodes that a home may pin in place of a skipped owner, in order of preference. A custom distribution chooses
+    /// them as if only the members that can read the spec were there, so that its constraints hold.
+    pub(super) fn substitutes<'a>(&'a self, key: &Key, subject: &Subject<'_>, claims: &[Claim<'a>]) -> Owners<'a> {
+        match self.config.distribution {
+            Distribution::ConsistentHashing => self.view.takers(subject),
+            Distribution::Custom(_) => {
+                let mut nodes = self.view.custom_owners_among(subject, |node| self.unreadable_on(node, key).is_none());
+                for claim in claims.iter().filter(|claim| claim.is(RowState::Running)) {
+                    if !nodes.contains(&claim.node) && self.view.can_own(claim.node, subject) {
+                        nodes.push(claim.node);
+                    }
+                }
+                nodes
+            }
+            Distribution::Guided | Distribution::CentralizedLoadBalancer(_) => Owners::new(),
+        }
     }
 
     /// Whether this node is an owner that is skipped because it cannot read the spec.

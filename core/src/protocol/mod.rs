@@ -463,8 +463,9 @@ pub struct Assignment {
     /// The assigned nodes. A view skips those that cannot own children in it.
     #[serde(with = "bounded::list")]
     pub nodes: Vec<NodeId>,
-    /// Has no effect. It remains because it is part of the format of data files, which may have it set.
-    pub held: bool,
+    /// The pin was written under a distribution that replaces absent nodes, so it is no mapping of a guided hub. Nodes
+    /// before protocol version 4 keep and forward this, but neither set nor read it.
+    pub is_preference: bool,
 }
 
 impl Assignment {

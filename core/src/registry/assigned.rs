@@ -122,7 +122,7 @@ impl Registry {
 fn print(assignment: &Assignment) -> u64 {
     let mut text: Vec<u8> = Vec::new();
     text.extend_from_slice(&assignment.version.to_le_bytes());
-    text.push(u8::from(assignment.held));
+    text.push(u8::from(assignment.is_preference));
     for name in core::iter::once(&assignment.by).chain(&assignment.nodes) {
         text.extend_from_slice(name.as_str().as_bytes());
         text.push(0);

@@ -33,7 +33,7 @@ fn declare(registry: &mut Registry, by: &Member, counter: u64, id: &str) -> (Key
 
 fn given(version: u64, node: &str) -> Assignment {
     let name = |text: &str| NodeId::new(text).unwrap();
-    Assignment { version, by: name("n"), nodes: alloc::vec![name(node)], held: true }
+    Assignment { version, by: name("n"), nodes: alloc::vec![name(node)], is_preference: true }
 }
 
 /// Nodes of different releases compare these digests. If one changes, their comparisons never find agreement.

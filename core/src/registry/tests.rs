@@ -117,7 +117,7 @@ impl World {
         let dot = self.dot(at, &name);
         let version = self.replicas[at].assignment(&Key::new(id), dot).map_or(0, |known| known.version + 1);
         let nodes = alloc::vec![NodeId::new(alloc::format!("n{to}")).unwrap()];
-        let assignment = Assignment { version, by: member(at).node, nodes, held: to == 0 };
+        let assignment = Assignment { version, by: member(at).node, nodes, is_preference: to == 0 };
         let highest = self.assigned.entry(name.clone()).or_insert_with(|| assignment.clone());
         *highest = highest.clone().max(assignment.clone());
         let change = Change::Assign(id.clone(), name, assignment);

@@ -179,7 +179,7 @@ impl Hub {
         self.requests.await_dot(dot.counter(), number, at);
         let spec = Arc::new(spec);
         let by = self.me.node.clone();
-        let assignment = nodes.map(|nodes| Assignment { version: 0, by, nodes, held: false });
+        let assignment = nodes.map(|nodes| Assignment { version: 0, by, nodes, is_preference: false });
         let removed = self.recently_removed(&key);
         if !removed.is_empty() {
             self.outbox.stop(&self.registry, &key.id, &removed);

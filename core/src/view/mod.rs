@@ -384,6 +384,19 @@ impl View {
         }
     }
 
+    /// The owners that a custom distribution chooses from the members that `admits` accepts.
+    pub(crate) fn custom_owners_among(&self, subject: &Subject<'_>, admits: impl Fn(&NodeId) -> bool) -> Owners<'_> {
+        let (Distribution::Custom(strategy), Some(spec)) = (&self.distribution, subject.spec) else {
+            return Owners::new();
+        };
+        let candidates: Vec<Candidate> = self.candidates.iter().filter(|it| admits(&it.node)).cloned().collect();
+        if candidates.is_empty() {
+            return Owners::new();
+        }
+        let nodes = strategy.owners(spec, &candidates, self.copies().min(candidates.len()));
+        self.among(&nodes, subject.requires(), candidates.len())
+    }
+
     /// The first `copies` distinct entries of `nodes` that can own a child and have the required labels.
     fn among(&self, nodes: &[NodeId], requires: Option<&Labels>, copies: usize) -> Owners<'_> {
         let mut owners = Owners::new();

@@ -52,8 +52,8 @@ fn names(owners: &[&NodeId]) -> Vec<String> {
     owners.iter().map(|node| String::from(node.as_str())).collect()
 }
 
-fn given(by: &str, nodes: &[&str], held: bool) -> Assignment {
-    Assignment { version: 0, by: name(by), nodes: nodes.iter().map(|node| name(node)).collect(), held }
+fn given(by: &str, nodes: &[&str], is_preference: bool) -> Assignment {
+    Assignment { version: 0, by: name(by), nodes: nodes.iter().map(|node| name(node)).collect(), is_preference }
 }
 
 #[test]

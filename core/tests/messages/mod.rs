@@ -46,7 +46,7 @@ fn context() -> WireContext {
 
 fn assign(version: u64) -> WireAssign {
     let nodes = vec![member("n2").node, member("n1").node];
-    let assignment = Assignment { version, by: member("n3").node, nodes, held: version > 0 };
+    let assignment = Assignment { version, by: member("n3").node, nodes, is_preference: version > 0 };
     WireAssign { id: child("c1"), dot: dot(1), assignment }
 }
 

@@ -348,8 +348,7 @@ fn completed_move_survives_operator_node_restart() {
     let mut world = World::with(&["n1", "n2", "n3", "n4"], config);
     world.start("n1", vec![spec("a")], mapped("a", &["n4"])).unwrap();
     world.loses = Some(|from, to, body| {
-        let gives =
-            matches!(body, HubMessage::Batch { batch, .. } if batch.assigns.iter().any(|given| !given.assignment.held));
+        let gives = matches!(body, HubMessage::Batch { batch, .. } if !batch.assigns.is_empty());
         (from.as_str(), to.as_str()) == ("n3", "n2") && gives
     });
     ask(&mut world, "n3", migrate("a", "n1", 10));

@@ -98,7 +98,7 @@ fn a_partly_broadcast_pin_outlives_its_author() {
     world.run_for(1_000);
     let child = on(&world, "n3").into_iter().find(|child| before.contains(child)).expect("some come from n1");
     world.loses = Some(|from, to, body| {
-        let gives = |batch: &Batch| batch.assigns.iter().any(|assign| !assign.assignment.held);
+        let gives = |batch: &Batch| !batch.assigns.is_empty();
         from.as_str() == "n3" && to.as_str() == "n1" && matches!(body, HubMessage::Batch { batch, .. } if gives(batch))
     });
     world.request("n3", steer(Steer::Migrate { id: child.clone(), to: node("n2"), timeout: Duration::from_secs(5) }));

@@ -1,15 +1,18 @@
 //! Children whose owner cannot read their spec.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use process_hub_core::ExitReason;
 use process_hub_core::config::{Distribution, HubConfig, Migration};
 use process_hub_core::hook::HookKind;
-use process_hub_core::id::ChildId;
+use process_hub_core::id::{ChildId, NodeId};
 use process_hub_core::internals::HubInput;
 use process_hub_core::request::StartOptions;
+use process_hub_core::spec::ChildSpec;
 use process_hub_core::steering::Steer;
+use process_hub_core::strategy::{Candidate, Distribute};
 
 use crate::world::build::{steer, way};
 use crate::world::{World, hub_id, id, node, spec};
@@ -86,4 +89,50 @@ fn kept_state_returns_when_spec_is_unreadable() {
     assert!(world.starts < 1_000, "{} starts", world.starts);
     assert_eq!(world.count("n1"), children.len());
     assert!(children.iter().all(|child| world.states.as_ref().unwrap()[&(child.clone(), node("n1"))] == "work"));
+}
+
+/// A custom distribution: the first of these nodes that is there owns all children.
+struct FirstOf(&'static [&'static str]);
+
+impl Distribute for FirstOf {
+    fn name(&self) -> &'static str {
+        "first-of"
+    }
+
+    fn owners(&self, _: &ChildSpec, members: &[Candidate], copies: usize) -> Vec<NodeId> {
+        let is_there = |name: &NodeId| members.iter().any(|member| member.node == *name);
+        self.0.iter().copied().map(node).filter(is_there).take(copies).collect()
+    }
+}
+
+/// Eight children are started on n3 while their owner n2 is cut off. It finds them unreadable only after the heal.
+fn healed_under_custom(migration: Migration) -> World {
+    let distribution = Distribution::Custom(Arc::new(FirstOf(&["n2", "n3"])));
+    let mut world = World::with(&["n1", "n2", "n3"], HubConfig { distribution, migration, ..HubConfig::new(hub_id()) });
+    world.states = Some(BTreeMap::new());
+    world.partition(&["n2"], &["n1", "n3"]);
+    world.start_ok("n3", 8);
+    world.states.as_mut().unwrap().values_mut().for_each(|state| *state = "work".into());
+    world.failing.insert(node("n2"));
+    world.heal();
+    (0..8).for_each(|at| cannot_read(&mut world, "n2", &id(format!("c{at}"))));
+    world.run_for(20_000);
+    world
+}
+
+#[test]
+fn custom_distribution_chooses_among_readers() {
+    for migration in [Migration::cold_swap(), Migration::hot_swap(), Migration::Autonomous] {
+        let world = healed_under_custom(migration.clone());
+        assert_eq!((world.live.len(), world.count("n3")), (8, 8), "{migration:?}");
+    }
+}
+
+#[test]
+fn state_survives_a_move_to_an_unreadable_custom_owner() {
+    for migration in [Migration::cold_swap(), Migration::hot_swap()] {
+        let world = healed_under_custom(migration.with_handover());
+        assert_eq!(world.count("n3"), 8);
+        assert!(world.live.keys().all(|copy| world.states.as_ref().unwrap()[copy] == "work"));
+    }
 }

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use process_hub_core::config::Distribution;
+use process_hub_core::driver::Request;
 use process_hub_core::internals::HubMessage;
 use process_hub_core::steering::{Hindrance, Steer};
 
 use super::changes::{COUNT, running, set};
 use crate::world::build::{config, steer, way};
-use crate::world::{World, id, node};
+use crate::world::{World, hub_id, id, node};
 
 /// Pins all children to a node that then crashes. They restart on their ring owners, and the pins are left stale.
 fn with_stale_pins(migration: &str) -> World {
@@ -110,4 +111,53 @@ fn partitioned_node_pins_nothing_to_itself() {
     world.run_for(20_000);
     assert_eq!(world.hubs["n3"].owner(&child), Some(&node(to)));
     world.assert_converged(COUNT);
+}
+
+#[test]
+fn stale_pin_is_replaced_after_a_restart_of_all() {
+    let mut world = with_stale_pins("cold");
+    let mut saving = world.hubs["n1"].begin_saving();
+    let part = Box::new(world.hubs["n1"].save_part(&mut saving).unwrap());
+    ["n1", "n2", "n3"].into_iter().for_each(|name| world.crash(name));
+    world.config.set("distribution", "guided").unwrap();
+    world.join("n1", 2, true);
+    world.request("n1", Request::Restore { hub: hub_id(), part });
+    world.join("n2", 2, false);
+    world.run_for(20_000);
+    world.assert_converged(COUNT);
+
+    // The new mapping is permanent.
+    let before = world.live.clone();
+    world.join("n4", 2, false);
+    world.run_for(20_000);
+    assert_eq!(world.live, before);
+    let staying = world.count("n1");
+    world.crash("n2");
+    world.run_for(20_000);
+    assert!(world.live.len() == staying && staying < COUNT);
+}
+
+#[test]
+fn stale_pin_is_replaced_if_its_stand_in_is_lost() {
+    let mut world = with_stale_pins("cold");
+    assert!(world.count("n3") > 0);
+    world.waits.insert(way("n2", "n3"));
+    world.waits.insert(way("n1", "n3"));
+    set(&mut world, "n2", "distribution", "guided").unwrap();
+    world.crash("n3");
+    world.release();
+    world.run_for(20_000);
+    world.assert_converged(COUNT);
+}
+
+#[test]
+fn pin_to_a_present_node_becomes_its_mapping() {
+    let mut world = running(config(&[]));
+    let child = id("c0");
+    let to = if world.hubs["n1"].owner(&child) == Some(&node("n2")) { "n3" } else { "n2" };
+    world.request("n1", steer(Steer::Migrate { id: child.clone(), to: node(to), timeout: Duration::from_secs(5) }));
+    set(&mut world, "n1", "distribution", "guided").unwrap();
+    world.crash(to);
+    world.run_for(20_000);
+    assert!(world.live.keys().all(|(running, _)| *running != child));
 }

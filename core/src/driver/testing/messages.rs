@@ -242,7 +242,7 @@ impl Draw<'_> {
 
     fn assign(&mut self) -> WireAssign {
         let nodes = self.some(Self::node);
-        let assignment = Assignment { version: self.number(), by: self.node(), nodes, held: self.coin() };
+        let assignment = Assignment { version: self.number(), by: self.node(), nodes, is_preference: self.coin() };
         WireAssign { id: self.child(), dot: self.dot(), assignment }
     }
 
