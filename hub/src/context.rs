@@ -67,8 +67,8 @@ impl<C: Child> Context<C> {
         Pid { node: member.node.clone(), boot: member.boot, sequence: self.sequence }
     }
 
-    /// This instance's fencing token, for a resource that must reject a replaced owner. It is unique; [`Token`] says when
-    /// it is also greater than those of all earlier owners.
+    /// This instance's fencing token, for a resource that must reject a replaced owner. It is unique; [`Token`] says
+    /// when it is also greater than those of all earlier owners.
     #[must_use]
     pub fn token(&self) -> &Token {
         &self.token

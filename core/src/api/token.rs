@@ -14,7 +14,8 @@ pub struct TokenError(&'static str);
 
 impl Token {
     /// The token as at most 149 bytes. They compare byte by byte as the tokens do, as in PostgreSQL's `bytea`. The form
-    /// never changes: lineage, counter, the node's name, a zero byte and the boot, with the numbers in big-endian order.
+    /// never changes: lineage, counter, the node's name, a zero byte and the boot, with the numbers in big-endian
+    /// order.
     #[must_use]
     pub fn to_sortable_bytes(&self) -> Vec<u8> {
         // A name has no control characters, so the zero puts it before all longer names that begin with it.

@@ -250,8 +250,8 @@ pub enum ChildEvent {
         /// The messages, oldest first.
         queued: Vec<Queued>,
     },
-    /// The instance handles no further message, and will exit by itself. If that ends the child, a get-or-start no longer
-    /// finds it. Send this before the instance's last reply.
+    /// The instance handles no further message, and will exit by itself. If that ends the child, a get-or-start no
+    /// longer finds it. Send this before the instance's last reply.
     Ending {
         /// The reason with which it expects to exit.
         reason: ExitReason,

@@ -24,8 +24,8 @@ impl Hub {
         self.protocol_of(&host.node).min(self.max_protocol()) >= SINCE
     }
 
-    /// A new link to `host` has opened, so the old one may have lost calls or replies. A host of an older version cannot
-    /// be asked, so its calls fail at once.
+    /// A new link to `host` has opened, so the old one may have lost calls or replies. A host of an older version
+    /// cannot be asked, so its calls fail at once.
     pub(crate) fn recover_calls(&mut self, step: &mut Step<'_>, host: &Member) {
         if self.answers_inquiries(host) { self.inquire(step, host) } else { self.abandon_calls(step, host) }
     }

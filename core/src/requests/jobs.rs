@@ -1,8 +1,8 @@
 //! Starts of jobs that another member removes before this node has seen them run.
 //!
 //! A job that finishes removes its own start, and any member may pass that removal on before the job's row arrives from
-//! its node. Then the removal looks like a stop. So this node broadcasts the removal once more, and answers only when all
-//! members have acknowledged that: an acknowledgement follows all the rows that its sender has published.
+//! its node. Then the removal looks like a stop. So this node broadcasts the removal once more, and answers only when
+//! all members have acknowledged that: an acknowledgement follows all the rows that its sender has published.
 
 use smallvec::smallvec;
 

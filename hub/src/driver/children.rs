@@ -301,8 +301,8 @@ impl Children {
         Ok(why)
     }
 
-    /// Applies an instance's event to this table. Returns the messages that an ended instance has left, or `None` if the
-    /// core must not get the event.
+    /// Applies an instance's event to this table. Returns the messages that an ended instance has left, or `None` if
+    /// the core must not get the event.
     pub(crate) fn report(&mut self, hub: &HubId, sequence: u64, event: &mut ChildEvent) -> Option<Vec<Queued>> {
         let local = self.hubs.get_mut(hub)?;
         if matches!(event, ChildEvent::Altered { .. }) {

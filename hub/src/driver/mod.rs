@@ -550,7 +550,8 @@ impl Driver {
         if let Some(recorder) = &mut self.recorder {
             recorder.flush();
         }
-        // The hubs stay listed while the node counts as alive, so that a caller can tell an ended hub from an unknown one.
+        // The hubs stay listed while the node counts as alive, so that a caller can tell an ended hub from an unknown
+        // one.
         self.children.kill_all();
         self.links.close_all();
         self.listening = None;

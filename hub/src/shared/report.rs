@@ -20,8 +20,8 @@ pub(crate) struct ChildReport {
 pub(crate) enum Report {
     Event(ChildEvent),
     Deferral(PendingLimit),
-    /// The instance will exit by itself. The driver drops the `Arc`, a clone of `HubShared::endings`, once the read view
-    /// shows that.
+    /// The instance will exit by itself. The driver drops the `Arc`, a clone of `HubShared::endings`, once the read
+    /// view shows that.
     Ending(ExitReason, Arc<()>),
 }
 
@@ -37,6 +37,6 @@ impl From<PendingLimit> for Report {
     }
 }
 
-/// The channel from children to the driver. It needs no bound: an instance reports only its start, that it is ending, its end, one
-/// deferral at a time, and one reply per delivered message.
+/// The channel from children to the driver. It needs no bound: an instance reports only its start, that it is ending,
+/// its end, one deferral at a time, and one reply per delivered message.
 pub(crate) type ChildReports = mpsc::UnboundedSender<ChildReport>;

@@ -136,8 +136,8 @@ impl ReadView {
         self.wanted.store(copies, Ordering::Relaxed);
     }
 
-    /// Mirrors the core's registry entry for `id`. `found` says whether a get-or-start finds the child. If the child has
-    /// just moved to this node, returns its previous node.
+    /// Mirrors the core's registry entry for `id`. `found` says whether a get-or-start finds the child. If the child
+    /// has just moved to this node, returns its previous node.
     pub(crate) fn apply(&self, id: &ChildId, lookup: Option<Lookup>, found: bool) -> Option<NodeId> {
         let hash = self.hash(id);
         let row = lookup.map(|lookup| Row {
