@@ -181,6 +181,9 @@ async fn start_children(node: NodeHandle, hub: Hub, manifest: Manifest, limit: O
     };
     if let Some(limit) = limit
         && tokio::time::timeout(limit, find).await.is_err()
+        // The limit does not apply to a node that may not found a cluster.
+        && hub.joined().await.is_ok()
+        && hub.members().len() <= 1
     {
         tracing::warn!(
             seconds = limit.as_secs(),

@@ -12,6 +12,8 @@ use crate::id::{Addr, Boot, HubId, Member, NodeId, RequestId};
 use crate::overdue::{OverdueStop, Stops};
 use crate::peers::departure::{self, Attempt};
 use crate::peers::forget;
+use crate::peers::readiness::NotReady;
+use crate::peers::search::Search;
 use crate::protocol::{Attributes, HubMessage, Message};
 use crate::request::{CallError, GetOrStartError, LeaveHubError, ResetError, StartError, StopError};
 use crate::saved::RestoreError;
@@ -58,6 +60,8 @@ pub struct Node {
     waits: bool,
     /// Whether the join addresses include another node's, which this node dials.
     seeks: bool,
+    /// The search for the cluster. It is over once the node has joined or founded a hub.
+    search: Option<Search>,
     leaving: Option<Leaving>,
     /// The leaves that wait for their turn.
     attempts: Vec<Attempt>,
@@ -100,6 +104,7 @@ impl Node {
             attributes: config.attributes(),
             waits: !config.join.is_empty(),
             seeks: config.join.iter().any(|addr| *addr != config.advertise),
+            search: Some(Search::new(&config)),
             leaving: None,
             attempts: Vec::new(),
             forgotten: None,
@@ -115,7 +120,9 @@ impl Node {
     pub fn step(&mut self, now: Time, input: Input, effects: &mut Effects) {
         self.now = self.now.max(now);
         let begin = effects.len();
+        self.feed_search(&input);
         match input {
+            Input::Search(_) => {}
             Input::Tick => self.tick(effects),
             Input::Link(LinkEvent::Failed { reason: DialFailure::Rejected, node: Some(node), .. })
                 if node == self.member().node =>
@@ -143,11 +150,45 @@ impl Node {
             }
         }
         self.check_attempts(effects);
+        self.review_search();
         self.check_hubs_left(effects);
         self.check_left(effects);
         self.hide_forgotten(effects);
         self.route(effects, begin);
         self.stops.watch(self.now, effects.since(begin), &self.hubs);
+    }
+
+    fn feed_search(&mut self, input: &Input) {
+        let Some(search) = &mut self.search else { return };
+        let membership = &self.membership;
+        let is_up =
+            |addr: &Addr| membership.members().iter().any(|info| info.addr == *addr && info.state == MemberState::Up);
+        match input {
+            Input::Search(event) => search.report(self.now, event, is_up),
+            Input::Link(event) => search.link(self.now, event, is_up),
+            _ => {}
+        }
+    }
+
+    /// Passes the search's obstacle to the hubs. The search ends with the first hub that this node joins: the node is
+    /// then in its cluster, so a stale address must not hold up its other hubs.
+    fn review_search(&mut self) {
+        let Some(search) = &mut self.search else { return };
+        search.expire(self.now);
+        if self.hubs.values().any(Hub::has_joined) {
+            self.search = None;
+        }
+        let obstacle = self.search_obstacle().map(|(why, _)| why);
+        for hub in self.hubs.values_mut() {
+            hub.set_obstacle(self.now, obstacle);
+        }
+    }
+
+    /// The reason why this node must not assume that it is the first of its cluster, and the address that the reason
+    /// concerns. `None` once the node has joined a hub. [`Hub::readiness`] shows whether a hub waits because of it.
+    #[must_use]
+    pub fn search_obstacle(&self) -> Option<(NotReady, &Addr)> {
+        self.search.as_ref()?.obstacle()
     }
 
     fn tick(&mut self, effects: &mut Effects) {
@@ -488,7 +529,8 @@ impl Node {
         let leaving = self.leaving.as_ref().filter(|leaving| !leaving.over).map(|leaving| leaving.deadline);
         let closing = self.closing.values().map(|closing| closing.deadline).min();
         let attempts = self.attempts.iter().map(|attempt| attempt.until).min();
-        [self.membership.next_timeout(), hubs, leaving, closing, attempts].into_iter().flatten().min()
+        let search = self.search.as_ref().and_then(Search::deadline);
+        [self.membership.next_timeout(), hubs, leaving, closing, attempts, search].into_iter().flatten().min()
     }
 
     /// This node in its current incarnation.

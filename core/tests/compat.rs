@@ -95,6 +95,11 @@ fn newer_inputs_keep_their_recorded_bytes() {
             id,
             request: driver::Request::TryLeave { hub: Some(hub()), deadline: second, guards_last_copies: true },
         },
+        driver::Input::Search(driver::SearchEvent::LookingUp { seed: "all:1".into() }),
+        driver::Input::Search(driver::SearchEvent::LookUpFailed { seed: "all:1".into() }),
+        driver::Input::Search(driver::SearchEvent::Resolved { seed: "all:1".into() }),
+        driver::Input::Search(driver::SearchEvent::Rejected { seed: "all:1".into(), at: "n2:1".into() }),
+        driver::Input::Search(driver::SearchEvent::RejectedIncoming { from: "n2".into() }),
     ];
     let mut written = Vec::new();
     for input in &inputs {

@@ -128,7 +128,8 @@ pub enum ConnectError {
     /// The host did not answer, or there is no route to it.
     #[error("no answer from there: check the address and the network")]
     Unreachable,
-    /// Anything else: a bad address, a failed security handshake.
+    /// Anything else: a bad address, a failed security handshake. For the latter use the kind `PermissionDenied`,
+    /// `InvalidData` or `UnexpectedEof`: the node then knows that a process runs there, and founds no second cluster.
     #[error("{0}")]
     Other(#[source] io::Error),
 }

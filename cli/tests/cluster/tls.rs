@@ -54,7 +54,7 @@ fn nodes_without_trusted_certificates_are_rejected() {
     let stranger = Node::start("stranger", &[&join[..], &["--tls", &stranger]].concat());
     says(&stranger, "another authority has signed the certificate");
     says(&n1, "a node from there was rejected");
-    says(&n2, &format!("opened to this address addr={}", open.listen));
+    says(&n2, &format!("cannot be joined addr={}", open.listen));
     for (node, names) in [(&open, &["open"][..]), (&stranger, &["stranger"]), (&n1, &["n1", "n2"])] {
         sees(node, names);
     }

@@ -59,7 +59,8 @@ pub struct HubConfig {
     /// Declares that no node of this name was ever a member of the hub. Default false.
     ///
     /// Without it, the node counts in a quorum only after it has waited out old leases and recovered the quorum's
-    /// state. If it has no addresses to join, it also waits for other nodes to find it.
+    /// state. If it has no addresses to join, it also waits for other nodes to find it. And it founds no cluster while
+    /// a running node rejects it, or a name to join is unresolved.
     pub first_start: bool,
     /// How many past incarnations of each node the hub remembers start by start (about 30 bytes each). Only
     /// incarnations that declared children count, and older ones are compacted to one number. If the only nodes that

@@ -117,6 +117,46 @@ pub enum Input {
         /// The number, copied from the effect.
         number: u64,
     },
+    /// Progress of the node's search for its cluster.
+    Search(SearchEvent),
+}
+
+/// An event of the search for the cluster that [`LinkEvent`] cannot express. A *seed* is one of the
+/// [addresses to join](crate::config::NodeConfig::join); the node ignores events for other addresses.
+///
+/// A node that has not joined a hub yet does not found one while a seed is unresolved or rejects it. A driver that
+/// looks up no names need not send these events.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum SearchEvent {
+    /// The first look-up of a seed has begun. [`SearchEvent::Resolved`] or [`SearchEvent::LookUpFailed`] must follow.
+    LookingUp {
+        /// The seed.
+        seed: Addr,
+    },
+    /// A look-up of a seed has failed, or found no address.
+    LookUpFailed {
+        /// The seed.
+        seed: Addr,
+    },
+    /// A look-up of a seed has found addresses.
+    Resolved {
+        /// The seed.
+        seed: Addr,
+    },
+    /// The handshake failed at one of a seed's addresses. Links to its other addresses may have opened.
+    Rejected {
+        /// The seed.
+        seed: Addr,
+        /// The address that the seed resolved to.
+        at: Addr,
+    },
+    /// A node dialled this one, and the handshake failed because their cookies, certificates, cluster names or versions
+    /// differ. This counts only on a node without seeds.
+    RejectedIncoming {
+        /// The address from which the node dialled.
+        from: Addr,
+    },
 }
 
 /// How busy a node is.
@@ -185,7 +225,8 @@ pub enum DialFailure {
     Refused,
     /// The host did not answer in time, or cannot be reached.
     Unreachable,
-    /// The handshake failed: another cluster, cookie or protocol.
+    /// The handshake failed: another cluster, cookie, certificate or protocol. At an address to join, this keeps the
+    /// node from founding a cluster.
     Rejected,
     /// The address is this node's own.
     Myself,

@@ -9,7 +9,7 @@ mod packet;
 mod request;
 
 pub use effect::{Effect, Effects, Fingerprint, Lane, StopReason};
-pub use input::{CallKey, ChildEvent, DialFailure, ExitReason, Input, LinkEvent, LoadSample, Queued};
+pub use input::{CallKey, ChildEvent, DialFailure, ExitReason, Input, LinkEvent, LoadSample, Queued, SearchEvent};
 pub use packet::{Contents, Packet};
 pub use request::{Reply, Request};
 

@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use super::SEARCH;
 use super::peer::Peer;
-use super::readiness::WasReady;
+use super::readiness::{NotReady, WasReady};
 use crate::config::Migration;
 use crate::hub::{Hub, Step};
 use crate::protocol::{Phase, Standing};
@@ -21,7 +21,7 @@ impl Hub {
         }
         let accepted = || self.peers.values().filter(|peer| peer.is_accepted());
         let knowing = accepted().any(Peer::has_declared_set);
-        let waited = self.part.searches_until.is_none_or(|until| until <= step.now);
+        let waited = self.part.searches_until.is_none_or(|until| until <= step.now) && self.obstacle().is_none();
         let informed = if knowing {
             accepted().any(|peer| peer.compared && peer.has_declared_set())
         } else {
@@ -72,6 +72,29 @@ impl Hub {
         if self.phase == Phase::Joining {
             self.part.searches_until = Some(now + SEARCH);
         }
+    }
+
+    /// Whether this node has finished joining, even if it has begun to leave since.
+    pub(crate) fn has_joined(&self) -> bool {
+        self.part.ready_op != u64::MAX
+    }
+
+    /// Records the obstacle to the node's search. When it goes, the search begins again: the nodes behind it have yet
+    /// to be dialled and greeted.
+    pub(crate) fn set_obstacle(&mut self, now: Time, obstacle: Option<NotReady>) {
+        if obstacle.is_none() && self.obstacle().is_some() {
+            self.extend_search(now);
+        }
+        self.part.obstacle = obstacle;
+    }
+
+    /// The reason why this node may not found the hub, however long it has searched. It does not apply if the operator
+    /// founds a cluster on purpose, nor to several nodes that make a quorum, beside which no other part can serve.
+    pub(crate) fn obstacle(&self) -> Option<NotReady> {
+        let obstacle = self.part.obstacle.filter(|_| !self.config.first_start)?;
+        let nodes = self.peers.values().filter(|peer| peer.is_accepted()).count() + 1;
+        let is_quorum = nodes > 1 && self.quorum.needed().is_some_and(|needed| nodes >= needed as usize);
+        (!is_quorum && !self.peers.values().any(Peer::has_declared_set)).then_some(obstacle)
     }
 
     /// When a joining node stops waiting for others.

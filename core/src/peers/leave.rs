@@ -45,6 +45,10 @@ impl Hub {
     /// Whether a joiner needs the declared set and no other ready member can send it. A joiner that waits for a quorum
     /// stays `Joining` even when it has the set.
     fn is_needed(&self) -> bool {
+        if !self.has_joined() && self.part.obstacle.is_some() {
+            // This node lacks the set too, and the same obstacle may keep the joiner waiting for ever.
+            return false;
+        }
         let has_all = |peer: &Peer| self.quorum.locked && peer.was_in_sync && peer.acked_op() >= self.replication.op();
         let learns = |peer: &Peer| peer.phase == Some(Phase::Joining) && !has_all(peer);
         self.peers.values().any(learns) && !self.peers.values().any(|peer| peer.phase == Some(Phase::Ready))

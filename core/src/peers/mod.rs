@@ -12,6 +12,7 @@ mod leave;
 pub(crate) mod peer;
 mod protocol;
 pub(crate) mod readiness;
+pub(crate) mod search;
 
 use alloc::collections::BTreeSet;
 use core::time::Duration;
@@ -47,6 +48,8 @@ pub(crate) struct Participation {
     lost_peer_while_leaving: bool,
     /// While joining: when the node stops looking for an established member.
     searches_until: Option<Time>,
+    /// The reason why the node's search cannot show that no other member exists.
+    obstacle: Option<readiness::NotReady>,
     /// After a restore: when the node stops waiting for others. An established member ends the wait early.
     grace: Option<Time>,
     /// The number of the change that announces this node as ready; `u64::MAX` until then.
@@ -76,6 +79,7 @@ impl Participation {
             parted: false,
             lost_peer_while_leaving: false,
             searches_until: (!alone).then(|| now + SEARCH),
+            obstacle: None,
             grace: None,
             ready_op: if is_ready { 0 } else { u64::MAX },
             founds: false,

@@ -25,6 +25,12 @@ pub enum NotReady {
     Leaving,
     /// The node was asked to leave. It keeps serving for now, because the hub would lose its quorum.
     NeededForQuorum,
+    /// A handshake with a running process has failed, so a cluster may exist that this node cannot join.
+    Rejected,
+    /// The first look-up of a name to join has not been answered yet.
+    LookingUp,
+    /// A name to join does not resolve, so the node cannot know whether its cluster exists.
+    LookUpFailed,
 }
 
 impl NotReady {
@@ -38,6 +44,26 @@ impl NotReady {
             Self::Locked => "locked",
             Self::Leaving => "leaving",
             Self::NeededForQuorum => "needed_for_quorum",
+            Self::Rejected => "rejected",
+            Self::LookingUp => "looking_up",
+            Self::LookUpFailed => "look_up_failed",
+        }
+    }
+
+    /// The operator's remedy if the node's search for its cluster is held up; `None` for the other reasons.
+    #[must_use]
+    pub const fn search_hint(self) -> Option<&'static str> {
+        match self {
+            Self::Rejected => Some(
+                "give it the cookie, certificate authority, cluster name and protocol version of the running nodes; \
+                 to found a new cluster on purpose, start it once with `--set first_start=true` (`HubConfig::first_start`)",
+            ),
+            Self::LookingUp | Self::LookUpFailed => Some(
+                "check the names to join and the name servers; a Kubernetes headless service needs \
+                 `publishNotReadyAddresses: true`; to found a new cluster on purpose, start the node once with \
+                 `--set first_start=true` (`HubConfig::first_start`)",
+            ),
+            _ => None,
         }
     }
 }
@@ -51,6 +77,9 @@ impl fmt::Display for NotReady {
             Self::Locked => "the hub is locked",
             Self::Leaving => "the node leaves",
             Self::NeededForQuorum => "the node waits to leave, because the hub needs it for its quorum",
+            Self::Rejected => "the node's handshake with a running node fails",
+            Self::LookingUp => "the node is looking up a name to join",
+            Self::LookUpFailed => "a name to join does not resolve",
         })
     }
 }
@@ -85,6 +114,10 @@ impl Hub {
         }
         if self.waits_to_leave() {
             return Err(NotReady::NeededForQuorum);
+        }
+        // This precedes `Locked`, which asks the operator to start or restart the next node.
+        if let Some(obstacle) = self.obstacle().filter(|_| self.phase == Phase::Joining) {
+            return Err(obstacle);
         }
         if self.quorum.locked && (self.part.was_ready.0 || self.lacks_members()) {
             return Err(NotReady::Locked);

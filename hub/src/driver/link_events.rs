@@ -37,6 +37,7 @@ impl Driver {
             SessionEvent::Failed { addr, reason } => {
                 self.handle(now, Input::Link(LinkEvent::Failed { addr, reason, node: None }));
             }
+            SessionEvent::Search(event) => self.handle(now, Input::Search(event)),
             SessionEvent::NameTaken { holder, addr, by } => self.name_taken(now, holder, addr, &by),
             SessionEvent::NotListening => tracing::error!("no more links are accepted"),
         }

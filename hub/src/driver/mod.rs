@@ -19,6 +19,7 @@ mod persisting;
 mod quorum;
 mod restoring;
 mod saving;
+mod search;
 mod settings;
 mod start_cause;
 mod takeovers;
@@ -136,6 +137,7 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
     driver.saver = options.store.map(Saver::new);
     driver.recorder = options.record.zip(beginning).and_then(|(sink, beginning)| Recorder::begin(sink, beginning));
     driver.hub_options.max_protocol = options.max_protocol;
+    driver.begin_search(&options.join);
     for addr in &options.join {
         runtime.spawn(session::resolve_periodically(links.clone(), addr.clone()).instrument(span.clone()));
     }
@@ -213,6 +215,7 @@ struct Driver {
     mismatches: Mismatches,
     settings_monitor: settings::SettingsMonitor,
     quorum_monitor: quorum::QuorumMonitor,
+    search_log: search::SearchLog,
     /// Tracks rejections caused by another process that has this node's name.
     name_conflict: NameConflict,
     /// Limits the rate of log lines about specs that this node cannot read.
@@ -278,6 +281,7 @@ impl Driver {
             mismatches: Mismatches::default(),
             settings_monitor: settings::SettingsMonitor::default(),
             quorum_monitor: quorum::QuorumMonitor::default(),
+            search_log: search::SearchLog::default(),
             name_conflict: NameConflict::new(&Default::default()),
             unreadable: Default::default(),
         }
@@ -339,6 +343,7 @@ impl Driver {
         self.check_mismatches(self.maintained_at);
         self.check_settings(self.maintained_at);
         self.check_quorums(self.maintained_at);
+        self.check_search(self.maintained_at);
     }
 
     /// Lets other tasks run. A task that the driver woke, such as a link's writer, may be scheduled next on this

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use process_hub_core::Time;
+use process_hub_core::driver::SearchEvent;
 use process_hub_core::id::Addr;
 use process_hub_core::links::{OpenError, Proved};
 use process_hub_core::wire::{self, HandshakeError};
@@ -92,10 +93,9 @@ impl<R: Runtime, T: Transport> Links<R, T> {
         }
     }
 
-    /// Logs why an incoming connection was rejected. Omits the source port, which differs each time.
+    /// Logs why an incoming connection was rejected.
     fn log_rejected(&self, peer: Peer, why: &str) {
-        let from = peer.ip.map_or(peer.addr, |ip| Addr::new(ip.to_string()));
-        self.log_link_failure(&from, "a node from there was rejected", why);
+        self.log_link_failure(&source(&peer), "a node from there was rejected", why);
     }
 
     /// Counts a failure, and returns the count if it is time to log it. Failures can come from any number of addresses,
@@ -194,6 +194,11 @@ pub(crate) async fn accept<R: Runtime, T: Transport>(
     let _ = links.news.send(SessionEvent::NotListening).await;
 }
 
+/// A peer's address without the source port, which differs each time.
+fn source(peer: &Peer) -> Addr {
+    peer.ip.map_or_else(|| peer.addr.clone(), |ip| Addr::new(ip.to_string()))
+}
+
 /// Handles a connection that closed without sending anything. Its address gets no penalty, because a health check may
 /// share that address with real nodes.
 fn hung_up(peer: &Peer, ticket: &Ticket) {
@@ -218,7 +223,10 @@ async fn authenticate_inbound<R: Runtime, T: Transport>(
             ticket.failed(links.now());
             // Warn about rejected certificates: they suggest misconfiguration, not a stray connection.
             return match error.kind() {
-                io::ErrorKind::PermissionDenied => links.log_rejected(peer, &error.to_string()),
+                io::ErrorKind::PermissionDenied => {
+                    links.report(SearchEvent::RejectedIncoming { from: source(&peer) }).await;
+                    links.log_rejected(peer, &error.to_string());
+                }
                 _ => tracing::debug!(%peer, %error, "an incoming stream could not be secured"),
             };
         }
@@ -248,11 +256,13 @@ async fn authenticate_inbound<R: Runtime, T: Transport>(
             ticket.failed(links.now());
             match failed {
                 Some(Err(Refusal::Open(OpenError::Handshake(why @ HandshakeError::Version { .. })))) => {
-                    links.log_incompatible(&peer.ip.map_or(peer.addr, |ip| Addr::new(ip.to_string())), &why);
+                    links.report(SearchEvent::RejectedIncoming { from: source(&peer) }).await;
+                    links.log_incompatible(&source(&peer), &why);
                 }
                 // The two nodes' settings differ. Warn here, because the peer is not told why it was rejected: its log
                 // only refers the operator to this node's log.
                 Some(Err(Refusal::Open(OpenError::Handshake(why)))) if why.is_setting() => {
+                    links.report(SearchEvent::RejectedIncoming { from: source(&peer) }).await;
                     links.log_rejected(peer, &why.to_string())
                 }
                 Some(Err(why)) => tracing::debug!(%peer, %why, "an unauthenticated connection was rejected"),

@@ -2,10 +2,11 @@
 
 use std::io;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use process_hub_core::DialFailure;
+use process_hub_core::driver::SearchEvent;
 use process_hub_core::id::Addr;
 use process_hub_core::links::{OpenError, Proved};
 use process_hub_core::wire::HandshakeError;
@@ -24,7 +25,7 @@ const NOT_JOINED: &str = "the node there cannot be joined";
 
 /// How often a seed's name is resolved again. Its DNS records may appear late, and may change.
 const RESOLVE_PERIOD: Duration = Duration::from_secs(30);
-/// The shorter period that applies while this node has no links.
+/// The shorter period that applies while this node has no links, or is not ready.
 const RESOLVE_PERIOD_ALONE: Duration = Duration::from_secs(5);
 /// The most addresses dialled per look-up. The rest are dialled after a later look-up, or learned from peers.
 const MAX_DIALS: usize = 32;
@@ -48,6 +49,7 @@ pub(crate) async fn dial<R: Runtime, T: Transport>(links: Arc<Links<R, T>>, addr
         }
     };
     drop(looking);
+    links.looked_up(&addr, &found).await;
     let reached = match found {
         Ok(found) => reach(&links, &addr, found).await,
         Err(error) => Err(links.not_found(&addr, &error)),
@@ -64,7 +66,7 @@ const NOT_FOUND: &str = "no connection can be opened to this address";
 /// itself.
 pub(crate) async fn resolve_periodically<R: Runtime, T: Transport>(links: Arc<Links<R, T>>, name: Addr) {
     loop {
-        let wait = if links.addresses.has_link() { RESOLVE_PERIOD } else { RESOLVE_PERIOD_ALONE };
+        let wait = if links.addresses.has_link() && links.is_ready() { RESOLVE_PERIOD } else { RESOLVE_PERIOD_ALONE };
         let pause = links.runtime.sleep_until(links.now() + wait);
         if unless(links.news.closed(), pause).await.is_err() {
             return;
@@ -72,6 +74,7 @@ pub(crate) async fn resolve_periodically<R: Runtime, T: Transport>(links: Arc<Li
         let Some(looking) = links.addresses.look_up(&name) else { continue };
         let found = links.transport.resolve(&name).await;
         drop(looking);
+        links.looked_up(&name, &found).await;
         match found {
             Ok(found) if found == [name.clone()] => return,
             // The driver did not request this dial, so failures are not reported to it.
@@ -122,7 +125,13 @@ async fn reach<R: Runtime, T: Transport>(
                     drop(tell);
                     own.keep(stream, proved, Some(Dialled { asked: addr, at })).await;
                 }
-                Err(reason) => drop(tell.send(Err(reason))),
+                Err(reason) => {
+                    // The outcome of the whole dial hides this rejection if another address has a link.
+                    if reason == DialFailure::Rejected {
+                        own.report(SearchEvent::Rejected { seed: addr, at }).await;
+                    }
+                    let _ = tell.send(Err(reason));
+                }
             }
         };
         links.runtime.spawn(attempt.in_current_span());
@@ -165,6 +174,10 @@ async fn open<R: Runtime, T: Transport>(
         Some(Ok(connection)) => connection,
         Some(Err(ConnectError::Refused)) => return Err(DialFailure::Refused),
         Some(Err(ConnectError::Unreachable)) | None => return Err(DialFailure::Unreachable),
+        Some(Err(ConnectError::Other(error))) if is_rejection(&error) => {
+            links.log_link_failure(&named, NOT_JOINED, &error.to_string());
+            return Err(DialFailure::Rejected);
+        }
         Some(Err(ConnectError::Other(error))) => return Err(links.not_found(&named, &error)),
     };
     let mut stream = connection.stream;
@@ -197,7 +210,33 @@ async fn open<R: Runtime, T: Transport>(
     Err(failure)
 }
 
+/// Whether a process accepted the connection, but the security layer's handshake with it failed.
+fn is_rejection(error: &io::Error) -> bool {
+    use io::ErrorKind::{ConnectionReset, InvalidData, PermissionDenied, UnexpectedEof};
+    match error.kind() {
+        // The operating system reports a local firewall in this way.
+        PermissionDenied => error.raw_os_error().is_none(),
+        kind => matches!(kind, InvalidData | UnexpectedEof | ConnectionReset),
+    }
+}
+
 impl<R: Runtime, T: Transport> Links<R, T> {
+    /// Whether the node is ready in all its hubs.
+    fn is_ready(&self) -> bool {
+        let hubs = self.node.hubs.read().unwrap_or_else(PoisonError::into_inner);
+        hubs.values().all(|hub| hub.readiness().is_ok())
+    }
+
+    pub(super) async fn report(&self, event: SearchEvent) {
+        let _ = self.news.send(SessionEvent::Search(event)).await;
+    }
+
+    async fn looked_up(&self, name: &Addr, found: &io::Result<Vec<Addr>>) {
+        let (seed, is_resolved) = (name.clone(), found.as_ref().is_ok_and(|found| !found.is_empty()));
+        self.report(if is_resolved { SearchEvent::Resolved { seed } } else { SearchEvent::LookUpFailed { seed } })
+            .await;
+    }
+
     /// Logs a failure to resolve or connect. An unknown name may be misspelt, or its DNS record may not exist yet.
     fn not_found(&self, addr: &Addr, error: &io::Error) -> DialFailure {
         self.log_link_failure(addr, NOT_FOUND, &error.to_string());

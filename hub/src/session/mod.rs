@@ -17,7 +17,7 @@ mod writer;
 use std::sync::Arc;
 
 use process_hub_core::DialFailure;
-use process_hub_core::driver::Packet;
+use process_hub_core::driver::{Packet, SearchEvent};
 use process_hub_core::id::{Addr, Boot, Member};
 use smol_str::SmolStr;
 use tokio::sync::{mpsc, oneshot};
@@ -46,6 +46,8 @@ pub(crate) enum SessionEvent {
     Lost { link: LinkId, member: Member, why: SmolStr },
     /// A dial failed.
     Failed { addr: Addr, reason: DialFailure },
+    /// A look-up has ended, or a handshake has failed.
+    Search(SearchEvent),
     /// `by` rejects this node, because `holder` at `addr` already has its name.
     NameTaken { holder: Member, addr: Addr, by: Member },
     /// No more connections are accepted.

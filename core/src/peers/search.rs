@@ -1,0 +1,101 @@
+//! A node's search for its cluster. Finding no member does not prove that there is none: a node that was rejected, or
+//! could not look a name up, must not found a second cluster.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use core::time::Duration;
+
+use super::readiness::NotReady;
+use crate::config::NodeConfig;
+use crate::driver::{DialFailure, LinkEvent, SearchEvent};
+use crate::id::Addr;
+use crate::time::Time;
+
+/// How long a rejection counts unless it is repeated. It outlasts a dial's timeout and back-off, so that one lost dial
+/// does not let the node found a cluster.
+const REJECTION: Duration = Duration::from_secs(20);
+
+/// The most rejecting addresses that are remembered. One is enough to hold the search up.
+const MAX_REJECTIONS: usize = 64;
+
+/// The reasons to doubt that the node is the first of its cluster.
+#[derive(Debug)]
+pub(crate) struct Search {
+    /// The join addresses, except this node's own.
+    seeds: BTreeSet<Addr>,
+    /// The seeds whose names are not resolved, each with the reason.
+    unresolved: BTreeMap<Addr, NotReady>,
+    /// The addresses of the processes with which a handshake has failed, and until when that counts.
+    rejections: BTreeMap<Addr, Time>,
+}
+
+impl Search {
+    pub(crate) fn new(config: &NodeConfig) -> Self {
+        let seeds = config.join.iter().filter(|addr| **addr != config.advertise).cloned().collect();
+        Self { seeds, unresolved: BTreeMap::new(), rejections: BTreeMap::new() }
+    }
+
+    /// Applies a report of the driver. `is_up` tells whether a member is up at an address, which outweighs a failure.
+    pub(crate) fn report(&mut self, now: Time, event: &SearchEvent, is_up: impl Fn(&Addr) -> bool) {
+        let counts = |seed: &Addr| self.seeds.contains(seed) && !is_up(seed);
+        match event {
+            SearchEvent::LookingUp { seed } if counts(seed) => {
+                self.unresolved.entry(seed.clone()).or_insert(NotReady::LookingUp);
+            }
+            SearchEvent::LookUpFailed { seed } if counts(seed) => {
+                self.unresolved.insert(seed.clone(), NotReady::LookUpFailed);
+            }
+            SearchEvent::Resolved { seed } => {
+                self.unresolved.remove(seed);
+            }
+            SearchEvent::Rejected { seed, at } if self.seeds.contains(seed) && !is_up(at) => self.reject(now, at),
+            // Any stranger can cause this event, so it counts only if the node has no other way to find its cluster.
+            SearchEvent::RejectedIncoming { from } if self.seeds.is_empty() => self.reject(now, from),
+            _ => {}
+        }
+    }
+
+    /// Applies the outcome of a dial, or a link that a peer has opened.
+    pub(crate) fn link(&mut self, now: Time, event: &LinkEvent, is_up: impl Fn(&Addr) -> bool) {
+        match event {
+            LinkEvent::Up { addr, dialled, .. } => {
+                for addr in dialled.iter().chain([addr]) {
+                    self.unresolved.remove(addr);
+                    self.rejections.remove(addr);
+                }
+            }
+            LinkEvent::Failed { addr, reason, .. } => match reason {
+                DialFailure::Rejected if self.seeds.contains(addr) && !is_up(addr) => self.reject(now, addr),
+                // The rejecting process has ended, or accepts this node now.
+                DialFailure::Refused | DialFailure::Duplicate | DialFailure::Myself => {
+                    self.rejections.remove(addr);
+                }
+                DialFailure::Rejected | DialFailure::Unreachable => {}
+            },
+            _ => {}
+        }
+    }
+
+    fn reject(&mut self, now: Time, addr: &Addr) {
+        if self.rejections.len() >= MAX_REJECTIONS {
+            self.rejections.pop_last();
+        }
+        self.rejections.insert(addr.clone(), now + REJECTION);
+    }
+
+    /// Drops the rejections that were not repeated in time.
+    pub(crate) fn expire(&mut self, now: Time) {
+        self.rejections.retain(|_, until| *until > now);
+    }
+
+    /// When the next rejection expires.
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.rejections.values().copied().min()
+    }
+
+    /// The strongest reason not to found a cluster, and the address that it concerns.
+    pub(crate) fn obstacle(&self) -> Option<(NotReady, &Addr)> {
+        let rejected = self.rejections.keys().next().map(|addr| (NotReady::Rejected, addr));
+        let unresolved = self.unresolved.iter().map(|(addr, why)| (*why, addr));
+        rejected.or_else(|| unresolved.min_by_key(|(why, _)| *why != NotReady::LookUpFailed))
+    }
+}

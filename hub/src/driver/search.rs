@@ -1,0 +1,45 @@
+//! Logs why a node that has not found its cluster founds none.
+
+use std::time::Duration;
+
+use process_hub_core::driver::{Input, SearchEvent};
+use process_hub_core::id::Addr;
+use process_hub_core::{NotReady, Time};
+
+use crate::driver::Driver;
+use crate::log_backoff::Trouble;
+
+/// A look-up is worth a warning once it has taken this long.
+const SLOW_LOOK_UP: Duration = Duration::from_secs(2);
+
+/// The reason that was last logged, and its back-off.
+#[derive(Debug, Default)]
+pub(super) struct SearchLog {
+    why: Option<NotReady>,
+    trouble: Trouble,
+}
+
+impl Driver {
+    /// Reports the seeds as unresolved. This must precede the opening of any hub.
+    pub(super) fn begin_search(&mut self, seeds: &[Addr]) {
+        for seed in seeds {
+            self.handle(self.now(), Input::Search(SearchEvent::LookingUp { seed: seed.clone() }));
+        }
+    }
+
+    /// Warns, at growing intervals, while an obstacle keeps a hub from joining.
+    pub(super) fn check_search(&mut self, now: Time) {
+        let Some((why, addr)) = self.node.search_obstacle() else { return };
+        let is_early = why == NotReady::LookingUp && now.since(self.shared.started) < SLOW_LOOK_UP;
+        if is_early || self.node.hubs().all(|hub| hub.readiness() != Err(why)) {
+            return;
+        }
+        if self.search_log.why != Some(why) {
+            self.search_log = SearchLog { why: Some(why), trouble: Trouble::default() };
+        }
+        if self.search_log.trouble.happened(now).is_some() {
+            let hint = why.search_hint().unwrap_or_default();
+            tracing::warn!(%addr, reason = why.code(), "not ready, and no child starts here: {why}: {hint}");
+        }
+    }
+}
