@@ -151,3 +151,25 @@ async fn all_nodes_can_leave_at_once() {
     let said = log::about("have ended with this node");
     assert!(matches!(&said[..], [line] if line.contains("children=7")), "{said:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_last_node_warns_however_it_ends() {
+    log::listen();
+    for how in ["leave", "leave the hub", "shutdown"] {
+        let nodes = cluster(&Network::default(), 2).await;
+        let (node, hub) = &nodes[1];
+        start(hub, 7).await;
+        assert_eq!(nodes[0].0.leave(SOON).await, Ok(0));
+        until("it runs all alone", || hub.children().local().running().len() == 7 && hub.members().len() == 1).await;
+        assert_eq!(log::about("have ended with this node"), [""; 0]);
+        match how {
+            "leave" => assert_eq!(node.leave(SOON).await, Ok(0)),
+            "leave the hub" => assert_eq!(hub.leave(SOON).await, Ok(0)),
+            _ => {}
+        }
+        node.shutdown().await;
+        let said = log::about("have ended with this node");
+        let warns = |line: &String| line.starts_with("WARN") && line.contains("children=7");
+        assert!(matches!(&said[..], [line] if warns(line)), "{how}: {said:?}");
+    }
+}

@@ -176,6 +176,7 @@ impl Driver {
 
     /// Cleans up a hub that this node has left. Its handles report from then on that it is closed.
     fn close_hub(&mut self, id: &HubId) {
+        self.warn_if_last(id);
         self.children.close(id);
         self.unseen.close(id);
         let Some(hub) = self.hubs_mut().remove(id) else { return };
@@ -225,6 +226,7 @@ impl Driver {
     pub(super) fn announce_end(&mut self) {
         let hubs: Vec<HubId> = self.hubs_mut().values().map(|hub| hub.id().clone()).collect();
         for hub in hubs {
+            self.warn_if_last(&hub);
             let leaving = self.node.hub(&hub).is_some_and(|hub| hub.phase() == Phase::Leaving);
             if !leaving {
                 self.hook(&hub, HookEvent::CoordinatorShutdown { reason: SmolStr::new_static("shutdown") });

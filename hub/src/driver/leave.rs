@@ -69,6 +69,21 @@ impl Driver {
         ended.lost += u64::from(ended.others_stay.1);
     }
 
+    /// Warns of the children that end with the last node of `hub`, unless its leave has counted them. That is so after
+    /// a shutdown, and for children that were declared but not running.
+    pub(super) fn warn_if_last(&self, hub: &HubId) {
+        let Some(view) = self.children.hub(hub).map(|hub| &hub.shared().view) else { return };
+        if self.leave_losses.0.contains_key(hub) || view.members().len() > 1 {
+            return;
+        }
+        let is_saved = self.saver.is_some();
+        // A saved child that does not run loses nothing.
+        let all = if is_saved { view.copies().values().sum() } else { view.len() };
+        if all > 0 {
+            Ended { all: all as u64, ..Ended::default() }.log(hub, is_saved);
+        }
+    }
+
     /// Adds the number of lost children to the reply to a leave of `hub`, or of all hubs. Logs that number once.
     pub(super) fn leave_reply(&mut self, hub: Option<&HubId>, reply: Reply) -> Reply {
         let is_saved = self.saver.is_some();
@@ -94,8 +109,14 @@ impl Ended {
     fn log(&self, hub: &HubId, is_saved: bool) {
         let (children, lost) = (self.all, self.lost);
         match (lost, is_saved) {
-            (0, false) => tracing::info!(%hub, children, "children have ended with this node"),
-            (0, true) => tracing::info!(%hub, children, "children have ended with this node, and come back with it"),
+            (0, false) => tracing::warn!(
+                %hub, children,
+                "children have ended with this node: no other node of the hub stays, so they must be started again"
+            ),
+            (0, true) => tracing::warn!(
+                %hub, children,
+                "children have ended with this node: no other node of the hub stays; they come back with it, without their state"
+            ),
             (_, true) => tracing::warn!(
                 %hub, children,
                 "children have ended with this node: no other one took them; they come back with it, from its data"

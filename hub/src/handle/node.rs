@@ -81,7 +81,7 @@ impl NodeHandle {
 
     /// Moves this node's children to other nodes, leaves the cluster and shuts down. Returns how many children ended
     /// with the node: those still running here at `deadline`, and those that no remaining node could take. Saved
-    /// children and those of a cluster's last node are not counted.
+    /// children and those of a cluster's last node are not counted; the node logs their number as a warning.
     ///
     /// This forces the leave, even if it ends a hub's quorum: prefer [`NodeHandle::try_leave`].
     ///
