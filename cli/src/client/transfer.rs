@@ -13,7 +13,7 @@ use super::start::{FRAME, batches, mapping_of};
 use super::{At, at, verdict};
 use crate::api::steering::{ExplanationRow, RuleRow, SteeringRow};
 use crate::api::{
-    ChildRow, LARGEST_BODY, Mapping, NewChild, RegistryRows, SpecRow, StartBody, StartResultRow, hex_args,
+    ChildRow, HubRow, LARGEST_BODY, Mapping, NewChild, RegistryRows, SpecRow, StartBody, StartResultRow, hex_args,
 };
 use crate::args::{HubArgs, ImportArgs};
 use crate::failure::{Failure, Outcome};
@@ -34,8 +34,17 @@ pub(crate) fn export(args: &HubArgs) -> Outcome {
     let hub = at(args)?;
     let children = declared(&hub)?;
     let mapping = guided_nodes(&hub, &children)?;
-    if hub.is_locked()? {
-        warn(format_args!("hub {} has no quorum on this node, so the export may be out of date", hub.name));
+    let hubs: Vec<HubRow> = hub.client.get("/v1/hubs")?;
+    match hubs.iter().find(|row| row.name == hub.name) {
+        Some(row) if row.locked => {
+            warn(format_args!("hub {} has no quorum on this node, so the export may be out of date", hub.name));
+        }
+        Some(row) if row.nodes.len() <= 1 => warn(format_args!(
+            "this node is alone in hub {}, and knows {} children: if the cluster has other nodes, export from one of them",
+            hub.name,
+            children.len()
+        )),
+        _ => {}
     }
     for child in &children {
         line(serde_json::to_string(&Line { child, nodes: mapping.get(&child.id) }).map_err(Failure::failed)?);

@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::{Value, json};
 
 use crate::support::cluster::{add, agreed, cluster_with, sees};
-use crate::support::process::{Node, client, says};
+use crate::support::process::{Node, client, run, says};
 use crate::support::{until, when};
 
 fn alone(flags: &[&str]) -> Node {
@@ -15,9 +15,9 @@ fn alone(flags: &[&str]) -> Node {
 }
 
 fn export(node: &Node) -> String {
-    let (status, lines) = client(node, &["export"]);
-    assert_eq!(status, 0, "{lines}");
-    lines
+    let output = run(&["export", "--admin", &node.admin]);
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
 }
 
 /// Runs `command` on a file that contains `lines`, and asserts its exit status and output.
