@@ -67,7 +67,7 @@ pub struct HubConfig {
     /// know a start stay apart from the others for more incarnations than this, that start is lost. Default 8.
     pub past_lives: u32,
     /// How long a node that has restored children waits for other nodes before it starts them. The wait ends when it
-    /// finds an active member. Default 10 s.
+    /// finds an active member, or when all nodes that the disks name are back. Default 10 s.
     pub recovery_grace: Duration,
     /// Overrides [`limits::WINDOW`] and shrinks batches, so that small simulations reach the limit.
     #[cfg(feature = "buggify")]

@@ -165,6 +165,11 @@ impl Incarnations {
         self.names.keys()
     }
 
+    /// The names that no operator has forgotten.
+    pub(crate) fn remembered(&self) -> impl Iterator<Item = &NodeId> {
+        self.names.iter().filter(|(_, incarnation)| !incarnation.forgotten).map(|(node, _)| node)
+    }
+
     /// Whether this member is superseded by a later incarnation, or forgotten.
     pub(crate) fn is_past(&self, member: &Member) -> bool {
         self.get(&member.node).is_some_and(|incarnation| {

@@ -7,6 +7,7 @@ use super::peer::Peer;
 use super::readiness::{NotReady, WasReady};
 use crate::config::Migration;
 use crate::hub::{Hub, Step};
+use crate::id::NodeId;
 use crate::protocol::{Phase, Standing};
 use crate::time::Time;
 
@@ -30,18 +31,19 @@ impl Hub {
         };
         // If members with other settings outnumber the accepted peers, they probably run the restored children.
         let apart = self.peers.values().filter(|peer| peer.has_other_settings).count();
-        if self.part.grace.is_some() && apart > accepted().count() {
+        let is_outnumbered = apart > accepted().count();
+        if self.part.grace.is_some() && is_outnumbered {
             self.part.grace = self.part.grace.max(Some(step.now + APART));
         }
         // The grace period continues until an established member appears: more nodes may be back soon with their
         // children.
         self.part.grace = self.part.grace.filter(|until| *until > step.now && !knowing);
         let alone = waited && accepted().count() == 0;
-        if self.part.grace.is_none() && (informed || alone) {
+        if (informed || alone) && (self.part.grace.is_none() || !is_outnumbered && self.are_all_back()) {
             self.phase = Phase::Ready;
             self.replication.count_op();
             self.part.ready_op = self.replication.op();
-            (self.part.searches_until, self.part.founds) = (None, !knowing);
+            (self.part.searches_until, self.part.grace, self.part.founds) = (None, None, !knowing);
             self.outbox.phase(Phase::Ready);
             self.refuse_undeclared(step);
             // Sent with the phase, so that all members with this node in their view agree on seniority.
@@ -52,6 +54,15 @@ impl Hub {
             // A peer has yet to answer; the comparison continues.
             self.part.searches_until = None;
         }
+    }
+
+    /// Whether this node has read its whole disk, and compared it with every node that any of the disks names. No
+    /// newer disk can appear then, so the grace period would serve no purpose.
+    fn are_all_back(&self) -> bool {
+        let is_back = |node: &NodeId| {
+            *node == self.me.node || self.peers.get(node).is_some_and(|peer| peer.is_accepted() && peer.compared)
+        };
+        !self.replication.is_restoring() && self.part.incarnations.remembered().all(is_back)
     }
 
     /// Whether a joiner may have become ready at the same time as this node, so that both would start the same

@@ -50,7 +50,8 @@ pub(crate) struct Participation {
     searches_until: Option<Time>,
     /// The reason why the node's search cannot show that no other member exists.
     obstacle: Option<readiness::NotReady>,
-    /// After a restore: when the node stops waiting for others. An established member ends the wait early.
+    /// After a restore: when the node stops waiting for others. An established member ends the wait early, and so
+    /// does the return of all nodes that the disks name.
     grace: Option<Time>,
     /// The number of the change that announces this node as ready; `u64::MAX` until then.
     ready_op: u64,

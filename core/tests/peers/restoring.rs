@@ -177,3 +177,35 @@ fn barrier_timeout_bounds_delay_of_restored_children() {
     world.run_for(bound.as_millis().try_into().unwrap());
     assert_eq!(world.count("n1"), 30);
 }
+
+#[test]
+fn grace_ends_when_all_named_nodes_are_back() {
+    let mut world = restored_together();
+    world.run_for(2_500);
+    world.assert_converged(30);
+}
+
+/// n1's disk predates n3, which only n2's disk names.
+#[test]
+fn grace_lasts_while_any_disk_names_a_missing_node() {
+    let save = |world: &World, at: &str| {
+        let mut saving = world.hubs[at].begin_saving();
+        Request::Restore { hub: hub_id(), part: Box::new(world.hubs[at].save_part(&mut saving).unwrap()) }
+    };
+    let mut world = World::new(&["n1", "n2"]);
+    world.start_ok("n1", 10);
+    let older = save(&world, "n1");
+    world.join("n3", 1, false);
+    let newer = save(&world, "n2");
+    ["n1", "n2", "n3"].iter().for_each(|name| world.crash(name));
+    world.steps = Some(0);
+    for (name, disk) in [("n1", older), ("n2", newer)] {
+        world.join(name, 2, false);
+        world.request(name, disk);
+    }
+    world.steps = None;
+    world.run_for(9_000);
+    assert_eq!(world.live.len(), 0);
+    world.run_for(2_000);
+    world.assert_converged(10);
+}
