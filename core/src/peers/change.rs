@@ -75,6 +75,9 @@ impl Hub {
         if self.is_sabotaged(crate::config::Sabotage::RetractInsteadOfFilter) {
             self.defects.retracted.insert(member.clone(), peer.inb.clone());
         }
+        if peer.takes_part() {
+            self.forget_lone_instances();
+        }
         self.forget_rows(&peer.inb, member);
         #[cfg(feature = "sabotage")]
         self.count_broken_off(&member.node);
@@ -93,6 +96,7 @@ impl Hub {
         let Some(peer) = self.peers.get_mut(node) else { return };
         let (rows, member) = (peer.reset(now), peer.member.clone());
         self.forget_rows(&rows, &member);
+        self.forget_lone_instances();
     }
 
     /// Hides a member's rows and queues their removal. In a large registry the sweep begins with the member's arcs of

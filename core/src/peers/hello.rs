@@ -24,7 +24,7 @@ impl Hub {
         let (config, terms) = self.settings.for_hello(peer.terms.as_ref(), is_fixed);
         let hello = Hello {
             config,
-            terms: WireTerms { protocol: self.protocol_for_hello(), ..terms },
+            terms: WireTerms { protocol: self.protocol_for_hello(), lone: self.lone_for_hello(), ..terms },
             phase,
             minted: self.part.pid_boot,
             position,
@@ -59,8 +59,9 @@ impl Hub {
         if let Err(differing) = self.meet_settings(step, from, &hello, delivery) {
             return self.refuse(step, from, &hello, differing);
         }
+        self.end_solitude();
         let Some(peer) = self.peers.get_mut(from) else { return };
-        (peer.mismatch, peer.has_other_settings) = (None, false);
+        (peer.mismatch, peer.has_other_settings, peer.lone) = (None, false, hello.terms.lone);
         // A relayed hello may be stale. A member that became ready knowing this node has sent that in its stream.
         peer.advance_phase(hello.phase, true);
         peer.minted = hello.minted;
@@ -76,6 +77,7 @@ impl Hub {
         if hello.position.is_none() && peer.inb.installed.take().is_some() {
             // The peer had accepted this node, and has dropped it since.
             self.doubt_view(step, from);
+            self.forget_lone_instances();
         }
         let Some(peer) = self.peers.get_mut(from) else { return };
         let resumed = match (&mut peer.out, hello.position) {

@@ -1,5 +1,6 @@
 //! The other members of a hub: their compatibility, their phases, and their joining and leaving.
 
+mod alone;
 pub(crate) mod apart;
 mod change;
 mod compact;
@@ -60,6 +61,7 @@ pub(crate) struct Participation {
     /// The time from which the node may have started children.
     acts_since: Option<Time>,
     was_ready: readiness::WasReady,
+    company: alone::Company,
 }
 
 impl Participation {
@@ -86,6 +88,7 @@ impl Participation {
             founds: false,
             acts_since: None,
             was_ready: readiness::WasReady::default(),
+            company: alone::Company::NotSince(now),
         }
     }
 

@@ -31,6 +31,8 @@ pub(crate) struct Peer {
     pub(crate) attributes: Attributes,
     /// The boot in the peer's pids.
     pub(crate) minted: Boot,
+    /// The sequence of the last instance that the peer started before it had met another node, or 0.
+    pub(crate) lone: u64,
     /// The peer's settings, according to its last hello.
     pub(crate) terms: Option<Terms>,
     /// The peer has yet to acknowledge this node's settings, so hellos are repeated.
@@ -77,6 +79,7 @@ impl Peer {
             since: now,
             phase: None,
             attributes: Attributes::default(),
+            lone: 0,
             terms: None,
             needs_settings: false,
             mismatch: None,

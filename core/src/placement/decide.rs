@@ -8,7 +8,7 @@ use core::cmp::Reverse;
 use smallvec::SmallVec;
 
 use crate::driver::StopReason;
-use crate::id::NodeId;
+use crate::id::{Boot, NodeId};
 use crate::protocol::RowState::{self, Kept, Running, Standby, Starting, Stopping};
 use crate::protocol::{Act, Stamp};
 use crate::spec::Role;
@@ -28,6 +28,9 @@ pub(super) struct Claim<'a> {
     /// The claim is for a start other than the winner. Its member ends it without a grant; until then it counts as a
     /// copy.
     pub(super) outdated: bool,
+    /// The member's boot, if it started the instance before it had met another node. Such a copy yields to any other,
+    /// and to one that an older process started alone.
+    pub(super) alone: Option<Boot>,
 }
 
 /// A home's order to one member.
@@ -122,6 +125,8 @@ impl<'a> Child<'a> {
             return;
         }
         let mut serving = self.all(Running);
+        // The copy that has been running in the cluster stays, even if it must then move to a lone node's place.
+        serving.sort_by_key(|claim| claim.alone);
         if self.how.hot && !self.how.merges {
             // At the end of a hot move both rows are `Running`, but only the later copy has the state. That copy stays,
             // even if the target has since changed back.
@@ -286,8 +291,8 @@ impl<'a> Claim<'a> {
     }
 
     /// The tie-breaker between equally well placed claims: the higher rank stays.
-    pub(super) fn rank(&self) -> (bool, (u32, u64), &'a NodeId) {
-        (self.stamp.role == Role::Active, self.token, self.node)
+    pub(super) fn rank(&self) -> (bool, Reverse<Option<Boot>>, (u32, u64), &'a NodeId) {
+        (self.stamp.role == Role::Active, Reverse(self.alone), self.token, self.node)
     }
 }
 

@@ -138,6 +138,7 @@ impl Hub {
             token: (row.lineage, row.token),
             backs_off: row.is_waiting(),
             outdated: Some(row.dot()) != winner,
+            alone: self.started_alone(self.registry.node_of(row), row),
         };
         record.rows().iter().filter(|row| self.registry.is_visible(row.host)).map(claim).collect()
     }

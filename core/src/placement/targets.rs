@@ -59,7 +59,8 @@ pub(super) fn targets<'a>(wanted: &Wanted<'a>, claims: &[Claim<'a>]) -> Owners<'
         let claim = |node: &NodeId| running.iter().find(|claim| claim.node == node);
         // A draining node keeps a copy only in place of a cordoned owner, never of an owner that could start one.
         let drains = |node: &NodeId| !wanted.members.get(node).is_some_and(Seat::owns);
-        targets.sort_by_key(|node| (drains(node), Reverse(claim(node).map(|claim| claim.is(RowState::Running)))));
+        let standing = |claim: &&Claim<'a>| (claim.is(RowState::Running), Reverse(claim.alone));
+        targets.sort_by_key(|node| (drains(node), Reverse(claim(node).map(standing))));
     }
     targets.truncate(wanted.copies);
     targets

@@ -1,4 +1,4 @@
-//! The settings and the protocol version in a hello.
+//! The named fields of a hello: the settings, the protocol version, and the instances that were started alone.
 //!
 //! On the wire they are one list of names and values as text. A release ignores the names that it does not know.
 
@@ -20,6 +20,7 @@ const VERSION: &str = "settings version";
 const SEEN: &str = "settings seen";
 const ORDERED: &str = "settings ordered";
 const PROTOCOL: &str = "protocol";
+const LONE: &str = "lone instances";
 
 /// The sender's settings, the counters that rank them against other members' settings, and its highest protocol
 /// version.
@@ -46,6 +47,8 @@ pub struct WireTerms {
     pub ordered: Option<SmolStr>,
     /// The sender's highest protocol version. `None` in version 2.
     pub protocol: Option<u16>,
+    /// The sequence of the last instance that the sender started before it had met another node, or 0. Since version 4.
+    pub lone: u64,
 }
 
 impl WireTerms {
@@ -68,6 +71,7 @@ impl WireTerms {
             (SEEN, unless_zero(self.seen)),
             (ORDERED, self.ordered.clone()),
             (PROTOCOL, self.protocol.map(|version| version.to_smolstr())),
+            (LONE, unless_zero(self.lone)),
         ];
         list.extend(named.into_iter().filter_map(|(name, value)| Some((SmolStr::new_static(name), value?))));
         list
@@ -90,6 +94,7 @@ impl From<Vec<Field>> for WireTerms {
                 SEEN => terms.seen = number(),
                 ORDERED => terms.ordered = Some(value.clone()),
                 PROTOCOL => terms.protocol = value.parse().ok(),
+                LONE => terms.lone = number(),
                 other => match (other.strip_prefix(SHARED), other.strip_prefix(WISHED)) {
                     (Some(name), _) => terms.shared.push((name.into(), value.clone())),
                     (_, Some(name)) => terms.wished.push((name.into(), value.clone())),

@@ -40,6 +40,11 @@ impl Registry {
         &self.seen
     }
 
+    /// Adds all counters of `origin` up to `last` to the context.
+    pub(crate) fn see_upto(&mut self, origin: u16, last: u64) {
+        self.seen.raise(origin, last);
+    }
+
     /// Applies a start, and returns whether it was new.
     pub(crate) fn declare(&mut self, key: &Key, dot: Dot, spec: Arc<ChildSpec>) -> Declared {
         if self.seen.covers(dot) && !self.is_forgotten(key, dot) {

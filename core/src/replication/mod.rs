@@ -69,6 +69,12 @@ impl Replication {
         self.counter
     }
 
+    /// Leaves the counters up to `last` unused. Returns the highest counter that is now used or skipped.
+    pub(crate) fn skip_to(&mut self, last: u64) -> u64 {
+        self.counter = self.counter.max(last);
+        self.counter
+    }
+
     /// Whether some parts of a saved hub are restored, but not the last.
     pub(crate) fn is_restoring(&self) -> bool {
         self.restored_to != 0

@@ -135,6 +135,7 @@ impl Hub {
     fn mint_slice(&mut self, step: &mut Step<'_>, number: Number, most: usize) -> usize {
         let me = Member { node: self.me.node.clone(), boot: self.part.start_boot() };
         let Some(origin) = self.registry.origin(&me) else { return most };
+        self.rank_lone_starts(step.now, origin);
         let Some(Open::Start(start)) = self.requests.get_mut(number) else { return 0 };
         // One slice has to fit into a stream's window.
         let (mut bytes, window) = (0, self.config.window());

@@ -100,6 +100,11 @@ impl Supervisor {
         sequence
     }
 
+    /// The sequence of the latest instance; 0 before the first.
+    pub(crate) fn last_sequence(&self) -> u64 {
+        self.sequence
+    }
+
     pub(crate) fn get(&self, sequence: u64) -> Option<&Local> {
         self.instances.get(&sequence)
     }

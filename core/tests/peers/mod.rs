@@ -2,6 +2,7 @@
 
 mod departures;
 mod forgetting;
+mod alone;
 mod hellos;
 mod incarnations;
 mod joining;

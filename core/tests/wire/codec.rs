@@ -334,6 +334,7 @@ fn hello_terms_keep_their_wire_names() {
         ("settings seen", "5"),
         ("settings ordered", "partition"),
         ("protocol", "3"),
+        ("lone instances", "6"),
     ];
     let field = |name: &str, value: &str| vec![(name.into(), value.into())];
     let terms = WireTerms {
@@ -347,6 +348,7 @@ fn hello_terms_keep_their_wire_names() {
         seen: 5,
         ordered: Some("partition".into()),
         protocol: Some(3),
+        lone: 6,
     };
     let format = bincode::config::standard();
     let bytes = bincode::serde::encode_to_vec(&list[..], format).unwrap();

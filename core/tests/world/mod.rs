@@ -19,7 +19,7 @@ use process_hub_core::request::{
     CallError, StartError, StartOptions, StartOutcome, StartResult, StopOptions, StopOutcome, StopResult, Target,
 };
 use process_hub_core::spec::{ChildSpec, Role};
-use process_hub_core::{ExitReason, Hub, Time, wire};
+use process_hub_core::{ExitReason, Hub, StateUse, Time, wire};
 use smol_str::SmolStr;
 
 pub(crate) struct World {
@@ -222,9 +222,13 @@ impl World {
             Effect::TakeState { id, .. } => {
                 return unless(self.refuses.contains(&id), "never", self.states.as_ref()?[&(id, at)].clone());
             }
-            Effect::GiveState { id, sequence, state, .. } => {
+            Effect::GiveState { id, sequence, state, why, .. } => {
                 *self.given.entry((at.clone(), sequence)).or_default() += 1;
-                self.states.as_mut()?.insert((id, at), state);
+                let states = self.states.as_mut()?;
+                // Like a child's default `merge`, keep the instance's own state.
+                if why == StateUse::Handover {
+                    states.insert((id, at), state);
+                }
                 return unless(self.takes_no_state, "never", Bytes::new());
             }
             Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } => {

@@ -48,6 +48,7 @@ impl Nodes {
                 token: (0, token),
                 backs_off: does == "fails",
                 outdated: does == "outdated",
+                alone: None,
             }
         };
         text.split_whitespace().zip(1..).map(claim).collect()

@@ -1,0 +1,141 @@
+//! A node that has missed its cluster starts children that run there, and meets the cluster later.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use process_hub_core::Hub;
+use process_hub_core::config::HubConfig;
+use process_hub_core::driver::Request;
+use process_hub_core::id::{Boot, ChildId, Member};
+use process_hub_core::request::StartOptions;
+use process_hub_core::spec::ChildSpec;
+
+use crate::world::build::{children, config};
+use crate::world::{World, hub_id, node};
+
+const COUNT: usize = 30;
+const RUNNING: &str = "has been running";
+const WAYS: [&str; 2] = ["hot:handover", "cold:handover"];
+
+/// The boot of a process that begins at this second.
+fn boot(second: u64) -> Boot {
+    Boot((second * 1_000) << 20)
+}
+
+fn world(names: &[&str], config: HubConfig, protocol: u16) -> World {
+    let mut world = World::with(&[], config);
+    (world.max_protocol, world.states) = (protocol, Some(BTreeMap::new()));
+    for (at, name) in names.iter().enumerate() {
+        world.join(name, boot(1).0, at == 0);
+    }
+    world
+}
+
+/// Starts the children through n1, and gives each a state.
+fn populate(world: &mut World) {
+    // The lone node's counters for these ids would be lower than those of n1.
+    world.start_ok_named("n1", "earlier", COUNT);
+    world.start_ok("n1", COUNT);
+    world.states.as_mut().unwrap().values_mut().for_each(|state| *state = Bytes::from(RUNNING));
+}
+
+/// Opens the hub on n3, which meets no other node until the world is healed.
+fn begin_alone(world: &mut World) {
+    let me = Member { node: node("n3"), boot: boot(60) };
+    world.hubs.insert(me.node.clone(), Hub::new(world.config.clone(), me, true, world.now).unwrap());
+    world.run();
+}
+
+fn start_again(world: &mut World) {
+    let fresh = |spec: ChildSpec| ChildSpec::new(spec.id, spec.kind, b"fresh".to_vec());
+    let started = world.start("n3", children(COUNT).into_iter().map(fresh).collect(), StartOptions::default());
+    assert_eq!(started.unwrap().errors, []);
+}
+
+/// The children that serve without the state that they had in the cluster.
+fn reset(world: &World) -> Vec<&ChildId> {
+    let states = world.states.as_ref().unwrap();
+    world.live.keys().filter(|copy| states[*copy] != RUNNING).map(|(id, _)| id).collect()
+}
+
+fn meet(world: &mut World) {
+    world.heal();
+    world.run_for(5_000);
+    world.assert_converged(2 * COUNT);
+    assert!(world.count("n3") > 0);
+}
+
+#[test]
+fn running_children_win_over_lone_starts() {
+    for (way, protocol) in WAYS.into_iter().flat_map(|way| [2, 3, 4].map(|protocol| (way, protocol))) {
+        let mut world = world(&["n1", "n2"], config(&[("migration", way)]), protocol);
+        populate(&mut world);
+        begin_alone(&mut world);
+        start_again(&mut world);
+        meet(&mut world);
+        assert!(reset(&world).is_empty(), "{way}, protocol {protocol}: {:?}", reset(&world));
+    }
+}
+
+/// The founder of a cluster declares its children alone too.
+#[test]
+fn the_earlier_of_two_lone_starts_wins() {
+    let mut world = world(&["n1"], config(&[("migration", WAYS[0])]), 4);
+    populate(&mut world);
+    begin_alone(&mut world);
+    start_again(&mut world);
+    meet(&mut world);
+    assert!(reset(&world).is_empty(), "{:?}", reset(&world));
+}
+
+#[test]
+fn without_handover_children_that_stay_keep_their_instance() {
+    let mut world = world(&["n1", "n2"], config(&[]), 4);
+    populate(&mut world);
+    let before = world.live.clone();
+    begin_alone(&mut world);
+    start_again(&mut world);
+    meet(&mut world);
+    for (copy, sequence) in world.live.iter().filter(|((_, at), _)| *at != node("n3")) {
+        assert_eq!(before.get(copy), Some(sequence), "{copy:?}");
+    }
+}
+
+/// Both sides run the same starts, so only the choice among the instances can save the state.
+#[test]
+fn running_instances_win_over_restored_ones() {
+    for (way, names) in WAYS.into_iter().flat_map(|way| [&["n1"][..], &["n1", "n2"]].map(|names| (way, names))) {
+        let mut world = world(names, config(&[("migration", way)]), 4);
+        populate(&mut world);
+        let mut saving = world.hubs["n1"].begin_saving();
+        let part = Box::new(world.hubs["n1"].save_part(&mut saving).unwrap());
+        begin_alone(&mut world);
+        world.request("n3", Request::Restore { hub: hub_id(), part });
+        world.run_for(11_000);
+        assert_eq!(world.count("n3"), 2 * COUNT);
+        meet(&mut world);
+        assert!(reset(&world).is_empty(), "{way}, {names:?}: {:?}", reset(&world));
+    }
+}
+
+/// n1 started its instances alone, but the copies on the other side of a later partition are the fresh ones.
+#[test]
+fn a_founders_instances_win_over_takeovers() {
+    let mut world = world(&["n1"], config(&[("migration", WAYS[0])]), 4);
+    populate(&mut world);
+    for name in ["n2", "n3"] {
+        world.join(name, boot(2).0, false);
+        world.run_for(1_000);
+    }
+    let on_n1 = |world: &World| {
+        let mut live = world.live.clone();
+        live.retain(|(_, at), _| *at == node("n1"));
+        live
+    };
+    let before = on_n1(&world);
+    world.partition(&["n1", "n2"], &["n3"]);
+    world.run_for(1_000);
+    meet(&mut world);
+    assert_eq!(on_n1(&world), before);
+    assert!(before.keys().all(|(id, _)| !reset(&world).contains(&id)));
+}
