@@ -9,3 +9,4 @@ mod support;
 
 mod requests;
 mod shrinking;
+mod joining;

@@ -11,3 +11,4 @@ mod leaving;
 mod nodes;
 mod readiness;
 mod restoring;
+mod search;
