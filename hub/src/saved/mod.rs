@@ -3,7 +3,7 @@
 //! After a change, and at most once a second, the driver passes a hub's declared children to a [`SavedStore`], in
 //! parts. When a restarted node opens the hub, the store returns the last save. The hub merges it like the registry of
 //! an outdated member: children that any node knows to be stopped stay stopped, and children that no other node knows
-//! start after `recovery_grace`.
+//! start after `recovery_grace` at the latest.
 //!
 //! If all nodes end at once, starts and stops since the last save are lost. A store has one file per hub
 //! ([`SavedWriter`], [`SavedFile`]); `process-hub-tcp` keeps these in a directory.
