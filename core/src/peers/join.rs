@@ -14,6 +14,9 @@ use crate::time::Time;
 /// How often a node that has restored children checks whether the members with other settings are gone.
 const APART: Duration = Duration::from_secs(1);
 
+/// The shortest wait after a restore. A driver recognises restored children by seeing them while the hub is joining.
+const NEXT_STEP: Duration = Duration::from_millis(1);
+
 impl Hub {
     /// Becomes ready once this node has the declared set, or knows that no member can send it.
     pub(crate) fn join(&mut self, step: &mut Step<'_>) {
@@ -120,6 +123,7 @@ impl Hub {
         if self.phase == Phase::Ready && self.peers.is_empty() && self.registry.is_empty() {
             // A node without seeds is ready at once, but others may still dial it. Go back to joining.
             self.phase = Phase::Joining;
+            self.part.searches_until = Some(step.now + NEXT_STEP);
             (self.part.acts_since, self.part.ready_op) = (None, u64::MAX);
             self.part.was_ready = WasReady::default();
             self.refresh_view(step);
