@@ -10,3 +10,4 @@ mod support;
 mod requests;
 mod shrinking;
 mod joining;
+mod requests;
