@@ -7,7 +7,7 @@
 #[expect(dead_code, reason = "only the cluster tests use all of it")]
 mod support;
 
-mod requests;
-mod shrinking;
 mod joining;
 mod requests;
+mod requests;
+mod shrinking;

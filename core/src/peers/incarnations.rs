@@ -167,7 +167,7 @@ impl Incarnations {
 
     /// The names that no operator has forgotten.
     pub(crate) fn remembered(&self) -> impl Iterator<Item = &NodeId> {
-        self.names.iter().filter(|(_, incarnation)| !incarnation.forgotten).map(|(node, _)| node)
+        self.names.keys()
     }
 
     /// Whether this member is superseded by a later incarnation, or forgotten.

@@ -59,13 +59,13 @@ impl Hub {
         }
     }
 
-    /// Whether this node has read its whole disk, and compared it with every node that any of the disks names. No
-    /// newer disk can appear then, so the grace period would serve no purpose.
+    /// Whether this node has compared its disk with every node that any of the disks names. No newer disk can appear
+    /// then, so the grace period would serve no purpose.
     fn are_all_back(&self) -> bool {
         let is_back = |node: &NodeId| {
             *node == self.me.node || self.peers.get(node).is_some_and(|peer| peer.is_accepted() && peer.compared)
         };
-        !self.replication.is_restoring() && self.part.incarnations.remembered().all(is_back)
+        self.part.incarnations.remembered().all(is_back)
     }
 
     /// Whether a joiner may have become ready at the same time as this node, so that both would start the same

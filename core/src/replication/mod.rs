@@ -75,11 +75,6 @@ impl Replication {
         self.counter
     }
 
-    /// Whether some parts of a saved hub are restored, but not the last.
-    pub(crate) fn is_restoring(&self) -> bool {
-        self.restored_to != 0
-    }
-
     pub(crate) fn sync_at(&self) -> Time {
         self.sync_at
     }

@@ -1,8 +1,8 @@
 //! Nodes that join, leave and come back.
 
+mod alone;
 mod departures;
 mod forgetting;
-mod alone;
 mod hellos;
 mod incarnations;
 mod joining;
