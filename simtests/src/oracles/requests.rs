@@ -30,6 +30,13 @@ struct Due {
     told: bool,
 }
 
+/// How long the answer to an operator's command may wait for the disk.
+const DISK_TIMEOUT: Duration = Duration::from_secs(5);
+
+fn lasts(act: &Steer) -> bool {
+    !matches!(act, Steer::Migrate { .. } | Steer::Forget { .. })
+}
+
 fn deadline(request: &Request) -> Duration {
     match request {
         Request::Start { options, .. } if options.wait => options.timeout,
@@ -81,6 +88,8 @@ impl Oracle for Once {
                     // The request waits until the node has joined and the send window has room.
                     Request::Start { options, .. } if waits => options.timeout,
                     Request::Stop { options, .. } if waits => options.timeout,
+                    // A decision that lasts is answered once it is saved, or when the wait for the disk ends.
+                    Request::Steer { act, .. } if truth.saves_states && lasts(act) => deadline(request) + DISK_TIMEOUT,
                     request => deadline(request),
                 };
                 let patience = match request {

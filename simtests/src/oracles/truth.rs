@@ -182,6 +182,8 @@ pub(crate) struct Truth {
     pub(crate) now: u64,
     /// Whether nodes restore their state from disk after a restart.
     pub(crate) disks: bool,
+    /// Whether nodes write their durable state to a disk, reliable or not.
+    pub(crate) saves_states: bool,
     /// The malicious member, which sends arbitrary messages, if there is one.
     pub(crate) insider: Option<HostId>,
     /// Whether the run has no faults.

@@ -32,6 +32,7 @@ pub(crate) struct StateFile {
 impl World {
     /// Announces the disk to a node that is about to open its hub.
     pub(super) fn mount(&mut self, host: HostId) {
+        self.watch.truth.saves_states = self.disks;
         if !self.disks {
             return;
         }
