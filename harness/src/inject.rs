@@ -3,6 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use process_hub::SteerError;
+use process_hub::core::steering::SteerError as Why;
+
 use crate::client::overlap;
 use crate::cluster::Cluster;
 use crate::faults::{Drawn, Fault, Planned};
@@ -14,6 +17,9 @@ use crate::world::lock;
 
 /// How long a node may take to hand its children over before it restarts.
 const LEAVE: Duration = Duration::from_secs(10);
+
+/// How often an operator tries to end a drain or a cordon, half a second apart.
+const UNDO_ATTEMPTS: u32 = 120;
 
 /// Begins and ends every planned fault. If a fault gave some nodes a new version or new settings, then gives them to
 /// the other nodes too.
@@ -199,6 +205,21 @@ impl Injection<'_> {
         lock(&self.machine().clock).skew(self.cluster.world.now(), drift, jump * 1_000);
     }
 
+    /// Ends a drain or a cordon. With a disk these outlast a restart, so the operator waits for the node to be back.
+    async fn undo_steering(&self) {
+        for _ in 0..UNDO_ATTEMPTS {
+            let undone = match self.machine().running().map(|running| running.hub) {
+                Some(hub) if self.fault.family == Fault::Drain => hub.operator().undrain().await.is_ok(),
+                Some(hub) => hub.operator().uncordon().await.is_ok(),
+                None => false,
+            };
+            if undone || !self.machine().software.disks {
+                return;
+            }
+            self.cluster.sleep(Duration::from_millis(500)).await;
+        }
+    }
+
     /// Acts as an operator. The hub may reject a request because of other faults; nothing changes then.
     async fn steer(&self) {
         let Some(hub) = self.machine().running().map(|running| running.hub) else { return };
@@ -207,17 +228,20 @@ impl Injection<'_> {
         match self.fault.family {
             Fault::Drain => {
                 self.say_for_span(format!("An operator drains {node}"));
-                if hub.operator().drain(span).await.is_ok() {
+                let refused = matches!(
+                    hub.operator().drain(span).await,
+                    Err(SteerError::Refused(Why::Draining | Why::NoTargetNodes | Why::Locked(_)))
+                );
+                if !refused {
                     end.await;
-                    let _ = hub.operator().undrain().await;
+                    self.undo_steering().await;
                 }
             }
             Fault::Cordon => {
                 self.say_for_span(format!("An operator cordons {node}"));
-                if hub.operator().cordon().await.is_ok() {
-                    end.await;
-                    let _ = hub.operator().uncordon().await;
-                }
+                let _ = hub.operator().cordon().await;
+                end.await;
+                self.undo_steering().await;
             }
             _ => {
                 let mut children = hub.children().lookups().into_keys();
