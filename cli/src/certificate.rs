@@ -6,10 +6,13 @@ use std::path::{Path, PathBuf};
 
 use process_hub_core::id::NodeId;
 use process_hub_tcp::{Identity, Tls, TlsFiles};
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
 
 use crate::args::CertificateArgs;
 use crate::authority::{self, Authority};
 use crate::failure::{Failure, Outcome};
+use crate::input;
 use crate::output::{line, warn};
 
 /// The paths of the TLS files in a node's directory.
@@ -35,11 +38,29 @@ pub(crate) fn run(args: &CertificateArgs) -> Outcome {
         Some(out) => out.clone(),
         None => name_as_path(&args.name)?,
     };
-    let (certificate, key) = authority.sign(&identity, args.days)?;
     let files = files(&out);
+    let (trusted, adds) = with_authority(&files.authority, &authority.certificate)?;
+    let (list, signer) = (files.authority.display(), args.authority.display());
+    if args.trust_only {
+        if !files.authority.exists() {
+            return Err(
+                Failure::usage(format!("there is no {list}")).hint("name the node's --tls directory: --out DIR")
+            );
+        }
+        write(&files.authority, &trusted, Access::Everybody)?;
+        line(format_args!("{list}: the node also trusts {signer}"));
+        return Ok(());
+    }
+    let (certificate, key) = authority.sign(&identity, args.days)?;
+    if adds {
+        warn(format!(
+            "{list} did not have the authority in {signer}, and now has both. Other nodes reject this certificate until \
+             they trust it too: run this command with --trust-only for each of them"
+        ));
+    }
     create_dir(&out)?;
     // A running node reloads these files once they match each other.
-    write(&files.authority, &authority.certificate, Access::Everybody)?;
+    write(&files.authority, &trusted, Access::Everybody)?;
     write(&files.key, &key, Access::Owner)?;
     write(&files.certificate, &certificate, Access::Everybody)?;
     // Verify the result: an authority created by another tool may issue certificates that nodes reject.
@@ -49,6 +70,27 @@ pub(crate) fn run(args: &CertificateArgs) -> Outcome {
     let (name, cluster, out) = (&args.name, &args.cluster, out.display());
     line(format_args!("next: process-hub node --name {name} --cluster {cluster} --tls {out} ..."));
     Ok(())
+}
+
+/// The text of the file of trusted authorities at `path`, with `signer` added if it is missing. No authority is ever
+/// dropped, since other nodes may still have certificates from it. The flag is true if `signer` is new beside others.
+fn with_authority(path: &Path, signer: &str) -> Outcome<(String, bool)> {
+    fn parse(text: &str) -> Result<Vec<CertificateDer<'static>>, pem::Error> {
+        CertificateDer::pem_slice_iter(text.as_bytes()).collect()
+    }
+    let unusable = |problem: String| {
+        Failure::usage(format!("cannot read the trusted authorities in {}: {problem}", path.display()))
+            .hint("nothing was changed: mend the file, or remove it to trust only the signing authority")
+    };
+    let text = if path.exists() { input::read(path).map_err(unusable)? } else { String::new() };
+    let trusted = parse(&text).map_err(|error| unusable(error.to_string()))?;
+    Ok(if trusted.is_empty() {
+        (signer.to_owned(), false)
+    } else if parse(signer).map_err(Failure::usage)?.iter().all(|one| trusted.contains(one)) {
+        (text, false)
+    } else {
+        (format!("{}\n{signer}", text.trim_end()), true)
+    })
 }
 
 /// Returns a warning if other tools cannot put this cluster name into a certificate, where it is the host of a URI.

@@ -149,6 +149,9 @@ pub(crate) struct CertificateArgs {
     /// Create the authority if the directory has none
     #[arg(long)]
     pub(crate) new_authority: bool,
+    /// Only add the authority to those that the node trusts, and keep its certificate
+    #[arg(long)]
+    pub(crate) trust_only: bool,
     /// The directory for the node's files [default: the node's name]
     #[arg(long, value_name = "DIR")]
     pub(crate) out: Option<PathBuf>,
