@@ -64,7 +64,7 @@ fn metadata_out(metadata: &Metadata) -> Map<String, Value> {
 }
 
 /// Converts a JSON object to child metadata.
-pub(crate) fn metadata_in(entries: &Map<String, Value>) -> Metadata {
+pub fn metadata_in(entries: &Map<String, Value>) -> Metadata {
     let entry = |value: &Value| match value {
         Value::String(text) => MetaValue::Text(text.into()),
         other => MetaValue::Json(other.to_string().into()),

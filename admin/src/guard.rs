@@ -16,16 +16,25 @@ use crate::probe;
 /// The shortest token that is accepted beyond loopback, in bytes. `openssl rand -hex 16` prints one of this length.
 pub const MIN_SECRET_BYTES: usize = 32;
 
+/// Returns the current token.
+pub(crate) type TokenSource = Arc<dyn Fn() -> String + Send + Sync>;
+
 /// The requirements that a request must meet.
 pub(crate) struct Guard {
     /// Accepted host names, in lower case. `localhost` and IP addresses are always accepted.
     hosts: Vec<String>,
     token: Option<String>,
+    /// Replaces `token`, if the token can change. The number is the length of the shortest token that is accepted.
+    source: Option<(TokenSource, usize)>,
 }
 
 impl Guard {
     pub(crate) fn new(hosts: &[String], token: Option<String>) -> Self {
-        Self { hosts: hosts.iter().map(|host| host.to_ascii_lowercase()).collect(), token }
+        Self { hosts: hosts.iter().map(|host| host.to_ascii_lowercase()).collect(), token, source: None }
+    }
+
+    pub(crate) fn following(self, source: Option<TokenSource>, shortest: usize) -> Self {
+        Self { source: source.map(|source| (source, shortest)), ..self }
     }
 
     fn check(&self, headers: &HeaderMap) -> Result<(), ApiError> {
@@ -54,13 +63,15 @@ impl Guard {
     }
 
     fn check_token(&self, shown: Option<&str>) -> Result<(), ApiError> {
-        let Some(token) = &self.token else { return Ok(()) };
+        let current = self.source.as_ref().map(|(source, _)| source());
+        let Some(token) = current.as_deref().map(str::trim).or(self.token.as_deref()) else { return Ok(()) };
+        let is_usable = self.source.as_ref().is_none_or(|(_, shortest)| token.len() >= *shortest);
         let hint = "send `authorization: Bearer TOKEN` (process-hub: --token-file FILE)";
         let unauthorized = |message| ApiError::new(StatusCode::UNAUTHORIZED, "unauthorized", message, hint);
         let shown = shown.ok_or_else(|| unauthorized("this node asks for a token"))?;
         let (scheme, shown) = shown.split_once(' ').unwrap_or_default();
         let equal = bool::from(shown.trim().as_bytes().ct_eq(token.as_bytes()));
-        if scheme.eq_ignore_ascii_case("bearer") && equal {
+        if scheme.eq_ignore_ascii_case("bearer") && equal && is_usable {
             return Ok(());
         }
         Err(unauthorized("the token is not this node's"))
@@ -161,6 +172,16 @@ mod tests {
         assert_eq!(verdict(&guard, &[host, ("origin", "http://127.0.0.1:7501")]), "ok");
         for origin in ["http://evil.example", "http://127.0.0.1:7502", "null", "http://127.0.0.1:7501.evil.example"] {
             assert_eq!(verdict(&guard, &[host, ("origin", origin)]), "foreign_origin", "{origin}");
+        }
+    }
+
+    #[test]
+    fn an_unusable_replacement_token_admits_no_request() {
+        for (current, shortest, answer) in [("new", 1, "ok"), ("new", 32, "unauthorized"), ("", 1, "unauthorized")] {
+            let source: TokenSource = Arc::new(move || current.to_owned());
+            let guard = Guard::new(&[], Some("old".to_owned())).following(Some(source), shortest);
+            let with = |token| verdict(&guard, &[("host", "localhost"), ("authorization", &format!("Bearer {token}"))]);
+            assert_eq!((with(current), with("old")), (answer, "unauthorized"));
         }
     }
 

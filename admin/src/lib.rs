@@ -42,7 +42,7 @@ use tokio::task::JoinHandle;
 
 pub use connections::MAX_CONNECTIONS;
 pub use guard::MIN_SECRET_BYTES;
-use guard::{Guard, is_loopback};
+use guard::{Guard, TokenSource, is_loopback};
 pub use probe::Probes;
 
 /// How long requests in flight may take once a server stops.
@@ -57,6 +57,7 @@ pub struct Admin {
     node: NodeHandle,
     hosts: Vec<String>,
     token: Option<String>,
+    token_source: Option<TokenSource>,
     needs_token: bool,
     metrics: Option<Metrics>,
     probes: Arc<Probes>,
@@ -85,19 +86,35 @@ impl Admin {
     /// Creates the API for all hubs of this node.
     pub fn new(node: NodeHandle) -> Self {
         let (probes, stop) = (Arc::default(), watch::Sender::new(false));
-        Self { node, hosts: Vec::new(), token: None, needs_token: true, metrics: None, probes, stop }
+        Self {
+            node,
+            hosts: Vec::new(),
+            token: None,
+            token_source: None,
+            needs_token: true,
+            metrics: None,
+            probes,
+            stop,
+        }
     }
 
     /// Requires `authorization: Bearer TOKEN` on all routes but `/v1/health` and `/v1/ready`.
     /// Surrounding white space is ignored.
     pub fn token(mut self, token: impl AsRef<str>) -> Self {
-        (self.token, self.needs_token) = (Some(token.as_ref().trim().to_owned()), true);
+        (self.token, self.token_source, self.needs_token) = (Some(token.as_ref().trim().to_owned()), None, true);
         self
+    }
+
+    /// Like [`Admin::token`], for a token that can be replaced while the API is served. Each request calls `current`,
+    /// which must not block. While it returns an empty token, or a short one beyond loopback, all requests are refused.
+    pub fn token_from(self, current: impl Fn() -> String + Send + Sync + 'static) -> Self {
+        let first = current();
+        Self { token_source: Some(Arc::new(current)), ..self.token(first) }
     }
 
     /// Serves without a token on any address. Every client that reaches the API can start, stop and call children.
     pub fn without_token(mut self) -> Self {
-        (self.token, self.needs_token) = (None, false);
+        (self.token, self.token_source, self.needs_token) = (None, None, false);
         self
     }
 
@@ -152,7 +169,8 @@ impl Admin {
         if is_exposed && self.needs_token && token.is_none_or(|token| token.len() < MIN_SECRET_BYTES) {
             return Err(AdminError::TokenNeeded);
         }
-        Ok(Guard::new(&self.hosts, self.token.clone()))
+        let shortest = if is_exposed { MIN_SECRET_BYTES } else { 1 };
+        Ok(Guard::new(&self.hosts, self.token.clone()).following(self.token_source.clone(), shortest))
     }
 }
 

@@ -84,6 +84,7 @@ fn steering() -> Router<NodeHandle> {
     Router::new()
         .route("/v1/hubs/{hub}/steering", get(steer::steering))
         .route("/v1/hubs/{hub}/settings", get(steer::settings).post(steer::change_setting))
+        .route("/v1/hubs/{hub}/settings/unset", post(steer::unset_setting))
         .route("/v1/hubs/{hub}/plan", post(steer::plan))
         .route("/v1/hubs/{hub}/cordon", post(steer::cordon))
         .route("/v1/hubs/{hub}/uncordon", post(steer::uncordon))

@@ -19,7 +19,7 @@ use crate::routes::{child_id, hub};
 use crate::shared::api::quorum::PlanRow;
 use crate::shared::api::steering::{
     CopyRow, Done, DrainedRow, ExplanationRow, ForgetBody, LabelsBody, MigrateBody, MigratedRow, NodeRow, ObstacleRow,
-    PlanBody, RuleRow, SettingBody, SettingsRow, SizeBody, SteeringRow, WeightBody,
+    PlanBody, RuleRow, SettingBody, SettingsRow, SizeBody, SteeringRow, UnsetBody, WeightBody,
 };
 use crate::write::{Wait, closed, known, wait_of};
 
@@ -52,11 +52,28 @@ pub(crate) async fn settings(State(node): State<NodeHandle>, path: Named) -> Res
     let wished =
         |fields: &[Difference]| fields.iter().map(|(name, _, to)| (name.to_string(), to.to_string())).collect();
     Ok(Json(SettingsRow {
-        effective: settings.effective.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
+        effective: by_name(&settings.effective),
         waiting: settings.waiting.iter().map(|(node, fields)| (node.to_string(), wished(fields))).collect(),
         hindrance: settings.hindrance.as_ref().map(ToString::to_string),
         behind: names(&settings.behind),
+        ordered: settings.ordered.iter().map(ToString::to_string).collect(),
+        overridden: settings.overridden.iter().map(|(node, fields)| (node.to_string(), by_name(fields))).collect(),
+        saved: settings.is_saved,
     }))
+}
+
+fn by_name(fields: &[(impl ToString, impl ToString)]) -> std::collections::BTreeMap<String, String> {
+    fields.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect()
+}
+
+pub(crate) async fn unset_setting(
+    State(node): State<NodeHandle>,
+    path: Named,
+    body: Body<UnsetBody>,
+) -> Result<Json<SettingsRow>, ApiError> {
+    let (Path(name), Sent(body)) = (path?, body?);
+    hub(&node, &name)?.operator().unset_setting(&body.name).await?;
+    settings(State(node), Ok(Path(name))).await
 }
 
 pub(crate) async fn change_setting(

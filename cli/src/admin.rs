@@ -1,6 +1,7 @@
 //! The admin API of `process-hub node`, set up from its flags.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 
 use process_hub::NodeHandle;
@@ -9,18 +10,20 @@ pub(crate) use process_hub_admin::shared::{mapping, specs};
 use process_hub_admin::{Admin, AdminServer};
 pub(crate) use process_hub_admin::{MAX_CONNECTIONS, Probes};
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 
 use crate::address;
 use crate::args::NodeArgs;
 use crate::failure::{Failure, Outcome};
 use crate::metrics::Recorder;
 use crate::secret::{self, Secret};
+use crate::watched::Watched;
 
 /// The admin API's bound listener and its settings, before it serves requests.
 pub(crate) struct Bound {
     listener: TcpListener,
     hosts: Vec<String>,
-    token: Option<Secret>,
+    token: Option<watch::Receiver<Secret>>,
     recorder: Recorder,
     pub(crate) addr: SocketAddr,
 }
@@ -35,6 +38,7 @@ pub(crate) struct Serving {
 /// off.
 pub(crate) async fn bind(args: &NodeArgs) -> Outcome<Option<Bound>> {
     let Some(wanted) = address::to_serve(&args.admin)? else { return Ok(None) };
+    let file = args.admin_token_file.as_deref().and_then(Watched::new);
     let token = args.admin_token_file.as_deref().map(secret::token).transpose()?;
     let cannot = |error: std::io::Error| {
         Failure::failed(format!("cannot serve the admin API at {wanted}: {error}"))
@@ -54,18 +58,47 @@ pub(crate) async fn bind(args: &NodeArgs) -> Outcome<Option<Bound>> {
         return Err(Failure::usage(format!("--admin {wanted} is not a loopback address, and there is no token"))
             .hint("give --admin-token-file FILE, or serve at 127.0.0.1"));
     }
-    let weakness = args.admin_token_file.as_deref().zip(token.as_ref());
-    match weakness.and_then(|(path, token)| secret::token_weakness(path, token)) {
+    if let Some((path, token)) = args.admin_token_file.as_deref().zip(token.as_ref()) {
+        check_strength(path, token, open)?;
+    }
+    let token = token.map(|token| {
+        let (replace, current) = watch::channel(token);
+        if let Some(file) = file {
+            tokio::spawn(follow_token(file, replace, open));
+        }
+        current
+    });
+    let listener = TcpListener::bind(addrs.as_slice()).await.map_err(cannot)?;
+    let addr = listener.local_addr().map_err(cannot)?;
+    let recorder = Recorder::install()?;
+    Ok(Some(Bound { listener, hosts: args.admin_host.clone(), token, recorder, addr }))
+}
+
+/// Rejects a weak token if the API is `open` beyond loopback, and otherwise warns of it.
+fn check_strength(path: &Path, token: &Secret, open: bool) -> Outcome {
+    match secret::token_weakness(path, token) {
         Some(weakness) if open => {
             return Err(Failure::usage(weakness).hint("beyond loopback, the token must be hard to guess"));
         }
         Some(weakness) => tracing::warn!("{weakness}"),
         None => {}
     }
-    let listener = TcpListener::bind(addrs.as_slice()).await.map_err(cannot)?;
-    let addr = listener.local_addr().map_err(cannot)?;
-    let recorder = Recorder::install()?;
-    Ok(Some(Bound { listener, hosts: args.admin_host.clone(), token, recorder, addr }))
+    Ok(())
+}
+
+/// Replaces the token whenever its file changes, unless the node would not start with the new one.
+async fn follow_token(mut file: Watched, token: watch::Sender<Secret>, open: bool) {
+    loop {
+        let path = file.changed().await;
+        match secret::token(&path).and_then(|new| check_strength(&path, &new, open).map(|()| new)) {
+            Ok(new) if new.expose() == token.borrow().expose() => {}
+            Ok(new) => {
+                token.send_replace(new);
+                tracing::info!(file = %path.display(), "the admin API has a new token");
+            }
+            Err(failure) => tracing::error!(problem = failure.message(), "the admin API keeps its previous token"),
+        }
+    }
 }
 
 /// Starts serving the admin API.
@@ -73,7 +106,7 @@ pub(crate) fn serve(bound: Bound, node: NodeHandle) -> Outcome<Serving> {
     let Bound { listener, hosts, token, recorder, .. } = bound;
     let mut admin = Admin::new(node).hosts(hosts).metrics(move || recorder.render());
     if let Some(token) = token {
-        admin = admin.token(token.expose());
+        admin = admin.token_from(move || token.borrow().expose().to_owned());
     }
     Ok(Serving { probes: admin.probes(), server: admin.serve(listener).map_err(Failure::failed)? })
 }

@@ -55,6 +55,11 @@ impl Failure {
         Self::new(Exit::Unreachable, "unreachable", message)
     }
 
+    /// The description of the problem, without the hint.
+    pub(crate) fn message(&self) -> &str {
+        &self.message
+    }
+
     /// Adds a hint on how to fix the problem.
     pub(crate) fn hint(mut self, hint: impl fmt::Display) -> Self {
         let hint = hint.to_string();

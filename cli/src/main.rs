@@ -24,6 +24,7 @@ mod replay;
 mod secret;
 mod settings;
 mod signals;
+mod watched;
 
 use std::process::ExitCode;
 

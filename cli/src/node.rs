@@ -20,6 +20,7 @@ use crate::ready;
 use crate::secret;
 use crate::settings::{self, Settings};
 use crate::signals::Signals;
+use crate::watched::Watched;
 
 /// The hub that a node joins if none is configured.
 const USUAL_HUB: &str = "demo";
@@ -27,6 +28,9 @@ const USUAL_HUB: &str = "demo";
 const BATCH: usize = 10_000;
 /// How long to wait for one batch to start before logging its remaining children as failed.
 const BATCH_LIMIT: Duration = Duration::from_secs(60);
+
+/// A manifest, and its file if that can be read again.
+type Children = (Manifest, Option<Watched>);
 
 pub(crate) fn run(args: &NodeArgs) -> Outcome {
     let _flushed = start_logging(args)?;
@@ -36,7 +40,8 @@ pub(crate) fn run(args: &NodeArgs) -> Outcome {
         tracing::info!("{note}");
     }
     // Read the manifest first, so that an invalid one fails before the node starts.
-    let children = args.children.as_deref().map(manifest::read_for_node).transpose()?;
+    let file = args.children.as_deref().and_then(Watched::new);
+    let children = args.children.as_deref().map(manifest::read_for_node).transpose()?.map(|read| (read, file));
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(Failure::failed)?;
     let outcome = runtime.block_on(live(args, children));
     // A read of standard input cannot be cancelled, so do not wait for it.
@@ -44,7 +49,7 @@ pub(crate) fn run(args: &NodeArgs) -> Outcome {
     outcome
 }
 
-async fn live(args: &NodeArgs, children: Option<Manifest>) -> Outcome {
+async fn live(args: &NodeArgs, children: Option<Children>) -> Outcome {
     // Install the handlers first: startup may be slow, and a container's first process ignores unhandled signals.
     let mut signals = Signals::new();
     tokio::select! {
@@ -63,8 +68,11 @@ struct Running {
     serving: Option<admin::Serving>,
 }
 
-async fn begin(args: &NodeArgs, children: Option<Manifest>) -> Outcome<Running> {
+async fn begin(args: &NodeArgs, children: Option<Children>) -> Outcome<Running> {
     let Settings { hubs, membership } = settings::read(&args.strategies, &args.hub, USUAL_HUB)?;
+    if let Some((hub, (manifest, _))) = hubs.first().zip(children.as_ref()) {
+        manifest.check_for(hub)?;
+    }
     let bound = admin::bind(args).await?;
     let node = start(args, membership).await?;
     let mut first = None;
@@ -78,7 +86,10 @@ async fn begin(args: &NodeArgs, children: Option<Manifest>) -> Outcome<Running> 
     let admin = addr.as_deref().unwrap_or("off");
     tracing::info!(node = %member.node, boot = %member.boot, listen = %node.listens_at(), admin, "the node runs");
     tokio::spawn(ready::announce(node.clone(), admin.to_owned()));
-    if let Some((hub, children)) = first.zip(children) {
+    if let Some((hub, (children, file))) = first.zip(children) {
+        if let Some(file) = file {
+            tokio::spawn(manifest::fit::warn_of_edits(hub.clone(), file));
+        }
         let limit = (!args.join.is_empty()).then_some(Duration::from_secs(args.join_timeout));
         tokio::spawn(start_children(node.clone(), hub, children, limit));
     }
@@ -232,6 +243,7 @@ async fn start_children(node: NodeHandle, hub: Hub, manifest: Manifest, limit: O
             }
         }
     }
+    manifest::fit::warn_of_changes(&hub, &specs);
     tracing::info!(hub = %hub.id(), started, existed, failed, "the manifest's children were started");
 }
 

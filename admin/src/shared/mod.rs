@@ -6,6 +6,7 @@ pub mod api;
 pub mod exact;
 pub mod text;
 
+pub use crate::encode::metadata_in;
 pub use crate::error::ApiError;
 pub use crate::guard::is_loopback;
 pub use crate::write::{mapping, specs};

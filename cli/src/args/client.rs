@@ -270,10 +270,13 @@ pub(crate) struct LabelsArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct SettingsArgs {
-    /// Change this setting on all nodes now, such as `migration=hot:handover`. Change the nodes' flags too, or it is
-    /// undone once all have restarted
+    /// Change this setting on all nodes now, such as `migration=hot:handover`. It overrides the nodes' present flags,
+    /// also after restarts
     #[arg(long, value_name = "NAME=VALUE")]
     pub(crate) set: Option<String>,
+    /// Withdraw a --set, so that the nodes' flags decide this setting again
+    #[arg(long, value_name = "NAME", conflicts_with = "set")]
+    pub(crate) unset: Option<String>,
     /// How long to wait until all nodes have the change, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 10_000)]
     pub(crate) timeout: u64,

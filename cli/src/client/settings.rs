@@ -5,50 +5,77 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::{At, at, print_json, table};
-use crate::api::steering::{SettingBody, SettingsRow};
+use crate::api::steering::{SettingBody, SettingsRow, UnsetBody};
 use crate::args::SettingsArgs;
 use crate::failure::{Failure, Outcome};
-use crate::output::line;
+use crate::output::{line, warn};
 
 /// The interval for polling whether all members have applied a change.
 const EVERY: Duration = Duration::from_millis(50);
 
 pub(crate) fn settings(args: &SettingsArgs) -> Outcome {
-    let hub = at(&args.at)?;
-    let settings = match &args.set {
-        Some(change) => set(&hub, change, Duration::from_millis(args.timeout))?,
-        None => hub.get("/settings")?,
+    let (hub, timeout) = (at(&args.at)?, Duration::from_millis(args.timeout));
+    let unset = args.unset.as_deref().map(str::trim);
+    let settings = match (&args.set, unset) {
+        (Some(change), _) => wait(&hub, set(&hub, change)?, timeout, |settings| settings.behind.is_empty())?,
+        (_, Some(name)) => {
+            let settings = hub.post("/settings/unset", &UnsetBody { name: name.to_owned() }, Duration::ZERO)?;
+            wait(&hub, settings, timeout, |settings| settings.behind.is_empty() && follows_flags(settings, name))?
+        }
+        (None, None) => hub.get("/settings")?,
     };
     if args.at.client.json {
         print_json(&settings)?;
     } else {
         print(&settings);
     }
-    match &args.set {
-        Some(_) if !settings.behind.is_empty() => {
-            let text = format!("the setting has changed, but not yet on {}", settings.behind.join(", "));
-            return Err(Failure::failed(text).hint("each follows as soon as it is reached; see process-hub members"));
-        }
-        Some(_) if !args.at.client.json => {
-            line("changed on all nodes. Change their flags too, or it is undone once all have restarted");
-        }
-        _ => {}
+    if args.set.is_none() && unset.is_none() {
+        return Ok(());
+    }
+    if args.set.is_some() && !settings.saved && !settings.overridden.is_empty() {
+        warn(
+            "this node has no data directory. Unless another has one, the change is lost when all nodes are down at once: change their flags too",
+        );
+    }
+    if !settings.behind.is_empty() {
+        let text = format!("the setting has changed, but not yet on {}", settings.behind.join(", "));
+        return Err(Failure::failed(text).hint("each follows as soon as it is reached; see process-hub members"));
+    }
+    if unset.is_some_and(|name| !follows_flags(&settings, name)) {
+        return Err(Failure::failed("the order is withdrawn, but the flags are not in effect yet")
+            .hint("process-hub settings shows why they wait"));
+    }
+    if !args.at.client.json {
+        line(if unset.is_some() { "all nodes follow their flags" } else { "changed on all nodes" });
     }
     Ok(())
 }
 
-/// Changes a setting, and waits until all members have it or the timeout expires.
-fn set(hub: &At, change: &str, timeout: Duration) -> Outcome<SettingsRow> {
+fn set(hub: &At, change: &str) -> Outcome<SettingsRow> {
     let Some((name, value)) = change.split_once('=') else {
         return Err(Failure::usage(format!("--set `{change}` has no value")).hint("write it as migration=hot:handover"));
     };
-    let body = SettingBody { name: name.trim().to_owned(), value: value.trim().to_owned() };
-    let (mut settings, began): (SettingsRow, _) = (hub.post("/settings", &body, Duration::ZERO)?, Instant::now());
-    while !settings.behind.is_empty() && began.elapsed() < timeout {
+    hub.post("/settings", &SettingBody { name: name.trim().to_owned(), value: value.trim().to_owned() }, Duration::ZERO)
+}
+
+/// Polls the settings until a change is complete or the timeout expires.
+fn wait(
+    hub: &At,
+    mut settings: SettingsRow,
+    timeout: Duration,
+    is_complete: impl Fn(&SettingsRow) -> bool,
+) -> Outcome<SettingsRow> {
+    let began = Instant::now();
+    while !is_complete(&settings) && began.elapsed() < timeout {
         thread::sleep(EVERY);
         settings = hub.get("/settings")?;
     }
     Ok(settings)
+}
+
+/// Whether the effective value of a setting is the one in every node's flags.
+fn follows_flags(settings: &SettingsRow, name: &str) -> bool {
+    !settings.waiting.values().chain(settings.overridden.values()).any(|values| values.contains_key(name))
 }
 
 fn print(settings: &SettingsRow) {
@@ -56,15 +83,24 @@ fn print(settings: &SettingsRow) {
     let wished = settings.waiting.values().flat_map(BTreeMap::keys);
     let mut rows = table::plain(["SETTING", "EFFECTIVE", "WISHED"]);
     for name in settings.effective.keys().chain(wished).collect::<BTreeSet<_>>() {
-        let mut by_value: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-        for (node, value) in settings.waiting.iter().filter_map(|(node, wish)| Some((node, wish.get(name)?))) {
-            by_value.entry(value).or_default().push(node);
-        }
-        let wishes: Vec<String> = by_value.iter().map(|(value, by)| format!("{value} by {}", by.join(", "))).collect();
-        rows.add_row([name.as_str(), settings.effective.get(name).map_or("-", String::as_str), &wishes.join("; ")]);
+        let effective = settings.effective.get(name).map_or("-", String::as_str);
+        rows.add_row([name.as_str(), effective, &by_value(&settings.waiting, name, "by")]);
     }
     table::print(&rows);
+    for name in settings.overridden.values().flat_map(BTreeMap::keys).collect::<BTreeSet<_>>() {
+        let flags = by_value(&settings.overridden, name, "on");
+        line(format_args!("an order overrides the flags for {name} ({flags}); to withdraw it: --unset {name}"));
+    }
     if let Some(why) = &settings.hindrance {
         line(format_args!("this node's wish waits, because {why}"));
     }
+}
+
+/// Lists the nodes' values of a setting, such as `hot by n1, n2; cold by n3`.
+fn by_value(of_nodes: &BTreeMap<String, BTreeMap<String, String>>, name: &str, word: &str) -> String {
+    let mut nodes: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (node, value) in of_nodes.iter().filter_map(|(node, values)| Some((node, values.get(name)?))) {
+        nodes.entry(value).or_default().push(node);
+    }
+    nodes.iter().map(|(value, nodes)| format!("{value} {word} {}", nodes.join(", "))).collect::<Vec<_>>().join("; ")
 }

@@ -18,6 +18,7 @@
 //! In a guided hub, and only there, each entry also has `nodes = ["n1"]`, with one node for each copy. A JSON manifest
 //! has the same entries, as an array or one per line.
 
+pub(crate) mod fit;
 mod from_json;
 mod from_toml;
 

@@ -8,6 +8,6 @@
 mod support;
 
 mod joining;
-mod requests;
+mod lasting;
 mod requests;
 mod shrinking;

@@ -75,14 +75,19 @@ pub enum Steer {
         /// Replaces an earlier limit; zero lets the instance move.
         limit: Duration,
     },
-    /// Change one of the [shared settings](crate::config::HubConfig::shared_fields) on all members. This replaces both
-    /// the value in effect and the value that each member is configured with. Answered once this node has applied the
-    /// change; [`SharedSettings::behind`] lists the members that have not.
+    /// Change one of the [shared settings](crate::config::HubConfig::shared_fields) on all members. The order
+    /// overrides the values that the members are now configured with, also after they restart. Answered once this node
+    /// has applied and saved the change; [`SharedSettings::behind`] lists the members that have not applied it.
     Set {
         /// The setting.
         name: SmolStr,
         /// Its value, as for [`HubConfig::set`](crate::config::HubConfig::set).
         value: SmolStr,
+    },
+    /// Withdraw a [`Steer::Set`]. The members' configured value takes effect once all have the same.
+    Unset {
+        /// The setting.
+        name: SmolStr,
     },
 }
 
@@ -198,6 +203,12 @@ pub struct SharedSettings {
     pub hindrance: Option<Hindrance>,
     /// The members that still follow earlier settings, as far as this node knows.
     pub behind: Vec<NodeId>,
+    /// The settings whose effective value an operator has ordered.
+    pub ordered: Vec<SmolStr>,
+    /// The members, this node included, whose configuration an order overrides. Each entry is (name, configured value).
+    pub overridden: BTreeMap<NodeId, Vec<(SmolStr, SmolStr)>>,
+    /// Whether this node saves the settings. Unless some member does, orders are lost when all are down at once.
+    pub is_saved: bool,
 }
 
 /// Why settings cannot take effect now.

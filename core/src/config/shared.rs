@@ -41,6 +41,19 @@ impl HubConfig {
         shared
     }
 
+    /// The value of a setting, as [`HubConfig::shared_fields`] has it if it is shared.
+    pub(crate) fn value_of(&self, name: &str) -> Option<SmolStr> {
+        value_of(&self.shared_fields(), name).cloned().or_else(|| value_of(&self.fields(), name).cloned())
+    }
+
+    /// This configuration with several shared fields set from text. `None` if the result is invalid.
+    pub(crate) fn with_values<'a>(&self, fields: impl IntoIterator<Item = &'a Field>) -> Option<Self> {
+        let mut config = self.clone();
+        fields.into_iter().try_for_each(|(name, value)| config.set(name, value)).ok()?;
+        config.synchronization.keep_interval(&self.synchronization);
+        config.check().is_ok().then_some(config)
+    }
+
     /// This configuration with one shared field set from text.
     pub(crate) fn with_shared(&self, name: &str, value: &str) -> Result<Self, ConfigError> {
         let mut config = self.clone();

@@ -7,9 +7,11 @@
 //! | file | its job |
 //! |---|---|
 //! | `state` | the content, and its encoding in named sections |
+//! | `attributes` | the cordon, drain, weight and labels of this node |
 //! | `answers` | operators' commands that wait for the disk |
 
 mod answers;
+mod attributes;
 mod state;
 
 use alloc::vec::Vec;
@@ -20,6 +22,7 @@ pub(crate) use state::Sections;
 use crate::driver::Effect;
 use crate::hub::{Hub, Step};
 use crate::id::{HubId, Member};
+use crate::protocol::Attributes;
 
 /// A hub's access to the driver's storage. The default has no storage.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -31,6 +34,8 @@ pub(crate) struct Disk {
     latest: Option<DurableState>,
     requested: u64,
     confirmed: u64,
+    /// The attributes that this node is configured with.
+    configured: Attributes,
     answers: Vec<answers::Waiting>,
 }
 
@@ -76,7 +81,19 @@ impl Hub {
 
     /// Collects the current state from the topics.
     fn sections(&self) -> Sections {
-        Sections { cordoned: self.attributes.cordoned, draining: self.attributes.draining }
+        Sections {
+            pause: self.placement.pause().clone(),
+            settings: self.settings.saved(),
+            ..self.disk.sections_of(&self.attributes)
+        }
+    }
+
+    /// Replaces a restored state that a changed configuration has outdated. Otherwise a return to the old configuration
+    /// would bring it back.
+    pub(crate) fn replace_outdated_state(&mut self, step: &mut Step<'_>) {
+        if self.disk.requested == 0 && self.disk.has_outdated_attributes() {
+            self.persist(step);
+        }
     }
 
     /// Handles the driver's confirmation. It ignores a number that is outdated or was never requested.

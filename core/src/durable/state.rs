@@ -14,6 +14,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smol_str::SmolStr;
 
 use crate::id::{HubId, Member};
+use crate::protocol::Pause;
+use crate::settings::SavedSettings;
+use crate::spec::Labels;
 use crate::wire::{DecodeError, EncodeError, bounded, record};
 
 /// Defines [`Sections`]. The name of each field is the name of its section on the disk.
@@ -44,6 +47,14 @@ sections! {
     cordoned: bool,
     /// Whether an operator has drained this node. A leave does not set this.
     draining: bool,
+    /// The configured weight, and the one that an operator has set instead.
+    weight: Option<(u32, u32)>,
+    /// The configured labels, and those that an operator has set instead.
+    labels: Option<(Labels, Labels)>,
+    /// The last pause or resume of rebalancing.
+    pause: Option<Pause>,
+    /// The effective settings, once they have changed.
+    settings: Option<SavedSettings>,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -195,15 +195,16 @@ impl Hub {
     pub(crate) fn create(
         config: HubConfig,
         me: Member,
-        mut attributes: Attributes,
+        attributes: Attributes,
         alone: bool,
-        disk: Disk,
+        mut disk: Disk,
         now: Time,
     ) -> Result<Hub, ConfigError> {
         config.check()?;
-        if let Some(restored) = disk.restored().map(DurableState::sections) {
-            (attributes.cordoned, attributes.draining) = (restored.cordoned, restored.draining);
-        }
+        let attributes = disk.restore_attributes(attributes);
+        let restored = disk.restored().map(DurableState::sections);
+        let settings = Settings::new(config, restored.and_then(|restored| restored.settings.clone()));
+        let config = settings.wish().clone();
         #[cfg(feature = "sabotage")]
         let forgetful = config.sabotage == Some(crate::config::Sabotage::ForgetRemoval);
         let quorum = Quorum::new(&config, now);
@@ -223,13 +224,13 @@ impl Hub {
             // The first node of a cluster is the most senior.
             attributes: Attributes { seniority: u64::from(is_ready), ..attributes },
             part: Participation::new(&me, alone, is_ready, now),
-            settings: Settings::new(&config),
+            settings,
             peers: BTreeMap::new(),
             view,
             quorum,
             registry,
             replication: Replication::new(&config, &me.node, now),
-            placement: Placement::new(&config, now),
+            placement: Placement::new(&config, restored.and_then(|restored| restored.pause.clone()), now),
             supervisor: Supervisor::default(),
             migrations: Migrations::default(),
             requests: Requests::default(),

@@ -176,6 +176,7 @@ impl Hub {
         self.note_acting(step.now);
         self.note_readiness();
         self.follow_wishes(step);
+        self.replace_outdated_state(step);
         self.reconcile_queued(step);
         self.release_lease(step);
         self.answer_requests(step);

@@ -51,8 +51,9 @@ pub(crate) struct Placement {
 }
 
 impl Placement {
-    pub(crate) fn new(config: &HubConfig, now: Time) -> Self {
-        let mut placement = Self::default();
+    /// `pause` is the last pause or resume that an earlier incarnation knew.
+    pub(crate) fn new(config: &HubConfig, pause: Option<Pause>, now: Time) -> Self {
+        let mut placement = Self { pause: pause.filter(|pause| pause.version < 1 << 48), ..Self::default() };
         placement.switch(config, now);
         placement
     }

@@ -17,7 +17,9 @@ use crate::time::Time;
 
 impl Hub {
     pub(crate) fn steer(&mut self, step: &mut Step<'_>, id: RequestId, act: Steer) {
-        let lasts = matches!(act, Steer::Cordon | Steer::Uncordon | Steer::Undrain);
+        let lasts =
+            matches!(act, Steer::Cordon | Steer::Uncordon | Steer::Undrain | Steer::Weight(_) | Steer::Labels(_))
+                || matches!(act, Steer::Pause | Steer::Resume | Steer::Set { .. } | Steer::Unset { .. });
         let done = match act {
             #[expect(deprecated, reason = "drivers of the frozen interface send it")]
             Steer::DeferMove { sequence, limit } => {
@@ -29,7 +31,7 @@ impl Hub {
                 Err(SteerError::Locked(self.config.id.clone()))
             }
             // A joining node does not know the current pause yet, so its own version could be outranked.
-            Steer::Migrate { .. } | Steer::Pause | Steer::Resume | Steer::Set { .. }
+            Steer::Migrate { .. } | Steer::Pause | Steer::Resume | Steer::Set { .. } | Steer::Unset { .. }
                 if self.phase == Phase::Joining =>
             {
                 Err(SteerError::Joining(self.config.id.clone()))
@@ -60,6 +62,7 @@ impl Hub {
             Steer::Weight(weight) => self.set_weight(step, weight),
             Steer::Labels(labels) => self.set_labels(step, labels),
             Steer::Set { name, value } => self.order_setting(step, &name, &value),
+            Steer::Unset { name } => self.withdraw_order(step, &name),
             Steer::Forget { node } => self.forget_name(&node),
             #[expect(deprecated, reason = "drivers of the frozen interface send it")]
             Steer::Unreadable { id: child, reason } => self.cannot_read(step, &child, reason),
@@ -265,19 +268,20 @@ impl Hub {
             return;
         }
         let version = self.placement.pause.as_ref().map_or(0, |pause| pause.version + 1);
-        self.apply_pause(Pause { version, by: self.me.node.clone(), paused });
+        self.apply_pause(step, Pause { version, by: self.me.node.clone(), paused });
         self.refresh_view(step);
     }
 
     /// Applies a pause or resume, and returns whether it is new, which changes the view. Each member rebroadcasts it
     /// once, since its author may fail before it reaches all.
-    pub(crate) fn apply_pause(&mut self, pause: Pause) -> bool {
+    pub(crate) fn apply_pause(&mut self, step: &mut Step<'_>, pause: Pause) -> bool {
         if pause.version >= 1 << 48 || self.placement.pause.as_ref().is_some_and(|known| *known >= pause) {
             return false;
         }
         let was = self.is_paused();
         self.outbox.pause(pause.clone());
         self.placement.pause = Some(pause);
+        self.persist(step);
         if was != self.is_paused() {
             self.work.add_ranges([(0, u64::MAX)], Job::Reconcile);
         }

@@ -13,6 +13,8 @@ type Field = (SmolStr, SmolStr);
 
 const SHARED: &str = "shared ";
 const WISHED: &str = "wished ";
+const ORDER: &str = "order replaces ";
+const OVERRIDDEN: &str = "overridden ";
 const GENERATION: &str = "settings generation";
 const REACH: &str = "settings reach";
 const VOTES: &str = "settings votes";
@@ -45,6 +47,10 @@ pub struct WireTerms {
     pub seen: u64,
     /// The setting that an operator changed in this generation, if any.
     pub ordered: Option<SmolStr>,
+    /// Operators' orders: each ordered setting, with each configured value that the order replaces.
+    pub orders: Vec<Field>,
+    /// The sender's configured values that orders override.
+    pub overridden: Vec<Field>,
     /// The sender's highest protocol version. `None` in version 2.
     pub protocol: Option<u16>,
     /// The sequence of the last instance that the sender started before it had met another node, or 0. Since version 4.
@@ -52,14 +58,16 @@ pub struct WireTerms {
 }
 
 impl WireTerms {
-    /// The entries of all three lists.
+    /// The entries of all lists.
     pub(crate) fn settings(&self) -> impl Iterator<Item = &Field> {
-        self.all.iter().chain(&self.shared).chain(&self.wished)
+        self.all.iter().chain(&self.shared).chain(&self.wished).chain(&self.orders).chain(&self.overridden)
     }
 
     fn to_list(&self) -> Vec<Field> {
         let mut list = self.all.clone();
-        for (prefix, fields) in [(SHARED, &self.shared), (WISHED, &self.wished)] {
+        let lists =
+            [(SHARED, &self.shared), (WISHED, &self.wished), (ORDER, &self.orders), (OVERRIDDEN, &self.overridden)];
+        for (prefix, fields) in lists {
             list.extend(fields.iter().map(|(name, value)| (format_smolstr!("{prefix}{name}"), value.clone())));
         }
         let unless_zero = |number: u64| (number > 0).then(|| number.to_smolstr());
@@ -95,11 +103,13 @@ impl From<Vec<Field>> for WireTerms {
                 ORDERED => terms.ordered = Some(value.clone()),
                 PROTOCOL => terms.protocol = value.parse().ok(),
                 LONE => terms.lone = number(),
-                other => match (other.strip_prefix(SHARED), other.strip_prefix(WISHED)) {
-                    (Some(name), _) => terms.shared.push((name.into(), value.clone())),
-                    (_, Some(name)) => terms.wished.push((name.into(), value.clone())),
-                    (None, None) => return true,
-                },
+                other => {
+                    let Self { shared, wished, orders, overridden, .. } = &mut terms;
+                    let lists = [(SHARED, shared), (WISHED, wished), (ORDER, orders), (OVERRIDDEN, overridden)];
+                    let found = lists.into_iter().find_map(|(prefix, list)| Some((other.strip_prefix(prefix)?, list)));
+                    let Some((name, list)) = found else { return true };
+                    list.push((name.into(), value.clone()));
+                }
             }
             false
         });

@@ -101,7 +101,7 @@ impl Hub {
 
     fn apply_marks(&mut self, step: &mut Step<'_>, from: &NodeId, batch: &Batch) {
         self.record_token(batch.token);
-        let paused = batch.pause.as_ref().is_some_and(|pause| self.apply_pause(pause.clone()));
+        let paused = batch.pause.as_ref().is_some_and(|pause| self.apply_pause(step, pause.clone()));
         let Some(peer) = self.peers.get_mut(from) else { return };
         let (older, member) = (peer.inb.listed(batch), peer.member.clone());
         older.into_iter().for_each(|replaced| self.retire(replaced, &member));

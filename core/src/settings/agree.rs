@@ -1,22 +1,16 @@
 //! When a node adopts another's settings, and when it writes the next generation.
 
 use alloc::vec::Vec;
-use core::time::Duration;
 
-use smol_str::SmolStr;
-
+use super::command::ORDERS_SINCE;
 use super::terms::Terms;
-use super::{Agreement, Difference, LAST_GENERATION, Settings};
-use crate::config::{ConfigError, HubConfig, Shared};
+use super::{Agreement, Difference, Settings};
+use crate::config::{HubConfig, Shared};
 use crate::hub::{Delivery, Hub, Step};
 use crate::id::NodeId;
 use crate::peers::peer::Peer;
 use crate::protocol::{Hello, Phase, WireMemory};
-use crate::steering::{Hindrance, SteerError};
-
-/// The shortest lease that an operator may set. A lease that expires within a round locks the hub, and a locked hub
-/// rejects further changes of settings.
-const SHORTEST_LEASE: Duration = Duration::from_millis(500);
+use crate::steering::Hindrance;
 
 impl Hub {
     /// Records the settings in a peer's hello, and adopts them if they outrank this node's.
@@ -42,8 +36,7 @@ impl Hub {
             return peer.mismatch.clone().map_or(Ok(()), Err);
         }
         let had_my_rule = self.has_my_rule(peer);
-        // An operator's order changes only the wishes of current members. A node that started later keeps its
-        // configured wish.
+        // A new order overrides the configuration of all current members, even one that its author did not know.
         let obeys = self.phase != Phase::Joining && self.view.has(&peer.member);
         self.note_terms(from, terms.clone());
         self.count_votes(step);
@@ -56,16 +49,23 @@ impl Hub {
         }
         let may_yield = !self.has_fixed_settings() && (theirs.reach > 0 || !terms.is_fixed);
         let yields = may_yield && theirs.outranks(&self.settings.agreed);
-        let adopted = yields.then(|| theirs.shared.applied_to(&self.settings.wish, &self.config)).flatten();
+        let adopted = yields.then(|| theirs.shared.applied_to(&self.settings.configured, &self.config)).flatten();
         let agreed = &self.settings.agreed.shared;
         let they_yield = !yields && !self.has_fixed_settings() && terms.can_adopt(agreed);
         let agree = theirs.shared == *agreed || adopted.is_some() || they_yield;
         let differences = (!agree).then(|| self.differences(&terms));
 
+        // Members may know different orders of one generation, and an older release drops them all.
+        let is_same = theirs.generation == self.settings.agreed.generation;
         if let Some(config) = adopted {
             let is_next = theirs.generation > self.settings.agreed.generation;
-            if obeys && is_next {
-                self.settings.wish_as_ordered(&theirs, &config);
+            if is_same || hello.terms.protocol.is_none_or(|version| version < ORDERS_SINCE) {
+                theirs.inherit(&self.settings.agreed);
+            }
+            if let Some(name) = theirs.ordered.clone().filter(|_| obeys && is_next)
+                && let Some(configured) = self.settings.configured.value_of(&name)
+            {
+                theirs.replace(&name, &configured);
             }
             // A ready member outside the view was partitioned from this node. This node then stands in for owners that
             // are still running, and must not pin their children.
@@ -73,6 +73,12 @@ impl Hub {
                 self.pin_fallbacks(step, &config);
             }
             self.switch(step, theirs, config, Some(&hello.memory));
+        } else if is_same && !self.has_fixed_settings() {
+            let mut merged = self.settings.agreed.clone();
+            merged.inherit(&theirs);
+            if merged != self.settings.agreed {
+                self.switch(step, merged, self.config.clone(), None);
+            }
         }
         if let Some(peer) = self.peers.get(from).filter(|peer| self.has_my_rule(peer) && self.view.has(&peer.member))
             && !had_my_rule
@@ -103,7 +109,8 @@ impl Hub {
             return;
         }
         let votes = u32::try_from(wishes().filter(|wish| *wish == wished).count()).unwrap_or(u32::MAX);
-        let proposal = Agreement { generation: 0, reach: 0, votes, ordered: None, shared: wished.clone() };
+        let mut proposal = Agreement { votes, ..Agreement::new(0, wished.clone()) };
+        proposal.inherit(agreed);
         if proposal.outranks(agreed) {
             // Pass an empty memory, so that the quorum's memory keeps its epoch. A new epoch would reset the memory of
             // a cluster that this node meets later.
@@ -150,8 +157,13 @@ impl Hub {
         let members = if self.readiness().is_ok() { self.quorum.connected } else { 0 };
         let settings = &mut self.settings;
         settings.agreed.reach = settings.agreed.reach.max(members);
-        if settings.wished != settings.agreed.shared && self.phase == Phase::Ready && self.hindrance().is_none() {
-            self.write_generation(step, self.settings.wish.clone(), None);
+        if self.phase != Phase::Ready {
+            return;
+        }
+        if settings.wished == settings.agreed.shared {
+            self.renew_generation(step);
+        } else if self.hindrance().is_none() {
+            self.write_generation(step, self.next_generation(&self.settings.wish), self.settings.wish.clone());
         }
     }
 
@@ -178,7 +190,7 @@ impl Hub {
     }
 
     /// The reason why this node cannot switch to `config`, if there is one.
-    fn switch_hindrance(&self, config: &HubConfig) -> Option<Hindrance> {
+    pub(super) fn switch_hindrance(&self, config: &HubConfig) -> Option<Hindrance> {
         let mut fixed = self.peers_with(|terms| terms.is_fixed);
         fixed.extend(self.has_fixed_settings().then(|| self.me.node.clone()));
         if !fixed.is_empty() {
@@ -192,38 +204,25 @@ impl Hub {
         }
     }
 
-    fn peers_with(&self, have: impl Fn(&Terms) -> bool) -> Vec<NodeId> {
+    pub(super) fn peers_with(&self, have: impl Fn(&Terms) -> bool) -> Vec<NodeId> {
         let peers = self.peers.values().filter(|peer| peer.is_accepted() && peer.terms.as_ref().is_some_and(&have));
         peers.map(|peer| peer.member.node.clone()).collect()
     }
 
-    /// Applies an operator's order to change one setting on all members, regardless of their wishes.
-    pub(crate) fn order_setting(&mut self, step: &mut Step<'_>, name: &str, value: &str) -> Result<(), SteerError> {
-        let config = self.config.with_shared(name, value).map_err(SteerError::BadSetting)?;
-        if name == "lease" && config.lease < SHORTEST_LEASE {
-            let problem = "a lease that runs out within a round trip locks the hub for good: name 500ms or more";
-            return Err(SteerError::BadSetting(ConfigError::new("lease", value, problem)));
-        }
-        if let Some(hindrance) = self.switch_hindrance(&config) {
-            return Err(SteerError::Hindered(hindrance));
-        }
-        // An order that changes nothing must not raise the generation, and with it this node's rank.
-        let wanted = Shared::of(&config);
-        let differs = |shared: &Shared| shared.get(name) != wanted.get(name);
-        let Settings { agreed, wished, .. } = &self.settings;
-        if differs(&agreed.shared) || differs(wished) || !self.peers_with(|terms| differs(&terms.wished)).is_empty() {
-            self.write_generation(step, config, Some(SmolStr::new(name)));
-        }
-        Ok(())
+    /// The next generation, with the values of `config`. It keeps the orders for the values that stay.
+    pub(super) fn next_generation(&self, config: &HubConfig) -> Agreement {
+        let last = self.settings.agreed.generation.max(self.settings.restored_generation());
+        let mut next = Agreement::new(last.saturating_add(1), Shared::of(config));
+        next.reach = self.quorum.connected;
+        next.inherit(&self.settings.agreed);
+        next
     }
 
-    fn write_generation(&mut self, step: &mut Step<'_>, config: HubConfig, ordered: Option<SmolStr>) {
-        let (generation, reach) = (self.settings.agreed.generation + 1, self.quorum.connected);
-        if generation <= LAST_GENERATION {
-            let agreed = Agreement { generation, reach, votes: 0, ordered, shared: Shared::of(&config) };
-            self.settings.wish_as_ordered(&agreed, &config);
+    pub(super) fn write_generation(&mut self, step: &mut Step<'_>, next: Agreement, config: HubConfig) {
+        if next.generation > self.settings.agreed.generation {
+            let config = next.shared.applied_to(&self.settings.configured, &config).unwrap_or(config);
             self.pin_fallbacks(step, &config);
-            self.switch(step, agreed, config, None);
+            self.switch(step, next, config, None);
         }
     }
 }

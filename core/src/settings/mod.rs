@@ -1,18 +1,22 @@
 //! The settings that the members of a hub must agree on.
 //!
 //! A hub has one set of *effective* settings, and each node has a *wish*: the configuration that it opened the hub
-//! with. The effective settings are a replicated register in which the higher-ranked [`Agreement`] wins. So a joiner
-//! adopts the hub's settings, and the parts of a healed partition converge. A node writes the next generation once all
-//! members have the same wish, or on an operator's order.
+//! with, as operators' orders override it. The effective settings are a replicated register in which the higher-ranked
+//! [`Agreement`] wins. So a joiner adopts the hub's settings, and the parts of a healed partition converge. A node
+//! writes the next generation once all members have the same wish, or on an operator's order.
 //!
 //! | file | its job |
 //! |---|---|
 //! | `terms` | how hellos carry the settings |
 //! | `agree` | when a node adopts or writes a generation |
+//! | `orders` | how operators' orders override the configuration, and their form on the disk |
+//! | `command` | when an order begins and ends |
 //! | `switch` | how the hub applies new effective settings |
 //! | `report` | the report for operators |
 
 mod agree;
+mod command;
+mod orders;
 mod report;
 mod switch;
 pub(crate) mod terms;
@@ -22,6 +26,8 @@ use alloc::vec::Vec;
 
 use smol_str::SmolStr;
 
+use self::orders::Orders;
+pub(crate) use self::orders::SavedSettings;
 use crate::config::{HubConfig, Shared};
 use crate::id::NodeId;
 
@@ -45,9 +51,16 @@ pub(crate) struct Agreement {
     /// The setting that an operator has ordered with this generation: it replaces the members' wishes.
     ordered: Option<SmolStr>,
     shared: Shared,
+    orders: Orders,
 }
 
 impl Agreement {
+    /// An agreement that no member has had yet.
+    fn new(generation: u64, shared: Shared) -> Self {
+        let generation = generation.min(LAST_GENERATION);
+        Self { generation, reach: 0, votes: 0, ordered: None, shared, orders: Orders::default() }
+    }
+
     /// Whether this agreement wins over `other`. On a tie, settings with leases win, because they guarantee more.
     fn outranks(&self, other: &Self) -> bool {
         let rank = |one: &Self| (one.generation, one.reach, one.votes, one.shared.is_leased());
@@ -58,8 +71,14 @@ impl Agreement {
 /// This node's wish, and the agreement that [`Hub::config`](crate::Hub::config) follows.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Settings {
+    /// The configuration that this node opened the hub with.
+    configured: HubConfig,
     wish: HubConfig,
     wished: Shared,
+    /// The configured values that differ from the wish, because an order overrides them.
+    overridden: Vec<(SmolStr, SmolStr)>,
+    /// The settings that this node found on its disk.
+    restored: Option<SavedSettings>,
     agreed: Agreement,
     /// How often the wish or the generation has changed in this incarnation. Peers acknowledge it in their hellos.
     version: u64,
@@ -70,28 +89,62 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    pub(crate) fn new(config: &HubConfig) -> Self {
-        let shared = Shared::of(config);
+    /// The settings with which a node starts. Its wish is effective until it meets other nodes.
+    ///
+    /// The node resumes the generation on its disk only if it still wishes for those values. A changed configuration
+    /// begins at generation 0, since no member has agreed to it.
+    pub(crate) fn new(configured: HubConfig, restored: Option<SavedSettings>) -> Self {
+        let saved = restored.as_ref().map(SavedSettings::to_agreement);
+        let wish = saved
+            .as_ref()
+            .and_then(|saved| saved.wish_of(&configured).or_else(|| saved.shared.applied_to(&configured, &configured)));
+        let wish = wish.unwrap_or_else(|| configured.clone());
+        let mut agreed = Agreement::new(0, Shared::of(&wish));
+        if let Some(saved) = &saved {
+            agreed.inherit(saved);
+            agreed.generation = if saved.shared == agreed.shared { saved.generation } else { 0 };
+        }
         Self {
-            wish: config.clone(),
-            wished: shared.clone(),
-            agreed: Agreement { generation: 0, reach: 0, votes: 0, ordered: None, shared },
+            wished: agreed.shared.clone(),
+            overridden: overridden(&configured, &agreed.shared),
+            all: (wish.fields(), wish.digest()),
+            configured,
+            wish,
+            restored,
+            agreed,
             version: 0,
-            all: (config.fields(), config.digest()),
             fixed: BTreeSet::new(),
         }
     }
 
-    /// Copies the setting that an operator has ordered with `agreed`, if any, into this node's wish.
-    fn wish_as_ordered(&mut self, agreed: &Agreement, effective: &HubConfig) {
-        let Some((name, value)) = agreed.ordered.as_ref().and_then(|name| Some((name, agreed.shared.get(name)?)))
-        else {
-            return;
-        };
-        if self.wished.get(name).is_some_and(|wished| wished != value) {
-            // The rest of the wish is replaced only if it conflicts with the ordered value.
-            self.wish = self.wish.with_shared(name, value).unwrap_or_else(|_| effective.clone());
-            self.wished = Shared::of(&self.wish);
-        }
+    pub(crate) fn wish(&self) -> &HubConfig {
+        &self.wish
     }
+
+    /// The settings to save. Generation 0 is only a configuration, so it does not replace the restored settings.
+    pub(crate) fn saved(&self) -> Option<SavedSettings> {
+        if self.agreed.generation == 0 { self.restored.clone() } else { Some(SavedSettings::of(&self.agreed)) }
+    }
+
+    fn restored_generation(&self) -> u64 {
+        self.restored.as_ref().map_or(0, |restored| restored.generation.min(LAST_GENERATION))
+    }
+
+    /// Derives the wish from the configuration and the orders. Returns whether it has changed.
+    fn follow_orders(&mut self, effective: &HubConfig) -> bool {
+        // The rest of the wish is replaced only if it conflicts with an ordered value.
+        self.wish = self.agreed.wish_of(&self.configured).unwrap_or_else(|| effective.clone());
+        let before = core::mem::replace(&mut self.wished, Shared::of(&self.wish));
+        self.overridden = overridden(&self.configured, &self.wished);
+        before != self.wished
+    }
+}
+
+fn overridden(configured: &HubConfig, wished: &Shared) -> Vec<(SmolStr, SmolStr)> {
+    wished.changes_since(configured).into_iter().map(|(name, configured, _)| (name, configured)).collect()
+}
+
+/// A node's configured value of a setting, given its wish and the values that orders override.
+fn configured_value<'a>(overridden: &'a [(SmolStr, SmolStr)], wished: &'a Shared, name: &str) -> Option<&'a SmolStr> {
+    overridden.iter().find(|(other, _)| other == name).map(|(_, value)| value).or_else(|| wished.get(name))
 }

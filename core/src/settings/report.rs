@@ -7,8 +7,8 @@ use crate::hub::Hub;
 use crate::steering::SharedSettings;
 
 impl Hub {
-    /// The configuration that this node wishes for: the one that it opened the hub with, as operators have changed it
-    /// since. [`Hub::config`] is the effective one.
+    /// The configuration that this node wishes for: the one that it opened the hub with, with the values that
+    /// operators' orders override. [`Hub::config`] is the effective one.
     #[must_use]
     pub fn wish(&self) -> &HubConfig {
         &self.settings.wish
@@ -23,7 +23,13 @@ impl Hub {
         let waiting = |wished: &Shared| (wished != effective).then(|| wished.changes_since(&self.config));
         let wishes = theirs.chain([(&self.me.node, &self.settings.wished)]);
         let waiting: BTreeMap<_, _> = wishes.filter_map(|(node, wish)| Some((node.clone(), waiting(wish)?))).collect();
+        let theirs = peers().filter_map(|peer| Some((&peer.member.node, &peer.terms.as_ref()?.overridden)));
+        let overridden =
+            theirs.chain([(&self.me.node, &self.settings.overridden)]).filter(|(_, list)| !list.is_empty());
         SharedSettings {
+            ordered: self.settings.agreed.orders.names().cloned().collect(),
+            overridden: overridden.map(|(node, list)| (node.clone(), list.clone())).collect(),
+            is_saved: self.has_disk(),
             effective: effective.fields().to_vec(),
             hindrance: waiting.contains_key(&self.me.node).then(|| self.hindrance()).flatten(),
             waiting,

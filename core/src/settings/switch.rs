@@ -22,15 +22,23 @@ impl Hub {
         theirs: Option<&WireMemory>,
     ) {
         let before = core::mem::replace(&mut self.settings.agreed, agreed);
+        let wish_changed = self.settings.follow_orders(&config);
         let agreed = &self.settings.agreed;
         let is_next = agreed.generation > before.generation;
         let (differs, same_rule) = (agreed.shared != before.shared, agreed.shared.has_rule_of(&before.shared));
-        if is_next || differs {
-            self.announce_settings(step);
-        }
-        if !differs {
+        if !(is_next || differs || wish_changed || agreed.orders != before.orders) {
             return;
         }
+        self.announce_settings(step);
+        if differs {
+            self.apply_settings(step, config, same_rule, theirs);
+        }
+        if self.settings.agreed.generation > 0 {
+            self.persist(step);
+        }
+    }
+
+    fn apply_settings(&mut self, step: &mut Step<'_>, config: HubConfig, same_rule: bool, theirs: Option<&WireMemory>) {
         let before = core::mem::replace(&mut self.config, config);
         self.settings.all = (self.config.fields(), self.config.digest());
         if !same_rule {

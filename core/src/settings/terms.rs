@@ -1,8 +1,10 @@
 //! A peer's settings, and how hellos carry them.
 
+use alloc::vec::Vec;
+
 use smol_str::SmolStr;
 
-use super::{Agreement, LAST_GENERATION, Settings};
+use super::{Agreement, Settings};
 use crate::config::Shared;
 use crate::protocol::{Hello, WireTerms};
 
@@ -11,6 +13,8 @@ use crate::protocol::{Hello, WireTerms};
 pub(crate) struct Terms {
     pub(super) effective: Shared,
     pub(super) wished: Shared,
+    /// The peer's configured values that orders override.
+    pub(super) overridden: Vec<(SmolStr, SmolStr)>,
     /// The peer runs an older release that cannot adopt other nodes' settings.
     pub(super) is_fixed: bool,
     /// The peer's [`Settings::version`], and the last one of this node's that it has seen.
@@ -22,7 +26,7 @@ impl Settings {
     /// The digest and the terms of a hello to a peer. With `is_fixed` this node acts as a release that adopts nothing.
     pub(crate) fn for_hello(&self, peer: Option<&Terms>, is_fixed: bool) -> (u64, WireTerms) {
         let (all, digest) = self.all.clone();
-        let Agreement { generation, reach, votes, ordered, shared } = &self.agreed;
+        let Agreement { generation, reach, votes, ordered, shared, orders } = &self.agreed;
         let fixed = WireTerms { all, shared: shared.fields().to_vec(), ..WireTerms::default() };
         if is_fixed {
             return (digest, fixed);
@@ -36,6 +40,8 @@ impl Settings {
             version: self.version,
             seen: peer.map_or(0, |peer| peer.version),
             ordered: ordered.clone(),
+            orders: orders.to_list(),
+            overridden: self.overridden.clone(),
             ..fixed
         };
         (digest, terms)
@@ -51,24 +57,30 @@ impl Settings {
             // The hello lists no shared settings: its sender requires all fields to be equal, and the digests differ.
             None => shared(&terms.all).unwrap_or_default(),
         };
-        let agreed = Agreement {
-            generation: terms.generation.unwrap_or(0).min(LAST_GENERATION),
+        let mut agreed = Agreement {
             reach: terms.reach,
             votes: terms.votes,
             ordered: terms.ordered.clone().filter(|name| effective.get(name).is_some()),
-            shared: effective.clone(),
+            ..Agreement::new(terms.generation.unwrap_or(0), effective.clone())
         };
+        terms.orders.iter().for_each(|(name, configured)| agreed.replace(name, configured));
         let wished = shared(&terms.wished).unwrap_or_else(|| effective.clone());
+        let overridden = terms.overridden.iter().take(wished.fields().len()).cloned().collect();
         let is_fixed = terms.generation.is_none();
-        (agreed, Terms { effective, wished, is_fixed, version: terms.version, seen: terms.seen })
+        (agreed, Terms { effective, wished, overridden, is_fixed, version: terms.version, seen: terms.seen })
     }
 }
 
 impl Terms {
+    /// The peer's configured value of a setting.
+    pub(super) fn configured(&self, name: &str) -> Option<&SmolStr> {
+        super::configured_value(&self.overridden, &self.wished, name)
+    }
+
     /// Whether the peer has the code of all custom strategies among these settings, and can change its own.
     pub(super) fn can_adopt(&self, shared: &Shared) -> bool {
         let has = |(name, value): &(SmolStr, SmolStr)| {
-            [&self.effective, &self.wished].into_iter().any(|known| known.get(name) == Some(value))
+            [self.effective.get(name), self.wished.get(name), self.configured(name)].contains(&Some(value))
         };
         !self.is_fixed && shared.custom().all(has)
     }

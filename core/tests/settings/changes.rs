@@ -15,7 +15,7 @@ use process_hub_core::steering::{Hindrance, Steer, SteerError};
 use crate::world::build::{config, own_migration, steer};
 use crate::world::{World, node};
 
-const NODES: [&str; 3] = ["n1", "n2", "n3"];
+pub(super) const NODES: [&str; 3] = ["n1", "n2", "n3"];
 pub(super) const COUNT: usize = 30;
 
 /// Three nodes with running children. Each child's state is its own id.
@@ -31,7 +31,7 @@ pub(super) fn running(config: HubConfig) -> World {
     world
 }
 
-fn assert_states_are_kept(world: &World) {
+pub(super) fn assert_states_are_kept(world: &World) {
     for copy in world.live.keys() {
         assert_eq!(world.states.as_ref().unwrap()[copy], copy.0.as_str());
     }
@@ -43,14 +43,14 @@ pub(super) fn set(world: &mut World, at: &str, name: &str, value: &str) -> Resul
     done.map(drop)
 }
 
-fn assert_effective(world: &World, config: &HubConfig) {
+pub(super) fn assert_effective(world: &World, config: &HubConfig) {
     for (name, hub) in &world.hubs {
         assert_eq!(hub.settings().effective, config.shared_fields(), "{name}");
         assert_eq!((hub.settings().behind, hub.readiness()), (Vec::new(), Ok(())), "{name}");
     }
 }
 
-fn restart(world: &mut World, name: &str, config: &HubConfig) {
+pub(super) fn restart(world: &mut World, name: &str, config: &HubConfig) {
     let boot = world.member(name).unwrap().boot.0 + 1;
     world.input(name, HubInput::Leave);
     world.run_for(2_000);
@@ -293,13 +293,14 @@ fn change_waits_for_lost_older_member() {
 }
 
 #[test]
-fn earlier_set_keeps_lone_starters_wish() {
+fn earlier_set_keeps_lone_starters_other_wish() {
     let mut world = running(config(&[]));
     set(&mut world, "n1", "migration", "hot").unwrap();
+    world.config = config(&[("migration", "autonomous")]);
     world.join("n4", 1, true);
     world.run_for(2_000);
     assert_effective(&world, &config(&[("migration", "hot")]));
-    assert_eq!(world.hubs["n4"].wish().migration, Migration::cold_swap());
+    assert_eq!(world.hubs["n4"].wish().migration, Migration::Autonomous);
 }
 
 #[test]

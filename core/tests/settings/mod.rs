@@ -2,4 +2,5 @@
 
 mod changes;
 mod guided;
+mod lasting;
 mod shared;

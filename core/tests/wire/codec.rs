@@ -327,6 +327,8 @@ fn hello_terms_keep_their_wire_names() {
         ("lease", "3s"),
         ("shared partition", "divergence"),
         ("wished partition", "majority:3"),
+        ("order replaces migration", "cold"),
+        ("overridden migration", "cold"),
         ("settings generation", "0"),
         ("settings reach", "2"),
         ("settings votes", "3"),
@@ -347,6 +349,8 @@ fn hello_terms_keep_their_wire_names() {
         version: 4,
         seen: 5,
         ordered: Some("partition".into()),
+        orders: field("migration", "cold"),
+        overridden: field("migration", "cold"),
         protocol: Some(3),
         lone: 6,
     };

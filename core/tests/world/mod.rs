@@ -18,6 +18,7 @@ use process_hub_core::internals::{HubInput, HubMessage, Message, encode};
 use process_hub_core::request::{
     CallError, StartError, StartOptions, StartOutcome, StartResult, StopOptions, StopOutcome, StopResult, Target,
 };
+use process_hub_core::saved::DurableState;
 use process_hub_core::spec::{ChildSpec, Role};
 use process_hub_core::{ExitReason, Hub, StateUse, Time, wire};
 use smol_str::SmolStr;
@@ -81,6 +82,10 @@ pub(crate) struct World {
     /// How long a child takes to start. Its start event waits in `later` meanwhile.
     pub(crate) takes: Duration,
     pub(crate) later: Vec<(Time, NodeId, HubInput)>,
+    /// The nodes that have a disk, and the state that it holds.
+    pub(crate) disks: BTreeMap<NodeId, Option<DurableState>>,
+    /// Nodes whose writes never finish.
+    pub(crate) stuck_disks: BTreeSet<NodeId>,
 }
 
 pub(crate) fn node(name: &str) -> NodeId {
@@ -154,6 +159,8 @@ impl World {
             given: BTreeMap::new(),
             takes: Duration::ZERO,
             later: Vec::new(),
+            disks: BTreeMap::new(),
+            stuck_disks: BTreeSet::new(),
         };
         for (at, name) in names.iter().enumerate() {
             world.join(name, 1, at == 0);
@@ -165,8 +172,11 @@ impl World {
     /// has no peers to wait for.
     pub(crate) fn join(&mut self, name: &str, boot: u64, alone: bool) {
         let me = Member { node: node(name), boot: Boot(boot) };
-        let hub =
-            Hub::new(self.config.clone(), me.clone(), alone, self.now).unwrap().with_max_protocol(self.max_protocol);
+        let hub = match self.disks.get(name) {
+            Some(last) => Hub::with_disk(self.config.clone(), me.clone(), last.clone(), alone, self.now),
+            None => Hub::new(self.config.clone(), me.clone(), alone, self.now),
+        };
+        let hub = hub.unwrap().with_max_protocol(self.max_protocol);
         let others: Vec<Member> = self.hubs.keys().filter_map(|other| self.member(other.as_str())).collect();
         self.joined.insert(me.node.clone(), me.clone());
         self.hubs.insert(me.node.clone(), hub);
@@ -233,6 +243,10 @@ impl World {
             }
             Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } => {
                 self.wires.push_back((me.clone(), to, body))
+            }
+            Effect::Persist { number, state } if !self.stuck_disks.contains(&at) => {
+                self.disks.insert(at.clone(), Some(DurableState::clone(&state)));
+                self.events.push_back((at, HubInput::Persisted(number)));
             }
             Effect::Hook { event, .. } => self.hooks.push((at, event)),
             Effect::SetRole { id, role, .. } => self.roles.push((id, at, role)),

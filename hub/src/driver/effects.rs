@@ -7,6 +7,7 @@ use process_hub_core::hook::{HookEvent, HookKind};
 use process_hub_core::id::{ChildId, HubId, Member, RequestId};
 use process_hub_core::links::Pushed;
 use process_hub_core::spec::ChildSpec;
+use process_hub_core::steering::Steered;
 use process_hub_core::{Lane, LoadSample, Phase, StopReason, Time};
 
 use smol_str::SmolStr;
@@ -69,7 +70,12 @@ impl Driver {
                     self.delivered.push((hub, sequence));
                 }
             }
-            Effect::Reply { id, reply } => self.reply(id, reply),
+            Effect::Reply { id, reply } => {
+                if matches!(reply, Reply::Steered(Ok(Steered::Done))) {
+                    self.refresh_settings(now);
+                }
+                self.reply(id, reply);
+            }
             Effect::Alter { hub, pid, spec } => self.alter(now, hub, pid.sequence, spec),
             Effect::Hook { hub, event } => {
                 if let Some(core) = self.node.hub(&hub) {

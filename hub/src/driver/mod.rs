@@ -136,6 +136,7 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
     driver.persister = options.store.clone().and_then(|store| Persister::new(store, written));
     driver.saver = options.store.map(Saver::new);
     driver.recorder = options.record.zip(beginning).and_then(|(sink, beginning)| Recorder::begin(sink, beginning));
+    driver.settings_monitor.configured = (options.weight, options.labels.clone());
     driver.hub_options.max_protocol = options.max_protocol;
     driver.begin_search(&options.join);
     for addr in &options.join {
@@ -501,6 +502,7 @@ impl Driver {
         if hub.shared().hooks.wants(HookKind::ChildDataAlter) {
             self.handle(now, Input::Altering { hub: hub.id().clone(), wanted: true });
         }
+        self.refresh_settings(now);
         self.begin_restore(now, hub.id());
         if let Ok(outcome) = outcome.try_recv() {
             let _ = answer.send(outcome);

@@ -1,10 +1,14 @@
-//! Mirrors each hub's shared settings for handles, and logs while a change that this node proposes is pending.
+//! Mirrors each hub's shared settings for handles. Logs while a change that this node proposes is pending, and when
+//! operators' decisions override its configuration.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use process_hub_core::id::HubId;
-use process_hub_core::{Difference, Time};
+use process_hub_core::id::{HubId, NodeId};
+use process_hub_core::spec::Labels;
+use process_hub_core::steering::SharedSettings;
+use process_hub_core::{Difference, Hub, Time};
+use smol_str::SmolStr;
 
 use crate::driver::Driver;
 use crate::log_backoff::Trouble;
@@ -15,10 +19,66 @@ const EVERY: Duration = Duration::from_millis(500);
 #[derive(Debug, Default)]
 pub(super) struct SettingsMonitor {
     next: Time,
+    /// The weight and labels that this node is configured with.
+    pub(super) configured: (u32, Labels),
     waiting: BTreeMap<HubId, Trouble>,
+    /// The overrides of this node's configuration that were logged last.
+    overrides: BTreeMap<HubId, String>,
+    /// The hubs whose restored steering was logged.
+    reported: BTreeSet<HubId>,
+}
+
+impl SettingsMonitor {
+    /// Logs once which decisions of operators apply to a hub that may have restored them.
+    fn log_restored_steering(&mut self, core: &Hub, node: &NodeId) {
+        let hub = &core.config().id;
+        if !core.has_disk() || self.reported.contains(hub) {
+            return;
+        }
+        let steering = core.steering();
+        // A joining node may have no view yet.
+        let Some(me) = steering.nodes.get(node) else { return };
+        self.reported.insert(hub.clone());
+        let decisions = [
+            (me.draining, "this node is still drained: it takes no children until `undrain`"),
+            (me.cordoned, "this node is still cordoned: it takes no new children until `uncordon`"),
+            (steering.paused, "rebalancing is still paused in the hub, until `resume`"),
+        ];
+        for (_, text) in decisions.into_iter().filter(|(holds, _)| *holds) {
+            tracing::warn!(%hub, "{text}");
+        }
+        let (weight, labels) = &self.configured;
+        if (me.weight, &me.labels) != (*weight, labels) {
+            let labels = me.labels.iter().map(SmolStr::as_str).collect::<Vec<_>>().join(" ");
+            tracing::warn!(%hub, weight = me.weight, labels, "an operator's weight or labels override this node's configuration");
+        }
+    }
+
+    fn log_overrides(&mut self, hub: &HubId, settings: &SharedSettings, mine: &[(SmolStr, SmolStr)]) {
+        let describe = |(name, configured): &(SmolStr, SmolStr)| {
+            let (_, value) = settings.effective.iter().find(|(other, _)| other == name)?;
+            Some(format!("{name} is {value} instead of {configured}"))
+        };
+        let text = mine.iter().filter_map(describe).collect::<Vec<_>>().join(", ");
+        if self.overrides.insert(hub.clone(), text.clone()).as_ref() == Some(&text) || text.is_empty() {
+            return;
+        }
+        let risk = if settings.is_saved { "" } else { ". This node has no data directory to keep the order" };
+        tracing::warn!(
+            %hub,
+            "an operator's order overrides this node's configuration ({text}): configure the nodes alike, or withdraw \
+             it with `process-hub settings --unset`{risk}"
+        );
+    }
 }
 
 impl Driver {
+    /// Checks the settings of all hubs now, after a hub was opened or an operator's command has changed them.
+    pub(super) fn refresh_settings(&mut self, now: Time) {
+        self.settings_monitor.next = now;
+        self.check_settings(now);
+    }
+
     pub(super) fn check_settings(&mut self, now: Time) {
         if self.settings_monitor.next > now {
             return;
@@ -35,6 +95,9 @@ impl Driver {
                 }
                 self.settings_monitor.waiting.insert(hub.clone(), trouble);
             }
+            self.settings_monitor.log_restored_steering(core, &self.node.member().node);
+            let mine = settings.overridden.get(&self.node.member().node);
+            self.settings_monitor.log_overrides(hub, &settings, mine.map_or(&[], Vec::as_slice));
             if let Some(hub) = self.children.hub(hub) {
                 hub.shared().view.set_settings(settings);
             }

@@ -49,8 +49,11 @@ impl Operator<'_> {
 
     /// Places no new children on this node; it keeps those it has. Repeating it has no effect.
     ///
+    /// With a data directory, cordons, drains, weights, labels and pauses last across restarts, and their methods return
+    /// once they are saved.
+    ///
     /// # Errors
-    /// When the node leaves or was shut down: nothing changed.
+    /// When the node leaves or was shut down: nothing changed. `NotSaved`: it is in effect, but the disk has failed.
     pub async fn cordon(self) -> Result<(), SteerError> {
         self.steer(Steer::Cordon).await.map(drop)
     }
@@ -147,12 +150,23 @@ impl Operator<'_> {
     /// Changes a shared setting on all members, such as `migration` to `hot:handover`. Returns once this node has
     /// changed; the others follow within a round trip. Only children that must move are restarted.
     ///
-    /// The change is not saved. Put it into the nodes' configuration too, or it is undone once all have restarted.
+    /// The order overrides the values that the members are now configured with, also when they restart. It ends with
+    /// [`Operator::unset_setting`], or when all are configured with one new value. Without data directories it is lost
+    /// when all nodes are down at once.
     ///
     /// # Errors
-    /// `BadSetting`, `Hindered`, `Joining`, `Leaving`: nothing changed.
+    /// `BadSetting`, `Hindered`, `Joining`, `Leaving`: nothing changed. `NotSaved`: the setting has changed.
     pub async fn change_setting(self, name: &str, value: &str) -> Result<(), SteerError> {
         self.steer(Steer::Set { name: name.into(), value: value.into() }).await.map(drop)
+    }
+
+    /// Withdraws the order of [`Operator::change_setting`], if there is one. The members' configured value takes effect
+    /// once all have the same.
+    ///
+    /// # Errors
+    /// As [`Operator::change_setting`].
+    pub async fn unset_setting(self, name: &str) -> Result<(), SteerError> {
+        self.steer(Steer::Unset { name: name.into() }).await.map(drop)
     }
 
     /// The members that cannot agree with this node on the hub's settings, and the differences: one side lacks the

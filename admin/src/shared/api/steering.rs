@@ -33,6 +33,15 @@ pub struct SettingsRow {
     pub hindrance: Option<String>,
     /// The nodes that have not applied the last change yet.
     pub behind: Vec<String>,
+    /// The settings whose effective value an operator has ordered.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ordered: Vec<String>,
+    /// The configured values that orders override, by node and setting name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub overridden: BTreeMap<String, BTreeMap<String, String>>,
+    /// Whether the queried node saves the settings on its disk.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub saved: bool,
 }
 
 /// `POST /v1/hubs/{hub}/settings`
@@ -41,6 +50,13 @@ pub struct SettingsRow {
 pub struct SettingBody {
     pub name: String,
     pub value: String,
+}
+
+/// `POST /v1/hubs/{hub}/settings/unset`
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct UnsetBody {
+    pub name: String,
 }
 
 /// A node's weight, labels, cordon and drain.

@@ -84,7 +84,7 @@ impl Draw<'_> {
             9 => {
                 let fields = self.config().shared_fields();
                 let (name, value) = self.one(&fields);
-                Steer::Set { name, value }
+                if self.coin() { Steer::Set { name, value } } else { Steer::Unset { name } }
             }
             _ => Steer::Forget { node: self.node() },
         }

@@ -245,7 +245,7 @@ enums! {
     MetaValue { 0 Text(text), 1 Json(text), }
     Steer {
         0 Migrate { id, to, timeout }, 1 Cordon, 2 Uncordon, 3 Drain { deadline }, 4 Undrain, 5 Weight(weight),
-        6 Labels(labels), 7 Pause, 8 Resume, 9 Forget { node }, 12 Set { name, value },
+        6 Labels(labels), 7 Pause, 8 Resume, 9 Forget { node }, 12 Set { name, value }, 13 Unset { name },
     }
     Change { 0 Join { node, weight, labels }, 1 Leave(node), 2 Weight { node, weight }, }
 }

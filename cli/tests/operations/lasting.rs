@@ -1,0 +1,291 @@
+//! Operators' decisions last, and edited files take effect or are warned of.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::support::cluster::{CHILDREN, add, agreed, meet, start_counters};
+use crate::support::process::{Node, PROGRAM, client, run, run_with, says};
+use crate::support::{http, until, when};
+
+const NAMES: [&str; 3] = ["n1", "n2", "n3"];
+const COUNT: usize = 30;
+
+/// Three nodes that run in one directory. `NAME` in their flags stands for the node's name.
+struct Cluster {
+    nodes: Vec<Node>,
+    flags: String,
+    dir: TempDir,
+}
+
+impl Cluster {
+    fn start(flags: &str) -> Self {
+        Self::start_in(tempfile::tempdir().unwrap(), flags)
+    }
+
+    fn start_in(dir: TempDir, flags: &str) -> Self {
+        let mut cluster = Self { nodes: Vec::new(), flags: flags.to_owned(), dir };
+        cluster.start_all();
+        cluster
+    }
+
+    fn start_all(&mut self) {
+        for name in NAMES {
+            let flags = self.flags_of(name);
+            self.nodes.push(Node::start_by(self.program(), name, &flags.split_whitespace().collect::<Vec<_>>()));
+        }
+        self.await_ready();
+    }
+
+    fn program(&self) -> Command {
+        let mut command = Command::new(PROGRAM);
+        command.current_dir(&self.dir);
+        command
+    }
+
+    fn flags_of(&self, name: &str) -> String {
+        let joins: String = self.nodes.iter().map(|node| format!(" --join {}", node.listen)).collect();
+        format!("{} --leave-delay 0{joins}", self.flags.replace("NAME", name))
+    }
+
+    fn all(&self) -> Vec<&Node> {
+        self.nodes.iter().collect()
+    }
+
+    fn await_ready(&self) {
+        self.nodes.iter().for_each(|node| drop(node.ready()));
+        meet(&self.all());
+    }
+
+    fn restart(&mut self, at: usize) {
+        let node = self.nodes.remove(at);
+        let flags = self.flags_of(&node.name);
+        self.nodes.insert(at, node.restart_by(self.program(), &flags.split_whitespace().collect::<Vec<_>>()));
+        self.await_ready();
+    }
+
+    fn roll(&mut self) {
+        (0..NAMES.len()).for_each(|at| self.restart(at));
+    }
+
+    fn kill_and_start_all(&mut self) {
+        self.nodes.drain(..).for_each(Node::kill);
+        self.start_all();
+    }
+
+    /// Asserts that every counter runs once and holds `value`, then increments each.
+    fn counts(&self, value: i64) {
+        for id in agreed(&self.all(), COUNT).keys() {
+            assert_eq!(add(&self.nodes[0], id, 1), value + 1, "{id}");
+        }
+    }
+
+    fn has_setting(&self, name: &str, value: &str) {
+        for node in &self.nodes {
+            until(&format!("{name} is {value} on {}", node.name), || {
+                let (_, settings) = node.get("/v1/hubs/demo/settings");
+                when(settings["effective"][name] == value && settings["waiting"] == json!({}), settings)
+            });
+        }
+    }
+}
+
+fn logs(node: &Node, words: &[&str]) {
+    until(&format!("{} logs {words:?}", node.name), || {
+        node.log().into_iter().find(|line| words.iter().all(|word| line.contains(word))).ok_or("it does not")
+    });
+}
+
+#[test]
+fn a_set_quorum_survives_a_restart_of_all_nodes() {
+    let mut cluster = Cluster::start("--data-dir NAME --set lease=2s --set stop_timeout=500ms --set recovery_grace=1s");
+    says(&cluster.nodes[0], &["settings", "--set", "partition=majority:3"], "changed on all nodes");
+    cluster.kill_and_start_all();
+    cluster.has_setting("partition", "majority:initial_cluster_size=3");
+    logs(&cluster.nodes[0], &["WARN", "partition is majority:initial_cluster_size=3 instead of divergence"]);
+}
+
+#[test]
+fn a_set_migration_survives_a_roll_without_disks() {
+    let mut cluster = Cluster::start("");
+    start_counters(&cluster.nodes[0], "c", COUNT);
+    let (status, said) = client(&cluster.nodes[0], &["settings", "--set", "migration=hot:handover"]);
+    assert_eq!(status, 0, "{said}");
+    cluster.counts(0);
+    cluster.roll();
+    cluster.has_setting("migration", "hot:handover");
+    cluster.counts(1);
+    assert!(said.contains("lost when all nodes are down at once"), "{said}");
+
+    says(&cluster.nodes[2], &["settings"], "an order overrides the flags for migration (cold on n1, n2, n3)");
+    says(&cluster.nodes[1], &["settings", "--unset", "migration"], "all nodes follow their flags");
+    cluster.has_setting("migration", "cold");
+}
+
+#[test]
+fn a_drain_a_cordon_and_a_pause_survive_restarts() {
+    let mut cluster = Cluster::start("--data-dir NAME --set recovery_grace=1s");
+    start_counters(&cluster.nodes[0], "c", COUNT);
+    says(&cluster.nodes[2], &["drain"], "");
+    cluster.restart(2);
+    let steering = |cluster: &Cluster| {
+        let (_, it) = cluster.nodes[0].get("/v1/hubs/demo/steering");
+        [&it["paused"], &it["nodes"]["n2"]["cordoned"], &it["nodes"]["n3"]["draining"]].map(|flag| *flag == true)
+    };
+    assert_eq!(steering(&cluster), [false, false, true]);
+    assert!(agreed(&cluster.all(), COUNT).values().all(|(node, _)| node != "n3"));
+    logs(&cluster.nodes[2], &["WARN", "still drained"]);
+
+    for (commands, holds) in [(["pause", "cordon", "cordon"], true), (["resume", "uncordon", "undrain"], false)] {
+        cluster.nodes.iter().zip(commands).for_each(|(node, command)| says(node, &[command], ""));
+        cluster.kill_and_start_all();
+        until("the steering is restored", || when(steering(&cluster) == [holds; 3], steering(&cluster)));
+    }
+}
+
+#[test]
+fn changed_flags_replace_a_saved_weight() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().to_str().unwrap();
+    let flags = |weight| ["--data-dir", data, "--set", "recovery_grace=0s", "--leave-delay", "0", "--weight", weight];
+    let mut node = Node::start("n1", &flags("1"));
+    says(&node, &["set-weight", "5"], "");
+    for (flag, weight) in [("1", 5), ("2", 2), ("1", 1)] {
+        node = node.restart(&flags(flag));
+        node.ready();
+        assert_eq!(node.get("/v1/hubs/demo/steering").1["nodes"]["n1"]["weight"], weight, "--weight {flag}");
+    }
+}
+
+#[test]
+fn a_replaced_token_file_takes_effect() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("token");
+    let [old, new] = ["a", "b"].map(|letter| letter.repeat(32));
+    fs::write(&path, &old).unwrap();
+    let node = Node::start("n1", &["--admin-token-file", path.to_str().unwrap()]);
+    let status = |token: &str| {
+        http::raw("GET", &format!("{}/v1/members", node.admin), &[("authorization", &format!("Bearer {token}"))], None)
+            .0
+    };
+    assert_eq!([status(&old), status(&new)], [200, 401]);
+    fs::write(&path, &new).unwrap();
+    until("the new token is accepted", || when(status(&new) == 200, ()));
+    assert_eq!(status(&old), 401);
+
+    fs::write(&path, "").unwrap();
+    logs(&node, &["ERROR", "keeps its previous token", "one line of visible ASCII"]);
+    assert_eq!([status(""), status(&new)], [401, 200]);
+}
+
+#[test]
+fn a_changed_manifest_is_warned_of() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("children.toml");
+    let write = |args: i64| {
+        let child = |id: &str, args: i64| format!("[[child]]\nid = \"{id}\"\nkind = \"counter\"\nargs = {args}\n");
+        fs::write(&path, child("same", 1) + &child("edited", args)).unwrap();
+    };
+    write(1);
+    let flags = ["--children", path.to_str().unwrap()];
+    let n1 = Node::start("n1", &flags);
+    agreed(&[&n1], 2);
+    write(2);
+    let n2 = Node::start("n2", &[&flags[..], &["--join", &n1.listen]].concat());
+    for node in [&n2, &n1] {
+        logs(node, &["WARN", "differ from the manifest", "children=1", "edited (args)"]);
+    }
+
+    // The remedy that the warning names.
+    says(&n1, &["stop", "edited"], "");
+    says(&n1, &["import", flags[1]], "");
+    let (_, child): (_, Value) = n1.get(&format!("{CHILDREN}/edited"));
+    assert_eq!(child["spec"]["args"], 2, "{child}");
+
+    fs::write(&path, "[[child]\n").unwrap();
+    logs(&n1, &["ERROR", "would not start again", "line 1"]);
+}
+
+#[test]
+fn a_manifest_that_the_hub_would_reject_starts_no_node() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("children.toml");
+    let large = format!("metadata = {{ tag = \"{}\" }}", "x".repeat(100_000));
+    for (entry, distribution, words) in [
+        ("nodes = [\"n1\"]", "consistent-hashing", "is not guided"),
+        ("args_hex = \"0g\"", "consistent-hashing", "two hexadecimal digits"),
+        ("args_hex = \"00\"\nargs = 1", "consistent-hashing", "give one of them"),
+        (&large, "consistent-hashing", "its metadata has"),
+        ("", "guided", "name the child's nodes"),
+        ("nodes = [\"n1\", \"n1\"]", "guided", "twice"),
+        ("nodes = [\"n1\", \"n2\"]", "guided", "one node for each copy"),
+    ] {
+        fs::write(&path, format!("[[child]]\nid = \"a\"\nkind = \"counter\"\n{entry}\n")).unwrap();
+        let node =
+            ["node", "--name", "n1", "--listen", "127.0.0.1:0", "--admin", "off", "--distribution", distribution];
+        let output = run(&[&node[..], &["--children", path.to_str().unwrap()]].concat());
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            output.status.code() == Some(2) && said.contains("line 2: child `a`") && said.contains(words),
+            "{said}"
+        );
+    }
+}
+
+/// Runs `certificate` for the node `name` in `dir`, and returns its warnings.
+fn certificate(dir: &Path, name: &str, more: &[&str]) -> String {
+    let out = format!("tls/{name}");
+    let output = run_with(&[&["certificate", "--name", name, "--out", &out], more].concat(), |command| {
+        command.current_dir(dir);
+    });
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
+#[test]
+fn a_new_certificate_drops_no_trusted_authority() {
+    let dir = tempfile::tempdir().unwrap();
+    let read = |path: &str| fs::read_to_string(dir.path().join(path)).unwrap();
+    for (authority, warns) in [("old", false), ("new", true), ("new", false), ("old", false)] {
+        let said = certificate(dir.path(), "n1", &["--new-authority", "--authority", authority]);
+        assert!(read("tls/n1/authority.pem").starts_with(&read("old/authority.pem")));
+        assert_eq!(said.contains("--trust-only"), warns, "{said}");
+    }
+    assert_eq!(read("tls/n1/authority.pem"), read("old/authority.pem") + &read("new/authority.pem"));
+}
+
+/// Restarts each node right after its step, so that every mix of files must open links.
+#[test]
+fn the_documented_change_of_authority_keeps_all_children() {
+    let page = include_str!("../../../docs/security.md").split_once("### Replace the authority").unwrap().1;
+    let steps: Vec<&str> = page.split("```").nth(1).unwrap().lines().skip(1).collect();
+    assert_eq!(steps.len(), 3);
+    let dir = tempfile::tempdir().unwrap();
+    NAMES.into_iter().for_each(|name| drop(certificate(dir.path(), name, &["--new-authority"])));
+    let mut cluster = Cluster::start_in(dir, "--tls tls/NAME --handover");
+    start_counters(&cluster.nodes[0], "c", COUNT);
+    cluster.counts(0);
+    let path = format!("{}:/usr/bin:/bin", Path::new(PROGRAM).parent().unwrap().display());
+    for (done, step) in (1..).zip(steps) {
+        for (at, name) in NAMES.into_iter().enumerate() {
+            let mut shell = Command::new("/bin/sh");
+            shell.args(["-c", step]).current_dir(&cluster.dir).envs([("PATH", path.as_str()), ("NAME", name)]);
+            let output = shell.output().unwrap();
+            assert!(output.status.success() && output.stderr.is_empty(), "{step}: {output:?}");
+            cluster.restart(at);
+        }
+        cluster.counts(done);
+    }
+}
+
+#[test]
+fn a_node_listens_at_an_ipv6_address_without_brackets() {
+    if std::net::TcpListener::bind("[::1]:0").is_err() {
+        println!("skipped: this machine has no IPv6 loopback");
+        return;
+    }
+    assert!(Node::start("n1", &["--listen", "::1:0"]).listen.starts_with("[::1]:"));
+}

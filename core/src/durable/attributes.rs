@@ -1,0 +1,51 @@
+//! The attributes of this node that operators have changed.
+//!
+//! A weight or labels are saved with the configured value that they replace, and are restored only while the node is
+//! configured with that value. So a changed configuration takes effect.
+
+use super::{Disk, Sections};
+use crate::hashing::MAX_WEIGHT;
+use crate::protocol::Attributes;
+
+impl Disk {
+    /// The attributes with which a node starts, given its configured ones.
+    pub(crate) fn restore_attributes(&mut self, configured: Attributes) -> Attributes {
+        self.configured = configured.clone();
+        let Some(saved) = self.restored().map(super::DurableState::sections) else { return configured };
+        let weight = restore(&saved.weight, &configured.weight).filter(|weight| *weight <= MAX_WEIGHT);
+        let labels = restore(&saved.labels, &configured.labels).filter(|labels| labels.are_within_limits());
+        Attributes {
+            cordoned: saved.cordoned,
+            draining: saved.draining,
+            weight: weight.unwrap_or(configured.weight),
+            labels: labels.unwrap_or_else(|| configured.labels.clone()),
+            ..configured
+        }
+    }
+
+    /// The sections that hold these attributes.
+    pub(super) fn sections_of(&self, attributes: &Attributes) -> Sections {
+        Sections {
+            cordoned: attributes.cordoned,
+            draining: attributes.draining,
+            weight: change(&self.configured.weight, &attributes.weight),
+            labels: change(&self.configured.labels, &attributes.labels),
+            ..Sections::default()
+        }
+    }
+
+    /// Whether the restored state has a weight or labels that a changed configuration has replaced.
+    pub(super) fn has_outdated_attributes(&self) -> bool {
+        let Some(saved) = self.restored().map(super::DurableState::sections) else { return false };
+        saved.weight.as_ref().is_some_and(|(replaced, _)| *replaced != self.configured.weight)
+            || saved.labels.as_ref().is_some_and(|(replaced, _)| *replaced != self.configured.labels)
+    }
+}
+
+fn change<T: Clone + PartialEq>(configured: &T, present: &T) -> Option<(T, T)> {
+    (configured != present).then(|| (configured.clone(), present.clone()))
+}
+
+fn restore<T: Clone + PartialEq>(saved: &Option<(T, T)>, configured: &T) -> Option<T> {
+    saved.as_ref().filter(|(replaced, _)| replaced == configured).map(|(_, value)| value.clone())
+}

@@ -1,0 +1,92 @@
+//! Operators' orders, which outrank the configuration that the nodes had when the order was given.
+//!
+//! An order names a setting and the configured values that it replaces. Its own value is the effective one. A node that
+//! is configured with a replaced value wishes for the effective one instead, also after a restart. Any other configured
+//! value is a wish as usual. An order ends when its setting changes, when an operator withdraws it, or when all members
+//! are configured with its value.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
+
+use super::Agreement;
+use crate::config::{HubConfig, Shared};
+
+/// The most values that one order replaces. It bounds hostile input.
+const MOST_REPLACED: usize = 16;
+
+/// For each ordered setting, the configured values that the order replaces.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Orders(BTreeMap<SmolStr, BTreeSet<SmolStr>>);
+
+impl Orders {
+    pub(super) fn names(&self) -> impl Iterator<Item = &SmolStr> {
+        self.0.keys()
+    }
+
+    /// Each setting with each value that its order replaces.
+    pub(super) fn to_list(&self) -> Vec<(SmolStr, SmolStr)> {
+        self.0.iter().flat_map(|(name, values)| values.iter().map(|value| (name.clone(), value.clone()))).collect()
+    }
+
+    /// Ends the order for a setting. Returns whether there was one.
+    pub(super) fn remove(&mut self, name: &str) -> bool {
+        self.0.remove(name).is_some()
+    }
+}
+
+impl Agreement {
+    /// Lets the effective value of a setting replace the configured value `configured`.
+    pub(super) fn replace(&mut self, name: &str, configured: &SmolStr) {
+        if self.shared.get(name).is_none_or(|effective| effective == configured) {
+            return;
+        }
+        let replaced = self.orders.0.entry(name.into()).or_default();
+        replaced.insert(configured.clone());
+        // All members drop the same value, so they converge.
+        if replaced.len() > MOST_REPLACED {
+            replaced.pop_last();
+        }
+    }
+
+    /// Adds the orders of `other` for the settings that have the same value in both.
+    pub(super) fn inherit(&mut self, other: &Self) {
+        for (name, configured) in other.orders.to_list() {
+            if self.shared.get(&name) == other.shared.get(&name) {
+                self.replace(&name, &configured);
+            }
+        }
+    }
+
+    /// The wish of a node with this configuration. `None` if an ordered value conflicts with the rest of it.
+    pub(super) fn wish_of(&self, configured: &HubConfig) -> Option<HubConfig> {
+        let replaces = |(name, _): &&(SmolStr, SmolStr)| {
+            let replaced = self.orders.0.get(name);
+            replaced.is_some_and(|replaced| configured.value_of(name).is_some_and(|value| replaced.contains(&value)))
+        };
+        configured.with_values(self.shared.fields().iter().filter(replaces))
+    }
+}
+
+/// The effective settings on a node's disk.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct SavedSettings {
+    pub(super) generation: u64,
+    shared: Vec<(SmolStr, SmolStr)>,
+    orders: Vec<(SmolStr, SmolStr)>,
+}
+
+impl SavedSettings {
+    pub(super) fn of(agreed: &Agreement) -> Self {
+        Self { generation: agreed.generation, shared: agreed.shared.fields().to_vec(), orders: agreed.orders.to_list() }
+    }
+
+    pub(super) fn to_agreement(&self) -> Agreement {
+        let shared = Shared::from_fields(self.shared.iter().cloned()).unwrap_or_default();
+        let mut agreed = Agreement::new(self.generation, shared);
+        self.orders.iter().for_each(|(name, configured)| agreed.replace(name, configured));
+        agreed
+    }
+}
