@@ -1,14 +1,17 @@
 //! The plain TCP transport.
 
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
+use std::task::Poll;
 use std::time::Duration;
 
 use process_hub::{Channel, ConnectError, Connection, Listener, Peer, Transport};
 use process_hub_core::id::Addr;
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// Plain TCP. Addresses are `HOST:PORT`; a host name is resolved again for every connection.
 ///
@@ -83,7 +86,7 @@ async fn first_of(mut addrs: impl Iterator<Item = SocketAddr>) -> io::Result<Tcp
     let mut failed = io::Error::other("the name has no address");
     loop {
         match addrs.next() {
-            Some(addr) => drop(tries.spawn(TcpStream::connect(addr))),
+            Some(addr) => drop(tries.spawn(connect_promptly(addr))),
             None if tries.is_empty() => return Err(failed),
             None => {}
         }
@@ -93,6 +96,31 @@ async fn first_of(mut addrs: impl Iterator<Item = SocketAddr>) -> io::Result<Tcp
             _ => {}
         }
     }
+}
+
+/// The interval, and the number, of the quick extra attempts to reach a silent address. Later ones come once a second.
+const QUICK_ATTEMPTS: (Duration, u32) = (Duration::from_millis(150), 10);
+
+/// Connects to `addr`. The kernel repeats a lost SYN only after a second or more, by which time a lease may have expired.
+/// So a second attempt runs beside the first, and is replaced at short intervals.
+async fn connect_promptly(addr: SocketAddr) -> io::Result<TcpStream> {
+    let (interval, quick) = QUICK_ATTEMPTS;
+    let repeated = async {
+        sleep(interval).await;
+        for attempt in 0_u32.. {
+            let wait = if attempt < quick { interval } else { Duration::from_secs(1) };
+            if let Ok(connected) = timeout(wait, TcpStream::connect(addr)).await {
+                return connected;
+            }
+        }
+        Err(io::ErrorKind::TimedOut.into())
+    };
+    let (mut first, mut repeated) = (pin!(TcpStream::connect(addr)), pin!(repeated));
+    poll_fn(|cx| match first.as_mut().poll(cx) {
+        Poll::Pending => repeated.as_mut().poll(cx),
+        ready => ready,
+    })
+    .await
 }
 
 fn connection(stream: TcpStream, peer: Peer) -> io::Result<Connection<TcpStream>> {

@@ -62,7 +62,7 @@ impl NodeConfig {
 }
 
 /// The timing of failure detection. The defaults suit ten nodes on one network: all nodes detect a killed process in
-/// half a second, a silent machine in three seconds, and a healed partition in five.
+/// half a second, a silent machine in four seconds, and a healed partition in five.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembershipConfig {
     /// One member is probed in each such period. Raise it on slow networks: detection slows in proportion.

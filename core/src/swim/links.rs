@@ -285,7 +285,15 @@ impl Membership {
         if let Some(node) = node.filter(|_| alias) {
             self.dials.answered(addr, &node);
         }
-        self.dials.failed(addr, alias.then_some(ALIAS), self.now, &mut self.queue);
+        // No back-off while a verdict is pending: the link must return before it, and before leases expire.
+        let is_urgent = reason == DialFailure::Unreachable
+            && here.iter().any(|node| self.names.get(node).is_some_and(|name| name.called));
+        let wait = if alias {
+            Some(ALIAS)
+        } else {
+            is_urgent.then(|| (self.config.keepalive / 4).min(self.config.redial_max))
+        };
+        self.dials.failed(addr, wait, self.now, &mut self.queue);
     }
 
     /// Sends keep-alives on idle links, and closes links on which nothing arrives. So a link works in both directions

@@ -161,15 +161,17 @@ impl Membership {
         })
     }
 
-    /// Suspects a member whose link cannot be reopened, with half the usual timeout. Once for each lost link.
+    /// Suspects a member whose link cannot be reopened, once for each lost link. If the link was closed, half the usual
+    /// timeout applies. Silence may be a short cut of the network, which the whole timeout rides out.
     pub(super) fn suspect(&mut self, node: &NodeId) {
         let Some(name) = self.names.get_mut(node).filter(|name| name.up.is_some() && !name.suspected) else { return };
         name.suspected = true;
+        let rounds = if name.fell_silent { 8 } else { 4 };
         let Some(member) = self.swim.active(node) else { return };
         let (id, incarnation) = (member.id().clone(), member.incarnation());
         self.swim.apply(id.clone(), incarnation, State::Suspect);
         self.swim.gossip();
-        self.call(id, incarnation, 4, self.config.suspicion / 8);
+        self.call(id, incarnation, rounds, self.config.suspicion / 8);
         self.watch_suspects();
     }
 
