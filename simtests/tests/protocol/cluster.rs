@@ -143,15 +143,16 @@ impl Cluster {
     }
 
     pub(crate) fn crash(&mut self, at: usize) {
-        self.nodes[at] = Node::down(at);
+        self.nodes[at] = Node { lease: self.nodes[at].lease, ..Node::down(at) };
         self.truth.forget(at);
         (0..NODES).for_each(|from| self.wires[from][at].clear());
     }
 
-    pub(crate) fn boot(&mut self, at: usize) {
+    pub(crate) fn boot(&mut self, hub: &Hub, at: usize) {
         self.boots[at] += 1;
         self.wires[at].iter_mut().for_each(Vec::clear);
-        self.nodes[at] = Node::starting(at, self.boots[at]);
+        let lease = self.nodes[at].lease.restored(hub, self.now);
+        self.nodes[at] = Node { lease, ..Node::starting(at, self.boots[at]) };
     }
 
     pub(crate) fn cut(&mut self, from: usize, to: usize) {

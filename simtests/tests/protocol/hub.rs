@@ -54,6 +54,8 @@ pub(crate) enum Rule {
     Confirmation,
     /// H4, with leases: a lost member's instances may still serve.
     LostClaims,
+    /// With leases: a restarted node counts at once, but first waits out the grants that its disk names.
+    SavedGrants,
 }
 
 /// The settings that all nodes of a hub share.

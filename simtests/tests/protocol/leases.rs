@@ -38,6 +38,12 @@ impl Lease {
         Self { until: now + LEASE, locked: false, granted: [now; NODES], round, confirmed: true }
     }
 
+    /// The state after a restart at `now`. The disk names the nodes that this one had granted a lease, but no times.
+    pub(crate) fn restored(&self, hub: &Hub, now: u8) -> Self {
+        let granted = self.granted.map(|at| if at != 0 && hub.keeps(Rule::SavedGrants) { now } else { 0 });
+        Self { locked: hub.leases, granted, ..Self::default() }
+    }
+
     /// Whether a node outside the view may still serve under a lease that this node has granted.
     pub(crate) fn binds_outside(&self, view: &View, now: u8) -> bool {
         let lasts = |node: usize| self.granted[node] != 0 && now < self.granted[node] + LEASE;

@@ -15,6 +15,8 @@
 //! them in every order. `truth` tracks the instances that really run, and `properties` has the
 //! invariants. `without` omits each rule in turn and shows the violation. `conformance` runs scenarios
 //! on `real` hubs, and searches the model for each `trace`.
+//!
+//! `roster` is a separate, smaller model of the names that count in a quorum.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "tests")]
 
@@ -32,6 +34,7 @@ mod members;
 mod node;
 mod properties;
 mod real;
+mod roster;
 mod scenario;
 mod scenarios;
 mod targets;

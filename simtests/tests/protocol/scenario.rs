@@ -264,7 +264,7 @@ impl Scenario {
             }
             Action::Boot(at) => {
                 cluster.left.restarts -= 1;
-                cluster.boot(at);
+                cluster.boot(hub, at);
             }
             Action::Cut(from, to) => {
                 cluster.left.cuts -= 1;

@@ -89,6 +89,17 @@ fn leases_allow_one_serving_instance() {
     holds(leases());
 }
 
+/// Like `leases`, and any node may restart with its disk.
+pub(crate) fn restarts_under_leases() -> Scenario {
+    let plain = leases();
+    Scenario { left: Left { crashes: 2, restarts: 2, ..plain.left }, crashable: vec![0, 1, 2], ..plain }
+}
+
+#[test]
+fn restarts_with_disks_allow_one_serving_instance() {
+    holds(restarts_under_leases());
+}
+
 /// Like `leases`, with hot swap and one failing instance.
 fn hot_leases() -> Scenario {
     let cold = leases();

@@ -12,7 +12,7 @@ use crate::scenarios::{
     ON_N1, back_and_forth, calm, failing_copy, hot, hot_and_back, hot_between_others, move_and_drain, move_to,
     one_way_cut, second_source, start, stop, there_and_back, two_nodes, two_pins,
 };
-use crate::walks::{leases, walk};
+use crate::walks::{leases, restarts_under_leases, walk};
 
 fn without(rule: Rule, scenario: Scenario) -> Scenario {
     Scenario { hub: Hub { without: Some(rule), ..scenario.hub }, ..scenario }
@@ -95,6 +95,8 @@ fn omitted_lease_rules_allow_two_instances() {
         let violated = walk(without(rule, leases()), 2_000_000).map(|(property, _)| property);
         assert_eq!(violated, Some(LEASED), "{rule:?}");
     }
+    let violated = walk(without(Rule::SavedGrants, restarts_under_leases()), 2_000_000);
+    assert_eq!(violated.map(|(property, _)| property), Some(LEASED));
 }
 
 /// Few random walks get as far as a commit. Without clock ticks the model is small enough to search completely.

@@ -1,0 +1,250 @@
+//! The names that count in a majority, while nodes join and are removed (`core/src/quorum/shrink.rs`).
+//!
+//! A node's memory survives restarts on its disk, or is read from a quorum, so this model has no crashes. Any memory may
+//! reach any node at any time, or never. The property: two disjoint sets of nodes never both count as a quorum.
+
+use std::collections::HashSet;
+
+const NODES: usize = 5;
+
+/// A set of nodes, one bit each.
+type Set = u8;
+
+fn members(set: Set) -> impl Iterator<Item = usize> {
+    (0..NODES).filter(move |node| set >> node & 1 == 1)
+}
+
+fn subsets(of: Set) -> impl Iterator<Item = Set> {
+    (1..=of).filter(move |set| set & !of == 0)
+}
+
+/// The rules that the safety rests on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Rule {
+    /// A newcomer votes only once a quorum knows its name.
+    Witnesses,
+    /// A step waits until the members of the view know the last one.
+    AwaitMembers,
+    /// A node that finds its name dropped must join again.
+    JoinAgain,
+    /// One step never makes the size smaller than the number of names before and after it, taken together.
+    KeepGrowth,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+struct Memory {
+    epoch: u8,
+    size: u8,
+    names: Set,
+}
+
+impl Memory {
+    fn needed(self) -> u32 {
+        u32::from(self.size).max(self.names.count_ones()) / 2 + 1
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+struct Node {
+    memory: Memory,
+    counts: bool,
+    /// How many voters must know this newcomer's name before it votes; 0 once they do.
+    witnesses: u8,
+    /// The number of the last view that this node confirmed.
+    view: u8,
+    /// Only at the first member of a view: its members, and those that have yet to learn of the last step.
+    leads: Set,
+    unaware: Set,
+    /// The current epoch is this node's own step, in this view.
+    stepped: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+struct Cluster {
+    nodes: [Node; NODES],
+    views: u8,
+    steps: u8,
+    joins: u8,
+}
+
+/// A search: the number of founders, and the budgets for views, steps and joins.
+#[derive(Clone, Copy, Debug)]
+struct Search {
+    founders: u8,
+    views: u8,
+    steps: u8,
+    joins: u8,
+    without: Option<Rule>,
+}
+
+impl Cluster {
+    fn those(&self, wanted: impl Fn(&Node) -> bool) -> Set {
+        (0..NODES).filter(|at| wanted(&self.nodes[*at])).fold(0, |set, at| set | 1 << at)
+    }
+
+    /// The nodes whose votes count for a node with this memory, once they have exchanged theirs.
+    fn voters(&self, memory: Memory) -> Set {
+        self.those(|node| node.memory == memory && node.counts && node.witnesses == 0) & memory.names
+    }
+
+    fn is_split(&self) -> bool {
+        let quorums = self.nodes.map(|node| (self.voters(node.memory), node.memory.needed()));
+        let holds = |(voters, needed): &(Set, u32)| voters.count_ones() >= *needed;
+        let mut holding = quorums.iter().filter(|quorum| holds(quorum));
+        holding.next().is_some_and(|first| holding.any(|other| other != first))
+    }
+}
+
+impl Search {
+    fn keeps(&self, rule: Rule) -> bool {
+        self.without != Some(rule)
+    }
+
+    /// Node `at` merges another's memory.
+    fn learn(&self, node: &mut Node, at: usize, theirs: Memory) {
+        let mine = &mut node.memory;
+        if theirs.epoch == mine.epoch {
+            (mine.size, mine.names) = (mine.size.max(theirs.size), mine.names | theirs.names);
+        } else if theirs.epoch > mine.epoch {
+            let is_next = theirs.epoch == mine.epoch + 1 && self.keeps(Rule::KeepGrowth);
+            let both = (mine.names | theirs.names).count_ones() as u8;
+            *mine = Memory { size: if is_next { theirs.size.max(both) } else { theirs.size }, ..theirs };
+            (node.stepped, node.unaware) = (false, node.leads & !(1 << at));
+            if node.counts && mine.names >> at & 1 == 0 {
+                if self.keeps(Rule::JoinAgain) {
+                    *node = Node { memory: *mine, ..Node::default() };
+                } else {
+                    mine.names |= 1 << at;
+                }
+            }
+        }
+        node.memory.size = node.memory.size.max(node.memory.names.count_ones() as u8);
+    }
+
+    fn next(&self, cluster: Cluster, found: &mut Vec<Cluster>) {
+        let mut change = |change: &dyn Fn(&mut Cluster)| {
+            let mut next = cluster;
+            change(&mut next);
+            found.extend((next != cluster).then_some(next));
+        };
+        for (at, node) in cluster.nodes.into_iter().enumerate() {
+            let (me, memory): (Set, _) = (1 << at, node.memory);
+            for (other, peer) in cluster.nodes.iter().enumerate().filter(|(other, _)| *other != at) {
+                change(&|next| self.learn(&mut next.nodes[at], at, peer.memory));
+                let knows =
+                    peer.view == node.view && (peer.memory.epoch, peer.memory.size) == (memory.epoch, memory.size);
+                if node.unaware >> other & 1 == 1 && knows {
+                    change(&|next| next.nodes[at].unaware &= !(1 << other));
+                }
+            }
+            let voters = cluster.voters(memory);
+            if !node.counts && cluster.joins < self.joins && voters.count_ones() >= memory.needed() {
+                let witnesses = if self.keeps(Rule::Witnesses) { memory.needed() as u8 } else { 0 };
+                change(&|next| {
+                    next.joins += 1;
+                    next.nodes[at] = Node { counts: true, witnesses, ..node };
+                    self.learn(&mut next.nodes[at], at, Memory { names: me, ..memory });
+                });
+            }
+            if node.witnesses > 0 && voters.count_ones() >= u32::from(node.witnesses) {
+                change(&|next| next.nodes[at].witnesses = 0);
+            }
+            // A view of which this node is the first member.
+            let is_view = |view: &Set| view.trailing_zeros() as usize == at && view.count_ones() >= memory.needed();
+            for view in subsets(voters).filter(|view| cluster.views < self.views && is_view(view)) {
+                change(&|next| {
+                    next.views += 1;
+                    for member in members(view) {
+                        let leads = if member == at { view } else { 0 };
+                        next.nodes[member] =
+                            Node { view: next.views, leads, unaware: 0, stepped: false, ..next.nodes[member] };
+                    }
+                });
+            }
+            let is_known = node.unaware == 0 || !self.keeps(Rule::AwaitMembers);
+            let has_quorum = (node.leads & memory.names).count_ones() >= memory.needed();
+            if is_known && has_quorum && cluster.steps < self.steps {
+                let dropped =
+                    subsets(memory.names & !node.leads).chain([0]).map(|gone| (memory.names & !gone, memory.size));
+                let has_vacancy = memory.names.count_ones() < u32::from(memory.size);
+                for (names, size) in
+                    dropped.chain((node.stepped && has_vacancy).then(|| (memory.names, memory.size - 1)))
+                {
+                    change(&|next| {
+                        next.steps += 1;
+                        let memory = Memory { epoch: memory.epoch + 1, size, names };
+                        next.nodes[at] = Node { memory, unaware: node.leads & !me, stepped: true, ..node };
+                    });
+                }
+            }
+        }
+    }
+
+    fn first(&self) -> Cluster {
+        let memory = Memory { epoch: 0, size: self.founders, names: (1 << self.founders) - 1 };
+        let nodes = std::array::from_fn(|at| Node { memory, counts: at < self.founders.into(), ..Node::default() });
+        Cluster { nodes, ..Cluster::default() }
+    }
+
+    /// Tries every order of events. Returns the number of states, or the first state with two quorums.
+    fn run(&self) -> Result<usize, Cluster> {
+        let (mut seen, mut open) = (HashSet::new(), vec![self.first()]);
+        while let Some(cluster) = open.pop() {
+            if cluster.is_split() {
+                return Err(cluster);
+            }
+            if seen.insert(cluster) {
+                self.next(cluster, &mut open);
+            }
+        }
+        Ok(seen.len())
+    }
+
+    /// Takes random steps. Returns the first state with two quorums.
+    fn walk(&self, walks: u32) -> Option<Cluster> {
+        let (mut dice, mut next) = (0x2545_f491_4f6c_dd1d_u64, Vec::new());
+        for _ in 0..walks {
+            let mut cluster = self.first();
+            for _ in 0..60 {
+                next.clear();
+                self.next(cluster, &mut next);
+                dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                let Some(chosen) = next.get((dice >> 33) as usize % next.len().max(1)) else { break };
+                cluster = *chosen;
+                if cluster.is_split() {
+                    return Some(cluster);
+                }
+            }
+        }
+        None
+    }
+}
+
+const fn search(founders: u8, views: u8, steps: u8, joins: u8) -> Search {
+    Search { founders, views, steps, joins, without: None }
+}
+
+#[test]
+fn changing_names_never_makes_two_quorums() {
+    let quick = [search(3, 0, 0, 2), search(4, 2, 2, 0), search(3, 1, 2, 1), search(4, 1, 2, 1), search(5, 1, 3, 0)];
+    let large = [search(3, 1, 2, 2), search(4, 2, 2, 1), search(3, 2, 3, 1), search(4, 2, 3, 1)];
+    for search in quick.iter().chain(&large).take(crate::counts::size(2, 5, 9)) {
+        assert!(search.run().unwrap() > 500, "{search:?}");
+    }
+    for founders in 3..=5 {
+        assert_eq!(search(founders, 3, 6, 3).walk(crate::counts::size(100, 3_000, 1_000_000)), None);
+    }
+}
+
+#[test]
+fn omitted_name_rules_make_two_quorums() {
+    let cases = [
+        (Rule::Witnesses, search(3, 0, 0, 2)),
+        (Rule::KeepGrowth, search(3, 1, 1, 2)),
+        (Rule::AwaitMembers, search(5, 1, 3, 0)),
+        (Rule::JoinAgain, search(5, 1, 3, 0)),
+    ];
+    for (rule, search) in cases {
+        assert!(Search { without: Some(rule), ..search }.run().is_err(), "{rule:?}");
+    }
+}
