@@ -52,6 +52,8 @@ pub struct MemberInfo {
 pub struct Node {
     membership: Membership,
     hubs: BTreeMap<HubId, Hub>,
+    /// The highest other boot that a peer has known for this node's name.
+    earlier_boot: Option<Boot>,
     /// The storage that the driver has announced for the hub that it opens next.
     disk: Option<(HubId, Disk)>,
     /// The attributes that this node announces in the hubs that it opens.
@@ -100,6 +102,7 @@ impl Node {
         Ok(Node {
             membership: Membership::new(&config, boot, seed),
             hubs: BTreeMap::new(),
+            earlier_boot: None,
             disk: None,
             attributes: config.attributes(),
             waits: !config.join.is_empty(),
@@ -130,6 +133,10 @@ impl Node {
                 self.hubs.values_mut().for_each(|hub| hub.extend_search(self.now));
             }
             Input::Link(event) => {
+                if let LinkEvent::Up { known: Some(boot), .. } = event {
+                    self.earlier_boot = self.earlier_boot.max(Some(boot).filter(|boot| *boot != self.member().boot));
+                    self.hubs.values_mut().for_each(|hub| hub.had_incarnation(boot));
+                }
                 self.with_membership(effects, |membership, now, facts| membership.link(now, event, facts))
             }
             Input::Message { from, message: Packet(message) } => self.message(from, message, effects),
@@ -352,6 +359,7 @@ impl Node {
         let mut hub = Hub::create(config, me, self.attributes.clone(), alone, disk, self.now)?;
         options.max_protocol = options.max_protocol.min(self.max_protocol);
         hub.options = options;
+        self.earlier_boot.into_iter().for_each(|boot| hub.had_incarnation(boot));
         hub.step(self.now, HubInput::Tick, effects);
         for member in others {
             hub.step(self.now, HubInput::MemberUp(member), effects);

@@ -9,5 +9,6 @@ mod support;
 
 mod joining;
 mod lasting;
+mod majorities;
 mod requests;
 mod shrinking;

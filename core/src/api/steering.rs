@@ -52,7 +52,7 @@ pub enum Steer {
     Resume,
     /// Remove a node that is gone for good, so that the hub can compact the history kept for it. Once no hub of a node
     /// knows the name, that node neither lists nor dials it. If the same incarnation returns, members ignore it until
-    /// it is restarted.
+    /// it is restarted. Under a quorum the name stops counting as soon as the view is complete.
     Forget {
         /// Its name.
         node: NodeId,

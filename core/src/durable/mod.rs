@@ -46,6 +46,10 @@ impl Disk {
         Self { is_present: true, restored, ..Self::default() }
     }
 
+    pub(crate) fn is_present(&self) -> bool {
+        self.is_present
+    }
+
     /// The state that an earlier incarnation of this node wrote last, confirmed or not.
     pub(crate) fn restored(&self) -> Option<&DurableState> {
         self.restored.as_ref()
@@ -84,6 +88,7 @@ impl Hub {
         Sections {
             pause: self.placement.pause().clone(),
             settings: self.settings.saved(),
+            quorum: self.quorum.promises(),
             ..self.disk.sections_of(&self.attributes)
         }
     }
@@ -107,5 +112,6 @@ impl Hub {
     /// Continues everything that waits for [`Hub::persisted`] to rise.
     fn write_confirmed(&mut self, step: &mut Step<'_>) {
         self.answer_saved(step, step.now);
+        self.promises_saved(step);
     }
 }

@@ -15,6 +15,7 @@ use smol_str::SmolStr;
 
 use crate::id::{HubId, Member};
 use crate::protocol::Pause;
+use crate::quorum::Promises;
 use crate::settings::SavedSettings;
 use crate::spec::Labels;
 use crate::wire::{DecodeError, EncodeError, bounded, record};
@@ -55,6 +56,8 @@ sections! {
     pause: Option<Pause>,
     /// The effective settings, once they have changed.
     settings: Option<SavedSettings>,
+    /// What this node has promised as a member of a quorum.
+    quorum: Option<Promises>,
 }
 
 #[derive(Serialize, Deserialize)]

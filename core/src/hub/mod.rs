@@ -207,7 +207,12 @@ impl Hub {
         let config = settings.wish().clone();
         #[cfg(feature = "sabotage")]
         let forgetful = config.sabotage == Some(crate::config::Sabotage::ForgetRemoval);
-        let quorum = Quorum::new(&config, now);
+        let mut quorum = Quorum::new(&config, now);
+        if disk.is_present() {
+            quorum.mount(disk.restored().and_then(|state| state.sections().quorum.as_ref()), now);
+        }
+        // A node without seeds that remembers other members waits to be found by them.
+        let alone = alone && quorum.memory.names().iter().all(|name| *name == me.node);
         let counted = quorum.standing == crate::protocol::Standing::Counted;
         #[cfg_attr(not(feature = "sabotage"), expect(unused_mut, reason = "only a deliberate defect changes them"))]
         let (mut registry, mut view) = (Registry::new(me.clone(), me.boot), View::new(me.node.clone(), &config));

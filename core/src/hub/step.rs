@@ -285,8 +285,8 @@ impl Hub {
             }
             HubMessage::LeaseAsk { round, ballot, known } => self.lease_asked(step, &from, round, ballot, known),
             HubMessage::LeaseGrant { round, granted, mark, standing, known } => {
-                let answer = crate::quorum::Answer { granted, mark, standing };
-                self.lease_answered(step, &from, round, answer, known);
+                let answer = crate::quorum::Answer { round, granted, mark, standing, known };
+                self.lease_answered(step, &from, answer);
             }
             HubMessage::LeaseRelease { round } => self.lease_released(step, &from, round),
             HubMessage::Memory(memory) => self.remember(step, &from.node, &memory),
@@ -294,6 +294,7 @@ impl Hub {
             HubMessage::Departure { ticket, clock, answer } => {
                 self.receive_departure(step, &from, (ticket, clock), answer);
             }
+            HubMessage::Retire { epoch, node } => self.retire_asked(epoch, &node),
             HubMessage::Load(sample) => self.record_load(step, &from.node, &sample),
             HubMessage::Handover { id, source, to, attempt, step: handover } => {
                 self.receive_handover(step, &from, &id, source, to, attempt, handover);

@@ -49,6 +49,7 @@ pub(crate) fn body_weight(body: &HubMessage) -> usize {
         | HubMessage::LeaseAsk { .. }
         | HubMessage::LeaseGrant { .. }
         | HubMessage::LeaseRelease { .. }
+        | HubMessage::Retire { .. }
         | HubMessage::Load(_)
         | HubMessage::Bye
         | HubMessage::Departure { .. }

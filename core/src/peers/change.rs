@@ -62,6 +62,7 @@ impl Hub {
         // This incarnation no longer needs the place that it was promised among the quorum's names.
         self.quorum.memory.return_place(member, u64::MAX);
         self.member_down(step, member);
+        self.retire_leaver(&member.node);
     }
 
     pub(crate) fn drop_peer(&mut self, step: &mut Step<'_>, member: &Member) -> bool {
@@ -145,6 +146,7 @@ impl Hub {
             if self.quorum.needed().is_some() {
                 // The quorum's new names are sent only once and outside the stream, so they may have been lost too.
                 self.send_first(step, member, HubMessage::Memory(self.wire_memory(step.now)));
+                self.ask_member(step, &member.node);
             }
         }
         self.recover_calls(step, member);

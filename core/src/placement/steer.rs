@@ -63,7 +63,11 @@ impl Hub {
             Steer::Labels(labels) => self.set_labels(step, labels),
             Steer::Set { name, value } => self.order_setting(step, &name, &value),
             Steer::Unset { name } => self.withdraw_order(step, &name),
-            Steer::Forget { node } => self.forget_name(&node),
+            Steer::Forget { node } => {
+                let forgotten = self.forget_name(&node);
+                // The name may count in the quorum although it was forgotten before, or never took part.
+                if self.retire_forgotten(step, &node) { Ok(()) } else { forgotten }
+            }
             #[expect(deprecated, reason = "drivers of the frozen interface send it")]
             Steer::Unreadable { id: child, reason } => self.cannot_read(step, &child, reason),
             Steer::Pause => {

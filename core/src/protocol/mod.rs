@@ -335,6 +335,14 @@ pub enum HubMessage {
         /// Whether the sender wants a `Departure` in return.
         answer: bool,
     },
+    /// An operator has forgotten a node at the sender, so its name is to leave the quorum. Repeated in each lease round
+    /// until it has. Since protocol version 4.
+    Retire {
+        /// The epoch of the sender's quorum memory.
+        epoch: u32,
+        /// The name.
+        node: NodeId,
+    },
 }
 
 impl HubMessage {

@@ -4,11 +4,12 @@
 //! *asked*. After each grant a member counts a longer period, the *fence*, by the end of which all instances that
 //! relied on the grant have ended. Until then it does not mark (agree to) a view without that node.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::id::{Member, NodeId};
-use crate::protocol::Standing;
+use crate::protocol::{Known, Standing};
 use crate::replication::stream::RETRANSMIT;
 use crate::time::Time;
 
@@ -17,7 +18,8 @@ use crate::time::Time;
 pub(crate) struct Spans {
     /// How long a node may serve after it has asked.
     pub(crate) lease: Duration,
-    /// How often a node asks for a new lease.
+    /// How often a node asks for a new lease. A cut may begin just before a round, so the node rides out cuts of
+    /// `lease - every`, less the time to reconnect.
     pub(crate) every: Duration,
     /// How long after a grant all instances that relied on it have ended.
     pub(crate) fence: Duration,
@@ -30,7 +32,7 @@ impl Spans {
         let span = (lease + stop + pause).as_micros();
         let (drift, million) = (u128::from(drift.min(500_000)), 1_000_000);
         let fence = span * (million + drift) / (million - drift) + 1;
-        Self { lease, every: lease / 3, fence: Duration::from_micros(u64::try_from(fence).unwrap_or(u64::MAX)) }
+        Self { lease, every: lease / 8, fence: Duration::from_micros(u64::try_from(fence).unwrap_or(u64::MAX)) }
     }
 }
 
@@ -46,15 +48,37 @@ pub(crate) struct Confirm {
     pub(crate) lineage: u32,
 }
 
+/// Why a node runs a round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Purpose {
+    /// To read the quorum's memory, and to get a place among its names.
+    Recover,
+    /// To extend the lease.
+    Renew,
+    /// To extend the lease, and to confirm a view.
+    Confirm(Confirm),
+}
+
 /// A member's answer in a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Answer {
-    /// Whether the member grants this node a lease.
+    /// The round that it answers.
+    pub(crate) round: u64,
+    /// Whether the member has this node in its view, and will wait out the fence.
     pub(crate) granted: bool,
     /// The epoch of the member's installed view, or zero if it has not marked that view yet.
     pub(crate) mark: u64,
     /// Whether the member counts towards a quorum.
     pub(crate) standing: Standing,
+    /// The quorum state that the member would still know after a restart that lets it count at once.
+    pub(crate) known: Known,
+}
+
+impl Answer {
+    /// Whether the answer counts towards a lease.
+    pub(crate) fn is_vote(&self) -> bool {
+        self.granted && self.standing != Standing::Waited
+    }
 }
 
 /// The lease of this node, and its grants.
@@ -64,11 +88,17 @@ pub(crate) struct Lease {
     /// The time and round of this node's last grant to each member.
     given: BTreeMap<Member, (Time, u64)>,
     round: u64,
-    asked: Option<Time>,
-    confirm: Option<Confirm>,
+    /// When each round of the last `lease` began. The last entry is that of `round`.
+    asked: VecDeque<Time>,
+    purpose: Purpose,
+    /// The first of the consecutive rounds with this purpose.
+    since: u64,
     /// The confirmation is pending, so rounds repeat sooner in case an answer is lost.
     unconfirmed: bool,
+    /// Each member's latest answer to a round from `since` on.
     answers: BTreeMap<NodeId, Answer>,
+    /// For each member, when the last round began for which it has voted.
+    votes: BTreeMap<Member, Time>,
     until: Option<Time>,
     /// This node has released its lease for good.
     released: bool,
@@ -76,15 +106,16 @@ pub(crate) struct Lease {
 
 impl Lease {
     pub(crate) fn new(spans: Spans) -> Self {
-        let (given, answers) = (BTreeMap::new(), BTreeMap::new());
         Self {
             spans,
-            given,
+            given: BTreeMap::new(),
             round: 0,
-            asked: None,
-            confirm: None,
+            asked: VecDeque::new(),
+            purpose: Purpose::Renew,
+            since: 0,
             unconfirmed: false,
-            answers,
+            answers: BTreeMap::new(),
+            votes: BTreeMap::new(),
             until: None,
             released: false,
         }
@@ -94,13 +125,21 @@ impl Lease {
         self.spans
     }
 
-    /// Begins a round and returns its number. Answers to earlier rounds no longer count.
-    pub(crate) fn ask(&mut self, now: Time, confirm: Option<Confirm>) -> u64 {
+    /// Begins a round and returns its number. Answers to earlier rounds with the same purpose still count, except in a
+    /// recovery: a member's promise of a place may have been returned since.
+    pub(crate) fn ask(&mut self, now: Time, purpose: Purpose) -> u64 {
         self.round += 1;
-        self.asked = Some(now);
-        self.confirm = confirm;
-        self.unconfirmed = confirm.is_some();
-        self.answers.clear();
+        if purpose != self.purpose || purpose == Purpose::Recover {
+            (self.purpose, self.since) = (purpose, self.round);
+            self.answers.clear();
+        }
+        self.unconfirmed = matches!(purpose, Purpose::Confirm(_));
+        let is_recent = |asked: &Time| *asked + self.spans.lease > now;
+        self.asked.retain(is_recent);
+        self.votes.retain(|_, asked| is_recent(asked));
+        self.asked.push_back(now);
+        let oldest = self.round + 1 - self.asked.len() as u64;
+        self.answers.retain(|_, answer| answer.round >= oldest);
         self.round
     }
 
@@ -114,44 +153,69 @@ impl Lease {
         self.round
     }
 
-    /// How long after a round the next one begins.
-    fn every(&self) -> Duration {
-        if self.unconfirmed { self.spans.every.min(RETRANSMIT) } else { self.spans.every }
+    /// When the next round begins.
+    fn next_round(&self) -> Time {
+        let every = match self.purpose {
+            Purpose::Recover => self.spans.lease / 3,
+            _ if self.unconfirmed => self.spans.every.min(RETRANSMIT),
+            _ => self.spans.every,
+        };
+        self.asked.back().map_or(Time::ZERO, |asked| *asked + every)
     }
 
     /// The view that the current round is to confirm, if any.
     pub(crate) fn confirm(&self) -> Option<Confirm> {
-        self.confirm
+        if let Purpose::Confirm(confirm) = self.purpose { Some(confirm) } else { None }
     }
 
     /// Whether a round is to begin now.
     pub(crate) fn is_due(&self, now: Time) -> bool {
-        self.asked.is_none_or(|asked| now >= asked + self.every())
+        now >= self.next_round()
     }
 
-    /// Records a member's answer. Returns false, and ignores the answer, if it is not for the current round.
-    pub(crate) fn answered(&mut self, node: &NodeId, round: u64, answer: Answer) -> bool {
-        let present = round == self.round && self.asked.is_some();
-        if present {
-            self.answers.insert(node.clone(), answer);
+    /// Whether a round is under way that `node` has not answered.
+    pub(crate) fn awaits(&self, node: &NodeId) -> bool {
+        !self.asked.is_empty() && self.answers.get(node).is_none_or(|answer| answer.round < self.round)
+    }
+
+    /// Records a member's answer. Returns false, and ignores the answer, if its round began over a lease ago.
+    pub(crate) fn answered(&mut self, from: &Member, answer: Answer) -> bool {
+        let age = self.round.checked_sub(answer.round).and_then(|age| usize::try_from(age).ok());
+        let Some(&asked) = age.and_then(|age| self.asked.iter().nth_back(age)) else { return false };
+        if answer.is_vote() {
+            let last = self.votes.entry(from.clone()).or_insert(asked);
+            *last = asked.max(*last);
         }
-        present
+        if answer.round >= self.answers.get(&from.node).map_or(self.since, |last| last.round) {
+            self.answers.insert(from.node.clone(), answer);
+        }
+        true
     }
 
-    /// The members' answers in the current round.
+    /// Each member's latest answer to the rounds with the current purpose.
     pub(crate) fn answers(&self) -> &BTreeMap<NodeId, Answer> {
         &self.answers
     }
 
-    /// Renews the lease if the current round has `needed` grants: this node's own, plus those of members that `counts`
-    /// accepts.
-    pub(crate) fn renew(&mut self, needed: u32, counts: impl Fn(&NodeId) -> bool) {
-        let granted = 1 + self.answers.iter().filter(|(node, answer)| answer.granted && counts(node)).count();
-        if let Some(asked) = self.asked
-            && granted >= needed as usize
-        {
-            self.until = self.until.max(Some(asked + self.spans.lease));
+    /// The members that have voted within the last lease.
+    pub(crate) fn voters(&self) -> impl Iterator<Item = &Member> {
+        self.votes.keys()
+    }
+
+    /// Renews the lease if there are `needed` votes: this node's, if `own`, and those of members that `counts` accepts.
+    /// The votes may be from different rounds; the lease runs from the earliest.
+    pub(crate) fn renew(&mut self, needed: u32, own: bool, counts: impl Fn(&Member) -> bool) {
+        let theirs = self.votes.iter().filter(|(member, _)| counts(member)).map(|(_, asked)| asked);
+        let mut votes: Vec<Time> = theirs.chain(self.asked.back().filter(|_| own)).copied().collect();
+        votes.sort_unstable();
+        if let Some(asked) = votes.iter().nth_back((needed as usize).saturating_sub(1)) {
+            self.until = self.until.max(Some(*asked + self.spans.lease));
         }
+    }
+
+    /// Discards the votes so far, because they were given under other names.
+    pub(crate) fn discard_votes(&mut self) {
+        self.votes.clear();
     }
 
     /// Until when this node may serve.
@@ -174,10 +238,11 @@ impl Lease {
     /// Gives up the lease and abandons the current round.
     pub(crate) fn clear(&mut self) {
         self.until = None;
-        self.asked = None;
-        self.confirm = None;
+        self.asked.clear();
+        self.purpose = Purpose::Renew;
         self.unconfirmed = false;
         self.answers.clear();
+        self.votes.clear();
     }
 
     /// Switches to new durations. The current lease is capped at the new length, and no grant's fence ends earlier than
@@ -219,6 +284,11 @@ impl Lease {
         *last = (now.max(last.0), round.max(last.1));
     }
 
+    /// The members whose leases may still rest on this node's grants.
+    pub(crate) fn grantees(&self) -> impl Iterator<Item = &Member> {
+        self.given.keys()
+    }
+
     /// Forgets the grant to `by`, which has released its leases up to `round`, unless the grant is from a later round.
     pub(crate) fn released(&mut self, by: &Member, round: u64) {
         if self.given.get(by).is_some_and(|(_, last)| *last <= round) {
@@ -235,7 +305,7 @@ impl Lease {
 
     /// The next deadline: the end of the lease or, if this node `asks` for leases, the next round.
     pub(crate) fn deadline(&self, asks: bool) -> Option<Time> {
-        let round = asks.then(|| self.asked.map_or(Time::ZERO, |asked| asked + self.every()));
+        let round = asks.then(|| self.next_round());
         [round, self.until].into_iter().flatten().min()
     }
 }
@@ -258,32 +328,34 @@ mod tests {
         Member { node: node(name), boot: Boot(1) }
     }
 
-    fn yes() -> Answer {
-        Answer { granted: true, mark: 0, standing: Standing::Counted }
+    fn yes(round: u64) -> Answer {
+        Answer { round, granted: true, mark: 0, standing: Standing::Counted, known: Known::default() }
     }
 
     fn at(millis: u64) -> Time {
         Time::from_millis(millis)
     }
 
+    const CONFIRM: Purpose = Purpose::Confirm(Confirm { epoch: 1, ballot: 1, lineage: 0 });
+
     #[test]
     fn lease_runs_from_the_request_time() {
         let mut lease = lease();
         assert!(lease.is_due(at(0)));
-        let round = lease.ask(at(0), None);
-        lease.renew(2, |_| true);
+        let round = lease.ask(at(0), Purpose::Renew);
+        lease.renew(2, true, |_| true);
         assert!(!lease.is_held(at(1)));
-        assert!(lease.answered(&node("b"), round, yes()));
-        lease.renew(2, |_| true);
+        assert!(lease.answered(&member("b"), yes(round)));
+        lease.renew(2, true, |_| true);
         assert!(lease.is_held(at(2_999)) && !lease.is_held(at(3_000)));
-        assert!(!lease.is_due(at(999)) && lease.is_due(at(1_000)));
+        assert!(!lease.is_due(at(374)) && lease.is_due(at(375)));
     }
 
-    /// A lost answer must not delay a view by a third of a lease.
+    /// A lost answer must not delay a view by an eighth of a long lease.
     #[test]
     fn unconfirmed_rounds_repeat_sooner() {
-        let mut lease = Lease::new(Spans::new(Duration::from_secs(30), Duration::ZERO, Duration::ZERO, 0));
-        lease.ask(at(0), Some(Confirm { epoch: 1, ballot: 1, lineage: 0 }));
+        let mut lease = Lease::new(Spans::new(Duration::from_secs(80), Duration::ZERO, Duration::ZERO, 0));
+        lease.ask(at(0), CONFIRM);
         assert_eq!(lease.deadline(true), Some(at(500)));
         assert!(!lease.is_due(at(499)) && lease.is_due(at(500)));
         lease.confirmed();
@@ -292,31 +364,57 @@ mod tests {
     }
 
     #[test]
-    fn stale_answers_and_refusals_grant_nothing() {
+    fn late_answers_count_from_their_own_round() {
         let mut lease = lease();
-        let first = lease.ask(at(0), None);
-        let second = lease.ask(at(1_000), None);
-        assert!(!lease.answered(&node("b"), first, yes()));
-        assert!(lease.answered(&node("b"), second, Answer { granted: false, ..yes() }));
-        lease.renew(2, |_| true);
+        let [first, second, _] = [0, 400, 800].map(|now| lease.ask(at(now), Purpose::Renew));
+        assert!(lease.answered(&member("b"), yes(first)) && lease.answered(&member("c"), yes(second)));
+        lease.renew(3, true, |_| true);
+        assert_eq!(lease.until(), Some(at(3_000)));
+        lease.renew(2, true, |_| true);
+        assert_eq!(lease.until(), Some(at(3_400)));
+        let last = lease.ask(at(3_000), Purpose::Renew);
+        assert!(!lease.answered(&member("d"), yes(first)), "its round is a lease old");
+        assert!(!lease.answered(&member("d"), yes(last + 1)), "its round has not begun");
+    }
+
+    #[test]
+    fn only_rounds_after_the_marks_confirm() {
+        let mut lease = lease();
+        let [before, first, second] = [Purpose::Renew, CONFIRM, CONFIRM].map(|purpose| lease.ask(at(0), purpose));
+        for (from, round) in [("b", before), ("c", first), ("d", second), ("d", first)] {
+            lease.answered(&member(from), yes(round));
+        }
+        let rounds: Vec<_> = lease.answers().iter().map(|(node, answer)| (node.as_str(), answer.round)).collect();
+        assert_eq!(rounds, [("c", first), ("d", second)]);
+    }
+
+    #[test]
+    fn refusals_and_repeats_grant_nothing() {
+        let mut lease = lease();
+        let round = lease.ask(at(1_000), Purpose::Renew);
+        lease.answered(&member("b"), Answer { granted: false, ..yes(round) });
+        lease.answered(&member("d"), Answer { standing: Standing::Waited, ..yes(round) });
+        lease.renew(2, true, |_| true);
         assert!(!lease.is_held(at(1_000)));
-        lease.answered(&node("c"), second, yes());
-        lease.answered(&node("c"), second, yes());
-        lease.renew(3, |_| true);
+        lease.answered(&member("c"), yes(round));
+        lease.answered(&member("c"), yes(round));
+        lease.renew(3, true, |_| true);
         assert!(!lease.is_held(at(1_000)), "one member's answers count once");
-        lease.renew(2, |_| true);
+        lease.renew(2, false, |_| true);
+        assert!(!lease.is_held(at(1_000)), "this node has no vote");
+        lease.renew(2, true, |_| true);
         assert!(lease.is_held(at(3_999)));
         lease.clear();
-        assert!(!lease.is_held(at(1_000)) && !lease.answered(&node("d"), second, yes()));
+        assert!(!lease.is_held(at(1_000)) && !lease.answered(&member("e"), yes(round)));
     }
 
     /// A member that never took part is not counted in the quorum's size, so its grant must not count either.
     #[test]
     fn grants_from_uncounted_members_are_ignored() {
         let mut lease = lease();
-        let round = lease.ask(at(0), None);
-        lease.answered(&node("b"), round, yes());
-        lease.renew(2, |member| *member != node("b"));
+        let round = lease.ask(at(0), Purpose::Renew);
+        lease.answered(&member("b"), yes(round));
+        lease.renew(2, true, |voter| voter.node != node("b"));
         assert!(!lease.is_held(at(1)));
     }
 

@@ -4,12 +4,14 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::shrink::Shrinking;
 use crate::id::{Boot, Member, NodeId};
 use crate::protocol::Known;
 use crate::time::Time;
 
 /// One node's record of the cluster's history. Merging two memories takes the maximum of each value. Values shrink only
-/// in a new *epoch*, which begins with an operator's reset or a change of the partition strategy.
+/// in a new *epoch*, which begins with an operator's reset, a change of the partition strategy, or a step that makes the
+/// cluster smaller.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Memory {
     known: Known,
@@ -21,6 +23,8 @@ pub(crate) struct Memory {
     lost: BTreeMap<NodeId, Time>,
     /// The boot that each lost member had when it was lost.
     lost_boots: BTreeMap<NodeId, Boot>,
+    /// The names that are to be removed, and the size that the cluster is to have then.
+    pub(super) shrinking: Shrinking,
 }
 
 impl Memory {
@@ -86,9 +90,19 @@ impl Memory {
         let promised = self.names.len() < most && self.promised.contains_key(&to.node);
         let gives = promised || self.taken() + behind < most;
         if gives {
-            self.promised.insert(to.node.clone(), (to.boot, round));
+            self.promise(to, round);
         }
         gives
+    }
+
+    /// Records that `to` was promised a place in `round`.
+    pub(crate) fn promise(&mut self, to: &Member, round: u64) {
+        self.promised.insert(to.node.clone(), (to.boot, round));
+    }
+
+    /// The newcomers that are promised a place.
+    pub(crate) fn newcomers(&self) -> impl Iterator<Item = Member> {
+        self.promised.iter().map(|(node, (boot, _))| Member { node: node.clone(), boot: *boot })
     }
 
     /// Cancels the place promised to `from`, unless it has asked again after `round`.
@@ -146,6 +160,16 @@ impl Memory {
         self.promised.clear();
         self.lost.clear();
         self.lost_boots.clear();
+        self.shrinking = Shrinking::default();
+    }
+
+    /// Begins a new epoch with these names. Unlike a reset, it keeps the losses of the names that stay.
+    pub(crate) fn step_to(&mut self, epoch: u32, size: u32, names: BTreeSet<NodeId>) {
+        (self.known.epoch, self.known.size) = (epoch, size);
+        self.promised.clear();
+        self.lost.retain(|name, _| names.contains(name));
+        self.lost_boots.retain(|name, _| names.contains(name));
+        self.names = names;
     }
 
     /// Records the loss of a member, which counts against a dynamic quorum until `until`.

@@ -1,17 +1,22 @@
 //! Partition tolerance: whether this part of the cluster may serve. This module has the quorum rules and their memory
 //! of the cluster, the leases that keep a verdict safe when nodes' views differ, and the fencing tokens.
 
+mod disk;
+mod exchange;
 mod lease;
 pub(crate) mod margin;
 mod memory;
+mod rounds;
 mod serve;
+mod shrink;
 mod switch;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tokens;
 mod verdict;
 
-pub(crate) use lease::{Answer, Confirm, Lease, Spans};
+pub(crate) use disk::Promises;
+pub(crate) use lease::{Answer, Confirm, Lease, Purpose, Spans};
 pub(crate) use memory::Memory;
 pub use verdict::{Count, Verdict, grants, majority, most_names, verdict};
 
@@ -54,6 +59,11 @@ pub(crate) struct Quorum {
     pub(crate) lineage: u32,
     /// An operator's reset has arrived, so this node may recover without reading from a quorum.
     pub(crate) reset_by_operator: bool,
+    /// A newcomer that makes the cluster larger votes only once this many members, a quorum of the smaller cluster, know
+    /// its name. Otherwise two newcomers and one member could outvote members that know of neither.
+    witnesses_needed: Option<u32>,
+    /// The promises that this node's disk holds.
+    disk: disk::Disk,
     /// A deliberate defect: half of a quorum is enough.
     #[cfg(feature = "sabotage")]
     halved: bool,
@@ -90,6 +100,8 @@ impl Quorum {
             ballot: 0,
             lineage: 0,
             reset_by_operator: false,
+            witnesses_needed: None,
+            disk: disk::Disk::default(),
             #[cfg(feature = "sabotage")]
             halved: config.sabotage == Some(crate::config::Sabotage::HalfAQuorum),
         }
@@ -226,6 +238,11 @@ impl Quorum {
     /// Whether members admit newcomers without a quorum's promise, although the number of names is limited.
     pub(crate) fn admits_without_promise(&self) -> bool {
         matches!(self.partition, Partition::StaticQuorum { startup_confirm: false, .. })
+    }
+
+    /// Whether a quorum decides which names count: the rule has leases, and a node that restarts does not simply count.
+    pub(crate) fn guards_names(&self) -> bool {
+        self.needed().is_some() && !self.admits_without_promise()
     }
 
     /// Whether other names fill all places. This node must then not advertise itself as a member.

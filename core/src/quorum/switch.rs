@@ -81,6 +81,7 @@ impl Quorum {
     fn switch(&mut self, config: &HubConfig, now: Time, takes_part: bool) {
         let (fresh, was_leased) = (Self::new(config, now), self.is_leased());
         (self.partition, self.custom) = (fresh.partition, fresh.custom);
+        self.witnesses_needed = None;
         self.lease.switch(fresh.lease.spans(), now);
         if !takes_part {
             // The node runs nothing, and an earlier incarnation may have granted leases. Treat it as newly started

@@ -38,10 +38,10 @@ fn name(text: &str) -> NodeId {
 
 /// Begins a round at `now`, and records one granting answer for each of `standings`.
 fn answers(quorum: &mut Quorum, now: Time, standings: &[Standing]) {
-    let round = quorum.lease.ask(now, None);
+    let round = quorum.lease.ask(now, Purpose::Recover);
     for (at, standing) in standings.iter().enumerate() {
-        let answer = Answer { granted: true, mark: 0, standing: *standing };
-        assert!(quorum.lease.answered(&name(&alloc::format!("n{at}")), round, answer));
+        let answer = Answer { round, granted: true, mark: 0, standing: *standing, known: Default::default() };
+        assert!(quorum.lease.answered(&Member { node: name(&alloc::format!("n{at}")), boot: Boot(1) }, answer));
     }
 }
 
@@ -75,7 +75,7 @@ fn unconfirmed_quorum_applies_once_first_reached() {
     quorum.seen = true;
     assert!(!quorum.may_serve(now) && quorum.is_leased());
     answers(&mut quorum, Time::ZERO, &[Standing::Counted]);
-    quorum.lease.renew(2, |_| true);
+    quorum.lease.renew(2, true, |_| true);
     assert!(quorum.may_serve(Time::from_millis(2_999)) && !quorum.may_serve(Time::from_millis(3_000)));
 }
 
@@ -86,7 +86,7 @@ fn serving_needs_members_lease_and_standing() {
         quorum.count(2);
         assert!(!quorum.may_serve(now) && quorum.is_leased(), "there is no lease");
         answers(&mut quorum, Time::ZERO, &[Standing::Counted]);
-        quorum.lease.renew(2, |_| true);
+        quorum.lease.renew(2, true, |_| true);
         assert!(quorum.may_serve(now));
         quorum.standing = Standing::Waited;
         assert!(!quorum.may_serve(now), "an earlier incarnation's grants are unknown");
@@ -306,9 +306,9 @@ fn grants_are_tracked_per_incarnation() {
 fn expired_lease_has_no_deadline() {
     let mut quorum = quorum(fixed(2, true));
     let confirm = Confirm { epoch: 1, ballot: 3, lineage: 4 };
-    quorum.lease.ask(Time::ZERO, Some(confirm));
+    quorum.lease.ask(Time::ZERO, Purpose::Confirm(confirm));
     assert_eq!(quorum.lease.confirm(), Some(confirm));
-    quorum.lease.renew(1, |_| true);
+    quorum.lease.renew(1, true, |_| true);
     for (now, until) in [(2_999, Some(Time::from_millis(3_000))), (3_000, None)] {
         quorum.lease.expire(Time::from_millis(now));
         assert_eq!(quorum.lease.deadline(false), until);

@@ -225,7 +225,7 @@ impl Hub {
 
     pub(crate) fn batch(&mut self, step: &mut Step<'_>, from: &NodeId, epoch: u32, number: u64, batch: &Arc<Batch>) {
         // Drop the batches of a member that is not admitted. A hello asks for them again on its admission.
-        if !self.quorum.has_room_for(from, 0) {
+        if !self.has_room_for(from, 0) {
             if let Some(peer) = self.peers.get_mut(from) {
                 peer.missed = true;
             }

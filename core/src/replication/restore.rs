@@ -102,6 +102,9 @@ impl Hub {
         let earlier = went_by.filter(|by| by.node == self.me.node && by.boot <= Boot::MAX).map(|by| by.boot).max();
         self.part.outlive(earlier.filter(|boot| *boot >= self.me.boot));
         if from == 0 {
+            if part.by.node == self.me.node {
+                self.had_incarnation(part.by.boot);
+            }
             self.quorum.saw_token(part.token.saturating_add(TOKENS).min(1 << 62));
             self.quorum.memory.continue_lineage(part.lineage);
         }

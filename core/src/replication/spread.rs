@@ -65,7 +65,7 @@ impl Hub {
         batch: &Arc<Batch>,
     ) {
         // No member applies an unadmitted node's batch, so it would look new each time and circulate for ever.
-        if !self.quorum.has_room_for(&origin.node, 0) {
+        if !self.has_room_for(&origin.node, 0) {
             return;
         }
         let Some(peer) = self.peers.get(&origin.node).filter(|peer| peer.member == *origin && peer.is_accepted())

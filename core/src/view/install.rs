@@ -34,7 +34,7 @@ impl Hub {
         let mut new = 0;
         for Peer { member, phase, attributes, .. } in self.peers.values().filter(|peer| peer.takes_part()) {
             let Some(phase) = *phase else { continue };
-            if self.quorum.has_room_for(&member.node, new) {
+            if self.has_room_for(&member.node, new) {
                 new += usize::from(!self.quorum.memory.names().contains(&member.node));
                 let seat = Seat { boot: member.boot, phase, attributes: attributes.clone() };
                 members.insert(member.node.clone(), seat);
@@ -133,7 +133,7 @@ impl Hub {
 
     /// Sends a hello to newly admitted members whose batches were dropped, so that they repeat them.
     fn greet_admitted(&mut self, step: &mut Step<'_>) {
-        let admitted = |peer: &&Peer| peer.missed && self.quorum.has_room_for(&peer.member.node, 0);
+        let admitted = |peer: &&Peer| peer.missed && self.has_room_for(&peer.member.node, 0);
         let nodes: Vec<NodeId> = self.peers.values().filter(admitted).map(|peer| peer.member.node.clone()).collect();
         for node in nodes {
             self.send_hello(step, &node, false);

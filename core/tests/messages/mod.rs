@@ -225,6 +225,7 @@ fn bodies() -> Vec<HubMessage> {
         HubMessage::CallReport(CallReport { missed: vec![11], answered: vec![12, 300], unknown: vec![9] }),
         HubMessage::Finishing { instances: vec![WireGone { id: child("c1"), sequence: 5 }] },
         HubMessage::Departure { ticket: Some(7), clock: 300, answer: true },
+        HubMessage::Retire { epoch: 2, node: member("n3").node },
     ]
 }
 
@@ -293,6 +294,7 @@ fn body_name(body: &HubMessage) -> String {
         HubMessage::LeaseRelease { .. } => "lease_release".into(),
         HubMessage::Memory(_) => "memory".into(),
         HubMessage::Reset(_) => "reset".into(),
+        HubMessage::Retire { .. } => "retire".into(),
         HubMessage::Load(_) => "load".into(),
         HubMessage::Departure { .. } => "departure".into(),
         HubMessage::Bye => "bye".into(),

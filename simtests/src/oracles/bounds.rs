@@ -106,7 +106,7 @@ pub(crate) fn bounds(
         keepalive,
         probe,
         sync,
-        lease: if leased { micros(hub.lease) / 3 } else { 0 },
+        lease: if leased { micros(hub.lease) / 8 } else { 0 },
         quorum,
         tokens: mutex,
         mutex,

@@ -1,0 +1,146 @@
+//! Five nodes under `majority:5` with hot handover, TLS and default timeouts, each in a network namespace. The tests
+//! depend on real time, so `.ci/run hosts` runs them one at a time. With `OUTAGES=all` they cut more often and longer.
+
+#![cfg(target_os = "linux")]
+#![expect(clippy::unwrap_used, reason = "a missing value fails the test")]
+
+#[path = "cluster/support/mod.rs"]
+#[expect(dead_code, reason = "only the cluster tests use all of it")]
+mod support;
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use rustix::process::Signal;
+use serde_json::json;
+
+use support::cluster::{add, agreed, call, meet, start_counters};
+use support::links::Links;
+use support::namespaces::{Namespaces, Way};
+use support::process::Node;
+use support::{until, when};
+
+const NAMES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
+const FLAGS: [&str; 5] = ["--partition", "majority:5", "--migration", "hot", "--handover"];
+const COUNT: usize = 30;
+
+fn in_full() -> bool {
+    std::env::var("OUTAGES").is_ok_and(|outages| outages == "all")
+}
+
+struct Hosts {
+    network: Namespaces,
+    nodes: Vec<Node>,
+    disks: tempfile::TempDir,
+}
+
+impl Hosts {
+    /// Runs `test` on a new cluster whose counter `cN` holds N + 1.
+    fn run(test: impl FnOnce(Hosts) + Send) {
+        let Some(network) = Namespaces::or_skipped(&NAMES) else { return };
+        network.callers().within(|| {
+            let mut hosts = Hosts { network, nodes: Vec::new(), disks: tempfile::tempdir().unwrap() };
+            hosts.nodes = (0..NAMES.len()).map(|at| hosts.start(at, &["--set", "first_start=true"])).collect();
+            hosts.await_ready();
+            start_counters(&hosts.nodes[0], "c", COUNT);
+            agreed(&hosts.all(), COUNT);
+            for at in 0..COUNT {
+                add(&hosts.nodes[0], &format!("c{at}"), at as i64 + 1);
+            }
+            test(hosts);
+        });
+    }
+
+    fn start(&mut self, at: usize, more: &[&str]) -> Node {
+        let disk = self.disks.path().join(NAMES[at]);
+        self.network.start(at, &[&FLAGS[..], &["--data-dir", disk.to_str().unwrap()], more].concat())
+    }
+
+    fn all(&self) -> Vec<&Node> {
+        self.nodes.iter().collect()
+    }
+
+    fn await_ready(&self) {
+        self.nodes.iter().for_each(await_ready);
+        meet(&self.all());
+    }
+
+    /// Drops all packets between `names` and all nodes for `span`.
+    fn cut(&self, names: &[&str], span: Duration) {
+        let began = Instant::now();
+        self.network.cut_by(Way::Dropped, names, &NAMES);
+        sleep(span.saturating_sub(began.elapsed()));
+        self.network.heal();
+    }
+
+    fn assert_states(&self, after: &str) {
+        let value = |at: usize| {
+            let answer = until(&format!("c{at} answers after {after}"), || {
+                let answer = call(&self.nodes[at % NAMES.len()], &format!("c{at}"), &json!({"get": null}));
+                when(answer.0 == 200, answer)
+            });
+            answer.1["value"].as_u64().unwrap() as usize
+        };
+        assert_eq!((0..COUNT).map(value).collect::<Vec<_>>(), (1..=COUNT).collect::<Vec<_>>(), "after {after}");
+    }
+}
+
+fn await_ready(node: &Node) {
+    until(&format!("{} is ready", node.name), || {
+        let answer = node.get("/v1/ready");
+        when(answer.0 == 200, answer)
+    });
+}
+
+#[test]
+fn short_cuts_end_no_child() {
+    let spans: &[u64] =
+        if in_full() { &[600, 1_000, 1_400, 1_700, 2_000, 2_000, 2_000, 2_000, 2_000, 2_000] } else { &[1_000, 1_500] };
+    Hosts::run(|hosts| {
+        let instances = agreed(&hosts.all(), COUNT);
+        for (turn, span) in spans.iter().enumerate() {
+            for names in [&NAMES[turn % 5..][..1], &NAMES] {
+                hosts.cut(names, Duration::from_millis(*span));
+                // A lease from before the cut would have expired by the end of this wait.
+                sleep(Duration::from_millis(3_200 - span));
+                hosts.await_ready();
+                let after = format!("a cut of {names:?} for {span} ms");
+                hosts.assert_states(&after);
+                assert_eq!(agreed(&hosts.all(), COUNT), instances, "after {after}");
+            }
+        }
+    });
+}
+
+#[test]
+fn outages_lose_no_state() {
+    let spans: &[u64] = if in_full() { &[15, 22, 31, 44, 60] } else { &[15] };
+    Hosts::run(|hosts| {
+        for span in spans {
+            hosts.cut(&NAMES, Duration::from_secs(*span));
+            hosts.await_ready();
+            hosts.assert_states(&format!("an outage of {span} s"));
+        }
+    });
+}
+
+/// A restarted node once waited nine seconds for leases that its disk now names.
+#[test]
+fn roll_with_disks_waits_for_no_lease() {
+    Hosts::run(|mut hosts| {
+        let began = Instant::now();
+        for at in 0..NAMES.len() {
+            let node = hosts.nodes.remove(at);
+            node.signal(Signal::TERM);
+            assert!(node.ended().0.success());
+            let node = hosts.start(at, &[]);
+            await_ready(&node);
+            hosts.nodes.insert(at, node);
+        }
+        let took = began.elapsed();
+        println!("the roll took {took:?}");
+        assert!(took < Duration::from_secs(if in_full() { 15 } else { 40 }), "{took:?}");
+        hosts.await_ready();
+        hosts.assert_states("a roll");
+    });
+}

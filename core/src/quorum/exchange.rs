@@ -1,0 +1,204 @@
+//! Members exchange and merge their quorum memories. An operator's reset replaces them.
+
+use alloc::vec::Vec;
+
+use super::Verdict;
+use crate::config::{Partition, limits};
+use crate::driver::{Effect, Reply};
+use crate::hub::{Hub, Step};
+use crate::id::{Member, NodeId, RequestId};
+use crate::protocol::{HubMessage, Known, Standing, WireLoss, WireMemory};
+use crate::request::ResetError;
+
+impl Hub {
+    /// Merges the quorum state in a member's lease message. Returns whether the message counts.
+    ///
+    /// Such a message has no names, and a size is safe only with the names that belong to it. So between nodes of
+    /// protocol version 4 it counts only within one epoch, and the node that is ahead sends its whole memory.
+    pub(super) fn meet_epoch(&mut self, step: &mut Step<'_>, from: &Member, theirs: Known) -> bool {
+        let epoch = self.quorum.memory.known().epoch;
+        if theirs.epoch == epoch || self.protocol_of(&from.node).min(self.max_protocol()) < 4 {
+            self.learn(step, theirs, None);
+            return true;
+        }
+        if theirs.epoch < epoch {
+            self.send_first(step, from, HubMessage::Memory(self.wire_memory(step.now)));
+        }
+        false
+    }
+
+    /// Merges another member's memory. Names are merged before the view is refreshed: they may leave no place for that
+    /// member itself.
+    fn learn(&mut self, step: &mut Step<'_>, known: Known, names: Option<&[NodeId]>) {
+        let before = self.quorum.memory.known();
+        // A reset begins a lineage. Without one, the epoch comes from a step that made the cluster smaller.
+        let is_step = known.epoch > before.epoch && known.lineage <= before.lineage && self.quorum.guards_names();
+        if let Some(names) = names.filter(|_| is_step) {
+            self.follow_step(step, known, names);
+        }
+        self.quorum.memory.join(known);
+        let most = self.quorum.names_to_learn();
+        self.quorum.memory.join_names(known.epoch, names.unwrap_or_default(), most);
+        let after = self.quorum.memory.known();
+        if after.epoch != before.epoch {
+            self.quorum.lease.discard_votes();
+            let unlisted = names.is_none() || !self.quorum.guards_names();
+            if self.admit_members(unlisted) {
+                self.send_to_all(step, &HubMessage::Memory(self.wire_memory(step.now)));
+            }
+            self.evaluate_custom_rule();
+        }
+        if after != before {
+            self.review(step);
+            // The new memory may have room for names that were rejected before.
+            self.refresh_view(step);
+        }
+    }
+
+    /// Whether `node` may be a member, if `beside` other new names are admitted together with it.
+    pub(crate) fn has_room_for(&self, node: &NodeId, beside: usize) -> bool {
+        self.quorum.has_room_for(node, beside) && !self.awaits_listing(node)
+    }
+
+    /// Whether `node` lacks a name, and must first list itself in a memory of this epoch. Once names can have been
+    /// removed, a peer that takes part may be one that does not know of its removal yet.
+    pub(crate) fn awaits_listing(&self, node: &NodeId) -> bool {
+        let memory = &self.quorum.memory;
+        memory.known().epoch > 0
+            && self.quorum.guards_names()
+            && !memory.names().contains(node)
+            && self.protocol_of(node).min(self.max_protocol()) >= 4
+    }
+
+    /// Adds the view's counting members to the quorum's names, if `unlisted` also those that have yet to list themselves.
+    /// Returns whether this node's own name is new. The quorum's size may change, so open requests are recounted.
+    fn admit_members(&mut self, unlisted: bool) -> bool {
+        self.requests.recount();
+        let had_name = self.quorum.memory.names().contains(&self.me.node);
+        for (node, _) in self.view.members().iter().filter(|(_, seat)| seat.counts()) {
+            let is_admitted = match *node == self.me.node {
+                true => self.quorum.standing == Standing::Counted && !self.quorum.is_one_too_many(node),
+                false => !self.awaits_listing(node),
+            };
+            if is_admitted || unlisted {
+                self.quorum.admit(node);
+            }
+        }
+        !had_name && self.quorum.memory.names().contains(&self.me.node) && self.quorum.guards_names()
+    }
+
+    /// This node's quorum memory in wire format.
+    pub(crate) fn wire_memory(&self, now: crate::time::Time) -> WireMemory {
+        let memory = &self.quorum.memory;
+        if self.config.partition == Partition::Divergence {
+            // Send `known` even without a quorum: tokens keep the lineage from an earlier partition strategy, and a
+            // switch to another strategy must begin above the current epoch.
+            return WireMemory { known: memory.known(), ..WireMemory::default() };
+        }
+        let micros = |span: core::time::Duration| u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
+        let losses = memory.losses(now, self.quorum.losses_count_for()).take(limits::BATCH);
+        WireMemory {
+            known: memory.known(),
+            names: memory.names().iter().take(limits::BATCH).cloned().collect(),
+            losses: losses.map(|(node, ago)| WireLoss { node: node.clone(), ago: micros(ago) }).collect(),
+        }
+    }
+
+    /// Merges another member's quorum memory, including its names and losses.
+    pub(crate) fn remember(&mut self, step: &mut Step<'_>, from: &NodeId, theirs: &WireMemory) {
+        self.learn(step, theirs.known, Some(&theirs.names));
+        let most = self.quorum.names_to_learn();
+        // Trust only members' lists, since an outsider may wrongly consider itself a member. Names of absent nodes are
+        // skipped.
+        if self.quorum.admits_without_promise()
+            && theirs.names.len() >= most
+            && self.quorum.memory.names().contains(from)
+        {
+            let here = theirs.names.iter().filter(|name| **name == self.me.node || self.peers.contains_key(*name));
+            self.quorum.memory.settle_names(theirs.known.epoch, here, most);
+        }
+        if let Partition::DynamicQuorum { threshold_time, .. } = self.config.partition {
+            // Losses from before an operator's reset no longer count.
+            let counts = theirs.known.epoch == self.quorum.memory.known().epoch;
+            let here = |loss: &WireLoss| self.view.members().contains_key(&loss.node);
+            for loss in theirs.losses.iter().filter(|loss| counts && !here(loss)) {
+                let left = threshold_time.saturating_sub(core::time::Duration::from_micros(loss.ago));
+                if self.quorum.memory.names().contains(&loss.node) {
+                    self.quorum.memory.lose(&loss.node, step.now + left);
+                }
+            }
+            self.quorum.memory.age(step.now);
+        }
+        self.review(step);
+        self.refresh_view(step);
+        self.save_promises(step);
+        // The member may just have been accepted, or have had its first chance to answer.
+        self.ask_member(step, from);
+    }
+
+    /// Applies an operator's reset. Another message may have brought its epoch already.
+    pub(crate) fn receive_reset(&mut self, step: &mut Step<'_>, from: &NodeId, theirs: &WireMemory) {
+        self.remember(step, from, theirs);
+        self.quorum.reset_by_operator |= theirs.known.epoch >= self.quorum.memory.known().epoch;
+    }
+
+    /// Records the lost and the new members of a view in the quorum's memory.
+    pub(crate) fn note_members(&mut self, step: &mut Step<'_>, lost: &[Member]) {
+        for member in lost.iter().filter(|member| !self.view.members().contains_key(&member.node)) {
+            self.quorum.memory.lose(&member.node, step.now + self.quorum.losses_count_for());
+            self.quorum.memory.lose_incarnation(member);
+        }
+        let counted = self.view.members().values().filter(|seat| seat.counts()).count();
+        self.quorum.count(u32::try_from(counted).unwrap_or(u32::MAX));
+        let names = self.quorum.memory.names().len();
+        if !self.quorum.is_one_too_many(&self.me.node) {
+            self.admit_members(false);
+        }
+        self.evaluate_custom_rule();
+        if self.quorum.needed().is_some() && self.quorum.memory.names().len() > names {
+            self.send_to_all(step, &HubMessage::Memory(self.wire_memory(step.now)));
+        }
+    }
+
+    /// Evaluates the custom rule on the view's members and the lost ones.
+    fn evaluate_custom_rule(&mut self) {
+        let Partition::Custom(rule) = &self.config.partition else { return };
+        let members = self.view.members().iter().filter(|(_, seat)| seat.counts());
+        let members: Vec<Member> = members.map(|(node, seat)| Member { node: node.clone(), boot: seat.boot }).collect();
+        let holds = rule.holds(&members, &self.quorum.memory.lost_members());
+        self.quorum.custom = if holds { Verdict::Held } else { Verdict::Lost };
+    }
+
+    pub(crate) fn send_to_all(&self, step: &mut Step<'_>, body: &HubMessage) {
+        for peer in self.peers.values().filter(|peer| peer.is_accepted()) {
+            self.send_first(step, &peer.member, body.clone());
+        }
+    }
+
+    pub(crate) fn reset_cluster_size(&mut self, step: &mut Step<'_>, id: RequestId, size: u32) {
+        let hub = self.config.id.clone();
+        let outcome = match (&self.config.partition, size) {
+            (Partition::Divergence, _) => Err(ResetError::NoQuorum(hub)),
+            (_, 0) => Err(ResetError::OutOfRange(size)),
+            (_, size) if size as usize > limits::MEMBERS => Err(ResetError::OutOfRange(size)),
+            _ => Ok(()),
+        };
+        let accepted = outcome.is_ok();
+        step.fx.push(Effect::Reply { id, reply: Reply::Reset(outcome) });
+        if !accepted {
+            return;
+        }
+        self.quorum.memory.reset(size);
+        self.quorum.reset_by_operator = true;
+        self.quorum.lease.discard_votes();
+        self.admit_members(true);
+        // Raise the size to the number of names. Otherwise a node that learns the size but only some names would
+        // compute too small a quorum.
+        let names = self.quorum.memory.names().len();
+        self.quorum.memory.grow(u32::try_from(names).unwrap_or(u32::MAX));
+        self.evaluate_custom_rule();
+        self.send_to_all(step, &HubMessage::Reset(self.wire_memory(step.now)));
+        self.review(step);
+        self.refresh_view(step);
+    }
+}

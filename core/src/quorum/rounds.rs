@@ -1,0 +1,269 @@
+//! Lease rounds: a node asks its members, answers their requests, and evaluates their answers.
+
+use alloc::vec::Vec;
+
+use super::{Answer, Confirm, Purpose, Recovery, Verdict, tokens};
+use crate::hub::{Hub, Step};
+use crate::id::{Member, NodeId};
+use crate::peers::peer::Peer;
+use crate::protocol::{HubMessage, Known, Phase, Standing};
+
+impl Hub {
+    /// Begins a round: asks the view's members for a lease or, while this node recovers, all peers for their memory.
+    pub(super) fn begin_round(&mut self, step: &mut Step<'_>) {
+        let purpose = if self.quorum.standing == Standing::Counted {
+            self.wanted_confirm().map_or(Purpose::Renew, Purpose::Confirm)
+        } else {
+            self.give_places_back(step);
+            Purpose::Recover
+        };
+        self.quorum.lease.ask(step.now, purpose);
+        self.quorum.memory.record(self.quorum.lease.confirm().map_or(0, |confirm| confirm.ballot));
+        self.repeat_retirements(step);
+        for peer in self.peers.values() {
+            self.ask_member(step, &peer.member.node);
+        }
+        self.round_answered(step);
+    }
+
+    /// Sends the current round's request to `node`, unless it has answered or takes no part in the round.
+    pub(crate) fn ask_member(&self, step: &mut Step<'_>, node: &NodeId) {
+        let Some(peer) = self.peers.get(node).filter(|peer| peer.is_accepted()) else { return };
+        let (quorum, lease) = (&self.quorum, &self.quorum.lease);
+        if lease.awaits(node) && (quorum.standing != Standing::Counted || self.view.has(&peer.member)) {
+            let (round, ballot) = (lease.round(), lease.confirm().map_or(0, |confirm| confirm.ballot));
+            self.send_first(step, &peer.member, HubMessage::LeaseAsk { round, ballot, known: quorum.memory.known() });
+        }
+    }
+
+    /// Returns this node's promised places if a member has rejected it, so that a competing newcomer can get them.
+    fn give_places_back(&self, step: &mut Step<'_>) {
+        let answers = self.quorum.lease.answers();
+        if !answers.values().any(|answer| answer.standing == Standing::Waiting) {
+            return;
+        }
+        let round = self.quorum.lease.round();
+        let gave =
+            |peer: &&Peer| answers.get(&peer.member.node).is_some_and(|answer| answer.standing == Standing::Counted);
+        for peer in self.peers.values().filter(gave) {
+            self.send_first(step, &peer.member, HubMessage::LeaseRelease { round });
+        }
+    }
+
+    /// Evaluates the answers so far.
+    pub(super) fn round_answered(&mut self, step: &mut Step<'_>) {
+        match self.quorum.standing {
+            Standing::Waiting => {}
+            Standing::Waited => self.recover(step),
+            Standing::Counted => self.renew_lease(step),
+        }
+        self.save_promises(step);
+        self.review(step);
+    }
+
+    fn renew_lease(&mut self, step: &mut Step<'_>) {
+        let members = self.view.members();
+        let counts =
+            |voter: &Member| members.get(&voter.node).is_some_and(|seat| seat.boot == voter.boot && seat.counts());
+        let witnesses = self.quorum.lease.voters().filter(|voter| counts(voter)).count();
+        self.quorum.witnesses_needed.take_if(|needed| witnesses >= *needed as usize);
+        let (needed, own) = (self.quorum.needed().unwrap_or(u32::MAX), self.quorum.votes_for(&self.me));
+        self.quorum.lease.renew(needed, own, counts);
+        if self.quorum.lease.is_held(step.now) && !core::mem::replace(&mut self.quorum.seen, true) {
+            // This is the first lease. The view completed without a confirming round, and now needs one.
+            self.reopen_view(step);
+        }
+    }
+
+    fn recover(&mut self, step: &mut Step<'_>) {
+        let before_me = self.peers.range(..self.me.node.clone()).filter(|(_, peer)| peer.is_accepted());
+        let before_me: Vec<&NodeId> = before_me.map(|(node, _)| node).collect();
+        let Some(recovery) = self.quorum.recovers(&self.me.node, &before_me) else { return };
+        let is_new = !self.quorum.memory.names().contains(&self.me.node);
+        match recovery {
+            Recovery::AllThere => self.quorum.memory.begin_lineage(),
+            Recovery::FromQuorum if is_new && self.quorum.grows() => {
+                self.quorum.witnesses_needed = self.quorum.needed();
+            }
+            Recovery::FromQuorum => {}
+        }
+        self.quorum.standing = Standing::Counted;
+        self.quorum.lease.clear();
+        if self.phase != Phase::Joining {
+            // The node had lost its name while it ran, and takes one again.
+            self.note_members(step, &[]);
+        }
+    }
+
+    /// The confirmation that a round must obtain for the installed view. `None` if the view is complete, or until all
+    /// members have marked it.
+    fn wanted_confirm(&self) -> Option<Confirm> {
+        if self.view.is_complete() {
+            return None;
+        }
+        let mut ballot = self.quorum.marked?.ballot;
+        for node in self.view.members().keys().filter(|node| **node != self.me.node) {
+            ballot = ballot.max(self.peers.get(node)?.mark_of(&self.view)?.ballot);
+        }
+        let lineage = self.quorum.memory.known().lineage;
+        // The ballot is at least that of the highest token seen.
+        let ballot = (ballot.min(tokens::MOST) + 1).max(tokens::ballot(self.quorum.token()));
+        Some(Confirm { epoch: self.view.epoch(), ballot, lineage })
+    }
+
+    /// Whether the view, which all members have marked, is complete. With leases they must hold a quorum, and a round
+    /// begun after the marks must find all of them still in it (rule V3 in `docs/placement.md`).
+    pub(crate) fn confirms_view(&mut self, step: &mut Step<'_>) -> bool {
+        // A leaving node that has released its lease begins no rounds, and owns nothing.
+        if !self.quorum.is_leased() || self.quorum.lease.is_released() {
+            return true;
+        }
+        // A recovering node confirms nothing: each answer would begin another round.
+        let may = self.quorum.standing == Standing::Counted && self.asks_leases();
+        let held = self.quorum.verdict(step.now) == Verdict::Held;
+        let Some(confirm) = self.wanted_confirm().filter(|_| held && may) else { return false };
+        if self.quorum.lease.confirm() != Some(confirm) {
+            self.begin_round(step);
+        }
+        // The round may have locked or unlocked the hub and changed the view with it.
+        if self.quorum.locked || self.wanted_confirm() != Some(confirm) || self.quorum.lease.confirm() != Some(confirm)
+        {
+            return false;
+        }
+        let has_recorded =
+            |known: Known| known.ballot >= confirm.ballot.min(tokens::MOST) && known.lineage >= confirm.lineage;
+        let confirmed = self.view_knows(has_recorded);
+        if confirmed {
+            self.quorum.lease.confirmed();
+            (self.quorum.ballot, self.quorum.lineage) = (confirm.ballot, confirm.lineage);
+        }
+        confirmed
+    }
+
+    /// Whether all members have answered from within the installed view, and a quorum of them has recorded a state that
+    /// satisfies `has_recorded`.
+    pub(super) fn view_knows(&self, has_recorded: impl Fn(Known) -> bool) -> bool {
+        let mut votes = usize::from(self.quorum.votes_for(&self.me) && has_recorded(self.quorum.recorded()));
+        for (node, seat) in self.view.members().iter().filter(|(node, _)| **node != self.me.node) {
+            let marked = self.peers.get(node).is_some_and(|peer| peer.mark_of(&self.view).is_some());
+            let answer = self.quorum.lease.answers().get(node);
+            let Some(answer) = answer.filter(|answer| marked && answer.granted && answer.mark == self.view.epoch())
+            else {
+                return false;
+            };
+            votes += usize::from(seat.counts() && answer.is_vote() && has_recorded(answer.known));
+        }
+        self.quorum.needed().is_some_and(|needed| votes >= needed as usize)
+    }
+
+    /// Whether this node runs rounds, either for a lease or to recover its memory after a restart.
+    pub(crate) fn asks_leases(&self) -> bool {
+        self.quorum.asks(self.phase != Phase::Joining)
+    }
+
+    pub(crate) fn lease_asked(&mut self, step: &mut Step<'_>, from: &Member, round: u64, ballot: u64, known: Known) {
+        if self.quorum.needed().is_none() {
+            return;
+        }
+        if self.meet_epoch(step, from, known) {
+            self.quorum.memory.record(ballot);
+        } else if known.epoch > self.quorum.memory.known().epoch {
+            // The answer shows the asker that this node lacks its epoch.
+            let (standing, known) = (Standing::Waiting, self.quorum.memory.known());
+            let refusal = HubMessage::LeaseGrant { round, granted: false, mark: 0, standing, known };
+            return self.send_first(step, from, refusal);
+        }
+        self.answer_round(step, from, round);
+    }
+
+    /// Answers a member's request. An answer that promises more than the disk holds is repeated once the disk has it.
+    pub(super) fn answer_round(&mut self, step: &mut Step<'_>, to: &Member, round: u64) {
+        let counts = self.quorum.standing == Standing::Counted && self.phase != Phase::Joining;
+        let mut granted = counts && self.view.has(to);
+        if granted {
+            self.quorum.lease.give(to, round, step.now);
+        }
+        let mut mark = self.quorum.marked.map_or(0, |mark| mark.number);
+        let mut standing = match self.quorum.standing {
+            Standing::Counted if !counts || !self.has_taken_part() => Standing::Waited,
+            Standing::Counted => self.standing_for(step, to, round),
+            standing => standing,
+        };
+        self.save_promises(step);
+        let known = self.quorum.recorded();
+        let votes = if granted { self.quorum.votes_for(to) } else { self.quorum.has_saved_places() };
+        if counts && (!votes || known != self.quorum.memory.known()) {
+            self.quorum.disk.owe_answer(to, round);
+            // Older versions take any grant for a vote, and any mark for a recorded ballot.
+            if self.protocol_of(&to.node) < 4 {
+                (granted, mark) = (granted && votes, 0);
+            }
+        }
+        if counts && (self.quorum.witnesses_needed.is_some() || (granted && !votes)) {
+            standing = Standing::Waited;
+        } else if counts && !votes {
+            // With `Waited` a recovering node would give up on the quorum's memory, and begin a new lineage.
+            standing = Standing::Waiting;
+        }
+        self.send_first(step, to, HubMessage::LeaseGrant { round, granted, mark, standing, known });
+    }
+
+    /// Whether this node takes part in the hub, or did before it began to leave.
+    pub(super) fn has_taken_part(&self) -> bool {
+        self.phase == Phase::Ready || self.attributes.seniority > 0
+    }
+
+    /// The standing that this node reports to an asker: `Counted` only if the asker has or gets a place. Newcomers are
+    /// ordered by name, so that all members promise the last place to the same one.
+    fn standing_for(&mut self, step: &mut Step<'_>, from: &Member, round: u64) -> Standing {
+        let wants = |peer: &&Peer| peer.phase == Some(Phase::Joining) && peer.member.node < from.node;
+        let memory = &self.quorum.memory;
+        let behind = self.peers.values().filter(wants).filter(|peer| !memory.has_place(&peer.member.node)).count();
+        if self.quorum.gives_place(from, round, behind) {
+            return Standing::Counted;
+        }
+        if self.quorum.is_full() {
+            self.report_refused(step, &from.node);
+        }
+        Standing::Waiting
+    }
+
+    pub(crate) fn lease_answered(&mut self, step: &mut Step<'_>, from: &Member, answer: Answer) {
+        if self.quorum.needed().is_none() {
+            return;
+        }
+        if !self.meet_epoch(step, from, answer.known) {
+            return;
+        }
+        if !answer.granted && self.quorum.standing == Standing::Counted && self.quorum.memory.known().epoch > 0 {
+            // The member may lack this node's name, which it takes only from a list.
+            self.send_first(step, from, HubMessage::Memory(self.wire_memory(step.now)));
+        }
+        if self.quorum.lease.answered(from, answer) {
+            self.round_answered(step);
+            self.shrink(step);
+        }
+    }
+
+    pub(crate) fn lease_released(&mut self, step: &mut Step<'_>, from: &Member, round: u64) {
+        self.quorum.lease.released(from, round);
+        self.quorum.memory.return_place(from, round);
+        if self.quorum.mark_at.is_some() {
+            self.mark_view(step);
+        }
+        self.save_promises(step);
+    }
+
+    /// Releases the lease of a leaving node that runs nothing, so that the others need not wait for the fence.
+    pub(crate) fn release_lease(&mut self, step: &mut Step<'_>) {
+        let leaves = self.phase == Phase::Leaving && self.quorum.needed().is_some();
+        if !leaves || self.quorum.lease.is_released() || !self.has_ended() {
+            return;
+        }
+        let round = self.quorum.lease.release();
+        for peer in self.peers.values().filter(|peer| peer.is_accepted()) {
+            self.send_first(step, &peer.member, HubMessage::LeaseRelease { round });
+        }
+        self.save_promises(step);
+    }
+}

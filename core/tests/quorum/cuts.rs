@@ -1,0 +1,60 @@
+//! Leases across short cuts of the network.
+
+use process_hub_core::internals::HubInput;
+
+use super::{founded, locks};
+use crate::world::World;
+use crate::world::build::way;
+
+const NAMES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
+
+fn all_links() -> impl Iterator<Item = (&'static str, &'static str)> {
+    NAMES.into_iter().flat_map(|from| NAMES.map(|to| (from, to))).filter(|(from, to)| from != to)
+}
+
+fn reconnect(world: &mut World) {
+    world.cut.clear();
+    for (from, to) in all_links() {
+        world.input(from, HubInput::Reachable(world.member(to).unwrap()));
+    }
+    world.run();
+}
+
+/// The cuts begin at every phase of a round. Each lasts two seconds, and half a second more to reconnect.
+#[test]
+fn short_cuts_end_no_child() {
+    let mut world = founded("majority:5", &NAMES, false);
+    let (live, before) = (world.live.clone(), locks(&world));
+    for pause in (0..=400).step_by(50) {
+        world.run_for(500 + pause);
+        world.cut = all_links().map(|(from, to)| way(from, to)).collect();
+        world.run_for(2_550);
+        reconnect(&mut world);
+    }
+    world.run_for(1_000);
+    assert_eq!((locks(&world), &world.live), (before, &live));
+}
+
+/// TCP delivers what a cut has delayed, long after later rounds have begun.
+#[test]
+fn late_answers_keep_the_lease() {
+    let mut world = founded("majority:5", &NAMES, false);
+    let (live, before) = (world.live.clone(), locks(&world));
+    for _ in 0..10 {
+        world.waits = all_links().map(|(from, to)| way(from, to)).collect();
+        world.run_for(1_000);
+        // Only the messages so far arrive. Their answers are delayed in turn.
+        for (from, to, body) in std::mem::take(&mut world.held_messages) {
+            world.input(to.node.as_str(), HubInput::Message { from, body });
+        }
+    }
+    assert_eq!((locks(&world), &world.live), (before, &live));
+}
+
+#[test]
+fn long_cut_still_ends_children_within_the_lease() {
+    let mut world = founded("majority:5", &NAMES, false);
+    world.cut = all_links().map(|(from, to)| way(from, to)).collect();
+    world.run_for(3_000);
+    assert_eq!(world.live.len(), 0);
+}

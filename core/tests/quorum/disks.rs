@@ -1,0 +1,120 @@
+//! Nodes that keep their promises on a disk.
+
+use process_hub_core::id::Token;
+
+use super::{founded, leave, locks, serving};
+use crate::world::{World, node};
+
+const NAMES: [&str; 3] = ["n1", "n2", "n3"];
+
+fn tokens(world: &World, name: &str) -> Vec<Token> {
+    world.hubs[name].registry().iter().flat_map(|(_, row)| row.placements).map(|place| place.token).collect()
+}
+
+#[test]
+fn node_counts_at_once_after_an_orderly_leave() {
+    let mut world = founded("majority:3", &NAMES, true);
+    for name in NAMES {
+        leave(&mut world, name);
+        world.join(name, 20, false);
+        world.run_for(100);
+        assert_eq!(serving(&world), NAMES);
+    }
+    world.assert_converged(30);
+}
+
+#[test]
+fn node_without_a_disk_waits_out_the_fence() {
+    let mut world = founded("majority:3", &NAMES, false);
+    leave(&mut world, "n2");
+    world.join("n2", 20, false);
+    world.run_for(8_900);
+    assert_eq!(serving(&world), ["n1", "n3"]);
+    world.run_for(300);
+    assert_eq!(serving(&world), NAMES);
+}
+
+#[test]
+fn two_of_three_with_disks_serve() {
+    for rule in ["majority:3", "static:2:startup-confirm"] {
+        let mut world = founded(rule, &NAMES, true);
+        let before = tokens(&world, "n1").into_iter().max();
+        world.crash("n3");
+        world.crash("n2");
+        world.join("n2", 20, false);
+        world.run_for(9_200);
+        assert_eq!(serving(&world), ["n1", "n2"], "{rule}");
+        world.assert_converged(30);
+        let after = tokens(&world, "n1").into_iter().min();
+        assert!(after > before && after.map(|token| token.lineage) == before.map(|token| token.lineage));
+    }
+}
+
+/// n3 serves on n2's vote alone. n2 restarts beside n1, which has not granted n3 anything for a long time.
+#[test]
+fn restarted_node_waits_out_its_earlier_grants() {
+    let mut world = founded("majority:3", &NAMES, true);
+    world.partition(&["n1"], &["n2", "n3"]);
+    world.run_for(20_000);
+    world.crash("n2");
+    world.cut = [(node("n3"), node("n1")), (node("n3"), node("n2"))].into();
+    world.join("n2", 20, false);
+    world.run_for(8_900);
+    assert_eq!((world.count("n1"), world.count("n2")), (0, 0));
+    world.run_for(600);
+    assert_eq!(world.count("n1") + world.count("n2"), 30);
+}
+
+/// Only n2's disk knows the last ballot.
+#[test]
+fn tokens_grow_across_a_restart_of_the_common_member() {
+    let mut world = founded("majority:3", &NAMES, true);
+    world.partition(&["n1"], &["n2", "n3"]);
+    for _ in 0..3 {
+        world.run_for(10_000);
+        world.raise("n3", world.member("n3").unwrap().boot.0 + 2);
+    }
+    world.run_for(10_000);
+    let before = tokens(&world, "n2").into_iter().max();
+    world.crash("n3");
+    world.crash("n2");
+    world.cut.clear();
+    world.join("n2", 20, false);
+    world.run_for(10_000);
+    world.assert_converged(30);
+    assert!(tokens(&world, "n1").into_iter().min() > before);
+}
+
+#[test]
+fn one_stuck_disk_delays_no_view() {
+    let mut world = founded("majority:3", &NAMES, true);
+    let before = locks(&world);
+    world.stuck_disks.insert(node("n1"));
+    leave(&mut world, "n3");
+    world.join("n3", 20, false);
+    world.run_for(1_000);
+    assert_eq!((serving(&world), locks(&world)), (NAMES.to_vec(), before));
+    world.assert_converged(30);
+}
+
+#[test]
+fn unsaved_promises_do_not_count() {
+    let mut world = founded("majority:3", &NAMES, true);
+    world.crash("n3");
+    world.crash("n2");
+    world.stuck_disks.insert(node("n2"));
+    world.join("n2", 20, false);
+    world.run_for(30_000);
+    assert_eq!((serving(&world).len(), world.live.len()), (0, 0));
+}
+
+#[test]
+fn promises_under_another_rule_are_ignored() {
+    let mut world = founded("majority:3", &NAMES, true);
+    NAMES.into_iter().for_each(|name| world.crash(name));
+    world.config.set("partition", "majority:2").unwrap();
+    world.join("n1", 20, false);
+    world.join("n2", 20, false);
+    world.run_for(8_900);
+    assert_eq!(serving(&world).len(), 0);
+}
