@@ -13,12 +13,12 @@ use super::truth::Truth;
 use crate::base::HostId;
 
 /// S9: within one view, a registry never goes back to an older instance of a member. Within one incarnation, a hub's
-/// cluster size shrinks only on an operator's request.
+/// cluster size shrinks only on an operator's request, or after a node has left.
 #[derive(Debug, Default)]
 pub(super) struct Monotonic {
     newest: BTreeMap<HostId, BTreeMap<(ChildId, NodeId), Pid>>,
     sizes: BTreeMap<HostId, u32>,
-    /// Whether an operator has reset the cluster size or made the hub forget a node.
+    /// Whether an operator has reset the cluster size, made the hub forget a node, or made a node leave.
     told: bool,
     views: BTreeMap<HostId, u64>,
 }
@@ -41,7 +41,11 @@ impl Oracle for Monotonic {
             Seen::Input { input: Input::Request { request, .. }, .. } => {
                 self.told |= matches!(
                     request,
-                    Request::ResetClusterSize { .. } | Request::Steer { act: Steer::Forget { .. }, .. }
+                    Request::ResetClusterSize { .. }
+                        | Request::Steer { act: Steer::Forget { .. }, .. }
+                        | Request::Leave { .. }
+                        | Request::TryLeave { .. }
+                        | Request::LeaveHub { .. }
                 );
             }
             Seen::Size { host, size } => {
