@@ -148,6 +148,7 @@ impl Hub {
             self.quorum.memory.lose(&member.node, step.now + self.quorum.losses_count_for());
             self.quorum.memory.lose_incarnation(member);
         }
+        self.drop_forgotten_names();
         let counted = self.view.members().values().filter(|seat| seat.counts()).count();
         self.quorum.count(u32::try_from(counted).unwrap_or(u32::MAX));
         let names = self.quorum.memory.names().len();

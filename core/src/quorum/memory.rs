@@ -172,6 +172,12 @@ impl Memory {
         self.names = names;
     }
 
+    /// Drops the names for which `is_gone` holds. Their losses expire as usual.
+    pub(crate) fn drop_names(&mut self, is_gone: impl Fn(&NodeId) -> bool) {
+        self.names.retain(|name| !is_gone(name));
+        self.lost_boots.retain(|name, _| !is_gone(name));
+    }
+
     /// Records the loss of a member, which counts against a dynamic quorum until `until`.
     pub(crate) fn lose(&mut self, name: &NodeId, until: Time) {
         let last = self.lost.entry(name.clone()).or_insert(until);

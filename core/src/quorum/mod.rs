@@ -33,6 +33,8 @@ pub(crate) struct Quorum {
     pub(crate) lease: Lease,
     /// How many members of the view count towards the quorum, including this node if it counts.
     pub(crate) connected: u32,
+    /// The memory's epoch, and the quorum's size, when `connected` was counted.
+    counted_at: (u32, Option<u32>),
     /// The custom rule's verdict on the installed view.
     pub(crate) custom: Verdict,
     /// The hub is locked: no child may run on this node.
@@ -89,6 +91,7 @@ impl Quorum {
             memory: Memory::new(size),
             lease: Lease::new(spans),
             connected: 0,
+            counted_at: (0, None),
             custom: Verdict::Held,
             locked: confirmed,
             seen: false,
@@ -167,9 +170,13 @@ impl Quorum {
         let enough = self.needed().is_some_and(|needed| self.connected >= needed);
         // A node that had enough members and lost them is no longer starting up, even without a first lease.
         let begins = !self.seen && (enough || !self.met);
+        // A newcomer's name may arrive before the newcomer enters the view. Meanwhile the lease alone decides.
+        let (epoch, needed) = self.counted_at;
+        let awaits_newcomer =
+            !self.locked && epoch == self.memory.known().epoch && needed.is_some_and(|needed| self.connected >= needed);
         (self.admits_without_promise() && begins)
             || self.lease.is_released()
-            || (self.verdict(now) == Verdict::Held
+            || ((self.verdict(now) == Verdict::Held || (self.grows() && awaits_newcomer))
                 && (!self.is_leased() || (self.standing == Standing::Counted && self.lease.is_held(now))))
     }
 
@@ -220,6 +227,7 @@ impl Quorum {
     /// Records how many members of the view count towards the quorum.
     pub(crate) fn count(&mut self, connected: u32) {
         self.connected = connected;
+        self.counted_at = (self.memory.known().epoch, self.needed());
         self.met |= self.needed().is_some_and(|needed| connected >= needed);
     }
 

@@ -46,6 +46,7 @@ impl Quorum {
 impl Hub {
     /// Begins to remove a name that an operator has forgotten. Returns false if it is up or has no place in the quorum.
     pub(crate) fn retire_forgotten(&mut self, step: &mut Step<'_>, node: &NodeId) -> bool {
+        self.drop_forgotten_names();
         let retires = self.is_removable(node);
         if retires {
             self.quorum.plan_removal(node, true, 1);
@@ -53,6 +54,14 @@ impl Hub {
             self.save_promises(step);
         }
         retires
+    }
+
+    /// Under a rule without leases no quorum depends on the names, so each node drops the forgotten ones by itself.
+    pub(super) fn drop_forgotten_names(&mut self) {
+        if self.quorum.needed().is_none() {
+            let incarnations = self.part.incarnations();
+            self.quorum.memory.drop_names(|name| incarnations.get(name).is_some_and(|last| last.forgotten));
+        }
     }
 
     /// Handles a member's request to remove a name. One from another epoch may be about a name that has returned since.

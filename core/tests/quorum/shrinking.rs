@@ -41,6 +41,15 @@ fn node_that_came_and_went_no_longer_counts() {
 }
 
 #[test]
+fn newcomer_locks_no_quorum_without_margin() {
+    let mut world = founded("majority:3", &FIVE[..3], false);
+    let before = locks(&world);
+    world.crash("n3");
+    add(&mut world, "n4", 10);
+    assert_eq!(locks(&world), before);
+}
+
+#[test]
 fn leaves_keep_the_configured_size() {
     let mut world = founded("majority:5", &FIVE, false);
     leave(&mut world, "n5");
