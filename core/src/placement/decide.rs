@@ -228,14 +228,18 @@ impl<'a> Child<'a> {
         }
     }
 
-    /// Promotes copies left passive by an earlier redundancy setting, up to the wanted number of copies.
+    /// Promotes copies left passive by an earlier redundancy setting, up to the wanted number of copies. Under hot swap
+    /// that includes a copy that is due to move, since its replacement may never come up.
     fn activate(&mut self) {
         let is_passive = |claim: &&Claim<'_>| claim.stamp.role == Role::Passive;
-        let passive = self.claims.iter().filter(is_passive);
-        let free = self.targets.len().saturating_sub(self.claims.len() - passive.clone().count());
-        let placed: Several<_> =
-            passive.filter(|claim| claim.is(Running) && self.is_placed(claim)).take(free).collect();
-        placed.into_iter().for_each(|claim| self.grant(claim.node, Act::Promote));
+        // With leases, a lone copy must not get a later token than the replacement that is starting.
+        let overlaps = self.how.hot && !(self.how.leased && self.targets.len() == 1);
+        let counts =
+            |claim: &&Claim<'_>| !is_passive(claim) && !(overlaps && (claim.is(Starting) || claim.is(Standby)));
+        let free = self.targets.len().saturating_sub(self.claims.iter().filter(counts).count());
+        let stays = |claim: &&Claim<'_>| is_passive(claim) && (self.how.hot || self.is_placed(claim));
+        let passive: Several<_> = self.all(Running).into_iter().filter(stays).take(free).collect();
+        passive.into_iter().for_each(|claim| self.grant(claim.node, Act::Promote));
     }
 
     /// The stop reason for a misplaced copy.

@@ -92,6 +92,20 @@ fn leftover_passive_copies_are_promoted() {
 }
 
 #[test]
+fn leftover_passive_copy_serves_while_it_moves() {
+    check(
+        HOT,
+        &[
+            ("a:passive b:serves", "bc", "c Replace, a Promote"),
+            ("a:passive b:serves c:fails", "bc", "a Promote"),
+            ("a:passive b:passive c:starts", "bc", "b Promote, a Promote"),
+            ("a:passive b:serves c:serves", "bc", "a End(Moved)"),
+        ],
+    );
+    check(How { leased: true, ..HOT }, &[("a:passive", "b", "a Promote"), ("a:passive b:starts", "b", "")]);
+}
+
+#[test]
 fn cold_swap_never_exceeds_the_copy_count() {
     check(
         COLD,
