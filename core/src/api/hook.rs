@@ -161,7 +161,8 @@ pub enum HookEvent {
         /// The reason for the delay.
         reason: SmolStr,
     },
-    /// A move was aborted. The child stays where it was, and the move is retried.
+    /// A move was aborted: the child stays where it was, and the move is retried. Or this node has dropped the state
+    /// of a copy that has ended, which [`Hub::lost_states`](crate::Hub::lost_states) counts.
     MigrationFailed {
         /// The child.
         id: ChildId,

@@ -68,6 +68,9 @@ pub struct HubConfig {
     pub past_lives: u32,
     /// How long a node that has restored children waits for other nodes before it starts them. The wait ends when it
     /// finds an active member, or when all nodes that the disks name are back. Default 10 s.
+    ///
+    /// After an outage that locked all members, children with handover wait as long for the nodes that have their
+    /// states.
     pub recovery_grace: Duration,
     /// Overrides [`limits::WINDOW`] and shrinks batches, so that small simulations reach the limit.
     #[cfg(feature = "buggify")]

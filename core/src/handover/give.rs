@@ -6,9 +6,9 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use smol_str::SmolStr;
 
-use crate::config::limits;
+use crate::config::{Partition, limits};
 use crate::driver::{Effect, Queued, StopReason};
-use crate::handover::{REPEAT, RETRY, Room, Sending, Source, Stage, Target};
+use crate::handover::{Identity, REPEAT, RETRY, Room, Sending, Source, Stage, Target};
 use crate::hook::HookEvent;
 use crate::hub::{Hub, Step};
 use crate::id::{Member, NodeId};
@@ -22,6 +22,8 @@ enum Fate {
     Pending,
     /// The receiver serves, or has served.
     Served,
+    /// The receiver's row is gone, and a later copy has come up. That copy may or may not have the state.
+    Replaced,
     /// The receiver was aborted, or its node is gone.
     Gone,
 }
@@ -95,7 +97,7 @@ impl Hub {
         for call in queued.iter().filter_map(|message| message.call.as_ref()) {
             self.calls.answered(sequence, call);
         }
-        let asked = |source: &&mut Source| source.stage == Stage::Freezing && source.attempt == attempt;
+        let asked = |source: &&mut Source| source.is_asked() && source.attempt == attempt;
         let Some(source) = self.migrations.source_mut(sequence).filter(asked) else {
             // The attempt was aborted meanwhile: deliver the returned messages again.
             for message in queued {
@@ -108,10 +110,15 @@ impl Hub {
             return;
         };
         queued.into_iter().rev().for_each(|message| source.unread(message));
+        let is_last = source.stage == Stage::Saving;
         let state = state.and_then(|state| {
             let words = "its state is larger than a child may hand over: 64 MiB";
             if state.len() > limits::STATE { Err(SmolStr::new_static(words)) } else { Ok(state) }
         });
+        if is_last {
+            self.leave_source(step, &key, sequence);
+            return self.save(step, &key, sequence, state);
+        }
         match state {
             Ok(state) => self.has_state(step, &key, sequence, state),
             Err(reason) => {
@@ -124,11 +131,19 @@ impl Hub {
         }
     }
 
-    fn has_state(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, state: Bytes) {
+    pub(super) fn store_snapshot(&mut self, sequence: u64, state: Bytes) {
         self.migrations.note_size(state.len());
-        let until = self.way(key).limit.map(|limit| step.now + limit);
+        let me = self.process_of(&self.me.node);
+        let includes = self.migrations.includes.get(&sequence).cloned().unwrap_or_default();
         let Some(source) = self.migrations.source_mut(sequence) else { return };
         source.took(state);
+        source.identity = Identity::of(&(me, sequence), source.checksum, includes);
+    }
+
+    fn has_state(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, state: Bytes) {
+        self.store_snapshot(sequence, state);
+        let until = self.way(key).limit.map(|limit| step.now + limit);
+        let Some(source) = self.migrations.source_mut(sequence) else { return };
         (source.stage, source.until) = (Stage::Frozen, until);
         #[cfg(feature = "sabotage")]
         self.serve_despite_freeze(step, key, sequence);
@@ -179,7 +194,7 @@ impl Hub {
             (Stage::Kept, Some(Act::End(_))) => {
                 self.lose_state(step, key, sequence, "another copy goes on with a state of its own")
             }
-            (Stage::Ending | Stage::Kept, _) => {}
+            (Stage::Saving | Stage::Ending | Stage::Kept, _) => {}
         }
     }
 
@@ -192,6 +207,8 @@ impl Hub {
             // The receiver of a merge serves throughout the transfer, so a running row is no sign of completion.
             Fate::Served
                 if !handover && self.named(key, (&sending.to.0.node, sending.to.1), RowState::Running).is_some() => {}
+            Fate::Replaced if self.merges_by_id(self.protocol()) => self.keep_for_merge(step, key, sequence),
+            Fate::Replaced => self.handed_over(step, key, sequence, &sending.to.0.node),
             Fate::Served if sending.committed => self.handed_over(step, key, sequence, &sending.to.0.node),
             // Another copy has begun to serve without the state.
             Fate::Served | Fate::Gone if frozen && !sending.committed && self.serves_elsewhere(key) => {
@@ -232,7 +249,7 @@ impl Hub {
             // The receiver's node has not sent its rows for this view yet.
             None if !self.has_marked_view(&member.node) => Fate::Pending,
             None if sending.served == Some(false) => Fate::Gone,
-            None if sending.committed && record.theirs(&self.registry).any(after) => Fate::Served,
+            None if sending.committed && record.theirs(&self.registry).any(after) => Fate::Replaced,
             None => Fate::Gone,
         }
     }
@@ -273,6 +290,23 @@ impl Hub {
         self.stop_instance(step, key, sequence, StopReason::Moved);
     }
 
+    /// Whether states are merged, and members of this protocol version know them by their ids.
+    fn merges_by_id(&self, version: u16) -> bool {
+        self.config.partition == Partition::Divergence && version.min(self.max_protocol()) >= 4
+    }
+
+    /// Ends a committed move whose outcome this node has missed, and keeps the state. The home has it offered to the
+    /// copy that serves, which sees from the id whether it includes the state.
+    fn keep_for_merge(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+        let Some(source) = self.migrations.source_mut(sequence) else { return };
+        (source.sending, source.yields) = (None, true);
+        if source.stage == Stage::Frozen {
+            (source.stage, source.until) = (Stage::Ending, None);
+            self.stop_instance(step, key, sequence, StopReason::Moved);
+        }
+        step.look_at(key);
+    }
+
     // ---- aborting a move
 
     /// Aborts the move: the copy serves again, and the next attempt waits for a back-off.
@@ -307,6 +341,7 @@ impl Hub {
         if !self.renew_token(step, key) {
             return;
         }
+        self.note_serving(key, sequence);
         self.migrations.abandon(sequence, lost);
         self.supervisor.hold(key, step.now + RETRY);
         self.thaw(step, key, sequence, true);
@@ -334,7 +369,7 @@ impl Hub {
     pub(crate) fn leave_source(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let Some(source) = self.migrations.source_mut(sequence) else { return };
         let messages = source.take_buffer(true);
-        if !matches!(source.stage, Stage::Ending | Stage::Kept) {
+        if matches!(source.stage, Stage::Freezing | Stage::Frozen) {
             self.abort_sending(step, sequence);
             self.migrations.end_source(sequence);
         }
@@ -375,6 +410,7 @@ impl Hub {
     pub(crate) fn send_state(&mut self, step: &mut Step<'_>, sequence: u64, to: Target, why: StateUse) {
         let Some(key) = self.migrations.source(sequence).map(|source| source.key.clone()) else { return };
         let kept_for = self.way(&key).kept_for;
+        let with_id = self.merges_by_id(self.protocol_of(&to.0.node));
         // A merge is a new attempt, so that a late rejection of the handover does not count as its answer.
         let renewed = (why != StateUse::Handover).then(|| self.migrations.next_attempt());
         let Some(source) = self.migrations.source_mut(sequence) else { return };
@@ -386,7 +422,8 @@ impl Hub {
             // Restart the timeout: the state may have waited a long time for budget on the successor's node.
             source.until = Some(step.now + kept_for);
         }
-        source.sending = Some(Sending::new(to, token, why, step.now));
+        source.proven = false;
+        source.sending.insert(Sending::new(to, token, why, step.now)).with_id = with_id;
         self.send_parts(step, sequence, false);
     }
 
@@ -464,7 +501,6 @@ impl Hub {
             Ok(()) if handover => {
                 (sending.committed, sending.repeat_at) = (true, step.now + REPEAT);
                 if source.stage == Stage::Frozen {
-                    source.drop_state();
                     source.until = retention;
                 }
                 let attempt = source.attempt;
@@ -482,7 +518,10 @@ impl Hub {
                     // The owner starts another copy, which may accept the state. After a timeout, a copy starts without
                     // it.
                     Some(source) if handover => source.sending = None,
-                    _ => self.drop_claim(step, sequence),
+                    _ => {
+                        self.migrations.lost += 1;
+                        self.drop_claim(step, sequence);
+                    }
                 }
             }
         }
@@ -497,6 +536,10 @@ impl Hub {
             return self.send_parts(step, sequence, true);
         }
         source.until = None;
+        if stage != Stage::Saving && self.migrations.proof.doubts(sequence) {
+            // No timeout runs until the state is proven.
+            return;
+        }
         #[cfg(feature = "sabotage")]
         if stage == Stage::Frozen && self.is_sabotaged(crate::config::Sabotage::EndOnUnknownOutcome) {
             return self.stop_instance(step, &key, sequence, StopReason::Moved);
@@ -517,9 +560,10 @@ impl Hub {
                 self.failed(step, &key, "its successor was not ready in time");
                 self.give_up(step, &key, sequence);
             }
+            Stage::Saving => self.save(step, &key, sequence, Err(SmolStr::new_static("it took too long"))),
             Stage::Ending => {}
             Stage::Kept => {
-                if let Some(until) = self.waits_for_room(now, &key, sequence) {
+                if let Some(until) = self.extended_deadline(now, &key, sequence) {
                     return self.migrations.source_mut(sequence).into_iter().for_each(|kept| kept.until = Some(until));
                 }
                 self.lose_state(step, &key, sequence, "its state was not taken over in time");
@@ -527,8 +571,12 @@ impl Hub {
         }
     }
 
-    /// The extended deadline of a kept state whose next owner is still busy with other children.
-    fn waits_for_room(&self, now: Time, key: &Key, sequence: u64) -> Option<Time> {
+    /// The extended deadline of a kept state that no copy could take yet: its next owner is still busy with other
+    /// children, or the view waits for a fence.
+    fn extended_deadline(&self, now: Time, key: &Key, sequence: u64) -> Option<Time> {
+        if self.migrations.waits(key) || self.quorum.is_leased() && !self.view.is_complete() {
+            return Some(now + self.way(key).kept_for);
+        }
         self.migrations.source(sequence).filter(|source| !source.tried)?;
         let owner = self.peers.get(&self.successor(key)?)?;
         Some(owner.busy_at + self.way(key).kept_for).filter(|until| *until > now)

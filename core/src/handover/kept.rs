@@ -2,7 +2,8 @@
 
 use smol_str::SmolStr;
 
-use crate::handover::{Source, Stage, Target, Transfer, TransferStage};
+use crate::driver::StopReason;
+use crate::handover::{Room, Source, Stage, Target, Transfer, TransferStage};
 use crate::hook::HookEvent;
 use crate::hub::{Hub, Step};
 use crate::protocol::{Act, RowState, StateUse};
@@ -15,7 +16,7 @@ impl Hub {
         let ending = self.migrations.source(sequence).is_some_and(|source| source.stage == Stage::Ending);
         #[cfg(feature = "sabotage")]
         let ending = ending && !self.is_sabotaged(crate::config::Sabotage::ForgetState);
-        let Some(record) = self.registry.record(key).filter(|_| ending && !self.quorum.locked) else { return false };
+        let Some(record) = self.registry.record(key).filter(|_| ending) else { return false };
         record.winner().zip(record.mine()).is_some_and(|(winner, mine)| winner.dot == mine.dot())
     }
 
@@ -50,18 +51,38 @@ impl Hub {
         step.look_at(key);
     }
 
-    /// Drops a kept state that no copy has taken.
-    pub(super) fn lose_state(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, reason: &'static str) {
+    /// Drops a state that no copy has taken, and reports that.
+    pub(super) fn lose_state(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, reason: &str) {
+        self.report_lost(step, key, reason);
+        self.drop_state(step, key, sequence);
+    }
+
+    pub(super) fn report_lost(&mut self, step: &mut Step<'_>, key: &Key, reason: &str) {
+        self.migrations.lost += 1;
         let node = self.successor(key).unwrap_or_else(|| self.me.node.clone());
-        self.hook(step, HookEvent::MigrationFailed { id: key.id.clone(), node, reason: SmolStr::new_static(reason) });
+        let reason = crate::hub::bounded(SmolStr::new(reason));
+        self.hook(step, HookEvent::MigrationFailed { id: key.id.clone(), node, reason });
+    }
+
+    /// Drops the state of an instance. Only a lock does that to an instance that has not ended, which then stops.
+    pub(super) fn drop_state(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         self.abort_sending(step, sequence);
-        self.drop_claim(step, sequence);
+        self.end_saving(step, key, sequence);
+        self.migrations.proof.forget(sequence);
+        if let Some(taker) = self.migrations.taker_mut(sequence) {
+            taker.inherited = None;
+        }
+        self.stop_instance(step, key, sequence, StopReason::Locked);
+        self.migrations.end_source(sequence);
     }
 
     /// Starts a copy with the state that this node has kept.
     pub(super) fn reclaim(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         if self.quorum.locked || self.supervisor.is_held(key) {
             return;
+        }
+        if !self.has_room_to(Room::Inherit) {
+            return self.migrations.wait(Room::Inherit, key);
         }
         if self.next_token().is_none() {
             // Confirm the view first: without a token the copy would not start, and the state would be lost.
@@ -79,8 +100,8 @@ impl Hub {
     /// Passes the kept state of an ended local copy to a new local copy, as a transfer that has already arrived.
     fn inherit(&mut self, now: Time, sequence: u64, from: Target, left: Source) {
         let Some((taker, state)) = self.migrations.taker_mut(sequence).zip(left.state()) else { return };
-        let checksum = crate::hashing::stable_hash(state);
-        let mut transfer = Transfer::new(from, 0, StateUse::Handover, state.len(), checksum, now);
+        let mut transfer = Transfer::new(from, 0, StateUse::Handover, state.len(), left.checksum, now);
+        transfer.state = left.identity.clone();
         transfer.part(0, state, now);
         (taker.transfer, taker.inherited) = (Some(transfer), Some(left));
     }

@@ -2,8 +2,12 @@
 //! is in `docs/ALGORITHM.md`, "Handover".
 
 mod give;
+mod history;
 mod kept;
 mod line;
+mod locked;
+mod outage;
+mod proof;
 mod source;
 mod sources;
 mod take;
@@ -18,11 +22,14 @@ use core::time::Duration;
 
 use smol_str::SmolStr;
 
+use crate::hashing::stable_hash;
 use crate::id::{Member, Token};
 use crate::registry::Key;
 use crate::time::{Time, earlier};
 
 use line::Line;
+use outage::Outage;
+use proof::Proof;
 pub(crate) use source::{Sending, Source, Stage};
 use sources::{Sources, Tally};
 pub(crate) use taker::{Offer, Taker, Transfer, TransferStage};
@@ -42,6 +49,9 @@ pub(crate) const WINDOW: usize = 1 << 20;
 /// The memory budget for states, in bytes. Beyond it, this node neither takes snapshots nor receives more states.
 const ROOM: usize = 4 << 20;
 
+/// The memory limit for the states that a locked hub keeps, in bytes. Further ones are dropped.
+const KEPT: usize = 1 << 30;
+
 /// How many snapshots are requested at once while their usual size is unknown.
 const BLIND: usize = 4;
 
@@ -54,15 +64,31 @@ const OFFERS: usize = 64;
 /// A party to a handover: a member, and the sequence of its instance.
 pub(crate) type Target = (Member, u64);
 
-/// Identifies a state by its instance and its checksum: the instance may have resumed and changed it since.
-type StateId = (Target, u64);
+/// Identifies a state, and the states that went into it. It stays with the state whichever instance offers it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Identity {
+    id: u64,
+    /// The ids of the last states that its instance, or a predecessor, adopted or merged; oldest first.
+    includes: Vec<u64>,
+}
+
+impl Identity {
+    /// The identity of a snapshot. The checksum is part of its id, since the instance may resume and change its state.
+    fn of((member, sequence): &Target, checksum: u64, includes: Vec<u64>) -> Self {
+        let text = alloc::format!("{}/{}/{sequence}/{checksum}", member.node, member.boot);
+        Self { id: stable_hash(text.as_bytes()), includes }
+    }
+}
 
 /// A state that was given to a local copy, and whether the copy accepted it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Given {
-    whose: StateId,
-    /// The token of the copy that produced the state. It identifies a kept state whose row has passed to another
-    /// instance.
+    id: u64,
+    /// The instance that offered the state.
+    from: Target,
+    checksum: u64,
+    /// The token of the copy that produced the state. Before protocol version 4, only this identifies a kept state
+    /// whose row has passed to another instance.
     token: Option<Token>,
     result: Result<(), SmolStr>,
     /// True for a merge. False for a handover, whose source may have resumed since.
@@ -114,6 +140,12 @@ pub(crate) struct Migrations {
     taken: BTreeMap<u64, Vec<Given>>,
     /// For each local copy, the offers that arrived during another merge, the newest last.
     offers: BTreeMap<u64, Vec<Offer>>,
+    /// For each local copy, the ids of the states that its own includes. Only where states are merged.
+    includes: BTreeMap<u64, Vec<u64>>,
+    proof: Proof,
+    outage: Outage,
+    /// How many states this node has lost.
+    lost: u64,
 }
 
 impl Migrations {
@@ -127,12 +159,18 @@ impl Migrations {
         self.sources.len() == 0 && self.takers.is_empty() && self.waiting_len() == 0
     }
 
+    /// Whether children wait for members to return from an outage.
+    pub(crate) fn delays_starts(&self) -> bool {
+        self.outage.delays_starts()
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.sources.len() + self.takers.len() + self.waiting_len()
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
         let mut next = self.takers.values().map(Taker::deadline).fold(self.sources.deadline(), earlier);
+        next = earlier(next, earlier(self.proof.deadline(), self.outage.deadline()));
         // Budget slots need an expiry timer only while a child waits for one.
         if self.has_waiting_for(Room::Leave) {
             next = earlier(next, self.left.values().copied().min());
@@ -217,6 +255,8 @@ impl Migrations {
         self.long_freezes.remove(&sequence);
         self.taken.remove(&sequence);
         self.offers.remove(&sequence);
+        self.includes.remove(&sequence);
+        self.proof.forget(sequence);
     }
 
     /// Rules out a standby as this copy's successor: it may hold an outdated state.
@@ -257,10 +297,25 @@ impl Migrations {
         taken.push(given);
     }
 
-    /// The result, if the copy was given that state before.
-    pub(crate) fn has_taken(&self, sequence: u64, of: &StateId, token: &Token) -> Option<&Result<(), SmolStr>> {
-        let same = |given: &&Given| given.whose == *of || given.whose.1 == of.1 && given.token.as_ref() == Some(token);
-        self.taken.get(&sequence)?.iter().find(same).map(|given| &given.result)
+    /// Records that the state of a local copy now includes this one.
+    fn include(&mut self, sequence: u64, state: &Identity) {
+        let ids = self.includes.entry(sequence).or_default();
+        for id in state.includes.iter().chain([&state.id]) {
+            ids.retain(|known| known != id);
+            ids.push(*id);
+        }
+        ids.drain(..ids.len().saturating_sub(TAKEN));
+    }
+
+    /// The result, if the copy or a predecessor was given the offered state before.
+    fn has_taken(&self, sequence: u64, offer: &Offer, token: &Token) -> Option<Result<(), SmolStr>> {
+        if self.includes.get(&sequence).is_some_and(|ids| ids.contains(&offer.state.id)) {
+            return Some(Ok(()));
+        }
+        let same = |given: &&Given| {
+            given.id == offer.state.id || given.checksum == offer.checksum && given.token.as_ref() == Some(token)
+        };
+        self.taken.get(&sequence)?.iter().find(same).map(|given| given.result.clone())
     }
 
     /// Records the `Commit` for the state that a standby took last. `token` is the standby's token.
@@ -273,13 +328,13 @@ impl Migrations {
     /// Whether this copy is the successor of `source`: that instance has sent it `Commit`, and its `token` shows that
     /// it has not resumed serving since.
     pub(crate) fn has_succeeded(&self, sequence: u64, source: &Target, token: u64) -> bool {
-        let its = |given: &Given| given.whose.0 == *source && token < given.frozen_below;
+        let its = |given: &Given| given.from == *source && token < given.frozen_below;
         self.taken.get(&sequence).is_some_and(|taken| taken.iter().any(its))
     }
 
     /// Whether a local copy has successfully merged the state of instance `from`.
     pub(crate) fn has_merged(&self, sequence: u64, from: &Target) -> bool {
-        let its = |given: &Given| given.merged && given.whose.0 == *from && given.result.is_ok();
+        let its = |given: &Given| given.merged && given.from == *from && given.result.is_ok();
         self.taken.get(&sequence).is_some_and(|taken| taken.iter().any(its))
     }
 

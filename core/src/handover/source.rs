@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::{REPEAT, Target};
+use super::{Identity, REPEAT, Target};
 use crate::config::limits;
 use crate::driver::Queued;
 use crate::hashing::stable_hash;
@@ -21,6 +21,8 @@ pub(crate) enum Stage {
     Freezing,
     /// The snapshot is taken, and the copy handles no messages. It resumes if its successor fails to serve.
     Frozen,
+    /// The hub has locked. The copy was asked for its last snapshot, and is asked to stop next.
+    Saving,
     /// The snapshot is taken, and the copy was asked to stop.
     Ending,
     /// The copy has ended, and only its snapshot remains.
@@ -47,8 +49,11 @@ pub(crate) struct Source {
     /// For a kept state, the token of the copy that produced it. The row may bear a later token, from a local copy that
     /// was started to take the state back.
     pub(super) token: Option<Token>,
+    /// The state was shown to be the newest after a lock, and has not been offered since.
+    pub(super) proven: bool,
+    pub(super) identity: Identity,
     state: Option<Bytes>,
-    checksum: u64,
+    pub(super) checksum: u64,
     /// Messages that the copy has not handled, oldest first.
     buffer: VecDeque<Queued>,
     /// Whether buffering has ended.
@@ -69,6 +74,8 @@ impl Source {
             granted_in: 0,
             sending: None,
             token: None,
+            proven: false,
+            identity: Identity::default(),
             state: None,
             checksum: 0,
             buffer: VecDeque::new(),
@@ -87,18 +94,20 @@ impl Source {
         self.state = Some(state);
     }
 
-    /// Frees the snapshot.
-    pub(crate) fn drop_state(&mut self) {
-        self.state = None;
+    /// Whether the copy has yet to return its snapshot.
+    pub(crate) fn is_asked(&self) -> bool {
+        matches!(self.stage, Stage::Freezing | Stage::Saving)
     }
 
     pub(crate) fn state(&self) -> Option<&Bytes> {
         self.state.as_ref()
     }
 
-    /// The size of the stored snapshot, in bytes.
+    /// The bytes that count against the budget. A committed move may stay undecided for long, and must not block
+    /// others; its snapshot is only a second form of the frozen copy's state.
     pub(crate) fn bytes_held(&self) -> usize {
-        self.state.as_ref().map_or(0, Bytes::len)
+        let is_spare = self.stage == Stage::Frozen && self.is_committed();
+        self.state.as_ref().filter(|_| !is_spare).map_or(0, Bytes::len)
     }
 
     /// Whether the successor was sent `Commit`.
@@ -142,8 +151,13 @@ impl Source {
         let Some(state) = &self.state else { return parts };
         if !sending.offered {
             sending.offered = true;
-            let len = state.len() as u64;
-            parts.push(HandoverStep::Offer { len, checksum: self.checksum, why: sending.why.clone() });
+            let (len, checksum, why) = (state.len() as u64, self.checksum, sending.why.clone());
+            parts.push(if sending.with_id {
+                let Identity { id, includes } = self.identity.clone();
+                HandoverStep::OfferWithId { len, checksum, why, id, includes }
+            } else {
+                HandoverStep::Offer { len, checksum, why }
+            });
         }
         while sending.sent < sending.granted.min(state.len()) {
             let end = (sending.sent + limits::CHUNK).min(state.len());
@@ -199,6 +213,8 @@ pub(crate) struct Sending {
     pub(super) committed: bool,
     /// Whether the receiver has served. `None` until its rows show that it serves or never will.
     pub(super) served: Option<bool>,
+    /// Whether the offer names the state's id.
+    pub(super) with_id: bool,
     offered: bool,
     acked: usize,
     sent: usize,
@@ -215,6 +231,7 @@ impl Sending {
             why,
             committed: false,
             served: None,
+            with_id: false,
             offered: false,
             acked: 0,
             sent: 0,

@@ -33,19 +33,19 @@ pub(super) struct Tally {
 impl Tally {
     fn add(&mut self, source: &Source) {
         self.len += 1;
-        self.asked += usize::from(source.stage == Stage::Freezing);
+        self.asked += usize::from(source.is_asked());
         self.bytes_held += source.bytes_held();
     }
 
     fn subtract(&mut self, source: &Source) {
         self.len -= 1;
-        self.asked -= usize::from(source.stage == Stage::Freezing);
+        self.asked -= usize::from(source.is_asked());
         self.bytes_held -= source.bytes_held();
     }
 }
 
 fn is_ending(source: &Source) -> bool {
-    matches!(source.stage, Stage::Freezing | Stage::Ending)
+    matches!(source.stage, Stage::Freezing | Stage::Saving | Stage::Ending)
 }
 
 impl Sources {
@@ -97,6 +97,15 @@ impl Sources {
         if let Some(tally) = tally_of(source, &mut self.ending, &mut self.moving) {
             tally.subtract(source);
         }
+    }
+
+    pub(super) fn sequences(&self) -> impl Iterator<Item = u64> {
+        self.all.keys().copied()
+    }
+
+    /// The sources that have a transfer.
+    pub(super) fn sending(&self) -> Vec<u64> {
+        self.all.iter().filter(|(_, source)| source.sending.is_some()).map(|(sequence, _)| *sequence).collect()
     }
 
     pub(super) fn sending_to(&self, member: &Member) -> Vec<u64> {

@@ -1,10 +1,12 @@
 //! The receiving side of a handover: a local copy stands by for its predecessor, or merges a superseded copy's state.
 
+use alloc::vec::Vec;
+
 use smol_str::SmolStr;
 
-use crate::config::limits;
+use crate::config::{Partition, limits};
 use crate::driver::{Effect, StopReason};
-use crate::handover::{Given, Offer, RETRY, Taker, Target, Transfer, TransferStage};
+use crate::handover::{Given, Identity, Offer, RETRY, TAKEN, Taker, Target, Transfer, TransferStage};
 use crate::hub::{Hub, Step};
 use crate::id::{Member, Token};
 use crate::protocol::{HandoverStep, HubMessage, RowState, StateUse};
@@ -47,8 +49,12 @@ impl Hub {
             // All other steps address an instance of this node.
             _ if self.supervisor.get(to).is_none_or(|local| local.key != key) => {}
             HandoverStep::Offer { len, checksum, why } => {
-                let offer = Offer { from: mark.target(), attempt, len, checksum, why };
-                self.state_offered(step, &key, to, offer);
+                let state = Identity::of(&self.as_minted(&mark.target()), checksum, Vec::new());
+                self.state_offered(step, &key, to, Offer { from: mark.target(), attempt, len, checksum, why, state });
+            }
+            HandoverStep::OfferWithId { len, checksum, why, id, includes } => {
+                let state = Identity { id, includes: includes[includes.len().saturating_sub(TAKEN)..].to_vec() };
+                self.state_offered(step, &key, to, Offer { from: mark.target(), attempt, len, checksum, why, state });
             }
             _ if self.is_ending(to) => {}
             HandoverStep::Chunk { offset, bytes } => {
@@ -78,15 +84,15 @@ impl Hub {
     }
 
     fn state_offered(&mut self, step: &mut Step<'_>, key: &Key, to: u64, offer: Offer) {
-        let Offer { from, attempt, len, checksum, why } = offer.clone();
+        let Offer { from, attempt, len, checksum, why, state } = offer.clone();
         let mark = Mark { from: &from.0, source: from.1, to, attempt };
         let standby = self.migrations.stands_by(mark.to);
         let merge = why != StateUse::Handover;
         // An ending copy answers too: its snapshot includes the merged state, which its successor must not merge again.
         if let StateUse::Merge { token } = &why
-            && let Some(result) = self.migrations.has_taken(mark.to, &(self.as_minted(&mark.target()), checksum), token)
+            && let Some(result) = self.migrations.has_taken(mark.to, &offer, token)
         {
-            return self.answer_transfer(step, key, mark, HandoverStep::Taken(result.clone()));
+            return self.answer_transfer(step, key, mark, HandoverStep::Taken(result));
         }
         if self.is_ending(mark.to) {
             return;
@@ -127,7 +133,8 @@ impl Hub {
             self.migrations.add_taker(mark.to, Taker::new(key.clone(), false, self.view.epoch()));
         }
         if let Some(taker) = self.migrations.taker_mut(mark.to) {
-            taker.transfer = Some(Transfer::new(mark.target(), mark.attempt, why, len, checksum, step.now));
+            taker.transfer.insert(Transfer::new(mark.target(), mark.attempt, why, len, checksum, step.now)).state =
+                state;
         }
         self.received(step, key, mark);
     }
@@ -198,13 +205,21 @@ impl Hub {
         let Some(transfer) = &mut taker.transfer else { return };
         transfer.stage = TransferStage::Taken(result.clone());
         let (from, attempt, checksum) = (transfer.from.clone(), transfer.attempt, transfer.checksum);
+        let state = core::mem::take(&mut transfer.state);
         let (merged, token) = match transfer.why.clone() {
             StateUse::Merge { token } => (true, Some(token)),
             StateUse::Handover => (false, self.token_of(&key, &from)),
         };
-        let whose = (self.as_minted(&from), checksum);
-        self.migrations.took(sequence, Given { whose, token, result: result.clone(), merged, frozen_below: 0 });
+        let (id, minted) = (state.id, self.as_minted(&from));
+        let given = Given { id, from: minted, checksum, token, result: result.clone(), merged, frozen_below: 0 };
+        self.migrations.took(sequence, given);
+        if result.is_ok() && self.config.partition == Partition::Divergence {
+            self.migrations.include(sequence, &state);
+        }
         if from.0 != self.me {
+            if result.is_ok() && stands_by {
+                self.migrations.proof.history.took(sequence, &from.0.node);
+            }
             let mark = Mark { from: &from.0, source: from.1, to: sequence, attempt };
             self.answer_transfer(step, &key, mark, HandoverStep::Taken(result.clone()));
         }
@@ -360,7 +375,11 @@ impl Hub {
         if view != Some(self.view.epoch()) && !self.renew_token(step, key) {
             return;
         }
-        self.migrations.end_taker(sequence);
+        // A proven state has no rival on an absent node. Recording each would fill the history after a large outage.
+        if !self.migrations.end_taker(sequence).and_then(|taker| taker.inherited).is_some_and(|left| left.proven) {
+            self.note_serving(key, sequence);
+        }
+        self.migrations.proof.history.served(sequence);
         self.registry.edit_mine(key, |row| row.state = RowState::Running);
         let Some(row) = self.publish(key) else { return };
         let (hub, id, token) = (self.config.id.clone(), key.id.clone(), self.registry.token(&row));

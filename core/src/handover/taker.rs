@@ -6,7 +6,7 @@ use core::time::Duration;
 use bytes::Bytes;
 use smol_str::SmolStr;
 
-use super::{Source, Target, WINDOW};
+use super::{Identity, Source, Target, WINDOW};
 use crate::hashing::stable_hash;
 use crate::protocol::StateUse;
 use crate::registry::Key;
@@ -42,6 +42,7 @@ pub(crate) struct Offer {
     pub(super) len: u64,
     pub(super) checksum: u64,
     pub(super) why: StateUse,
+    pub(super) state: Identity,
 }
 
 /// A state on its way to a copy of this node.
@@ -56,13 +57,24 @@ pub(crate) struct Transfer {
     idle_at: Time,
     len: usize,
     pub(super) checksum: u64,
+    pub(super) state: Identity,
     got: Vec<u8>,
 }
 
 impl Transfer {
     pub(crate) fn new(from: Target, attempt: u32, why: StateUse, len: usize, checksum: u64, now: Time) -> Self {
         let stage = TransferStage::Receiving;
-        Self { from, attempt, why, stage, idle_at: now + IDLE, len, checksum, got: Vec::new() }
+        Self {
+            from,
+            attempt,
+            why,
+            stage,
+            idle_at: now + IDLE,
+            len,
+            checksum,
+            state: Identity::default(),
+            got: Vec::new(),
+        }
     }
 
     /// The number of bytes received, and the offset up to which the source may send.

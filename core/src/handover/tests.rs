@@ -53,6 +53,14 @@ fn summarize(steps: &[HandoverStep]) -> Vec<(&'static str, usize, usize)> {
     steps.iter().map(short).collect()
 }
 
+fn state(of: u64, checksum: u64) -> Identity {
+    Identity::of(&target(of), checksum, Vec::new())
+}
+
+fn offer(of: u64, attempt: u32, checksum: u64) -> Offer {
+    Offer { from: target(of), attempt, len: 1, checksum, why: StateUse::Handover, state: state(of, checksum) }
+}
+
 #[test]
 fn transfers_respect_the_window_and_resume() {
     let len = 2 * CHUNK + 10;
@@ -90,7 +98,7 @@ fn lost_offers_are_retransmitted() {
     source.until = Some(at(600));
     assert_eq!(source.deadline(), Some(at(600)));
     assert_eq!(source.state().map(|state| state.len()), Some(3));
-    source.drop_state();
+    (source.stage, source.sending.as_mut().unwrap().committed) = (Stage::Frozen, true);
     assert_eq!((source.bytes_held(), summarize(&source.next_parts(at(501)))), (0, vec![]));
 }
 
@@ -357,10 +365,17 @@ fn deadlines_expire_on_time() {
 fn handover_history_lasts_until_the_copy_ends() {
     let mut moves = Migrations::default();
     let token = |counter| crate::id::Token { lineage: 0, counter, node: target(0).0.node, boot: target(0).0.boot };
-    let given =
-        |of, result, merged| Given { whose: (target(of), 7), token: Some(token(of)), result, merged, frozen_below: 0 };
+    let given = |of, result, merged| Given {
+        id: state(of, 7).id,
+        from: target(of),
+        checksum: 7,
+        token: Some(token(of)),
+        result,
+        merged,
+        frozen_below: 0,
+    };
     (0..=TAKEN as u64).for_each(|of| moves.took(1, given(of, Ok(()), true)));
-    let has = |copy, of, checksum, counter| moves.has_taken(copy, &(target(of), checksum), &token(counter)).is_some();
+    let has = |copy, of, checksum, counter| moves.has_taken(copy, &offer(of, 1, checksum), &token(counter)).is_some();
     assert!(!has(1, 0, 7, 0) && has(1, 1, 7, 1) && has(1, TAKEN as u64, 7, 0) && !has(2, 1, 7, 1));
     assert!(has(1, 200, 7, 1) && !has(1, 200, 7, 200) && !has(1, 1, 8, 1), "by instance or token, and checksum");
     moves.took(1, given(100, Err("no".into()), true));
@@ -378,7 +393,7 @@ fn handover_history_lasts_until_the_copy_ends() {
         "a removed standby needs no further abort"
     );
     moves.forget(1);
-    assert!(moves.has_taken(1, &(target(1), 7), &token(1)).is_none() && !moves.is_abandoned(1, &target(5)));
+    assert!(moves.has_taken(1, &offer(1, 1, 7), &token(1)).is_none() && !moves.is_abandoned(1, &target(5)));
 }
 
 #[test]
@@ -394,7 +409,7 @@ fn back_off_doubles_after_long_freezes() {
 
 #[test]
 fn newest_offer_of_each_source_wins() {
-    let offer = |of, attempt| Offer { from: target(of), attempt, len: 1, checksum: 0, why: StateUse::Handover };
+    let offer = |of, attempt| offer(of, attempt, 0);
     let mut moves = Migrations::default();
     (0..=OFFERS as u64).for_each(|of| moves.defer(1, offer(of, 1)));
     moves.defer(1, offer(1, 2));
@@ -405,7 +420,7 @@ fn newest_offer_of_each_source_wins() {
 
 #[test]
 fn withdrawn_offers_are_not_merged() {
-    let offer = |of| Offer { from: target(of), attempt: 1, len: 1, checksum: 0, why: StateUse::Handover };
+    let offer = |of| offer(of, 1, 0);
     let mut moves = Migrations::default();
     [5, 6, 7].into_iter().for_each(|of| moves.defer(1, offer(of)));
     moves.withdraw(1, &target(6));

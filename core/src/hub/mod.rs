@@ -294,6 +294,7 @@ impl Hub {
             && self.work.is_empty()
             && !waits
             && self.migrations.is_empty()
+            && !self.migrations.delays_starts()
             && self.placement.grants.is_empty()
     }
 

@@ -173,6 +173,7 @@ impl Hub {
         self.work_slice(step);
         self.reconcile_named(step);
         self.complete_view(step);
+        self.follow_lock(step);
         self.note_acting(step.now);
         self.note_readiness();
         self.follow_wishes(step);
@@ -283,7 +284,10 @@ impl Hub {
             HubMessage::Rumor { origin, view, told, batch } => {
                 self.rumor(step, &from, &origin, (view, &told), &batch);
             }
-            HubMessage::LeaseAsk { round, ballot, known } => self.lease_asked(step, &from, round, ballot, known),
+            HubMessage::LeaseAsk { round, ballot, known } => {
+                self.lease_asked(step, &from, round, ballot, known);
+                self.note_confirming(step.now, &from, ballot);
+            }
             HubMessage::LeaseGrant { round, granted, mark, standing, known } => {
                 let answer = crate::quorum::Answer { round, granted, mark, standing, known };
                 self.lease_answered(step, &from, answer);
@@ -295,6 +299,8 @@ impl Hub {
                 self.receive_departure(step, &from, (ticket, clock), answer);
             }
             HubMessage::Retire { epoch, node } => self.retire_asked(epoch, &node),
+            HubMessage::HistoryAsk { view, since } => self.history_asked(&from.node, view, since),
+            HubMessage::History { view, history } => self.history_reported(&from.node, view, history),
             HubMessage::Load(sample) => self.record_load(step, &from.node, &sample),
             HubMessage::Handover { id, source, to, attempt, step: handover } => {
                 self.receive_handover(step, &from, &id, source, to, attempt, handover);

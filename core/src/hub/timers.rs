@@ -22,7 +22,7 @@ enum Timer {
     Retransmit,
     /// The user's handlers have not answered an `Alter`.
     Alter,
-    /// A snapshot, a state transfer or a kept state times out.
+    /// A snapshot, a state transfer, a kept state or a wait after a lock times out.
     Handover,
     /// The deadline of a start or a stop.
     Request,

@@ -39,6 +39,8 @@ pub(crate) fn body_weight(body: &HubMessage) -> usize {
         HubMessage::CallReport(report) => (report.missed.len() + report.answered.len() + report.unknown.len()) * 8,
         HubMessage::Handover { step: HandoverStep::Chunk { bytes, .. }, .. } => bytes.len(),
         HubMessage::Handover { step: HandoverStep::Taken(Err(reason)), .. } => reason.len(),
+        HubMessage::Handover { step: HandoverStep::OfferWithId { includes, .. }, .. } => includes.len() * 8,
+        HubMessage::History { history, .. } => (history.started.len() + history.unserved.len()) * 8,
         HubMessage::Hello(hello) => hello_weight(hello),
         HubMessage::Memory(memory) | HubMessage::Reset(memory) => memory_weight(memory),
         // These messages are always small, so `OVERHEAD` covers them.
@@ -53,6 +55,7 @@ pub(crate) fn body_weight(body: &HubMessage) -> usize {
         | HubMessage::Load(_)
         | HubMessage::Bye
         | HubMessage::Departure { .. }
+        | HubMessage::HistoryAsk { .. }
         | HubMessage::Handover { .. } => 0,
     }
 }

@@ -69,6 +69,7 @@ impl Hub {
         self.abandon_getters(step);
         self.abandon_moves(step);
         self.answer_saved(step, END_OF_TIME);
+        self.report_unproven(step);
         self.reconcile_named(step);
         // The stops of a rollback must precede `Bye`, whatever the rate limit.
         self.replication.hurry();

@@ -37,6 +37,9 @@ impl Hub {
     /// Decides for a child whose home is this node. Sends other members their grants, and returns this node's own.
     pub(super) fn direct(&mut self, step: &mut Step<'_>, key: &Key) -> Option<Act> {
         let mut decision = self.decision(key);
+        if self.awaits_return(key) {
+            decision.grants.clear();
+        }
         if self.acts_alone() {
             // Members start and end their copies without grants, so only role changes are granted.
             decision.grants.retain(|grant| matches!(grant.act, Act::Promote | Act::Demote));

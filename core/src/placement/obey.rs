@@ -82,7 +82,7 @@ impl Hub {
             let why = if has_lost { StopReason::Superseded } else { StopReason::Stopped };
             return self.stop_instance(step, key, sequence, why);
         }
-        if self.drop_handover(step, key, mine) {
+        if self.drop_handover(step, key, mine) || self.awaits_proof(step, key, sequence) {
             return;
         }
         let act = act.filter(|act| !self.yields_to_ending_copy(key, mine, act));

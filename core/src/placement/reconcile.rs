@@ -130,6 +130,7 @@ impl Hub {
         self.claim_gone(step, key, row, confirmed);
         if !has_ended && self.quorum.is_leased() {
             self.view.leave_behind(key);
+            self.note_lost_claim(key, row);
         }
         step.look_at(key);
     }

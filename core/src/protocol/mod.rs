@@ -8,6 +8,7 @@
 mod batch;
 mod call;
 mod grant;
+mod history;
 mod quorum;
 mod seen;
 mod start;
@@ -30,6 +31,7 @@ use crate::wire::bounded;
 pub use batch::{Batch, Snapshot};
 pub use call::{CallInquiry, CallReport};
 pub use grant::{Act, Stamp, WireGrant};
+pub use history::WireHistory;
 pub use quorum::{Known, Mark, Standing, WireLoss, WireMemory};
 pub use seen::{WireContext, WireLife, WireSeen};
 pub(crate) use start::Decision;
@@ -343,6 +345,21 @@ pub enum HubMessage {
         /// The name.
         node: NodeId,
     },
+    /// Asks what was started without the sender, which has kept states through a lock. Answered by
+    /// [`HubMessage::History`] once the view is complete at the receiver.
+    HistoryAsk {
+        /// The hash and the epoch of the sender's complete view.
+        view: (u64, u64),
+        /// The ballot of the sender's last complete view before the lock.
+        since: u64,
+    },
+    /// The answer to a [`HubMessage::HistoryAsk`].
+    History {
+        /// The view of the request.
+        view: (u64, u64),
+        /// The responder's report.
+        history: WireHistory,
+    },
 }
 
 impl HubMessage {
@@ -397,6 +414,21 @@ pub enum HandoverStep {
     Commit,
     /// Cancels the move: the source keeps serving, and the target instance must end.
     Abort,
+    /// An `Offer` that identifies its state, so that no copy merges a state that it already includes. Since protocol
+    /// version 4.
+    OfferWithId {
+        /// The size of the state, in bytes.
+        len: u64,
+        /// Its checksum (XXH3, 64 bits).
+        checksum: u64,
+        /// Whether the target adopts or merges the state.
+        why: StateUse,
+        /// The state's id, which stays the same whichever instance offers it.
+        id: u64,
+        /// The ids of the last states that went into this one, oldest first.
+        #[serde(with = "bounded::list")]
+        includes: Vec<u64>,
+    },
 }
 
 /// A member's first message about a hub.

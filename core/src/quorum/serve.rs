@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use crate::config::Partition;
-use crate::driver::{Effect, StopReason};
+use crate::driver::Effect;
 use crate::hook::HookEvent;
 use crate::hub::{Hub, Step};
 use crate::protocol::{Mark, Standing};
@@ -36,11 +36,13 @@ impl Hub {
         true
     }
 
-    /// Ends all instances. Raises this node's `term`, an attribute that is part of the hash of a view, so that all
-    /// members mark a new view. That is needed because its copy of their rows may be stale by the time it serves again.
+    /// Ends all instances, keeping the states that they hand over. Raises this node's `term`, an attribute that is
+    /// part of the hash of a view, so that all members mark a new view. That is needed because its copy of their rows
+    /// may be stale by the time it serves again.
     fn lock(&mut self, step: &mut Step<'_>) {
         self.quorum.locked = true;
         self.quorum.lease.clear();
+        self.suspend_handovers();
         self.abandon_starts(step);
         let (members, needed) = (self.quorum.connected, self.quorum.needed());
         self.hook(step, HookEvent::QuorumLost { members, needed });
@@ -70,8 +72,13 @@ impl Hub {
     /// Cancels the starts that this step has not emitted yet.
     fn abandon_starts(&mut self, step: &mut Step<'_>) {
         for effect in core::mem::take(&mut step.starting) {
-            if let Effect::Start { pid, .. } = effect {
-                self.end_instance(step, pid.sequence);
+            if let Effect::Start { spec, pid, .. } = effect {
+                let key = Key::new(&spec.id);
+                if self.leaves_inherited(&key, pid.sequence) {
+                    self.keep(step, &key, pid.sequence);
+                } else {
+                    self.end_instance(step, pid.sequence);
+                }
             }
         }
     }
@@ -85,14 +92,10 @@ impl Hub {
             return;
         }
         let some = self.supervisor.after(from).take(self.config.slice());
-        let some: Vec<(u64, Option<Key>)> = some
-            .map(|(sequence, local)| (sequence, (local.stop.is_none() || local.kept).then(|| local.key.clone())))
-            .collect();
+        let some: Vec<(u64, Key)> = some.map(|(sequence, local)| (sequence, local.key.clone())).collect();
         self.quorum.locking = some.last().filter(|_| some.len() == self.config.slice()).map(|(sequence, _)| *sequence);
         for (sequence, key) in some {
-            if let Some(key) = key {
-                self.stop_instance(step, &key, sequence, StopReason::Locked);
-            }
+            self.lock_instance(step, &key, sequence);
         }
     }
 

@@ -137,6 +137,9 @@ impl Hub {
         if stood_by && !stopped {
             self.plan_restart(step, &key, dot);
         }
+        if !is_over {
+            self.saving_copy_exited(step, &key, sequence);
+        }
         let given = self.frozen_copy_exited(step, &key, sequence);
         if self.keeps(&key, sequence) || self.leaves_inherited(&key, sequence) {
             self.answer_orphans(step, sequence, &key);

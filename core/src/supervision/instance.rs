@@ -39,6 +39,9 @@ impl Hub {
         let mut row = Row::new(ME, dot, sequence, self.quorum.lineage, token);
         let (role, standby) = (self.config.redundancy.first_role(), matches!(act, Act::StandBy { .. }));
         row.role = role;
+        if !standby {
+            self.note_serving(key, sequence);
+        }
         let (pid, token) = (self.registry.pid(&row), self.registry.token(&row));
         self.registry.put_row(key, row);
         if self.registry.rows_of(ME) > limits::ROWS {
@@ -96,12 +99,19 @@ impl Hub {
         if self.supervisor.get(sequence).is_some_and(Local::is_idle) {
             return self.drop_claim(step, sequence);
         }
+        if self.begin_to_stop(step, key, sequence, why) {
+            let (hub, id, deadline) = (self.config.id.clone(), key.id.clone(), self.config.stop_timeout);
+            step.fx.push(Effect::Stop { hub, id, sequence, why, deadline });
+        }
+    }
+
+    /// Marks an instance as stopping, and hides it. Returns whether the caller must emit `Stop` for it.
+    pub(crate) fn begin_to_stop(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, why: StopReason) -> bool {
         if !self.supervisor.stop(sequence, why) {
-            return;
+            return false;
         }
         // Emit pending starts first, in case this instance starts and stops in the same step.
         self.announce_starts(step);
-        let (hub, id, deadline) = (self.config.id.clone(), key.id.clone(), self.config.stop_timeout);
         let was_up = self
             .registry
             .record(key)
@@ -127,9 +137,10 @@ impl Hub {
             self.child_is_hidden(step, key, sequence);
         }
         if self.supervisor.alters.forget(sequence) {
-            return self.child_start_failed(step, sequence, SmolStr::new_static("was stopped before it was started"));
+            self.child_start_failed(step, sequence, SmolStr::new_static("was stopped before it was started"));
+            return false;
         }
-        step.fx.push(Effect::Stop { hub, id, sequence, why, deadline });
+        true
     }
 
     /// Gives up a claim that has no running instance: a kept state, or a pending restart.
@@ -157,6 +168,9 @@ impl Hub {
         if self.migrations.had_long_freeze(sequence) {
             // The back-off after a failed move applied only to this copy.
             self.supervisor.release(&key);
+        }
+        if self.supervisor.is_starting(sequence) {
+            self.note_unstarted(&key, sequence);
         }
         self.migrations.forget(sequence);
         self.placement.deferrals.forget(sequence);

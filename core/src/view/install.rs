@@ -204,6 +204,7 @@ impl Hub {
         if !self.view.is_complete() && all_have() && !self.may_have_cofounder() && self.confirms_view(step) {
             self.end_founding();
             let ranges = self.view.completed(&self.registry.children(self.config.few()));
+            self.note_complete_view();
             let waiting = self.work.take_waiting().into_iter().chain(self.work.take_staying());
             self.work.add_ranges(ranges.into_iter().chain(waiting), Job::Reconcile);
             if self.config.redundancy.is_several() && self.requests.awaits_starts() {

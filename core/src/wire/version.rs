@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
 use crate::config::ConfigError;
-use crate::protocol::{Batch, HubMessage, Message};
+use crate::protocol::{Batch, HandoverStep, HubMessage, Message};
 
 /// The newest protocol version that this build speaks.
 pub const PROTOCOL: u16 = 4;
@@ -82,6 +82,14 @@ impl HubMessage {
         if is_in_oldest { OLDEST } else { PROTOCOL }
     }
 
+    /// This message without the fields that version 3 lacks; `None` if it uses none of them.
+    fn in_version_3(&self) -> Option<HubMessage> {
+        let HubMessage::Handover { id, source, to, attempt, step } = self else { return None };
+        let HandoverStep::OfferWithId { len, checksum, why, .. } = step else { return None };
+        let step = HandoverStep::Offer { len: *len, checksum: *checksum, why: why.clone() };
+        Some(HubMessage::Handover { id: id.clone(), source: *source, to: *to, attempt: *attempt, step })
+    }
+
     /// This message without the fields that version 2 lacks; `None` if it uses none of them.
     fn in_version_2(&self) -> Option<HubMessage> {
         let older = |batch: &Batch| {
@@ -119,6 +127,7 @@ impl Message {
             return Some(Cow::Borrowed(self));
         };
         let older = (version == 2).then(|| body.in_version_2()).flatten();
+        let older = older.or_else(|| (version <= 3).then(|| body.in_version_3()).flatten());
         let Some(older) = older.or_else(|| body.start_as_call()) else {
             return Some(Cow::Borrowed(self));
         };

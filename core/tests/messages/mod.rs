@@ -7,7 +7,7 @@ use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, Token};
 use process_hub_core::internals::{
     Act, Assignment, Batch, CallInquiry, CallReport, HandoverStep, Hello, HubMessage, Known, Mark, Message, Pause,
     RowState, Snapshot, Stamp, Standing, WireAssign, WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant,
-    WireLife, WireLoss, WireMemory, WireRow, WireSeen, WireStop,
+    WireHistory, WireLife, WireLoss, WireMemory, WireRow, WireSeen, WireStop,
 };
 use process_hub_core::request::CallError;
 use process_hub_core::spec::{ChildSpec, MetaValue, Metadata, Restart, Role};
@@ -219,6 +219,18 @@ fn bodies() -> Vec<HubMessage> {
         handover(HandoverStep::Taken(Err("no thanks".into()))),
         handover(HandoverStep::Commit),
         handover(HandoverStep::Abort),
+        handover(HandoverStep::OfferWithId {
+            len: 1 << 26,
+            checksum: u64::MAX,
+            why: StateUse::Handover,
+            id: 1 << 60,
+            includes: vec![3, u64::MAX],
+        }),
+        HubMessage::HistoryAsk { view: (u64::MAX, 4), since: 9 },
+        HubMessage::History {
+            view: (u64::MAX, 4),
+            history: WireHistory { reaches_back: true, is_whole: true, started: vec![1 << 60], unserved: vec![5, 6] },
+        },
         HubMessage::Load(LoadSample { cpu_permille: 250, run_queue: 3, children: 40_000, memory_bytes: 1 << 33 }),
         HubMessage::Bye,
         HubMessage::CallInquiry(CallInquiry { first_boot: member("n2").boot, numbers: vec![11, 300], repeat: true }),
@@ -267,6 +279,7 @@ fn step_name(step: &HandoverStep) -> &'static str {
         HandoverStep::Taken(Err(_)) => "refused",
         HandoverStep::Commit => "commit",
         HandoverStep::Abort => "abort",
+        HandoverStep::OfferWithId { .. } => "offer_with_id",
     }
 }
 
@@ -298,6 +311,8 @@ fn body_name(body: &HubMessage) -> String {
         HubMessage::Load(_) => "load".into(),
         HubMessage::Departure { .. } => "departure".into(),
         HubMessage::Bye => "bye".into(),
+        HubMessage::HistoryAsk { .. } => "history_ask".into(),
+        HubMessage::History { .. } => "history".into(),
         HubMessage::Handover { step, .. } => format!("handover.{}", step_name(step)),
         HubMessage::CallReply { reply: Ok(_), .. } => "call_reply.ok".into(),
         HubMessage::CallReply { reply: Err(error), .. } => {

@@ -23,7 +23,9 @@ fn older_versions_match_released_bytes() {
 /// Compares with `fixture`, the bytes that the last release of `version` wrote for each of its message types.
 fn check_released(version: u16, fixture: &str) {
     let mut compared = 0;
-    for (name, message) in one_of_each().into_iter().filter(|(name, _)| version > 2 || name != "hub.batch.unreadable") {
+    let is_converted =
+        |name: &str| name == "hub.handover.offer_with_id" || version == 2 && name == "hub.batch.unreadable";
+    for (name, message) in one_of_each().into_iter().filter(|(name, _)| !is_converted(name)) {
         let mut bytes = Vec::new();
         let written = encode_in(version, &message, &mut bytes);
         let Some(released) = fixture.lines().find_map(|line| line.strip_prefix(&name)?.strip_prefix(' ')) else {
@@ -63,6 +65,16 @@ fn version_2_omits_new_fields() {
         assert_eq!((decode(&newest), decode(&previous)), (Ok(new), Ok(old)));
         newest[0] = previous[0];
         assert!(decode(&newest).unwrap_err().to_string().contains("protocol version 2 lacks"));
+    }
+}
+
+#[test]
+fn older_versions_omit_a_states_id() {
+    let named = |name: &str| one_of_each().into_iter().find(|(its, _)| its == name).unwrap().1;
+    for version in [2, 3] {
+        let mut bytes = Vec::new();
+        encode_in(version, &named("hub.handover.offer_with_id"), &mut bytes).unwrap();
+        assert_eq!(decode(&bytes), Ok(named("hub.handover.offer")));
     }
 }
 

@@ -141,7 +141,16 @@ impl Draw<'_> {
                 let (round, granted, mark) = (self.number(), self.coin(), self.number());
                 HubMessage::LeaseGrant { round, granted, mark, standing, known: self.known() }
             }
-            19 => HubMessage::LeaseRelease { round: self.number() },
+            19 => match self.below(4) {
+                0 => HubMessage::HistoryAsk { view: (self.number(), self.number()), since: self.number() },
+                1 => {
+                    let (reaches_back, is_whole) = (self.coin(), self.coin());
+                    let (started, unserved) = (self.some(Self::number), self.some(Self::number));
+                    let history = crate::protocol::WireHistory { reaches_back, is_whole, started, unserved };
+                    HubMessage::History { view: (self.number(), self.number()), history }
+                }
+                _ => HubMessage::LeaseRelease { round: self.number() },
+            },
             20 => match self.below(4) {
                 0 => HubMessage::Memory(self.memory()),
                 1 => HubMessage::Reset(self.memory()),
@@ -163,6 +172,10 @@ impl Draw<'_> {
             false => StateUse::Merge { token: self.token() },
         };
         let step = match self.below(7) {
+            0 if self.coin() => {
+                let (len, checksum, id) = (self.number(), self.number(), self.number());
+                HandoverStep::OfferWithId { len, checksum, why, id, includes: self.some(Self::number) }
+            }
             0 => HandoverStep::Offer { len: self.number(), checksum: self.number(), why },
             1 => HandoverStep::Chunk { offset: self.number(), bytes: self.raw(4).into() },
             2 => HandoverStep::Ack { upto: self.number(), granted: self.number() },

@@ -1,0 +1,194 @@
+//! Pure state that shows whether a state kept through a lock is still the newest: each member's record of confirmed
+//! views, and the conclusion from all members' reports. The argument is in `docs/ALGORITHM.md`, "States through a lock".
+//!
+//! Members are named by the boot in their pids here, which identifies a process even if it raises its boot.
+
+#[cfg(test)]
+mod tests;
+
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use super::Target;
+use crate::config::limits;
+use crate::id::{Member, NodeId};
+use crate::protocol::WireHistory;
+
+/// How many views are remembered. Successive views of the same members count as one.
+const VIEWS: usize = 64;
+
+/// The views that this node has helped to confirm, and what it started in them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct History {
+    /// The ballot of the first view.
+    first: Option<u64>,
+    /// The highest ballot of a view that is no longer remembered.
+    forgotten: u64,
+    views: VecDeque<Confirmed>,
+    /// The standbys that have taken a state and have not served, with the node of its source.
+    unserved: BTreeMap<u64, NodeId>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Confirmed {
+    ballot: u64,
+    members: BTreeSet<Member>,
+    /// Whether the view was complete here, so that this node could start children.
+    completed: bool,
+    /// The hashes of the children that it started, each with its first instance. `None` if they are too many, or not
+    /// recorded.
+    started: Option<BTreeMap<u64, u64>>,
+}
+
+impl History {
+    /// Records a view that is being confirmed under `ballot`. Starts are recorded only if it `lacks_names`: otherwise
+    /// only an earlier process of a member's name could ask for them.
+    pub(super) fn confirm(&mut self, ballot: u64, members: BTreeSet<Member>, lacks_names: bool) {
+        self.first.get_or_insert(ballot);
+        if let Some(last) = self.views.back_mut().filter(|last| last.members == members) {
+            last.ballot = last.ballot.max(ballot);
+            return;
+        }
+        self.views.push_back(Confirmed { ballot, members, completed: false, started: lacks_names.then(BTreeMap::new) });
+        if self.views.len() > VIEWS {
+            self.forgotten = self.forgotten.max(self.views.pop_front().map_or(0, |oldest| oldest.ballot));
+        }
+    }
+
+    /// Records that the last view is complete here.
+    pub(super) fn complete(&mut self) {
+        self.views.back_mut().into_iter().for_each(|last| last.completed = true);
+    }
+
+    /// Records that an instance may serve. It counts for the last complete view, which gave the right to start it.
+    pub(super) fn start(&mut self, child: u64, sequence: u64) {
+        let Some(view) = self.views.iter_mut().rfind(|view| view.completed) else { return };
+        let Some(started) = &mut view.started else { return };
+        started.entry(child).or_insert(sequence);
+        if started.len() > limits::BATCH {
+            view.started = None;
+        }
+    }
+
+    /// Forgets the start of an instance that never came up.
+    pub(super) fn cancel(&mut self, child: u64, sequence: u64) {
+        for started in self.views.iter_mut().filter_map(|view| view.started.as_mut()) {
+            if started.get(&child) == Some(&sequence) {
+                started.remove(&child);
+            }
+        }
+    }
+
+    /// The instances that were started in views without `asker` after the ballot `since`.
+    pub(super) fn instances(&self, asker: &Member, since: u64) -> impl Iterator<Item = u64> {
+        self.without(asker, since).flat_map(|view| view.started.iter().flat_map(BTreeMap::values)).copied()
+    }
+
+    fn without(&self, asker: &Member, since: u64) -> impl Iterator<Item = &Confirmed> {
+        self.views.iter().filter(move |view| view.ballot > since && !view.members.contains(asker))
+    }
+
+    /// Records that a standby has taken a state from `source`.
+    pub(super) fn took(&mut self, standby: u64, source: &NodeId) {
+        if self.first.is_some() {
+            self.unserved.insert(standby, source.clone());
+        }
+        if self.unserved.len() > limits::BATCH {
+            self.unserved.pop_first();
+        }
+    }
+
+    pub(super) fn served(&mut self, standby: u64) {
+        self.unserved.remove(&standby);
+    }
+
+    /// The report for `asker`, whose last complete view had the ballot `since`. `reports` tells the members that answer
+    /// the same question.
+    pub(super) fn report(&self, asker: &Member, since: u64, reports: impl Fn(&Member) -> bool) -> WireHistory {
+        let (mut is_whole, mut started) = (self.forgotten <= since, BTreeSet::new());
+        for view in self.without(asker, since) {
+            is_whole &= view.started.is_some() && view.members.iter().all(&reports);
+            started.extend(view.started.iter().flat_map(BTreeMap::keys));
+        }
+        is_whole &= started.len() <= limits::BATCH;
+        WireHistory {
+            reaches_back: self.first.is_some_and(|first| first <= since),
+            is_whole,
+            started: started.into_iter().filter(|_| is_whole).collect(),
+            unserved: self.unserved.iter().filter(|(_, from)| **from == asker.node).map(|(at, _)| *at).collect(),
+        }
+    }
+}
+
+/// A view that was complete at this node under leases. Every state on this node was the newest then.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Basis {
+    pub(super) ballot: u64,
+    pub(super) rule: Rule,
+    /// The other members, each with its term.
+    pub(super) others: BTreeMap<Member, u32>,
+}
+
+/// The quorum that is in effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Rule {
+    /// The epoch of the quorum's memory. Quorums of different epochs need not share a member.
+    pub(super) epoch: u32,
+    pub(super) needed: u32,
+}
+
+/// The conclusion from the reports of a view's members.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Finding {
+    /// Whether `started` has every child that any node started without this one.
+    is_whole: bool,
+    started: BTreeSet<u64>,
+    /// The standbys that never served, for each member that has reported.
+    unserved: BTreeMap<Member, BTreeSet<u64>>,
+}
+
+/// What became of a child while this node kept its state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Judgement {
+    /// No other instance has served.
+    Newest,
+    /// The standby that was sent `Commit` has served with this state.
+    Delivered,
+    /// Another node has started the child.
+    Stale,
+    /// The node of the standby that was sent `Commit` has not reported.
+    InDoubt,
+    /// The members that have reported cannot rule out another instance.
+    Unknown,
+}
+
+impl Finding {
+    /// Concludes from the reports of all members that can give one. `rule` is the present quorum.
+    pub(super) fn of(basis: &Basis, rule: Rule, reports: &BTreeMap<Member, WireHistory>) -> Self {
+        let is_witness = |member: &&Member| reports.get(*member).is_some_and(|report| report.reaches_back);
+        let is_witnessed = if rule.epoch == basis.rule.epoch {
+            // This node is a witness too: it was in no view without itself.
+            1 + reports.keys().filter(is_witness).count() >= rule.needed.max(basis.rule.needed) as usize
+        } else {
+            basis.others.keys().all(|member| is_witness(&member))
+        };
+        let unserved =
+            reports.iter().map(|(member, report)| (member.clone(), report.unserved.iter().copied().collect()));
+        Self {
+            is_whole: is_witnessed && reports.values().all(|report| report.is_whole),
+            started: reports.values().flat_map(|report| &report.started).copied().collect(),
+            unserved: unserved.collect(),
+        }
+    }
+
+    /// Judges the state of the child with this hash. `committed` is the standby that was sent `Commit` for it, if any.
+    pub(super) fn judge(&self, child: u64, committed: Option<&Target>) -> Judgement {
+        let served = committed.map(|(member, standby)| self.unserved.get(member).map(|all| !all.contains(standby)));
+        match served {
+            Some(Some(true)) => Judgement::Delivered,
+            _ if self.started.contains(&child) => Judgement::Stale,
+            _ if !self.is_whole => Judgement::Unknown,
+            Some(None) => Judgement::InDoubt,
+            Some(Some(false)) | None => Judgement::Newest,
+        }
+    }
+}

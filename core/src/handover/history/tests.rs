@@ -1,0 +1,164 @@
+//! Tables for the history, and an exhaustive search of short runs for a stale state that is judged the newest.
+
+#![allow(clippy::unwrap_used, reason = "tests")]
+
+use alloc::format;
+use alloc::vec::Vec;
+
+use super::*;
+use crate::id::Boot;
+
+const CHILD: u64 = 7;
+const THREE: Rule = Rule { epoch: 0, needed: 3 };
+
+fn member(at: usize, boot: u64) -> Member {
+    Member { node: NodeId::new(format!("n{at}")).unwrap(), boot: Boot(boot) }
+}
+
+/// Five nodes under a majority. `n0` keeps the state of `CHILD` since ballot 1.
+#[derive(Clone)]
+struct Cluster {
+    nodes: Vec<(Member, History)>,
+    basis: Basis,
+    ballot: u64,
+}
+
+impl Cluster {
+    fn new() -> Self {
+        let nodes = (0..5).map(|at| (member(at, 1), History::default())).collect();
+        let basis = Basis { ballot: 1, rule: THREE, others: (1..5).map(|at| (member(at, 1), 0)).collect() };
+        let mut cluster = Self { nodes, basis, ballot: 0 };
+        cluster.confirm(&[0, 1, 2, 3, 4]);
+        cluster
+    }
+
+    fn members(&self, view: &[usize]) -> BTreeSet<Member> {
+        view.iter().map(|at| self.nodes[*at].0.clone()).collect()
+    }
+
+    fn confirm(&mut self, view: &[usize]) {
+        self.ballot += 1;
+        let members = self.members(view);
+        view.iter().for_each(|at| self.nodes[*at].1.confirm(self.ballot, members.clone(), view.len() < 5));
+    }
+
+    fn start(&mut self, at: usize, child: u64) {
+        self.nodes[at].1.complete();
+        self.nodes[at].1.start(child, 1);
+    }
+
+    fn restart(&mut self, at: usize) {
+        self.nodes[at] = (member(at, self.nodes[at].0.boot.0 + 1), History::default());
+    }
+
+    /// The finding of `n0` in a view with these other members.
+    fn finding(&self, others: &[usize], rule: Rule) -> Finding {
+        let (mut cluster, view) = (self.clone(), [&[0], others].concat());
+        cluster.confirm(&view);
+        let members = cluster.members(&view);
+        let report = |at: &usize| {
+            let (member, history) = &cluster.nodes[*at];
+            (member.clone(), history.report(&cluster.nodes[0].0, 1, |member| members.contains(member)))
+        };
+        Finding::of(&self.basis, rule, &others.iter().map(report).collect())
+    }
+
+    fn judge(&self, others: &[usize]) -> Judgement {
+        self.finding(others, THREE).judge(CHILD, None)
+    }
+}
+
+/// Every subset of `n1` to `n4` with at least `least` nodes.
+fn subsets(least: usize) -> impl Iterator<Item = Vec<usize>> {
+    let subset = |bits: usize| (1..5).filter(|at| bits >> (at - 1) & 1 == 1).collect::<Vec<_>>();
+    (0..16).map(subset).filter(move |nodes| nodes.len() >= least)
+}
+
+/// Tries every sequence of `depth` events. Returns how many findings kept the state, and how many dropped it.
+fn search(cluster: &Cluster, is_stale: bool, has_restarted: bool, depth: usize) -> (usize, usize) {
+    let mut counts = (0, 0);
+    for others in subsets(2) {
+        let is_kept = cluster.judge(&others) == Judgement::Newest;
+        assert!(!(is_kept && is_stale), "a stale state is kept among {others:?}: {:?}", cluster.nodes);
+        assert!(is_kept || is_stale || has_restarted || others.len() < 4, "lost for nothing: {:?}", cluster.nodes);
+        counts = (counts.0 + usize::from(is_kept), counts.1 + usize::from(!is_kept));
+    }
+    let Some(depth) = depth.checked_sub(1) else { return counts };
+    let mut next = Vec::new();
+    for view in subsets(3) {
+        let mut confirmed = cluster.clone();
+        confirmed.confirm(&view);
+        let mut taken = confirmed.clone();
+        taken.start(view[0], CHILD);
+        next.extend([(confirmed, is_stale, has_restarted), (taken, true, has_restarted)]);
+    }
+    for at in 1..5 {
+        let mut restarted = cluster.clone();
+        restarted.restart(at);
+        next.push((restarted, is_stale, true));
+    }
+    let found = next.iter().map(|(cluster, is_stale, has_restarted)| search(cluster, *is_stale, *has_restarted, depth));
+    found.fold(counts, |sum, found| (sum.0 + found.0, sum.1 + found.1))
+}
+
+#[test]
+fn no_short_run_keeps_a_stale_state() {
+    let (kept, dropped) = search(&Cluster::new(), false, false, 3);
+    assert!(kept > 100 && dropped > 100, "{kept} kept, {dropped} dropped");
+}
+
+#[test]
+fn takeover_spares_other_children() {
+    let mut cluster = Cluster::new();
+    cluster.confirm(&[1, 2, 3]);
+    cluster.start(2, CHILD + 1);
+    let finding = cluster.finding(&[1, 2, 3], THREE);
+    assert_eq!([CHILD, CHILD + 1].map(|child| finding.judge(child, None)), [Judgement::Newest, Judgement::Stale]);
+    assert_eq!(cluster.judge(&[1, 2, 4]), Judgement::Unknown, "n3 may have started it");
+}
+
+#[test]
+fn failed_start_cancels_no_earlier_one() {
+    let mut cluster = Cluster::new();
+    cluster.confirm(&[1, 2, 3]);
+    cluster.start(1, CHILD);
+    cluster.nodes[1].1.start(CHILD, 2);
+    cluster.nodes[1].1.cancel(CHILD, 2);
+    assert_eq!(cluster.judge(&[1, 2, 3]), Judgement::Stale);
+    cluster.nodes[1].1.cancel(CHILD, 1);
+    assert_eq!(cluster.judge(&[1, 2, 3]), Judgement::Newest);
+}
+
+#[test]
+fn overflow_proves_nothing() {
+    let mut cluster = Cluster::new();
+    cluster.confirm(&[1, 2, 3]);
+    (100..).take(limits::BATCH + 1).for_each(|child| cluster.start(1, child));
+    assert_eq!(cluster.judge(&[1, 2, 3, 4]), Judgement::Unknown);
+
+    let mut cluster = Cluster::new();
+    cluster.confirm(&[1, 2, 3]);
+    cluster.start(1, CHILD);
+    (0..VIEWS).for_each(|at| cluster.confirm(&[1, 2, 3, 4][..4 - at % 2]));
+    assert_eq!(cluster.judge(&[1, 2, 3, 4]), Judgement::Unknown);
+}
+
+#[test]
+fn after_a_reset_all_former_members_must_report() {
+    let (cluster, reset) = (Cluster::new(), Rule { epoch: 1, needed: 2 });
+    assert_eq!(cluster.finding(&[1, 2], reset).judge(CHILD, None), Judgement::Unknown);
+    assert_eq!(cluster.finding(&[1, 2, 3, 4], reset).judge(CHILD, None), Judgement::Newest);
+}
+
+#[test]
+fn committed_state_needs_its_standbys_report() {
+    let mut cluster = Cluster::new();
+    let (source, standby) = (cluster.nodes[0].0.node.clone(), (member(1, 1), 5));
+    let judge = |cluster: &Cluster, others: &[usize]| cluster.finding(others, THREE).judge(CHILD, Some(&standby));
+    cluster.nodes[1].1.took(5, &source);
+    assert_eq!([&[1, 2], &[2, 3]].map(|others| judge(&cluster, others)), [Judgement::Newest, Judgement::InDoubt]);
+    cluster.nodes[1].1.served(5);
+    assert_eq!(judge(&cluster, &[1, 2]), Judgement::Delivered);
+    cluster.restart(1);
+    assert_eq!(judge(&cluster, &[1, 2, 3]), Judgement::InDoubt);
+}

@@ -1,0 +1,288 @@
+//! After a lock: this node asks the members what was started without it, and then uses or drops each state that it has
+//! kept. It answers the same question for others.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::history::{Basis, Finding, History, Judgement, Rule};
+use crate::config::Migration;
+use crate::driver::StopReason;
+use crate::handover::{REPEAT, Target};
+use crate::hub::work::Job;
+use crate::hub::{Hub, Step};
+use crate::id::{Member, NodeId};
+use crate::protocol::{HubMessage, WireHistory};
+use crate::quorum::Verdict;
+use crate::registry::Key;
+use crate::time::Time;
+
+/// The first protocol version in which members report their history.
+const SINCE_VERSION: u16 = 4;
+
+/// How long the members of one complete view have to report, beyond `stop_timeout`. An older relay may never forward
+/// the question.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The unproven states of this node, and the evidence about them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Proof {
+    pub(super) history: History,
+    /// The view that `history` has recorded last, with its ballot.
+    recorded: ((u64, u64), u64),
+    /// The last complete view, if it was confirmed under leases.
+    last: Option<Basis>,
+    /// The last complete view before the oldest lock whose states are unproven.
+    basis: Option<Basis>,
+    /// The instances with unproven states, each with the standby that was sent `Commit`, if there was one.
+    unproven: BTreeMap<u64, Option<Target>>,
+    inquiry: Option<Inquiry>,
+    /// Members' questions that wait until their view is complete here too: the view and the ballot.
+    asked: BTreeMap<NodeId, ((u64, u64), u64)>,
+}
+
+/// This node's question to the members of one complete view.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Inquiry {
+    view: (u64, u64),
+    reports: BTreeMap<Member, WireHistory>,
+    ask_at: Time,
+    until: Time,
+    finding: Option<Finding>,
+}
+
+impl Proof {
+    pub(super) fn last(&self) -> Option<&Basis> {
+        self.last.as_ref()
+    }
+
+    /// Records a lock. States that are unproven since an earlier lock keep the question at their older ballot.
+    pub(super) fn lock(&mut self) {
+        self.inquiry = None;
+        if self.unproven.is_empty() {
+            self.basis.clone_from(&self.last);
+        }
+    }
+
+    /// Whether the states of the last lock can be proven at all.
+    pub(super) fn is_possible(&self) -> bool {
+        self.basis.is_some()
+    }
+
+    pub(super) fn doubt(&mut self, sequence: u64, committed: Option<Target>) {
+        let known = self.unproven.entry(sequence).or_default();
+        *known = committed.or(known.take());
+    }
+
+    pub(super) fn doubts(&self, sequence: u64) -> bool {
+        self.unproven.contains_key(&sequence)
+    }
+
+    pub(super) fn unproven(&self) -> impl Iterator<Item = u64> {
+        self.unproven.keys().copied()
+    }
+
+    pub(super) fn forget(&mut self, sequence: u64) {
+        self.unproven.remove(&sequence);
+    }
+
+    /// When the question is repeated.
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.inquiry.as_ref().filter(|inquiry| inquiry.finding.is_none()).map(|inquiry| inquiry.ask_at)
+    }
+}
+
+impl Hub {
+    // ---- as a witness
+
+    /// Records this node's view after it has answered a lease round, if the round has a `ballot` to confirm. The member
+    /// that asked may act on the view even if it never becomes complete here.
+    pub(crate) fn note_confirming(&mut self, now: Time, asker: &Member, ballot: u64) {
+        let agrees = ballot > 0 && self.view.has(asker) && self.quorum.marked.is_some();
+        if agrees && self.quorum.verdict(now) == Verdict::Held {
+            self.record_view(ballot);
+        }
+    }
+
+    /// Records a view that has become complete here.
+    pub(crate) fn note_complete_view(&mut self) {
+        self.migrations.proof.last = None;
+        // A node that has released its lease completes views without a round, and starts nothing.
+        if !self.quorum.lease.is_released() && self.record_view(self.quorum.ballot) {
+            let others = self.view.members().iter().filter(|(node, _)| **node != self.me.node);
+            let others = others.map(|(node, seat)| (self.process_of(node), seat.attributes.term)).collect();
+            self.migrations.proof.last =
+                self.leased_rule().map(|rule| Basis { ballot: self.quorum.ballot, rule, others });
+            self.migrations.proof.history.complete();
+        }
+        self.review_outage();
+    }
+
+    /// Adds the installed view to the history. Returns false, and clears the history, under settings that keep no state
+    /// through a lock: it would have a gap if they returned.
+    fn record_view(&mut self, ballot: u64) -> bool {
+        let hands_over = self.config.migration.hands_over() || matches!(self.config.migration, Migration::Custom(_));
+        if !hands_over || self.leased_rule().is_none() {
+            (self.migrations.proof.history, self.migrations.proof.recorded) = Default::default();
+            return false;
+        }
+        let view = (self.view.name(), ballot);
+        if core::mem::replace(&mut self.migrations.proof.recorded, view) != view {
+            let members = self.view.members();
+            let lacks_names = self.quorum.memory.names().iter().any(|name| !members.contains_key(name));
+            let members = members.keys().map(|node| self.process_of(node)).collect();
+            self.migrations.proof.history.confirm(ballot, members, lacks_names);
+        }
+        true
+    }
+
+    /// Records that an instance of a child may serve on this node, so that states kept elsewhere are stale.
+    pub(crate) fn note_serving(&mut self, key: &Key, sequence: u64) {
+        self.migrations.proof.history.start(key.hash, sequence);
+    }
+
+    /// Records that an instance has ended before it was up, so that it has made no state stale.
+    pub(crate) fn note_unstarted(&mut self, key: &Key, sequence: u64) {
+        self.migrations.proof.history.cancel(key.hash, sequence);
+    }
+
+    fn leased_rule(&self) -> Option<Rule> {
+        let needed = self.quorum.needed().filter(|_| self.quorum.is_leased() && !self.quorum.lease.is_released())?;
+        Some(Rule { epoch: self.quorum.memory.known().epoch, needed })
+    }
+
+    /// A member of the view, under the boot in its pids.
+    pub(super) fn process_of(&self, node: &NodeId) -> Member {
+        Member { node: node.clone(), boot: self.peers.get(node).map_or(self.part.pid_boot(), |peer| peer.minted) }
+    }
+
+    /// The members of the view that can report their history, this node included.
+    fn witnesses(&self) -> BTreeSet<Member> {
+        let speaks = |node: &&NodeId| self.protocol_of(node).min(self.max_protocol()) >= SINCE_VERSION;
+        self.view.members().keys().filter(speaks).map(|node| self.process_of(node)).collect()
+    }
+
+    pub(crate) fn history_asked(&mut self, from: &NodeId, view: (u64, u64), since: u64) {
+        self.migrations.proof.asked.insert(from.clone(), (view, since));
+    }
+
+    /// Answers the questions about the installed view. Once it is complete, this node starts no child without regard to
+    /// the claims of the members that ask.
+    fn report_history(&mut self, step: &mut Step<'_>) {
+        if self.migrations.proof.asked.is_empty() || !self.view.is_complete() {
+            return;
+        }
+        let witnesses = self.witnesses();
+        for (node, (view, since)) in core::mem::take(&mut self.migrations.proof.asked) {
+            let Some(peer) = self.peers.get(&node).filter(|_| view == self.view.name()) else { continue };
+            let (to, asker) = (peer.member.clone(), self.process_of(&node));
+            if self.stop_takeovers(step, &asker, since) {
+                self.history_asked(&node, view, since);
+                continue;
+            }
+            let history = self.migrations.proof.history.report(&asker, since, |member| witnesses.contains(member));
+            // These standbys must stay unserved, even if a `Commit` is still on its way.
+            for standby in history.unserved.iter().copied() {
+                if let Some(key) = self.migrations.taker(standby).map(|taker| taker.key.clone()) {
+                    self.stop_instance(step, &key, standby, StopReason::NotNeeded);
+                }
+            }
+            self.send(step, &to, HubMessage::History { view, history });
+        }
+    }
+
+    /// Stops the instances that are still starting in place of those whose states `asker` has. Returns whether there
+    /// are any: the report waits until each has ended, or has come up after all.
+    fn stop_takeovers(&mut self, step: &mut Step<'_>, asker: &Member, since: u64) -> bool {
+        let is_claimed = |key: &Key| {
+            let mut rows = self.registry.record(key).into_iter().flat_map(|record| record.theirs(&self.registry));
+            rows.any(|row| *self.registry.node_of(row) == asker.node) && self.way(key).hands_over
+        };
+        let starting =
+            self.migrations.proof.history.instances(asker, since).filter(|at| self.supervisor.is_starting(*at));
+        let starting = starting.filter_map(|sequence| Some((sequence, self.supervisor.get(sequence)?.key.clone())));
+        let rivals: Vec<(u64, Key)> = starting.filter(|(_, key)| is_claimed(key)).collect();
+        rivals.iter().for_each(|(sequence, key)| self.stop_instance(step, key, *sequence, StopReason::NotNeeded));
+        !rivals.is_empty()
+    }
+
+    // ---- as the keeper of states
+
+    /// Advances everything that follows a lock. Called in each step, once the view may have become complete.
+    pub(crate) fn follow_lock(&mut self, step: &mut Step<'_>) {
+        self.report_history(step);
+        self.follow_outage(step.now);
+        if self.migrations.proof.unproven.is_empty() || !self.view.is_complete() || self.quorum.locked {
+            self.migrations.proof.inquiry = None;
+            return;
+        }
+        let (view, now) = (self.view.name(), step.now);
+        let begun = self.migrations.proof.inquiry.take().filter(|inquiry| inquiry.view == view);
+        let until = now + self.config.stop_timeout + REPORT_TIMEOUT;
+        let new = || Inquiry { view, reports: BTreeMap::new(), ask_at: now, until, finding: None };
+        let mut inquiry = begun.unwrap_or_else(new);
+        if inquiry.finding.is_none() {
+            inquiry.finding = self.collect_reports(step, &mut inquiry);
+            if inquiry.finding.is_some() {
+                self.work.add_ranges([(0, u64::MAX)], Job::Reconcile);
+            }
+        }
+        self.migrations.proof.inquiry = Some(inquiry);
+    }
+
+    /// Asks the members that have not reported. Returns the finding once all have, or cannot.
+    fn collect_reports(&self, step: &mut Step<'_>, inquiry: &mut Inquiry) -> Option<Finding> {
+        let basis = self.migrations.proof.basis.as_ref().filter(|_| step.now < inquiry.until);
+        let Some((basis, rule)) = basis.zip(self.leased_rule()) else { return Some(Finding::default()) };
+        let is_due = |member: &Member| member.node != self.me.node && !inquiry.reports.contains_key(member);
+        let silent: Vec<Member> = self.witnesses().into_iter().filter(is_due).collect();
+        if silent.is_empty() {
+            return Some(Finding::of(basis, rule, &core::mem::take(&mut inquiry.reports)));
+        }
+        if inquiry.ask_at <= step.now {
+            inquiry.ask_at = step.now + REPEAT;
+            for peer in silent.iter().filter_map(|member| self.peers.get(&member.node)) {
+                self.send(step, &peer.member, HubMessage::HistoryAsk { view: inquiry.view, since: basis.ballot });
+            }
+        }
+        None
+    }
+
+    pub(crate) fn history_reported(&mut self, from: &NodeId, view: (u64, u64), history: WireHistory) {
+        let member = self.view.members().contains_key(from).then(|| self.process_of(from));
+        let inquiry = self.migrations.proof.inquiry.as_mut();
+        if let Some((inquiry, member)) = inquiry.filter(|it| it.view == view && it.finding.is_none()).zip(member) {
+            inquiry.reports.insert(member, history);
+        }
+    }
+
+    /// Judges the unproven state of an instance, if it has one. Returns whether that state still waits, or is gone.
+    pub(crate) fn awaits_proof(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) -> bool {
+        let proof = &self.migrations.proof;
+        let Some(committed) = proof.unproven.get(&sequence).cloned() else { return false };
+        let is_ending = self.supervisor.get(sequence).is_some_and(|local| local.stop.is_some() && !local.kept);
+        let finding = proof.inquiry.as_ref().and_then(|inquiry| inquiry.finding.as_ref());
+        let Some(finding) = finding.filter(|_| !is_ending) else { return true };
+        let reason = match finding.judge(key.hash, committed.as_ref()) {
+            Judgement::Newest => {
+                self.migrations.proof.forget(sequence);
+                let until = step.now + self.way(key).kept_for;
+                if let Some(source) = self.migrations.source_mut(sequence) {
+                    (source.until, source.tried, source.proven) = (Some(until), false, true);
+                }
+                return false;
+            }
+            Judgement::Delivered => {
+                step.delivered.extend(committed.map(|(member, _)| (member.node, key.id.clone())));
+                self.drop_state(step, key, sequence);
+                return true;
+            }
+            Judgement::InDoubt if self.migrations.outage.lasts() => return true,
+            Judgement::InDoubt => "its successor may have served, and that node is away",
+            Judgement::Stale => "another node has taken the child over while the hub was locked here",
+            Judgement::Unknown => "the members cannot rule out that another node has run the child since the lock",
+        };
+        self.lose_state(step, key, sequence, reason);
+        true
+    }
+}

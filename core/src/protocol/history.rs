@@ -1,0 +1,23 @@
+//! What a member remembers of the views that a quorum confirmed without another member.
+
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+use crate::wire::bounded;
+
+/// A member's report on the views without the requester that were confirmed after a given ballot.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct WireHistory {
+    /// The sender has been a member since that ballot, without a restart.
+    pub reaches_back: bool,
+    /// The sender remembers all such views that it helped to confirm, with its starts in them. All their members are in
+    /// the present view, and report too.
+    pub is_whole: bool,
+    /// The hashes of the children that the sender started in those views.
+    #[serde(with = "bounded::list")]
+    pub started: Vec<u64>,
+    /// The sequences of the sender's standbys that took a state from the requester, and never served.
+    #[serde(with = "bounded::list")]
+    pub unserved: Vec<u64>,
+}

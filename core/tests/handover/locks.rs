@@ -1,0 +1,316 @@
+//! States through a lock: they go on if no other node has run their children, and are dropped with a report otherwise.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use process_hub_core::StopReason;
+use process_hub_core::driver::{Effect, Effects};
+use process_hub_core::hook::HookKind;
+use process_hub_core::id::{ChildId, NodeId};
+use process_hub_core::internals::{HandoverStep, HubInput, HubMessage, RowState};
+use process_hub_core::request::StartOptions;
+use process_hub_core::steering::Steer;
+
+use crate::world::build::{children, config, steer};
+use crate::world::{World, id, node};
+
+const ALL: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
+const WAYS: [&str; 2] = ["hot:handover", "cold:handover"];
+const CHILDREN: usize = 20;
+
+fn five(settings: &[(&str, &str)]) -> World {
+    let mut world = World::with(&ALL, config(&[&[("partition", "majority:5")], settings].concat()));
+    world.states = Some(BTreeMap::new());
+    world.run_for(15_000);
+    world
+}
+
+/// Five nodes, whose children each have their own id as their state.
+fn working(way: &str) -> World {
+    let mut world = five(&[("migration", way)]);
+    world.start_ok("n1", CHILDREN);
+    work(&mut world);
+    world
+}
+
+fn work(world: &mut World) {
+    for copy in world.live.keys() {
+        world.states.as_mut().unwrap().insert(copy.clone(), Bytes::from(copy.0.to_string()));
+    }
+}
+
+/// The running children that lack the state which `work` gave them.
+fn emptied(world: &World) -> Vec<ChildId> {
+    let states = world.states.as_ref().unwrap();
+    world.live.keys().filter(|copy| states[*copy] != copy.0.as_str()).map(|(child, _)| child.clone()).collect()
+}
+
+fn on(world: &World, names: &[&str]) -> Vec<ChildId> {
+    world.live.keys().filter(|(_, at)| names.contains(&at.as_str())).map(|(child, _)| child.clone()).collect()
+}
+
+/// The number of lost states, which must equal that of the reports.
+fn lost(world: &World) -> usize {
+    let lost = world.hubs.values().map(|hub| hub.lost_states()).sum::<u64>();
+    assert_eq!(lost, world.hooks_of(HookKind::MigrationFailed).len() as u64);
+    usize::try_from(lost).unwrap()
+}
+
+fn cut_all(world: &mut World, millis: u64) {
+    (1..ALL.len()).for_each(|at| world.partition(&ALL[..at], &ALL[at..=at]));
+    world.run_for(millis);
+    assert!(world.live.is_empty() && world.hubs.values().all(|hub| hub.is_locked()));
+}
+
+fn connect(world: &mut World, names: &[&str]) {
+    for (one, other) in names.iter().flat_map(|one| names.iter().map(move |other| (*one, *other))) {
+        if world.cut.remove(&(node(one), node(other))) {
+            world.input(one, HubInput::MemberUp(world.member(other).unwrap()));
+        }
+    }
+    world.run();
+}
+
+fn heal(world: &mut World, declared: usize) {
+    world.loses = None;
+    connect(world, &ALL);
+    world.run_for(5_000);
+    world.assert_converged(declared);
+}
+
+#[test]
+fn repeated_outages_lose_no_state() {
+    for way in WAYS {
+        let mut world = working(way);
+        for millis in [4_000, 40_000] {
+            cut_all(&mut world, millis);
+            heal(&mut world, CHILDREN);
+        }
+        assert_eq!((emptied(&world), lost(&world)), (vec![], 0), "{way}");
+    }
+}
+
+#[test]
+fn first_majority_serves_and_waits_for_the_others() {
+    for way in WAYS {
+        let mut world = working(way);
+        let early = on(&world, &ALL[..3]);
+        cut_all(&mut world, 15_000);
+        connect(&mut world, &ALL[..3]);
+        world.run_for(4_000);
+        assert_eq!(on(&world, &ALL), early, "{way}");
+        connect(&mut world, &ALL[..4]);
+        world.run_for(4_000);
+        heal(&mut world, CHILDREN);
+        assert_eq!((emptied(&world), lost(&world)), (vec![], 0), "{way}");
+    }
+}
+
+#[test]
+fn late_members_children_are_taken_over() {
+    let mut world = working(WAYS[0]);
+    let late = on(&world, &["n5"]);
+    cut_all(&mut world, 15_000);
+    connect(&mut world, &ALL[..4]);
+    world.run_for(12_000);
+    assert_eq!((world.live.len(), emptied(&world)), (CHILDREN, late.clone()));
+    heal(&mut world, CHILDREN);
+    assert_eq!((lost(&world), emptied(&world)), (late.len(), late));
+}
+
+#[test]
+fn minority_gets_its_states_back_within_the_fence() {
+    for way in WAYS {
+        let mut world = working(way);
+        world.partition(&ALL[..4], &["n5"]);
+        world.run_for(6_000);
+        assert_eq!(world.count("n5"), 0);
+        heal(&mut world, CHILDREN);
+        assert_eq!((emptied(&world), lost(&world)), (vec![], 0), "{way}");
+    }
+}
+
+/// No claim shows the takeover any more: its instances have ended in a second lock, without a snapshot.
+#[test]
+fn state_is_dropped_after_an_unseen_takeover() {
+    let mut world = working(WAYS[0]);
+    let taken = on(&world, &["n5"]);
+    world.partition(&ALL[..4], &["n5"]);
+    world.run_for(10_000);
+    assert_eq!(emptied(&world), taken, "a majority that never locked waits only for the fence");
+    world.refuses.extend(taken.iter().cloned());
+    cut_all(&mut world, 4_000);
+    world.refuses.clear();
+    heal(&mut world, CHILDREN);
+    assert_eq!((lost(&world), emptied(&world)), (2 * taken.len(), taken));
+}
+
+/// Only `n1` gets all answers to its round, so it alone acts on the view. The others must remember that view too.
+#[test]
+fn state_is_dropped_if_the_only_node_that_acted_is_gone() {
+    let mut world = working(WAYS[0]);
+    let count = world.count("n5");
+    world.loses = Some(|from, _, body| from.as_str() == "n1" && matches!(body, HubMessage::LeaseGrant { .. }));
+    world.partition(&ALL[..4], &["n5"]);
+    world.run_for(10_000);
+    assert!(world.hubs["n1"].is_settled() && !world.hubs["n2"].is_settled());
+    world.crash("n1");
+    world.heal();
+    world.run_for(12_000);
+    world.assert_converged(CHILDREN);
+    assert_eq!(lost(&world), count);
+}
+
+#[test]
+fn takeover_of_one_child_spares_the_others() {
+    let mut world = five(&[("migration", WAYS[0]), ("distribution", "guided")]);
+    let mapping = children(2).into_iter().map(|child| (child.id, vec![node("n5")])).collect();
+    world.start("n1", children(2), StartOptions { child_mapping: Some(mapping), ..StartOptions::default() }).unwrap();
+    work(&mut world);
+    world.partition(&ALL[..4], &["n5"]);
+    world.run_for(12_000);
+    migrate(&mut world, &id("c1"), "n1");
+    assert_eq!(on(&world, &ALL), [id("c1")]);
+    heal(&mut world, 2);
+    assert_eq!((emptied(&world), lost(&world)), (vec![id("c1")], 1));
+}
+
+/// A `takeover_delay` looks like this to the core.
+#[test]
+fn takeover_that_never_came_up_loses_no_state() {
+    let mut world = working(WAYS[0]);
+    world.takes = Duration::from_secs(1_000);
+    world.partition(&ALL[..4], &["n5"]);
+    world.run_for(12_000);
+    assert!(world.hubs.values().any(|hub| hub.starting_len() > 0));
+    world.takes = Duration::ZERO;
+    heal(&mut world, CHILDREN);
+    assert_eq!((emptied(&world), lost(&world)), (vec![], 0));
+}
+
+#[test]
+fn lock_during_the_question_keeps_the_states() {
+    let mut world = working(WAYS[0]);
+    cut_all(&mut world, 4_000);
+    world.loses = Some(|_, _, body| matches!(body, HubMessage::History { .. }));
+    connect(&mut world, &ALL);
+    world.run_for(12_000);
+    cut_all(&mut world, 4_000);
+    heal(&mut world, CHILDREN);
+    assert_eq!((emptied(&world), lost(&world)), (vec![], 0));
+}
+
+#[test]
+fn lock_during_the_restart_keeps_the_states() {
+    let mut world = working(WAYS[0]);
+    cut_all(&mut world, 4_000);
+    world.takes = Duration::from_secs(4);
+    connect(&mut world, &ALL);
+    world.run_for(1_500);
+    assert!(world.hubs.values().map(|hub| hub.starting_len()).sum::<usize>() == CHILDREN);
+    world.takes = Duration::ZERO;
+    world.later.clear();
+    cut_all(&mut world, 12_000);
+    heal(&mut world, CHILDREN);
+    assert_eq!((emptied(&world), lost(&world)), (vec![], 0));
+}
+
+fn migrate(world: &mut World, child: &ChildId, to: &str) {
+    world.request("n1", steer(Steer::Migrate { id: child.clone(), to: node(to), timeout: Duration::from_secs(1) }));
+}
+
+type Loses = fn(&NodeId, &NodeId, &HubMessage) -> bool;
+
+/// The successor serves, and the source does not see that.
+const UNSEEN: Loses = |from, to, body| {
+    let HubMessage::Batch { batch, .. } = body else { return false };
+    (from.as_str(), to.as_str()) == ("n5", "n2") && batch.rows.iter().any(|row| row.state == RowState::Running)
+};
+
+/// Begins to move a child from `n2` to `n5`, as far as the lost messages allow.
+fn moving(way: &str, loses: Loses) -> (World, ChildId) {
+    let mut world = working(way);
+    let child = on(&world, &["n2"]).remove(0);
+    world.loses = Some(loses);
+    migrate(&mut world, &child, "n5");
+    (world, child)
+}
+
+#[test]
+fn moves_under_way_keep_their_states() {
+    let stages: [Loses; 4] = [
+        |_, _, body| matches!(body, HubMessage::Handover { .. }),
+        |_, _, body| matches!(body, HubMessage::Handover { step: HandoverStep::Taken(_), .. }),
+        |_, _, body| matches!(body, HubMessage::Handover { step: HandoverStep::Commit, .. }),
+        UNSEEN,
+    ];
+    for (way, (stage, loses)) in WAYS.into_iter().flat_map(|way| (0..).zip(stages).map(move |it| (way, it))) {
+        let (mut world, child) = moving(way, loses);
+        let newest = Bytes::from(if stage == 3 { "later work".to_owned() } else { child.to_string() });
+        world.states.as_mut().unwrap().insert((child.clone(), node("n5")), newest.clone());
+        cut_all(&mut world, 10_000);
+        world.loses = None;
+        connect(&mut world, &ALL[..3]);
+        world.run_for(3_000);
+        heal(&mut world, CHILDREN);
+        assert_eq!(
+            (&world.states.as_ref().unwrap()[&(child, node("n5"))], lost(&world)),
+            (&newest, 0),
+            "{way} {stage}"
+        );
+    }
+}
+
+#[test]
+fn committed_state_is_dropped_if_its_successor_stays_away() {
+    let (mut world, child) = moving(WAYS[0], UNSEEN);
+    cut_all(&mut world, 10_000);
+    connect(&mut world, &ALL[..4]);
+    world.run_for(15_000);
+    assert!(emptied(&world).contains(&child) && world.hubs["n2"].lost_states() == 1);
+}
+
+#[test]
+fn snapshot_and_stop_share_the_stop_timeout() {
+    let mut world = working(WAYS[0]);
+    let count = world.count("n5");
+    let (hub, locked) = (world.hubs.get_mut("n5").unwrap(), world.now + Duration::from_secs(4));
+    let mut tick = |after| {
+        let mut effects = Effects::new();
+        hub.step(locked + Duration::from_millis(after), HubInput::Tick, &mut effects);
+        let deadline = |effect| match effect {
+            Effect::TakeState { deadline, .. } => Some(("take", deadline.as_millis())),
+            Effect::Stop { deadline, why: StopReason::Locked, .. } => Some(("stop", deadline.as_millis())),
+            _ => None,
+        };
+        effects.into_iter().filter_map(deadline).collect::<Vec<_>>()
+    };
+    assert_eq!([0, 2_499, 2_600].map(&mut tick), [vec![("take", 2_500); count], vec![], vec![("stop", 2_400); count]]);
+    assert_eq!(hub.lost_states(), count as u64);
+}
+
+#[test]
+fn unprovable_states_are_reported() {
+    for (partition, max_protocol) in [("dynamic:60", 4), ("majority:5", 3)] {
+        let mut world = World::with(&[], config(&[("partition", partition), ("migration", WAYS[0])]));
+        (world.max_protocol, world.states) = (max_protocol, Some(BTreeMap::new()));
+        ALL.iter().for_each(|name| world.join(name, 1, *name == "n1"));
+        world.run_for(15_000);
+        world.start_ok("n1", CHILDREN);
+        let count = world.count("n5");
+        world.partition(&ALL[..4], &["n5"]);
+        world.run_for(4_000);
+        heal(&mut world, CHILDREN);
+        assert_eq!(lost(&world), count, "{partition}");
+    }
+}
+
+#[test]
+fn closing_a_locked_hub_reports_its_states() {
+    let mut world = working(WAYS[0]);
+    let count = world.count("n5");
+    cut_all(&mut world, 4_000);
+    world.input("n5", HubInput::Close);
+    assert_eq!(lost(&world), count);
+}
