@@ -9,6 +9,7 @@ mod support;
 
 mod joining;
 mod lasting;
+mod locked_states;
 mod majorities;
 mod requests;
 mod shrinking;

@@ -78,8 +78,9 @@ impl Driver {
             }
             Effect::Alter { hub, pid, spec } => self.alter(now, hub, pid.sequence, spec),
             Effect::Hook { hub, event } => {
-                if let Some(core) = self.node.hub(&hub) {
-                    self.journal.hook(now, core, &event);
+                match self.node.hub(&hub) {
+                    Some(core) => self.journal.hook(now, core, &event),
+                    None => self.journal.closing(&hub, &event),
                 }
                 self.hook(&hub, event);
             }

@@ -165,6 +165,8 @@ impl Driver {
         sheet.count("process_hub_start_failures_total", None, counts.not_started);
         sheet.count("process_hub_child_failures_total", None, counts.failed);
         sheet.count("process_hub_restarts_total", None, counts.restarted);
+        sheet.count("process_hub_locks_total", None, counts.locks);
+        sheet.count("process_hub_lost_states_total", None, counts.lost_states);
         let (into, out) = (Some(("direction", "in")), Some(("direction", "out")));
         sheet.count("process_hub_moves_total", into, counts.came);
         sheet.count("process_hub_moves_total", out, counts.went);
@@ -226,6 +228,8 @@ fn describe() {
         ("process_hub_start_failures_total", "Instances that did not come up on this node"),
         ("process_hub_child_failures_total", "Instances that ended by an error or a panic"),
         ("process_hub_restarts_total", "Instances that came up after the one before them had ended by itself"),
+        ("process_hub_locks_total", "Times that the hub has lost its quorum on this node"),
+        ("process_hub_lost_states_total", "States of children with handover that this node has had to drop"),
         ("process_hub_moves_total", "Children that came to this node from others, and went to others"),
         ("process_hub_handover_bytes_total", "States that children here were given, and gave"),
         ("process_hub_save_failures_total", "Attempts to save the hub that failed"),

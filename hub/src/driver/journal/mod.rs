@@ -12,7 +12,7 @@ use process_hub_core::id::{ChildId, HubId, Member, NodeId};
 use process_hub_core::request::ChildFailure;
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{ExitReason, Hub, Node, StateUse, Time};
-use smol_str::format_smolstr;
+use smol_str::{SmolStr, format_smolstr};
 
 use crate::driver::children::Children;
 use crate::driver::journal::failing::Failing;
@@ -39,6 +39,9 @@ struct HubLog {
     /// When each instance that is frozen for a handover was frozen, by sequence.
     paused: BTreeMap<u64, Time>,
     counts: Counts,
+    /// The number of lost states that the log has reported, and the reason for the last loss.
+    logged_losses: u64,
+    last_loss: SmolStr,
 }
 
 /// Event counters of one hub on this node, since the hub was opened.
@@ -58,6 +61,10 @@ pub(super) struct Counts {
     /// Bytes of child state that this node received (`bytes_in`) and sent (`bytes_out`).
     pub(super) bytes_in: u64,
     pub(super) bytes_out: u64,
+    /// How often the hub has locked.
+    pub(super) locks: u64,
+    /// States that this node has dropped.
+    pub(super) lost_states: u64,
 }
 
 impl Journal {
@@ -101,12 +108,17 @@ impl Journal {
             }
             HookEvent::PreNodeLeave { node } if node.node != me => gone(hub, node),
             HookEvent::QuorumLost { members, needed } => {
+                hub_log.counts.locks += 1;
                 let children = hub.local_len();
                 // The same step may have unlocked the hub again.
                 let lock = hub.lock_cause();
                 let why = lock.as_ref().map(|lock| format!(": {lock}; {}", lock.remedy())).unwrap_or_default();
                 let cause = lock.as_ref().map(process_hub_core::Lock::code);
                 tracing::warn!(hub = %id, nodes = members, needed, children, cause, "the hub is locked, and its children on this node end{why}");
+            }
+            // A move that merely failed is reported by the same event, and loses nothing.
+            HookEvent::MigrationFailed { reason, .. } if hub.lost_states() > hub_log.counts.lost_states => {
+                (hub_log.counts.lost_states, hub_log.last_loss) = (hub.lost_states(), reason.clone());
             }
             HookEvent::SettingsChanged { fields } => {
                 tracing::info!(hub = %id, "the hub's settings have changed: {}", super::settings::describe(fields));
@@ -115,6 +127,15 @@ impl Journal {
                 tracing::info!(hub = %id, nodes = members, "the hub is unlocked: it has its quorum, and its children start");
             }
             _ => {}
+        }
+    }
+
+    /// Counts the states that a hub reports as it closes, when the core no longer has that hub.
+    pub(super) fn closing(&mut self, hub: &HubId, event: &HookEvent) {
+        if let HookEvent::MigrationFailed { reason, .. } = event {
+            let hub_log = self.hub_log(hub);
+            hub_log.counts.lost_states += 1;
+            hub_log.last_loss = reason.clone();
         }
     }
 
@@ -193,8 +214,8 @@ impl Journal {
 
     /// Logs the unfinished moves of a hub that this node has left, and forgets the hub.
     pub(super) fn close(&mut self, hub: &HubId) {
-        if let Some(moving) = self.hubs.remove(hub).and_then(|hub_log| hub_log.moving) {
-            let _ = moving.log(hub);
+        if let Some(hub_log) = self.hubs.remove(hub) {
+            hub_log.finish(hub);
         }
     }
 
@@ -222,6 +243,7 @@ impl Journal {
         for (id, hub_log) in &mut self.hubs {
             let Some(hub) = node.hub(id) else { continue };
             hub_log.failing.look(now, id);
+            hub_log.log_losses(id);
             if let Some(moving) = hub_log.moving.take_if(|moving| moving.is_over(now, hub)) {
                 let took = moving.log(id);
                 if let Some((took, hub)) = took.zip(children.hub(id)) {
@@ -234,9 +256,7 @@ impl Journal {
     /// Logs the unfinished moves when the node shuts down.
     pub(super) fn finish(&mut self) {
         while let Some((hub, hub_log)) = self.hubs.pop_first() {
-            if let Some(moving) = hub_log.moving {
-                let _ = moving.log(&hub);
-            }
+            hub_log.finish(&hub);
         }
     }
 
@@ -247,6 +267,21 @@ impl Journal {
 }
 
 impl HubLog {
+    /// Warns of the states that were lost since the last warning.
+    fn log_losses(&mut self, hub: &HubId) {
+        let states = self.counts.lost_states - std::mem::replace(&mut self.logged_losses, self.counts.lost_states);
+        if states > 0 {
+            tracing::warn!(%hub, states, reason = %self.last_loss, "children have lost their states");
+        }
+    }
+
+    fn finish(mut self, hub: &HubId) {
+        self.log_losses(hub);
+        if let Some(moving) = self.moving {
+            let _ = moving.log(hub);
+        }
+    }
+
     /// The current batch of moves. Starts one if there is none.
     fn moves(&mut self, now: Time) -> &mut Moving {
         self.moving.get_or_insert_with(|| Moving::new(now))
