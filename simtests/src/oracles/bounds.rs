@@ -61,6 +61,8 @@ pub(crate) fn bounds(
     };
     let ways = custom::ways(hub);
     let moves = ways.iter().map(custom::moving).max().unwrap_or(0);
+    // After an outage, children with handover wait for the nodes that had them.
+    let returns = if leased && ways.iter().any(Migration::hands_over) { micros(hub.recovery_grace) } else { 0 };
     // At worst all children move, in batches. A batch ends when the old copies have ended and the new ones are
     // announced.
     let at_a_time = u64::from(hub.concurrent_moves);
@@ -85,6 +87,7 @@ pub(crate) fn bounds(
             + 6 * delay
             + constant
             + quorum_takes
+            + returns
             + 2 * moves
             + waits,
         at_a_time,
