@@ -57,7 +57,7 @@ impl Dropped {
     fn said(&mut self, truth: &Truth, from: HostId, to: &Member, body: &HubMessage) {
         let HubMessage::Handover { id, source, to: other, step, .. } = body else { return };
         let Some(to) = host_of(truth, to) else { return };
-        if matches!(step, HandoverStep::Offer { .. }) {
+        if matches!(step, HandoverStep::Offer { .. } | HandoverStep::OfferWithId { .. }) {
             let key = |host: HostId, sequence: u64| (host, truth.hosts[host].lives, sequence);
             let offered = self.offered.entry(key(from, *source)).or_default();
             offered.entry(key(to, *other)).or_insert(truth.now);

@@ -13,6 +13,7 @@ use process_hub_core::{Phase, StopReason};
 use super::moves::mutual;
 use super::payload::SimState;
 use super::seen::{Oracle, Seen, Verdict, kind};
+use super::stale::Newest;
 use super::state_arrival::Owed;
 use super::truth::{Instance, Key, Truth};
 use crate::base::HostId;
@@ -120,7 +121,8 @@ impl Oracle for Last {
     }
 }
 
-/// S16: a successor has all the work of its predecessor, no state is adopted twice, and none is dropped silently.
+/// S16: a successor has all the work of its predecessor, and no state is adopted twice, adopted when stale, or dropped
+/// silently.
 #[derive(Debug, Default)]
 pub(super) struct StateMoves {
     /// The number of operations that each instance has applied, including those of its predecessors.
@@ -133,6 +135,7 @@ pub(super) struct StateMoves {
     /// The deadline of each leaving host.
     leaving: BTreeMap<HostId, u64>,
     owed: Owed,
+    newest: Newest,
 }
 
 /// The state of a copy that has ended.
@@ -183,9 +186,11 @@ impl StateMoves {
         match self.taken.get(&key) {
             Some(state) => {
                 let source = truth.instances.get(&state.of);
-                // A copy that was ended for a move must pass on its final snapshot, not one from an earlier attempt.
+                // A copy that was ended for a move or a lock must pass on its final snapshot, not one from an earlier attempt.
                 let ended = |source: &Instance| {
-                    source.gone.is_some() && source.frozen && source.stopping == Some(StopReason::Moved)
+                    source.gone.is_some()
+                        && source.frozen
+                        && matches!(source.stopping, Some(StopReason::Moved | StopReason::Locked))
                 };
                 let lives = |source: &Instance| source.gone.is_none() && (source.frozen || source.serves());
                 let planned =
@@ -248,7 +253,7 @@ impl StateMoves {
                 && wanted
                 && truth.now - left.at < truth.bounds.keeps
         };
-        // A locked hub has stopped its children and dropped their states.
+        // A locked hub can hand no state over.
         let open = !truth.hosts[host].locked;
         // If all members leave, none can adopt the state.
         let stays = |member: &Member| {
@@ -272,7 +277,7 @@ impl StateMoves {
 
     fn ended(&mut self, key: Key, truth: &Truth) {
         let Some(instance) = truth.instances.get(&key) else { return };
-        // A hub that is locked keeps no state.
+        // Other nodes may take the child over from a locked hub.
         let keeps = truth.bounds.cold && !truth.hosts[key.0].locked;
         if instance.frozen && keeps && instance.stopping == Some(StopReason::Moved) {
             self.left.insert(instance.id.clone(), Left { of: key, at: truth.now, taker: None });
@@ -301,6 +306,7 @@ impl Oracle for StateMoves {
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         self.owed.see(seen, truth, verdict);
+        self.newest.see(seen, truth, verdict);
         match *seen {
             // The node that keeps the state now shows another start of the child, so the state was dropped with the old
             // start.
@@ -343,7 +349,7 @@ impl Oracle for StateMoves {
             {
                 self.left.remove(id);
             }
-            // A locked hub stops its children and drops their states.
+            // Other nodes may take the children over from a locked hub. `Owed` still expects a report.
             Seen::Effect { host, effect: Effect::Hook { event: HookEvent::QuorumLost { .. }, .. } } => {
                 self.left.retain(|_, left| left.of.0 != host);
             }

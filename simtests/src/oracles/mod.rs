@@ -23,6 +23,7 @@ mod restarts;
 mod roles;
 mod rows;
 pub(crate) mod seen;
+mod stale;
 mod starts;
 mod state_arrival;
 mod steering;

@@ -12,16 +12,18 @@ use super::seen::{Seen, Verdict};
 use super::truth::{Key, Truth};
 use crate::base::HostId;
 
-/// If all children hand over their state, a serving copy is asked for its state before it is ended for a move. That
-/// state is then adopted, or its node reports the failure.
+/// If all children hand over their state, a serving copy is asked for its state before it is ended for a move or
+/// a lock. That state is then adopted, or its node reports the failure.
 ///
-/// A state may be lost if its node dies, its hub loses the quorum, or its child is stopped or declared anew. Except
+/// A state may be lost if its node dies, or its child is stopped or declared anew. Except
 /// under `Divergence`, it may also be dropped in favour of a copy that came up independently.
 #[derive(Debug, Default)]
 pub(super) struct Owed {
     /// Copies that have ended and whose state has not been adopted.
     states: BTreeMap<Key, ChildId>,
     taken: BTreeSet<Key>,
+    /// Copies whose nodes have reported a failure since they last began to serve.
+    reported: BTreeSet<Key>,
 }
 
 impl Owed {
@@ -34,6 +36,9 @@ impl Owed {
             self.states.clear();
             return;
         }
+        if let Seen::Serving { host, sequence } = *seen {
+            self.reported.remove(&(host, truth.hosts[host].lives, sequence));
+        }
         match *seen {
             Seen::Effect { host, effect: Effect::Stop { id, sequence, why: StopReason::Moved, .. } } => {
                 let Some(instance) = truth.instance(host, *sequence) else { return };
@@ -41,15 +46,21 @@ impl Owed {
                 let unasked = instance.serves() && instance.known_up;
                 verdict.check(!unasked, host, id, || format!("{} moves and was not asked for its state", instance.pid));
             }
+            Seen::Effect { host, effect: Effect::Stop { id, sequence, why: StopReason::Locked, .. } } => {
+                let key = (host, truth.hosts[host].lives, *sequence);
+                let Some(instance) = truth.instances.get(&key) else { return };
+                let unasked = instance.serves() && instance.known_up && !self.reported.contains(&key);
+                verdict.check(!unasked, host, id, || format!("{} ends in a lock without its state", instance.pid));
+            }
             Seen::Ended { host, sequence } => {
                 let key = (host, truth.hosts[host].lives, sequence);
                 let Some(instance) = truth.instances.get(&key) else { return };
                 let serves = |other: &Key| truth.instances[other].serves();
                 let outranked = !truth.bounds.merges && truth.live(&instance.id).iter().any(serves);
-                let given = instance.frozen && instance.stopping == Some(StopReason::Moved);
+                let given =
+                    instance.frozen && matches!(instance.stopping, Some(StopReason::Moved | StopReason::Locked));
                 let declared = truth.ledger.shown(host, &instance.id) == Some(instance.version);
-                // A hub that is locked keeps no state.
-                let keeps = declared && !truth.hosts[host].locked;
+                let keeps = declared && !self.reported.contains(&key);
                 if given && keeps && !outranked && !self.taken.contains(&key) {
                     self.states.insert(key, instance.id.clone());
                 }
@@ -64,11 +75,10 @@ impl Owed {
                 self.states.remove(&state.of);
             }
             Seen::Died { host } => self.forget(host, None),
-            Seen::Effect { host, effect: Effect::Hook { event, .. } } => match event {
-                HookEvent::QuorumLost { .. } => self.forget(host, None),
-                HookEvent::MigrationFailed { id, .. } => self.forget(host, Some(id)),
-                _ => {}
-            },
+            Seen::Effect { host, effect: Effect::Hook { event: HookEvent::MigrationFailed { id, .. }, .. } } => {
+                self.forget(host, Some(id));
+                self.reported.extend(truth.live(id).iter().filter(|key| key.0 == host));
+            }
             Seen::Row { host, id, lookup, .. } => {
                 let declared = lookup.and_then(|row| row.spec.as_ref()).map(|spec| version(spec));
                 self.states.retain(|key, child| {

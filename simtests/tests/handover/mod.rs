@@ -1,5 +1,6 @@
 //! Children that move, and their states.
 
 mod budget;
+mod locks;
 mod migration;
 mod moves;

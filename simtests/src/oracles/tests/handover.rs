@@ -289,7 +289,12 @@ fn s16_state_is_dropped_silently() {
         bench.assert_quiet();
         bench.see(&Seen::Healed { core: &[0, 1] });
         bench.see(&Seen::Converged);
-        assert_eq!(bench.fired().contains(&"S16"), fate == Nothing, "{fate:?}: {:?}", bench.watch.violations);
+        assert_eq!(
+            bench.fired().contains(&"S16"),
+            matches!(fate, Nothing | Locked),
+            "{fate:?}: {:?}",
+            bench.watch.violations
+        );
     }
 }
 
@@ -400,6 +405,31 @@ fn s16_exempts_state_of_locked_hub() {
         bench.wait_by(1, 1, 10);
         bench.serve(1, 1);
         assert_eq!(bench.fired().contains(&"S16"), !locked, "{:?}", bench.watch.violations);
+    }
+}
+
+#[test]
+fn s16_stale_state_is_adopted_after_a_lock() {
+    for taken_over in [false, true] {
+        let mut bench = bench(|bounds| {
+            cold(bounds);
+            (bounds.tokens, bounds.merges) = (true, false);
+        });
+        bench.run(0, 1, 10);
+        bench.wait(1);
+        bench.effect(0, &Effect::Hook { hub: hub_id(), event: HookEvent::QuorumLost { members: 1, needed: None } });
+        bench.freeze(0, 1);
+        bench.end(0, 1, StopReason::Locked);
+        bench.exit(0, 1, ExitReason::Shutdown);
+        bench.wait(1);
+        if taken_over {
+            bench.run(1, 2, 10);
+            bench.exit(1, 2, ExitReason::Killed);
+        }
+        bench.wait_by(0, 3, 10);
+        bench.took(0, 3, (0, 1, 1), 0, false);
+        bench.serve(0, 3);
+        assert_eq!(bench.fired().contains(&"S16"), taken_over, "{:?}", bench.watch.violations);
     }
 }
 

@@ -1,0 +1,66 @@
+//! States through outages and stalls under a quorum, with default settings.
+
+use std::time::Duration;
+
+use process_hub_core::config::{Migration, Partition};
+use process_hub_core::hook::HookKind;
+use process_hub_simtests::scenario::Cluster;
+
+const ALL: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
+
+fn names() -> Vec<String> {
+    (0..15).map(|number| format!("c{number}")).collect()
+}
+
+/// Five nodes under a majority, whose counters are all at 1.
+fn five(migration: Migration) -> Cluster {
+    let mut c = Cluster::with(5, |hub| {
+        hub.partition = Partition::MajorityQuorum { initial_cluster_size: 5, track_max_size: true };
+        hub.migration = migration.with_handover();
+    });
+    c.start("n1", &names());
+    assert_eq!(count(&mut c), [1; 15]);
+    c
+}
+
+/// Raises each counter, and returns the values.
+fn count(c: &mut Cluster) -> Vec<u64> {
+    names().iter().map(|child| c.call("n1", child).unwrap_or(0)).collect()
+}
+
+fn reports(c: &Cluster) -> usize {
+    ALL.iter().flat_map(|node| c.hooks(node)).filter(|event| event.kind() == HookKind::MigrationFailed).count()
+}
+
+#[test]
+fn states_outlast_outages_that_end_node_by_node() {
+    for migration in [Migration::hot_swap(), Migration::cold_swap()] {
+        let mut c = five(migration);
+        for (value, (seconds, order)) in (2..).zip([(15, ALL), (40, ["n5", "n3", "n4", "n1", "n2"])]) {
+            for connected in 1..=5 {
+                let groups: Vec<&[&str]> =
+                    [&order[..connected]].into_iter().chain(order[connected..].chunks(1)).collect();
+                c.heal();
+                c.partition(&groups);
+                c.run_for_secs(if connected == 1 { seconds } else { 2 });
+            }
+            c.settle();
+            assert_eq!((count(&mut c), reports(&c)), (vec![value; 15], 0));
+        }
+        c.assert_converged();
+    }
+}
+
+#[test]
+fn stalled_node_keeps_its_states_unless_they_were_taken_over() {
+    let mut c = five(Migration::hot_swap());
+    let stalled: Vec<bool> = names().iter().map(|child| c.host_of(child) == "n5").collect();
+    for (value, seconds) in (2..).zip([4, 7, 20]) {
+        c.pause("n5", Duration::from_secs(seconds));
+        c.run_for_secs(seconds + 1);
+        c.settle();
+        let expected = stalled.iter().map(|stalled| if *stalled && seconds > 9 { 1 } else { value });
+        assert_eq!(count(&mut c), expected.collect::<Vec<_>>(), "{seconds} s");
+    }
+    assert_eq!(reports(&c), stalled.iter().filter(|stalled| **stalled).count());
+}
