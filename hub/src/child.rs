@@ -67,6 +67,9 @@ pub trait Child: Sized + Send + 'static {
     /// Converts stored arguments that `Args` cannot read, usually by [`OldArgs::read`] with an earlier type. The stored
     /// arguments stay as they are, so an earlier release can still start the child. With `None`, the default, the start
     /// fails on this node.
+    ///
+    /// `Args` might misread arguments that an earlier release stored as bincode. So unless the kind still writes bincode,
+    /// this is asked first about those, and `Args` reads them only after a `None`.
     #[must_use]
     fn migrate_args(old: OldArgs<'_>) -> Option<Self::Args> {
         let _ = old;

@@ -1,8 +1,17 @@
 //! Encodes typed values to the bytes that the core carries, and decodes them. Both directions have size limits.
 //!
-//! A value is either [`MARK`] and one MessagePack value, or bincode without a mark. Every reader takes both.
+//! Every reader takes all of these forms. [`Encoding::MessagePack`] writes the first of the three marked ones that fits.
+//!
+//! | form | is read by |
+//! |---|---|
+//! | [`MARK`] and one MessagePack value | any compatible type |
+//! | [`MARK`] and one dense value (see [`pack`]) | any compatible type |
+//! | [`MARK`], [`SEAL`], a fingerprint (see [`guarded`]) and bincode | the type that wrote it; others get an error |
+//! | bincode | the type that wrote it; others may misread it |
 
+mod guarded;
 mod pack;
+mod stack;
 #[cfg(test)]
 mod tests;
 
@@ -12,14 +21,22 @@ use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::child::Child;
+use guarded::Guard;
 
 /// The prefix of a MessagePack value, chosen so that bincode is unlikely to produce it. In bincode only a leading `u8`,
 /// `i8` or float can start with `0xff`; a length, variant, option, bool, char or wider integer cannot. To be misread,
 /// such a value would have to begin with all four bytes and continue as well-formed MessagePack to its end.
 const MARK: [u8; 4] = [0xff, 0xc1, 0xfe, 0xff];
 
+/// Follows [`MARK`] in sealed bincode: the header of a MessagePack extension of eight bytes, which are the fingerprint.
+const SEAL: [u8; 2] = [0xd7, 0x10];
+
 /// The size of arguments that always leaves room in a spec for its metadata, id and kind.
 const ARGS_ROOM: usize = limits::SPEC - limits::METADATA - 1_024;
+
+/// Bincode's limits count numbers by their size in memory, which may be eight times their encoded size.
+const PAYLOAD_IN_MEMORY: usize = limits::PAYLOAD * 8;
+const STATE_IN_MEMORY: usize = limits::STATE * 8;
 
 /// How a kind writes its values: see [`Child::ENCODING`]. Nodes read both encodings, whichever the kind writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,11 +44,11 @@ const ARGS_ROOM: usize = limits::SPEC - limits::METADATA - 1_024;
 pub enum Encoding {
     /// MessagePack with the names of fields and variants. Types can change between releases, and serde's `default`,
     /// `alias`, `tag`, `untagged` and `flatten` work as with JSON. A value that is too large or too deeply nested for
-    /// it is written as bincode.
+    /// it is written in a denser form, which another type reads correctly or not at all.
     #[default]
     MessagePack,
     /// Bincode 2 in its standard configuration. It is smaller and faster, but only the exact type that wrote a value
-    /// can read it.
+    /// can read it, and another type may read a wrong value. Return to the default before you change such a type.
     Bincode,
 }
 
@@ -78,45 +95,48 @@ pub enum CodecError {
 
 /// Encodes a child's arguments.
 pub(crate) fn encode_args<C: Child>(args: &C::Args) -> Result<Bytes, CodecError> {
-    within(write(args, C::ENCODING, ARGS_ROOM, is_readable::<C::Args>)?, limits::PAYLOAD)
+    within(write(args, C::ENCODING, ARGS_ROOM, || sealed(args))?, limits::PAYLOAD)
 }
 
 /// Decodes a child's arguments, which an earlier release may have written.
 pub(crate) fn decode_args<C: Child>(bytes: &[u8]) -> Result<C::Args, CodecError> {
+    let migrated = || C::migrate_args(OldArgs(bytes));
+    if Encoding::of(bytes) == Encoding::Bincode && C::ENCODING != Encoding::Bincode {
+        // An earlier release wrote these, perhaps from another type, and the current type might misread them.
+        return migrated().map_or_else(|| decode(bytes), Ok);
+    }
     // If migration fails too, report the error for the current type: it is the more useful one for an operator.
-    decode(bytes).or_else(|error| C::migrate_args(OldArgs(bytes)).ok_or(error))
+    decode(bytes).or_else(|error| migrated().ok_or(error))
 }
 
 /// Encodes a value of at most [`limits::PAYLOAD`] bytes.
 pub(crate) fn encode<T: Serialize + DeserializeOwned>(value: &T, encoding: Encoding) -> Result<Bytes, CodecError> {
-    within(write(value, encoding, limits::PAYLOAD, is_readable::<T>)?, limits::PAYLOAD)
+    within(write(value, encoding, limits::PAYLOAD, || sealed(value))?, limits::PAYLOAD)
 }
 
 /// Encodes a reply in the encoding of its message if possible, because a caller that sends raw bytes may know no other.
 pub(crate) fn encode_reply<C: Child>(reply: &C::Reply, asked_in: Encoding) -> Result<Bytes, CodecError> {
     match encode(reply, asked_in) {
         encoded if asked_in == C::ENCODING => encoded,
-        Ok(bytes) if is_readable::<C::Reply>(&bytes) => Ok(bytes),
+        Ok(bytes) if decode::<C::Reply>(&bytes).is_ok() => Ok(bytes),
         _ => encode(reply, C::ENCODING),
     }
 }
 
 /// Decodes a value that must be all of `bytes`.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    // Bincode's limit counts numbers by their size in memory, which may be eight times their encoded size.
-    read(bytes, bincode::config::standard().with_limit::<{ limits::PAYLOAD * 8 }>())
+    read::<T, PAYLOAD_IN_MEMORY>(bytes)
 }
 
 /// Encodes a child's state, of at most [`limits::STATE`] bytes.
 pub(crate) fn encode_state<T: Serialize + ?Sized>(value: &T, encoding: Encoding) -> Result<Bytes, CodecError> {
-    // The reader's type is not known here, so skip the readability check. A successor that cannot read the state
-    // refuses the handover.
-    within(write(value, encoding, limits::STATE, |_| true)?, limits::STATE)
+    // Sealing needs a type that reads the value, and none is known here.
+    within(write(value, encoding, limits::STATE, || None)?, limits::STATE)
 }
 
 /// Decodes a child's state.
 pub(crate) fn decode_state<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    read(bytes, bincode::config::standard().with_limit::<{ limits::STATE * 8 }>())
+    read::<T, STATE_IN_MEMORY>(bytes)
 }
 
 /// Whether a state of this size can be handed over.
@@ -132,35 +152,58 @@ fn within(bytes: Vec<u8>, limit: usize) -> Result<Bytes, CodecError> {
     check(bytes.len(), limit).map(|()| bytes.into())
 }
 
-fn is_readable<T: DeserializeOwned>(bytes: &[u8]) -> bool {
-    decode::<T>(bytes).is_ok()
-}
-
-/// Encodes a value. Falls back to bincode if MessagePack fails or takes more than `room` bytes, so that the overhead of
-/// field names does not lower the size limit for values.
+/// Encodes a value. If MessagePack takes more than `room` bytes, tries denser forms, so that the names of fields do not
+/// lower the size limit for values. If no form fits, returns the shortest.
 fn write<T: Serialize + ?Sized>(
     value: &T,
     encoding: Encoding,
     room: usize,
-    is_readable: fn(&[u8]) -> bool,
+    sealed: impl FnOnce() -> Option<Vec<u8>>,
 ) -> Result<Vec<u8>, CodecError> {
-    let compact = || bincode::serde::encode_to_vec(value, bincode::config::standard());
     if encoding == Encoding::Bincode {
-        return compact().map_err(|error| CodecError::Encode(error.to_string()));
+        return bincode::serde::encode_to_vec(value, bincode::config::standard()).map_err(unwritable);
     }
     let mut out = Vec::with_capacity(64);
     out.extend(MARK);
-    match pack::write(value, out) {
-        Ok(bytes) if bytes.len() <= room => Ok(bytes),
-        named => match compact() {
-            Ok(bytes) if is_readable(&bytes) => Ok(bytes),
-            _ => named.map_err(|error| CodecError::Encode(error.to_string())),
-        },
+    let fits = |form: &Result<Vec<u8>, _>| form.as_ref().is_ok_and(|bytes| bytes.len() <= room);
+    let mut best = pack::write(value, out);
+    if !fits(&best) {
+        best = shorter(best.ok(), pack::write_dense(value, MARK.to_vec()));
+    }
+    if !fits(&best) {
+        best = shorter(sealed(), best);
+    }
+    best.map_err(unwritable)
+}
+
+fn shorter<E>(one: Option<Vec<u8>>, other: Result<Vec<u8>, E>) -> Result<Vec<u8>, E> {
+    match (one, other) {
+        (Some(one), Ok(other)) if other.len() < one.len() => Ok(other),
+        (one, other) => one.map_or(other, Ok),
     }
 }
 
-fn read<T: DeserializeOwned>(bytes: &[u8], config: impl bincode::config::Config) -> Result<T, CodecError> {
+fn unwritable(error: impl ToString) -> CodecError {
+    CodecError::Encode(error.to_string())
+}
+
+/// The value as sealed bincode, unless its own type cannot read that.
+fn sealed<T: Serialize + DeserializeOwned>(value: &T) -> Option<Vec<u8>> {
+    let config = bincode::config::standard().with_limit::<PAYLOAD_IN_MEMORY>();
+    let body = bincode::serde::encode_to_vec(value, config).ok()?;
+    let (_, fingerprint) = Guard::new(PAYLOAD_IN_MEMORY).with_fingerprint().read::<T>(&body, config).ok()?;
+    Some([&MARK[..], &SEAL, &fingerprint.to_be_bytes(), &body].concat())
+}
+
+fn read<T: DeserializeOwned, const LIMIT: usize>(bytes: &[u8]) -> Result<T, CodecError> {
+    let config = bincode::config::standard().with_limit::<LIMIT>();
+    let failed =
+        |why: &str| CodecError::Decode(format!("read as bincode, which needs the very type that wrote it: {why}"));
     if let Some(body) = bytes.strip_prefix(&MARK) {
+        if let Some((written, body)) = body.strip_prefix(&SEAL).and_then(<[u8]>::split_first_chunk) {
+            let (value, read) = Guard::new(LIMIT).with_fingerprint().read(body, config).map_err(|why| failed(&why))?;
+            return if read == u64::from_be_bytes(*written) { Ok(value) } else { Err(failed("this is another type")) };
+        }
         match pack::read(body) {
             Ok(value) => return Ok(value),
             Err(error) if pack::read::<IgnoredAny>(body).is_ok() => return Err(CodecError::Decode(error.to_string())),
@@ -168,11 +211,5 @@ fn read<T: DeserializeOwned>(bytes: &[u8], config: impl bincode::config::Config)
             Err(_) => {}
         }
     }
-    let (value, read) = bincode::serde::decode_from_slice(bytes, config).map_err(|error| {
-        CodecError::Decode(format!("read as bincode, which needs the very type that wrote it: {error}"))
-    })?;
-    if read != bytes.len() {
-        return Err(CodecError::Decode(format!("{} bytes are left over", bytes.len() - read)));
-    }
-    Ok(value)
+    Guard::new(LIMIT).read(bytes, config).map(|(value, _)| value).map_err(|why| failed(&why))
 }

@@ -3,19 +3,28 @@ use std::fmt::Debug;
 use std::net::IpAddr;
 
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::*;
 
+#[path = "../../../fuzz/bodies/values.rs"]
+mod values;
+
 fn named<T: Serialize + DeserializeOwned>(value: &T) -> Bytes {
     encode(value, Encoding::MessagePack).unwrap()
+}
+
+fn dense<T: Serialize>(value: &T) -> Vec<u8> {
+    pack::write_dense(value, MARK.to_vec()).unwrap()
 }
 
 #[track_caller]
 fn round_trip<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: T) {
     let bytes = named(&value);
     assert_eq!(Encoding::of(&bytes), Encoding::MessagePack);
+    assert_eq!(decode(&dense(&value)).as_ref(), Ok(&value));
     assert_eq!(decode(&bytes), Ok(value));
 }
 
@@ -67,6 +76,29 @@ proptest! {
         assert!(decode::<Tree>(&bytes[..at]).is_err());
         bytes[at] = byte;
         let _ = decode::<Tree>(&bytes);
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(32) })]
+
+    #[test]
+    fn all_forms_read_as_the_same_value(tree in trees(), bytes: Vec<u8>) {
+        let value = (tree, bytes);
+        for form in [dense(&value), sealed(&value).unwrap()] {
+            assert_eq!(decode(&form).as_ref(), Ok(&value));
+        }
+    }
+
+    #[test]
+    fn the_fuzz_target_holds(tree in trees(), at: prop::sample::Index, byte: u8) {
+        let plain = encode(&tree, Encoding::Bincode).unwrap().to_vec();
+        for mut bytes in [named(&tree).to_vec(), dense(&tree), sealed(&tree).unwrap(), plain] {
+            values::run(&bytes);
+            let at = at.index(bytes.len());
+            bytes[at] = byte;
+            values::run(&bytes);
+        }
     }
 }
 
@@ -160,11 +192,13 @@ fn claimed_lengths_and_depths_are_bounded() {
 }
 
 #[test]
-fn large_or_deep_values_use_bincode() {
-    let large = vec![200_u8; limits::PAYLOAD - 5];
+fn large_or_deep_values_use_denser_forms() {
+    let large = vec![200_u8; limits::PAYLOAD - 14];
     assert_eq!(decode(&named(&large)), Ok(large));
     let deep = (0..130).fold(Tree::Leaf, |tree, _| Tree::List(vec![tree]));
     assert_eq!(decode(&named(&deep)), Ok(deep));
+    let floats = vec![0.5_f32; (limits::PAYLOAD - 20) / 4];
+    assert_eq!(decode(&named(&floats)), Ok(floats));
     // As bincode this value would fit, but bincode cannot read a JSON value back.
     let json = json!("x".repeat(limits::PAYLOAD - 5));
     assert!(matches!(encode(&json, Encoding::MessagePack), Err(CodecError::TooLarge { .. })));
@@ -175,4 +209,158 @@ fn oversized_values_fail_to_encode() {
     for encoding in [Encoding::MessagePack, Encoding::Bincode] {
         assert!(matches!(encode(&vec![7_u8; limits::PAYLOAD + 1], encoding), Err(CodecError::TooLarge { .. })));
     }
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Table<Row, Limit> {
+    rows: Vec<Row>,
+    limit: Limit,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Row {
+    customer_number: u32,
+    amount_in_cents: u32,
+}
+
+#[test]
+fn large_values_keep_their_names() {
+    #[derive(Debug, PartialEq, Deserialize)]
+    struct Swapped {
+        amount_in_cents: u64,
+        customer_number: u32,
+    }
+
+    let table = Table { rows: vec![Row { customer_number: 1, amount_in_cents: 2 }; 20_000], limit: 60_u32 };
+    let read: Table<Swapped, i64> = decode(&named(&table)).unwrap();
+    assert_eq!((read.limit, read.rows.last()), (60, Some(&Swapped { amount_in_cents: 2, customer_number: 1 })));
+}
+
+#[test]
+fn another_type_cannot_read_sealed_bincode() {
+    #[derive(Debug, Deserialize)]
+    #[expect(dead_code, reason = "only read by serde")]
+    struct Swapped {
+        amount_in_cents: u32,
+        customer_number: u32,
+    }
+    #[derive(Debug, Deserialize)]
+    struct Renamed {
+        customer_number: u32,
+        amount_in_cents: u32,
+    }
+
+    let table = Table { rows: vec![Row { customer_number: 1, amount_in_cents: 2 }; 140_000], limit: 60_u32 };
+    let bytes = named(&table);
+    assert!(bytes[MARK.len()..].starts_with(&SEAL));
+    for error in [decode::<Table<Row, i64>>(&bytes).unwrap_err(), decode::<Table<Swapped, u32>>(&bytes).unwrap_err()] {
+        assert!(error.to_string().ends_with("this is another type"), "{error}");
+    }
+    let read: Table<Renamed, u32> = decode(&bytes).unwrap();
+    assert_eq!((read.limit, read.rows[0].customer_number, read.rows[0].amount_in_cents), (60, 1, 2));
+}
+
+#[test]
+fn the_denser_forms_are_fixed() {
+    let value = (Table { rows: vec![200_u8; 17], limit: Tree::List(vec![Tree::Leaf]) }, Some(-1_i8));
+    let table = b"\xff\xc1\xfe\xff\xc7\x00\x04\x93\x91\xa4Leaf\x91\xa4List\x92\xa4rows\xa5limit";
+    let bytes = [&table[..], b"\x92\xc1\x02\xc7\x11\x03", &[200; 17], b"\xc1\x01\x91\xc1\xff\xff"].concat();
+    assert_eq!(dense(&value), bytes);
+    let fingerprint = 0xfe12_188f_71b7_2c57_u64.to_be_bytes();
+    let bytes = [&b"\xff\xc1\xfe\xff\xd7\x10"[..], &fingerprint, &[17], &[200; 17], b"\x03\x01\x00\x01\xff"].concat();
+    assert_eq!(sealed(&value), Some(bytes));
+}
+
+#[test]
+fn dense_values_may_have_many_names() {
+    struct Variant(&'static str);
+    impl Serialize for Variant {
+        fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+            if self.0.ends_with('0') {
+                to.serialize_unit_variant("", 0, self.0)
+            } else {
+                to.serialize_newtype_variant("", 0, self.0, &1)
+            }
+        }
+    }
+
+    let value = Vec::from_iter((0..300).map(|n| Variant(n.to_string().leak())));
+    assert_eq!(decode(&dense(&value)), Ok(serde_json::to_value(&value).unwrap()));
+}
+
+#[test]
+fn arrays_of_bytes_keep_their_types() {
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Level(u16);
+
+    round_trip((vec![Level(200); 40], vec![Some(200_i64); 40], [200_u8; 32], Value::from(vec![200; 40])));
+    assert!(decode::<[u8; 31]>(&dense(&[200_u8; 32])).is_err());
+}
+
+#[test]
+fn blobs_and_arrays_of_bytes_read_each_other() {
+    let (blob, array) = (Bytes::from_static(&[1, 200]), vec![1_u8, 200]);
+    assert_eq!(decode(&named(&blob)), Ok(array.clone()));
+    assert_eq!(decode(&named(&blob)), Ok([1_u8, 200]));
+    assert_eq!(decode(&named(&array)), Ok(blob));
+}
+
+#[test]
+fn raw_json_is_read_back() {
+    let raw = serde_json::value::RawValue::from_string("{\"a\": [1]}".to_owned()).unwrap();
+    for bytes in [named(&raw).to_vec(), dense(&raw)] {
+        assert_eq!(decode::<Box<serde_json::value::RawValue>>(&bytes).unwrap().get(), raw.get());
+    }
+}
+
+#[test]
+fn bincode_cannot_overflow_the_stack_or_loop() {
+    #[derive(Debug, Deserialize)]
+    struct Chain(#[expect(dead_code, reason = "only read by serde")] Option<Box<Chain>>);
+
+    let nested = |level: &[u8], levels| [level.repeat(levels), vec![0]].concat();
+    assert!(decode::<Tree>(&nested(&[3, 1], 130)).is_ok());
+    for error in [
+        decode::<Tree>(&nested(&[3, 1], 200_000)).unwrap_err(),
+        decode::<Tree>(&nested(&[4, 1, 0], 150_000)).unwrap_err(),
+        decode_state::<Chain>(&nested(&[1], 500_000)).unwrap_err(),
+    ] {
+        assert!(error.to_string().ends_with("nested too deeply"), "{error}");
+    }
+    let endless = decode::<Vec<()>>(b"\xfd\xff\xff\xff\xff\xff\xff\xff\x7f").unwrap_err();
+    assert!(endless.to_string().ends_with("too many elements"), "{endless}");
+}
+
+#[test]
+fn deep_states_are_readable_or_refused() {
+    let state = |levels| (0..levels).fold(json!(1), |inner, _| Value::Array(vec![inner]));
+    assert_eq!(decode_state(&encode_state(&state(300), Encoding::MessagePack).unwrap()), Ok(state(300)));
+    let refused = encode_state(&state(1_025), Encoding::MessagePack).unwrap_err();
+    assert!(refused.to_string().ends_with("nested more than 1024 levels deep"), "{refused}");
+}
+
+#[test]
+fn migration_is_asked_first_about_old_bincode() {
+    struct Widened<const IS_BINCODE: bool>;
+
+    impl<const IS_BINCODE: bool> Child for Widened<IS_BINCODE> {
+        const KIND: &'static str = "widened";
+        const ENCODING: Encoding = if IS_BINCODE { Encoding::Bincode } else { Encoding::MessagePack };
+        type Args = i64;
+        type Message = ();
+        type Reply = ();
+
+        fn migrate_args(old: OldArgs<'_>) -> Option<i64> {
+            old.read::<u32>().ok().map(i64::from)
+        }
+        async fn start(_: i64, _: &mut crate::Context<Self>) -> Result<Self, crate::ChildError> {
+            Ok(Self)
+        }
+        async fn handle(&mut self, (): (), _: &mut crate::Context<Self>) {}
+    }
+
+    let stored = |bytes: Result<Bytes, _>| decode_args::<Widened<false>>(&bytes.unwrap());
+    assert_eq!(stored(encode(&60_u32, Encoding::Bincode)), Ok(60));
+    assert_eq!(stored(encode(&i64::MIN, Encoding::Bincode)), Ok(i64::MIN));
+    assert_eq!(decode_args::<Widened<true>>(&encode_args::<Widened<true>>(&60).unwrap()), Ok(60));
 }

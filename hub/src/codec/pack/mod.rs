@@ -7,14 +7,19 @@
 //!
 //! The format declares itself human-readable. Serde buffers tagged enums and flattened fields and always reads them as
 //! human-readable, so a type with two forms, like `IpAddr`, could not be read back from its compact form.
+//!
+//! The *dense* form holds the same data in less room, and reads as the same values. It begins with [`TABLE`] and an
+//! array of lists of names. [`NAMED`] and the number `n` then stand for a map whose keys are list `n`, and only its
+//! values follow. With the number `-1 - n` they stand for the one name in list `n`. An array of bytes is an extension.
 
+mod names;
 mod read;
 mod write;
 
 use std::fmt::Display;
 
 pub(super) use read::read;
-pub(super) use write::write;
+pub(super) use write::{write, write_dense};
 
 /// Extension type: nil wrapped in `Some`s. Its one byte is the number of `Some`s.
 const SOME_NIL: u8 = 0;
@@ -22,8 +27,18 @@ const SOME_NIL: u8 = 0;
 const U128: u8 = 1;
 /// Extension type: a big-endian `i128`.
 const I128: u8 = 2;
-/// How deep arrays and maps may nest. It bounds the reader's stack.
+/// Extension type: an array of numbers below 256, one byte each.
+const BYTE_ARRAY: u8 = 3;
+/// The beginning of a dense value: an empty extension.
+const TABLE: [u8; 3] = [0xc7, 0, 4];
+/// Begins a reference to the table of a dense value. MessagePack does not use this byte.
+const NAMED: u8 = 0xc1;
+/// The longest name in a table, in bytes. Each reference may cost the reader a copy.
+const LONGEST_NAME: usize = 128;
+/// How deep arrays and maps may nest. Earlier releases read no more.
 const DEPTH: usize = 256;
+/// How deep they may nest in a dense value.
+const DENSE_DEPTH: usize = 1_024;
 
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
@@ -35,8 +50,8 @@ impl Error {
         Self(text.to_string().into())
     }
 
-    fn too_deep() -> Self {
-        Self::new(format_args!("it is nested more than {DEPTH} levels deep"))
+    fn too_deep(levels: usize) -> Self {
+        Self::new(format_args!("it is nested more than {levels} levels deep"))
     }
 }
 

@@ -1,16 +1,23 @@
 //! Deserializes MessagePack. A length in the input never reserves more elements than there are bytes left.
 
+use std::ops::Range;
+
 use rmp::Marker;
 use serde::de::value::{BorrowedStrDeserializer, MapAccessDeserializer};
 use serde::de::{Deserialize, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
-use super::{DEPTH, Error, I128, SOME_NIL, U128};
+use super::{BYTE_ARRAY, DENSE_DEPTH, DEPTH, Error, I128, LONGEST_NAME, SOME_NIL, TABLE, U128};
+use crate::codec::stack::Stack;
 
 type Read<T> = Result<T, Error>;
 
 /// Reads one value, which must take up all of `bytes`.
 pub(crate) fn read<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Read<T> {
-    let mut reader = Reader { rest: bytes, depth: 0, somes: 0 };
+    let mut reader = Reader::new(bytes, Stack::here());
+    if let Some(dense) = bytes.strip_prefix(&TABLE) {
+        reader.rest = dense;
+        reader.read_table()?;
+    }
     let value = T::deserialize(&mut reader)?;
     match reader.rest.len() {
         0 => Ok(value),
@@ -21,6 +28,11 @@ pub(crate) fn read<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Read<T> {
 struct Reader<'de> {
     rest: &'de [u8],
     depth: usize,
+    deepest: usize,
+    stack: Stack,
+    /// The names in the table of a dense value, and its lists as ranges of them.
+    names: Vec<&'de str>,
+    lists: Vec<Range<usize>>,
     /// Options entered since the last token. `Some` takes no bytes, so without this count a type that is an option of
     /// itself would recurse forever.
     somes: u8,
@@ -40,13 +52,58 @@ enum Token<'de> {
     Bytes(&'de [u8]),
     Array(usize),
     Map(usize),
+    ByteArray(&'de [u8]),
+    /// A map whose keys are these of the reader's names.
+    Named(Range<usize>),
 }
 
 fn cut_short() -> Error {
     Error::new("the value is cut short")
 }
 
+fn all_read(len: usize, left: usize) -> Read<()> {
+    if left == 0 { Ok(()) } else { Err(Error::new(format_args!("{len} elements, expected {}", len - left))) }
+}
+
 impl<'de> Reader<'de> {
+    #[inline]
+    fn new(rest: &'de [u8], stack: Stack) -> Self {
+        Self { rest, depth: 0, deepest: DEPTH, stack, names: Vec::new(), lists: Vec::new(), somes: 0 }
+    }
+
+    fn read_table(&mut self) -> Read<()> {
+        let lists = Vec::<Vec<&str>>::deserialize(&mut *self)?;
+        if lists.iter().flatten().any(|name| name.len() > LONGEST_NAME) {
+            return Err(Error::new("a name is too long"));
+        }
+        for list in lists {
+            self.lists.push(self.names.len()..self.names.len() + list.len());
+            self.names.extend(list);
+        }
+        self.deepest = DENSE_DEPTH;
+        Ok(())
+    }
+
+    /// Reads the number of a reference to the table.
+    fn named(&mut self) -> Read<Token<'de>> {
+        let number: i32 = rmp::decode::read_int(&mut self.rest).map_err(Error::new)?;
+        let list = |number: i32| self.lists.get(usize::try_from(number).ok()?).cloned();
+        let token = match (list(number), list(-1 - number)) {
+            (Some(keys), _) => Some(Token::Named(keys)),
+            (_, Some(name)) if name.len() == 1 => Some(Token::Text(self.names[name.start])),
+            _ => None,
+        };
+        token.ok_or_else(|| Error::new("the value refers to a name that it does not have"))
+    }
+
+    /// Reads an extension whose length has `N` bytes.
+    fn extension<const N: usize>(&mut self) -> Read<Token<'de>> {
+        match (self.length::<N>()?, self.take()?) {
+            (len, [BYTE_ARRAY]) => self.bytes(len).map(Token::ByteArray),
+            (_, [other]) => Err(Error::new(format_args!("unknown MessagePack extension {other}"))),
+        }
+    }
+
     #[inline]
     fn take<const N: usize>(&mut self) -> Read<[u8; N]> {
         let (taken, rest) = self.rest.split_first_chunk().ok_or_else(cut_short)?;
@@ -111,6 +168,10 @@ impl<'de> Reader<'de> {
                 [I128] => Token::I128(self.take()?),
                 _ => return Err(unknown()),
             },
+            Marker::Ext8 => self.extension::<1>()?,
+            Marker::Ext16 => self.extension::<2>()?,
+            Marker::Ext32 => self.extension::<4>()?,
+            Marker::Reserved => self.named()?,
             _ => return Err(unknown()),
         })
     }
@@ -129,23 +190,29 @@ impl<'de> Reader<'de> {
             Token::Bytes(bytes) => visitor.visit_borrowed_bytes(bytes),
             Token::Array(len) => self.items(len, |items| visitor.visit_seq(items)),
             Token::Map(len) => self.items(len, |items| visitor.visit_map(items)),
+            Token::Named(keys) => self.items(keys.len(), |items| visitor.visit_map(items.named(keys))),
+            Token::ByteArray(bytes) => self.visit_byte_array(bytes, visitor),
         }
+    }
+
+    fn visit_byte_array<V: Visitor<'de>>(&self, bytes: &[u8], visitor: V) -> Read<V::Value> {
+        let mut items = ByteItems { bytes: bytes.iter(), reader: Reader::new(&[], self.stack) };
+        let value = visitor.visit_seq(&mut items)?;
+        all_read(bytes.len(), items.bytes.len()).map(|()| value)
     }
 
     /// Lets `visit` read the `len` items of an array or a map. Fails if it leaves any unread.
     fn items<T>(&mut self, len: usize, visit: impl FnOnce(&mut Items<'_, 'de>) -> Read<T>) -> Read<T> {
-        if self.depth == DEPTH {
-            return Err(Error::too_deep());
+        if self.depth == self.deepest || !self.stack.has_room(self.depth) {
+            return Err(Error::too_deep(self.depth));
         }
         if len > self.rest.len() {
             return Err(cut_short());
         }
         self.depth += 1;
-        let mut items = Items { reader: self, left: len };
+        let mut items = Items { reader: self, left: len, keys: 0..0 };
         let value = visit(&mut items)?;
-        if items.left > 0 {
-            return Err(Error::new(format_args!("{len} elements, expected {}", len - items.left)));
-        }
+        all_read(len, items.left)?;
         self.depth -= 1;
         Ok(value)
     }
@@ -191,18 +258,38 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         {
             return nil.deserialize_option(visitor);
         }
-        self.somes = self.somes.checked_add(1).ok_or_else(Error::too_deep)?;
+        self.somes = self.somes.checked_add(1).ok_or_else(|| Error::too_deep(self.somes.into()))?;
         visitor.visit_some(self)
     }
 
-    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &str, visitor: V) -> Read<V::Value> {
-        visitor.visit_newtype_struct(self)
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: &str, visitor: V) -> Read<V::Value> {
+        // `serde_json::value::RawValue` writes itself as a struct, but asks for a newtype and expects a map.
+        if name.starts_with("$serde_json::") {
+            self.deserialize_any(visitor)
+        } else {
+            visitor.visit_newtype_struct(self)
+        }
+    }
+
+    /// Also reads a blob as an array, so that a type can change between `Vec<u8>` and `Bytes`.
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Read<V::Value> {
+        match self.token()? {
+            Token::Bytes(bytes) => self.visit_byte_array(bytes, visitor),
+            other => self.visit(other, visitor),
+        }
+    }
+
+    fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Read<V::Value> {
+        self.deserialize_seq(visitor)
     }
 
     fn deserialize_enum<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Read<V::Value> {
         match self.token()? {
             Token::Text(name) => visitor.visit_enum(BorrowedStrDeserializer::new(name)),
             Token::Map(1) => self.items(1, |entry| visitor.visit_enum(MapAccessDeserializer::new(entry))),
+            Token::Named(keys) if keys.len() == 1 => {
+                self.items(1, |entry| visitor.visit_enum(MapAccessDeserializer::new(entry.named(keys))))
+            }
             other => self.visit(other, visitor),
         }
     }
@@ -221,7 +308,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
     }
 
     serde::forward_to_deserialize_any! {
-        bool f32 f64 char str string bytes byte_buf unit unit_struct seq tuple tuple_struct map struct identifier ignored_any
+        bool f32 f64 char str string bytes byte_buf unit unit_struct tuple_struct map struct identifier ignored_any
     }
 }
 
@@ -229,6 +316,15 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
 struct Items<'a, 'de> {
     reader: &'a mut Reader<'de>,
     left: usize,
+    /// The keys that are yet to come, if they are among the reader's names.
+    keys: Range<usize>,
+}
+
+impl Items<'_, '_> {
+    fn named(&mut self, keys: Range<usize>) -> &mut Self {
+        self.keys = keys;
+        self
+    }
 }
 
 impl<'de> SeqAccess<'de> for Items<'_, 'de> {
@@ -250,7 +346,9 @@ impl<'de> MapAccess<'de> for Items<'_, 'de> {
     type Error = Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Read<Option<S::Value>> {
-        self.next_element_seed(seed)
+        let Some(key) = self.keys.next() else { return self.next_element_seed(seed) };
+        self.left = self.keys.len();
+        seed.deserialize(BorrowedStrDeserializer::new(self.reader.names[key])).map(Some)
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Read<S::Value> {
@@ -259,6 +357,37 @@ impl<'de> MapAccess<'de> for Items<'_, 'de> {
 
     fn size_hint(&self) -> Option<usize> {
         Some(self.left)
+    }
+}
+
+/// An array of bytes that is being read. Each goes through a reader, since its type may be a newtype or an option.
+struct ByteItems<'a, 'de> {
+    bytes: std::slice::Iter<'a, u8>,
+    reader: Reader<'de>,
+}
+
+/// Each byte as MessagePack.
+static ENCODED: [[u8; 2]; 256] = {
+    let (mut all, mut byte) = ([[0xcc, 0]; 256], u8::MAX);
+    while byte > 0 {
+        all[byte as usize][1] = byte;
+        byte -= 1;
+    }
+    all
+};
+
+impl<'de> SeqAccess<'de> for ByteItems<'_, 'de> {
+    type Error = Error;
+
+    #[inline]
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Read<Option<S::Value>> {
+        let Some(byte) = self.bytes.next() else { return Ok(None) };
+        self.reader.rest = &ENCODED[usize::from(*byte)];
+        seed.deserialize(&mut self.reader).map(Some)
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        Some(self.bytes.len())
     }
 }
 

@@ -3,9 +3,11 @@
 use rmp::encode::{self, ValueWriteError};
 use serde::ser::{self, Serialize};
 
-use super::{DEPTH, Error, I128, SOME_NIL, U128};
+use super::names::{Names, refer};
+use super::{BYTE_ARRAY, DENSE_DEPTH, DEPTH, Error, I128, NAMED, SOME_NIL, U128};
 
 const NIL: u8 = 0xc0;
+const UINT_8: u8 = 0xcc;
 const EXT_1: u8 = 0xd4;
 const EXT_16: u8 = 0xd8;
 
@@ -13,20 +15,33 @@ type Written<T = ()> = Result<T, Error>;
 
 /// Appends `value` to `out`.
 pub(crate) fn write<T: Serialize + ?Sized>(value: &T, out: Vec<u8>) -> Written<Vec<u8>> {
-    let mut writer = Writer { out, depth: 0 };
+    let mut writer = Writer { out, depth: 0, names: None };
     value.serialize(&mut writer)?;
+    Ok(writer.out)
+}
+
+/// Appends `value` to `out` in the dense form.
+pub(crate) fn write_dense<T: Serialize + ?Sized>(value: &T, out: Vec<u8>) -> Written<Vec<u8>> {
+    let start = out.len();
+    let mut writer = Writer { out, depth: 0, names: Some(Names::default()) };
+    value.serialize(&mut writer)?;
+    writer.out.splice(start..start, writer.names.unwrap_or_default().table()?);
     Ok(writer.out)
 }
 
 struct Writer {
     out: Vec<u8>,
     depth: usize,
+    /// `Some` in the dense form.
+    names: Option<Names>,
 }
 
 #[derive(Clone, Copy)]
 enum Shape {
     Array,
     Map,
+    /// A map whose keys are in the table of names.
+    Named,
 }
 
 impl Shape {
@@ -36,6 +51,8 @@ impl Shape {
         let written: Result<_, ValueWriteError> = match self {
             Self::Array => encode::write_array_len(out, len),
             Self::Map => encode::write_map_len(out, len),
+            // A placeholder, until the names are known.
+            Self::Named => return refer(0, out),
         };
         written.map(drop).map_err(Error::new)
     }
@@ -46,8 +63,8 @@ impl Writer {
     #[inline]
     fn open(&mut self, shape: Shape, announced: usize) -> Written<Items<'_>> {
         let (start, outer_depth) = (self.out.len(), self.depth);
-        if outer_depth == DEPTH {
-            return Err(Error::too_deep());
+        if outer_depth == if self.names.is_some() { DENSE_DEPTH } else { DEPTH } {
+            return Err(Error::too_deep(outer_depth));
         }
         self.depth += 1;
         shape.header(announced, &mut self.out)?;
@@ -56,10 +73,18 @@ impl Writer {
 
     /// Begins an array or a map that is the content of a variant.
     #[inline]
-    fn open_variant(&mut self, variant: &str, shape: Shape, len: usize) -> Written<Items<'_>> {
+    fn open_variant(&mut self, variant: &'static str, shape: Shape, len: usize) -> Written<Items<'_>> {
         let outer_depth = self.depth;
-        self.open(Shape::Map, 1)?.item(variant)?;
+        let mut outer = self.open(self.of_fields(), 1)?;
+        outer.name(variant)?;
+        outer.correct()?;
         Ok(Items { outer_depth, ..self.open(shape, len)? })
+    }
+
+    /// The shape of a struct or a variant.
+    #[inline]
+    fn of_fields(&self) -> Shape {
+        if self.names.is_some() { Shape::Named } else { Shape::Map }
     }
 
     fn wide(&mut self, extension: u8, bytes: [u8; 16]) -> Written {
@@ -88,22 +113,66 @@ impl Items<'_> {
     }
 
     #[inline]
-    fn field<T: Serialize + ?Sized>(&mut self, name: &str, value: &T) -> Written {
-        self.item(name)?;
+    fn name(&mut self, name: &'static str) -> Written {
+        let Some(names) = &mut self.writer.names else { return self.item(name) };
+        names.push(name);
+        self.count += 1;
+        Ok(())
+    }
+
+    #[inline]
+    fn field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Written {
+        self.name(name)?;
         value.serialize(&mut *self.writer)
     }
 
     #[inline]
     fn close(self) -> Written {
         self.writer.depth = self.outer_depth;
-        // Flattened structs and iterators do not know their length beforehand, so correct the header.
-        if self.count != self.announced {
-            let mut header = Vec::new();
-            self.shape.header(self.count, &mut header)?;
-            self.writer.out.splice(self.header, header);
+        self.correct()
+    }
+
+    /// Corrects the header, once all names or items are written.
+    #[inline]
+    fn correct(self) -> Written {
+        let Writer { out, names, .. } = self.writer;
+        let mut header = Vec::new();
+        match (self.shape, names) {
+            (Shape::Named, Some(names)) => match names.take(self.count)? {
+                number @ ..0x80 => {
+                    out[self.header].copy_from_slice(&[NAMED, number.to_le_bytes()[0]]);
+                    return Ok(());
+                }
+                number => refer(number, &mut header)?,
+            },
+            (Shape::Array, Some(_)) if let Some(bytes) = as_bytes(&out[self.header.end..], self.count) => {
+                out.truncate(self.header.start);
+                let len = u32::try_from(bytes.len()).map_err(Error::new)?;
+                encode::write_ext_meta(out, len, BYTE_ARRAY.cast_signed()).map_err(Error::new)?;
+                out.extend(bytes);
+                return Ok(());
+            }
+            _ if self.count == self.announced => return Ok(()),
+            // Flattened structs and iterators do not know their length beforehand.
+            (shape, _) => shape.header(self.count, &mut header)?,
         }
+        out.splice(self.header, header);
         Ok(())
     }
+}
+
+/// The `count` items of an array, if all are numbers below 256 and an extension is the shorter form.
+fn as_bytes(mut items: &[u8], count: usize) -> Option<Vec<u8>> {
+    // Extensions of up to 16 bytes have markers that the reader does not expect for this type.
+    if count <= 16 || items.len() <= count + 2 {
+        return None;
+    }
+    let mut bytes = Vec::new();
+    while let [byte @ ..0x80, rest @ ..] | [UINT_8, byte, rest @ ..] = items {
+        bytes.push(*byte);
+        items = rest;
+    }
+    items.is_empty().then_some(bytes)
 }
 
 macro_rules! scalars {
@@ -174,7 +243,7 @@ impl<'a> ser::Serializer for &'a mut Writer {
         value.serialize(&mut *self)?;
         let somes = match self.out[start..] {
             [NIL] => 1,
-            [EXT_1, SOME_NIL, somes] => somes.checked_add(1).ok_or_else(Error::too_deep)?,
+            [EXT_1, SOME_NIL, somes] => somes.checked_add(1).ok_or_else(|| Error::too_deep(somes.into()))?,
             _ => return Ok(()),
         };
         self.out.truncate(start);
@@ -186,16 +255,24 @@ impl<'a> ser::Serializer for &'a mut Writer {
         self.serialize_unit()
     }
 
-    fn serialize_unit_variant(self, _: &str, _: u32, variant: &str) -> Written {
-        self.serialize_str(variant)
+    fn serialize_unit_variant(self, _: &str, _: u32, variant: &'static str) -> Written {
+        let Some(names) = &mut self.names else { return self.serialize_str(variant) };
+        names.push(variant);
+        refer(-1 - names.take(1)?, &mut self.out)
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &str, value: &T) -> Written {
         value.serialize(self)
     }
 
-    fn serialize_newtype_variant<T: Serialize + ?Sized>(self, _: &str, _: u32, variant: &str, value: &T) -> Written {
-        let mut map = self.open(Shape::Map, 1)?;
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        _: &str,
+        _: u32,
+        variant: &'static str,
+        value: &T,
+    ) -> Written {
+        let mut map = self.open(self.of_fields(), 1)?;
         map.field(variant, value)?;
         map.close()
     }
@@ -212,7 +289,7 @@ impl<'a> ser::Serializer for &'a mut Writer {
         self.open(Shape::Array, len)
     }
 
-    fn serialize_tuple_variant(self, _: &str, _: u32, variant: &str, len: usize) -> Written<Items<'a>> {
+    fn serialize_tuple_variant(self, _: &str, _: u32, variant: &'static str, len: usize) -> Written<Items<'a>> {
         self.open_variant(variant, Shape::Array, len)
     }
 
@@ -221,11 +298,11 @@ impl<'a> ser::Serializer for &'a mut Writer {
     }
 
     fn serialize_struct(self, _: &str, len: usize) -> Written<Items<'a>> {
-        self.open(Shape::Map, len)
+        self.open(self.of_fields(), len)
     }
 
-    fn serialize_struct_variant(self, _: &str, _: u32, variant: &str, len: usize) -> Written<Items<'a>> {
-        self.open_variant(variant, Shape::Map, len)
+    fn serialize_struct_variant(self, _: &str, _: u32, variant: &'static str, len: usize) -> Written<Items<'a>> {
+        self.open_variant(variant, self.of_fields(), len)
     }
 }
 

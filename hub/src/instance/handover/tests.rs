@@ -160,7 +160,7 @@ async fn stateless_children_hand_over_empty_states() {
 
 #[tokio::test(start_paused = true)]
 async fn instances_resume_after_a_failed_snapshot() {
-    let too_large = "the value has 75497477 bytes encoded, the limit is 67108864: make it smaller";
+    let too_large = "the value has 75497481 bytes encoded, the limit is 67108864: make it smaller";
     let cases = [(Mood::Refusing, "not now"), (Mood::Hanging, "it took too long"), (Mood::Huge, too_large)];
     for (mood, why) in cases {
         let mut alone = Alone::new();

@@ -1,0 +1,35 @@
+//! Reads arbitrary bytes as a child's value, in any encoding. Reading must not panic, loop or overflow the stack, and a
+//! value that was read must survive each encoding that accepts it.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use process_hub::{Encoding, State};
+use serde::{Deserialize, Serialize};
+
+#[derive(Serialize, Deserialize)]
+enum Tree {
+    Leaf,
+    Numbers(u8, i8, u64, i64, f32, f64),
+    Fields { text: String, letter: char, flag: Option<bool>, blob: Bytes },
+    List(Vec<Tree>),
+    Map(BTreeMap<i32, Tree>),
+    Link(Option<Box<Tree>>),
+    Array(Vec<u8>),
+}
+
+/// Checks one fuzz input.
+pub(crate) fn run(bytes: &[u8]) {
+    let Ok(state) = State::from_bytes(bytes.to_vec()) else { return };
+    let _ = state.read::<serde_json::Value>();
+    let Ok(tree) = state.read::<Tree>() else { return };
+    // Compare the bytes, since a float may be unequal to itself.
+    let plain = |tree: &Tree| State::encoded(tree, Encoding::Bincode).expect("bincode writes any tree");
+    for state in [State::of(&tree).ok(), Some(plain(&tree))].into_iter().flatten() {
+        match state.read::<Tree>() {
+            Ok(read) => assert_eq!(plain(&read), plain(&tree)),
+            // The encodings need different amounts of stack for a level.
+            Err(error) => assert!(error.as_str().contains("nested") && state.bytes().len() > 128, "{error}"),
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! The table of names that a dense value begins with.
+
+use std::collections::BTreeMap;
+
+use rmp::encode;
+
+use super::{Error, LONGEST_NAME, NAMED, TABLE};
+
+/// Numbers each list of names that a value uses: the fields of a struct, or the name of a variant.
+#[derive(Default)]
+pub(super) struct Names {
+    numbers: BTreeMap<Vec<&'static str>, u32>,
+    /// The fields that have been written of all unfinished structs, the innermost last.
+    open: Vec<&'static str>,
+}
+
+impl Names {
+    pub(super) fn push(&mut self, name: &'static str) {
+        self.open.push(name);
+    }
+
+    /// Takes the last `count` names as one list, and returns its number.
+    pub(super) fn take(&mut self, count: usize) -> Result<i64, Error> {
+        let start = self.open.len().saturating_sub(count);
+        let list = &self.open[start..];
+        let number = match self.numbers.get(list) {
+            Some(number) => *number,
+            None => {
+                if let Some(name) = list.iter().find(|name| name.len() > LONGEST_NAME) {
+                    return Err(Error::new(format_args!("the name `{name}` has more than {LONGEST_NAME} bytes")));
+                }
+                let number = u32::try_from(self.numbers.len()).map_err(Error::new)?;
+                self.numbers.insert(list.to_vec(), number);
+                number
+            }
+        };
+        self.open.truncate(start);
+        Ok(number.into())
+    }
+
+    /// The encoded table.
+    pub(super) fn table(self) -> Result<Vec<u8>, Error> {
+        let mut lists = Vec::from_iter(self.numbers);
+        lists.sort_by_key(|(_, number)| *number);
+        super::write(&Vec::from_iter(lists.into_iter().map(|(list, _)| list)), TABLE.to_vec())
+    }
+}
+
+/// Appends a reference to the table.
+pub(super) fn refer(number: i64, out: &mut Vec<u8>) -> Result<(), Error> {
+    out.push(NAMED);
+    encode::write_sint(out, number).map(drop).map_err(Error::new)
+}
