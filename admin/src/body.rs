@@ -1,36 +1,59 @@
-//! Extracts JSON request bodies. Rejects integers that would be rounded, and oversized bodies before reading them.
+//! Extracts JSON request bodies. Rejects oversized bodies before reading or parsing them, and integers that would be
+//! rounded.
 
 use axum::Json;
 use axum::body::{Body, Bytes};
 use axum::extract::rejection::JsonRejection;
-use axum::extract::{FromRequest, Request};
+use axum::extract::{DefaultBodyLimit, FromRequest, Request};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_LENGTH;
+use process_hub_core::config::limits;
 use serde::de::DeserializeOwned;
 
 use crate::error::ApiError;
-use crate::shared::api::LARGEST_BODY;
-use crate::shared::{exact, text};
+use crate::shared::api::{LARGEST_BODY, LARGEST_PARSED, LARGEST_PARSED_VALUE};
+use crate::shared::{exact, size, text};
 
-/// An extractor for a JSON request body.
-pub(crate) struct Sent<T>(pub(crate) T);
+/// An extractor for a JSON request body of at most `BYTES` bytes, which takes at most `PARSED` bytes once parsed.
+pub(crate) struct Sent<T, const BYTES: usize = { 1 << 20 }, const PARSED: usize = { 16 << 20 }>(pub(crate) T);
 
-impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Sent<T> {
+/// A body that lists children.
+pub(crate) type Batch<T> = Sent<T, LARGEST_BODY, LARGEST_PARSED>;
+
+/// A message to a child. As JSON it may be many times as long as when it is encoded.
+pub(crate) type Message = Sent<serde_json::Value, { 16 * limits::PAYLOAD }, LARGEST_PARSED_VALUE>;
+
+fn too_large(code: &'static str, message: String) -> ApiError {
+    ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, code, message, "send less in one request; nothing was done")
+}
+
+impl<T: DeserializeOwned, S: Send + Sync, const BYTES: usize, const PARSED: usize> FromRequest<S>
+    for Sent<T, BYTES, PARSED>
+{
     type Rejection = ApiError;
 
-    async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
+    async fn from_request(mut request: Request, state: &S) -> Result<Self, ApiError> {
+        DefaultBodyLimit::max(BYTES).apply(&mut request);
         let (parts, body) = request.into_parts();
         let length = parts.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
         // Reject before reading the body, so that a client that waits for `100 Continue` need not send it.
-        if let Some(length) = length.filter(|length| *length > LARGEST_BODY) {
-            let message = format!("the body has {length} bytes, and at most {LARGEST_BODY} are read");
-            let hint = "send it in several requests; nothing was done";
-            return Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "unreadable_body", message, hint));
+        if let Some(length) = length.filter(|length| *length > BYTES) {
+            return Err(too_large(
+                "unreadable_body",
+                format!("the body has {length} bytes, and at most {BYTES} are read"),
+            ));
         }
         let bytes = Bytes::from_request(Request::from_parts(parts.clone(), body), state).await;
         let bytes = bytes.map_err(|rejection| ApiError::from(JsonRejection::from(rejection)))?;
         let text = text::decode(&bytes)
             .map_err(|problem| ApiError::bad("malformed_json", format!("the body is not JSON: {problem}"), ""))?;
+        let parsed = size::in_memory(text);
+        if parsed > PARSED {
+            let (parsed, most) = (parsed.div_ceil(1 << 20), PARSED >> 20);
+            let message =
+                format!("the body has so many values that it would take {parsed} MiB, and the limit is {most}");
+            return Err(too_large("too_large", message));
+        }
         if let Some(number) = exact::beyond_64_bits(text) {
             return Err(ApiError::bad("inexact_number", exact::problem(number), "send it as text; nothing was done"));
         }

@@ -1,8 +1,6 @@
-//! Limits the number of connections and closes idle ones, so that the node keeps file descriptors for its links.
+//! Serves connections, and closes those whose client is idle, slow or gone.
 
-use std::collections::HashMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,26 +9,25 @@ use std::time::{Duration, SystemTime};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
+use axum::http::header::{CONNECTION, HeaderValue};
 use axum::middleware::Next;
 use axum::response::Response;
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::server::graceful::GracefulShutdown;
+use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use hyper_util::service::TowerToHyperService;
-use process_hub::Peer;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tokio_io_timeout::TimeoutStream;
 use tower_http::timeout::{DeadlineBody, TimeoutBody};
 
-use crate::guard::is_loopback;
+use crate::departure::Client;
+use crate::places::{Lobby, Visitor};
 use crate::shared::api::{ErrorBody, ErrorRow};
 
-/// The number of connections that [`Admin::serve`](crate::Admin::serve) handles at a time. Further clients wait.
-pub const MAX_CONNECTIONS: usize = 256;
 /// The timeout for a client's first request, and for a stalled request body or response.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a connection may be idle between requests. This is longer than clients and proxies keep idle connections
@@ -38,58 +35,72 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(20);
 const IDLE: Duration = Duration::from_secs(120);
 /// The total time allowed for a request body, even if the client keeps sending.
 const BODY_DEADLINE: Duration = Duration::from_secs(120);
-/// The maximum number of connections from one client network (see `Peer::network`). Connecting needs no token, so
-/// without this limit anyone could take all connections. Loopback is exempt.
-const MAX_PER_NETWORK: usize = 32;
 /// The delay after a failed `accept`: a shortage of descriptors or memory takes time to pass.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Serves up to `places` connections at a time until `stopped` resolves, then finishes the requests in flight. Further
-/// clients wait in the socket's backlog. A remote client that exceeds the limits in `RemoteClients` is dropped.
-pub(crate) async fn serve(listener: TcpListener, router: Router, places: usize, stopped: impl Future<Output = ()>) {
-    let mut guests = RemoteClients { from: HashMap::new(), most: places.div_ceil(2) };
-    let places = Arc::new(Semaphore::new(places));
+/// Serves connections until `stopped` resolves, then finishes the requests in flight.
+pub(crate) async fn serve(listener: TcpListener, router: Router, mut lobby: Lobby, stopped: impl Future<Output = ()>) {
     let visits = GracefulShutdown::new();
-    let mut http = http1::Builder::new();
-    // A client may close its side once it has sent its request, and still waits for the answer.
-    http.timer(TokioTimer::new()).header_read_timeout(IDLE).half_close(true);
     let mut stopped = pin!(stopped);
     loop {
-        let (stream, place) = tokio::select! {
-            visitor = accept(&listener, &places, &mut guests) => visitor,
+        let (stream, visitor) = tokio::select! {
+            visitor = accept(&listener, &mut lobby) => visitor,
             () = &mut stopped => break,
         };
-        if SystemTime::now() < SystemTime::UNIX_EPOCH {
-            tokio::spawn(async move {
-                let _ = timeout(CLIENT_TIMEOUT, without_a_clock(stream)).await;
-                drop(place);
-            });
-            continue;
-        }
-        let (router, asked) = (TowerToHyperService::new(router.clone()), Arc::new(AtomicBool::new(false)));
-        let has_asked = asked.clone();
-        let service = service_fn(move |request| {
-            asked.store(true, Ordering::Relaxed);
-            router.call(request)
-        });
-        let mut stream = TimeoutStream::new(stream);
-        stream.set_write_timeout(Some(CLIENT_TIMEOUT));
-        let visit = visits.watch(http.serve_connection(TokioIo::new(Box::pin(stream)), service));
+        let visit = visit(stream, router.clone(), visitor.clone(), visits.watcher());
         tokio::spawn(async move {
-            let mut visit = pin!(visit);
-            let ended = match timeout(CLIENT_TIMEOUT, &mut visit).await {
-                Err(_) if has_asked.load(Ordering::Relaxed) => visit.await,
-                Err(_) => Ok(()),
-                Ok(ended) => ended,
-            };
-            if let Err(error) = ended {
-                tracing::debug!(%error, "an admin API connection timed out or was closed");
+            tokio::select! {
+                () = visit => {}
+                () = visitor.dismissed() => {}
             }
-            drop(place);
         });
     }
     drop(listener);
     visits.shutdown().await;
+}
+
+/// Serves one connection.
+async fn visit(stream: TcpStream, router: Router, visitor: Arc<Visitor>, shutdown: Watcher) {
+    if SystemTime::now() < SystemTime::UNIX_EPOCH {
+        let _ = timeout(CLIENT_TIMEOUT, without_a_clock(stream)).await;
+        return;
+    }
+    let (client, socket) = Client::of(stream);
+    let (router, has_asked) = (TowerToHyperService::new(router), AtomicBool::new(false));
+    let service = service_fn(|mut request: Request<Incoming>| {
+        has_asked.store(true, Ordering::Relaxed);
+        request.extensions_mut().insert(visitor.clone());
+        request.extensions_mut().insert(client.clone());
+        let (handler, client, visitor) = (router.call(request), client.clone(), visitor.clone());
+        async move {
+            client.waits_for(handler).await.map(|mut answer| {
+                if !visitor.has_place() {
+                    answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+                }
+                answer
+            })
+        }
+    });
+    let mut socket = TimeoutStream::new(socket);
+    socket.set_write_timeout(Some(CLIENT_TIMEOUT));
+    let mut http = http1::Builder::new();
+    // A client may close its side once it has sent its request, and still waits for the answer.
+    http.timer(TokioTimer::new()).header_read_timeout(IDLE).half_close(true);
+    let mut served = pin!(shutdown.watch(http.serve_connection(TokioIo::new(Box::pin(socket)), service)));
+    let served = async {
+        match timeout(CLIENT_TIMEOUT, &mut served).await {
+            Err(_) if has_asked.load(Ordering::Relaxed) => served.await,
+            Err(_) => Ok(()),
+            Ok(ended) => ended,
+        }
+    };
+    tokio::select! {
+        biased;
+        ended = served => if let Err(error) = ended {
+            tracing::debug!(error = error.to_string(), "an admin API connection timed out or was closed");
+        },
+        () = client.gone() => tracing::debug!("a client of the admin API has gone: its request is cancelled"),
+    }
 }
 
 /// Answers one request with 503 while the clock is before 1970, as on a machine that has not synchronized its time yet.
@@ -115,45 +126,19 @@ pub(crate) async fn limit_body_time(request: Request, next: Next) -> Response {
         .await
 }
 
-/// The guards that count an open connection against the total limit and the per-network limit.
-type Place = (Option<OwnedSemaphorePermit>, Arc<()>);
-
-async fn accept(listener: &TcpListener, places: &Arc<Semaphore>, guests: &mut RemoteClients) -> (TcpStream, Place) {
-    // `acquire_owned` cannot fail: the semaphore is never closed.
-    let place = places.clone().acquire_owned().await.ok();
+async fn accept(listener: &TcpListener, lobby: &mut Lobby) -> (TcpStream, Arc<Visitor>) {
     loop {
         match listener.accept().await {
             Ok((stream, from)) => {
-                let Some(guest) = guests.admit(&from) else { continue };
                 // Without `TCP_NODELAY`, responses wait for the client's ACK. A failure only adds latency.
                 let _ = stream.set_nodelay(true);
-                return (stream, (place, guest));
+                return (stream, lobby.enter(from).await);
             }
             Err(error) => {
-                tracing::debug!(%error, "a client of the admin API could not be accepted");
+                tracing::debug!(error = error.to_string(), "a client of the admin API could not be accepted");
                 tokio::time::sleep(RETRY).await;
             }
         }
-    }
-}
-
-/// Counts the open connections from other machines.
-struct RemoteClients {
-    /// One reference count per network. Each connection holds a clone of its network's `Arc`.
-    from: HashMap<IpAddr, Arc<()>>,
-    /// The limit on all remote connections together. It leaves room for an operator on this machine.
-    most: usize,
-}
-
-impl RemoteClients {
-    fn admit(&mut self, from: &SocketAddr) -> Option<Arc<()>> {
-        if is_loopback(from) {
-            return Some(Arc::default());
-        }
-        self.from.retain(|_, here| Arc::strong_count(here) > 1);
-        let all: usize = self.from.values().map(|here| Arc::strong_count(here) - 1).sum();
-        let here = self.from.entry(Peer::network(from.ip())).or_default();
-        (all < self.most && Arc::strong_count(here) <= MAX_PER_NETWORK).then(|| here.clone())
     }
 }
 
@@ -161,19 +146,32 @@ impl RemoteClients {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test")]
 
+    use std::net::SocketAddr;
+
+    use axum::extract::Path;
     use axum::middleware::from_fn;
     use axum::routing::{get, post};
     use tokio::time::Instant;
 
     use super::*;
+    use crate::places::take_place;
 
     const ASKS: &str = "GET / HTTP/1.1\r\nhost: here\r\n\r\n";
 
-    async fn serving(places: usize) -> SocketAddr {
+    /// Serves `router`, `/` and `/v1/health` with one place.
+    async fn serving(router: Router) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
-        tokio::spawn(serve(listener, Router::new().route("/", get(|| async { "hi" })), places, std::future::pending()));
+        let router = router.route("/", get(|| async { "hi" })).route("/v1/health", get(|| async { "ok" }));
+        tokio::spawn(serve(listener, router.layer(from_fn(take_place)), Lobby::new(4, 1), std::future::pending()));
         addr
+    }
+
+    /// Connects and sends a request for `path`.
+    async fn asking(addr: SocketAddr, path: &str) -> TcpStream {
+        let mut client = TcpStream::connect(addr).await.unwrap();
+        client.write_all(ASKS.replace("GET /", &format!("GET {path}")).as_bytes()).await.unwrap();
+        client
     }
 
     /// Sends `says` and returns everything that the server writes until it closes the connection.
@@ -186,46 +184,23 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn clients_wait_for_a_free_slot() {
-        let addr = serving(1).await;
-        let first = TcpStream::connect(addr).await.unwrap();
+    async fn clients_wait_for_a_place_and_probes_do_not() {
+        let addr = serving(Router::new()).await;
+        let mut first = asking(addr, "/").await;
+        first.read_u8().await.unwrap();
         let mut next = tokio::spawn(async move { told(addr, ASKS).await });
         assert!(timeout(CLIENT_TIMEOUT / 2, &mut next).await.is_err());
+        let probed = told(addr, &ASKS.replace("GET /", "GET /v1/health")).await;
+        assert!(probed.contains("connection: close") && probed.ends_with("ok") && !next.is_finished(), "{probed}");
         drop(first);
         assert!(next.await.unwrap().ends_with("hi"));
-    }
-
-    /// Without a limit on all remote clients together, a few addresses could take all connection slots, even without a
-    /// token.
-    #[test]
-    fn remote_clients_leave_room_for_loopback() {
-        let mut guests = RemoteClients { from: HashMap::new(), most: 3 };
-        let mut admit = |from: &str| guests.admit(&SocketAddr::new(from.parse().unwrap(), 1));
-        let here: Vec<_> = (0..5).filter_map(|host| admit(&format!("10.0.0.{host}"))).collect();
-        assert_eq!(here.len(), 3);
-        assert!(admit("127.0.0.1").is_some());
-        drop(here);
-        assert!(admit("10.0.0.9").is_some());
-    }
-
-    /// Without a limit per network, one address could take all connection slots, even without a token.
-    #[test]
-    fn connections_per_network_are_limited() {
-        let mut guests = RemoteClients { from: HashMap::new(), most: 100 };
-        let mut admit = |from: &str| guests.admit(&SocketAddr::new(from.parse().unwrap(), 1));
-        let here: Vec<_> = (0..40).filter_map(|host| admit(&format!("2001:db8::{host}"))).collect();
-        let local: Vec<_> = (0..40).filter_map(|_| admit("::1")).collect();
-        assert_eq!((here.len(), local.len()), (MAX_PER_NETWORK, 40));
-        assert!(admit("2001:db8:0:1::").is_some() && admit("10.0.0.1").is_some());
-        drop(here);
-        assert!(admit("2001:db8::").is_some());
     }
 
     /// Without a timeout for the request head, a client could send one byte and hold its connection slot forever,
     /// before any token check.
     #[tokio::test(start_paused = true)]
     async fn idle_connections_time_out() {
-        let addr = serving(2).await;
+        let addr = serving(Router::new()).await;
         for (says, is_told, after) in [("", "", CLIENT_TIMEOUT), ("G", "", CLIENT_TIMEOUT), (ASKS, "hi", IDLE)] {
             let began = Instant::now();
             assert!(told(addr, says).await.ends_with(is_told));
@@ -235,7 +210,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn briefly_idle_connections_stay_open() {
-        let addr = serving(1).await;
+        let addr = serving(Router::new()).await;
         let mut client = TcpStream::connect(addr).await.unwrap();
         for _ in 0..3 {
             client.write_all(ASKS.as_bytes()).await.unwrap();
@@ -253,19 +228,30 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn half_closed_clients_get_a_response() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let addr = listener.local_addr().unwrap();
-        let slow = || async {
-            tokio::time::sleep(Duration::from_secs(2)).await;
+        let slow = |Path(seconds): Path<u64>| async move {
+            tokio::time::sleep(Duration::from_secs(seconds)).await;
             "done"
         };
-        tokio::spawn(serve(listener, Router::new().route("/", get(slow)), 1, std::future::pending()));
-        let mut client = TcpStream::connect(addr).await.unwrap();
-        client.write_all(ASKS.as_bytes()).await.unwrap();
-        client.shutdown().await.unwrap();
-        let mut told = String::new();
-        client.read_to_string(&mut told).await.unwrap();
-        assert!(told.ends_with("done"), "{told:?}");
+        let addr = serving(Router::new().route("/{seconds}", get(slow))).await;
+        for path in ["/0", "/2", "/600"] {
+            let mut client = asking(addr, path).await;
+            client.write_all(ASKS.replace("GET /", "GET /20").as_bytes()).await.unwrap();
+            client.shutdown().await.unwrap();
+            let mut told = String::new();
+            client.read_to_string(&mut told).await.unwrap();
+            let answers = Vec::from_iter(told.split_terminator("done"));
+            assert!(answers.len() == 2 && answers.iter().all(|it| it.starts_with("HTTP/1.1 200 OK\r\n")), "{told:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn departed_clients_lose_their_place() {
+        let addr = serving(Router::new().route("/never", get(std::future::pending::<()>))).await;
+        let client = asking(addr, "/never").await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        drop(client);
+        let once = ASKS.replace("here", "here\r\nconnection: close");
+        assert!(timeout(CLIENT_TIMEOUT, told(addr, &once)).await.unwrap().ends_with("hi"));
     }
 
     #[tokio::test]
@@ -284,13 +270,9 @@ mod tests {
     /// forever.
     #[tokio::test(start_paused = true)]
     async fn stalled_readers_are_disconnected() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let addr = listener.local_addr().unwrap();
-        let router =
-            Router::new().route("/", get(|| async { "hi" })).route("/all", get(|| async { vec![7; 64 << 20] }));
-        tokio::spawn(serve(listener, router, 1, std::future::pending()));
-        let mut idle = TcpStream::connect(addr).await.unwrap();
-        idle.write_all(ASKS.replace("GET /", "GET /all").as_bytes()).await.unwrap();
+        let addr = serving(Router::new().route("/all", get(|| async { vec![7; 64 << 20] }))).await;
+        let mut idle = asking(addr, "/all").await;
+        idle.read_u8().await.unwrap();
         let once = ASKS.replace("here", "here\r\nconnection: close");
         assert!(timeout(3 * CLIENT_TIMEOUT, told(addr, &once)).await.unwrap().ends_with("hi"));
         drop(idle);
@@ -300,10 +282,8 @@ mod tests {
     /// connection slot forever.
     #[tokio::test(start_paused = true)]
     async fn stalled_request_bodies_time_out() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let addr = listener.local_addr().unwrap();
         let router = Router::new().route("/", post(|body: String| async { body })).layer(from_fn(limit_body_time));
-        tokio::spawn(serve(listener, router, 1, std::future::pending()));
+        let addr = serving(router).await;
         let head = "POST / HTTP/1.1\r\nhost: here\r\ncontent-length: 9\r\n\r\nab";
         assert!(told(addr, head).await.starts_with("HTTP/1.1 4"));
     }

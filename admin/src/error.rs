@@ -9,6 +9,10 @@ use axum::http::header::{HeaderValue, WWW_AUTHENTICATE};
 use axum::response::{IntoResponse, Response};
 
 use crate::shared::api::{ErrorBody, ErrorRow};
+use crate::shared::text::shortened;
+
+/// The longest text in an error, in bytes. Parsers quote their input, however large it is.
+const LONGEST: usize = 4 << 10;
 
 /// An error response: any status other than 2xx.
 #[derive(Debug)]
@@ -82,9 +86,9 @@ impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let error = ErrorRow {
             code: self.code.to_owned(),
-            message: self.message,
-            hint: self.hint,
-            child: self.child,
+            message: shortened(&self.message, LONGEST),
+            hint: shortened(&self.hint, LONGEST),
+            child: self.child.map(|id| shortened(&id, LONGEST)),
             may_have_been_handled: self.handled,
         };
         let mut response = (self.status, Json(ErrorBody { error })).into_response();

@@ -2,18 +2,21 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Extension, Path, State};
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use axum::response::sse::{Event, KeepAlive, Sse};
+use futures_util::future::OptionFuture;
 use futures_util::{StreamExt, stream};
 use process_hub::{HubEvent, NodeHandle};
 use process_hub_core::hook::{HookEvent, StartedChild, TopologyChange};
 use serde_json::{Value, json};
 use tokio::sync::{Semaphore, watch};
 
+use crate::departure::Client;
 use crate::error::ApiError;
 use crate::routes::hub;
 use crate::shared::api::KEEP_ALIVE;
@@ -21,6 +24,9 @@ use crate::{MAX_CONNECTIONS, encode, stopped};
 
 /// The maximum number of open event streams. Each holds a connection, and probes and commands need the rest.
 const STREAMS: usize = MAX_CONNECTIONS / 4;
+
+/// How long a new stream waits for room, since it takes a moment to notice that a client has gone.
+const WAIT_FOR_ROOM: Duration = Duration::from_millis(500);
 
 /// State shared by all event streams of one admin API.
 #[derive(Clone)]
@@ -38,26 +44,34 @@ impl Streams {
 pub(crate) async fn events(
     State(node): State<NodeHandle>,
     Extension(Streams { permits, stop }): Extension<Streams>,
+    client: Option<Extension<Arc<Client>>>,
     path: Result<Path<String>, PathRejection>,
 ) -> Result<impl IntoResponse, ApiError> {
     let hub = hub(&node, &path?.0)?;
-    let permit = permits.try_acquire_owned().map_err(|_| {
+    let permit = tokio::time::timeout(WAIT_FOR_ROOM, permits.acquire_owned()).await.map_err(|_| {
         let message = format!("this node already serves {STREAMS} event streams");
         ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "overloaded", message, "close one, or ask another node")
     })?;
-    let later = stream::unfold((hub.events(), stop, permit), |(mut events, stop, permit)| async move {
+    let later = stream::unfold((hub.events(), stop, permit, client), |(mut events, stop, permit, client)| async move {
         let event = tokio::select! {
             // The last events of a node that shuts down go out before the stream ends.
             biased;
-            event = events.next() => event?,
+            event = events.next() => data(&event?),
             () = stopped(stop.clone()) => return None,
+            // Only a write shows whether the client has gone.
+            Some(()) = OptionFuture::from(client.as_ref().map(|client| client.input_ended())) => {
+                Event::default().comment("")
+            }
         };
-        Some((event, (events, stop, permit)))
+        Some((event, (events, stop, permit, client)))
     });
-    let all = stream::iter([HubEvent::View(hub.members().to_vec())]).chain(later);
-    let all = all.map(|event| Ok::<_, Infallible>(Event::default().data(to_json(&event).to_string())));
+    let all = stream::iter([data(&HubEvent::View(hub.members().to_vec()))]).chain(later).map(Ok::<_, Infallible>);
     // Without the header, nginx holds events back until its buffer is full.
     Ok(([("x-accel-buffering", "no")], Sse::new(all).keep_alive(KeepAlive::new().interval(KEEP_ALIVE))))
+}
+
+fn data(event: &HubEvent) -> Event {
+    Event::default().data(to_json(event).to_string())
 }
 
 fn to_json(event: &HubEvent) -> Value {

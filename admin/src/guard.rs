@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
-use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
+use axum::http::header::{AUTHORIZATION, CONNECTION, HOST, ORIGIN};
 use axum::http::{HeaderMap, StatusCode, Version};
 use axum::middleware::Next;
 use axum::response::Response;
@@ -24,17 +24,38 @@ pub(crate) struct Guard {
     /// Accepted host names, in lower case. `localhost` and IP addresses are always accepted.
     hosts: Vec<String>,
     token: Option<String>,
+    /// Only the loopback address protects the API, so a proxy on this machine would open it to everyone.
+    is_local_only: bool,
     /// Replaces `token`, if the token can change. The number is the length of the shortest token that is accepted.
     source: Option<(TokenSource, usize)>,
 }
 
 impl Guard {
     pub(crate) fn new(hosts: &[String], token: Option<String>) -> Self {
-        Self { hosts: hosts.iter().map(|host| host.to_ascii_lowercase()).collect(), token, source: None }
+        Self {
+            hosts: hosts.iter().map(|host| host.to_ascii_lowercase()).collect(),
+            token,
+            source: None,
+            is_local_only: false,
+        }
     }
 
     pub(crate) fn following(self, source: Option<TokenSource>, shortest: usize) -> Self {
         Self { source: source.map(|source| (source, shortest)), ..self }
+    }
+
+    pub(crate) fn local_only(self, is_local_only: bool) -> Self {
+        Self { is_local_only, ..self }
+    }
+
+    fn check_proxy(&self, request: &Request) -> Result<(), ApiError> {
+        let Some(sign) = self.is_local_only.then(|| sign_of_a_proxy(request)).flatten() else { return Ok(()) };
+        let hint = "start the node with --admin-token-file FILE (in a program: Admin::token), and send that token";
+        Err(forbidden(
+            "proxied",
+            &format!("this node has no token, and the request came through a proxy ({sign})"),
+            hint,
+        ))
     }
 
     fn check(&self, headers: &HeaderMap) -> Result<(), ApiError> {
@@ -83,6 +104,16 @@ impl Guard {
     }
 }
 
+/// The part of a request that shows that it came through a proxy. Not every proxy leaves one.
+fn sign_of_a_proxy(request: &Request) -> Option<&str> {
+    let is_added = |name: &&str| name.starts_with("x-forwarded-") || ["forwarded", "via", "x-real-ip"].contains(name);
+    // By default nginx adds no header, but sends this pair. Clients of HTTP/1.0 have no need to ask for a close.
+    let closes = request.headers().get(CONNECTION).is_some_and(|value| value == "close");
+    let is_nginx = request.version() == Version::HTTP_10 && closes;
+    let added = request.headers().keys().map(|name| name.as_str()).find(is_added);
+    added.or(is_nginx.then_some("HTTP/1.0 with `connection: close`"))
+}
+
 /// The host of `host`, `host:port`, `[v6]` or `[v6]:port`.
 fn host_of(authority: &str) -> &str {
     if let Some(rest) = authority.strip_prefix('[') {
@@ -121,7 +152,7 @@ pub(crate) async fn guard(
     {
         request.headers_mut().insert(HOST, host);
     }
-    if let Err(refused) = guard.check(request.headers()) {
+    if let Err(refused) = guard.check(request.headers()).and_then(|()| guard.check_proxy(&request)) {
         probe::admit(&mut request, refused)?;
     }
     Ok(next.run(request).await)

@@ -16,11 +16,13 @@
 
 mod body;
 mod connections;
+mod departure;
 mod encode;
 mod error;
 mod events;
 mod guard;
 mod large;
+mod places;
 mod probe;
 mod quorum;
 mod read;
@@ -40,9 +42,10 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-pub use connections::MAX_CONNECTIONS;
 pub use guard::MIN_SECRET_BYTES;
 use guard::{Guard, TokenSource, is_loopback};
+pub use places::MAX_CONNECTIONS;
+use places::{LOBBY, Lobby};
 pub use probe::Probes;
 
 /// How long requests in flight may take once a server stops.
@@ -112,7 +115,8 @@ impl Admin {
         Self { token_source: Some(Arc::new(current)), ..self.token(first) }
     }
 
-    /// Serves without a token on any address. Every client that reaches the API can start, stop and call children.
+    /// Serves without a token on any address, and through proxies. Every client that reaches the API can start, stop
+    /// and call children.
     pub fn without_token(mut self) -> Self {
         (self.token, self.token_source, self.needs_token) = (None, None, false);
         self
@@ -157,7 +161,8 @@ impl Admin {
     pub fn serve(self, listener: TcpListener) -> Result<AdminServer, AdminError> {
         let is_exposed = !is_loopback(&listener.local_addr().map_err(AdminError::Listener)?);
         let router = routes::standalone(&self, self.guard(is_exposed)?);
-        let task = tokio::spawn(connections::serve(listener, router, MAX_CONNECTIONS, stopped(self.stop.clone())));
+        let lobby = Lobby::new(LOBBY, MAX_CONNECTIONS);
+        let task = tokio::spawn(connections::serve(listener, router, lobby, stopped(self.stop.clone())));
         Ok(AdminServer { stop: self.stop, task })
     }
 
@@ -170,7 +175,9 @@ impl Admin {
             return Err(AdminError::TokenNeeded);
         }
         let shortest = if is_exposed { MIN_SECRET_BYTES } else { 1 };
-        Ok(Guard::new(&self.hosts, self.token.clone()).following(self.token_source.clone(), shortest))
+        Ok(Guard::new(&self.hosts, self.token.clone())
+            .following(self.token_source.clone(), shortest)
+            .local_only(self.needs_token && token.is_none()))
     }
 }
 

@@ -59,16 +59,19 @@ impl Probes {
 #[derive(Clone, Copy, Debug)]
 struct Unauthenticated;
 
+/// Whether the request asks for health or readiness.
+pub(crate) fn is_probe(request: &Request) -> bool {
+    matches!(*request.method(), Method::GET | Method::HEAD) && [HEALTH, READY].contains(&request.uri().path())
+}
+
 /// Admits a request that the guard rejected if it is a probe. Cross-origin requests and requests with a
 /// wrong token stay rejected.
 pub(crate) fn admit(request: &mut Request, refused: ApiError) -> Result<(), ApiError> {
-    let asks =
-        matches!(*request.method(), Method::GET | Method::HEAD) && [HEALTH, READY].contains(&request.uri().path());
-    let is_probe = match refused.code() {
+    let is_harmless = match refused.code() {
         "unauthorized" => !request.headers().contains_key(AUTHORIZATION),
-        code => ["foreign_host", "missing_host"].contains(&code),
+        code => ["foreign_host", "missing_host", "proxied"].contains(&code),
     };
-    if !asks || !is_probe {
+    if !is_probe(request) || !is_harmless {
         return Err(refused);
     }
     request.extensions_mut().insert(Unauthenticated);

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{DefaultBodyLimit, State};
+use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode, Uri};
 use axum::response::IntoResponse;
@@ -19,8 +19,7 @@ use process_hub_core::id::{ChildId, HubId};
 use crate::error::ApiError;
 use crate::events::{Streams, events};
 use crate::guard::{Guard, guard};
-use crate::shared::api::LARGEST_BODY;
-use crate::{Admin, Metrics, connections, large, probe, read, steer, write};
+use crate::{Admin, Metrics, connections, large, places, probe, read, steer, write};
 
 /// How long a busy node may take to refresh its gauges. After that, a scrape gets their last values.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -28,7 +27,11 @@ const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The router for a dedicated listener. The guard and the JSON errors also cover unknown paths.
 pub(crate) fn standalone(admin: &Admin, checks: Guard) -> Router {
     let checks = middleware::from_fn_with_state(Arc::new(checks), guard);
-    routes(admin).fallback(no_such_route).layer(checks).with_state(admin.node.clone())
+    routes(admin)
+        .fallback(no_such_route)
+        .layer(middleware::from_fn(places::take_place))
+        .layer(checks)
+        .with_state(admin.node.clone())
 }
 
 /// The routes to merge into a user's router. Other paths are not affected.
@@ -57,7 +60,6 @@ fn routes(admin: &Admin) -> Router<NodeHandle> {
         .merge(probe::routes(admin.probes()))
         .method_not_allowed_fallback(wrong_method)
         .route_layer(middleware::from_fn_with_state(admin.node.clone(), crate::quorum::explain_locks))
-        .route_layer(DefaultBodyLimit::max(LARGEST_BODY))
         .route_layer(middleware::from_fn(connections::limit_body_time))
         .route_layer(middleware::from_fn(large::off_the_workers))
 }

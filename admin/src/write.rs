@@ -17,7 +17,7 @@ use process_hub_core::spec::ChildSpec;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::body::Sent;
+use crate::body::{Batch, Message, Sent};
 use crate::encode;
 use crate::error::ApiError;
 use crate::routes::{child_id, hub, unknown_child};
@@ -47,7 +47,7 @@ pub(crate) struct Wait {
 pub(crate) async fn start(
     State(node): State<NodeHandle>,
     path: Result<Path<String>, PathRejection>,
-    body: Result<Sent<StartBody>, ApiError>,
+    body: Result<Batch<StartBody>, ApiError>,
 ) -> Result<Response, ApiError> {
     let (Path(name), Sent(body)) = (path?, body?);
     let hub = hub(&node, &name)?;
@@ -72,7 +72,7 @@ pub(crate) async fn start(
 pub(crate) async fn stop(
     State(node): State<NodeHandle>,
     path: Result<Path<String>, PathRejection>,
-    body: Result<Sent<StopBody>, ApiError>,
+    body: Result<Batch<StopBody>, ApiError>,
 ) -> Result<Response, ApiError> {
     let (Path(name), Sent(body)) = (path?, body?);
     let hub = hub(&node, &name)?;
@@ -109,7 +109,7 @@ pub(crate) async fn call(
     State(node): State<NodeHandle>,
     path: Result<Path<(String, String)>, PathRejection>,
     wait: Result<Query<Wait>, QueryRejection>,
-    body: Result<Sent<Value>, ApiError>,
+    body: Result<Message, ApiError>,
 ) -> Result<Json<Value>, ApiError> {
     let prepared = async {
         let (Path((name, id)), Query(wait), Sent(message)) = (path?, wait?, body?);

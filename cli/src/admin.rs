@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use process_hub::NodeHandle;
 use process_hub_admin::shared::is_loopback;
-pub(crate) use process_hub_admin::shared::{mapping, specs};
+pub(crate) use process_hub_admin::shared::{LOBBY, mapping, specs};
 use process_hub_admin::{Admin, AdminServer};
 pub(crate) use process_hub_admin::{MAX_CONNECTIONS, Probes};
 use tokio::net::TcpListener;
@@ -57,6 +57,11 @@ pub(crate) async fn bind(args: &NodeArgs) -> Outcome<Option<Bound>> {
     if open && token.is_none() {
         return Err(Failure::usage(format!("--admin {wanted} is not a loopback address, and there is no token"))
             .hint("give --admin-token-file FILE, or serve at 127.0.0.1"));
+    }
+    if token.is_none() && !args.admin_host.is_empty() {
+        tracing::warn!(
+            "--admin-host without --admin-token-file: if a proxy serves that name, the admin API may be open to all"
+        );
     }
     if let Some((path, token)) = args.admin_token_file.as_deref().zip(token.as_ref()) {
         check_strength(path, token, open)?;

@@ -21,7 +21,7 @@ pub fn beyond_64_bits(json: &str) -> Option<&str> {
 }
 
 /// Skips the rest of a JSON string. `text` starts just after the opening quote.
-fn after_text(text: &str) -> Option<&str> {
+pub(super) fn after_text(text: &str) -> Option<&str> {
     let mut rest = text;
     loop {
         let at = rest.find(['"', '\\'])?;
@@ -34,6 +34,7 @@ fn after_text(text: &str) -> Option<&str> {
 
 /// The error message for a number found by [`beyond_64_bits`].
 pub fn problem(number: &str) -> String {
+    let number = super::text::shortened(number, 60);
     format!("the number {number} has more than 64 bits, and would be rounded")
 }
 

@@ -4,9 +4,11 @@
 
 pub mod api;
 pub mod exact;
+pub mod size;
 pub mod text;
 
 pub use crate::encode::metadata_in;
 pub use crate::error::ApiError;
 pub use crate::guard::is_loopback;
+pub use crate::places::LOBBY;
 pub use crate::write::{mapping, specs};

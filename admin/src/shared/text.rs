@@ -24,6 +24,16 @@ pub fn decode(bytes: &[u8]) -> Result<&str, NotText> {
     })
 }
 
+/// Cuts the middle out of a text of more than `most` bytes, so that an error does not repeat a large input.
+#[must_use]
+pub fn shortened(text: &str, most: usize) -> String {
+    if text.len() <= most {
+        return text.to_owned();
+    }
+    let (head, tail) = (text.floor_char_boundary(most / 2), text.ceil_char_boundary(text.len() - most / 2));
+    format!("{}[{} more bytes]{}", &text[..head], tail - head, &text[tail..])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -33,6 +43,12 @@ mod tests {
         assert_eq!(decode(b"\xef\xbb\xbfid = 1\r\n"), Ok("id = 1\r\n"));
         assert_eq!(decode("é\n".as_bytes()), Ok("é\n"));
         assert_eq!(decode(b""), Ok(""));
+    }
+
+    #[test]
+    fn long_texts_lose_their_middle() {
+        assert_eq!(shortened("abcd", 4), "abcd");
+        assert_eq!(shortened("aéxxéb", 4), "a[6 more bytes]b");
     }
 
     #[test]

@@ -16,7 +16,7 @@ use ureq::tls::TlsConfig;
 
 use super::{authority, hints};
 use crate::address;
-use crate::api::{ErrorBody, Health, KEEP_ALIVE, LARGEST_BODY};
+use crate::api::{ErrorBody, Health, KEEP_ALIVE};
 use crate::args::ClientArgs;
 use crate::failure::{Failure, Outcome};
 use crate::output::warn;
@@ -221,11 +221,11 @@ impl Client {
         }
         match error {
             ureq::Error::Io(error)
-                if size > LARGEST_BODY
-                    && [ErrorKind::BrokenPipe, ErrorKind::ConnectionReset].contains(&error.kind()) =>
+                if size > LARGE && [ErrorKind::BrokenPipe, ErrorKind::ConnectionReset].contains(&error.kind()) =>
             {
-                failure
-                    .hint(format!("the request has {size} bytes, and a node reads {LARGEST_BODY}: send less at a time"))
+                failure.hint(format!(
+                    "the request has {size} bytes, which may be more than a node reads: send less at a time"
+                ))
             }
             _ => failure
                 .hint("check that the node runs there (process-hub node --admin HOST:PORT), and name it with --admin"),

@@ -15,6 +15,12 @@ use serde_json::{Map, Value};
 /// The largest body of a request, in bytes: a hundred thousand children with arguments of a few hundred bytes.
 pub const LARGEST_BODY: usize = 64 << 20;
 
+/// The most memory that a request may take once parsed, by [`in_memory`](super::size::in_memory): a million children.
+pub const LARGEST_PARSED: usize = 1 << 30;
+
+/// The same for one message or one child. The largest array of numbers that fits a message takes a seventh of it.
+pub const LARGEST_PARSED_VALUE: usize = 128 << 20;
+
 /// How often an idle event stream sends a comment.
 pub const KEEP_ALIVE: Duration = Duration::from_secs(5);
 

@@ -1,0 +1,146 @@
+//! Detects that a client has gone while its request waits.
+//!
+//! A client that has closed its socket looks like one that has only finished sending and still waits for the answer.
+//! They differ once the server writes: the first one's machine resets the connection. Every answer begins with the same
+//! bytes, so the server can send those early without changing the answer.
+
+use std::io::{self, ErrorKind, IoSlice};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+/// How every answer begins.
+const BEGINNING: &[u8] = b"HTTP/1.";
+/// How long a request runs on after its client's input has ended, so that a client need not wait for a quick one.
+const GRACE: Duration = Duration::from_secs(1);
+/// How often to look for the end of input behind unread bytes.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+/// The client of one connection.
+pub(crate) struct Client {
+    input: OwnedReadHalf,
+    answer: Mutex<Answer>,
+    input_ended: Notify,
+}
+
+#[derive(Default)]
+struct Answer {
+    /// A request is being handled, and its answer has not begun.
+    is_due: bool,
+    /// hyper may still hold bytes of the previous answer.
+    is_unflushed: bool,
+    /// How many bytes of the next answer were sent early.
+    sent: usize,
+}
+
+/// The client's socket, for hyper. It leaves out the bytes that were sent early.
+pub(crate) struct Socket {
+    client: Arc<Client>,
+    output: OwnedWriteHalf,
+}
+
+impl Client {
+    pub(crate) fn of(stream: TcpStream) -> (Arc<Self>, Socket) {
+        let (input, output) = stream.into_split();
+        let client = Arc::new(Self { input, answer: Mutex::default(), input_ended: Notify::new() });
+        (client.clone(), Socket { client, output })
+    }
+
+    /// Runs the handler of a request.
+    pub(crate) async fn waits_for<T>(&self, handler: impl Future<Output = T>) -> T {
+        self.answer().is_due = true;
+        let answer = handler.await;
+        self.answer().is_due = false;
+        answer
+    }
+
+    /// Completes once, when the client's input ends. An answer that is under way should then write something.
+    pub(crate) async fn input_ended(&self) {
+        self.input_ended.notified().await;
+    }
+
+    /// Completes when the client has gone. The task that writes to the [`Socket`] must poll this.
+    pub(crate) async fn gone(&self) {
+        while self.input.ready(Interest::READABLE).await.is_ok_and(|ready| !ready.is_read_closed()) {
+            sleep(LOOK_EVERY).await;
+        }
+        self.input_ended.notify_one();
+        // Try more than once: the client may leave later, and a TCP proxy needs a write to learn that it has.
+        for round in 0..BEGINNING.len() {
+            if timeout(GRACE * (1 << round), self.input.ready(Interest::ERROR)).await.is_ok() {
+                return;
+            }
+            if self.send_early().is_err_and(|error| error.kind() != ErrorKind::WouldBlock) {
+                return;
+            }
+        }
+        let _ = self.input.ready(Interest::ERROR).await;
+    }
+
+    fn send_early(&self) -> io::Result<()> {
+        let mut answer = self.answer();
+        if let Some(byte) = BEGINNING.get(answer.sent).filter(|_| answer.is_due && !answer.is_unflushed) {
+            answer.sent += self.input.as_ref().try_write(&[*byte])?;
+        }
+        Ok(())
+    }
+
+    fn answer(&self) -> MutexGuard<'_, Answer> {
+        self.answer.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let stream: &TcpStream = self.client.input.as_ref();
+        loop {
+            ready!(stream.poll_read_ready(cx))?;
+            match stream.try_read_buf(buf) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                read => return Poll::Ready(read.map(drop)),
+            }
+        }
+    }
+}
+
+impl AsyncWrite for Socket {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let Self { client, output } = self.get_mut();
+        let mut answer = client.answer();
+        answer.is_unflushed = true;
+        if answer.sent == 0 {
+            return Pin::new(output).poll_write_vectored(cx, parts);
+        }
+        let skipped = answer.sent.min(parts.iter().map(|part| part.len()).sum());
+        answer.sent -= skipped;
+        Poll::Ready(Ok(skipped))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.client.answer().is_unflushed = false;
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.output).poll_shutdown(cx)
+    }
+}

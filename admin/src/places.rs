@@ -1,0 +1,236 @@
+//! Limits the number of connections, in such a way that a probe always gets through.
+//!
+//! A new connection has a seat in the *lobby*. There it can have one probe or refusal answered, and is then closed. It
+//! moves to one of the *places* with its first other request that passes the guard. If the lobby is full, a connection
+//! that has made no such request gives way to the new one.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use axum::Extension;
+use axum::extract::Request;
+use axum::http::StatusCode;
+use axum::middleware::Next;
+use axum::response::Response;
+use process_hub::Peer;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout};
+
+use crate::error::ApiError;
+use crate::guard::is_loopback;
+use crate::probe;
+
+/// The number of connections whose requests [`Admin::serve`](crate::Admin::serve) handles at a time, apart from probes.
+/// Further clients on this machine wait.
+pub const MAX_CONNECTIONS: usize = 256;
+/// The number of connections that may be open beside those.
+pub const LOBBY: usize = 256;
+/// The maximum number of places for one client network (see `Peer::network`). Loopback is exempt.
+const MAX_PER_NETWORK: usize = 32;
+/// How long a new connection has for its request, even if others wait for a seat.
+const GRACE: Duration = Duration::from_millis(250);
+
+/// The connections that have no place.
+pub(crate) struct Lobby {
+    seats: Arc<Semaphore>,
+    /// Those that may have to give way, the oldest first.
+    strangers: Vec<Weak<Visitor>>,
+    places: Arc<Places>,
+}
+
+struct Places {
+    free: Arc<Semaphore>,
+    /// Limits the connections that wait for a place. They do not give way, so they must leave some seats to probes.
+    queue: Semaphore,
+    remote: Mutex<RemoteClients>,
+}
+
+/// An open connection. Dropping it frees its seat or place.
+pub(crate) struct Visitor {
+    from: SocketAddr,
+    since: Instant,
+    standing: Mutex<Standing>,
+    dismissed: Notify,
+    places: Arc<Places>,
+}
+
+enum Standing {
+    Stranger(Option<OwnedSemaphorePermit>),
+    Waiting { _seat: Option<OwnedSemaphorePermit> },
+    Placed { _place: Option<OwnedSemaphorePermit>, _network: Arc<()> },
+    Dismissed,
+}
+
+impl Lobby {
+    pub(crate) fn new(seats: usize, places: usize) -> Self {
+        let remote = Mutex::new(RemoteClients { from: HashMap::new(), most: places.div_ceil(2) });
+        let places = Places { free: Arc::new(Semaphore::new(places)), queue: Semaphore::new(seats * 3 / 4), remote };
+        Self { seats: Arc::new(Semaphore::new(seats)), strangers: Vec::new(), places: Arc::new(places) }
+    }
+
+    /// Seats a new connection. Waits for at most about [`GRACE`].
+    pub(crate) async fn enter(&mut self, from: SocketAddr) -> Arc<Visitor> {
+        self.strangers.retain(|visitor| visitor.upgrade().is_some_and(|visitor| visitor.is_stranger()));
+        let seat = loop {
+            if self.seats.available_permits() == 0 {
+                self.dismiss_one();
+            }
+            // `acquire_owned` cannot fail: the semaphore is never closed.
+            if let Ok(seat) = timeout(GRACE / 10, self.seats.clone().acquire_owned()).await {
+                break seat.ok();
+            }
+        };
+        let (standing, places) = (Mutex::new(Standing::Stranger(seat)), self.places.clone());
+        let visitor = Arc::new(Visitor { from, since: Instant::now(), standing, dismissed: Notify::new(), places });
+        self.strangers.push(Arc::downgrade(&visitor));
+        visitor
+    }
+
+    /// Closes the oldest connection of the network that has the most. A network with very many gets no grace.
+    fn dismiss_one(&self) {
+        let strangers = Vec::from_iter(self.strangers.iter().filter_map(Weak::upgrade).filter(|it| it.is_stranger()));
+        let mut crowds = HashMap::<_, usize>::new();
+        strangers.iter().for_each(|visitor| *crowds.entry(Peer::network(visitor.from.ip())).or_default() += 1);
+        let crowd = |visitor: &Visitor| crowds.get(&Peer::network(visitor.from.ip())).copied().unwrap_or(0);
+        let is_due =
+            |it: &&Arc<Visitor>| it.since.elapsed() >= GRACE || !is_loopback(&it.from) && crowd(it) > MAX_PER_NETWORK;
+        if let Some(visitor) = strangers.iter().filter(is_due).min_by_key(|visitor| Reverse(crowd(visitor))) {
+            let mut standing = locked(&visitor.standing);
+            if matches!(*standing, Standing::Stranger(_)) {
+                *standing = Standing::Dismissed;
+                visitor.dismissed.notify_one();
+            }
+        }
+    }
+}
+
+impl Visitor {
+    /// Whether the connection may stay open between requests.
+    pub(crate) fn has_place(&self) -> bool {
+        matches!(*locked(&self.standing), Standing::Placed { .. })
+    }
+
+    /// Completes when the connection must give way.
+    pub(crate) async fn dismissed(&self) {
+        self.dismissed.notified().await;
+    }
+
+    fn is_stranger(&self) -> bool {
+        matches!(*locked(&self.standing), Standing::Stranger(_))
+    }
+
+    /// Waits for a place, unless the connection has one. Returns `None` if too many wait, or its network has too many.
+    async fn take_place(&self) -> Option<()> {
+        let (_queued, _network) = {
+            let mut standing = locked(&self.standing);
+            let seat = match &mut *standing {
+                Standing::Stranger(seat) => seat,
+                Standing::Placed { .. } => return Some(()),
+                Standing::Waiting { .. } | Standing::Dismissed => return None,
+            };
+            let admitted = (self.places.queue.try_acquire().ok()?, locked(&self.places.remote).admit(&self.from)?);
+            *standing = Standing::Waiting { _seat: seat.take() };
+            admitted
+        };
+        let _place = self.places.free.clone().acquire_owned().await.ok();
+        *locked(&self.standing) = Standing::Placed { _place, _network };
+        Some(())
+    }
+}
+
+/// Middleware, behind the guard, that lets a request other than a probe wait until its connection has a place.
+pub(crate) async fn take_place(
+    Extension(visitor): Extension<Arc<Visitor>>,
+    request: Request,
+    next: Next,
+) -> Result<Response, ApiError> {
+    if !probe::is_probe(&request) && visitor.take_place().await.is_none() {
+        let hint = "open fewer at a time, or ask another node; nothing was done";
+        let message = "this node's admin API has too many connections, from this address or in all";
+        return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "overloaded", message, hint));
+    }
+    Ok(next.run(request).await)
+}
+
+fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Counts the places of clients on other machines.
+struct RemoteClients {
+    /// One reference count per network. Each connection holds a clone of its network's `Arc`.
+    from: HashMap<IpAddr, Arc<()>>,
+    /// The limit on all of them together. It leaves room for an operator on this machine.
+    most: usize,
+}
+
+impl RemoteClients {
+    fn admit(&mut self, from: &SocketAddr) -> Option<Arc<()>> {
+        if is_loopback(from) {
+            return Some(Arc::default());
+        }
+        self.from.retain(|_, here| Arc::strong_count(here) > 1);
+        let all: usize = self.from.values().map(|here| Arc::strong_count(here) - 1).sum();
+        let here = self.from.entry(Peer::network(from.ip())).or_default();
+        (all < self.most && Arc::strong_count(here) <= MAX_PER_NETWORK).then(|| here.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(ip: &str) -> SocketAddr {
+        SocketAddr::new(ip.parse().unwrap(), 1)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_crowd_gives_way_at_once_and_keeps_no_probe_out() {
+        let mut lobby = Lobby::new(LOBBY, 1);
+        let (began, probe, mut crowd) = (Instant::now(), lobby.enter(at("10.0.1.1")).await, Vec::new());
+        for n in 0..LOBBY + 20 {
+            crowd.push(lobby.enter(at(&format!("10.0.0.{}", n % 4))).await);
+        }
+        assert!(probe.is_stranger() && began.elapsed().is_zero());
+        assert_eq!(crowd.iter().position(|visitor| visitor.is_stranger()), Some(21));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_strangers_give_way_after_their_grace() {
+        let mut lobby = Lobby::new(2, 0);
+        let (waiting, stranger) = (lobby.enter(at("::1")).await, lobby.enter(at("::1")).await);
+        let waits = tokio::spawn(async move { waiting.take_place().await });
+        let began = Instant::now();
+        let last = lobby.enter(at("::1")).await;
+        assert!(began.elapsed() >= GRACE && !stranger.is_stranger() && !waits.is_finished());
+        assert_eq!(last.take_place().await, None, "the last seat is kept for probes");
+    }
+
+    /// Without a limit on all remote clients together, a few addresses could take all places.
+    #[test]
+    fn remote_clients_leave_room_for_loopback() {
+        let mut guests = RemoteClients { from: HashMap::new(), most: 3 };
+        let mut admit = |from: &str| guests.admit(&SocketAddr::new(from.parse().unwrap(), 1));
+        let here: Vec<_> = (0..5).filter_map(|host| admit(&format!("10.0.0.{host}"))).collect();
+        assert_eq!(here.len(), 3);
+        assert!(admit("127.0.0.1").is_some());
+        drop(here);
+        assert!(admit("10.0.0.9").is_some());
+    }
+
+    /// Without a limit per network, one address could take all places.
+    #[test]
+    fn connections_per_network_are_limited() {
+        let mut guests = RemoteClients { from: HashMap::new(), most: 100 };
+        let mut admit = |from: &str| guests.admit(&SocketAddr::new(from.parse().unwrap(), 1));
+        let here: Vec<_> = (0..40).filter_map(|host| admit(&format!("2001:db8::{host}"))).collect();
+        let local: Vec<_> = (0..40).filter_map(|_| admit("::1")).collect();
+        assert_eq!((here.len(), local.len()), (MAX_PER_NETWORK, 40));
+        assert!(admit("2001:db8:0:1::").is_some() && admit("10.0.0.1").is_some());
+        drop(here);
+        assert!(admit("2001:db8::").is_some());
+    }
+}
