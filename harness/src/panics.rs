@@ -14,6 +14,9 @@ pub(crate) type Payload = Box<dyn Any + Send>;
 
 thread_local! {
     static SILENT: Cell<bool> = const { Cell::new(false) };
+    /// Whether [`poll`] is running, whose caller deals with panics.
+    static POLLING: Cell<bool> = const { Cell::new(false) };
+    static STRAYS: Cell<u64> = const { Cell::new(0) };
     /// The message and the source location of this thread's last panic.
     static LAST: RefCell<(String, Option<String>)> = const { RefCell::new((String::new(), None)) };
 }
@@ -28,6 +31,7 @@ pub(crate) fn watch(silent: bool) {
             let noted = (text(panic.payload()), panic.location().map(ToString::to_string));
             // `try_with` fails only while the thread is exiting.
             let _ = LAST.try_with(|last| last.replace(noted));
+            STRAYS.set(STRAYS.get() + u64::from(!POLLING.get()));
             if !SILENT.get() {
                 former(panic);
             }
@@ -40,12 +44,20 @@ pub(crate) fn last() -> (String, Option<String>) {
     LAST.with_borrow(Clone::clone)
 }
 
+/// How often tasks that were spawned directly on the simulator have panicked on this thread. tokio swallows those panics.
+pub(crate) fn strays() -> u64 {
+    STRAYS.get()
+}
+
 pub(crate) fn violation(promise: Promise, panic: &Payload) -> Violation {
     Violation { promise, text: text(&**panic), place: last().1 }
 }
 
 pub(crate) fn poll<F: Future>(future: Pin<&mut F>, cx: &mut Context<'_>) -> Poll<Result<F::Output, Payload>> {
-    catch_unwind(AssertUnwindSafe(|| future.poll(cx)))?.map(Ok)
+    let outer = POLLING.replace(true);
+    let polled = catch_unwind(AssertUnwindSafe(|| future.poll(cx)));
+    POLLING.set(outer);
+    polled?.map(Ok)
 }
 
 fn text(payload: &(dyn Any + Send)) -> String {

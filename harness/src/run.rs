@@ -137,8 +137,8 @@ impl Runner {
             if self.invariants {
                 cluster.check_invariants().await;
             }
-            // Drawn faults can outlast the scenario.
-            if !cluster.plan.faults.is_empty() {
+            // Drawn faults and spawned tasks can outlast the scenario.
+            if !cluster.plan.faults.is_empty() || panics::strays() > 0 {
                 self.check_panics(cluster);
             }
         });
@@ -152,11 +152,11 @@ impl Runner {
     }
 
     fn check_panics(&self, cluster: &Cluster) {
-        let (count, (last, place)) = (cluster.panics(), panics::last());
+        let (count, (last, place)) = (cluster.panics() + panics::strays(), panics::last());
         if count > 0 && !self.may_panic {
-            let text = format!(
-                "children or handlers panicked {count} times, last with \"{last}\": if they may, say so with `may_panic()`"
-            );
+            let who = if panics::strays() > 0 { "children, handlers or spawned tasks" } else { "children or handlers" };
+            let text =
+                format!("{who} panicked {count} times, last with \"{last}\": if they may, say so with `may_panic()`");
             lock(&cluster.world.log).violate(Violation { promise: Promise::NoPanic, text: text.clone(), place });
             panic!("{text}");
         }

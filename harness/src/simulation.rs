@@ -149,7 +149,8 @@ impl<S: Simulator> Simulation<S> {
         self
     }
 
-    /// Lets children and hook handlers panic. Without this a panic fails the run, even though the node catches it.
+    /// Lets children, hook handlers and tasks of `tokio::spawn` panic. Without this a panic fails the run, even though
+    /// the node or tokio catches it.
     pub fn may_panic(mut self) -> Self {
         self.search.runner.may_panic = true;
         self
