@@ -61,7 +61,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Busy<S> {
             self.last_read = (!self.window.is_zero()).then(Instant::now);
         } else if self.last_read.is_some_and(|last| last.elapsed() < self.window) {
             // Ask to be polled again. Unlike `wake_by_ref`, `yield_now` lets tokio run all other tasks and check its
-            // sockets first.
+            // sockets first. tokio does not promise that, so a test checks it. Without it, bytes would only be read later.
             let _ = pin!(tokio::task::yield_now()).poll(cx);
         }
         read
@@ -110,6 +110,41 @@ mod tests {
         }
         there.write_all(b"2").await.unwrap();
         reader.await.unwrap()
+    }
+
+    /// Counts the polls that a busy reader needs to see a byte that has arrived. Gives up at 1,000.
+    async fn polls_after_arrival() -> usize {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let here = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (mut there, peeker) = (listener.accept().unwrap().0, here.try_clone().unwrap());
+        here.set_nonblocking(true).unwrap();
+        let mut here = Busy::new(tokio::net::TcpStream::from_std(here).unwrap(), Duration::from_secs(3_600));
+        io::Write::write_all(&mut there, b"1").unwrap();
+        here.read_u8().await.unwrap();
+        let (mut next, mut polls) = (pin!(here.read_u8()), 0);
+        poll_fn(|cx| {
+            let read = next.as_mut().poll(cx);
+            if polls == 0 {
+                io::Write::write_all(&mut there, b"2").unwrap();
+                while peeker.peek(&mut [0]).is_err() {
+                    std::thread::yield_now();
+                }
+            }
+            polls += 1;
+            if read.is_ready() || polls == 1_000 { Poll::Ready(polls - 1) } else { Poll::Pending }
+        })
+        .await
+    }
+
+    #[test]
+    fn tokio_checks_its_sockets_between_busy_polls() {
+        for mut builder in [tokio::runtime::Builder::new_current_thread(), tokio::runtime::Builder::new_multi_thread()]
+        {
+            // Turn off the periodic check, which would find the byte too.
+            let runtime = builder.worker_threads(1).event_interval(u32::MAX).enable_io().build().unwrap();
+            let polls = runtime.block_on(runtime.spawn(polls_after_arrival())).unwrap();
+            assert!(polls < 10, "{polls}");
+        }
     }
 
     #[tokio::test]
