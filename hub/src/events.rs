@@ -4,10 +4,11 @@ use process_hub_core::Phase;
 use process_hub_core::hook::{HookEvent, HookKind};
 use process_hub_core::id::Member;
 use smol_str::SmolStr;
-use tokio::sync::{broadcast, mpsc, watch};
+use tokio::sync::{broadcast, mpsc};
 
 use crate::shared::Command;
 use crate::wait::unless;
+use crate::watch;
 
 /// An event in a hub on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -46,6 +46,7 @@ mod timing;
 mod transport;
 mod view;
 mod wait;
+mod watch;
 
 pub use child::{Child, ChildError, StartCause, StopCause};
 pub use codec::{CodecError, Encoding, OldArgs};
@@ -82,6 +83,10 @@ pub use state::State;
 pub use stats::StatsSnapshot;
 pub use transport::{Channel, ConnectError, Connection, Listener, Peer, Transport};
 pub use view::{ChildList, ChildLookup};
+
+/// The version of the `metrics` crate that nodes report to. A recorder built on another version receives nothing.
+#[cfg(feature = "metrics")]
+pub use metrics;
 
 /// The pure core, which defines the ids, specs, results, hook events and configuration used by this crate.
 pub use process_hub_core as core;

@@ -13,7 +13,7 @@ use process_hub_core::driver::ChildEvent;
 use process_hub_core::id::{Addr, Boot, HubId, Member, NodeId, Token};
 use process_hub_core::spec::{ChildSpec, Role};
 use smol_str::SmolStr;
-use tokio::sync::{broadcast, mpsc, watch};
+use tokio::sync::{broadcast, mpsc};
 
 pub(crate) use self::support::TestRuntime;
 use crate::child::{Child, StartCause};
@@ -27,6 +27,7 @@ use crate::spec::SpecExt;
 use crate::stats::Stats;
 use crate::timing::Timing;
 use crate::view::ReadView;
+use crate::watch;
 
 pub(crate) fn member(name: &str, boot: u64) -> Member {
     Member { node: NodeId::new(name).unwrap(), boot: Boot(boot) }

@@ -19,15 +19,22 @@ pub(crate) struct Timing {
     moves: metrics::Histogram,
 }
 
+/// A metric's label. The Prometheus exporter takes a backslash for an escape if one could begin there, so that `h\x` and
+/// `h\\x` would be one series. It passes doubled ones on correctly.
+#[cfg(feature = "metrics")]
+pub(crate) fn label(key: &'static str, value: &str) -> metrics::Label {
+    metrics::Label::new(key, value.replace('\\', "\\\\"))
+}
+
 #[cfg(feature = "metrics")]
 impl Timing {
     pub(crate) fn new(node: &NodeId, hub: &HubId) -> Self {
-        let labels = [("node", node.to_string()), ("hub", hub.to_string())];
+        let labels = [label("node", node.as_str()), label("hub", hub.as_str())];
         Self {
-            calls: metrics::histogram!("process_hub_call_duration_seconds", &labels),
-            failed_calls: metrics::counter!("process_hub_call_failures_total", &labels),
-            pauses: metrics::histogram!("process_hub_handover_pause_seconds", &labels),
-            moves: metrics::histogram!("process_hub_redistribution_duration_seconds", &labels),
+            calls: metrics::histogram!("process_hub_call_duration_seconds", labels.iter()),
+            failed_calls: metrics::counter!("process_hub_call_failures_total", labels.iter()),
+            pauses: metrics::histogram!("process_hub_handover_pause_seconds", labels.iter()),
+            moves: metrics::histogram!("process_hub_redistribution_duration_seconds", labels.iter()),
         }
     }
 

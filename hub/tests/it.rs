@@ -29,6 +29,8 @@ mod options;
 mod overflow;
 mod passivation;
 mod record;
+#[cfg(feature = "metrics")]
+mod recorder;
 mod resources;
 mod results;
 mod runtime_free;

@@ -225,7 +225,8 @@ async fn start_failures_are_logged_unless_disabled() {
     let (_node, hub) = slow_hub().await;
     hub.start_children([bad("culprit")]).await.unwrap();
     let hub_id = config().id;
-    let expected = format!("WARN message=a child was not started hub={hub_id} id=culprit reason=start_failed: never");
+    let expected =
+        format!("WARN message=a child was not started hub={hub_id} id=culprit reason=\"start_failed: never\"");
     assert_eq!(log::about("culprit"), [expected]);
     let silent = hub.start_children([bad("culprit")]).disable_logging(true).await.unwrap();
     assert_eq!(silent.errors(), [never("culprit")], "the result still reports the failure");

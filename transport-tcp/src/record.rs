@@ -119,9 +119,9 @@ impl Writer {
             self.waiting.fetch_sub(size, Ordering::AcqRel);
             match &written {
                 Err(error) if !failing => {
-                    tracing::error!(dir = %self.dir.display(), %error, "the node's record has a gap from here on: check its disk");
+                    tracing::error!(dir = ?self.dir, error = error.to_string(), "the node's record has a gap from here on: check its disk");
                 }
-                Ok(()) if failing => tracing::info!(dir = %self.dir.display(), "the node is recorded again"),
+                Ok(()) if failing => tracing::info!(dir = ?self.dir, "the node is recorded again"),
                 _ => {}
             }
             failing = written.is_err();
@@ -187,7 +187,7 @@ impl Writer {
                 io::ErrorKind::NotFound => Ok(()),
                 _ => Err(error),
             }) {
-                tracing::warn!(file = %path.display(), %error, "an old file of the node's record cannot be deleted");
+                tracing::warn!(file = ?path, error = error.to_string(), "an old file of the node's record cannot be deleted");
             }
             sum -= size;
         }

@@ -58,6 +58,54 @@ fn tokio_tasks_end_with_their_machine() {
     });
 }
 
+/// Spawns a task that panics.
+struct Careless;
+
+impl Child for Careless {
+    const KIND: &'static str = "careless";
+    type Args = ();
+    type Message = ();
+    type Reply = ();
+
+    async fn start((): (), _: &mut Context<Self>) -> Result<Self, ChildError> {
+        tokio::spawn(async { panic!("in the background") });
+        Ok(Self)
+    }
+
+    async fn handle(&mut self, (): (), _: &mut Context<Self>) {}
+}
+
+#[test]
+fn a_panic_in_a_spawned_task_fails_the_run() {
+    let simulation = || Simulation::of(|hub| hub.child::<Careless>()).nodes(1).seeds(0..1);
+    let scenario = |cluster: Arc<sim::Cluster>| async move {
+        cluster.hub(0).start_child(ChildSpec::of::<Careless>("c", ()).unwrap()).await.unwrap().unwrap();
+    };
+    let failure = simulation().try_run(scenario).unwrap_err();
+    assert_eq!(failure.promise, sim::Promise::NoPanic);
+    assert!(failure.to_string().contains("in the background"), "{failure}");
+    simulation().may_panic().run(scenario);
+}
+
+#[test]
+fn waiters_wake_in_a_fixed_order() {
+    Simulation::of(|hub| hub).nodes(1).seeds(0..1).invariants(false).run(|cluster| async move {
+        let (woken, mut order) = tokio::sync::mpsc::unbounded_channel();
+        for waiter in 0..20 {
+            let (hub, woken) = (cluster.hub(0), woken.clone());
+            tokio::spawn(async move {
+                let _ = hub.readiness_when(|now| now == Err(process_hub::NotReady::Leaving)).await;
+                woken.send(waiter).unwrap();
+            });
+        }
+        sleep(Duration::from_secs(1)).await;
+        let _ = cluster.hub(0).leave(Duration::from_secs(1)).await;
+        for waiter in 0..20 {
+            assert_eq!(order.recv().await, Some(waiter));
+        }
+    });
+}
+
 #[test]
 fn nodes_meet_in_a_plain_turmoil_simulation() {
     let (mut sim, runtime) = (turmoil::Builder::new().rng_seed(1).build(), Turmoil::seeded(1));

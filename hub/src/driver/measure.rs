@@ -10,6 +10,7 @@ use process_hub_core::{Hub, MemberState, Time};
 use crate::driver::Driver;
 use crate::driver::saving::Saves;
 use crate::stats::METRICS;
+use crate::timing::label;
 
 const EVERY: Duration = Duration::from_secs(1);
 const METADATA: Metadata<'_> = Metadata::new(module_path!(), Level::INFO, Some(module_path!()));
@@ -31,7 +32,7 @@ struct Sheet<'a> {
 
 impl Sheet<'_> {
     fn key(&self, name: &'static str, more: Option<(&'static str, &str)>) -> Key {
-        let more = more.map(|(key, value)| Label::new(key, value.to_owned()));
+        let more = more.map(|(key, value)| label(key, value));
         Key::from_parts(name, self.labels.iter().cloned().chain(more).collect::<Vec<_>>())
     }
 
@@ -65,8 +66,8 @@ impl Meter {
     }
 
     fn sheet(&mut self, node: &NodeId, hub: Option<&HubId>) -> Sheet<'_> {
-        let node = Label::new("node", node.to_string());
-        let hub = hub.map(|hub| Label::new("hub", hub.to_string()));
+        let node = label("node", node.as_str());
+        let hub = hub.map(|hub| label("hub", hub.as_str()));
         Sheet { meter: self, labels: [node].into_iter().chain(hub).collect() }
     }
 

@@ -36,7 +36,7 @@ use process_hub_core::hook::HookKind;
 use process_hub_core::id::{Addr, Boot, HubId, RequestId};
 use process_hub_core::wire::record::Beginning;
 use process_hub_core::{Node, Time};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 use tracing::Instrument;
 
 use crate::driver::children::Children;
@@ -60,6 +60,7 @@ use crate::session::{self, Credentials, SessionEvent, Stop};
 use crate::shared::{ChildReport, Command, Hub, NodeShared, Report};
 use crate::stats::Stats;
 use crate::transport::{Listener, Transport};
+use crate::watch;
 
 /// Capacity of the command channel. When it is full, callers wait.
 const COMMANDS: usize = 1_024;

@@ -69,7 +69,7 @@ impl Persister {
                 (latest.has_failed, latest.due) = (true, now + RETRY_DELAY);
             }
             if let Some(times) = self.troubles.entry(hub.clone()).or_default().happened(now) {
-                tracing::error!(%hub, %error, times, "the hub's state is not saved; retrying");
+                tracing::error!(%hub, error = error.to_string(), times, "the hub's state is not saved; retrying");
             }
             return None;
         }

@@ -65,7 +65,7 @@ impl Driver {
     /// Keeps the saved data of a hub from being overwritten, and logs that once.
     pub(super) fn restore_failed(&mut self, hub: HubId, error: &dyn Display) {
         let Some(saver) = self.saver.as_mut().filter(|saver| !saver.is_unrestored(&hub)) else { return };
-        tracing::error!(%hub, %error, "the saved data could not be restored completely; it is left unchanged, and saving is off: stop the node, move the hub's data away or put a copy in its place, and start it again");
+        tracing::error!(%hub, error = error.to_string(), "the saved data could not be restored completely; it is left unchanged, and saving is off: stop the node, move the hub's data away or put a copy in its place, and start it again");
         saver.mark_unrestored(hub);
     }
 

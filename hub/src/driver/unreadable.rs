@@ -32,7 +32,7 @@ impl Driver {
         if spec.requires.is_empty()
             && let Some(times) = self.unreadable.happened(now)
         {
-            tracing::warn!(%hub, child = %spec.id, %reason, times, "this node cannot read a child's spec: the child stays on other nodes, if any can run it");
+            tracing::warn!(%hub, child = %spec.id, reason = reason.to_string(), times, "this node cannot read a child's spec: the child stays on other nodes, if any can run it");
         }
         self.follow_ups.push_back(Input::Unreadable { hub: hub.clone(), id: spec.id.clone(), reason });
     }

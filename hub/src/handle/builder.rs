@@ -10,7 +10,7 @@ use process_hub_core::hook::HookKind;
 use process_hub_core::request::{ChildFailure, Failure};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{NotReady, Phase};
-use tokio::sync::{broadcast, oneshot, watch};
+use tokio::sync::{broadcast, oneshot};
 
 use crate::child::Child;
 use crate::direct::Routes;
@@ -22,6 +22,7 @@ use crate::shared::{Command, Hub, HubShared, NodeShared, OnBlocked, answered};
 use crate::strategy_guard::contained;
 use crate::timing::Timing;
 use crate::view::ReadView;
+use crate::watch;
 
 /// How many events a slow receiver may be behind before it misses some.
 const EVENT_CAPACITY: usize = 4_096;
@@ -211,9 +212,11 @@ async fn start_static(hub: Hub, children: Vec<ChildSpec>, min_nodes: usize) {
             let failed = |failure: &&Failure| failure.reason != ChildFailure::AlreadyStarted;
             for failure in result.errors.iter().filter(failed) {
                 let (id, reason) = (&failure.id, &failure.reason);
-                tracing::error!(hub = %hub.id(), %id, %reason, "a static child does not run");
+                tracing::error!(hub = %hub.id(), %id, reason = reason.to_string(), "a static child does not run");
             }
         }
-        Err(error) => tracing::error!(hub = %hub.id(), %error, "the static children were not started"),
+        Err(error) => {
+            tracing::error!(hub = %hub.id(), error = error.to_string(), "the static children were not started")
+        }
     }
 }

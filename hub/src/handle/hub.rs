@@ -72,7 +72,7 @@ impl Hub {
     pub async fn joined(&self) -> Result<(), Closed> {
         let mut phase = self.0.phase.subscribe();
         let known = phase.wait_for(|phase| *phase != Some(Phase::Joining)).await.map_err(|_| Closed)?;
-        if *known == Some(Phase::Ready) { Ok(()) } else { Err(Closed) }
+        if known == Some(Phase::Ready) { Ok(()) } else { Err(Closed) }
     }
 
     /// A stream of this hub's events on this node, from now on.

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use process_hub_core::MemberInfo;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 
 use crate::error::Closed;
 use crate::shared::Command;
 use crate::wait::unless;
+use crate::watch;
 
 /// Watches a node's list of members. A slow watcher never delays the node.
 #[derive(Clone, Debug)]
@@ -23,7 +24,7 @@ impl WatchMembers {
 
     /// The current members, sorted by name. Marks them as seen for [`WatchMembers::changed`].
     pub fn now(&mut self) -> Arc<[MemberInfo]> {
-        self.members.borrow_and_update().clone()
+        self.members.latest()
     }
 
     /// Waits until the members differ from those last seen. Dropping the future loses nothing.
@@ -33,7 +34,7 @@ impl WatchMembers {
     pub async fn changed(&mut self) -> Result<Arc<[MemberInfo]>, Closed> {
         // Any `NodeHandle` keeps the sender alive, so the end of the node must be detected separately.
         match unless(self.node.closed(), self.members.changed()).await {
-            Ok(Ok(())) => Ok(self.now()),
+            Ok(Ok(members)) => Ok(members),
             _ => Err(Closed),
         }
     }

@@ -35,7 +35,7 @@ impl Hub {
         // Any `Hub` handle keeps the sender alive, so the end of the node must be detected separately.
         let reached = unless(self.commands().closed(), readiness.wait_for(|now| wanted(*now))).await;
         match reached {
-            Ok(Ok(now)) => *now,
+            Ok(Ok(now)) => now,
             _ => Err(NotReady::Leaving),
         }
     }

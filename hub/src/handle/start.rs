@@ -178,7 +178,7 @@ impl IntoFuture for StartChildren {
             let result = outcome(self.ask().await?)?;
             if !silent {
                 for failure in &result.errors {
-                    tracing::warn!(hub = %hub.id(), id = %failure.id, reason = %failure.reason, "a child was not started");
+                    tracing::warn!(hub = %hub.id(), id = %failure.id, reason = failure.reason.to_string(), "a child was not started");
                 }
             }
             durability.wait(&hub).await?;

@@ -184,6 +184,6 @@ async fn run<T>(hub: &Hub, limit: Duration, begin: impl FnOnce() -> BoxFuture<T>
 fn report(hub: &Hub, kind: HookKind, handler: &HookHandler, why: SmolStr) {
     let shared = hub.shared();
     shared.node.stats.hook_handlers_failed.one();
-    tracing::error!(hub = %hub.id(), %kind, handler = %handler.id, %why, "a hook handler failed; the hub continues");
+    tracing::error!(hub = %hub.id(), %kind, handler = handler.id.as_str(), why = why.to_string(), "a hook handler failed; the hub continues");
     shared.emit(|| HubEvent::HandlerFailed { kind, id: handler.id.clone(), why });
 }

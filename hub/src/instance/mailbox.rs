@@ -296,7 +296,10 @@ impl Letter {
             Letter::Call(call) => call.abort(),
             Letter::Cast(cast) => match cast.encode() {
                 Ok(payload) => return Some(Queued { call: None, payload }),
-                Err(error) => tracing::warn!(%error, "a cast is dropped: it cannot follow its child to another node"),
+                Err(error) => tracing::warn!(
+                    error = error.to_string(),
+                    "a cast is dropped: it cannot follow its child to another node"
+                ),
             },
         }
         None

@@ -89,7 +89,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
     /// Logs that the two nodes have no protocol version in common, which no setting can fix.
     pub(crate) fn log_incompatible(&self, addr: &Addr, why: &HandshakeError) {
         if self.news(addr, &why.to_string()).is_some() {
-            tracing::error!(%addr, %why, "a node there runs another version of the program: the two do not form one cluster");
+            tracing::error!(%addr, why = why.to_string(), "a node there runs another version of the program: the two do not form one cluster");
         }
     }
 
@@ -181,7 +181,11 @@ pub(crate) async fn accept<R: Runtime, T: Transport>(
             },
             Err(error) => {
                 if let Some(times) = trouble.happened(links.now()) {
-                    tracing::warn!(%error, times, "connections cannot be accepted: other nodes may take this one for dead");
+                    tracing::warn!(
+                        error = error.to_string(),
+                        times,
+                        "connections cannot be accepted: other nodes may take this one for dead"
+                    );
                 }
                 let pause = links.runtime.sleep_until(links.now() + RETRY);
                 if unless(&mut stop, pause).await.is_err() {
@@ -227,7 +231,7 @@ async fn authenticate_inbound<R: Runtime, T: Transport>(
                     links.report(SearchEvent::RejectedIncoming { from: source(&peer) }).await;
                     links.log_rejected(peer, &error.to_string());
                 }
-                _ => tracing::debug!(%peer, %error, "an incoming stream could not be secured"),
+                _ => tracing::debug!(%peer, error = error.to_string(), "an incoming stream could not be secured"),
             };
         }
     };
@@ -265,7 +269,9 @@ async fn authenticate_inbound<R: Runtime, T: Transport>(
                     links.report(SearchEvent::RejectedIncoming { from: source(&peer) }).await;
                     links.log_rejected(peer, &why.to_string())
                 }
-                Some(Err(why)) => tracing::debug!(%peer, %why, "an unauthenticated connection was rejected"),
+                Some(Err(why)) => {
+                    tracing::debug!(%peer, why = why.to_string(), "an unauthenticated connection was rejected")
+                }
                 _ => tracing::debug!(%peer, "a connection took too long to authenticate"),
             }
         }

@@ -194,7 +194,7 @@ impl<R: Runtime> Link<R> {
             if let Err(error) = message.encode_frame(self.version, buffer)
                 && let Some(times) = unsent.happened(self.runtime.now())
             {
-                tracing::error!(peer = %self.member, %error, times, "a message could not be sent");
+                tracing::error!(peer = %self.member, error = error.to_string(), times, "a message could not be sent");
             }
         }
     }

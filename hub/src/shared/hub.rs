@@ -9,7 +9,7 @@ use std::time::Duration;
 use process_hub_core::config::HubConfig;
 use process_hub_core::id::{HubId, Member};
 use process_hub_core::{NotReady, Phase};
-use tokio::sync::{broadcast, mpsc, watch};
+use tokio::sync::{broadcast, mpsc};
 
 use crate::direct::Routes;
 use crate::direct::watchdog::Watchdog;
@@ -21,6 +21,7 @@ use crate::runtime::AnyRuntime;
 use crate::shared::{ChildReport, Command, NodeShared, Report};
 use crate::timing::Timing;
 use crate::view::ReadView;
+use crate::watch;
 
 /// One hub as seen from this node. Cheap to clone; lookups never wait for anything.
 ///

@@ -8,12 +8,13 @@ use std::time::Duration;
 use process_hub_core::id::{Addr, Boot, Member};
 use process_hub_core::{MemberInfo, Time, links};
 use smol_str::SmolStr;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 
 use crate::error::NodeFailure;
 use crate::runtime::AnyRuntime;
 use crate::shared::{ChildReports, Command, HubSlot};
 use crate::stats::Stats;
+use crate::watch;
 
 /// The state of a node that its handles, hubs, links and driver share.
 pub(crate) struct NodeShared {

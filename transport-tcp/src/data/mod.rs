@@ -296,13 +296,13 @@ impl Writer {
     /// Logs a hub's save failures at growing intervals, and logs when saving works again.
     fn log(&mut self, hub: &HubId, error: Option<io::Error>, is_saved: bool) {
         let now = Time(u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX));
-        let dir = self.dir.display();
+        let dir = &self.dir;
         if let Some(error) = error {
             if let Some(times) = self.troubles.entry(hub.clone()).or_default().happened(now) {
-                tracing::error!(%dir, %hub, %error, times, "the hub is not saved; retrying");
+                tracing::error!(?dir, %hub, error = error.to_string(), times, "the hub is not saved; retrying");
             }
         } else if is_saved && let Some(lasted) = self.troubles.get_mut(hub).and_then(|trouble| trouble.over(now)) {
-            tracing::info!(%dir, %hub, seconds = lasted.as_secs(), "the hub is saved again");
+            tracing::info!(?dir, %hub, seconds = lasted.as_secs(), "the hub is saved again");
         }
     }
 

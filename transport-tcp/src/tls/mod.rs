@@ -130,7 +130,10 @@ impl Inner {
                 Err(error) => {
                     let complaint = error.to_string();
                     if loaded.complaint != complaint {
-                        tracing::warn!(%error, "the files for TLS have changed and cannot be used: keeping the previous ones");
+                        tracing::warn!(
+                            error = error.to_string(),
+                            "the files for TLS have changed and cannot be used: keeping the previous ones"
+                        );
                         loaded.complaint = complaint;
                     }
                 }
