@@ -1,22 +1,28 @@
 //! Reads text from files and standard input, and describes syntax errors in it.
 
+use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-pub(crate) use process_hub_admin::shared::text::decode;
+pub(crate) use process_hub_admin::shared::text::{decode, shortened};
+
+/// The largest input, in bytes. It is below a power of two, at which the buffer would double once more.
+const LARGEST: u64 = 1_000 << 20;
 
 /// Reads a file as text, or standard input if the path is `-`.
 ///
 /// # Errors
 /// Returns a description of the problem, for the caller to print after the file's name.
 pub(crate) fn read(path: &Path) -> Result<String, String> {
-    let bytes = if path == Path::new("-") {
-        let mut bytes = Vec::new();
-        io::stdin().lock().read_to_end(&mut bytes).map(|_| bytes)
+    let mut bytes = Vec::new();
+    let read = if path == Path::new("-") {
+        io::stdin().lock().take(LARGEST + 1).read_to_end(&mut bytes)
     } else {
-        std::fs::read(path)
+        File::open(path).and_then(|file| file.take(LARGEST + 1).read_to_end(&mut bytes))
     };
-    let bytes = bytes.map_err(|error| error.to_string())?;
+    if read.map_err(|error| error.to_string())? as u64 > LARGEST {
+        return Err(format!("it has more than {} MiB: split it", LARGEST >> 20));
+    }
     decode(&bytes).map(str::to_owned).map_err(|problem| problem.to_string())
 }
 
@@ -28,7 +34,9 @@ pub(crate) fn name(path: &Path) -> String {
 /// Describes a TOML syntax error, and points out any look-alike Unicode character on its line.
 pub(crate) fn toml_problem(text: &str, error: &toml::de::Error) -> String {
     let line = error.span().map_or(0, |span| Lines::of(text).at(span.start));
-    format!("{}{}", error.to_string().trim_end(), look_alike(text, line))
+    // The error quotes its whole line, which in a file from Windows ends with a carriage return.
+    let problem = shortened(error.to_string().replace("\r\n", "\n").trim_end(), 2_000);
+    format!("{problem}{}", look_alike(text, line))
 }
 
 /// Like [`toml_problem`], for JSON.

@@ -8,13 +8,14 @@ use process_hub_core::spec::Restart;
 use serde_json::{Map, Value};
 
 use super::{At, at, from_json, given_json, print_json, say, table, to_json, verdict};
-use crate::api::{LARGEST_BODY, Mapping, NewChild, StartBody, StartResultRow};
+use crate::api::{LARGEST_BODY, LARGEST_PARSED, Mapping, NewChild, StartBody, StartResultRow};
 use crate::args::StartArgs;
 use crate::failure::{Failure, Outcome};
 use crate::manifest::{self, Manifest};
+use crate::size;
 
-/// Bytes reserved in a start request for the fields other than its children, with a margin.
-pub(super) const FRAME: usize = 1 << 10;
+/// The room for children in a start request, in bytes as sent and as parsed. The other fields take less than the rest.
+pub(super) const ROOM: [usize; 2] = [LARGEST_BODY - (1 << 10), LARGEST_PARSED - (4 << 10)];
 
 /// `process-hub start`
 pub(crate) fn start(args: &StartArgs) -> Outcome {
@@ -50,7 +51,7 @@ pub(crate) fn start(args: &StartArgs) -> Outcome {
 
 /// Starts all children, in several requests if necessary, and merges the answers.
 fn start_all(args: &StartArgs, hub: &At, manifest: &Manifest) -> Outcome<Value> {
-    let batches = batches(&manifest.children, LARGEST_BODY - FRAME)?;
+    let batches = batches(&manifest.children, manifest.mapping.as_ref(), ROOM)?;
     if args.rollback && batches.len() > 1 {
         return Err(Failure::usage(format!(
             "these children need {} requests, and --rollback holds for one",
@@ -106,18 +107,25 @@ pub(super) fn mapping_of(children: &[NewChild], mapping: &Mapping) -> Mapping {
     nodes.map(|(id, nodes)| (id.clone(), nodes.clone())).collect()
 }
 
-/// Splits the children into batches of at most `most` bytes of JSON. A single larger child gets a separate batch.
-pub(super) fn batches(children: &[NewChild], most: usize) -> Outcome<Vec<&[NewChild]>> {
-    let (mut batches, mut rest, mut size, mut count) = (Vec::new(), children, 0, 0);
+/// Splits the children into batches that fit `room` (see [`ROOM`]). A single larger child gets a separate batch.
+pub(super) fn batches<'a>(
+    children: &'a [NewChild],
+    mapping: Option<&Mapping>,
+    room: [usize; 2],
+) -> Outcome<Vec<&'a [NewChild]>> {
+    let (mut batches, mut rest, mut used, mut count) = (Vec::new(), children, [0; 2], 0);
     for child in children {
-        // Leave room for the child's entry in the mapping, which repeats its id and lists its nodes.
-        let own = serde_json::to_vec(child).map_err(Failure::failed)?.len() + child.id.len() + 64;
-        if size + own > most && count > 0 {
+        let mut json = serde_json::to_string(child).map_err(Failure::failed)? + ",";
+        if let Some(entry) = mapping.and_then(|mapping| mapping.get_key_value(&child.id)) {
+            json += &serde_json::to_string(&entry).map_err(Failure::failed)?;
+        }
+        let own = [json.len(), size::in_memory(&json)];
+        if (used[0] + own[0] > room[0] || used[1] + own[1] > room[1]) && count > 0 {
             let (batch, after) = rest.split_at(count);
             batches.push(batch);
-            (rest, size, count) = (after, 0, 0);
+            (rest, used, count) = (after, [0; 2], 0);
         }
-        (size, count) = (size + own, count + 1);
+        (used, count) = ([used[0] + own[0], used[1] + own[1]], count + 1);
     }
     batches.push(rest);
     Ok(batches)
@@ -156,9 +164,29 @@ mod tests {
             .map(|n| serde_json::from_value(json!({"id": format!("c{n}"), "kind": "echo", "args": "x".repeat(1_000)})))
             .collect::<Result<_, _>>()
             .unwrap();
-        let sizes = |most| batches(&children, most).unwrap().iter().map(|batch| batch.len()).collect::<Vec<_>>();
+        let sizes = |most| {
+            batches(&children, None, [most, usize::MAX]).unwrap().iter().map(|batch| batch.len()).collect::<Vec<_>>()
+        };
         assert_eq!(sizes(100_000), [10]);
         assert_eq!(sizes(5_000), [4, 4, 2]);
         assert_eq!(sizes(10), [1; 10], "an oversized child is sent alone, for the node to reject");
+    }
+
+    #[test]
+    fn batches_fit_with_their_mapping_and_once_parsed() {
+        let child = |n| serde_json::from_value(json!({"id": format!("c{n}"), "kind": "echo", "args": [{"a": 1}]}));
+        let children: Vec<NewChild> = (0..40).map(child).collect::<Result<_, _>>().unwrap();
+        let mapping = Mapping::from_iter(children.iter().map(|child| (child.id.clone(), vec!["n".repeat(200); 5])));
+        for room in [[10_000, usize::MAX], [usize::MAX, 20_000]] {
+            let batches = batches(&children, Some(&mapping), room).unwrap();
+            assert_eq!(batches.concat(), children);
+            for batch in batches {
+                let body =
+                    StartBody { child_mapping: Some(mapping_of(batch, &mapping)), ..StartBody::of(batch.to_vec()) };
+                let body = serde_json::to_string(&body).unwrap();
+                assert!(body.len().saturating_sub(LARGEST_BODY - ROOM[0]) <= room[0]);
+                assert!(size::in_memory(&body).saturating_sub(LARGEST_PARSED - ROOM[1]) <= room[1]);
+            }
+        }
     }
 }

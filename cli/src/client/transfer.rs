@@ -9,12 +9,10 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::http::segment;
-use super::start::{FRAME, batches, mapping_of};
+use super::start::{ROOM, batches, mapping_of};
 use super::{At, at, verdict};
 use crate::api::steering::{ExplanationRow, RuleRow, SteeringRow};
-use crate::api::{
-    ChildRow, HubRow, LARGEST_BODY, Mapping, NewChild, RegistryRows, SpecRow, StartBody, StartResultRow, hex_args,
-};
+use crate::api::{ChildRow, HubRow, Mapping, NewChild, RegistryRows, SpecRow, StartBody, StartResultRow, hex_args};
 use crate::args::{HubArgs, ImportArgs};
 use crate::failure::{Failure, Outcome};
 use crate::manifest;
@@ -98,7 +96,7 @@ pub(crate) fn import(args: &ImportArgs) -> Outcome {
         }
     }
     let (mut imported, mut errors) = (0, Vec::new());
-    for children in batches(&missing, LARGEST_BODY - FRAME)?.into_iter().filter(|batch| !batch.is_empty()) {
+    for children in batches(&missing, manifest.mapping.as_ref(), ROOM)?.into_iter().filter(|batch| !batch.is_empty()) {
         let body = StartBody {
             check_existing: false,
             child_mapping: manifest.mapping.as_ref().map(|mapping| mapping_of(children, mapping)),

@@ -6,8 +6,9 @@ use serde_json::value::RawValue;
 use serde_json::{Deserializer, Map, Value};
 
 use super::{At, Entry};
-use crate::exact;
-use crate::input::{Lines, json_problem};
+use crate::api::LARGEST_PARSED_VALUE;
+use crate::input::{Lines, json_problem, shortened};
+use crate::{exact, size};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -41,13 +42,18 @@ pub(super) fn entries(text: &str) -> Result<Vec<Entry>, String> {
 }
 
 fn entry(text: &str, line: usize) -> Result<Entry, String> {
+    if size::in_memory(text) > LARGEST_PARSED_VALUE {
+        return Err(format!(
+            "line {line}: this entry is far larger than a child may be: make its args and metadata smaller"
+        ));
+    }
     if let Some(number) = exact::beyond_64_bits(text) {
         return Err(format!("line {line}: {}: write it as text", exact::problem(number)));
     }
     let written: Written = serde_json::from_str(text).map_err(|error| {
         let said = error.to_string();
         let (problem, _) = said.rsplit_once(" at line ").unwrap_or((&said, ""));
-        format!("line {}: {problem}", line + error.line().saturating_sub(1))
+        format!("line {}: {}", line + error.line().saturating_sub(1), shortened(problem, 2_000))
     })?;
     Ok(Entry {
         id: At { line, value: written.id },

@@ -33,10 +33,13 @@ use serde_json::{Map, Value};
 
 use crate::api::{Mapping, NewChild};
 use crate::failure::{Failure, Outcome};
-use crate::input;
+use crate::{input, size};
 
 /// The largest `count` of an entry. A higher one is assumed to be a typo.
 const MOST: usize = 1_000_000;
+
+/// The most memory that the counts of all entries together may add, in bytes: over four million plain children.
+const MOST_ADDED: usize = 2_000 << 20;
 
 /// A parsed manifest.
 #[derive(Debug, Default)]
@@ -142,6 +145,7 @@ pub(crate) fn parse(text: &str) -> Result<Manifest, String> {
     if entries.is_empty() {
         return Err("it has no entries".to_owned());
     }
+    check_counts(&entries)?;
     let (mut children, mut lines) = (Vec::new(), Vec::new());
     let mut mapping = Mapping::new();
     let mut seen = HashSet::new();
@@ -162,6 +166,40 @@ pub(crate) fn parse(text: &str) -> Result<Manifest, String> {
     Ok(Manifest { children, mapping: (!mapping.is_empty()).then_some(mapping), lines, name: None })
 }
 
+/// Checks the counts of the whole file, before any entry is expanded.
+fn check_counts(entries: &[Entry]) -> Result<(), String> {
+    let (mut children, mut added) = (0_usize, 0_usize);
+    for entry in entries {
+        let Some(At { line, value: count }) = entry.count else { continue };
+        let id = &entry.id.value;
+        if !id.contains("{n}") {
+            return Err(format!("line {line}: with a count, the id must hold {{n}}, such as \"{id}-{{n}}\""));
+        }
+        if count == 0 || count > MOST {
+            return Err(format!("line {line}: a count is 1 to {MOST}, this one is {count}"));
+        }
+        children = children.saturating_add(count);
+        added = added.saturating_add(in_memory(entry).saturating_mul(count - 1));
+        if added > MOST_ADDED {
+            return Err(format!(
+                "line {line}: the counts up to here make {children} children, which take more than {} MiB: lower the \
+                 counts, make args and metadata smaller, or split the file",
+                MOST_ADDED >> 20
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Estimates the memory of one of the entry's children, in bytes.
+fn in_memory(entry: &Entry) -> usize {
+    let Entry { id, kind, args, args_hex, metadata, requires, nodes, .. } = entry;
+    let json = serde_json::to_string(&(&kind.value, args, args_hex, metadata)).unwrap_or_default();
+    // The id is also kept to find duplicates, and in the mapping.
+    let texts = [&id.value; 3].into_iter().chain(requires).chain(nodes);
+    size::in_memory(&json) + texts.map(|text| size_of::<String>() + text.len()).sum::<usize>() + size_of::<NewChild>()
+}
+
 /// Detects JSON. TOML never starts with `{`, and a leading `[` in TOML is never followed by `{` or `]`.
 fn is_json(text: &str) -> bool {
     let text = text.trim_start();
@@ -172,8 +210,11 @@ fn is_json(text: &str) -> bool {
 fn expand(entry: Entry) -> Result<Vec<NewChild>, String> {
     let (id_at, kind_at) = (entry.id.line, entry.kind.line);
     Kind::new(&entry.kind.value).map_err(|error| format!("line {kind_at}: {error}"))?;
-    let ids = ids(&entry)?;
-    ids.into_iter()
+    let id = |n: usize| {
+        entry.count.as_ref().map_or_else(|| entry.id.value.clone(), |_| entry.id.value.replace("{n}", &n.to_string()))
+    };
+    (1..=entry.count.as_ref().map_or(1, |count| count.value))
+        .map(id)
         .map(|id| {
             ChildId::new(&id).map_err(|error| format!("line {id_at}: {error}"))?;
             let (kind, args, metadata) = (entry.kind.value.clone(), entry.args.clone(), entry.metadata.clone());
@@ -188,18 +229,6 @@ fn expand(entry: Entry) -> Result<Vec<NewChild>, String> {
             })
         })
         .collect()
-}
-
-fn ids(entry: &Entry) -> Result<Vec<String>, String> {
-    let id = &entry.id.value;
-    let Some(At { line, value: count }) = entry.count else { return Ok(vec![id.clone()]) };
-    if !id.contains("{n}") {
-        return Err(format!("line {line}: with a count, the id must hold {{n}}, such as \"{id}-{{n}}\""));
-    }
-    if count == 0 || count > MOST {
-        return Err(format!("line {line}: a count is 1 to {MOST}, this one is {count}"));
-    }
-    Ok((1..=count).map(|n| id.replace("{n}", &n.to_string())).collect())
 }
 
 #[cfg(test)]
@@ -254,6 +283,26 @@ mod tests {
         }
         let long = format!("[[child]]\nid = \"{}\"\nkind = \"echo\"\n", "x".repeat(257));
         assert!(parse(&long).unwrap_err().contains("at most 256 bytes"));
+    }
+
+    #[test]
+    fn limits_count_the_whole_file_before_it_is_expanded() {
+        let entry =
+            |id: &str, more: &str| format!("{{\"id\":\"{id}-{{n}}\",\"kind\":\"echo\",\"count\":1000000{more}}}\n");
+        let many: String = (0..30).map(|n| entry(&n.to_string(), "")).collect();
+        let large = "x".repeat(8_000);
+        for (text, words) in [
+            (many, "line 5: the counts up to here make 5000000 children"),
+            (entry("a", &format!(",\"metadata\":{{\"a\":\"{large}\"}}")), "line 1: the counts"),
+            (entry("a", &format!(",\"nodes\":[\"{large}\"]")), "line 1: the counts"),
+            (entry(&large, ""), "line 1: the counts"),
+            (entry("a", &format!(",\"args\":[{}0]", "{\"\":0},".repeat(200_000))), "line 1: this entry is far larger"),
+        ] {
+            let problem = parse(&text).unwrap_err();
+            assert!(problem.starts_with(words), "{problem}");
+        }
+        let usual = entry("a", r#","args":7,"metadata":{"tag":"blue"},"nodes":["n1","n2"]"#);
+        assert_eq!(super::check_counts(&super::from_json::entries(&usual).unwrap()), Ok(()));
     }
 
     #[test]
