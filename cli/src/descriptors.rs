@@ -13,10 +13,8 @@ const BESIDES: usize = 64;
 /// cannot handle more.
 pub(crate) fn raise() {
     let limit = getrlimit(Resource::Nofile);
-    if limit.current != limit.maximum {
-        // If this fails, the old limit stays, and is logged below if it is too low.
-        let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum });
-    }
+    // If all fail, the old limit stays, and is logged below if it is too low.
+    let _ = higher(limit).find(|current| setrlimit(Resource::Nofile, Rlimit { current: *current, ..limit }).is_ok());
     let needed = needed();
     if let Some(most) = getrlimit(Resource::Nofile).current.filter(|most| *most < needed) {
         tracing::info!(
@@ -28,8 +26,29 @@ pub(crate) fn raise() {
     }
 }
 
+/// The soft limits to try, the highest first. `None` is unlimited. macOS reports an unlimited hard limit, but refuses a
+/// soft one above `kern.maxfilesperproc`, or above 10,240 in older releases.
+fn higher(limit: Rlimit) -> impl Iterator<Item = Option<u64>> {
+    let [current, maximum] = [limit.current, limit.maximum].map(|limit| limit.unwrap_or(u64::MAX));
+    let lower = [1 << 20, 1 << 16, 10_240, 4_096].into_iter().filter(move |lower| *lower < maximum).map(Some);
+    [limit.maximum].into_iter().chain(lower).filter(move |higher| higher.unwrap_or(u64::MAX) > current)
+}
+
 /// The descriptors that the largest cluster needs: one per member, unauthenticated connection and admin client, plus
 /// `BESIDES`.
 fn needed() -> u64 {
-    (limits::MEMBERS + LinkLimits::default().strangers + admin::MAX_CONNECTIONS + BESIDES) as u64
+    (limits::MEMBERS + LinkLimits::default().strangers + admin::MAX_CONNECTIONS + admin::LOBBY + BESIDES) as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lower_limits_are_tried_after_the_hard_one() {
+        let tried = |current, maximum| Vec::from_iter(higher(Rlimit { current, maximum }));
+        assert_eq!(tried(Some(256), None), [None, Some(1 << 20), Some(1 << 16), Some(10_240), Some(4_096)]);
+        assert_eq!(tried(Some(5_000), Some(20_000)), [Some(20_000), Some(10_240)]);
+        assert_eq!((tried(Some(1_024), Some(1_024)), tried(None, None)), (vec![], vec![]));
+    }
 }

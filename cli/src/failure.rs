@@ -27,17 +27,27 @@ pub(crate) struct Failure {
     pub(crate) child: Option<String>,
     /// For a call that the node has failed: whether the child may have handled the message.
     handled: Option<bool>,
+    /// The text is a node's, so a line break in it comes from its input.
+    is_answer: bool,
 }
 
 impl Failure {
     fn new(exit: Exit, code: &str, message: impl fmt::Display) -> Self {
-        Self { exit, code: code.to_owned(), message: message.to_string(), hint: None, child: None, handled: None }
+        Self {
+            exit,
+            code: code.to_owned(),
+            message: message.to_string(),
+            hint: None,
+            child: None,
+            handled: None,
+            is_answer: false,
+        }
     }
 
     /// The node answered with an error: it rejected the request, or the operation failed.
     pub(crate) fn answered(error: ErrorRow) -> Self {
         let (child, handled) = (error.child, error.may_have_been_handled);
-        Self { code: error.code, child, handled, ..Self::failed(error.message).hint(error.hint) }
+        Self { code: error.code, child, handled, is_answer: true, ..Self::failed(error.message).hint(error.hint) }
     }
 
     /// The operation was tried and failed.
@@ -71,6 +81,17 @@ impl Failure {
     pub(crate) fn after(mut self, before: impl fmt::Display) -> Self {
         self.message = format!("{before}: {}", self.message);
         self
+    }
+
+    /// The lines to print. Further lines of a text, such as a quote from a file, are indented, so that none of them can
+    /// pass for another error.
+    pub(crate) fn lines(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (label, text) in [("error: ", Some(&self.message)), ("  hint: ", self.hint.as_ref())] {
+            let parts = text.iter().flat_map(|text| text.split(|c| c == '\n' && !self.is_answer));
+            lines.extend(parts.enumerate().map(|(at, part)| format!("{}{part}", if at == 0 { label } else { "    " })));
+        }
+        lines
     }
 
     /// Serializes the failure in the JSON format of the admin API's errors.

@@ -4,14 +4,14 @@ use clap::CommandFactory;
 
 use crate::args::{Cli, CompletionsArgs, ManArgs};
 use crate::failure::{Failure, Outcome};
-use crate::output::line;
+use crate::output::verbatim;
 
 pub(crate) fn completions(args: &CompletionsArgs) -> Outcome {
     // Generate into a buffer, because the generator panics on write errors such as a closed pipe.
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut Cli::command(), "process-hub", &mut script);
     // For bash, the generator spells a hyphenated program name in two ways, which breaks the completion of flags.
-    line(String::from_utf8_lossy(&script).replace("process__subcmd__hub", "process__hub").trim_end());
+    verbatim(String::from_utf8_lossy(&script).replace("process__subcmd__hub", "process__hub").trim_end());
     Ok(())
 }
 
@@ -20,7 +20,7 @@ pub(crate) fn man(args: &ManArgs) -> Outcome {
     let Some(dir) = &args.out else {
         let mut page = Vec::new();
         clap_mangen::Man::new(command).render(&mut page).map_err(Failure::failed)?;
-        line(String::from_utf8_lossy(&page).trim_end());
+        verbatim(String::from_utf8_lossy(&page).trim_end());
         return Ok(());
     };
     std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(command, dir)).map_err(|error| {

@@ -15,6 +15,7 @@ mod failure;
 mod generate;
 mod input;
 mod leaving;
+mod logging;
 mod manifest;
 mod metrics;
 mod node;
@@ -24,12 +25,13 @@ mod replay;
 mod secret;
 mod settings;
 mod signals;
+mod systemd;
 mod watched;
 
 use std::process::ExitCode;
 
 use args::Command;
-use process_hub_admin::shared::{api, exact};
+use process_hub_admin::shared::{api, exact, size};
 
 /// Compared with glibc's allocator, mimalloc cuts memory use and join time by a quarter with a million children.
 #[global_allocator]
@@ -80,7 +82,7 @@ fn main() -> ExitCode {
             if output::is_json() {
                 output::complain(failure.to_json());
             } else {
-                output::complain(format_args!("error: {failure}"));
+                failure.lines().iter().for_each(output::complain);
             }
             ExitCode::from(failure.exit as u8)
         }

@@ -8,10 +8,9 @@ use process_hub_core::MemberState;
 use process_hub_core::config::MembershipConfig;
 use process_hub_core::request::ChildFailure;
 use process_hub_tcp::{Node, StartError, kinds};
-use tracing_appender::non_blocking::WorkerGuard;
 
 use crate::admin;
-use crate::args::{LogFormat, NodeArgs};
+use crate::args::NodeArgs;
 use crate::certificate;
 use crate::failure::{Failure, Outcome};
 use crate::leaving;
@@ -33,7 +32,7 @@ const BATCH_LIMIT: Duration = Duration::from_secs(60);
 type Children = (Manifest, Option<Watched>);
 
 pub(crate) fn run(args: &NodeArgs) -> Outcome {
-    let _flushed = start_logging(args)?;
+    let _flushed = crate::logging::start(args)?;
     #[cfg(unix)]
     crate::descriptors::raise();
     if let Some(note) = certificate::unusual(&args.cluster) {
@@ -263,26 +262,4 @@ async fn has_joined(node: &NodeHandle, hub: &Hub) {
             return;
         }
     }
-}
-
-/// Logs to standard error through a background thread, so that a stalled or closed reader cannot block or end the node.
-/// New lines are dropped while the queue (over 100,000 lines) is full. Dropping the returned guard flushes the queue.
-fn start_logging(args: &NodeArgs) -> Outcome<WorkerGuard> {
-    use tracing_subscriber::EnvFilter;
-    use tracing_subscriber::fmt;
-    let filter = EnvFilter::try_new(&args.log).map_err(|error| {
-        Failure::usage(format!("--log {}: {error}", args.log))
-            .hint("give a level, or a filter such as info,process_hub=debug")
-    })?;
-    let (writer, flushed) = tracing_appender::non_blocking(std::io::stderr());
-    let builder = fmt().with_env_filter(filter).with_writer(writer).log_internal_errors(false);
-    let set = match args.log_format {
-        LogFormat::Text => {
-            use std::io::IsTerminal;
-            builder.with_ansi(std::io::stderr().is_terminal()).try_init()
-        }
-        LogFormat::Json => builder.json().try_init(),
-    };
-    set.map_err(Failure::failed)?;
-    Ok(flushed)
 }

@@ -1,5 +1,7 @@
-//! Printing that tolerates a closed standard output.
+//! All printing. It tolerates a closed standard output, and keeps text from acting on the terminal or forging a line.
 
+use std::borrow::Cow;
+use std::fmt::{Display, Write as _};
 use std::io::{self, ErrorKind, Write};
 use std::sync::OnceLock;
 
@@ -8,8 +10,42 @@ use crate::failure::Failure;
 /// The first error from writing to standard output.
 static FAILED: OnceLock<io::Error> = OnceLock::new();
 
-/// Prints `text` and a newline. [`written`] reports any write error later, except a closed pipe (`| head`).
-pub(crate) fn line(text: impl std::fmt::Display) {
+/// Whether a character controls a terminal, breaks a line, or reverses the text after it.
+pub(crate) fn is_control(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Escapes control characters as JSON does. A line of JSON therefore keeps its meaning.
+pub(crate) fn escaped(text: &str) -> Cow<'_, str> {
+    if !text.contains(is_control) {
+        return text.into();
+    }
+    let mut shown = String::new();
+    for c in text.chars() {
+        match c {
+            '\n' => shown.push_str("\\n"),
+            '\r' => shown.push_str("\\r"),
+            '\t' => shown.push_str("\\t"),
+            // Writing into a string cannot fail.
+            _ if is_control(c) => _ = write!(shown, "\\u{:04x}", u32::from(c)),
+            _ => shown.push(c),
+        }
+    }
+    shown.into()
+}
+
+/// Prints `text` as one line. [`written`] reports any write error later, except a closed pipe (`| head`).
+pub(crate) fn line(text: impl Display) {
+    verbatim(&escaped(&text.to_string()));
+}
+
+/// Prints a line, of which `painted` has the ANSI style `style`.
+pub(crate) fn painted_line(style: u8, painted: &str, rest: &str) {
+    verbatim(&format!("\u{1b}[{style}m{}\u{1b}[0m{}", escaped(painted), escaped(rest)));
+}
+
+/// Prints `text` unescaped, and a newline. It must hold no text of a user or a node.
+pub(crate) fn verbatim(text: &str) {
     if let Err(error) = writeln!(io::stdout().lock(), "{text}") {
         let _ = FAILED.set(error);
     }
@@ -29,12 +65,17 @@ pub(crate) fn written() -> Result<(), Failure> {
 }
 
 /// Prints a line to standard error, ignoring write errors.
-pub(crate) fn complain(text: impl std::fmt::Display) {
-    let _ = writeln!(std::io::stderr().lock(), "{text}");
+pub(crate) fn complain(text: impl Display) {
+    let _ = writeln!(io::stderr().lock(), "{}", escaped(&text.to_string()));
+}
+
+/// Prints a question to standard error, without a newline.
+pub(crate) fn prompt(text: impl Display) {
+    let _ = write!(io::stderr().lock(), "{}", escaped(&text.to_string()));
 }
 
 /// Prints a warning to standard error, as JSON if `--json` is set.
-pub(crate) fn warn(text: impl std::fmt::Display) {
+pub(crate) fn warn(text: impl Display) {
     if is_json() {
         complain(serde_json::json!({ "warning": { "message": text.to_string() } }));
     } else {
@@ -45,4 +86,19 @@ pub(crate) fn warn(text: impl std::fmt::Display) {
 /// Whether `--json` is on the command line.
 pub(crate) fn is_json() -> bool {
     std::env::args_os().take_while(|arg| arg != "--").any(|arg| arg == "--json")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn control_characters_are_escaped_as_in_json() {
+        let text = "é\\ \u{1b}[2J\r\n\t\u{7f}\u{9b}\u{2028}\u{202e}";
+        assert_eq!(escaped(text), r"é\ \u001b[2J\r\n\t\u007f\u009b\u2028\u202e");
+        let value = json!({ text: text });
+        assert_eq!(serde_json::from_str::<Value>(&escaped(&value.to_string())).unwrap(), value);
+    }
 }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use process_hub::{Hub, NodeHandle, NotReady};
 
 use crate::output::line;
+pub(crate) use crate::systemd::{Word, notify};
 
 /// How long a node without a quorum searches for peers before it reports that it is waiting for more nodes. Peers that
 /// know the node dial it at least every two seconds.
@@ -32,6 +33,7 @@ pub(crate) async fn announce(node: NodeHandle, admin: String) {
         tracing::info!(hubs = locked, "the node is up and waits for more nodes: too few are up for a quorum");
         notify(Word::Ready("waits for more nodes to make a quorum"));
     }
+    crate::systemd::follow(node, locked.is_empty()).await;
 }
 
 /// Waits until the node is ready in the hub, is locked for lack of other nodes, or is leaving.
@@ -54,29 +56,3 @@ async fn settled(hub: &Hub, began: Instant) -> Result<(), NotReady> {
         }
     }
 }
-
-/// A notification to systemd, for services with `Type=notify`.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Word {
-    /// The node is up, with this status text.
-    Ready(&'static str),
-    /// The node is shutting down.
-    Stopping,
-}
-
-/// Notifies systemd, if `NOTIFY_SOCKET` is set.
-#[cfg(unix)]
-pub(crate) fn notify(word: Word) {
-    use sd_notify::NotifyState;
-    let told = match word {
-        Word::Ready(status) => sd_notify::notify(&[NotifyState::Ready, NotifyState::Status(status)]),
-        Word::Stopping => sd_notify::notify(&[NotifyState::Stopping]),
-    };
-    if let Err(error) = told {
-        tracing::warn!(%error, ?word, "cannot notify systemd: is NOTIFY_SOCKET right?");
-    }
-}
-
-/// Does nothing: this platform has no systemd.
-#[cfg(not(unix))]
-pub(crate) fn notify(_: Word) {}

@@ -55,13 +55,22 @@ async fn received(signal: &mut Option<Signal>) {
     }
 }
 
-/// Whether this process ignores SIGHUP, as under `nohup`. Also true if `/proc` cannot tell: no handler is installed
+/// Whether this process ignores SIGHUP, as under `nohup`. Also true if that cannot be found out: no handler is installed
 /// then, and SIGHUP keeps the effect that it had.
 #[cfg(unix)]
 fn ignores_hangup() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_none_or(|mask| mask & 1 != 0)
+    let mask = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+    mask.map_or_else(a_child_ignores_hangup, |mask| mask & 1 != 0)
+}
+
+/// For systems without `/proc`, such as macOS, where a direct query needs unsafe code. A child process inherits an
+/// ignored signal, so it survives its own SIGHUP only if this process would.
+#[cfg(unix)]
+fn a_child_ignores_hangup() -> bool {
+    let shell = std::process::Command::new("/bin/sh").args(["-c", "kill -s HUP $$"]).output();
+    shell.ok().is_none_or(|shell| shell.status.code().is_some())
 }
 
 #[cfg(not(unix))]

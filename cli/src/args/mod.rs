@@ -30,6 +30,15 @@ pub(crate) fn parse() -> Command {
             output::complain(Failure::usage(message).hint(hint).to_json());
             std::process::exit(error.exit_code());
         }
+        // clap quotes a bad argument as it is.
+        Err(error)
+            if error.use_stderr()
+                && std::env::args_os().any(|arg| arg.to_string_lossy().contains(output::is_control)) =>
+        {
+            let text = error.render().to_string();
+            Failure::usage(text.trim_start_matches("error: ").trim_end()).lines().iter().for_each(output::complain);
+            std::process::exit(error.exit_code());
+        }
         Err(error) => error.exit(),
     }
 }

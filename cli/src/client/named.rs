@@ -1,13 +1,13 @@
 //! Guards commands that act on one named node: the node that answers at `--admin` may be a different one.
 
-use std::io::{self, BufRead, IsTerminal, Write};
+use std::io::{self, BufRead, IsTerminal};
 
 use super::At;
 use super::http::{Client, usual_hub};
 use crate::api::MemberRow;
 use crate::args::HubArgs;
 use crate::failure::{Failure, Outcome};
-use crate::output::warn;
+use crate::output::{prompt, warn};
 
 /// Resolves the hub, and verifies that the answering node is the `named` one. `act` is the command's name, for
 /// messages.
@@ -42,10 +42,7 @@ fn another(client: &Client, asked: &str, name: &str) -> Failure {
 }
 
 fn confirm(client: &Client, asked: &str, act: &str) -> Outcome {
-    let mut prompt = io::stderr().lock();
-    let _ = write!(prompt, "{act} which node? {asked} answers at {}. Type its name to go on: ", client.base());
-    let _ = prompt.flush();
-    drop(prompt);
+    prompt(format_args!("{act} which node? {asked} answers at {}. Type its name to go on: ", client.base()));
     let mut typed = String::new();
     // A read error counts as no confirmation.
     let _ = io::stdin().lock().read_line(&mut typed);

@@ -1,7 +1,7 @@
 //! Human-readable tables.
 
-use comfy_table::Table;
 use comfy_table::presets::NOTHING;
+use comfy_table::{Row, Table};
 use serde_json::{Map, Value};
 
 use crate::api::{ChildRow, DifferenceRow, MemberRow, PlacementRow};
@@ -16,12 +16,17 @@ pub(crate) fn plain<const N: usize>(head: [&str; N]) -> Table {
 
 /// The table's lines, without leading and trailing padding.
 pub(crate) fn lines(table: &Table) -> Vec<String> {
-    table.lines().map(|line| line.strip_prefix(' ').unwrap_or(&line).trim_end().to_owned()).collect()
+    // Escape the cells first: a line break would start a row, and escaping changes a column's width.
+    let cells = |row: &Row| Vec::from_iter(row.cell_iter().map(|cell| output::escaped(&cell.content()).into_owned()));
+    let mut escaped = Table::new();
+    escaped.load_style(NOTHING).set_header(table.header().map(cells).unwrap_or_default());
+    escaped.add_rows(table.row_iter().map(cells));
+    escaped.lines().map(|line| line.strip_prefix(' ').unwrap_or(&line).trim_end().to_owned()).collect()
 }
 
 /// Prints a table.
 pub(crate) fn print(table: &Table) {
-    output::line(lines(table).join("\n"));
+    lines(table).iter().for_each(output::line);
 }
 
 pub(crate) fn members(rows: &[MemberRow]) -> Table {

@@ -34,7 +34,7 @@ pub(crate) fn run(args: &DemoArgs) -> Outcome {
     };
     crew.block_if_interrupted();
     if outcome.is_err() && !args.verbose {
-        crate::output::complain(format_args!("\nthe last lines of each node's log:\n{}", crew.log_tails()));
+        format!("\nthe last lines of each node's log:\n{}", crew.log_tails()).lines().for_each(crate::output::complain);
     }
     outcome
 }

@@ -8,10 +8,15 @@ use comfy_table::Table;
 
 use crate::client::table;
 use crate::failure::{Failure, Outcome};
-use crate::output::line;
+use crate::output::{line, painted_line};
 
 /// The polling interval of [`until`].
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// ANSI styles.
+const BOLD: u8 = 1;
+const RED: u8 = 31;
+const GREEN: u8 = 32;
 
 /// Prints a scenario's progress, and counts its steps and checks.
 pub(crate) struct Story {
@@ -25,7 +30,7 @@ impl Story {
     pub(crate) fn begin(title: &str) -> Story {
         let colours = std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
         let story = Story { began: Instant::now(), steps: 0, checks: 0, colours };
-        line(story.paint("1", title));
+        story.paint(BOLD, title, "");
         story
     }
 
@@ -34,7 +39,7 @@ impl Story {
         self.steps += 1;
         let at = self.began.elapsed().as_secs_f64();
         line("");
-        line(self.paint("1", &format!("{at:>5.1} s  {}. {title}", self.steps)));
+        self.paint(BOLD, &format!("{at:>5.1} s  {}. {title}", self.steps), "");
     }
 
     /// Prints an indented line of information.
@@ -52,19 +57,19 @@ impl Story {
     /// Prints the result of a check. Returns an error if the check failed, which ends the scenario.
     pub(crate) fn check(&mut self, holds: bool, text: &str) -> Outcome {
         self.checks += 1;
-        let word = if holds { self.paint("32", "ok") } else { self.paint("31", "FAILED") };
-        line(format_args!("     {word}  {text}"));
+        let (style, word) = if holds { (GREEN, "ok") } else { (RED, "FAILED") };
+        self.paint(style, &format!("     {word}"), &format!("  {text}"));
         if holds { Ok(()) } else { Err(Failure::failed(format!("this does not hold: {text}"))) }
     }
 
     pub(crate) fn end(&self) {
         let took = self.began.elapsed().as_secs_f64();
         line("");
-        line(self.paint("1", &format!("All {} checks held, in {took:.1} s.", self.checks)));
+        self.paint(BOLD, &format!("All {} checks held, in {took:.1} s.", self.checks), "");
     }
 
-    fn paint(&self, code: &str, text: &str) -> String {
-        if self.colours { format!("\u{1b}[{code}m{text}\u{1b}[0m") } else { text.to_owned() }
+    fn paint(&self, style: u8, painted: &str, rest: &str) {
+        if self.colours { painted_line(style, painted, rest) } else { line(format_args!("{painted}{rest}")) }
     }
 }
 

@@ -32,6 +32,17 @@ fn the_tutorial_shows_its_example() {
     assert!(read("docs/tutorial.md").contains(code), "docs/tutorial.md differs from transport-tcp/examples/scores.rs");
 }
 
+/// A node exits if its address does not exist yet, and by default systemd gives up after five quick starts.
+#[test]
+fn the_systemd_unit_waits_for_the_network() {
+    let page = read("docs/deploy.md");
+    for line in
+        ["Wants=network-online.target", "After=network-online.target", "StartLimitIntervalSec=0", "RestartSec=2"]
+    {
+        assert!(page.lines().any(|written| written == line), "docs/deploy.md lacks {line}");
+    }
+}
+
 #[test]
 fn guide_lists_every_hub_default() {
     let page = read("docs/configuration.md");

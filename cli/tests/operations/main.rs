@@ -7,6 +7,8 @@
 #[expect(dead_code, reason = "only the cluster tests use all of it")]
 mod support;
 
+mod api_limits;
+mod host;
 mod joining;
 mod lasting;
 mod locked_states;

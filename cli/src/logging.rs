@@ -1,0 +1,58 @@
+//! The node's log. An event takes one line, whatever text its fields hold.
+
+use std::fmt;
+use std::io::{self, IsTerminal};
+
+use tracing_appender::non_blocking::WorkerGuard;
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::FormatFields;
+use tracing_subscriber::fmt::format::{DefaultFields, Writer};
+
+use crate::args::{LogFormat, NodeArgs};
+use crate::failure::{Failure, Outcome};
+use crate::output::escaped;
+
+/// Logs to standard error through a background thread, so that a stalled or closed reader cannot block or end the node.
+/// New lines are dropped while the queue (over 100,000 lines) is full. Dropping the returned guard flushes the queue.
+pub(crate) fn start(args: &NodeArgs) -> Outcome<WorkerGuard> {
+    let filter = EnvFilter::try_new(&args.log).map_err(|error| {
+        Failure::usage(format!("--log {}: {error}", args.log))
+            .hint("give a level, or a filter such as info,process_hub=debug")
+    })?;
+    let (writer, flushed) = tracing_appender::non_blocking(io::stderr());
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).log_internal_errors(false);
+    let set = match args.log_format {
+        LogFormat::Text => {
+            builder.with_writer(writer).with_ansi(io::stderr().is_terminal()).fmt_fields(EscapedFields).try_init()
+        }
+        LogFormat::Json => builder.with_writer(move || EscapedJson(writer.clone())).json().try_init(),
+    };
+    set.map_err(Failure::failed)?;
+    Ok(flushed)
+}
+
+/// Escapes the message and fields of a line of text. The rest of the line may have colours.
+struct EscapedFields;
+
+impl<'writer> FormatFields<'writer> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, mut line: Writer<'writer>, fields: R) -> fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        line.write_str(&escaped(&text))
+    }
+}
+
+/// Escapes the control characters that JSON allows. Each write is one event.
+struct EscapedJson<W>(W);
+
+impl<W: io::Write> io::Write for EscapedJson<W> {
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        let line = format!("{}\n", escaped(String::from_utf8_lossy(event).trim_end_matches('\n')));
+        self.0.write_all(line.as_bytes()).map(|()| event.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}

@@ -1,0 +1,72 @@
+//! Notifications to systemd, for services with `Type=notify`: see sd_notify(3).
+
+use std::ffi::OsStr;
+use std::io;
+use std::time::Duration;
+
+use process_hub::{NodeHandle, NotReady};
+
+use crate::output::escaped;
+
+const SOCKET: &str = "NOTIFY_SOCKET";
+/// How often the status is compared with the node's readiness.
+const EVERY: Duration = Duration::from_millis(250);
+
+/// A notification.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Word<'a> {
+    /// The node is up, with this status text.
+    Ready(&'a str),
+    /// The status text has changed.
+    Status(&'a str),
+    /// The node is shutting down.
+    Stopping,
+}
+
+/// Notifies systemd, if `NOTIFY_SOCKET` is set.
+pub(crate) fn notify(word: Word<'_>) {
+    let Some(socket) = std::env::var_os(SOCKET) else { return };
+    let text = match word {
+        Word::Ready(status) => format!("READY=1\nSTATUS={}\n", escaped(status)),
+        Word::Status(status) => format!("STATUS={}\n", escaped(status)),
+        Word::Stopping => "STOPPING=1\nSTATUS=leaving\n".to_owned(),
+    };
+    if let Err(error) = send(&socket, &text) {
+        tracing::warn!(%error, ?word, "cannot notify systemd: is NOTIFY_SOCKET right?");
+    }
+}
+
+/// Keeps the status text up to date, from the announcement that the node is ready or locked until it ends.
+pub(crate) async fn follow(node: NodeHandle, is_ready: bool) {
+    let mut shown = if is_ready { Ok(()) } else { Err(NotReady::Locked) };
+    while std::env::var_os(SOCKET).is_some() && node.is_alive() {
+        let now = node.readiness();
+        // A leave is announced where it is decided.
+        if now != shown && now != Err(NotReady::Leaving) {
+            notify(Word::Status(&now.map_or_else(|why| format!("not ready: {why}"), |()| "ready".to_owned())));
+            shown = now;
+        }
+        tokio::time::sleep(EVERY).await;
+    }
+}
+
+/// Sends one datagram to a path or, after an `@`, to a name in Linux's abstract namespace.
+#[cfg(unix)]
+fn send(socket: &OsStr, text: &str) -> io::Result<()> {
+    use std::os::unix::net::{SocketAddr, UnixDatagram};
+    let addr = match socket.as_encoded_bytes() {
+        #[cfg(target_os = "linux")]
+        [b'@', name @ ..] => <SocketAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(name)?,
+        _ => SocketAddr::from_pathname(socket)?,
+    };
+    let sender = UnixDatagram::unbound()?;
+    // A full queue must not hold up the node for long.
+    sender.set_write_timeout(Some(Duration::from_secs(1)))?;
+    sender.send_to_addr(text.as_bytes(), &addr).map(drop)
+}
+
+/// Does nothing: this platform has no systemd.
+#[cfg(not(unix))]
+fn send(_: &OsStr, _: &str) -> io::Result<()> {
+    Ok(())
+}

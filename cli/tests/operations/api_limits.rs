@@ -1,0 +1,141 @@
+//! Proxies, strangers, departed clients and large inputs neither open nor block the admin API.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{Shutdown, TcpStream};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::support::PATIENCE;
+use crate::support::cluster::{CHILDREN, start_counters};
+use crate::support::http::{BEARER, ask_within, raw, refused};
+use crate::support::process::{Node, says};
+
+const JSON: (&str, &str) = ("content-type", "application/json");
+
+fn send(addr: &str, request: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(addr.trim_start_matches("http://")).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    // The node may close the connection at once.
+    let _ = stream.write_all(request.as_bytes());
+    stream
+}
+
+fn first_line(stream: &TcpStream) -> String {
+    BufReader::new(stream).lines().next().and_then(Result::ok).unwrap_or_default()
+}
+
+fn token_file() -> tempfile::NamedTempFile {
+    let mut file = tempfile::NamedTempFile::new().unwrap();
+    file.write_all(BEARER.trim_start_matches("Bearer ").as_bytes()).unwrap();
+    file
+}
+
+#[test]
+fn a_proxy_needs_a_token() {
+    let token = token_file();
+    let (open, closed) =
+        (Node::start("n1", &[]), Node::start("n2", &["--admin-token-file", token.path().to_str().unwrap()]));
+    for sign in ["forwarded", "x-forwarded-for", "x-forwarded-proto", "x-real-ip", "via"] {
+        let headers = [(sign, "192.0.2.1"), ("authorization", BEARER)];
+        let get = |node: &Node, path: &str| raw("GET", &format!("{}{path}", node.admin), &headers, None);
+        refused(&get(&open, "/v1/members"), 403, "proxied");
+        assert_eq!(get(&open, "/v1/health"), (200, json!({"status": "ok"})));
+        assert_eq!(get(&closed, "/v1/members").0, 200);
+    }
+    let old =
+        |more: &str| first_line(&send(&open.admin, &format!("GET /v1/hubs HTTP/1.0\r\nHost: 127.0.0.1\r\n{more}\r\n")));
+    assert_eq!(old("Connection: close\r\n"), "HTTP/1.0 403 Forbidden", "this is what nginx sends by default");
+    assert_eq!(old(""), "HTTP/1.0 200 OK");
+}
+
+/// Starts a child that no node can run, and returns a request that calls it and waits for `timeout_ms`.
+fn waiting_call(node: &Node, timeout_ms: u32) -> String {
+    node.ready();
+    let child = json!({"id": "w", "kind": "echo", "requires": ["gpu"]});
+    assert_eq!(node.post(CHILDREN, &json!({"children": [child], "await": false})).0, 200);
+    let head = "host: localhost\r\ncontent-type: application/json\r\ncontent-length: 1";
+    format!("POST {CHILDREN}/w/call?timeout_ms={timeout_ms} HTTP/1.1\r\n{head}\r\n\r\n1")
+}
+
+#[test]
+fn waiting_calls_block_no_probe_and_end_with_their_clients() {
+    let node = Node::start("n1", &[]);
+    let call = waiting_call(&node, 600_000);
+    let get = |path: &str| ask_within(Duration::from_secs(15), "GET", &format!("{}{path}", node.admin), &Value::Null).0;
+    let clients = Vec::from_iter((0..300).map(|_| send(&node.admin, &call)));
+    assert_eq!(get("/v1/health"), 200);
+    drop(clients);
+    assert_eq!(get("/v1/members"), 200);
+}
+
+#[test]
+fn half_closed_clients_get_late_answers_and_events() {
+    let node = Node::start("n1", &[]);
+    let mut call = send(&node.admin, &waiting_call(&node, 3_500));
+    let events = send(&node.admin, "GET /v1/hubs/demo/events HTTP/1.1\r\nhost: localhost\r\n\r\n");
+    [&call, &events].iter().for_each(|client| client.shutdown(Shutdown::Write).unwrap());
+    let mut answer = String::new();
+    call.read_to_string(&mut answer).unwrap();
+    assert!(answer.starts_with("HTTP/1.1 504 "), "{answer}");
+    start_counters(&node, "late", 1);
+    assert!(BufReader::new(events).lines().any(|line| line.unwrap().contains("late0")));
+}
+
+#[test]
+fn closed_event_streams_make_room_at_once() {
+    let node = Node::start("n1", &[]);
+    node.ready();
+    for round in 0..200 {
+        let stream = send(&node.admin, "GET /v1/hubs/demo/events HTTP/1.1\r\nhost: localhost\r\n\r\n");
+        // Read all that has come, so that closing sends no reset.
+        let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
+        assert_eq!(lines.next().unwrap(), "HTTP/1.1 200 OK", "round {round}");
+        assert!(lines.any(|line| line.starts_with("data: ")));
+    }
+    says(&node, &["events", "--limit", "1"], "view");
+}
+
+#[test]
+fn limits_apply_before_parsing() {
+    let node = Node::start("n1", &[]);
+    start_counters(&node, "c", 1);
+    let post = |path: &str, body: &str| {
+        let url = format!("{}/v1/hubs/demo{path}", node.admin);
+        raw("POST", &url, &[JSON, ("expect", "100-continue")], Some(body))
+    };
+    let objects = |count: usize| format!("[{}0]", "{\"\":0},".repeat(count));
+    refused(&post("/children/c0/call", &objects(300_000)), 413, "too_large");
+    refused(&post("/children/c0/call", &" ".repeat(9 << 20)), 413, "unreadable_body");
+    let start = format!("{{\"children\":[{{\"id\":\"x\",\"kind\":\"echo\",\"args\":{}}}]}}", objects(1_600_000));
+    refused(&post("/children", &start), 413, "too_large");
+    for path in ["/settings", "/plan", "/weight", "/labels", "/forget", "/cluster-size", "/children/c0/migrate"] {
+        refused(&post(path, &" ".repeat(2 << 20)), 413, "unreadable_body");
+    }
+    for body in ["9".repeat(500_000), format!("\"{}\"", "x".repeat(500_000))] {
+        let (status, error) = post("/children/c0/call", &body);
+        assert!(status == 400 && error.to_string().len() < 5_000, "{status}");
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn strangers_cannot_keep_a_probe_out() {
+    let Some(network) = crate::support::namespaces::Namespaces::or_skipped(&["n1"]) else { return };
+    network.hosts[0].within(|| {
+        let script = "ip link set lo up && for n in 1 2 3 4 5; do ip addr add 192.0.2.$n/32 dev lo; done";
+        assert!(std::process::Command::new("sh").args(["-c", script]).status().unwrap().success());
+        let token = token_file();
+        let node = Node::start("n1", &["--admin", "0.0.0.0:0", "--admin-token-file", token.path().to_str().unwrap()]);
+        // A connection to one of the namespace's own addresses also comes from that address.
+        let from =
+            |host: usize, request: &str| send(&node.admin.replace("0.0.0.0", &format!("192.0.2.{host}")), request);
+        let probe = "GET /v1/health HTTP/1.1\r\nhost: localhost\r\n\r\n";
+        let command = format!("GET /v1/hubs HTTP/1.1\r\nhost: localhost\r\nauthorization: {BEARER}\r\n\r\n");
+        for request in [probe, "", "GET /v1/hea"] {
+            let _strangers = Vec::from_iter((0..400).map(|n| from(1 + n % 4, request)));
+            assert_eq!(first_line(&from(5, probe)), "HTTP/1.1 200 OK", "{request:?}");
+            assert_eq!(first_line(&from(1, &command)), "HTTP/1.1 200 OK", "{request:?}");
+        }
+    });
+}
