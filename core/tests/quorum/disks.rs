@@ -1,6 +1,7 @@
 //! Nodes that keep their promises on a disk.
 
 use process_hub_core::id::Token;
+use process_hub_core::saved::DurableState;
 
 use super::{founded, leave, locks, serving};
 use crate::world::{World, node};
@@ -117,4 +118,25 @@ fn promises_under_another_rule_are_ignored() {
     world.join("n2", 20, false);
     world.run_for(8_900);
     assert_eq!(serving(&world).len(), 0);
+}
+
+/// A state with the section `quorum`, as first released: n2 in boot 10, under `majority:3`, with ballot 5.
+const SAVED: &[u8] =
+    b"\x01h\x02n2\x0a\x01\x06quorum\x41\x01\x0a\x1fmajority:initial_cluster_size=3\x09\x00\x00\x03\x00\x05\
+    \x03\x02n1\x02n2\x02n3\x00\x03\x02n1\x0a\x02n3\x0a\x02n2\x0a\x00";
+
+#[test]
+fn released_format_of_promises_is_read() {
+    let state = DurableState::decode(SAVED).unwrap();
+    let mut again = Vec::new();
+    state.encode(&mut again).unwrap();
+    assert_eq!(again, SAVED);
+
+    let mut world = founded("majority:3", &NAMES, true);
+    leave(&mut world, "n2");
+    world.disks.insert(node("n2"), Some(state));
+    world.join("n2", 20, false);
+    world.run_for(9_100);
+    assert_eq!(serving(&world), NAMES);
+    assert!(world.hubs["n1"].epoch().is_some_and(|(_, ballot)| ballot > 5));
 }
