@@ -1,0 +1,72 @@
+//! The parts of messages that move a child's state.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
+
+use crate::id::Token;
+use crate::wire::bounded;
+
+/// A step in the move of a child's state.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum HandoverStep {
+    /// The source offers a state to the target instance. Answered by `Ack`, or by `Taken` if the whole state has
+    /// already arrived.
+    Offer {
+        /// The size of the state, in bytes.
+        len: u64,
+        /// Its checksum (XXH3, 64 bits).
+        checksum: u64,
+        /// Whether the target adopts or merges the state.
+        why: StateUse,
+    },
+    /// A chunk of the state.
+    Chunk {
+        /// The chunk's offset in the state, in bytes.
+        offset: u64,
+        /// The data, at most [`crate::config::limits::CHUNK`] bytes.
+        #[serde(with = "bounded::payload")]
+        bytes: Bytes,
+    },
+    /// The target acknowledges received bytes, and grants the source credit to send more.
+    Ack {
+        /// The offset up to which all bytes have arrived.
+        upto: u64,
+        /// The offset up to which the source may send.
+        granted: u64,
+    },
+    /// The target instance has accepted the state, or the reason why it has not.
+    Taken(Result<(), SmolStr>),
+    /// Lets the target instance serve. The source will not serve again unless the target is lost. The target's updated
+    /// row acknowledges this.
+    Commit,
+    /// Cancels the move: the source keeps serving, and the target instance must end.
+    Abort,
+    /// An `Offer` that identifies its state, so that no copy merges a state that it already includes. Since protocol
+    /// version 4.
+    OfferWithId {
+        /// The size of the state, in bytes.
+        len: u64,
+        /// Its checksum (XXH3, 64 bits).
+        checksum: u64,
+        /// Whether the target adopts or merges the state.
+        why: StateUse,
+        /// The state's id, which stays the same whichever instance offers it.
+        id: u64,
+        /// The ids of the last states that went into this one, oldest first.
+        #[serde(with = "bounded::list")]
+        includes: Vec<u64>,
+    },
+}
+
+/// How an instance is to use the state of another copy.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum StateUse {
+    /// The instance succeeds that copy and continues from its state.
+    Handover,
+    /// That copy lost to the instance when a partition healed. The instance may merge the state into its own.
+    Merge {
+        /// The fencing token of the copy that lost. A state is merged at most once per token.
+        token: Token,
+    },
+}
