@@ -100,7 +100,8 @@ impl Hub {
     pub(crate) fn note_confirming(&mut self, now: Time, asker: &Member, ballot: u64) {
         let agrees = ballot > 0 && self.view.has(asker) && self.quorum.marked.is_some();
         if agrees && self.quorum.verdict(now) == Verdict::Held {
-            self.record_view(ballot);
+            // The asker's ballot may be old. A restarted node must not pass for a witness of the ballots since.
+            self.record_view(ballot.max(self.quorum.memory.known().ballot));
         }
     }
 
