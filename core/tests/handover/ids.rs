@@ -79,7 +79,8 @@ fn state_outlives_a_successor_that_ended_unseen() {
     world.exit("n2", child.as_str(), ExitReason::Error("it fails".into()));
     world.run();
     notice(&mut world);
-    assert_eq!(world.states.unwrap()[&(child, node("n2"))], "work");
+    let next = (node("n2"), world.live[&(child, node("n2"))]);
+    assert_eq!((next.1, world.given.get(&next)), (2, Some(&1)), "the next instance merges the state");
 }
 
 #[test]
