@@ -1,5 +1,7 @@
 //! The parts of messages that move a child's state.
 
+use alloc::vec::Vec;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
