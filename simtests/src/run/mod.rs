@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use process_hub_core::Hub;
+use process_hub_core::{Hub, Phase};
 use process_hub_viewer::{About, History};
 
 use crate::base::HostId;
@@ -493,6 +493,8 @@ impl Run {
             hub.view_hash() == first.view_hash()
                 && hub.registry().declared_digest() == first.registry().declared_digest()
                 && hub.open_requests() == 0
+                // A lone node that waits for others after a restore owns nothing yet, and so seems to lack nothing.
+                && hub.phase() != Phase::Joining
                 // A hub that takes time to forget lost members stays locked until then.
                 && !hub.is_locked()
                 && (!hub.steering().paused || self.world.steered)

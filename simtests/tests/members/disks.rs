@@ -15,3 +15,16 @@ fn raised_boot_numbers_do_not_collide() {
     script.until(1_751_574);
     script.assert_holds();
 }
+
+/// A node that waits for the others after a restore owns no child yet. A brief run must not take that for convergence.
+#[test]
+fn a_brief_run_waits_for_a_lone_restored_node() {
+    let mut script = Script::new(1, 2);
+    script
+        .set("recovery_grace", "20s")
+        .setup(|setup| (setup.disks, setup.brief, setup.long_quiet) = (true, true, false));
+    script.at(0).boot("n1").boot("n2");
+    script.at(4_000_000).start("n1", &["c0"]);
+    script.at(5_000_000).crash("n1").crash("n2").heal_without(&["n1"], &["n2"], &[]);
+    script.assert_holds();
+}
