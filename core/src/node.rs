@@ -54,6 +54,8 @@ pub struct Node {
     hubs: BTreeMap<HubId, Hub>,
     /// The highest other boot that a peer has known for this node's name.
     earlier_boot: Option<Boot>,
+    /// The latest boots of this process. A peer that knows one of them knows of no other incarnation.
+    own_boots: [Boot; 3],
     /// The storage that the driver has announced for the hub that it opens next.
     disk: Option<(HubId, Disk)>,
     /// The attributes that this node announces in the hubs that it opens.
@@ -103,6 +105,7 @@ impl Node {
             membership: Membership::new(&config, boot, seed),
             hubs: BTreeMap::new(),
             earlier_boot: None,
+            own_boots: [boot; 3],
             disk: None,
             attributes: config.attributes(),
             waits: !config.join.is_empty(),
@@ -133,8 +136,10 @@ impl Node {
                 self.hubs.values_mut().for_each(|hub| hub.extend_search(self.now));
             }
             Input::Link(event) => {
-                if let LinkEvent::Up { known: Some(boot), .. } = event {
-                    self.earlier_boot = self.earlier_boot.max(Some(boot).filter(|boot| *boot != self.member().boot));
+                if let LinkEvent::Up { known: Some(boot), .. } = event
+                    && !self.own_boots.contains(&boot)
+                {
+                    self.earlier_boot = self.earlier_boot.max(Some(boot));
                     self.hubs.values_mut().for_each(|hub| hub.had_incarnation(boot));
                 }
                 self.with_membership(effects, |membership, now, facts| membership.link(now, event, facts))
@@ -511,12 +516,15 @@ impl Node {
     }
 
     /// Turns an event (`Fact`) from the membership protocol into an effect, or into the input to pass to the hubs.
-    fn membership_fact(&self, fact: Fact, effects: &mut Effects) -> Option<HubInput> {
+    fn membership_fact(&mut self, fact: Fact, effects: &mut Effects) -> Option<HubInput> {
         let effect = match fact {
             Fact::Up(member) => return Some(HubInput::MemberUp(member)),
             Fact::Down(member) => return Some(HubInput::MemberDown(member)),
             Fact::Left(member) => return Some(HubInput::MemberLeft(member)),
-            Fact::Raised(_) => return Some(HubInput::Raised(self.member().clone())),
+            Fact::Raised(boot) => {
+                self.own_boots = [boot, self.own_boots[0], self.own_boots[1]];
+                return Some(HubInput::Raised(self.member().clone()));
+            }
             Fact::LinkUp(member) => return Some(HubInput::Reachable(member)),
             Fact::Congested(member) => return Some(HubInput::Congested(member)),
             // A lost link also ends its congestion, since a relay may offer another route.
