@@ -6,4 +6,6 @@
 
 pub use crate::hub::HubInput;
 pub use crate::protocol::*;
+#[cfg(feature = "buggify")]
+pub use crate::rare::branches::rare_branches;
 pub use crate::wire::codec::{decode, encode, encode_frame, encode_in};

@@ -59,6 +59,10 @@
 
 extern crate alloc;
 
+// First, so that all modules have its macro.
+#[macro_use]
+mod rare;
+
 mod api;
 mod compat;
 pub mod config;

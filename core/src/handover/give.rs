@@ -76,6 +76,7 @@ impl Hub {
             return Some(to);
         }
         if !self.supervisor.is_held(key) {
+            reached!(StandbyAborted);
             self.supervisor.hold(key, step.now + RETRY);
             let attempt = self.migrations.next_attempt();
             self.send_step(step, key, sequence, attempt, &to, HandoverStep::Abort);
@@ -99,6 +100,7 @@ impl Hub {
         }
         let asked = |source: &&mut Source| source.is_asked() && source.attempt == attempt;
         let Some(source) = self.migrations.source_mut(sequence).filter(asked) else {
+            reached!(SnapshotTooLate);
             // The attempt was aborted meanwhile: deliver the returned messages again.
             for message in queued {
                 if ending {
@@ -237,6 +239,7 @@ impl Hub {
                 && Some(row.dot()) == start
                 && (row.lineage, row.token) > sending.token
         };
+        reached!(SuccessorInDoubt, if !self.view.has(member) && self.quorum.is_leased() && !self.view.is_complete());
         match record.theirs(&self.registry).find(its).map(|row| row.state) {
             _ if sending.served == Some(true) => Fate::Served,
             Some(RowState::Running | RowState::Kept) => Fate::Served,
@@ -342,6 +345,8 @@ impl Hub {
             return;
         }
         self.note_serving(key, sequence);
+        reached!(FrozenCopyResumes);
+        reached!(ResumedUnderLeases, if self.quorum.is_leased());
         self.migrations.abandon(sequence, lost);
         self.supervisor.hold(key, step.now + RETRY);
         self.thaw(step, key, sequence, true);
@@ -551,6 +556,7 @@ impl Hub {
                 self.give_up(step, &key, sequence);
             }
             Stage::Frozen if committed => {
+                reached!(CommitUnanswered);
                 // After `Commit` no timeout may abort the move, so the freeze can be long. Bounce the buffered
                 // messages.
                 let messages = source.take_buffer(true);
@@ -566,6 +572,7 @@ impl Hub {
                 if let Some(until) = self.extended_deadline(now, &key, sequence) {
                     return self.migrations.source_mut(sequence).into_iter().for_each(|kept| kept.until = Some(until));
                 }
+                reached!(KeptStateExpires);
                 self.lose_state(step, &key, sequence, "its state was not taken over in time");
             }
         }

@@ -266,6 +266,7 @@ impl Hub {
         let Some(finding) = finding.filter(|_| !is_ending) else { return true };
         let reason = match finding.judge(key.hash, committed.as_ref()) {
             Judgement::Newest => {
+                reached!(LockedStateProven);
                 self.migrations.proof.forget(sequence);
                 let until = step.now + self.way(key).kept_for;
                 if let Some(source) = self.migrations.source_mut(sequence) {
@@ -283,6 +284,7 @@ impl Hub {
             Judgement::Stale => "another node has taken the child over while the hub was locked here",
             Judgement::Unknown => "the members cannot rule out that another node has run the child since the lock",
         };
+        reached!(LockedStateDropped);
         self.lose_state(step, key, sequence, reason);
         true
     }

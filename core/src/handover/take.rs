@@ -92,6 +92,7 @@ impl Hub {
         if let StateUse::Merge { token } = &why
             && let Some(result) = self.migrations.has_taken(mark.to, &offer, token)
         {
+            reached!(MergeOfferedAgain);
             return self.answer_transfer(step, key, mark, HandoverStep::Taken(result));
         }
         if self.is_ending(mark.to) {
@@ -371,6 +372,7 @@ impl Hub {
 
     pub(super) fn serve(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let view = self.migrations.taker(sequence).map(|taker| taker.view);
+        reached!(TokenRenewedToServe, if view != Some(self.view.epoch()));
         // If the view has changed, another member may have issued a higher token.
         if view != Some(self.view.epoch()) && !self.renew_token(step, key) {
             return;

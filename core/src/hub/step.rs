@@ -235,6 +235,7 @@ impl Hub {
             return;
         }
         if self.part.incarnations().is_past(&from) {
+            reached!(PastIncarnationRejected);
             return self.reject_past(step, &from, &body);
         }
         self.note_progress(step.now, &from.node, &body);

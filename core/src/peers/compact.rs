@@ -98,6 +98,7 @@ impl Hub {
     pub(crate) fn compact(&mut self) {
         for (node, upto, seen) in self.past() {
             if self.compacts_early() || self.part.incarnations.is_acknowledged(&self.me.node, &node, seen) {
+                reached!(IncarnationsClosed);
                 self.registry.close(&node, upto);
                 self.part.incarnations.settled(&node);
             }

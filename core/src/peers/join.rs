@@ -121,6 +121,7 @@ impl Hub {
     pub(crate) fn await_recovery(&mut self, step: &mut Step<'_>) {
         self.part.grace = Some(step.now + self.config.recovery_grace);
         if self.phase == Phase::Ready && self.peers.is_empty() && self.registry.is_empty() {
+            reached!(RestoreRejoins);
             // A node without seeds is ready at once, but others may still dial it. Go back to joining.
             self.phase = Phase::Joining;
             self.part.searches_until = Some(step.now + NEXT_STEP);

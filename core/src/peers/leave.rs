@@ -22,6 +22,7 @@ impl Hub {
         // While a joiner needs it, this node stays ready, and its children move like any others.
         self.part.leave_deferred = self.phase == Phase::Ready && self.is_needed();
         if self.part.leave_deferred {
+            reached!(LeaveDeferred);
             return;
         }
         let joining = core::mem::replace(&mut self.phase, Phase::Leaving) == Phase::Joining;

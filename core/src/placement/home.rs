@@ -44,6 +44,7 @@ impl Hub {
             // Members start and end their copies without grants, so only role changes are granted.
             decision.grants.retain(|grant| matches!(grant.act, Act::Promote | Act::Demote));
         } else if let Some(node) = decision.unseen_start_on.as_ref().filter(|_| self.view.is_complete()) {
+            reached!(StartUnseenByHome);
             self.replication.pulls.want(node);
         }
         if decision.is_provisional && self.view.is_complete() {
@@ -74,6 +75,7 @@ impl Hub {
         let others = self.placement.grants.against(key, decision.start, &decision.grants);
         for (member, start, _) in others.iter().filter(|(.., withdrawn)| !withdrawn) {
             self.send_grant(key, *start, member.clone(), None, None);
+            reached!(GrantWithdrawn);
             self.placement.grants.withdraw(key, member, self.replication.op());
         }
         others.is_empty()

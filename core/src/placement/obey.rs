@@ -23,6 +23,7 @@ impl Hub {
             self.publish(&key);
         }
         let holds = grant.view == self.view.name() && self.view.home(key.hash) == Some(from);
+        reached!(GrantOfOtherView, if !holds);
         let received = grant.act.clone().map(|act| Received { start, claim: grant.claim, act });
         if holds && self.placement.grants.receive(&key, from, grant.number, received) {
             step.look_at(&key);
@@ -34,6 +35,7 @@ impl Hub {
     pub(super) fn granted(&mut self, key: &Key, winner: Option<Dot>, mine: Option<&Row>) -> Option<Act> {
         let grant = self.placement.grants.received(key)?;
         if grant.claim != mine.map(Row::stamp) {
+            reached!(GrantForOtherClaim);
             self.placement.grants.done(key);
             return None;
         }
@@ -127,6 +129,7 @@ impl Hub {
             return;
         }
         if let Some(room) = room.filter(|room| !self.has_room_to(*room)) {
+            reached!(GrantAwaitsRoom);
             return self.migrations.wait(room, key);
         }
         self.start_instance(step, key, act);

@@ -79,6 +79,8 @@ impl Hub {
         let before_me = self.peers.range(..self.me.node.clone()).filter(|(_, peer)| peer.is_accepted());
         let before_me: Vec<&NodeId> = before_me.map(|(node, _)| node).collect();
         let Some(recovery) = self.quorum.recovers(&self.me.node, &before_me) else { return };
+        reached!(LineageBegun, if recovery == Recovery::AllThere);
+        reached!(RecoveredFromQuorum, if recovery == Recovery::FromQuorum);
         let is_new = !self.quorum.memory.names().contains(&self.me.node);
         match recovery {
             Recovery::AllThere => self.quorum.memory.begin_lineage(),
@@ -180,6 +182,7 @@ impl Hub {
     pub(super) fn answer_round(&mut self, step: &mut Step<'_>, to: &Member, round: u64) {
         let counts = self.quorum.standing == Standing::Counted && self.phase != Phase::Joining;
         let mut granted = counts && self.view.has(to);
+        reached!(LeaseRefused, if counts && !granted);
         if granted {
             self.quorum.lease.give(to, round, step.now);
         }
@@ -193,6 +196,7 @@ impl Hub {
         let known = self.quorum.recorded();
         let votes = if granted { self.quorum.votes_for(to) } else { self.quorum.has_saved_places() };
         if counts && (!votes || known != self.quorum.memory.known()) {
+            reached!(AnswerAwaitsDisk);
             self.quorum.disk.owe_answer(to, round);
             // Older versions take any grant for a vote, and any mark for a recorded ballot.
             if self.protocol_of(&to.node) < 4 {
@@ -222,6 +226,7 @@ impl Hub {
         if self.quorum.gives_place(from, round, behind) {
             return Standing::Counted;
         }
+        reached!(PlaceRefused);
         if self.quorum.is_full() {
             self.report_refused(step, &from.node);
         }
@@ -249,6 +254,7 @@ impl Hub {
         self.quorum.lease.released(from, round);
         self.quorum.memory.return_place(from, round);
         if self.quorum.mark_at.is_some() {
+            reached!(ReleaseEndsFence);
             self.mark_view(step);
         }
         self.save_promises(step);

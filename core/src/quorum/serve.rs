@@ -40,6 +40,7 @@ impl Hub {
     /// part of the hash of a view, so that all members mark a new view. That is needed because its copy of their rows
     /// may be stale by the time it serves again.
     fn lock(&mut self, step: &mut Step<'_>) {
+        reached!(LockByLease, if self.quorum.needed().is_some_and(|needed| self.quorum.connected >= needed));
         self.quorum.locked = true;
         self.quorum.lease.clear();
         self.suspend_handovers();
@@ -94,6 +95,7 @@ impl Hub {
         let some = self.supervisor.after(from).take(self.config.slice());
         let some: Vec<(u64, Key)> = some.map(|(sequence, local)| (sequence, local.key.clone())).collect();
         self.quorum.locking = some.last().filter(|_| some.len() == self.config.slice()).map(|(sequence, _)| *sequence);
+        reached!(LockInSlices, if self.quorum.locking.is_some());
         for (sequence, key) in some {
             self.lock_instance(step, &key, sequence);
         }
@@ -108,6 +110,7 @@ impl Hub {
         if self.is_sabotaged(crate::config::Sabotage::ForgetGrants) {
             self.quorum.mark_at = None;
         }
+        reached!(MarkAwaitsFence, if self.quorum.mark_at.is_some());
         if self.quorum.mark_at.is_none() {
             let ballot = self.quorum.memory.known().ballot;
             let mark = Mark { view: self.view.hash(), number: self.view.epoch(), ballot };

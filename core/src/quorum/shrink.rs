@@ -131,6 +131,7 @@ impl Hub {
             memory.names().iter().filter(|name| !dropped.contains_key(*name)).cloned().collect();
         // The first step in a view never lowers the size. It outranks any step that an earlier view left unfinished.
         let lowers = dropped.is_empty() && *stepped == Some((self.view.epoch(), known.epoch));
+        reached!(SizeLowered, if lowers);
         self.take_step(step, epoch, size - u32::from(lowers), names);
         self.quorum.memory.shrinking.stepped = Some((self.view.epoch(), epoch));
         self.send_to_all(step, &HubMessage::Memory(self.wire_memory(step.now)));

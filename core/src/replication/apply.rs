@@ -37,6 +37,7 @@ impl Hub {
             let restarted: BTreeSet<u64> = batch.restarted.iter().copied().collect();
             for row in &batch.rows {
                 if is_behind {
+                    reached!(RowBehindRumor);
                     self.keep_row(from, host, &Key::new(&row.id));
                     continue;
                 }
@@ -83,6 +84,7 @@ impl Hub {
             }
         }
         if early {
+            reached!(PinBeforeStart);
             // Apply the assignments again, since the buffer of early ones may have overflowed.
             self.apply_assigns(step, origins, assigns);
         }
@@ -180,6 +182,7 @@ impl Hub {
         #[cfg(feature = "sabotage")]
         self.remove_unseen(key, dot);
         let is_unseen = !self.registry.context().covers(dot);
+        reached!(StopBeforeStart, if is_unseen);
         let removed = self.registry.remove(key, dot);
         let is_new = removed.is_some() || is_unseen;
         if is_new && removed.as_ref().is_none_or(|start| start.spec.restart != Restart::Permanent) {

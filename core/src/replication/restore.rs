@@ -100,6 +100,7 @@ impl Hub {
         // incarnations too: the boot may have been raised above the one in `by`.
         let went_by = part.context.names.iter().map(|life| &life.member).chain([&part.by]);
         let earlier = went_by.filter(|by| by.node == self.me.node && by.boot <= Boot::MAX).map(|by| by.boot).max();
+        reached!(DiskFromLaterBoot, if earlier >= Some(self.me.boot));
         self.part.outlive(earlier.filter(|boot| *boot >= self.me.boot));
         if from == 0 {
             if part.by.node == self.me.node {

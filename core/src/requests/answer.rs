@@ -172,6 +172,7 @@ impl Hub {
                 if let Some(Open::Start(start)) = self.requests.get_mut(number)
                     && !recorded
                 {
+                    reached!(StartUnrecorded);
                     start.unrecorded();
                 }
                 self.answer_start(step, number);

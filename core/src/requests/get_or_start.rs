@@ -96,6 +96,7 @@ impl Hub {
         if is_starter && is_member {
             self.start_once(step, number, spec, timeout);
         } else {
+            reached!(StarterHasChanged);
             step.decide(number, Decision::LookAgain);
         }
     }
@@ -165,6 +166,7 @@ impl Hub {
     pub(crate) fn cancel_getter(&mut self, step: &mut Step<'_>, caller: RequestId) {
         let Some(number) = self.getters.of_caller(caller) else { return };
         let Some(id) = self.getters.get(number).map(|getter| getter.spec.id.clone()) else { return };
+        reached!(GetterCancelled);
         self.answer_getter(step, number, Err(GetOrStartError::Timeout(id)));
     }
 

@@ -109,6 +109,7 @@ impl Hub {
             if confirmed {
                 slot.nodes.extend((!row.is_waiting() && !slot.nodes.contains(&node)).then_some(node));
             } else {
+                reached!(StopUnconfirmed);
                 slot.failure = Some((Some(node), ChildFailure::NodeDown));
             }
             let dots = slot.dots.clone();
@@ -146,6 +147,7 @@ impl Hub {
                 stop.pending += 1;
             }
         }
+        reached!(StopReopened, if !claimed.is_empty());
         !claimed.is_empty()
     }
 

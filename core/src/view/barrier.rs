@@ -63,6 +63,7 @@ impl Hub {
                 next = earlier(next, until);
                 awaited.insert(node);
             } else {
+                reached!(SilentMemberDropped);
                 self.reset_peer(step.now, &node);
                 self.send_hello(step, &node, true);
             }

@@ -67,6 +67,7 @@ impl Hub {
         self.view.install(members, step.now + self.barrier());
         self.view.meet(self.marked());
         if meets {
+            reached!(SidesMeet);
             self.view.doubt(step.now + self.barrier());
         }
         if self.acts_alone() {
@@ -92,6 +93,7 @@ impl Hub {
     pub(crate) fn follow_epoch(&mut self, step: &mut Step<'_>) {
         let epoch = self.marked().this.min(LAST_EPOCH);
         if epoch > self.view.epoch() {
+            reached!(EpochFollowed);
             self.renew_view(step, epoch);
         }
     }
@@ -122,6 +124,7 @@ impl Hub {
         for (key, may_have_started) in self.placement.grants.end() {
             self.work.wait(&key);
             if may_have_started {
+                reached!(ViewEndsGrantToRun);
                 self.view.leave_behind(&key);
             }
         }
@@ -179,6 +182,7 @@ impl Hub {
         let starting = self.supervisor.starting_after(from).take(self.config.slice());
         let starting: Vec<(u64, Key)> = starting.map(|(sequence, key)| (sequence, key.clone())).collect();
         self.view.claiming = starting.last().filter(|_| starting.len() == self.config.slice()).map(|(last, _)| *last);
+        reached!(ClaimsInSlices, if self.view.claiming.is_some());
         for (_, key) in starting {
             self.publish_once(&key);
         }
