@@ -146,6 +146,7 @@ fn setup(draw: &mut Draw<'_>) -> Setup {
         // times slower, so it is rare.
         long_quiet: seed % 19 == 18,
         brief: seed % 19 != 18,
+        drill: None,
         sabotage: None,
     }
 }

@@ -23,6 +23,7 @@ mod world;
 
 pub use base::HostId;
 pub use oracles::seen::Violation;
+pub use plan::drill::Drill;
 pub use plan::focus::Focus;
 pub use plan::profile::Profile;
 pub use plan::{Options, decisions};

@@ -8,8 +8,8 @@ use std::process::{self, ExitCode};
 use clap::{ArgGroup, Args, CommandFactory, Parser, Subcommand};
 use process_hub_simtests::decisions::Decisions;
 use process_hub_simtests::{
-    Focus, History, Options, Profile, Report, Shrunk, Summary, beside, record, repeat, replay, replay_with_history,
-    run, run_with_history, shrink, story, sweep,
+    Drill, Focus, History, Options, Profile, Report, Shrunk, Summary, beside, record, repeat, replay,
+    replay_with_history, run, run_with_history, shrink, story, sweep,
 };
 use process_hub_viewer::About;
 
@@ -147,6 +147,9 @@ struct Fixed {
     /// `insider`.
     #[arg(long, value_enum)]
     focus: Option<Focus>,
+    /// The drill that the runs end with, where it fits the cluster. Default: drawn for some seeds of `swarm`.
+    #[arg(long, value_enum)]
+    drill: Option<Drill>,
     /// A strategy that the hub must have, such as `pubsub`; may be given several times. Default: all drawn from the
     /// seed.
     #[arg(long = "with", value_name = "STRATEGY")]
@@ -204,6 +207,7 @@ impl Fixed {
             seconds: self.seconds,
             profile: self.profile,
             focus: self.focus,
+            drill: self.drill,
             #[cfg(feature = "sabotage")]
             sabotage: self.sabotage,
             ..Options::default()
@@ -443,7 +447,7 @@ fn print_commit(commit: Option<&str>) {
     }
 }
 
-fn pairs(counts: &std::collections::BTreeMap<&'static str, u64>) -> String {
+fn pairs(counts: &std::collections::BTreeMap<&'static str, impl Display>) -> String {
     counts.iter().map(|(name, count)| format!("{name} {count}")).collect::<Vec<_>>().join(", ")
 }
 
@@ -478,6 +482,7 @@ fn print_summary(summary: &Summary, commit: Option<&str>) {
     println!("each oracle had something to check: {}", pairs(&summary.checked));
     println!("each pair of strategies was drawn: {}", summary.pairs.len());
     println!("each fault happened: {}", pairs(&summary.faults));
+    println!("each rare branch was taken: {}", pairs(&summary.branches));
     if !summary.never.is_empty() {
         println!("VIOLATION never checked, or never happened: {}", summary.never.join(", "));
     }

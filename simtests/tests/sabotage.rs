@@ -11,6 +11,10 @@ use process_hub_simtests::{Options, oracles, record, replay, shrink, sweep};
 /// have a quorum, under which a restarted node waits before it takes part.
 const STRATEGIES: [&str; 5] = ["consistent-hashing", "singularity", "cold-swap", "pubsub", "divergence"];
 
+/// The oracles without a deliberate defect: `Sabotage` is a public, exhaustive enum and cannot grow. Each has found a
+/// defect of a release, which a file in `regressions` keeps.
+const OF_RELEASE: [&str; 4] = ["CUT", "KEPT", "LOCK", "READY"];
+
 /// The oracles that must report a defect.
 enum By {
     /// Each of these oracles finds it.
@@ -176,6 +180,7 @@ fn table() -> String {
          shows each, and holds this page to its table; `process-hub-sim sweep --seeds 0..100 --sabotage NAME`, built with that\n\
          feature, does it by hand. Beside that each oracle fires on a trace that was made by hand (`simtests/src/oracles/tests`; S28, which compares\n\
          two runs, in `simtests/src/run/sweep.rs`). What they ask is in [Simulation](simulation.md#what-is-checked).\n\n\
+         CUT, KEPT, LOCK and READY have no line here. Each has found a real defect, which `simtests/tests/regressions` keeps.\n\n\
          | defect | what is wrong | strategy | found by |\n|---|---|---|---|\n",
     );
     for (defect, words, strategy, by) in DEFECTS.iter() {
@@ -198,7 +203,8 @@ fn table_covers_all_defects_and_oracles() {
         AnyOf(_) => Vec::new(),
     });
     let shown: BTreeSet<&str> = certain.flatten().collect();
-    let missing: Vec<_> = oracles().into_iter().filter(|oracle| !shown.contains(oracle)).collect();
+    let is_shown = |oracle: &str| shown.contains(oracle) || OF_RELEASE.contains(&oracle);
+    let missing: Vec<_> = oracles().into_iter().filter(|oracle| !is_shown(oracle)).collect();
     assert!(missing.is_empty(), "no defect, and no reason: {missing:?}");
 }
 

@@ -19,6 +19,7 @@ pub(crate) enum Purpose {
     Quirks = 13,
     Trial = 14,
     Getters = 15,
+    Sequels = 16,
 }
 
 /// The streams of which a seed has exactly one. The discriminant holds the stream's purpose and key, so two streams
@@ -32,6 +33,8 @@ pub(crate) enum Stream {
     Insider = keyed(Purpose::Config, 0),
     /// The focus of a seed: the part of the protocol that it exercises most.
     Focus = keyed(Purpose::Config, 1),
+    /// Whether the focus is on outages, takeovers or crowds instead.
+    OtherFocus = keyed(Purpose::Config, 2),
     /// How often operators send commands, such as a migration, a cordon or a drain.
     Steering = unkeyed(Purpose::Steering),
     /// Corrupted frames, repeated timers, and whether hosts have disks.
@@ -83,6 +86,14 @@ pub(crate) enum Stream {
     SteeredTrial = keyed(Purpose::Trial, 1),
     /// The trial of a converged cluster in which two nodes communicate only through relays.
     RelayedTrial = keyed(Purpose::Trial, 2),
+    /// Which drill the run ends with.
+    Drill = keyed(Purpose::Trial, 3),
+    /// The hosts and times of the drill's steps.
+    DrillSteps = keyed(Purpose::Trial, 4),
+    /// Whether cuts and stalls last about as long as timeouts, and whether faults have sequels.
+    Outages = unkeyed(Purpose::Sequels),
+    /// Which get-or-starts their callers cancel.
+    Cancels = keyed(Purpose::Getters, 0),
 }
 
 /// Set in the discriminant of a [`Stream`] that has a key.

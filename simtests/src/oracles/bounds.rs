@@ -111,6 +111,10 @@ pub(crate) fn bounds(
         sync,
         lease: if leased { micros(hub.lease) / 8 } else { 0 },
         quorum,
+        majority: matches!(hub.partition, Partition::MajorityQuorum { .. }),
+        rides_out: if leased { rides_out(hub, membership, delay) } else { 0 },
+        // A node that restarts with its disk may wait for the others, and for the leases that it has granted.
+        unlocks: detect + constant + barrier + fence + 2 * micros(hub.lease) + micros(hub.recovery_grace),
         tokens: mutex,
         mutex,
         cold: ways.iter().all(|way| matches!(way, Migration::ColdSwap { .. })),
@@ -126,6 +130,16 @@ pub(crate) fn bounds(
         keeps: ways.iter().filter_map(custom::kept).min().unwrap_or(0),
         autonomous: hub.migration == Migration::Autonomous,
     }
+}
+
+/// The longest cut or stall that ends no child, as `docs/membership.md` states it.
+fn rides_out(hub: &HubConfig, membership: &MembershipConfig, delay: u64) -> u64 {
+    let limit = micros((hub.lease * 7 / 8).min(membership.suspicion + 2 * membership.probe_period));
+    let keepalive = micros(membership.keepalive);
+    // A link that stays open needs only the round trips of a lease round. One that has closed waits for the next dial
+    // and its retransmission, and then for the handshake and the hellos.
+    let stays_open = limit.saturating_sub(3 * delay + 1_000).min((2 * keepalive).saturating_sub(3 * delay));
+    stays_open.max(limit.saturating_sub(keepalive / 4 + SECOND / 5 + 6 * delay))
 }
 
 /// The quorum size for a cluster of `nodes` (zero if it is not fixed), and whether at most one side serves.
@@ -152,6 +166,8 @@ impl Bounds {
             answers: self.answers.max(other.answers),
             leaves: self.leaves.max(other.leaves),
             stop: self.stop.max(other.stop),
+            rides_out: self.rides_out.min(other.rides_out),
+            unlocks: self.unlocks.max(other.unlocks),
             sync: self.sync.min(other.sync),
             lease: [self.lease, other.lease].into_iter().filter(|every| *every > 0).min().unwrap_or(0),
             ..self

@@ -163,6 +163,12 @@ impl Ledger {
         self.hosts[host].getters.values().any(|spec| spec.id == *id)
     }
 
+    /// The latest get-or-start of this child that is open on the host.
+    #[must_use]
+    pub(crate) fn last_getter(&self, host: HostId, id: &ChildId) -> Option<RequestId> {
+        self.hosts[host].getters.iter().rfind(|(_, spec)| spec.id == *id).map(|(request, _)| *request)
+    }
+
     /// Whether these are two different starts, one of which is being stopped without confirmation so far. Their copies
     /// may then overlap: a caller that must avoid this waits for the reply to the stop.
     #[must_use]

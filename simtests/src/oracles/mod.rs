@@ -14,10 +14,14 @@ mod hooks;
 pub(crate) mod ledger;
 mod liveness;
 mod moves;
+mod needless_lock;
+mod needless_loss;
+pub(crate) mod outage;
 mod outcome;
 mod overlap;
 pub(crate) mod payload;
 mod quorum;
+mod readiness;
 mod requests;
 mod restarts;
 mod roles;
@@ -28,6 +32,7 @@ mod starts;
 mod state_arrival;
 mod steering;
 mod steps;
+mod stops;
 #[cfg(test)]
 mod tests;
 mod transit;
@@ -119,6 +124,10 @@ fn all() -> Vec<Box<dyn Oracle>> {
         Box::new(homes::SameDecisions),
         Box::new(get_or_start::DeclaredOnce::default()),
         Box::new(get_or_start::Ran::default()),
+        Box::new(needless_loss::RidesOut::default()),
+        Box::new(needless_loss::KeepsState::default()),
+        Box::new(needless_lock::MajorityServes::default()),
+        Box::new(readiness::Joined::default()),
     ]
 }
 

@@ -10,6 +10,7 @@ use process_hub_core::request::{StartOutcome, StartResult, Status, StopOutcome, 
 use process_hub_core::steering::Steer;
 
 use super::seen::{Oracle, Seen, Verdict, kind};
+use super::stops::Confirmed;
 use super::truth::Truth;
 use crate::base::HostId;
 
@@ -42,7 +43,9 @@ fn deadline(request: &Request) -> Duration {
         Request::Start { options, .. } if options.wait => options.timeout,
         Request::Stop { options, .. } if options.wait => options.timeout,
         Request::Call { timeout, .. } | Request::GetOrStart { timeout, .. } => *timeout,
-        Request::Leave { deadline } | Request::LeaveHub { deadline, .. } => *deadline,
+        Request::Leave { deadline } | Request::LeaveHub { deadline, .. } | Request::TryLeave { deadline, .. } => {
+            *deadline
+        }
         Request::Steer { act: Steer::Migrate { timeout, .. }, .. } => *timeout,
         Request::Steer { act: Steer::Drain { deadline }, .. } => *deadline,
         // A cast waits a while for its child to come up.
@@ -76,7 +79,7 @@ impl Oracle for Once {
     }
 
     fn wants(&self) -> u32 {
-        kind::REQUEST | kind::REPLY | kind::DIED | kind::FAULT | kind::PROBE
+        kind::REQUEST | kind::OTHER_INPUT | kind::REPLY | kind::DIED | kind::FAULT | kind::PROBE
     }
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
@@ -99,6 +102,12 @@ impl Oracle for Once {
                 };
                 let [at, locked] = [deadline, patience].map(|span| truth.now + micros(span));
                 self.open.insert((host, *id), Due { at, locked, stalled, told: false });
+            }
+            // The simulator cancels only get-or-starts, which are then answered at once.
+            Seen::Input { host, input: Input::Cancel { id, .. } } => {
+                if let Some(due) = self.open.get_mut(&(host, *id)) {
+                    (due.at, due.locked) = (truth.now, truth.now);
+                }
             }
             Seen::Effect { host, effect: Effect::Reply { id, .. } } => {
                 verdict.checked();
@@ -131,6 +140,7 @@ pub(super) struct Honest {
     starts: BTreeMap<(HostId, RequestId), (u64, BTreeMap<ChildId, u64>)>,
     stops: BTreeMap<(HostId, RequestId), (u64, BTreeMap<ChildId, u64>)>,
     refused: BTreeSet<u64>,
+    confirmed: Confirmed,
 }
 
 impl Honest {
@@ -203,10 +213,11 @@ impl Oracle for Honest {
     }
 
     fn wants(&self) -> u32 {
-        kind::REQUEST | kind::REPLY | kind::CHILD_EFFECT | kind::PHASE
+        kind::REQUEST | kind::REPLY | kind::CHILD_EFFECT | kind::ROW | kind::PHASE
     }
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
+        self.confirmed.see(seen, truth, verdict);
         match *seen {
             Seen::Input { host, input: Input::Request { id, request } } => match request {
                 Request::Start { children, .. } => {

@@ -35,6 +35,8 @@ pub(crate) enum Seen<'a> {
     Saving { host: HostId },
     /// The save is complete: the disk holds the declarations as of its beginning.
     Saved { host: HostId },
+    /// A node that has just booted has read its disk, if it has one. With `all`, that has what the node knew last.
+    Recalled { host: HostId, all: bool },
     /// A node emits an effect.
     Effect { host: HostId, effect: &'a Effect },
     /// An instance handles nothing from here on, until it serves again.
@@ -135,7 +137,7 @@ impl Seen<'_> {
     #[must_use]
     pub(crate) fn kind(&self) -> u32 {
         match self {
-            Seen::Booted { .. } | Seen::Saving { .. } | Seen::Saved { .. } => kind::BOOTED,
+            Seen::Booted { .. } | Seen::Saving { .. } | Seen::Saved { .. } | Seen::Recalled { .. } => kind::BOOTED,
             Seen::Died { .. } => kind::DIED,
             Seen::Stalled { .. } | Seen::Cut { .. } | Seen::Disturbed { .. } | Seen::Speaks { .. } => kind::FAULT,
             Seen::Input { input, .. } => kind::of_input(input),

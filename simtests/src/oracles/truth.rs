@@ -59,6 +59,12 @@ pub(crate) struct Bounds {
     pub(crate) lease: u64,
     /// How many members a side needs to serve; zero where there is no such number.
     pub(crate) quorum: usize,
+    /// Whether the quorum is a majority of the names that count, and so grows and shrinks with them.
+    pub(crate) majority: bool,
+    /// The longest cut or stall that ends no child under a quorum; zero if none is promised.
+    pub(crate) rides_out: u64,
+    /// The longest time for which nodes that are a quorum stay locked.
+    pub(crate) unlocks: u64,
     /// Whether the quorum promises that tokens only grow.
     pub(crate) tokens: bool,
     /// Whether the quorum also guarantees that only one side serves. This needs all stalls to be within the pause
@@ -188,6 +194,12 @@ pub(crate) struct Truth {
     pub(crate) insider: Option<HostId>,
     /// Whether the run has no faults.
     pub(crate) calm: bool,
+    /// Until when faults other than cuts, stalls and crashes may show, such as slow links or failing children.
+    pub(crate) troubled_until: u64,
+    /// Whether some nodes may run an older release, which promises less.
+    pub(crate) older_release: bool,
+    /// Whether no hub had work left at the last probe. Kept up to date only under a quorum.
+    pub(crate) at_rest: bool,
     /// Whether relayed messages arrive in time.
     pub(crate) relays: bool,
     /// Whether the malicious member also impersonates other members.

@@ -52,6 +52,7 @@ impl Plan {
         if options.profile.draws_strategies() && !is_fixed {
             plan.draw_settings();
         }
+        plan.draw_drill(&options);
         plan
     }
 
@@ -92,6 +93,9 @@ impl Plan {
             child_faults: ChildFaults::default(),
             families: BTreeMap::new(),
             aim: 0,
+            target: None,
+            sequels: 0,
+            drill: None,
             restarts: true,
             heals: true,
             calm,
@@ -132,6 +136,7 @@ impl Plan {
         }
         plan.draw_releases();
         plan.draw_receipts();
+        plan.draw_outages();
         plan
     }
 
@@ -163,6 +168,7 @@ impl Plan {
         ];
         plan.families = monthly.into_iter().map(|(family, seconds)| (family, seconds * SECOND)).collect();
         (plan.restarts, plan.heals, plan.lower_boots, plan.aim) = (true, true, 0, AIMED);
+        plan.sequels = 0;
         plan.client = ClientPlan {
             every: SECOND / 10,
             batch: 10,
@@ -340,9 +346,9 @@ impl Plan {
     /// deliberately have few faults never change child types, so the other seeds do it more often to make up the half.
     fn draw_releases(&mut self) {
         let mut random = Random::new(self.world.seed, Stream::Releases);
-        self.conditions.two_releases = random.coin();
+        self.conditions.two_releases = random.coin() && self.focus != Some(Focus::Outages);
         let keeps_to_few = self.calm || self.conditions.overlong || self.families.len() < 3;
-        if !keeps_to_few && random.chance(670_000) {
+        if !keeps_to_few && random.chance(700_000) {
             self.families.insert(Family::Types, random.log_between(3 * SECOND, 20 * SECOND));
         }
     }
@@ -351,6 +357,7 @@ impl Plan {
     fn draw_settings(&mut self) {
         let mut random = Random::new(self.world.seed, Stream::SettingChanges);
         let is_free = self.hub_before.is_none() && !self.neighbour && !self.calm;
+        let is_free = is_free && self.focus != Some(Focus::Outages);
         if is_free && random.chance(640_000) {
             self.families.insert(Family::Settings, random.log_between(SECOND, 15 * SECOND));
         }
@@ -376,10 +383,32 @@ impl Plan {
     /// Enables lost handover answers in a third of the seeds with handover, unless the seed focuses on other faults.
     fn draw_receipts(&mut self) {
         let mut random = Random::new(self.world.seed, Stream::Receipts);
-        let fits =
-            matches!(self.focus, None | Some(Focus::Moves | Focus::Sides)) && !self.calm && !self.conditions.overlong;
-        if fits && self.world.bounds.hands_over && random.chance(333_333) {
+        let fits = matches!(self.focus, None | Some(Focus::Moves | Focus::Sides | Focus::Takeovers))
+            && !self.calm
+            && !self.conditions.overlong;
+        // Merges come in one short burst after a partition, so the fault must be waiting for them.
+        if fits && self.focus == Some(Focus::Sides) && random.chance(700_000) {
+            self.families.insert(Family::Receipts, SECOND / 10);
+        } else if fits && self.world.bounds.hands_over && random.chance(333_333) {
             self.families.insert(Family::Receipts, random.log_between(SECOND / 5, 3 * SECOND));
+        }
+    }
+
+    /// Unless the seed keeps to few faults, draws outages that last about as long as a timeout, sequels, and
+    /// failing name servers.
+    fn draw_outages(&mut self) {
+        let mut random = Random::new(self.world.seed, Stream::Outages);
+        if self.calm || self.conditions.overlong || self.focus.is_some_and(Focus::keeps_to_its_faults) {
+            return;
+        }
+        if random.chance(250_000) {
+            self.families.entry(Family::Timed).or_insert(random.log_between(2 * SECOND, 20 * SECOND));
+        }
+        if random.chance(333_333) {
+            self.sequels = u32::try_from(random.between(100_000, 400_000)).unwrap_or(0);
+        }
+        if random.chance(120_000) {
+            self.families.insert(Family::LookUps, random.log_between(3 * SECOND, 20 * SECOND));
         }
     }
 

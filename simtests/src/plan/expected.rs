@@ -1,7 +1,9 @@
 //! The faults that a large sweep must produce, to show that none is dead code.
 
+use super::drill::Drill;
+
 /// The faults that a sweep must have seen, by the names under which they are counted.
-pub(crate) const EXPECTED: [&str; 83] = [
+pub(crate) const EXPECTED: [&str; 90] = [
     "crash",
     "silent_crash",
     "restart",
@@ -77,6 +79,13 @@ pub(crate) const EXPECTED: [&str; 83] = [
     "getter_other_kind",
     "getter_timed_out",
     "getter_failed",
+    "getter_cancelled",
+    "sequel",
+    "name_server_lost",
+    "timed_cut",
+    "timed_stall",
+    "outage",
+    "outage_ends_link_by_link",
     "trial_getters",
     "trial_lost_target",
     "trial_operators",
@@ -88,7 +97,7 @@ pub(crate) const EXPECTED: [&str; 83] = [
 ];
 
 /// Expected faults that need particular strategies. They are required only if the sweep draws its strategies.
-pub(crate) const EXPECTED_OF_STRATEGIES: [&str; 16] = [
+pub(crate) const EXPECTED_OF_STRATEGIES: [&str; 17] = [
     "child_altered",
     "compares_seldom",
     "corruption_that_decodes",
@@ -99,6 +108,7 @@ pub(crate) const EXPECTED_OF_STRATEGIES: [&str; 16] = [
     "second_hub",
     "other_wish",
     "setting_ordered",
+    "setting_meets_cut",
     "settings_adopted",
     "settings_switched",
     "state_given",
@@ -108,7 +118,7 @@ pub(crate) const EXPECTED_OF_STRATEGIES: [&str; 16] = [
 ];
 
 /// Expected faults that occur in only one of several hundred seeds. They are required only in long sweeps.
-pub(crate) const EXPECTED_IN_LONG_SWEEPS: [&str; 26] = [
+pub(crate) const EXPECTED_IN_LONG_SWEEPS: [&str; 28] = [
     "alter_handler_hangs",
     "call_fails",
     "child_altered_badly",
@@ -130,12 +140,19 @@ pub(crate) const EXPECTED_IN_LONG_SWEEPS: [&str; 26] = [
     "state_refused",
     "state_slow",
     "state_stale",
+    "stayed_for_quorum",
+    "successor_lost",
     "take_hangs",
     "take_slow",
     "take_refused",
     "trial_refused_newcomer",
     "trial_setting",
 ];
+
+/// The drills. Some fit only one seed in a hundred, so a sweep of `swarm` needs a thousand seeds to see them all.
+pub(crate) fn expected_drills() -> impl Iterator<Item = &'static str> {
+    <Drill as clap::ValueEnum>::value_variants().iter().map(|drill| drill.counter())
+}
 
 /// Expected faults of the `insider` profile.
 pub(crate) const EXPECTED_OF_INSIDERS: [&str; 1] = ["forged"];

@@ -46,6 +46,12 @@ pub(crate) enum Family {
     Settings,
     /// The answer to a step of a handover is lost with its link.
     Receipts,
+    /// A cut or stall ends just before or after a timeout.
+    Timed,
+    /// A host restarts while its name server is down.
+    LookUps,
+    /// The target of a handover is lost while `Commit` is on its way.
+    Successor,
 }
 
 impl Family {

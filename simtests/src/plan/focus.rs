@@ -10,8 +10,11 @@ use process_hub_core::config::{HubConfig, Partition};
 use super::profile::Profile;
 use super::{Family, Options, Plan, strategies};
 use crate::base::SECOND;
+use crate::base::names::hub_id;
 use crate::base::random::{Random, Stream};
+use crate::world::NetFaults;
 use crate::world::child::ChildFaults;
+use crate::world::moment::Moment;
 
 /// The part of the protocol that a seed exercises most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -44,6 +47,12 @@ pub enum Focus {
     Margins,
     /// A node lacks direct links for a long time, so others relay its messages.
     Relays,
+    /// Cuts and stalls around every timeout strike a quorum that is otherwise healthy.
+    Outages,
+    /// Nodes are lost in the middle of a handover, under a quorum.
+    Takeovers,
+    /// Views change while many children start slowly, and a step examines few.
+    Crowds,
 }
 
 impl Focus {
@@ -54,8 +63,11 @@ impl Focus {
             return None;
         }
         let mut random = Random::new(options.seed, Stream::Focus);
+        // These three take their share from all the others alike.
+        let other = Random::new(options.seed, Stream::OtherFocus).below(24);
         let focus = match random.below(16) {
             _ if options.focus.is_some() => options.focus?,
+            0..=9 if other < 3 => [Focus::Outages, Focus::Takeovers, Focus::Crowds][other],
             0 => Focus::Moves,
             1 => [Focus::Moves, Focus::Relays][random.below(2)],
             2 => [Focus::Leases, Focus::Margins][random.below(2)],
@@ -86,7 +98,14 @@ impl Focus {
                 &["majority-quorum", "cold-swap", "consistent-hashing"],
             ][random.below(2)],
             Focus::Operators => [&["load-balancer"][..], &["active-passive"], &["active-active"], &[]][random.below(4)],
-            Focus::Restarts | Focus::Names | Focus::Disks | Focus::Age | Focus::Relays => &[],
+            Focus::Outages | Focus::Takeovers => [
+                &["majority-quorum", "hot-handover"][..],
+                &["majority-quorum", "cold-handover"],
+                &["static-quorum", "hot-handover"],
+                &["static-quorum", "cold-handover"],
+                &["majority-quorum"],
+            ][random.below(if focus == Focus::Outages { 5 } else { 4 })],
+            Focus::Restarts | Focus::Names | Focus::Disks | Focus::Age | Focus::Relays | Focus::Crowds => &[],
         };
         if options.fixed().next().is_none() {
             let divergence = (focus == Focus::Sides).then_some("divergence");
@@ -95,6 +114,12 @@ impl Focus {
             }
         }
         Some((focus, random))
+    }
+
+    /// Whether further kinds of faults would keep the run from the cases of interest.
+    pub(crate) fn keeps_to_its_faults(self) -> bool {
+        use Focus::{Age, Leavers, Majorities, Margins, Outages, Relays, Upgrades};
+        matches!(self, Age | Leavers | Majorities | Margins | Outages | Relays | Upgrades)
     }
 
     /// Adjusts the hub settings that matter for this focus.
@@ -113,6 +138,13 @@ impl Focus {
             (hub.lease, hub.stop_timeout, hub.pause_bound) =
                 (span(1_000, 2_000), span(1_000, 3_000), span(1_000, 2_000));
             hub.clock_drift_ppm = [200, 1_000, 10_000][random.below(3)];
+        }
+        if self == Focus::Outages && random.coin() {
+            let usual = HubConfig::new(hub_id());
+            (hub.lease, hub.stop_timeout, hub.pause_bound) = (usual.lease, usual.stop_timeout, usual.pause_bound);
+            hub.barrier_timeout = usual.barrier_timeout;
+        }
+        if matches!(self, Focus::Margins | Focus::Outages | Focus::Takeovers) {
             // The quorum must know the cluster size from the start. Otherwise it guarantees less.
             match &mut hub.partition {
                 Partition::MajorityQuorum { initial_cluster_size, .. } => {
@@ -154,6 +186,9 @@ impl Focus {
                     *rate = often(400_000);
                 }
                 (faults.slow_states, faults.state_stale) = (often(500_000), 500_000);
+                if random.chance(400_000) {
+                    plan.families.insert(Family::Successor, 3 * SECOND);
+                }
             }
             Focus::Sides => {
                 client.weights = [2, 1, 10, 1];
@@ -237,6 +272,32 @@ impl Focus {
                 }
                 (plan.net.relayed_late, plan.conditions.seeds, plan.conditions.relays) = (0, 0, true);
             }
+            Focus::Outages => {
+                (client.weights, client.steering, client.flurries) = ([3, 1, 6, 1], 0, 0);
+                *faults = ChildFaults::default();
+                plan.net = NetFaults { jitter: plan.net.jitter, codec: plan.net.codec, ..NetFaults::default() };
+                (plan.families, plan.aim, plan.late) = ([(Family::Timed, 2 * SECOND)].into(), 0, 0);
+            }
+            Focus::Takeovers => {
+                (client.weights, client.steering, client.moves) = ([2, 1, 10, 3], 300_000 + often(600_000), 800_000);
+                (faults.take_slow, faults.state_slow, faults.start_slow) =
+                    (often(400_000), often(400_000), often(400_000));
+                // The quorum must last until the next move.
+                plan.families.values_mut().for_each(|every| *every = (*every).max(10 * SECOND));
+                plan.families.extend([(Family::Timed, 8 * SECOND), (Family::Successor, 2 * SECOND)]);
+                plan.target = Some(Moment::Move);
+            }
+            Focus::Crowds => {
+                // Operators' commands change the view without the wait for a lost node.
+                (client.weights, client.batch) = ([5, 3, 1, 0], 30);
+                (client.steering, client.operators) = (often(300_000), true);
+                (faults.start_slow, faults.start_hangs) = (400_000 + often(500_000), often(100_000));
+                plan.conditions.slice = Some(random.between(1, 3) as usize);
+                for family in [Family::Crash, Family::Leave, Family::Timed] {
+                    plan.families.insert(family, random.log_between(2 * SECOND, 10 * SECOND));
+                }
+                plan.target = Some(Moment::Start);
+            }
             Focus::Age => {
                 (plan.heals, plan.conditions.seeds) = (false, random.below(3));
                 plan.families.retain(|family, _| *family == Family::Crash);
@@ -255,11 +316,12 @@ impl Focus {
         plan.client.every = random.log_between(SECOND / 50, SECOND / 4);
         let longest = match self {
             Focus::Majorities | Focus::Upgrades | Focus::Margins | Focus::Relays => 80,
-            Focus::Leases | Focus::Leavers => 25,
+            Focus::Outages => 60,
+            Focus::Leases | Focus::Leavers | Focus::Takeovers => 25,
             _ => 12,
         };
-        let seconds = random.between(5, longest);
-        if longest > 25 {
+        let seconds = random.between(if self == Focus::Outages { 25 } else { 5 }, longest);
+        if longest > 25 || self == Focus::Crowds {
             plan.client.every *= 4;
         }
         let most = match self {
@@ -267,9 +329,10 @@ impl Focus {
             Focus::Disks if random.coin() => 30,
             Focus::Names | Focus::Disks => 3,
             Focus::Sides if random.coin() => 60,
+            Focus::Crowds => 40,
             _ => 12,
         };
-        let children = random.between(1, most);
+        let children = random.between(if self == Focus::Crowds { 10 } else { 1 }, most);
         if options.seconds.is_none() {
             plan.faults_until = seconds * SECOND;
         }

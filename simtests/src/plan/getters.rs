@@ -23,6 +23,9 @@ pub(super) struct Getters {
     burst: (usize, u64),
     /// The number of the last request.
     last: u64,
+    /// Decides which requests are cancelled. `cancel` is the next action, if it is such a cancellation.
+    cancels: Random,
+    cancel: Option<Act>,
 }
 
 impl Getters {
@@ -30,11 +33,26 @@ impl Getters {
         let mut random = Random::new(plan.world.seed, Stream::Getters);
         let (on, every) = (random.coin(), random.log_between(SECOND / 10, 3 * SECOND));
         let next = if on { random.wait(every) } else { u64::MAX };
-        Self { random, children: plan.children, timeout: plan.client.timeout, every, next, burst: (0, 0), last: 0 }
+        let (cancels, children) = (Random::new(plan.world.seed, Stream::Cancels), plan.children);
+        Self {
+            random,
+            children,
+            timeout: plan.client.timeout,
+            every,
+            next,
+            burst: (0, 0),
+            last: 0,
+            cancels,
+            cancel: None,
+        }
     }
 
     /// The next request, from one of the hosts `up`. Most bursts begin with a stop of their child.
     pub(super) fn run_one(&mut self, up: &[HostId]) -> Option<Act> {
+        if let Some(cancel) = self.cancel.take() {
+            self.advance();
+            return Some(cancel);
+        }
         let (host, timeout) = (self.random.pick(up), self.random.log_between(50_000, self.timeout));
         if self.burst.1 == 0 {
             let is_shared = self.random.chance(300_000);
@@ -47,7 +65,13 @@ impl Getters {
             }
         }
         self.burst.1 -= 1;
-        self.next += if self.burst.1 > 0 { self.random.log_between(1, 20_000) } else { self.random.wait(self.every) };
+        self.cancel =
+            host.filter(|_| self.cancels.chance(100_000)).map(|host| Act::Cancel { host, child: self.burst.0 });
+        if self.cancel.is_some() {
+            self.next += self.cancels.log_between(10, 50_000);
+        } else {
+            self.advance();
+        }
         self.last += 1;
         let restart = match self.random.below(10) {
             0 => Restarts::Transient,
@@ -56,5 +80,10 @@ impl Getters {
         };
         let declared = Declared { child: self.burst.0, version: self.last, restart, tagged: self.random.coin() };
         Some(Act::GetOrStart { host: host?, declared, other_kind: self.random.chance(100_000), timeout })
+    }
+
+    /// Draws the time of the next request: soon within a burst, or that of the next burst.
+    fn advance(&mut self) {
+        self.next += if self.burst.1 > 0 { self.random.log_between(1, 20_000) } else { self.random.wait(self.every) };
     }
 }

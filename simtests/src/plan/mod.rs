@@ -3,6 +3,7 @@
 pub(crate) mod client;
 pub mod decisions;
 mod draw;
+pub(crate) mod drill;
 pub(crate) mod expected;
 mod family;
 pub(crate) mod faults;
@@ -16,6 +17,7 @@ use std::collections::BTreeMap;
 
 use process_hub_core::config::{HubConfig, MembershipConfig, NodeConfig};
 
+use self::drill::Drill;
 pub(crate) use self::family::Family;
 use self::focus::Focus;
 pub use self::options::Options;
@@ -23,6 +25,7 @@ use self::strategies::Names;
 use crate::base::names::{address, node_name};
 use crate::base::{SECOND, micros};
 use crate::world::child::ChildFaults;
+use crate::world::moment::Moment;
 use crate::world::{NetFaults, WorldConfig};
 
 /// Unusual conditions of the hub, the links and the hosts that last for a whole run.
@@ -93,6 +96,12 @@ pub(crate) struct Plan {
     pub(crate) families: BTreeMap<Family, u64>,
     /// The share of faults that are timed to hit a protocol step, such as a handover, in millionths.
     pub(crate) aim: u32,
+    /// The protocol step that all faults wait for, if the run is about one.
+    pub(crate) target: Option<Moment>,
+    /// The share of faults that a second one follows, in millionths.
+    pub(crate) sequels: u32,
+    /// The drill that the run ends with, in place of a new node and a trial.
+    pub(crate) drill: Option<Drill>,
     /// Whether crashed hosts restart before the faults are over.
     pub(crate) restarts: bool,
     /// Whether cuts are healed before the faults are over.
@@ -147,10 +156,11 @@ impl Plan {
             self.families.iter().map(|(family, every)| format!("{family:?}/{}ms", every / 1_000)).collect();
         let sync_interval = self.world.hub.synchronization.sync_interval();
         format!(
-            "{} focus {:?} nodes {} children {} faults {} s delay {} us jitter {} sync {sync_interval:?} stop {:?} barrier {:?} \
+            "{} focus {:?} drill {:?} nodes {} children {} faults {} s delay {} us jitter {} sync {sync_interval:?} stop {:?} barrier {:?} \
              codec {} before {:?} faults [{}] children {:?} relayed twice {} late {} corrupted {} timers twice {} aim {} lower boots {} steering {} disks {} lag {} mailbox {:?} late {} second hub {} misdelivered {} acknowledged late {} {:?}",
             self.strategies.join(" "),
             self.focus,
+            self.drill,
             self.world.nodes.len(),
             self.children,
             self.faults_until / SECOND,

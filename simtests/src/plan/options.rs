@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use process_hub_core::config::HubConfig;
 
+use super::drill::Drill;
 use super::focus::Focus;
 use super::profile::Profile;
 use super::strategies::{self, Frame, Wanted};
@@ -24,6 +25,8 @@ pub struct Options {
     pub profile: Profile,
     /// The part of the protocol to exercise most. Drawn: ten of sixteen seeds have a focus.
     pub focus: Option<Focus>,
+    /// The drill that the run ends with, if it fits the cluster. Drawn: one seed in five has one.
+    pub drill: Option<Drill>,
     /// Strategies that the hub must have, at most one per axis; see [`Options::with`].
     pub wanted: Wanted,
     /// A deliberate defect of every hub, to show that an oracle catches it.

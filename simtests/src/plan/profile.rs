@@ -108,6 +108,10 @@ impl Profile {
         if EXPECTED_OF_INSIDERS.contains(&oracle_or_fault) {
             return self == Profile::Insider;
         }
+        // These judge only what a fault does to a cluster that is otherwise healthy, which drills provide.
+        if ["CUT", "KEPT", "LOCK"].contains(&oracle_or_fault) {
+            return self == Profile::Swarm;
+        }
         match self {
             Profile::Swarm | Profile::Permanent => true,
             // A `Hell` run ends when its faults do. So no operator resets the cluster size afterwards, and there are no
@@ -116,10 +120,10 @@ impl Profile {
                 let later = oracle_or_fault == "reset_size" || oracle_or_fault.starts_with("trial_");
                 !AFTERWARDS.contains(&oracle_or_fault) && !later
             }
-            // Without faults no child fails, so `S25` has no restart to check.
+            // Without faults `S25` has no restart to check, and `READY` no rejection.
             Profile::Calm => {
                 let faults = [&EXPECTED[..], &EXPECTED_OF_STRATEGIES, &EXPECTED_IN_LONG_SWEEPS];
-                !faults.concat().contains(&oracle_or_fault) && oracle_or_fault != "S25"
+                !faults.concat().contains(&oracle_or_fault) && !["S25", "READY"].contains(&oracle_or_fault)
             }
             // No other oracles apply with an insider.
             Profile::Insider => DESPITE_INSIDER.iter().chain(&OF_OTHERS).any(|oracle| *oracle == oracle_or_fault),

@@ -88,7 +88,7 @@ impl Run {
             .filter(|core| core.len() > 2 && self.until != Stage::Quiet)
             .filter(|_| self.setup.relays || self.setup.seed.is_multiple_of(PARTED))
             // With few seed nodes, the cut could separate a node from its only seed.
-            .filter(|_| self.setup.seeds == 0)
+            .filter(|_| self.setup.seeds == 0 && self.setup.drill.is_none())
         else {
             return;
         };

@@ -21,6 +21,7 @@ use crate::world::history::Tap;
 use crate::world::story::Story;
 use crate::world::{World, WorldConfig};
 
+mod drills;
 pub(crate) mod golden;
 mod heal;
 mod join;
@@ -222,6 +223,9 @@ pub fn repeat(options: &Options) -> String {
     if let Some(focus) = options.focus {
         line += &format!(" --focus {}", format!("{focus:?}").to_lowercase());
     }
+    if let Some(drill) = options.drill.and_then(|drill| clap::ValueEnum::to_possible_value(&drill)) {
+        line += &format!(" --drill {}", drill.get_name());
+    }
     options.fixed().for_each(|strategy| line += &format!(" --with {strategy}"));
     #[cfg(feature = "sabotage")]
     if let Some(defect) = options.sabotage {
@@ -351,6 +355,9 @@ impl Run {
         self.stage = Stage::Join;
         self.align_wishes(&core);
         self.check_lasting_steering(&core);
+        if let Some(drill) = self.fitting_drill(&core) {
+            return self.drill(drill, &core);
+        }
         let core = self.join(core);
         self.trial(&core);
     }

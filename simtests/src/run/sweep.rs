@@ -5,22 +5,38 @@ use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use process_hub_core::internals::rare_branches;
+
 use super::{Report, run, run_unhashed};
 use crate::oracles::Watch;
-use crate::plan::expected::{EXPECTED, EXPECTED_IN_LONG_SWEEPS, EXPECTED_OF_INSIDERS, EXPECTED_OF_STRATEGIES};
+use crate::plan::expected::{
+    EXPECTED, EXPECTED_IN_LONG_SWEEPS, EXPECTED_OF_INSIDERS, EXPECTED_OF_STRATEGIES, expected_drills,
+};
+use crate::plan::profile::Profile;
 use crate::plan::{Options, strategies};
 
 /// A sweep of at least this many seeds must produce every common fault and exercise every common oracle.
 const MUST_SEE_ALL: u64 = 200;
 
-/// A sweep of at least this many seeds must draw every pair of strategies. The rarest occurs in about one seed in 150.
+/// A sweep of at least this many seeds must draw every pair of strategies, of which the rarest occurs in about one seed
+/// in 150. Under `swarm` it must also run every drill, and reach the rare branches of the core.
 const MUST_SEE_PAIRS: u64 = 1_000;
 
 /// A sweep of at least this many seeds must also produce the rare faults, which occur once in several hundred seeds.
 const MUST_SEE_RARE: u64 = 5_000;
 
 /// Oracles that seldom have anything to check, each with the number of seeds from which a sweep must exercise it.
-const RARELY_CHECKED: [(&str, u64); 2] = [("DROP", 20_000), ("WAIT", 2_000)];
+const RARELY_CHECKED: [(&str, u64); 5] =
+    [("DROP", 20_000), ("WAIT", 2_000), ("CUT", 1_000), ("KEPT", 1_000), ("LOCK", 1_000)];
+
+/// Branches of the core that a thousand seeds take less than ten times, each with the number of seeds that must.
+const RARELY_TAKEN: [(&str, u64); 5] = [
+    ("CommitUnanswered", 5_000),
+    ("FrozenCopyResumes", 5_000),
+    ("StandbyAborted", 5_000),
+    ("MergeOfferedAgain", 20_000),
+    ("ResumedUnderLeases", 20_000),
+];
 
 /// One seed in this many is run twice, and the two traces are compared.
 const TWICE: u64 = 64;
@@ -38,11 +54,13 @@ pub struct Summary {
     pub checked: BTreeMap<&'static str, u64>,
     /// How often each fault really happened.
     pub faults: BTreeMap<&'static str, u64>,
+    /// How often the core took each of its rare branches. Other runs in this process meanwhile count too.
+    pub branches: BTreeMap<&'static str, usize>,
     /// How often each pair of strategies was drawn.
     pub pairs: BTreeMap<String, u64>,
     /// The worst time to convergence, in hundredths of its bound, and its seed.
     pub worst_convergence: (u64, u64),
-    /// Oracles, faults and pairs of strategies that never came up, in a sweep large enough.
+    /// Oracles, faults, branches and pairs of strategies that never came up, in a sweep large enough.
     pub never: Vec<String>,
     /// The reports of the seeds that failed.
     pub failed: Vec<Report>,
@@ -63,6 +81,7 @@ pub fn oracles() -> Vec<&'static str> {
 pub fn sweep(seeds: Range<u64>, options: &Options, jobs: usize, done: impl Fn(&Report) + Sync) -> Summary {
     let next = AtomicU64::new(seeds.start);
     let summary = Mutex::new(Summary::default());
+    let before: Vec<_> = rare_branches().collect();
     std::thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
             scope.spawn(|| {
@@ -80,6 +99,7 @@ pub fn sweep(seeds: Range<u64>, options: &Options, jobs: usize, done: impl Fn(&R
         }
     });
     let mut summary = summary.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
+    summary.branches = rare_branches().zip(before).map(|((name, count), (_, before))| (name, count - before)).collect();
     summary.finish(options);
     summary
 }
@@ -130,7 +150,7 @@ impl Summary {
 
     fn finish(&mut self, options: &Options) {
         self.failed.sort_by_key(|report| report.seed);
-        if self.seeds >= MUST_SEE_ALL && options.focus.is_none() {
+        if self.seeds >= MUST_SEE_ALL && options.focus.is_none() && options.drill.is_none() {
             let oracles = oracles().into_iter();
             let too_few =
                 |oracle: &str| RARELY_CHECKED.iter().any(|(rare, seeds)| *rare == oracle && self.seeds < *seeds);
@@ -146,6 +166,14 @@ impl Summary {
             if self.seeds >= MUST_SEE_PAIRS && drawn {
                 let pairs = strategies::all_pairs();
                 self.never.extend(pairs.into_iter().filter(|pair| !self.pairs.contains_key(pair)));
+            }
+            if self.seeds >= MUST_SEE_PAIRS && drawn && options.profile == Profile::Swarm {
+                let may_miss =
+                    |branch: &str| RARELY_TAKEN.iter().any(|(rare, seeds)| *rare == branch && self.seeds < *seeds);
+                let unreached = self.branches.iter().filter(|(branch, count)| **count == 0 && !may_miss(branch));
+                self.never.extend(unreached.map(|(branch, _)| format!("branch {branch}")));
+                self.never
+                    .extend(expected_drills().filter(|drill| !self.faults.contains_key(drill)).map(str::to_owned));
             }
         }
         let found: usize = self.failed.iter().map(|report| report.violations.len()).sum();

@@ -78,7 +78,7 @@ impl Run {
     }
 
     /// Checks that the cluster converges again and then answers requests promptly.
-    fn recovers(&mut self, core: &[HostId], random: &mut Random) {
+    pub(super) fn recovers(&mut self, core: &[HostId], random: &mut Random) {
         self.agree(core);
         if !self.is_over() {
             self.world.tell(&Seen::Healed { core });

@@ -64,6 +64,7 @@ pub(super) fn children(act: &Act) -> Vec<usize> {
     match act {
         Act::Start { children, .. } => children.iter().map(|declared| declared.child).collect(),
         Act::GetOrStart { declared, .. } => vec![declared.child],
+        Act::Cancel { child, .. } => vec![*child],
         Act::Stop { children, .. } => children.clone(),
         Act::Call { child, .. } | Act::Cast { child, .. } | Act::Migrate { child, .. } | Act::Explain { child, .. } => {
             vec![*child]
@@ -80,6 +81,7 @@ pub(super) fn keep_children(act: &mut Act, keep: impl Fn(usize) -> bool) -> bool
             !children.is_empty()
         }
         Act::GetOrStart { declared, .. } => keep(declared.child),
+        Act::Cancel { child, .. } => keep(*child),
         Act::Stop { children, .. } => {
             children.retain(|child| keep(*child));
             !children.is_empty()
@@ -129,6 +131,7 @@ fn sort(run: &Decisions, at: usize) -> Option<u8> {
         | Act::Set { .. }
         | Act::Upgrade { .. }
         | Act::Leave { .. }
+        | Act::TryLeave { .. }
         | Act::KillLeaver { .. } => 0,
         Act::Pause { .. } => 1,
         Act::Cut { .. } | Act::Uncut { .. } => 2,
@@ -137,7 +140,7 @@ fn sort(run: &Decisions, at: usize) -> Option<u8> {
         Act::Disconnect { .. } => 5,
         Act::Congest { .. } => 6,
         Act::Save { .. } => 7,
-        Act::Start { .. } | Act::GetOrStart { .. } => 8,
+        Act::Start { .. } | Act::GetOrStart { .. } | Act::Cancel { .. } => 8,
         Act::Stop { .. } => 9,
         Act::Call { .. } | Act::Cast { .. } => 10,
         Act::Explain { .. } | Act::Plan { .. } => 11,

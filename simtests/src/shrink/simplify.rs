@@ -32,6 +32,7 @@ impl Shrinker {
 
     /// Turns off features that slow the simulation down and seldom matter.
     pub(super) fn cheaper(&mut self) {
+        self.change(|run| run.setup.drill = None);
         self.change(|run| run.setup.neighbour = false);
         self.change(|run| run.setup.seeds = 0);
         self.change(|run| run.setup.codec = false);

@@ -11,6 +11,7 @@ use process_hub_core::steering::{Change, Steer};
 use serde::{Deserialize, Serialize};
 
 use super::child::ChildFaults;
+use super::observe::AFTERMATH;
 use super::{NetFaults, World};
 use crate::base::names::{child_id, counter, node_name};
 use crate::base::{HostId, host_name};
@@ -159,6 +160,18 @@ pub enum Act {
         deadline: u64,
         hub_only: bool,
     },
+    /// A node leaves the cluster once no quorum depends on it, as on SIGTERM. Otherwise it stays.
+    TryLeave {
+        #[serde(with = "host_name")]
+        host: HostId,
+        deadline: u64,
+    },
+    /// A host's look-ups of names fail for a while.
+    LoseNameServer {
+        #[serde(with = "host_name")]
+        host: HostId,
+        span: u64,
+    },
     /// All faults end. The `core` hosts are up and connected from now on; the others are dead or cut off permanently.
     Heal {
         #[serde(with = "host_name::list")]
@@ -194,6 +207,12 @@ pub enum Act {
         declared: Declared,
         other_kind: bool,
         timeout: u64,
+    },
+    /// The caller of the latest open get-or-start of a child gives up.
+    Cancel {
+        #[serde(with = "host_name")]
+        host: HostId,
+        child: usize,
     },
     /// A caller stops children.
     Stop {
@@ -339,6 +358,11 @@ impl Act {
         if matches!(self, Act::Pause { .. } | Act::SlowNode { .. }) {
             world.note_stall();
         }
+        match self {
+            Act::SlowLink { .. } | Act::SlowNode { .. } => world.trouble(u64::MAX),
+            Act::Disconnect { .. } | Act::Congest { .. } => world.trouble(AFTERMATH),
+            _ => {}
+        }
         match *self {
             Act::Boot { host, lower } => boot(world, host, lower),
             Act::Crash { host, silent } => world.crash(host, silent),
@@ -392,6 +416,8 @@ impl Act {
             }
             Act::Congest { from, to, span } => world.congest(from, to, world.now + span),
             Act::Heal { ref core, ref crashed, ref silenced } => heal(world, core, crashed, silenced),
+            Act::LoseNameServer { host, span } => world.lose_name_server(host, span),
+            Act::Cancel { host, child } => world.cancel_getter(host, &child_id(child)),
             _ => self.ask(world),
         }
     }
@@ -409,7 +435,7 @@ impl Act {
             Request::Call { .. } => "request_call",
             Request::Steer { .. } => "request_steer",
             Request::ResetClusterSize { .. } => "reset_size",
-            Request::Leave { .. } | Request::LeaveHub { .. } => "leave",
+            Request::Leave { .. } | Request::LeaveHub { .. } | Request::TryLeave { .. } => "leave",
             _ => "request_other",
         });
         if let Request::GetOrStart { spec, .. } = &request {
@@ -427,6 +453,9 @@ impl Act {
                 (host, Request::LeaveHub { hub, deadline: span(deadline) })
             }
             Act::Leave { host, deadline, hub_only: false } => (host, Request::Leave { deadline: span(deadline) }),
+            Act::TryLeave { host, deadline } => {
+                (host, Request::TryLeave { hub: None, deadline: span(deadline), guards_last_copies: false })
+            }
             Act::ResetSize { host, size } => (host, Request::ResetClusterSize { hub, size }),
             Act::Start { host, ref children, wait, timeout, check_existing, rollback, mapped } => {
                 let on_failure = if rollback { OnFailure::Rollback } else { OnFailure::Continue };
@@ -500,6 +529,8 @@ fn boot(world: &mut World, host: HostId, lower: bool) {
 /// Ends all faults. The `core` hosts are up and connected from now on; the others stay dead or cut off.
 fn heal(world: &mut World, core: &[HostId], crashed: &[HostId], silenced: &[HostId]) {
     world.healed = true;
+    world.note_mishap();
+    world.watch.truth.troubled_until = world.watch.truth.troubled_until.min(world.now);
     world.rollout = None;
     world.two_releases &= !world.may_have_other_settings();
     world.want_moments = false;

@@ -128,18 +128,20 @@ pub(crate) struct Dice {
     counts: BTreeMap<(Occasion, HostId, SmolStr), u32>,
     /// Whether every random duration takes its minimum.
     least: bool,
+    /// Whether a fault has occurred since [`Dice::take_mishap`].
+    mishap: bool,
 }
 
 impl Dice {
     /// Dice that draw faults at the rates that callers pass.
     pub(crate) fn drawn(seed: u64) -> Self {
-        Self { seed, source: Source::Drawn(Vec::new()), counts: BTreeMap::new(), least: false }
+        Self { seed, source: Source::Drawn(Vec::new()), counts: BTreeMap::new(), least: false, mishap: false }
     }
 
     /// Dice that replay the recorded `quirks`.
     pub(crate) fn noted(seed: u64, quirks: &[Quirk], least: bool) -> Self {
         let source = Source::Noted(quirks.iter().cloned().collect());
-        Self { seed, source, counts: BTreeMap::new(), least }
+        Self { seed, source, counts: BTreeMap::new(), least, mishap: false }
     }
 
     /// The faults recorded so far.
@@ -148,6 +150,11 @@ impl Dice {
             Source::Drawn(noted) => noted.clone(),
             Source::Noted(noted) => noted.iter().cloned().collect(),
         }
+    }
+
+    /// Whether a fault has occurred since the last call. Those of any closing link and any timer do not count.
+    pub(crate) fn take_mishap(&mut self) -> bool {
+        std::mem::take(&mut self.mishap)
     }
 
     /// Rolls for a rare fault, and returns the roll if the fault occurs. Runs in which it cannot occur do not count the
@@ -187,7 +194,7 @@ impl Dice {
     /// Whether the fault occurs on this roll: at `rate` in a million, or in a replay if it was recorded.
     pub(crate) fn is_odd(&mut self, roll: &Roll, what: Oddity, rate: u32) -> bool {
         let quirk = || Quirk { what, host: roll.host, of: roll.of.clone(), nth: roll.nth };
-        match &mut self.source {
+        let odd = match &mut self.source {
             Source::Drawn(_) if rate == 0 => false,
             Source::Drawn(noted) => {
                 let key = [what as u64, roll.host as u64, stable_hash(roll.of.as_bytes()), u64::from(roll.nth)];
@@ -198,7 +205,9 @@ impl Dice {
                 odd
             }
             Source::Noted(noted) => !noted.is_empty() && noted.contains(&quirk()),
-        }
+        };
+        self.mishap |= odd && !matches!(what, Oddity::TailLost | Oddity::TimerTwice);
+        odd
     }
 }
 

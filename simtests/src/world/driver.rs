@@ -75,6 +75,10 @@ impl World {
         if matches!(reply, Reply::Left(_) | Reply::HubLeft(Ok(_))) {
             self.left.push(host);
         }
+        if let (Reply::Stayed(_), Some(life)) = (&reply, &mut self.hosts[host].life) {
+            life.leaving.take_if(|leave| *leave == id);
+            self.count("stayed_for_quorum");
+        }
         if self.keep_replies {
             self.replies.insert((host, id), reply);
         }
@@ -179,6 +183,8 @@ impl World {
             Arrival::Child { hub, sequence, event } => self.step(host, Input::Child { hub, sequence, event }),
             Arrival::Load { hub, sample } => self.step(host, Input::Load { hub, sample }),
             Arrival::Request { id, request } => self.step(host, Input::Request { id, request }),
+            Arrival::Cancel { id } => self.step(host, Input::Cancel { hub: self.hub_id().clone(), id }),
+            Arrival::Search(event) => self.step(host, Input::Search(event)),
             Arrival::Altering => self.step(host, Input::Altering { hub: crate::base::names::hub_id(), wanted: true }),
             Arrival::Unreadable { id } => {
                 let (hub, reason) = (self.hub_id().clone(), "its arguments do not fit".into());
@@ -206,6 +212,11 @@ impl World {
     }
 
     fn note_moment(&mut self, host: HostId, effect: &Effect) {
+        if let Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } = effect
+            && matches!(body, HubMessage::Handover { step: HandoverStep::Commit, .. })
+        {
+            self.moments.extend(self.host_named(&to.node).map(|target| (target, Moment::Commit)));
+        }
         let is_receipt = match effect {
             Effect::Send { message: Packet(Message::Hub { body: HubMessage::Handover { step, .. }, .. }), .. } => {
                 matches!(step, HandoverStep::Taken(_) | HandoverStep::Commit)

@@ -1,4 +1,4 @@
-//! Counts the cases of get-or-start, to show that a sweep reaches them.
+//! Cancels get-or-starts, and counts their cases to show that a sweep reaches them.
 
 use process_hub_core::driver::{Effect, Packet, Reply};
 use process_hub_core::id::ChildId;
@@ -6,9 +6,18 @@ use process_hub_core::internals::{HubMessage, Message};
 use process_hub_core::request::{GetOrStartError, GetOrStartOutcome};
 
 use super::World;
+use super::host::Arrival;
 use crate::base::HostId;
 
 impl World {
+    /// Cancels the host's latest open get-or-start of a child, if there is one.
+    pub(super) fn cancel_getter(&mut self, host: HostId, child: &ChildId) {
+        if let Some(id) = self.watch.truth.ledger.last_getter(host, child) {
+            self.count("getter_cancelled");
+            self.arrive(host, Arrival::Cancel { id });
+        }
+    }
+
     /// Counts a get-or-start for a child that its node does not know, while another node waits for the same child.
     pub(super) fn count_race(&mut self, host: HostId, id: &ChildId) {
         let ledger = &self.watch.truth.ledger;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use process_hub_core::config::{
     Distribution, Factor, HubConfig, LoadBalancer, Migration, NodeConfig, Partition, Redundancy, Synchronization,
 };
-use process_hub_core::driver::{ChildEvent, Request};
+use process_hub_core::driver::{ChildEvent, Request, SearchEvent};
 use process_hub_core::id::{Boot, ChildId, HubId, Member, RequestId};
 use process_hub_core::{DialFailure, LoadSample, Node, Queued, Time};
 
@@ -88,6 +88,11 @@ pub(crate) enum Arrival {
         id: RequestId,
         request: Request,
     },
+    /// The caller of a request no longer waits.
+    Cancel {
+        id: RequestId,
+    },
+    Search(SearchEvent),
     /// The user has alter handlers.
     Altering,
     /// The node's child types cannot read this child's arguments.
@@ -211,6 +216,8 @@ pub(crate) struct Host {
     pub(crate) protocols: Vec<u16>,
     /// The last incarnation with changed child types, and the version of each child that it found unreadable.
     pub(crate) retyped: Option<(u32, BTreeMap<ChildId, u64>)>,
+    /// When its name server works again, if that has failed during this incarnation.
+    pub(crate) resolves_from: Option<u64>,
     /// Whether every child start fails on this host.
     pub(crate) starts_fail: bool,
     /// The boot numbers of all incarnations so far, so that none is reused.
@@ -248,6 +255,7 @@ impl Host {
             encoding: 0,
             protocols: Vec::new(),
             retyped: None,
+            resolves_from: None,
             starts_fail: false,
             boots: Vec::new(),
             disk: Vec::new(),

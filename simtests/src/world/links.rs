@@ -193,6 +193,7 @@ impl World {
         let Some(node) = self.hosts[host].life.as_ref() else { return };
         let member = node.node.member().clone();
         let to = (0..self.hosts.len()).find(|other| address(*other) == addr || alias(&address(*other)) == addr);
+        let to = to.filter(|_| self.look_up(host, addr));
         let dial = u32::try_from(self.net.dials.len()).unwrap_or(u32::MAX);
         self.net.dials.push(Dial { from: host, life, to, addr: addr.into(), member, done: false });
         match to {

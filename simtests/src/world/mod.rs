@@ -17,6 +17,7 @@ mod hook_requests;
 pub(crate) mod host;
 mod insider;
 mod links;
+mod look_ups;
 mod misdelivery;
 pub(crate) mod moment;
 mod multipart;
@@ -240,6 +241,7 @@ impl World {
     pub(crate) fn tell(&mut self, seen: &Seen<'_>) {
         if matches!(seen, Seen::Probe | Seen::Census { .. }) {
             self.narrow_promises(!matches!(seen, Seen::Probe));
+            self.look_at_rest();
         }
         if let Some(history) = &mut self.history {
             history.see(self.now, seen);
@@ -267,7 +269,8 @@ impl World {
     /// Hands a request of a local caller to a node, as its driver would.
     pub(crate) fn request(&mut self, host: HostId, request: Request) -> RequestId {
         let id = self.next_request_id();
-        if let (Request::Leave { .. } | Request::LeaveHub { .. }, Some(life)) = (&request, &mut self.hosts[host].life) {
+        let leaves = matches!(request, Request::Leave { .. } | Request::LeaveHub { .. } | Request::TryLeave { .. });
+        if let Some(life) = self.hosts[host].life.as_mut().filter(|_| leaves) {
             life.leaving = Some(id);
             if self.want_moments {
                 self.moments.push((host, Moment::Leave));
@@ -425,6 +428,7 @@ impl World {
         let time = self.hosts[host].clock.at(self.now);
         let Some(number) = self.hosts[host].life.as_ref().map(|life| life.number) else { return };
         self.inputs += 1;
+        self.note_mishap();
         if !self.astray && !self.is_for_neighbour(&input) {
             self.watch.see(self.now, &Seen::Input { host, input: &input });
             if let Input::Request { id, request: Request::Stop { ids, .. } } = &input {

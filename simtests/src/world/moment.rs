@@ -20,6 +20,8 @@ pub(crate) enum Moment {
     /// A step of a handover: a node has reported that it took a state, has committed the move, or has let the new copy
     /// serve.
     Receipt,
+    /// `Commit` is on its way to this node's standby.
+    Commit,
 }
 
 impl Moment {
@@ -42,7 +44,7 @@ impl Moment {
         match self {
             Moment::Boot | Moment::Leave => 2_000_000,
             Moment::Part => 200,
-            Moment::Receipt => 50,
+            Moment::Receipt | Moment::Commit => 50,
             _ => 5_000,
         }
     }

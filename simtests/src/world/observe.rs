@@ -8,7 +8,29 @@ use crate::base::HostId;
 use crate::oracles::ledger;
 use crate::oracles::seen::Seen;
 
+/// How long a mishap, such as a late message or a child that is going to fail, may take to show.
+pub(super) const AFTERMATH: u64 = 20_000_000;
+
 impl World {
+    /// Tells the oracles that something other than a cut, a stall or a crash is wrong for `span` microseconds.
+    pub(super) fn trouble(&mut self, span: u64) {
+        let until = &mut self.watch.truth.troubled_until;
+        *until = (*until).max(self.now.saturating_add(span));
+    }
+
+    /// Tells the oracles if the dice have drawn a fault since the last call.
+    pub(super) fn note_mishap(&mut self) {
+        if self.dice.take_mishap() {
+            self.trouble(AFTERMATH);
+        }
+    }
+
+    /// Shows the oracles whether all hubs are at rest. Only the checks of quorums ask.
+    pub(super) fn look_at_rest(&mut self) {
+        let rests = |host: HostId| self.hub(host).is_none_or(process_hub_core::Hub::is_settled);
+        self.watch.truth.at_rest = self.config.bounds.quorum > 0 && (0..self.hosts.len()).all(rests);
+    }
+
     /// Counts a host's consecutive steps at the same time, to detect busy loops.
     pub(super) fn spin(&mut self, host: HostId) -> u32 {
         let this = &mut self.hosts[host];

@@ -75,6 +75,7 @@ impl World {
         self.tell(&Seen::Booted { host, member: &member });
         self.trace.mark(self.now, host, "boot", boot.0);
         let options = self.install_release(host);
+        self.begin_look_ups(host);
         let mut hub = self.config.hub.clone();
         hub.first_start = self.hosts[host].lives == 1;
         if let Some(setting) = self.hosts[host].setting {
@@ -94,7 +95,10 @@ impl World {
             self.arrive(host, Arrival::Altering);
         }
         self.open_neighbour(host, second, options);
+        let has_all = self.disks && !self.disks_lag && !self.watch.truth.older_release;
         self.restore(host);
+        // `restore` discards a disk that has failed.
+        self.tell(&Seen::Recalled { host, all: has_all && !self.hosts[host].disk.is_empty() });
         if self.want_moments {
             self.moments.push((host, Moment::Boot));
         }

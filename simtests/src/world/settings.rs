@@ -167,6 +167,11 @@ impl World {
         self.watch.truth.settings += 1;
     }
 
+    /// Lets the oracles accept a quorum of `needed` nodes from now on, before an operator makes the cluster smaller.
+    pub(crate) fn lower_quorum(&mut self, needed: usize) {
+        self.set_bounds(Bounds { quorum: self.config.bounds.quorum.min(needed), ..self.config.bounds });
+    }
+
     fn set_bounds(&mut self, bounds: Bounds) {
         (self.config.bounds, self.watch.truth.bounds) = (bounds, bounds);
     }

@@ -6,6 +6,7 @@ mod get_or_start;
 mod guided;
 mod handover;
 mod hooks;
+mod needless;
 mod outcome;
 mod quorum;
 mod roles;
@@ -64,6 +65,9 @@ fn bounds() -> Bounds {
         sync: SECOND,
         lease: 0,
         quorum: 0,
+        majority: false,
+        rides_out: 0,
+        unlocks: 10 * SECOND,
         tokens: false,
         mutex: false,
         cold: true,
@@ -281,6 +285,7 @@ fn each_oracle_has_a_test_that_it_fires() {
         include_str!("roles.rs"),
         include_str!("handover.rs"),
         include_str!("hooks.rs"),
+        include_str!("needless.rs"),
         include_str!("rows.rs"),
     ];
     for id in Watch::ids() {

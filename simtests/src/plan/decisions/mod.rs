@@ -114,9 +114,12 @@ impl Act {
             | Act::Pause { host, .. }
             | Act::SlowNode { host, .. }
             | Act::Leave { host, .. }
+            | Act::TryLeave { host, .. }
+            | Act::LoseNameServer { host, .. }
             | Act::ResetSize { host, .. }
             | Act::Start { host, .. }
             | Act::GetOrStart { host, .. }
+            | Act::Cancel { host, .. }
             | Act::Stop { host, .. }
             | Act::Call { host, .. }
             | Act::Cast { host, .. }

@@ -51,6 +51,10 @@ impl fmt::Display for Act {
             }
             Act::Leave { host, hub_only: false, .. } => write!(f, "{} leaves", Node(*host)),
             Act::Leave { host, hub_only: true, .. } => write!(f, "{} leaves the hub", Node(*host)),
+            Act::TryLeave { host, .. } => write!(f, "{} leaves if the quorum can spare it", Node(*host)),
+            Act::LoseNameServer { host, span } => {
+                write!(f, "{} resolves no names for {} ms", Node(*host), span / 1_000)
+            }
             Act::Heal { core, .. } => write!(f, "all faults end, with {} left", nodes(core)),
             Act::ResetSize { host, size } => write!(f, "the size is reset to {size} at {}", Node(*host)),
             Act::Start { host, children: of, .. } => {
@@ -60,6 +64,7 @@ impl fmt::Display for Act {
                 write!(f, "stop({}) at {}", children(of.iter().copied()), Node(*host))
             }
             Act::GetOrStart { host, declared, .. } => write!(f, "get_or_start(c{}) at {}", declared.child, Node(*host)),
+            Act::Cancel { host, child } => write!(f, "get_or_start(c{child}) is cancelled at {}", Node(*host)),
             Act::Call { host, child, .. } => write!(f, "call(c{child}) at {}", Node(*host)),
             Act::Cast { host, child, .. } => write!(f, "cast(c{child}) at {}", Node(*host)),
             Act::Migrate { host, child, to, .. } => write!(f, "migrate(c{child} to {}) at {}", Node(*to), Node(*host)),

@@ -87,6 +87,7 @@ impl Script {
             faults_until: 0,
             long_quiet: true,
             brief: false,
+            drill: None,
             sabotage: None,
         };
         Self { made: Decisions::new(setup, Vec::new(), Vec::new()), now: 0, last: 0 }

@@ -11,6 +11,7 @@ use crate::base::random::{Purpose, Random};
 use crate::base::{custom, host_name};
 use crate::oracles::bounds::bounds;
 use crate::oracles::truth::Bounds;
+use crate::plan::drill::Drill;
 use crate::plan::{ALTER_HANDLER_TIMEOUT, Plan, node_configs};
 use crate::world::host::Clock;
 use crate::world::{NetFaults, World, WorldConfig};
@@ -111,6 +112,9 @@ pub struct Setup {
     /// Whether the convergence stage ends early once the nodes have agreed for an eighth of the time allowed for it.
     #[serde(default)]
     pub brief: bool,
+    /// The drill that the run ends with, in place of a new node and a trial.
+    #[serde(default)]
+    pub drill: Option<Drill>,
     /// The name of a deliberate defect in the core. It needs the `sabotage` feature.
     pub sabotage: Option<String>,
 }
@@ -160,6 +164,7 @@ impl Setup {
             faults_until: plan.faults_until,
             long_quiet: plan.long_quiet,
             brief: plan.brief,
+            drill: plan.drill,
             sabotage: sabotage_of(&world.hub),
         }
     }
@@ -255,7 +260,7 @@ impl Setup {
         world.altering = self.altering;
         (world.disks, world.disks_lag, world.clocks_jump) = (self.disks, self.disks_lag, self.clocks_jump);
         world.slow_disks = self.part.is_some();
-        world.two_releases = self.two_releases;
+        (world.two_releases, world.watch.truth.older_release) = (self.two_releases, self.two_releases);
         world.has_neighbour = self.neighbour;
         (world.apart, world.steered) = (self.apart, self.steered);
         if self.apart > 0 {

@@ -1,7 +1,7 @@
 //! Faults in the middle of an exchange: a node is lost between two parts of a transfer, or an answer is lost with its
 //! link.
 
-use super::Chaos;
+use super::{Chaos, around_a_timeout};
 use crate::base::HostId;
 use crate::plan::Family;
 use crate::world::World;
@@ -29,6 +29,18 @@ impl Chaos {
             }
             _ => {}
         }
+    }
+
+    /// Cuts the target of a handover off, or crashes it, before it has `Commit`. The source cannot know if it serves.
+    pub(super) fn lose_successor(&mut self, world: &mut World, now: u64, host: HostId, until: u64) {
+        world.count("successor_lost");
+        if self.random.coin() {
+            let silent = self.random.coin();
+            self.at(now, Act::Crash { host, silent });
+            return self.restart(until, host);
+        }
+        let until = now + around_a_timeout(world, &mut self.random) * self.random.between(1, 2);
+        self.cut_pairs(world, now, until, |one, other| (one == host) != (other == host));
     }
 
     fn disconnect(&mut self, world: &World, now: u64, host: HostId) {

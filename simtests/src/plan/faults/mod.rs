@@ -14,10 +14,13 @@ use crate::world::moment::Moment;
 
 mod interruptions;
 mod leases_and_detours;
+mod outages;
 mod rolling_restarts;
+mod sequels;
 mod serving;
 mod settings;
 
+pub(crate) use outages::{Outage, around_a_timeout, short_enough};
 pub(crate) use serving::serving_part;
 pub(crate) use settings::other_settings;
 
@@ -52,6 +55,10 @@ pub(crate) struct Chaos {
     /// Faults that fire when the given moment next occurs.
     armed: Vec<(Family, Moment)>,
     aim: u32,
+    target: Option<Moment>,
+    sequels: u32,
+    /// Whether all hosts must be there after the faults.
+    has_drill: bool,
     restarts: bool,
     heals: bool,
     permanent: bool,
@@ -83,6 +90,9 @@ impl Chaos {
             families: plan.families.clone(),
             armed: Vec::new(),
             aim: plan.aim,
+            target: plan.target,
+            sequels: plan.sequels,
+            has_drill: plan.drill.is_some(),
             restarts: plan.restarts,
             heals: plan.heals,
             permanent: plan.permanent,
@@ -179,6 +189,10 @@ impl Chaos {
                     self.await_moment(family, Moment::Part);
                 } else if aimed.is_none() && family == Family::Receipts {
                     self.await_moment(family, Moment::Receipt);
+                } else if aimed.is_none() && family == Family::Successor {
+                    self.await_moment(family, Moment::Commit);
+                } else if let Some(moment) = self.target.filter(|_| aimed.is_none() && family != Family::Save) {
+                    self.await_moment(family, moment);
                 } else if aimed.is_none() && self.random.chance(self.aim) {
                     let moment = self.moments.pick(&Moment::ALL).unwrap_or(Moment::View);
                     self.armed.push((family, moment));
@@ -205,7 +219,14 @@ impl Chaos {
         let others: Vec<_> = (0..world.hosts.len()).filter(|other| *other != host).collect();
         let Some(peer) = self.random.pick(&others) else { return };
         let until = now + self.random.log_between(20_000, 15_000_000);
+        if self.sequels > 0 && family != Family::Save {
+            self.plan_sequel(world, (now, until), [host, peer]);
+        }
         match family {
+            Family::Timed if now < self.busy && aimed.is_none() => {}
+            Family::Successor => self.lose_successor(world, now, host, until),
+            Family::LookUps => self.restart_without_names(world, now, host, until),
+            Family::Timed => self.timed_outage(world, now, host),
             Family::Crash | Family::Silence => {
                 let silent = family == Family::Silence;
                 world.count(if silent { "silent_crash" } else { "crash" });
@@ -443,7 +464,8 @@ impl Chaos {
         };
         // A process may leave only the hub, and then exit without notice. The cluster must find it gone, too.
         let hub_only = self.random.chance(300_000);
-        self.at(now, Act::Leave { host, deadline, hub_only });
+        let waits = !hub_only && self.random.chance(400_000);
+        self.at(now, if waits { Act::TryLeave { host, deadline } } else { Act::Leave { host, deadline, hub_only } });
         if self.random.chance(300_000) {
             let at = now + self.random.log_between(1, 2_000_000);
             self.at(at, Act::KillLeaver { host });
@@ -465,12 +487,13 @@ impl Chaos {
         // A node that lost its quorum state is readmitted only if all nodes are present, and the custom partition rule
         // never forgets a lost node.
         let needs_all = world.config.bounds.lease > 0 || matches!(world.config.hub.partition, Partition::Custom(_));
-        let whole = random.coin() || needs_all;
+        let whole = random.coin() || needs_all || self.has_drill;
         let mut core: Vec<_> = (0..hosts).filter(|_| random.chance(800_000) || whole).collect();
         if self.permanent && core.len() == hosts && hosts > 1 && !needs_all {
             core.remove(random.below(hosts));
         }
-        if let Some((mut part, needed)) = serving_part(world).filter(|_| self.permanent || random.coin()) {
+        let may_lose = |_: &_| !self.has_drill && (self.permanent || random.coin());
+        if let Some((mut part, needed)) = serving_part(world).filter(may_lose) {
             let stay = random.between(needed as u64, part.len() as u64);
             while part.len() as u64 > stay {
                 part.remove(random.below(part.len()));

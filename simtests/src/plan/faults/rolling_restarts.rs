@@ -20,6 +20,18 @@ impl Chaos {
         self.busy = self.roll(now, &order, |host| Act::Boot { host, lower: false });
     }
 
+    /// Restarts a host whose look-ups fail until `until`. Mostly its peers cannot reach it either, as at a new address.
+    pub(super) fn restart_without_names(&mut self, world: &World, now: u64, host: HostId, until: u64) {
+        let until = until.max(now + self.random.between(1_000_000, 6_000_000));
+        self.at(now, Act::Crash { host, silent: false });
+        self.at(now, Act::LoseNameServer { host, span: until - now });
+        if self.random.chance(700_000) {
+            self.cut_pairs(world, now, until, |one, other| (one == host) != (other == host));
+        }
+        let back = now + self.random.log_between(1_000, 500_000);
+        self.restart(back, host);
+    }
+
     /// Changes the encoding of one host for a while, or rolls a new encoding out host by host. A rollout that does not
     /// reach all hosts is rolled back.
     pub(super) fn upgrade(&mut self, world: &mut World, now: u64, host: HostId, until: u64) {

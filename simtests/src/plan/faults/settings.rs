@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use process_hub_core::config::{Distribution, HubConfig};
 
-use super::Chaos;
+use super::{Chaos, around_a_timeout};
 use crate::base::HostId;
 use crate::base::random::Random;
 use crate::plan::strategies;
@@ -13,7 +13,7 @@ use crate::world::World;
 use crate::world::act::Act;
 
 impl Chaos {
-    pub(super) fn change_settings(&mut self, world: &World, now: u64, host: HostId, until: u64) {
+    pub(super) fn change_settings(&mut self, world: &mut World, now: u64, host: HostId, until: u64) {
         let changes = other_settings(world, &mut self.random);
         let mut order = self.shuffled_hosts(world);
         let way = self.random.below(4);
@@ -41,12 +41,25 @@ impl Chaos {
                     self.at(at, Act::Set { host, field, value });
                     at += self.random.log_between(1, 1_000_000);
                 }
+                if self.random.chance(300_000) {
+                    self.split_change(world, now, host);
+                }
             }
             _ => {
                 self.at(now, Act::Crash { host, silent: false });
                 self.restart(now + (until - now) / 4, host);
             }
         }
+    }
+
+    /// Cuts some nodes off just as `host` changes a setting, so that the two sides follow different ones for a while.
+    fn split_change(&mut self, world: &mut World, now: u64, host: HostId) {
+        world.count("setting_meets_cut");
+        let from = now + self.random.between(0, 2 * self.delay);
+        let until = from + around_a_timeout(world, &mut self.random) * self.random.between(1, 2);
+        let share = if self.random.coin() { 0 } else { 500_000 };
+        let with: Vec<_> = (0..world.hosts.len()).map(|other| other == host || self.random.chance(share)).collect();
+        self.cut_pairs(world, from, until, |one, other| with[one] != with[other]);
     }
 }
 

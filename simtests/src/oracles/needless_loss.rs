@@ -1,0 +1,123 @@
+//! Children that end without need under a quorum: invariants CUT and KEPT of `docs/simulation.md`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use process_hub_core::StopReason;
+use process_hub_core::driver::{Effect, Packet};
+use process_hub_core::id::ChildId;
+use process_hub_core::internals::{HubMessage, Message};
+
+use super::outage::Outage;
+use super::seen::{Oracle, Seen, Verdict, kind};
+use super::truth::{Key, Truth};
+use crate::base::HostId;
+
+/// CUT: a cut or stall that is no longer than the timings promise ends no child of a healthy cluster.
+#[derive(Debug, Default)]
+pub(super) struct RidesOut {
+    outage: Outage,
+}
+
+impl Oracle for RidesOut {
+    fn id(&self) -> &'static str {
+        "CUT"
+    }
+
+    fn wants(&self) -> u32 {
+        Outage::WANTS | kind::CHILD_EFFECT
+    }
+
+    fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
+        // An outage that goes on counts up to now: the node cannot know that it will not end at once.
+        let short = self.outage.length(truth).filter(|length| *length < truth.bounds.rides_out);
+        let began = self.outage.began(truth);
+        self.outage.see(seen, truth);
+        let (Some(length), Some(began)) = (short, began) else { return };
+        match *seen {
+            Seen::Probe if self.outage.began(truth).is_none() => verdict.checked(),
+            Seen::Effect { host, effect: Effect::Stop { id, sequence, why, .. } } => {
+                // A child that was started during the outage may have been placed in a passing view.
+                let is_older = truth.instance(host, *sequence).and_then(|it| it.up).is_some_and(|up| up < began);
+                if *why == StopReason::Locked || *why == StopReason::Moved && is_older {
+                    let most = truth.bounds.rides_out;
+                    let text = format!("it is ended ({why:?}) for an outage of {length} us; {most} are promised");
+                    verdict.fails(Some(host), Some(id), text);
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+/// KEPT: after an outage of any length, a child with handover that a lock has ended goes on from its state, unless the
+/// other nodes have tried to serve without its node meanwhile.
+#[derive(Debug, Default)]
+pub(super) struct KeepsState {
+    outage: Outage,
+    /// The last instance of each child that served until a lock.
+    ended: BTreeMap<ChildId, Key>,
+    /// The instances that have adopted a state during the outage.
+    heirs: BTreeSet<Key>,
+    /// The hosts that were missing from a view which some node has asked to confirm during the outage. Such a host
+    /// cannot know that nobody has run its children.
+    passed_over: BTreeSet<HostId>,
+}
+
+impl KeepsState {
+    fn serves(&mut self, key: Key, truth: &Truth, verdict: &mut Verdict<'_>) {
+        let Some(instance) = truth.instances.get(&key) else { return };
+        let Some(last) = self.ended.remove(&instance.id).filter(|last| *last != key) else { return };
+        let before = &truth.instances[&last];
+        if before.version == instance.version && !self.passed_over.contains(&last.0) {
+            verdict.check(self.heirs.contains(&key), key.0, &instance.id, || {
+                format!(
+                    "{} begins from nothing, and no other node has served since a lock ended {}",
+                    instance.pid, before.pid
+                )
+            });
+        }
+    }
+}
+
+impl Oracle for KeepsState {
+    fn id(&self) -> &'static str {
+        "KEPT"
+    }
+
+    fn wants(&self) -> u32 {
+        Outage::WANTS | kind::CHILD_EFFECT | kind::SENT | kind::MOVE | kind::SERVING
+    }
+
+    fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
+        if !truth.bounds.all_hand_over || truth.older_release {
+            self.outage = Outage::default();
+            return;
+        }
+        self.outage.see(seen, truth);
+        if self.outage.began(truth).is_none() {
+            (self.ended, self.heirs, self.passed_over) = Default::default();
+            return;
+        }
+        let key = |host: HostId, sequence| (host, truth.hosts[host].lives, sequence);
+        match *seen {
+            Seen::Effect { host, effect: Effect::Stop { id, sequence, why: StopReason::Locked, .. } }
+                if truth
+                    .instance(host, *sequence)
+                    .is_some_and(|instance| instance.known_up && instance.up.is_some()) =>
+            {
+                self.ended.insert(id.clone(), key(host, *sequence));
+            }
+            Seen::Effect { host, effect: Effect::Send { message: Packet(Message::Hub { body, .. }), .. } }
+                if matches!(body, HubMessage::LeaseAsk { ballot: 1.., .. }) =>
+            {
+                let is_in_view = |other: &HostId| {
+                    truth.hosts[*other].member.as_ref().is_some_and(|member| truth.hosts[host].view.contains(member))
+                };
+                self.passed_over.extend((0..truth.hosts.len()).filter(|other| !is_in_view(other)));
+            }
+            Seen::Took { host, sequence, .. } => drop(self.heirs.insert(key(host, sequence))),
+            Seen::Serving { host, sequence } => self.serves(key(host, sequence), truth, verdict),
+            _ => {}
+        }
+    }
+}

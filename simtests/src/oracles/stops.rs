@@ -1,0 +1,78 @@
+//! Checks a stop at its answer: a part of invariant S22 of `docs/simulation.md`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use process_hub_core::driver::{Effect, Input, Reply, Request};
+use process_hub_core::id::{ChildId, RequestId};
+use process_hub_core::request::{StopOutcome, StopResult};
+
+use super::ledger::{LifeKey, version};
+use super::seen::{Seen, Verdict};
+use super::truth::Truth;
+use crate::base::HostId;
+
+/// Once a stop has succeeded, no member of the view in which it was carried out serves that start, or begins to.
+#[derive(Debug, Default)]
+pub(super) struct Confirmed {
+    open: BTreeMap<(HostId, RequestId), Open>,
+    /// The versions of stopped starts, with the nodes that must not run them.
+    ended: BTreeSet<(u64, LifeKey)>,
+}
+
+#[derive(Debug)]
+struct Open {
+    asked: u64,
+    /// The members of the view at that time.
+    members: Vec<LifeKey>,
+    /// The start that the node showed for each child, and whether it removed that start at once. If it queued the
+    /// request, the start and the view may have been others by then.
+    starts: BTreeMap<ChildId, (u64, bool)>,
+}
+
+impl Confirmed {
+    fn answered(&mut self, host: HostId, open: &Open, result: &StopResult, truth: &Truth, verdict: &mut Verdict<'_>) {
+        for (id, _) in result.stopped.iter().filter(|(id, _)| result.errors.iter().all(|error| error.id != *id)) {
+            let Some((version, true)) = open.starts.get(id).copied() else { continue };
+            let serves = truth.live(id).iter().find(|key| {
+                let instance = &truth.instances[*key];
+                open.members.contains(&(key.0, key.1)) && instance.version == version && instance.serves()
+            });
+            verdict.check(serves.is_none(), host, id, || format!("its stop has succeeded, and {serves:?} serves"));
+            self.ended.extend(open.members.iter().map(|member| (version, *member)));
+        }
+    }
+
+    pub(super) fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
+        match *seen {
+            Seen::Input { host, input: Input::Request { id, request: Request::Stop { ids, options, .. } } }
+                if options.wait =>
+            {
+                let members = truth.hosts[host].view.iter().filter_map(|member| truth.members.get(member).copied());
+                let shown = |id: &ChildId| Some((id.clone(), (truth.ledger.shown(host, id)?, false)));
+                let starts = ids.iter().filter_map(shown).collect();
+                self.open.insert((host, *id), Open { asked: truth.now, members: members.collect(), starts });
+            }
+            Seen::Row { host, id, lookup, .. } if lookup.is_none_or(|row| row.spec.is_none()) => {
+                let here = self.open.range_mut((host, RequestId(0))..=(host, RequestId(u64::MAX)));
+                for (_, open) in here.filter(|(_, open)| open.asked == truth.now) {
+                    let Some(start) = open.starts.get_mut(id) else { continue };
+                    start.1 = true;
+                    // A timer of the same moment may have dropped a member before the stop was carried out.
+                    let view = &truth.hosts[host].view;
+                    open.members.retain(|life| view.iter().any(|member| truth.members.get(member) == Some(life)));
+                }
+            }
+            Seen::Effect { host, effect: Effect::Reply { id, reply: Reply::Stop(outcome) } } => {
+                if let (Some(open), Ok(StopOutcome::Done(result))) = (self.open.remove(&(host, *id)), outcome) {
+                    self.answered(host, &open, result, truth, verdict);
+                }
+            }
+            Seen::Effect { host, effect: Effect::Start { spec, pid, .. } }
+                if self.ended.contains(&(version(spec), (host, truth.hosts[host].lives))) =>
+            {
+                verdict.fails(Some(host), Some(&spec.id), format!("{pid} is started after its stop has succeeded"));
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! Tests of the oracles for needless losses, needless locks, false readiness and the answers of stops.
+
+use process_hub_core::DialFailure;
+use process_hub_core::driver::{LinkEvent, Packet, SearchEvent};
+use process_hub_core::internals::{HubMessage, Known, Message};
+use process_hub_core::request::{StopOutcome, StopResult};
+use process_hub_core::steering::{Steer, Steered};
+
+use super::super::payload::SimState;
+use super::*;
+
+impl Bench {
+    /// Healthy hosts under a majority of at least two. The first runs the child.
+    fn healthy(hosts: usize) -> Self {
+        let mut bench = Self::settled(hosts);
+        let truth = &mut bench.watch.truth;
+        (truth.bounds.quorum, truth.bounds.majority, truth.bounds.rides_out) = (2, true, 2 * SECOND);
+        truth.at_rest = true;
+        bench.run(0, 1, 10);
+        bench.input(0, &Input::Child { hub: hub_id(), sequence: 1, event: ChildEvent::Started });
+        bench.wait(SECOND);
+        bench
+    }
+
+    fn cut_off(&mut self, host: HostId, on: bool) {
+        for other in (0..self.watch.truth.hosts.len()).filter(|other| *other != host) {
+            self.see(&Seen::Cut { from: host, to: other, on });
+            self.see(&Seen::Cut { from: other, to: host, on });
+        }
+    }
+
+    fn end_by_lock(&mut self) {
+        let (why, deadline) = (StopReason::Locked, Duration::from_secs(1));
+        self.effect(0, &Effect::Stop { hub: hub_id(), id: child(), sequence: 1, why, deadline });
+        self.exit(0, 1, ExitReason::Shutdown);
+    }
+
+    /// The first host is cut off for `span`, and its child ends just after that.
+    fn after_cut(span: u64, meanwhile: impl FnOnce(&mut Self)) -> Self {
+        Self::healthy(3).cut_and_lock(span, meanwhile)
+    }
+
+    fn cut_and_lock(mut self, span: u64, meanwhile: impl FnOnce(&mut Self)) -> Self {
+        self.cut_off(0, true);
+        meanwhile(&mut self);
+        self.wait(span);
+        self.cut_off(0, false);
+        self.wait(SECOND);
+        self.end_by_lock();
+        self
+    }
+
+    /// Like `after_cut`, for long, and the child has handover.
+    fn after_long_cut(meanwhile: impl FnOnce(&mut Self)) -> Self {
+        let mut bench = Self::healthy(3);
+        bench.watch.truth.bounds.all_hand_over = true;
+        bench.wait(SECOND);
+        bench.cut_and_lock(20 * SECOND, meanwhile)
+    }
+
+    /// The third host dies and the second restarts. Then the first stays locked for long.
+    fn locked_after_restart(with_disk: bool) -> Self {
+        let mut bench = Self::healthy(3);
+        bench.end_by_lock();
+        [2, 1].into_iter().for_each(|host| bench.see(&Seen::Died { host }));
+        bench.see(&Seen::Booted { host: 1, member: &lived(1, 2) });
+        bench.see(&Seen::Recalled { host: 1, all: with_disk });
+        bench.watch.truth.hosts[0].locked = true;
+        bench.wait(9 * SECOND);
+        bench.assert_quiet();
+        bench.wait(2 * SECOND);
+        bench
+    }
+
+    /// The fourth host is gone, and is `forgotten` or not. Then the third dies, and the first stays locked for long.
+    fn locked_after_visit(forgotten: bool) -> Self {
+        let mut bench = Self::healthy(4);
+        bench.end_by_lock();
+        bench.see(&Seen::Died { host: 3 });
+        (0..3).for_each(|host| bench.view(host, &[0, 1, 2]));
+        if forgotten {
+            let request = Request::Steer { hub: hub_id(), act: Steer::Forget { node: name(3) } };
+            bench.input(0, &Input::Request { id: RequestId(1), request });
+            bench.reply(0, 1, Reply::Steered(Ok(Steered::Done)));
+        }
+        bench.see(&Seen::Died { host: 2 });
+        bench.watch.truth.hosts[0].locked = true;
+        bench.wait(11 * SECOND);
+        bench
+    }
+
+    /// The second host restarts, its dials fail for these reasons, and it begins alone.
+    fn begins_alone_after(reasons: &[DialFailure]) -> Self {
+        let mut bench = Self::settled(2);
+        bench.see(&Seen::Died { host: 1 });
+        bench.see(&Seen::Booted { host: 1, member: &member(1) });
+        for reason in reasons {
+            bench.input(1, &Input::Link(LinkEvent::Failed { addr: "n1:1".into(), reason: *reason, node: None }));
+        }
+        bench.wait(3 * SECOND);
+        bench.view(1, &[1]);
+        bench
+    }
+
+    /// The first host stops a declared child, and answers that this has succeeded.
+    fn confirm_stop(&mut self) {
+        self.show(0, Some(&row(10, &[])), 1);
+        self.ask_stop(0, 1);
+        self.show(0, None, 1);
+        let result = StopResult { status: Status::Ok, stopped: vec![(child(), Vec::new())], errors: Vec::new() };
+        self.reply(0, 1, Reply::Stop(Ok(StopOutcome::Done(result))));
+    }
+}
+
+#[test]
+fn cut_a_short_cut_ends_a_child() {
+    Bench::after_cut(SECOND, |_| {}).assert_fired("CUT");
+}
+
+#[test]
+fn cut_allows_long_cuts_and_other_faults() {
+    Bench::after_cut(3 * SECOND, |_| {}).assert_quiet();
+    Bench::after_cut(SECOND, |bench| bench.see(&Seen::Died { host: 2 })).assert_quiet();
+    Bench::after_cut(SECOND, |bench| bench.watch.truth.troubled_until = bench.now + 1).assert_quiet();
+}
+
+#[test]
+fn kept_a_child_begins_from_nothing() {
+    let mut bench = Bench::after_long_cut(|_| {});
+    bench.run(0, 2, 10);
+    bench.assert_fired("KEPT");
+}
+
+#[test]
+fn kept_allows_a_child_with_its_state() {
+    let mut bench = Bench::after_long_cut(|_| {});
+    bench.start(0, 2, 10);
+    bench.see(&Seen::Took { host: 0, sequence: 2, state: SimState { value: 0, of: (0, 1, 1) }, merge: false });
+    bench.see(&Seen::Serving { host: 0, sequence: 2 });
+    assert!(!bench.fired().contains(&"KEPT"));
+}
+
+#[test]
+fn kept_allows_a_loss_after_others_served() {
+    let mut bench = Bench::after_long_cut(|bench| {
+        bench.view(1, &[1, 2]);
+        let body = HubMessage::LeaseAsk { round: 1, ballot: 2, known: Known::default() };
+        let message = Packet(Message::Hub { hub: hub_id(), body });
+        bench.effect(1, &Effect::Send { to: member(2), lane: process_hub_core::Lane::Probe, message });
+    });
+    bench.run(0, 2, 10);
+    assert!(!bench.fired().contains(&"KEPT"));
+}
+
+#[test]
+fn lock_a_majority_with_disks_stays_locked() {
+    Bench::locked_after_restart(false).assert_quiet();
+    Bench::locked_after_restart(true).assert_fired("LOCK");
+}
+
+#[test]
+fn lock_a_forgotten_name_still_counts() {
+    Bench::locked_after_visit(false).assert_quiet();
+    Bench::locked_after_visit(true).assert_fired("LOCK");
+}
+
+#[test]
+fn ready_a_rejected_node_begins_alone() {
+    Bench::begins_alone_after(&[DialFailure::Rejected, DialFailure::Unreachable]).assert_fired("READY");
+}
+
+#[test]
+fn ready_a_node_begins_before_its_look_up() {
+    for resolves in [false, true] {
+        let mut bench = Bench::settled(2);
+        bench.see(&Seen::Died { host: 1 });
+        bench.see(&Seen::Booted { host: 1, member: &member(1) });
+        bench.input(1, &Input::Search(SearchEvent::LookingUp { seed: "n1:1".into() }));
+        if resolves {
+            bench.input(1, &Input::Search(SearchEvent::Resolved { seed: "n1:1".into() }));
+        }
+        bench.view(1, &[1]);
+        assert_eq!(bench.fired().contains(&"READY"), !resolves);
+    }
+}
+
+#[test]
+fn ready_allows_beginning_when_nobody_is_there() {
+    Bench::begins_alone_after(&[DialFailure::Unreachable]).assert_quiet();
+    Bench::begins_alone_after(&[DialFailure::Rejected, DialFailure::Refused]).assert_quiet();
+}
+
+#[test]
+fn s22_a_stopped_child_serves_at_the_answer() {
+    let mut bench = Bench::settled(2);
+    bench.run(1, 1, 10);
+    bench.confirm_stop();
+    bench.assert_fired("S22");
+}
+
+#[test]
+fn s22_a_member_starts_a_child_after_its_stop() {
+    let mut bench = Bench::settled(2);
+    bench.confirm_stop();
+    assert!(!bench.fired().contains(&"S22"));
+    bench.start(1, 1, 10);
+    bench.assert_fired("S22");
+}

@@ -1,0 +1,115 @@
+//! Drills: what an operator does to a healthy cluster, or what happens to it, step by step. `run/drills` carries them
+//! out.
+
+use process_hub_core::config::{HubConfig, Partition};
+use serde::{Deserialize, Serialize};
+
+use super::profile::Profile;
+use super::{Options, Plan};
+use crate::base::random::{Random, Stream};
+use crate::oracles::truth::Bounds;
+
+/// A procedure that a run ends with, once its cluster has converged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "snake_case")]
+pub enum Drill {
+    /// Cuts and stalls that a quorum must ride out.
+    ShortCuts,
+    /// The whole network fails for about as long as a timeout, or much longer.
+    Outage,
+    /// A new node comes, goes and is forgotten. Then another restarts.
+    Visitor,
+    /// A node is replaced by one of another name, and forgotten. Then another restarts.
+    Rename,
+    /// Nodes are retired and forgotten one by one, while the network fails.
+    Shrink,
+    /// Nodes leave one after the other, beyond what the quorum can spare, and return.
+    Evictions,
+    /// With disks: all nodes that the quorum can spare are killed, and one more restarts.
+    KillAndRestart,
+    /// A rolling restart by readiness, after the cookie was replaced.
+    Cookie,
+    /// An operator changes a setting but no flags. Then the nodes restart one by one, or all at once with disks.
+    Setting,
+    /// With disks: a node is drained and rebooted.
+    DrainAndReboot,
+    /// The majority is lost for good, and an operator resets the cluster size to the survivors.
+    Survivors,
+}
+
+impl Drill {
+    /// Each drill with its weight. Those that fit few clusters weigh more.
+    const WEIGHTS: [(Drill, usize); 11] = [
+        (Drill::ShortCuts, 2),
+        (Drill::Outage, 1),
+        (Drill::Visitor, 2),
+        (Drill::Rename, 2),
+        (Drill::Shrink, 2),
+        (Drill::Evictions, 5),
+        (Drill::KillAndRestart, 10),
+        (Drill::Cookie, 1),
+        (Drill::Setting, 2),
+        (Drill::DrainAndReboot, 3),
+        (Drill::Survivors, 5),
+    ];
+
+    /// Whether the drill makes sense on such a cluster.
+    pub(crate) fn fits(self, hub: &HubConfig, bounds: &Bounds, disks: bool) -> bool {
+        let has_quorum = bounds.quorum > 0 && hub.partition.is_leased();
+        // The other rules may lock the hub for good, or until a reset, when a node is replaced.
+        let may_lose_nodes = has_quorum || hub.partition == Partition::Divergence;
+        match self {
+            Drill::ShortCuts | Drill::Evictions => has_quorum,
+            Drill::Outage => has_quorum || bounds.hands_over,
+            Drill::Visitor | Drill::Rename | Drill::Shrink | Drill::Cookie | Drill::Setting => may_lose_nodes,
+            Drill::KillAndRestart => has_quorum && disks,
+            Drill::DrainAndReboot => may_lose_nodes && disks,
+            Drill::Survivors => has_quorum && matches!(hub.partition, Partition::MajorityQuorum { .. }),
+        }
+    }
+
+    /// The name under which a run counts the drill.
+    pub(crate) fn counter(self) -> &'static str {
+        match self {
+            Drill::ShortCuts => "drill_short_cuts",
+            Drill::Outage => "drill_outage",
+            Drill::Visitor => "drill_visitor",
+            Drill::Rename => "drill_rename",
+            Drill::Shrink => "drill_shrink",
+            Drill::Evictions => "drill_evictions",
+            Drill::KillAndRestart => "drill_kill_and_restart",
+            Drill::Cookie => "drill_cookie",
+            Drill::Setting => "drill_setting",
+            Drill::DrainAndReboot => "drill_drain_and_reboot",
+            Drill::Survivors => "drill_survivors",
+        }
+    }
+}
+
+impl Plan {
+    /// Draws the drill of a seed. It needs a cluster of one release and one hub, in which any node can restart.
+    pub(super) fn draw_drill(&mut self, options: &Options) {
+        if let Some(drill) = options.drill {
+            (self.neighbour, self.hub_before, self.drill) = (false, None, Some(drill));
+            (self.conditions.two_releases, self.conditions.relays, self.conditions.seeds) = (false, false, 0);
+            self.disks |= matches!(drill, Drill::KillAndRestart | Drill::DrainAndReboot);
+            return;
+        }
+        let is_plain = !self.neighbour && !self.conditions.two_releases && self.conditions.seeds == 0;
+        // Every fourth seed keeps its trial.
+        let is_free = !options.seed.is_multiple_of(4) && self.hub_before.is_none() && !self.conditions.relays;
+        if options.profile != Profile::Swarm || !is_plain || !is_free {
+            return;
+        }
+        let (hub, bounds) = (&self.world.hub, &self.world.bounds);
+        let fitting = Drill::WEIGHTS.into_iter().filter(|(drill, _)| drill.fits(hub, bounds, self.disks));
+        let mut lots: Vec<_> = fitting.flat_map(|(drill, weight)| vec![drill; weight]).collect();
+        if bounds.quorum > 0 && bounds.all_hand_over {
+            lots.extend([Drill::Outage; 8]);
+        }
+        if bounds.quorum > 0 && matches!(hub.partition, Partition::MajorityQuorum { track_max_size: true, .. }) {
+            lots.extend([Drill::Visitor, Drill::Rename, Drill::Shrink].repeat(4));
+        }
+        self.drill = Random::new(options.seed, Stream::Drill).pick(&lots);
+    }
+}

@@ -1,0 +1,125 @@
+//! Cuts and stalls that end just before or just after one of the cluster's timeouts.
+
+use process_hub_core::config::Migration;
+
+use super::Chaos;
+use crate::base::random::Random;
+use crate::base::{HostId, SECOND, custom, micros};
+use crate::world::World;
+use crate::world::act::Act;
+
+/// The longest outage, in microseconds. It keeps runs short where a state is kept for minutes.
+const LONGEST: u64 = 30 * SECOND;
+
+/// How long a cluster is left alone after an outage that it should ride out.
+const REST: u64 = 5 * SECOND;
+
+/// A cut or a stall, to be turned into timed actions.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Outage {
+    /// The host that is cut off or stalls, unless all are.
+    pub(crate) host: HostId,
+    /// When the first link is cut, and (`until`) when the last one is back.
+    pub(crate) from: u64,
+    pub(crate) until: u64,
+    /// The longest stall that the run allows. A longer outage is always a cut.
+    pub(crate) longest_stall: u64,
+}
+
+impl Outage {
+    /// Draws what fails: one node, one direction of its links, a part of the cluster, or the whole network.
+    pub(crate) fn any(self, world: &mut World, random: &mut Random) -> Vec<(u64, Act)> {
+        let Self { host, from, until, .. } = self;
+        let span = until - from;
+        match random.below(8) {
+            0 | 1 if span <= self.longest_stall => {
+                world.count("timed_stall");
+                let stalled = if random.chance(250_000) { world.up() } else { vec![host] };
+                stalled.into_iter().map(|host| (from, Act::Pause { host, span })).collect()
+            }
+            0..=2 => {
+                world.count("timed_cut");
+                self.cut(world, |one, other| (one == host) != (other == host))
+            }
+            3 => {
+                let is_deaf = random.coin();
+                self.cut(world, |from, to| host == if is_deaf { to } else { from })
+            }
+            4 => {
+                let side: Vec<bool> = world.hosts.iter().map(|_| random.coin()).collect();
+                self.cut(world, |one, other| side[one] != side[other])
+            }
+            _ => self.of_network(world, random),
+        }
+    }
+
+    /// Cuts all links. In half of the cases they return one by one.
+    pub(crate) fn of_network(self, world: &mut World, random: &mut Random) -> Vec<(u64, Act)> {
+        let spread = if random.coin() { random.log_between(1_000, (self.until - self.from) / 2) } else { 0 };
+        world.count(if spread > 0 { "outage_ends_link_by_link" } else { "outage" });
+        let mut acts = Vec::new();
+        for (one, other) in pairs(world).filter(|(one, other)| one < other) {
+            let back = self.until.saturating_sub(random.between(0, spread)).max(self.from);
+            for (from, to) in [(one, other), (other, one)] {
+                acts.extend([(self.from, Act::Cut { from, to }), (back, Act::Uncut { from, to })]);
+            }
+        }
+        acts
+    }
+
+    fn cut(self, world: &World, is_cut: impl Fn(HostId, HostId) -> bool) -> Vec<(u64, Act)> {
+        let cut = pairs(world).filter(|(from, to)| is_cut(*from, *to));
+        cut.flat_map(|(from, to)| [(self.from, Act::Cut { from, to }), (self.until, Act::Uncut { from, to })]).collect()
+    }
+}
+
+/// All directions between two hosts.
+fn pairs(world: &World) -> impl Iterator<Item = (HostId, HostId)> + use<> {
+    let hosts = world.hosts.len();
+    (0..hosts).flat_map(move |from| (0..hosts).map(move |to| (from, to))).filter(|(from, to)| from != to)
+}
+
+/// Draws a duration close to one of the timeouts in effect, in microseconds.
+pub(crate) fn around_a_timeout(world: &World, random: &mut Random) -> u64 {
+    let (hub, membership) = (world.hub_in_effect(), &world.hosts[0].config.membership);
+    let silence = 3 * membership.keepalive;
+    let mut timeouts = vec![silence, membership.suspicion, silence + membership.suspicion, hub.barrier_timeout];
+    if hub.partition.is_leased() {
+        let fence = hub.lease + hub.stop_timeout + hub.pause_bound;
+        timeouts.extend([hub.lease / 3, hub.lease * 2 / 3, hub.lease, hub.lease + hub.stop_timeout]);
+        timeouts.extend([fence, fence + hub.barrier_timeout]);
+    }
+    for way in custom::ways(hub) {
+        match way {
+            Migration::ColdSwap { handover: true, state_ttl, .. } => timeouts.push(state_ttl),
+            Migration::HotSwap { handover: true, child_migration_timeout, retention, .. } => {
+                timeouts.extend([child_migration_timeout, retention]);
+            }
+            _ => {}
+        }
+    }
+    let timeout = random.pick(&timeouts).map_or(SECOND, micros).clamp(2_000, LONGEST);
+    let off = random.log_between(timeout / 200, timeout / 4);
+    if random.coin() { timeout + off } else { timeout - off }
+}
+
+/// Draws a duration that a quorum must ride out, mostly close to the longest; `None` if the timings promise none.
+pub(crate) fn short_enough(world: &World, random: &mut Random) -> Option<u64> {
+    let most = world.config.bounds.rides_out;
+    (most > 2_000).then(|| most - random.log_between(most / 200, most / 2))
+}
+
+impl Chaos {
+    /// Schedules a cut or stall that lasts about as long as a timeout, and lets the cluster recover before the next.
+    pub(super) fn timed_outage(&mut self, world: &mut World, now: u64, host: HostId) {
+        let short = short_enough(world, &mut self.random).filter(|_| self.random.chance(400_000));
+        let until = now + short.unwrap_or_else(|| around_a_timeout(world, &mut self.random));
+        // Another pause may follow this one.
+        let longest_stall = self.pause_bound.map_or(u64::MAX, |bound| bound / 3);
+        let outage = Outage { host, from: now, until, longest_stall };
+        for (at, act) in outage.any(world, &mut self.random) {
+            self.at(at, act);
+        }
+        self.busy = self.busy.max(until + if short.is_some() { REST } else { 2 * REST });
+    }
+}

@@ -1,0 +1,171 @@
+//! Carries out a [`Drill`] on a converged cluster. The oracles judge each step; a drill adds only the checks that need
+//! to know what the operator meant.
+
+mod names;
+mod outages;
+mod restarts;
+
+use std::time::Duration;
+
+use process_hub_core::config::Partition;
+use process_hub_core::driver::{Reply, Request};
+use process_hub_core::id::ChildId;
+use process_hub_core::quorum::grants;
+use process_hub_core::request::{StartOutcome, Status};
+
+use super::join::NEW_CHILD;
+use super::trial::TRIAL_TIMEOUT;
+use super::{PROBE, Run};
+use crate::base::random::{Random, Stream};
+use crate::base::{HostId, micros};
+use crate::oracles::seen::Seen;
+use crate::plan::drill::Drill;
+
+impl Run {
+    /// The run's drill, unless the faults have left a cluster that it does not fit.
+    pub(super) fn fitting_drill(&self, core: &[HostId]) -> Option<Drill> {
+        let is_whole = core.len() == self.world.hosts.len() && core.len() > 2 && self.world.can_rejoin(core);
+        let serves = core.iter().all(|host| self.world.hub(*host).is_some_and(|hub| !hub.is_locked()));
+        let fits = |drill: &Drill| drill.fits(self.world.hub_in_effect(), &self.bounds(), self.setup.disks);
+        self.setup.drill.filter(|drill| is_whole && serves && fits(drill) && !self.is_over())
+    }
+
+    pub(super) fn drill(&mut self, drill: Drill, core: &[HostId]) {
+        self.world.count(drill.counter());
+        let random = &mut Random::new(self.setup.seed, Stream::DrillSteps);
+        // From here on a disk has what its node knew last, as with the real driver on a healthy machine.
+        self.world.disks_lag = false;
+        self.world.tell(&Seen::Healed { core });
+        self.wait_until_idle(core);
+        self.start_some(core, random);
+        let mut hosts = core.to_vec();
+        random.shuffle(&mut hosts);
+        let declared = self.declared_at(core[0]);
+        // Each drill leaves in `hosts` those that must converge.
+        let done = match drill {
+            Drill::ShortCuts => self.cut_shortly(&hosts, random),
+            Drill::Outage => self.lose_network(&hosts, random),
+            Drill::Visitor => self.receive_visitor(&mut hosts, random),
+            Drill::Rename => self.rename(&mut hosts, random),
+            Drill::Shrink => self.retire_nodes(&mut hosts, random),
+            Drill::Evictions => self.evict(&hosts, random),
+            Drill::KillAndRestart => self.kill_and_restart(&hosts, random),
+            Drill::Cookie => self.roll_with_other_cookie(&hosts, random),
+            Drill::Setting => self.set_and_restart(&hosts, random),
+            Drill::DrainAndReboot => self.drain_and_reboot(&hosts, random),
+            Drill::Survivors => self.reset_to_survivors(&mut hosts, random),
+        };
+        if done.is_none() {
+            return;
+        }
+        hosts.sort_unstable();
+        self.recovers(&hosts, random);
+        let left = self.declared_at(hosts[0]);
+        let lost = declared.iter().find(|id| !left.contains(id));
+        self.expect(hosts[0], "a drill", lost.map(|id| format!("child {id} is no longer declared")));
+    }
+
+    /// Starts a few children, since the callers may have left none.
+    fn start_some(&mut self, core: &[HostId], random: &mut Random) {
+        for _ in 0..random.between(2, 6) {
+            self.asked += 1;
+            let start = self.start_of(NEW_CHILD + self.asked, core[0], core, TRIAL_TIMEOUT);
+            self.answered(
+                core[0],
+                "a start",
+                start,
+                |reply| matches!(reply, Reply::Start(Ok(StartOutcome::Done(result))) if result.status == Status::Ok),
+            );
+        }
+        self.pass(PROBE);
+    }
+
+    fn declared_at(&self, host: HostId) -> Vec<ChildId> {
+        let rows = self.world.hub(host).into_iter().flat_map(|hub| hub.registry().iter());
+        rows.filter(|(_, row)| row.spec.is_some()).map(|(id, _)| id.clone()).collect()
+    }
+
+    /// `None` once the run has failed. The steps of a drill return this, so that `?` skips the rest.
+    fn goes_on(&self) -> Option<()> {
+        (!self.is_over()).then_some(())
+    }
+
+    /// Reports the outcome of a check to the oracles.
+    fn expect(&mut self, host: HostId, what: &'static str, lacks: Option<String>) -> Option<()> {
+        self.goes_on()?;
+        self.world.tell(&Seen::Asked { host, what, lacks: lacks.as_deref() });
+        self.goes_on()
+    }
+
+    /// Lets `span` microseconds pass, while the oracles check their time limits.
+    fn pass(&mut self, span: u64) -> Option<()> {
+        self.pass_until(span, |_| false)
+    }
+
+    /// Like [`Self::pass`], but ends as soon as `is_done`.
+    fn pass_until(&mut self, span: u64, is_done: impl Fn(&Run) -> bool) -> Option<()> {
+        let until = self.world.now + span;
+        while self.world.now < until && !is_done(self) && !self.is_over() {
+            self.run_until((self.world.now + PROBE).min(until));
+            self.world.tell(&Seen::Probe);
+        }
+        self.goes_on()
+    }
+
+    /// Waits until all `hosts` are ready, in one view, and have nothing left to do.
+    fn await_ready(&mut self, hosts: &[HostId], what: &'static str) -> Option<()> {
+        let busy = |run: &Run| {
+            let rests = |host: &HostId| {
+                let hub = run.world.hub(*host);
+                hub.is_some_and(|hub| hub.readiness().is_ok() && hub.is_settled() && hub.view().len() == hosts.len())
+            };
+            hosts.iter().copied().find(|host| !rests(host))
+        };
+        self.pass_until(self.converges_within(hosts), |run| busy(run).is_none())?;
+        let lacks = busy(self).map(|host| {
+            let state = self.world.hub(host).map(|hub| (hub.readiness(), hub.view()));
+            format!("n{} is not ready, or not at rest: {state:?}", host + 1)
+        });
+        self.expect(hosts[0], what, lacks)
+    }
+
+    /// Has a node leave, and waits until its process has ended.
+    fn leave(&mut self, host: HostId, deadline: Duration) -> Option<()> {
+        self.world.request(host, Request::Leave { deadline });
+        self.await_exit(host, micros(deadline))
+    }
+
+    fn await_exit(&mut self, host: HostId, deadline: u64) -> Option<()> {
+        let within = deadline + self.bounds().stop + self.bounds().slack;
+        self.pass_until(within, |run| !run.world.is_up(host))?;
+        self.expect(host, "a leave", self.world.is_up(host).then(|| "the node is still there".to_owned()))
+    }
+
+    /// Ends a node's process: in order, or by a crash.
+    fn end(&mut self, host: HostId, random: &mut Random) -> Option<()> {
+        if random.coin() {
+            return self.leave(host, Duration::from_secs(5));
+        }
+        self.world.crash(host, random.chance(250_000));
+        self.goes_on()
+    }
+
+    /// Restarts the first of `hosts`, and waits until all are ready.
+    fn restart_one(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
+        self.end(hosts[0], random)?;
+        self.pass(random.log_between(1_000, 3_000_000))?;
+        self.world.boot(hosts[0], false);
+        self.await_ready(hosts, "a restart")
+    }
+
+    /// Whether the quorum's size follows the number of names.
+    fn tracks_size(&self) -> bool {
+        matches!(self.world.hub_in_effect().partition, Partition::MajorityQuorum { track_max_size: true, .. })
+    }
+
+    /// How many nodes the hub needs to serve once it has `names` names, without a reset.
+    fn needed_of(&self, names: usize) -> usize {
+        let size = u32::try_from(if self.tracks_size() { names } else { self.setup.nodes }).unwrap_or(u32::MAX);
+        grants(&self.world.hub_in_effect().partition, size).map_or(1, |needed| needed as usize)
+    }
+}

@@ -1,0 +1,71 @@
+//! Drills in which the network fails or nodes stall, and no process dies.
+
+use crate::base::random::Random;
+use crate::base::{HostId, SECOND, micros};
+use crate::oracles::outage::REST;
+use crate::plan::faults::{Outage, around_a_timeout, short_enough};
+use crate::run::{PROBE, Run};
+use crate::world::act::Act;
+
+impl Run {
+    pub(super) fn cut_shortly(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
+        for _ in 0..3 {
+            let Some(span) = short_enough(&self.world, random) else { break };
+            self.rest(hosts, random)?;
+            // The lease outlasts such a stall, so it may exceed `pause_bound`.
+            let outage = Outage { longest_stall: span, ..self.outage(random.pick(hosts)?, span) };
+            let acts = outage.any(&mut self.world, random);
+            self.play(acts)?;
+        }
+        self.goes_on()
+    }
+
+    pub(super) fn lose_network(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
+        for _ in 0..random.between(1, 2) {
+            self.rest(hosts, random)?;
+            let long = random.between(5 * SECOND, 40 * SECOND);
+            let span = if random.chance(300_000) { long } else { around_a_timeout(&self.world, random) };
+            let acts = self.outage(hosts[0], span).of_network(&mut self.world, random);
+            self.play(acts)?;
+            self.pass(self.bounds().slack)?;
+        }
+        self.goes_on()
+    }
+
+    /// Any cut or stall that lasts about as long as a timeout.
+    pub(super) fn disturb(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
+        let outage = self.outage(random.pick(hosts)?, around_a_timeout(&self.world, random));
+        let acts = outage.any(&mut self.world, random);
+        self.play(acts)
+    }
+
+    /// Waits until the oracles take the cluster for healthy, and then for any point of a lease round.
+    fn rest(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
+        self.await_ready(hosts, "the end of an outage")?;
+        self.pass(REST + PROBE + random.between(0, SECOND))
+    }
+
+    fn outage(&self, host: HostId, span: u64) -> Outage {
+        let hub = self.world.hub_in_effect();
+        let longest_stall = if hub.partition.is_leased() { micros(hub.pause_bound) } else { u64::MAX };
+        Outage { host, from: self.world.now, until: self.world.now + span, longest_stall }
+    }
+
+    /// Carries out timed actions, and waits until the last stall has ended.
+    fn play(&mut self, mut acts: Vec<(u64, Act)>) -> Option<()> {
+        acts.sort_by_key(|(at, _)| *at);
+        let mut ends = 0;
+        for (at, act) in acts {
+            self.pass(at.saturating_sub(self.world.now))?;
+            match act {
+                // After the faults, `Act::Cut` stands for a link that never returns.
+                Act::Cut { from, to } => self.world.cut(from, to),
+                _ => act.carry_out(&mut self.world),
+            }
+            if let Act::Pause { span, .. } = act {
+                ends = at + span;
+            }
+        }
+        self.pass(ends.saturating_sub(self.world.now))
+    }
+}

@@ -1,0 +1,126 @@
+//! Drills in which nodes end and return under their names.
+
+use process_hub_core::StopReason;
+use process_hub_core::steering::Steer;
+
+use crate::base::names::node_name;
+use crate::base::random::Random;
+use crate::base::{HostId, SECOND, micros};
+use crate::oracles::seen::Seen;
+use crate::plan::drill::Drill;
+use crate::plan::faults::other_settings;
+use crate::run::Run;
+use crate::run::trial::TRIAL_TIMEOUT;
+use crate::world::act::Act;
+
+impl Run {
+    /// Evicts one node more than the quorum can spare. That one must wait until another is back.
+    pub(super) fn evict(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
+        let began = self.world.now;
+        let (spared, needed) = hosts.split_at(hosts.len() - self.needed_of(hosts.len()));
+        for host in spared {
+            self.leave(*host, TRIAL_TIMEOUT)?;
+            self.pass(random.log_between(1_000, 2 * SECOND))?;
+        }
+        let deadline = 2 * self.converges_within(hosts);
+        Act::TryLeave { host: needed[0], deadline }.carry_out(&mut self.world);
+        self.pass(random.log_between(SECOND / 10, 5 * SECOND))?;
+        spared.iter().for_each(|host| self.world.boot(*host, false));
+        self.await_exit(needed[0], deadline)?;
+        self.world.boot(needed[0], false);
+        let mut instances = self.world.watch.truth.instances.values();
+        let ended = instances.find(|it| it.stopping == Some(StopReason::Locked) && it.gone.is_none_or(|at| at > began));
+        let lacks = ended.map(|instance| format!("a lock has ended {} of child {}", instance.pid, instance.id));
+        self.expect(needed[0], "evictions in a row", lacks)
+    }
+
+    pub(super) fn kill_and_restart(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
+        let (stay, killed) = hosts.split_at(self.needed_of(hosts.len()));
+        for host in killed {
+            self.world.crash(*host, random.coin());
+        }
+        self.pass(random.log_between(1_000, 10 * SECOND))?;
+        if random.chance(300_000) {
+            stay[1..].iter().for_each(|host| self.world.crash(*host, false));
+        }
+        self.end(stay[0], random)?;
+        for host in stay {
+            self.pass(random.log_between(1_000, 2 * SECOND))?;
+            self.world.boot(*host, false);
+        }
+        self.await_ready(stay, "a majority with its disks")?;
+        killed.iter().for_each(|host| self.world.boot(*host, false));
+        self.goes_on()
+    }
+
+    /// The first node returns with another cookie. It must not become ready, so the roll stops there, and the operator
+    /// puts the old cookie back.
+    pub(super) fn roll_with_other_cookie(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
+        let (host, before) = (hosts[0], self.world.hosts[hosts[0]].encoding);
+        self.leave(host, TRIAL_TIMEOUT)?;
+        // The handshake rejects another cookie as it does another encoding.
+        self.world.speak(host, before.wrapping_add(1));
+        self.world.boot(host, false);
+        let is_ready = |run: &Run| run.world.hub(host).is_some_and(|hub| hub.readiness().is_ok());
+        self.pass_until(random.between(4 * SECOND, 15 * SECOND), is_ready)?;
+        self.expect(host, "a roll with another cookie", is_ready(self).then(|| "the node is ready".to_owned()))?;
+        self.world.speak(host, before);
+        self.world.boot(host, false);
+        self.goes_on()
+    }
+
+    pub(super) fn set_and_restart(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
+        let before = self.world.hub_in_effect().shared_fields();
+        let mut changes = [(); 3].map(|()| other_settings(&self.world, random)).concat();
+        changes.retain(|(field, value)| !before.contains(&(field.into(), value.into())));
+        random.shuffle(&mut changes);
+        let Some((field, value)) = changes.pop() else { return self.goes_on() };
+        // If settings have changed before, the nodes restart with new flags, and those end an order.
+        let keeps_flags = !self.world.may_have_other_settings();
+        self.world.set(hosts[0], &field, &value);
+        self.agree(hosts);
+        self.goes_on()?;
+        self.world.tell(&Seen::Healed { core: hosts });
+        let ordered = self.world.hub_in_effect().shared_fields();
+        // After a change to a rule that the other drills avoid, a restart may need a reset.
+        if !Drill::Setting.fits(self.world.hub_in_effect(), &self.bounds(), self.setup.disks) {
+            return Some(());
+        }
+        if self.setup.disks && random.coin() {
+            hosts.iter().for_each(|host| self.world.crash(*host, false));
+            for host in hosts {
+                self.pass(random.log_between(1_000, SECOND))?;
+                self.world.boot(*host, false);
+            }
+        } else {
+            self.world.roll_out(hosts, micros(TRIAL_TIMEOUT), None);
+            let within = (self.bounds().leaves + self.converges_within(hosts)) * hosts.len() as u64;
+            self.pass_until(within, |run| run.world.rollout.is_none())?;
+        }
+        self.await_ready(hosts, "restarts after a change of settings")?;
+        // The nodes' flags would outvote the order within a few round trips.
+        self.pass(SECOND)?;
+        let now = self.world.hub_in_effect().shared_fields();
+        let lacks =
+            (keeps_flags && now != ordered).then(|| format!("{field} = {value} was ordered, and {now:?} is in effect"));
+        self.expect(hosts[0], "restarts after a change of settings", lacks)
+    }
+
+    pub(super) fn drain_and_reboot(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
+        let host = hosts[0];
+        self.world.steer(host, Steer::Drain { deadline: TRIAL_TIMEOUT });
+        self.pass(random.log_between(SECOND / 10, 5 * SECOND))?;
+        self.restart_one(hosts, random)?;
+        let steering = self.world.hub(hosts[1]).map(process_hub_core::Hub::steering)?;
+        let drains = steering.nodes.get(&node_name(host)).is_some_and(|node| node.draining);
+        self.expect(host, "a reboot after a drain", (!drains).then(|| "the node no longer drains".to_owned()))?;
+        // The checks of convergence find out whether it takes children all the same.
+        self.world.steered = true;
+        self.agree(hosts);
+        self.goes_on()?;
+        self.world.tell(&Seen::Healed { core: hosts });
+        self.world.steered = false;
+        self.world.steer(host, Steer::Undrain);
+        self.goes_on()
+    }
+}
