@@ -41,6 +41,6 @@ async fn a_custom_recorder_receives_the_metrics() {
     let _ = node.publish_metrics().await;
     let keys = keys.0.lock().unwrap();
     for name in ["process_hub_nodes", "process_hub_starts_total", "process_hub_call_duration_seconds"] {
-        assert!(keys.iter().any(|key| key.name().to_string() == name), "{name}");
+        assert!(keys.iter().any(|key| key.name() == name), "{name}");
     }
 }

@@ -124,9 +124,8 @@ impl Oracle for MajorityServes {
             }
             // The disk has the promises of the last incarnation only if that one took part.
             Seen::Recalled { host, all } => {
-                if self.served.remove(&host) && all {
-                    self.remember.insert(host);
-                }
+                let has_served = self.served.remove(&host);
+                self.remember.extend((has_served && all).then_some(host));
             }
             Seen::Input { host, input: Input::Request { id, request } } => self.asked(host, *id, request, truth),
             Seen::Effect { host, effect: Effect::Reply { id, reply: Reply::Steered(outcome) } } => {

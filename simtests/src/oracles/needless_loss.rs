@@ -107,9 +107,14 @@ impl Oracle for KeepsState {
             {
                 self.ended.insert(id.clone(), key(host, *sequence));
             }
-            Seen::Effect { host, effect: Effect::Send { message: Packet(Message::Hub { body, .. }), .. } }
-                if matches!(body, HubMessage::LeaseAsk { ballot: 1.., .. }) =>
-            {
+            Seen::Effect {
+                host,
+                effect:
+                    Effect::Send {
+                        message: Packet(Message::Hub { body: HubMessage::LeaseAsk { ballot: 1.., .. }, .. }),
+                        ..
+                    },
+            } => {
                 let is_in_view = |other: &HostId| {
                     truth.hosts[*other].member.as_ref().is_some_and(|member| truth.hosts[host].view.contains(member))
                 };
