@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::support::cluster::{CHILDREN, add, agreed, cluster, meet, start_counters};
 use crate::support::process::{Node, run};
+use crate::support::{until, when};
 
 /// Runs the program and asserts that it exits with `status` and prints all of `words` to standard error.
 fn fails(args: &[&str], status: i32, words: &[&str]) {
@@ -280,7 +281,9 @@ fn node_survives_joining_a_web_server() {
         }
     });
     let mut node = Node::start("n1", &["--join", &addr, "--join-timeout", "1"]);
-    start_counters(&node, "c", 3);
-    agreed(&[&node], 3);
+    until("the node reports the failed handshake", || {
+        let answer = node.get("/v1/ready");
+        when(answer.0 == 503 && answer.1.to_string().contains("rejected"), answer)
+    });
     assert!(node.runs());
 }

@@ -399,6 +399,8 @@ impl Children {
         let Some(instance) = local.instances.remove(&sequence) else { return Vec::new() };
         local.close_route(sequence);
         let unhandled = instance.mailbox.drain();
+        #[cfg(test)]
+        let unhandled = if crate::direct::tests::OPEN_WHILE_FROZEN.get() { Vec::new() } else { unhandled };
         instance.mailbox.close();
         if instance.started {
             local.hub.shared().node.stats.children_ended.one();

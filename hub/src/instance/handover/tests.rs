@@ -197,7 +197,8 @@ async fn undecodable_or_slow_states_are_refused() {
     assert_eq!(alone.event().await, Started);
     handover(&odd, &Bytes::from_static(&[1, 2, 3, 4]));
     let StateTaken { result: Err(why) } = alone.event().await else { panic!("it makes no sense") };
-    assert_eq!(why, "the bytes are not such a value: 3 bytes are left over");
+    let reason = "read as bincode, which needs the very type that wrote it: 3 bytes are left over";
+    assert_eq!(why, format!("the bytes are not such a value: {reason}"));
     let slow = alone.stand_by::<Sum>(2, Mood::Hanging);
     assert_eq!(alone.event().await, Started);
     handover(&slow, &State::of(&70_u64).unwrap().into_bytes());
