@@ -286,7 +286,7 @@ fn fence_allows_for_clock_drift() {
     let [lease, stop, pause] = [3, 5, 1].map(Duration::from_secs);
     for (drift, micros) in [(0, 9_000_001), (200, 9_003_601), (100_000, 11_000_001), (500_000, 27_000_001)] {
         let spans = Spans::new(lease, stop, pause, drift);
-        assert_eq!((spans.fence, spans.every), (Duration::from_micros(micros), Duration::from_secs(1)));
+        assert_eq!((spans.fence, spans.every), (Duration::from_micros(micros), Duration::from_millis(375)));
     }
     assert_eq!(Spans::new(lease, stop, pause, u32::MAX).fence, Duration::from_micros(27_000_001));
 }

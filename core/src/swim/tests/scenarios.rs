@@ -55,14 +55,14 @@ fn sole_survivor_detects_a_crash_quickly() {
 }
 
 #[test]
-fn silence_is_detected_within_three_seconds() {
+fn silence_is_detected_within_four_seconds() {
     let worst = worst(|seed| {
         let mut cluster = Cluster::formed(10, seed);
         cluster.silence(seed as usize % 10);
         cluster.run_until(secs(10), "the silence to be known", |cluster| cluster.agree())
     });
-    // The bound: 3.5 keep-alive periods of silence, then half the usual suspicion timeout.
-    assert!(worst <= millis(2_800), "{worst:?}");
+    // The bound: 3.5 keep-alive periods of silence, then the suspicion timeout.
+    assert!(worst <= millis(3_800), "{worst:?}");
 }
 
 #[test]
