@@ -139,7 +139,7 @@ impl Membership {
     /// asks for indirect probes, where the library would declare the suspect down at once.
     pub(super) fn unrefuted(&mut self, id: Id, incarnation: u16, times: u32) {
         if times >= self.timeout_factor() {
-            return self.call(id, incarnation, 2, self.config.probe_period / 2);
+            return self.call(id, incarnation, 4, self.config.probe_period / 4);
         }
         if self.is_suspect(&id, incarnation) {
             self.queue.push(self.now + self.config.suspicion, Due::Unrefuted { id, incarnation, times: times + 1 });
