@@ -7,7 +7,7 @@ use stateright::{Checker, HasDiscoveries, Model};
 use crate::cluster::Left;
 use crate::hub::{Hub, Rule};
 use crate::properties::{ALWAYS_THERE, DRAINED, LEASED, ONE, REST, STOPPED};
-use crate::scenario::Scenario;
+use crate::scenario::{Action, Scenario};
 use crate::scenarios::{
     ON_N1, back_and_forth, calm, failing_copy, hot, hot_and_back, hot_between_others, move_and_drain, move_to,
     one_way_cut, second_source, start, stop, there_and_back, two_nodes, two_pins,
@@ -95,8 +95,27 @@ fn omitted_lease_rules_allow_two_instances() {
         let violated = walk(without(rule, leases()), 2_000_000).map(|(property, _)| property);
         assert_eq!(violated, Some(LEASED), "{rule:?}");
     }
-    let violated = walk(without(Rule::SavedGrants, restarts_under_leases()), 2_000_000);
-    assert_eq!(violated.map(|(property, _)| property), Some(LEASED));
+}
+
+/// Both other nodes restart, and are then cut off from the one that serves. Few random walks get that far.
+#[test]
+fn unsaved_grants_allow_two_instances() {
+    let serving = |scenario: Scenario| {
+        let mut cluster = scenario.init_states().remove(0);
+        let restarts = [Action::Crash(0), Action::Boot(0), Action::Crash(2), Action::Boot(2)];
+        let grants = [Action::AskLease(0), Action::AskLease(2), Action::GrantLease(0, 2), Action::GrantLease(2, 0)];
+        for action in restarts.into_iter().chain([Action::Split(1)]).chain(grants) {
+            let mut next = vec![action];
+            while let Some(&action) = next.first() {
+                cluster = scenario.next_state(&cluster, action).unwrap();
+                next.clear();
+                scenario.course(&cluster, &mut next);
+            }
+        }
+        cluster.nodes.iter().filter(|node| node.may_serve(0)).count()
+    };
+    assert_eq!(serving(restarts_under_leases()), 1);
+    assert_eq!(serving(without(Rule::SavedGrants, restarts_under_leases())), 2);
 }
 
 /// Few random walks get as far as a commit. Without clock ticks the model is small enough to search completely.
