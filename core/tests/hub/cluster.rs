@@ -196,7 +196,8 @@ fn start_waits_for_all_batch_acks() {
     world.run();
     assert_eq!(world.live.len(), 4);
     assert!(!world.replies.contains_key(&request), "n2 has half of it");
-    world.run_for(1_000);
+    // A large batch may still be on its way over a slow link, so it is repeated only after up to four seconds.
+    world.run_for(4_500);
     assert!(world.replies.contains_key(&request));
     world.replies.clear();
     world.assert_converged(4);
