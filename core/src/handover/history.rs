@@ -19,7 +19,7 @@ const VIEWS: usize = 64;
 /// The views that this node has helped to confirm, and what it started in them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct History {
-    /// The ballot of the first view.
+    /// The ballot after which the record is complete: that of the first view, or the one on the node's disk.
     first: Option<u64>,
     /// The highest ballot of a view that is no longer remembered.
     forgotten: u64,
@@ -40,6 +40,11 @@ struct Confirmed {
 }
 
 impl History {
+    /// Records that this node's earlier incarnations have voted for no ballot above `ballot`.
+    pub(super) fn begin_after(&mut self, ballot: u64) {
+        self.first = Some(ballot);
+    }
+
     /// Records a view that is being confirmed under `ballot`. Starts are recorded only if it `lacks_names`: otherwise
     /// only an earlier process of a member's name could ask for them.
     pub(super) fn confirm(&mut self, ballot: u64, members: BTreeSet<Member>, lacks_names: bool) {

@@ -122,6 +122,9 @@ impl Hub {
     /// Adds the installed view to the history. Returns false, and clears the history, under settings that keep no state
     /// through a lock: it would have a gap if they returned.
     fn record_view(&mut self, ballot: u64) -> bool {
+        if let Some(restored) = self.quorum.take_restored_ballot() {
+            self.migrations.proof.history.begin_after(restored);
+        }
         let hands_over = self.config.migration.hands_over() || matches!(self.config.migration, Migration::Custom(_));
         if !hands_over || self.leased_rule().is_none() {
             (self.migrations.proof.history, self.migrations.proof.recorded) = Default::default();

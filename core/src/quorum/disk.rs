@@ -58,6 +58,8 @@ pub(crate) struct Disk {
     owed: BTreeMap<Member, u64>,
     /// The incarnation whose promises this node has taken over.
     restored_from: Option<Boot>,
+    /// The ballot of those promises, until it is taken.
+    restored_ballot: Option<u64>,
 }
 
 impl Disk {
@@ -103,6 +105,12 @@ impl Quorum {
         last.forgotten.iter().for_each(|node| self.plan_removal(node, true, 1));
         self.standing = Standing::Counted;
         (self.disk.latest, self.disk.restored_from) = (Some(last.clone()), Some(last.by));
+        self.disk.restored_ballot = Some(last.known.ballot);
+    }
+
+    /// The highest ballot that an earlier incarnation has voted for, if the disk shows it. Only the first call has it.
+    pub(crate) fn take_restored_ballot(&mut self) -> Option<u64> {
+        self.disk.restored_ballot.take().filter(|_| self.disk.restored_from.is_some())
     }
 
     /// The promises to write with the node's other state.
