@@ -104,9 +104,9 @@ fn a_failed_call_says_whether_it_may_have_been_handled() {
     let [n1, n2] = cluster(["n1", "n2"]);
     let id = counters_on(&[&n1, &n2], "n2").remove(0);
     let verdict = |(status, body): Answer| (status, body["error"]["may_have_been_handled"].as_bool());
-    assert_eq!(verdict(call(&n1, "nobody", &json!({"add": 1}))), (404, Some(false)));
+    assert_eq!(verdict(call(&n1, "missing", &json!({"add": 1}))), (404, Some(false)));
     assert_eq!(verdict(call(&n1, &id, &json!("nonsense"))), (400, Some(false)));
-    assert_eq!(verdict(n1.get(&format!("{CHILDREN}/nobody"))), (404, None));
+    assert_eq!(verdict(n1.get(&format!("{CHILDREN}/missing"))), (404, None));
     n2.signal(Signal::STOP);
     assert_eq!(
         verdict(n1.post(&format!("{CHILDREN}/{id}/call?timeout_ms=100"), &json!({"add": 1}))),

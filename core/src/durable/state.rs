@@ -56,7 +56,7 @@ sections! {
     pause: Option<Pause>,
     /// The effective settings, once they have changed.
     settings: Option<SavedSettings>,
-    /// What this node has promised as a member of a quorum.
+    /// This node's votes and quorum memory, which let it count at once after a restart.
     quorum: Option<Promises>,
 }
 

@@ -16,7 +16,7 @@ use crate::protocol::WireHistory;
 /// How many views are remembered. Successive views of the same members count as one.
 const VIEWS: usize = 64;
 
-/// The views that this node has helped to confirm, and what it started in them.
+/// The views that this node has helped to confirm, and the children that it started in them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct History {
     /// The ballot after which the record is complete: that of the first view, or the one on the node's disk.
@@ -106,7 +106,7 @@ impl History {
         self.unserved.remove(&standby);
     }
 
-    /// The report for `asker`, whose last complete view had the ballot `since`. `reports` tells the members that answer
+    /// The report for `asker`, whose last complete view had the ballot `since`. `reports` selects members that answer
     /// the same question.
     pub(super) fn report(&self, asker: &Member, since: u64, reports: impl Fn(&Member) -> bool) -> WireHistory {
         let (mut is_whole, mut started) = (self.forgotten <= since, BTreeSet::new());
@@ -151,7 +151,7 @@ pub(super) struct Finding {
     unserved: BTreeMap<Member, BTreeSet<u64>>,
 }
 
-/// What became of a child while this node kept its state.
+/// Whether a state that this node kept through a lock is still the newest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Judgement {
     /// No other instance has served.

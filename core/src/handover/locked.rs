@@ -1,4 +1,4 @@
-//! What a lock does to states: each instance gives a last snapshot before it ends, and this node keeps the states until
+//! States during a lock: each instance gives a last snapshot before it ends, and this node keeps the states until
 //! `proof` has shown whether they are still the newest.
 
 use alloc::vec::Vec;
@@ -100,7 +100,7 @@ impl Hub {
         self.store_snapshot(sequence, state);
     }
 
-    /// Stops an instance that was asked for its last snapshot, within what is left of `stop_timeout`: the fence counts
+    /// Stops an instance that was asked for its last snapshot, within the rest of `stop_timeout`: the fence counts
     /// it from the lock.
     pub(super) fn end_saving(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let Some(source) = self.migrations.source_mut(sequence).filter(|source| source.stage == Stage::Saving) else {

@@ -1,4 +1,4 @@
-//! After a lock: this node asks the members what was started without it, and then uses or drops each state that it has
+//! After a lock: this node asks which children were started without it, and then uses or drops each state that it has
 //! kept. It answers the same question for others.
 
 use alloc::collections::{BTreeMap, BTreeSet};

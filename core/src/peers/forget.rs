@@ -9,7 +9,7 @@ use crate::peers::incarnations::Incarnation;
 use crate::protocol::Phase;
 use crate::registry::MAX_ORIGINS;
 
-/// A hub that knows this many absent names is probably never told to forget any.
+/// With this many absent names, the operator probably never forgets any.
 const MANY_ABSENT: usize = 100;
 
 /// A hub's history of nodes has grown so much that an operator should act, long before it reaches a limit.

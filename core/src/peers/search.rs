@@ -34,7 +34,7 @@ impl Search {
         Self { seeds, unresolved: BTreeMap::new(), rejections: BTreeMap::new() }
     }
 
-    /// Applies a report of the driver. `is_up` tells whether a member is up at an address, which outweighs a failure.
+    /// Applies a report of the driver. `is_up` is whether a member is up at an address, which outweighs a failure.
     pub(crate) fn report(&mut self, now: Time, event: &SearchEvent, is_up: impl Fn(&Addr) -> bool) {
         let counts = |seed: &Addr| self.seeds.contains(seed) && !is_up(seed);
         match event {

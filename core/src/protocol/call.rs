@@ -1,4 +1,4 @@
-//! The messages by which a caller's node finds out what became of its calls.
+//! The messages by which a caller's node learns the outcome of its open calls.
 
 use alloc::vec::Vec;
 
@@ -28,7 +28,7 @@ pub struct CallReport {
     /// The calls whose replies the host has sent, and can send again.
     #[serde(with = "bounded::list")]
     pub answered: Vec<u64>,
-    /// The calls of which the host no longer knows whether they were handled, or with what reply.
+    /// The calls of which the host no longer knows whether they were handled, or with which reply.
     #[serde(with = "bounded::list")]
     pub unknown: Vec<u64>,
 }

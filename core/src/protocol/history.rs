@@ -1,4 +1,4 @@
-//! What a member remembers of the views that a quorum confirmed without another member.
+//! A member's record of the views that a quorum confirmed without another member.
 
 use alloc::vec::Vec;
 

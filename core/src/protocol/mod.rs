@@ -320,7 +320,7 @@ pub enum HubMessage {
         /// How long the sender waits.
         timeout: Duration,
     },
-    /// Asks what became of calls that have no answer.
+    /// Asks for the outcome of calls that have no answer.
     CallInquiry(CallInquiry),
     /// The answer to a [`HubMessage::CallInquiry`].
     CallReport(CallReport),
@@ -347,7 +347,7 @@ pub enum HubMessage {
         /// The name.
         node: NodeId,
     },
-    /// Asks what was started without the sender, which has kept states through a lock. Answered by
+    /// Asks which children were started without the sender, which has kept states through a lock. Answered by
     /// [`HubMessage::History`] once the view is complete at the receiver.
     HistoryAsk {
         /// The hash and the epoch of the sender's complete view.

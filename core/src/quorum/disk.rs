@@ -1,6 +1,6 @@
 //! The promises that a node keeps on its disk, so that it counts towards a quorum at once after a restart.
 //!
-//! A vote counts only once the disk holds what it promises: that the node will wait out the asker's lease, and that it
+//! A vote counts only once the disk holds its promises: that the node will wait out the asker's lease, and that it
 //! knows the epoch. A view is confirmed only once a quorum's disks hold its ballot. A node whose disk fails keeps
 //! answering, so it delays no view, and its votes for the members that the disk names still count.
 
@@ -21,7 +21,7 @@ use crate::wire::bounded;
 /// The most writes that are tracked until the driver confirms them. Others count only once a later one is confirmed.
 const PENDING: usize = 8;
 
-/// What a restarted node must remember in order to count at once. This is the layout of a section of the state file.
+/// The state that a restarted node needs in order to count at once. This is the layout of a section of the state file.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Promises {
     /// The incarnation that made them.
@@ -52,7 +52,7 @@ pub(crate) struct Disk {
     latest: Option<Promises>,
     /// The writes that are not confirmed yet, with their numbers.
     pending: VecDeque<(u64, Promises)>,
-    /// What this incarnation's disk holds for certain, whichever of the pending writes have reached it.
+    /// The promises that the disk holds for certain, whichever of the pending writes have reached it.
     held: Option<Promises>,
     /// The rounds to answer again when a write is confirmed.
     owed: BTreeMap<Member, u64>,

@@ -1,4 +1,4 @@
-//! What a host remembers of other nodes' calls: enough to drop a duplicate, and to repeat a reply that was lost.
+//! A host's record of other nodes' calls: enough to drop a duplicate, and to repeat a reply that was lost.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -20,7 +20,7 @@ const OVERHEAD: usize = 256;
 /// How long a reply is kept. A caller that cannot ask for so long has given up on this node.
 const KEPT_FOR: Duration = Duration::from_secs(30);
 
-/// What became of a call that is not in progress on its host.
+/// The outcome of a call that is not in progress on its host.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Fate {
     /// It has not arrived, and is dropped if it still does.

@@ -35,7 +35,7 @@ fn short_cuts_end_no_child() {
     assert_eq!((locks(&world), &world.live), (before, &live));
 }
 
-/// TCP delivers what a cut has delayed, long after later rounds have begun.
+/// TCP delivers the messages that a cut has delayed, long after later rounds have begun.
 #[test]
 fn late_answers_keep_the_lease() {
     let mut world = founded("majority:5", &NAMES, false);

@@ -112,7 +112,7 @@ fn start_completing_at_deadline_is_consistent() {
     }
 }
 
-/// `n1` starts a job that runs on `n2`, and hears nothing from `n2`. `n3` starts the id again, after the job has
+/// `n1` starts a job that runs on `n2`, and gets nothing from `n2`. `n3` starts the id again, after the job has
 /// finished or after `n3` has stopped it. Returns the errors of the first start.
 fn job_started_again(finishes: bool) -> Vec<ChildFailure> {
     let mut world = World::new(&["n1", "n2", "n3"]);

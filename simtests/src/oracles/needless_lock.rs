@@ -21,7 +21,7 @@ pub(super) struct MajorityServes {
     names: BTreeSet<HostId>,
     /// The largest size that an operator has set, as far as some node may go by it.
     size: usize,
-    /// The hosts that have served, and know since then what they have promised.
+    /// The hosts that have served, and have kept their quorum memory since.
     remember: BTreeSet<HostId>,
     /// The hosts whose current or last incarnation has served.
     served: BTreeSet<HostId>,
@@ -135,7 +135,7 @@ impl Oracle for MajorityServes {
                 }
             }
             Seen::Probe if truth.bounds.quorum == 0 || truth.mixed => {
-                // What a node has promised under other settings says nothing about the next ones.
+                // A node's votes under other settings do not count under the next ones.
                 (self.remember, self.served) = Default::default();
             }
             Seen::Probe => {

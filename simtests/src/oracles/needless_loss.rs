@@ -59,7 +59,7 @@ pub(super) struct KeepsState {
     /// The instances that have adopted a state during the outage.
     heirs: BTreeSet<Key>,
     /// The hosts that were missing from a view which some node has asked to confirm during the outage. Such a host
-    /// cannot know that nobody has run its children.
+    /// cannot know that no other node has run its children.
     passed_over: BTreeSet<HostId>,
 }
 

@@ -1,5 +1,5 @@
 //! Recognises an outage: cuts and stalls that strike a healthy cluster under a quorum, while nothing else goes wrong.
-//! Only then is it clear what a lost child was lost to.
+//! Only then is the cause of a lost child clear.
 
 use std::collections::BTreeSet;
 

@@ -35,7 +35,7 @@ pub(crate) enum Seen<'a> {
     Saving { host: HostId },
     /// The save is complete: the disk holds the declarations as of its beginning.
     Saved { host: HostId },
-    /// A node that has just booted has read its disk, if it has one. With `all`, that has what the node knew last.
+    /// A node that has just booted has read its disk, if it has one. With `all`, the disk has its last state.
     Recalled { host: HostId, all: bool },
     /// A node emits an effect.
     Effect { host: HostId, effect: &'a Effect },

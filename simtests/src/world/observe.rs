@@ -12,13 +12,13 @@ use crate::oracles::seen::Seen;
 pub(super) const AFTERMATH: u64 = 20_000_000;
 
 impl World {
-    /// Tells the oracles that something other than a cut, a stall or a crash is wrong for `span` microseconds.
+    /// Notifies the oracles that something other than a cut, a stall or a crash is wrong for `span` microseconds.
     pub(super) fn trouble(&mut self, span: u64) {
         let until = &mut self.watch.truth.troubled_until;
         *until = (*until).max(self.now.saturating_add(span));
     }
 
-    /// Tells the oracles if the dice have drawn a fault since the last call.
+    /// Notifies the oracles if the dice have drawn a fault since the last call.
     pub(super) fn note_mishap(&mut self) {
         if self.dice.take_mishap() {
             self.trouble(AFTERMATH);

@@ -27,7 +27,7 @@ pub(crate) struct Outage {
 }
 
 impl Outage {
-    /// Draws what fails: one node, one direction of its links, a part of the cluster, or the whole network.
+    /// Draws the target: one node, one direction of its links, a part of the cluster, or the whole network.
     pub(crate) fn any(self, world: &mut World, random: &mut Random) -> Vec<(u64, Act)> {
         let Self { host, from, until, .. } = self;
         let span = until - from;

@@ -7,7 +7,7 @@ use crate::base::random::{Purpose, Random};
 use crate::plan::Family;
 use crate::world::World;
 
-/// What may follow a fault. The last one needs disks.
+/// The acts that may follow a fault. The last one needs disks.
 const SEQUELS: [Family; 7] = [
     Family::Crash,
     Family::Crash,

@@ -33,7 +33,7 @@ impl Run {
     pub(super) fn drill(&mut self, drill: Drill, core: &[HostId]) {
         self.world.count(drill.counter());
         let random = &mut Random::new(self.setup.seed, Stream::DrillSteps);
-        // From here on a disk has what its node knew last, as with the real driver on a healthy machine.
+        // From here on a disk has its node's last state, as with the real driver on a healthy machine.
         self.world.disks_lag = false;
         self.world.tell(&Seen::Healed { core });
         self.wait_until_idle(core);
