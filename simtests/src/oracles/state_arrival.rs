@@ -49,7 +49,9 @@ impl Owed {
             Seen::Effect { host, effect: Effect::Stop { id, sequence, why: StopReason::Locked, .. } } => {
                 let key = (host, truth.hosts[host].lives, *sequence);
                 let Some(instance) = truth.instances.get(&key) else { return };
-                let unasked = instance.serves() && instance.known_up && !self.reported.contains(&key);
+                // A node checks its lease before it handles an input, so it may lock while the copy is still starting.
+                let has_state = instance.serves() && instance.known_up && truth.just_started != Some((host, *sequence));
+                let unasked = has_state && !self.reported.contains(&key);
                 verdict.check(!unasked, host, id, || format!("{} ends in a lock without its state", instance.pid));
             }
             Seen::Ended { host, sequence } => {

@@ -198,6 +198,8 @@ pub(crate) struct Truth {
     pub(crate) troubled_until: u64,
     /// Whether some nodes may run an older release, which promises less.
     pub(crate) older_release: bool,
+    /// The copy whose start is the input of the current step. No message can have reached it yet.
+    pub(crate) just_started: Option<(HostId, u64)>,
     /// Whether no hub had work left at the last probe. Kept up to date only under a quorum.
     pub(crate) at_rest: bool,
     /// Whether relayed messages arrive in time.
@@ -340,6 +342,12 @@ impl Truth {
     pub(crate) fn see(&mut self, seen: &Seen<'_>) {
         let now = self.now;
         ledger::see(self, seen);
+        if let Seen::Input { host, input } = *seen {
+            self.just_started = match input {
+                Input::Child { sequence, event: ChildEvent::Started, .. } => Some((host, *sequence)),
+                _ => None,
+            };
+        }
         match *seen {
             Seen::Booted { host, member } => {
                 let lives = self.hosts[host].lives + 1;

@@ -395,6 +395,20 @@ fn s16_exempts_state_of_outranked_start() {
 }
 
 #[test]
+fn s16_a_lock_asks_for_the_state_unless_the_copy_has_just_started() {
+    for has_just_started in [false, true] {
+        let mut bench = bench(cold);
+        bench.run(0, 1, 10);
+        bench.input(0, &Input::Child { hub: hub_id(), sequence: 1, event: ChildEvent::Started });
+        if !has_just_started {
+            bench.input(0, &Input::Tick);
+        }
+        bench.end(0, 1, StopReason::Locked);
+        assert_eq!(bench.fired().contains(&"S16"), !has_just_started, "{:?}", bench.watch.violations);
+    }
+}
+
+#[test]
 fn s16_exempts_state_of_locked_hub() {
     for locked in [false, true] {
         let mut bench = left();
