@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use process_hub_core::config::{Distribution, Partition};
+use process_hub_core::config::{Distribution, Partition, Synchronization};
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::ChildId;
 use process_hub_core::request::{StartOutcome, Status, StopOptions, StopOutcome, Target};
@@ -132,9 +132,12 @@ impl Run {
         request: Request,
         good: impl Fn(&Reply) -> bool,
     ) {
+        // A custom strategy may omit a broadcast, which is then sent again. In a move, each of three nodes may do so.
+        let is_custom = matches!(self.world.hub_in_effect().synchronization, Synchronization::Custom(_));
+        let is_move = matches!(request, Request::Steer { act: Steer::Migrate { .. }, .. });
+        let within = self.bounds().answers + if is_custom && is_move { SECOND } else { 0 };
         self.world.keep_replies = true;
         let id = self.world.request(host, request);
-        let within = self.bounds().answers;
         self.expect_within(host, what, within, |run| {
             (!run.world.replies.contains_key(&(host, id))).then(|| "it is not answered".to_owned())
         });
