@@ -213,7 +213,9 @@ impl Hub {
     pub(crate) fn had_incarnation(&mut self, boot: Boot) {
         // Peers report an incarnation that has left as the next boot.
         let is_later = |writer: &mut Boot| boot != self.me.boot && boot.0 > writer.0.saturating_add(1);
-        if self.phase == Phase::Joining && self.quorum.disk.restored_from.take_if(is_later).is_some() {
+        let is_outdated = self.phase == Phase::Joining && self.quorum.disk.restored_from.take_if(is_later).is_some();
+        // The node may have switched to a rule without promises since, under which no round would end the wait.
+        if is_outdated && self.quorum.guards_names() {
             self.quorum.standing = Standing::Waiting;
         }
     }
