@@ -7,7 +7,7 @@ use crate::config::{Partition, limits};
 use crate::driver::{Effect, Reply};
 use crate::hub::{Hub, Step};
 use crate::id::{Member, NodeId, RequestId};
-use crate::protocol::{HubMessage, Known, Standing, WireLoss, WireMemory};
+use crate::protocol::{HubMessage, Known, Phase, Standing, WireLoss, WireMemory};
 use crate::request::ResetError;
 
 impl Hub {
@@ -199,7 +199,20 @@ impl Hub {
         self.quorum.memory.grow(u32::try_from(names).unwrap_or(u32::MAX));
         self.evaluate_custom_rule();
         self.send_to_all(step, &HubMessage::Reset(self.wire_memory(step.now)));
+        let joining = self.peers.values().filter(|peer| peer.is_accepted() && peer.phase == Some(Phase::Joining));
+        let joining: Vec<Member> = joining.map(|peer| peer.member.clone()).collect();
+        self.quorum.last_reset = (!joining.is_empty()).then(|| (self.quorum.memory.known().epoch, joining));
         self.review(step);
         self.refresh_view(step);
+    }
+
+    /// Sends an operator's reset again to a peer that is still recovering, since the first message may have been lost.
+    /// A later incarnation of that peer does not get it: it may have made promises after the reset.
+    pub(super) fn repeat_reset(&self, step: &mut Step<'_>, to: &Member) {
+        let Some((epoch, joining)) = &self.quorum.last_reset else { return };
+        let is_joining = self.peers.get(&to.node).is_some_and(|peer| peer.phase == Some(Phase::Joining));
+        if is_joining && *epoch == self.quorum.memory.known().epoch && joining.contains(to) {
+            self.send_first(step, to, HubMessage::Reset(self.wire_memory(step.now)));
+        }
     }
 }

@@ -15,6 +15,8 @@ mod tests;
 pub(crate) mod tokens;
 mod verdict;
 
+use alloc::vec::Vec;
+
 pub(crate) use disk::Promises;
 pub(crate) use lease::{Answer, Confirm, Lease, Purpose, Spans};
 pub(crate) use memory::Memory;
@@ -61,6 +63,8 @@ pub(crate) struct Quorum {
     pub(crate) lineage: u32,
     /// An operator's reset has arrived, so this node may recover without reading from a quorum.
     pub(crate) reset_by_operator: bool,
+    /// The epoch of an operator's reset on this node, and the peers that were joining then.
+    last_reset: Option<(u32, Vec<Member>)>,
     /// A newcomer that makes the cluster larger votes only once this many members, a quorum of the smaller cluster, know
     /// its name. Otherwise two newcomers and one member could outvote members that know of neither.
     witnesses_needed: Option<u32>,
@@ -103,6 +107,7 @@ impl Quorum {
             ballot: 0,
             lineage: 0,
             reset_by_operator: false,
+            last_reset: None,
             witnesses_needed: None,
             disk: disk::Disk::default(),
             #[cfg(feature = "sabotage")]

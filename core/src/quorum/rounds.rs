@@ -167,6 +167,7 @@ impl Hub {
         if self.quorum.needed().is_none() {
             return;
         }
+        self.repeat_reset(step, from);
         if self.meet_epoch(step, from, known) {
             self.quorum.memory.record(ballot);
         } else if known.epoch > self.quorum.memory.known().epoch {

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use process_hub_core::config::{HubConfig, Partition};
-use process_hub_core::driver::{Effect, Effects, Packet};
-use process_hub_core::id::{Boot, HubId, Member, NodeId};
+use process_hub_core::driver::{Effect, Effects, Packet, Request};
+use process_hub_core::id::{Boot, HubId, Member, NodeId, RequestId};
 use process_hub_core::internals::{
     Batch, Hello, HubInput, HubMessage, Known, Mark, Message, Snapshot, Standing, WireContext, WireLoss, WireMemory,
 };
@@ -137,6 +137,20 @@ fn reset_counts_although_epoch_is_known() {
     assert_eq!(n1.counts_for(), Standing::Waited, "n1 may have known this epoch before its restart");
     n1.receive("n2", HubMessage::Reset(WireMemory { known: after_reset(), ..WireMemory::default() }));
     assert_eq!(n1.counts_for(), Standing::Counted);
+}
+
+#[test]
+fn reset_is_repeated_to_the_incarnations_that_it_was_for() {
+    let mut n1 = Restarted::new();
+    let request = Request::ResetClusterSize { hub: hub_id(), size: 4 };
+    n1.sent_after(HubInput::Request { id: RequestId(1), request });
+    n1.sent_after(HubInput::MemberUp(member("n4")));
+    let hello = n1.hello(Phase::Joining, WireMemory::default());
+    n1.receive("n4", hello);
+    for (asker, is_repeated) in [("n2", true), ("n4", false)] {
+        let sent = n1.receive(asker, HubMessage::LeaseAsk { round: 1, ballot: 0, known: after_reset() });
+        assert_eq!(sent.iter().any(|body| matches!(body, HubMessage::Reset(_))), is_repeated, "{asker}");
+    }
 }
 
 #[test]
