@@ -21,7 +21,7 @@ impl Run {
                 let (act, serves) = (chaos.heal(&self.world), serving_part(&self.world).is_some());
                 self.decide(end, act);
                 self.reset_size(end, serves);
-                self.cut_one_link_permanently();
+                self.cut_links_permanently();
                 // Also process the events due at this very instant, as a replay does.
                 self.world.run_until(self.world.now);
             }
@@ -80,9 +80,9 @@ impl Run {
         })
     }
 
-    /// In some runs, cuts the link between two nodes of the core for good, so that others must relay their messages.
-    /// Runs with a quiet stage are exempt, because it checks idle traffic.
-    fn cut_one_link_permanently(&mut self) {
+    /// In some runs, cuts links of one node of the core for good, so that others must relay its messages: one link, or
+    /// all but one in a run about relays. Runs with a quiet stage are exempt, because it checks idle traffic.
+    fn cut_links_permanently(&mut self) {
         let Some(core) = self
             .core()
             .filter(|core| core.len() > 2 && self.until != Stage::Quiet)
@@ -93,8 +93,9 @@ impl Run {
             return;
         };
         let at = usize::try_from(self.setup.seed / PARTED).unwrap_or(0) % core.len();
-        let (one, other) = (core[at], core[(at + 1) % core.len()]);
-        for (from, to) in [(one, other), (other, one)] {
+        let cuts = if self.setup.relays { core.len() - 2 } else { 1 };
+        let pairs: Vec<_> = (1..=cuts).map(|after| (core[at], core[(at + after) % core.len()])).collect();
+        for (from, to) in pairs.into_iter().flat_map(|(one, other)| [(one, other), (other, one)]) {
             self.decide(self.world.now, Act::Cut { from, to });
         }
     }
