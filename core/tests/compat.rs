@@ -74,6 +74,7 @@ fn newer_inputs_keep_their_recorded_bytes() {
     let mut options = HubOptions::default();
     options.max_protocol = 2;
     let child = |event| driver::Input::Child { hub: hub(), sequence: 3, event };
+    let steer = |act| driver::Input::Request { id, request: driver::Request::Steer { hub: hub(), act } };
     let inputs = [
         driver::Input::Request { id, request: driver::Request::OpenHub(HubConfig::new(hub()), options) },
         driver::Input::Request {
@@ -100,6 +101,8 @@ fn newer_inputs_keep_their_recorded_bytes() {
         driver::Input::Search(driver::SearchEvent::Resolved { seed: "all:1".into() }),
         driver::Input::Search(driver::SearchEvent::Rejected { seed: "all:1".into(), at: "n2:1".into() }),
         driver::Input::Search(driver::SearchEvent::RejectedIncoming { from: "n2".into() }),
+        steer(process_hub_core::steering::Steer::Unset { name: "migration".into() }),
+        steer(process_hub_core::steering::Steer::Offer { labels: ["db"].into_iter().collect(), on: true }),
     ];
     let mut written = Vec::new();
     for input in &inputs {

@@ -157,6 +157,14 @@ impl Labels {
         wanted.iter().all(|label| self.as_slice().binary_search(label).is_ok())
     }
 
+    pub(crate) fn with(&self, others: &Labels) -> Labels {
+        self.iter().chain(others.iter()).collect()
+    }
+
+    pub(crate) fn without(&self, others: &Labels) -> Labels {
+        self.iter().filter(|label| others.iter().all(|other| other != *label)).collect()
+    }
+
     /// Whether the set is valid for a node: at most [`limits::LABELS`] labels, each of 1 to [`limits::LABEL`] bytes.
     #[must_use]
     pub fn are_within_limits(&self) -> bool {

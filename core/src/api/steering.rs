@@ -89,6 +89,14 @@ pub enum Steer {
         /// The setting.
         name: SmolStr,
     },
+    /// Add or remove labels that describe a present ability of this node, such as its connection to a database. They
+    /// are not saved, and [`Steer::Labels`] leaves them alone.
+    Offer {
+        /// The labels.
+        labels: Labels,
+        /// Whether the node has them from now on.
+        on: bool,
+    },
 }
 
 /// The outcome of a [`Steer`] that was not refused.

@@ -29,7 +29,7 @@ impl Disk {
             cordoned: attributes.cordoned,
             draining: attributes.draining,
             weight: change(&self.configured.weight, &attributes.weight),
-            labels: change(&self.configured.labels, &attributes.labels),
+            labels: change(&self.configured.labels, &attributes.labels.without(&self.offered)),
             ..Sections::default()
         }
     }

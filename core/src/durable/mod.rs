@@ -36,6 +36,8 @@ pub(crate) struct Disk {
     confirmed: u64,
     /// The attributes that this node is configured with.
     configured: Attributes,
+    /// The labels of this node that are not saved, because the program offers them again after a restart.
+    pub(crate) offered: crate::spec::Labels,
     answers: Vec<answers::Waiting>,
 }
 

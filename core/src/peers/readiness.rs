@@ -31,6 +31,8 @@ pub enum NotReady {
     LookingUp,
     /// A name to join does not resolve, so the node cannot know whether its cluster exists.
     LookUpFailed,
+    /// The hub keeps its durable children in another store than the one that this node was given.
+    OtherStore,
 }
 
 impl NotReady {
@@ -47,6 +49,7 @@ impl NotReady {
             Self::Rejected => "rejected",
             Self::LookingUp => "looking_up",
             Self::LookUpFailed => "look_up_failed",
+            Self::OtherStore => "other_store",
         }
     }
 
@@ -80,6 +83,7 @@ impl fmt::Display for NotReady {
             Self::Rejected => "the node's handshake with a running node fails",
             Self::LookingUp => "the node is looking up a name to join",
             Self::LookUpFailed => "a name to join does not resolve",
+            Self::OtherStore => "the hub keeps its durable children in another store than this node's",
         })
     }
 }

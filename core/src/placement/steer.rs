@@ -60,7 +60,8 @@ impl Hub {
                 Ok(())
             }
             Steer::Weight(weight) => self.set_weight(step, weight),
-            Steer::Labels(labels) => self.set_labels(step, labels),
+            Steer::Labels(labels) => self.replace_labels(step, &labels, self.disk.offered.clone()),
+            Steer::Offer { labels, on } => self.offer_labels(step, &labels, on),
             Steer::Set { name, value } => self.order_setting(step, &name, &value),
             Steer::Unset { name } => self.withdraw_order(step, &name),
             Steer::Forget { node } => {
@@ -106,10 +107,18 @@ impl Hub {
         Ok(())
     }
 
-    fn set_labels(&mut self, step: &mut Step<'_>, labels: Labels) -> Result<(), SteerError> {
+    fn offer_labels(&mut self, step: &mut Step<'_>, labels: &Labels, on: bool) -> Result<(), SteerError> {
+        let lasting = self.attributes.labels.without(&self.disk.offered);
+        let offered = if on { self.disk.offered.with(labels) } else { self.disk.offered.without(labels) };
+        self.replace_labels(step, &lasting, offered)
+    }
+
+    fn replace_labels(&mut self, step: &mut Step<'_>, lasting: &Labels, offered: Labels) -> Result<(), SteerError> {
+        let labels = lasting.with(&offered);
         if !labels.are_within_limits() {
             return Err(SteerError::BadLabels);
         }
+        self.disk.offered = offered;
         self.describe(step, |attributes| attributes.labels = labels);
         Ok(())
     }

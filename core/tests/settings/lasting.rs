@@ -184,6 +184,23 @@ fn steering_and_its_end_outlast_a_restart() {
 }
 
 #[test]
+fn offered_labels_outlast_an_operator_but_no_restart() {
+    let mut world = with_disks();
+    let labels = |world: &World| -> Vec<String> {
+        world.hubs["n1"].steering().nodes[&node("n2")].labels.iter().map(ToString::to_string).collect()
+    };
+    let offer = |label, on| Steer::Offer { labels: [label].into_iter().collect(), on };
+    for act in
+        [offer("db", true), offer("gpu", true), Steer::Labels(["ssd"].into_iter().collect()), offer("gpu", false)]
+    {
+        command(&mut world, "n2", act).unwrap();
+    }
+    assert_eq!(labels(&world), ["db", "ssd"]);
+    restart_all(&mut world, 2, &config(&[]));
+    assert_eq!(labels(&world), ["ssd"]);
+}
+
+#[test]
 fn a_pause_is_saved_by_all_members() {
     let mut world = with_disks();
     command(&mut world, "n1", Steer::Pause).unwrap();
