@@ -247,6 +247,7 @@ impl Node {
                     && origin != *self.member()
                     && !(body.is_farewell() && self.membership.route(&origin) == Route::Direct) =>
             {
+                self.membership.relayed(&from, &origin);
                 if !self.membership.is_up(&origin) {
                     self.with_membership(effects, |membership, now, facts| {
                         membership.relayed_from_down(now, &from, &origin, facts);

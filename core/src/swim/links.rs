@@ -201,6 +201,10 @@ impl Membership {
 
     /// Removes the link to `node`, if any, and reports `LinkDown`. Returns the peer's address and the link's age.
     fn drop_link(&mut self, node: &NodeId, facts: &mut Vec<Fact>) -> Option<(Addr, Duration)> {
+        self.names.get(node)?.link.as_ref()?;
+        for (_, other) in self.names.iter_mut() {
+            other.proven_relay.take_if(|relay| relay == node);
+        }
         let name = self.names.get_mut(node)?;
         let link = name.link.take()?;
         self.changed |= name.is_hidden();

@@ -55,6 +55,8 @@ pub(super) struct Name {
     pub(super) contested: Option<Time>,
     /// The relays that failed to reach the node, and when.
     pub(super) dead_ends: BTreeMap<NodeId, Time>,
+    /// A relay that has been seen to reach the node since another has failed. It is used until it fails too.
+    pub(super) proven_relay: Option<NodeId>,
     /// The incarnation that the node's hubs have forgotten.
     pub(super) forgotten: Option<Boot>,
     pub(super) hash: u64,
@@ -78,6 +80,7 @@ impl Name {
             called: false,
             contested: None,
             dead_ends: BTreeMap::new(),
+            proven_relay: None,
             forgotten: None,
         }
     }
@@ -108,6 +111,14 @@ impl Name {
         self.suspected = false;
         self.reports.clear();
         self.dead_ends.clear();
+        self.proven_relay = None;
+    }
+
+    /// Records that `relay` has just reached the node. While no relay has failed, the route stays as it is.
+    pub(super) fn reached_by(&mut self, relay: &NodeId) {
+        if !self.dead_ends.is_empty() {
+            self.proven_relay.get_or_insert_with(|| relay.clone());
+        }
     }
 
     /// Records the answer to probe `number` and returns when the probe was sent. Earlier probes are discarded.
@@ -160,6 +171,7 @@ impl Names {
     pub(super) fn vouch(&mut self, node: &str, boot: Boot, by: &NodeId, now: Time) {
         if let Some(name) = self.names.get_mut(node).filter(|name| name.id.boot == boot) {
             name.vouched = Some((by.clone(), now));
+            name.reached_by(by);
         }
     }
 

@@ -34,13 +34,20 @@ impl Membership {
         let mut pair = [0; 24];
         pair[..8].copy_from_slice(&stable_hash(self.me.node.as_str().as_bytes()).to_le_bytes());
         pair[8..16].copy_from_slice(&target.hash.to_le_bytes());
-        // Prefer a relay that never failed, then the oldest failure. A failed relay loses the message, so a node that
-        // sends rarely would otherwise lose every message to the same one.
+        // Prefer a proven relay, then one that never failed, then the oldest failure. A failed relay loses the message,
+        // so a node that sends rarely would otherwise take minutes to try them all.
         let relay = relays.min_by_key(|(node, name)| {
             pair[16..].copy_from_slice(&name.hash.to_le_bytes());
-            (target.dead_ends.get(*node).copied(), stable_hash(&pair))
+            (target.proven_relay.as_ref() != Some(*node), target.dead_ends.get(*node).copied(), stable_hash(&pair))
         });
         relay.map_or(Route::Nowhere, |(_, name)| Route::Via(name.id.member()))
+    }
+
+    /// Records that `via` has relayed a message from `origin`, and so has a link to it.
+    pub(crate) fn relayed(&mut self, via: &Member, origin: &Member) {
+        if let Some(name) = self.names.get_mut(&origin.node) {
+            name.reached_by(&via.node);
+        }
     }
 
     /// Records that the relay `via` has no link to `to` either.
@@ -51,6 +58,7 @@ impl Membership {
         }
         if let Some(target) = self.names.get_mut(&to.node) {
             target.dead_ends.insert(via.node.clone(), self.now);
+            target.proven_relay.take_if(|proven| *proven == via.node);
         }
     }
 }

@@ -174,6 +174,20 @@ fn relay_bypasses_a_cut_link() {
 }
 
 #[test]
+fn the_only_working_relay_is_found_after_one_failure() {
+    for seed in 0..SEEDS {
+        let mut cluster = Cluster::formed(7, seed);
+        (2..7).for_each(|other| cluster.cut(0, other));
+        cluster.run(secs(10));
+        let (now, dead_end, relay, to) = (cluster.now, cluster.member(5), cluster.member(1), cluster.member(0));
+        cluster.machines[6].membership.relay_failed(now, &dead_end, &to);
+        cluster.run_until(secs(10), "the relay", |cluster| {
+            cluster.machines[6].membership.route(&to) == Route::Via(relay.clone())
+        });
+    }
+}
+
+#[test]
 fn one_way_cut_is_relayed_both_ways() {
     for seed in 0..SEEDS {
         let mut cluster = Cluster::formed(5, seed);
