@@ -214,6 +214,10 @@ impl Setup {
         if self.disks {
             bounds.converge += u64::try_from(hub.recovery_grace.as_micros()).unwrap_or(u64::MAX);
         }
+        if self.relays && self.two_releases && bounds.lease > 0 {
+            // An older relay cannot forward the question about a kept state, so its node waits for the answer in vain.
+            bounds.converge += 30 * crate::base::SECOND;
+        }
         Ok((hub, bounds))
     }
 
