@@ -4,13 +4,21 @@ use alloc::vec::Vec;
 
 use crate::hook::HookEvent;
 use crate::hub::{Delivery, Hub, Step};
-use crate::id::NodeId;
+use crate::id::{Member, NodeId};
 use crate::peers::incarnations::Incarnation;
 use crate::peers::peer::Peer;
 use crate::protocol::{Hello, HubMessage, Phase, WireTerms};
 use crate::settings::Difference;
+use crate::time::Time;
 
 impl Hub {
+    /// Handles the report that a relay could not forward a message to `to`. That may have been a hello.
+    pub(crate) fn relay_failed(&mut self, now: Time, to: &Member) {
+        if let Some(peer) = self.peers.get_mut(&to.node).filter(|peer| peer.member == *to) {
+            peer.hello_lost(now);
+        }
+    }
+
     pub(crate) fn send_hello(&mut self, step: &mut Step<'_>, to: &NodeId, answer: bool) {
         // Later changes go into a later batch, so that the peer can tell whether they have overtaken this hello.
         self.outbox.close();

@@ -189,6 +189,13 @@ impl Peer {
         (self.hello_at, self.hello_wait) = (now, HELLO_MIN);
     }
 
+    /// Ends the back-off of an unanswered hello, because it was lost on the way. The next one takes another relay.
+    pub(crate) fn hello_lost(&mut self, now: Time) {
+        if self.hello_deadline().is_some() {
+            (self.hello_at, self.hello_wait) = (self.hello_at.min(now + HELLO_MIN), HELLO_MIN);
+        }
+    }
+
     pub(crate) fn hello_sent(&mut self, now: Time) {
         self.hello_at = now + self.hello_wait;
         self.hello_wait = (self.hello_wait * 2).min(HELLO_MAX);

@@ -1,0 +1,45 @@
+//! Passes hub messages through a third member where two members have no link.
+
+use core::mem;
+
+use super::Node;
+use crate::driver::{Effect, Effects, Lane, Packet};
+use crate::hub::HubInput;
+use crate::id::{HubId, Member, NodeId};
+use crate::protocol::{HubMessage, Message};
+use crate::swim::Route;
+use crate::wire::version;
+
+impl Node {
+    /// Forwards a message between two members that have no link to each other.
+    pub(super) fn relay(&mut self, from: Member, to: Member, hub: HubId, body: HubMessage, effects: &mut Effects) {
+        if to == *self.member() {
+            return self.hub_message(hub, HubInput::Message { from, body }, effects);
+        }
+        #[cfg(feature = "sabotage")]
+        if matches!(body, HubMessage::CallReply { .. }) && self.is_sabotaged(crate::config::Sabotage::KeepAnswers) {
+            return;
+        }
+        let (to, message) = match self.membership.route(&to) {
+            Route::Direct => (to, Message::Relayed { origin: from, hub, body }),
+            Route::Via(_) | Route::Nowhere => (from, Message::RelayFailed { to }),
+        };
+        effects.push(Effect::Send { to, lane: Lane::Bulk, message: Packet(message) });
+    }
+
+    /// Routes hub messages for members without a link through a relay. A relay decodes each message that it forwards,
+    /// so it must speak a version that has the message.
+    pub(super) fn route(&self, effects: &mut Effects, begin: usize) {
+        for effect in effects.since(begin) {
+            let Effect::Send { to, message: Packet(message), .. } = effect else { continue };
+            let Message::Hub { hub, body } = &*message else { continue };
+            let speaks = |relay: &NodeId| self.hubs.get(hub).map_or(version::OLDEST, |hub| hub.protocol_of(relay));
+            if let Route::Via(relay) = self.membership.route_among(to, |relay| speaks(relay) >= body.since()) {
+                let target = mem::replace(to, relay);
+                if let Message::Hub { hub, body } = mem::replace(message, Message::Keepalive) {
+                    *message = Message::Relay { to: target, hub, body };
+                }
+            }
+        }
+    }
+}
