@@ -1,4 +1,4 @@
-//! Scenarios that trigger defects in the original ProcessHub. `docs/conformance.md` lists the defects by number.
+//! Scenarios that trigger defects in the original ProcessHub. `simtests/CONFORMANCE.md` lists the defects by number.
 
 use std::time::Duration;
 

@@ -184,7 +184,7 @@ async fn the_factor_sets_the_copy_count() {
 }
 
 /// The original ProcessHub counts every connected node, even those without the hub (defect 22 in
-/// `docs/conformance.md`).
+/// `simtests/CONFORMANCE.md`).
 #[tokio::test(start_paused = true)]
 async fn cluster_size_counts_only_hub_members() {
     let network = Network::default();

@@ -89,7 +89,7 @@ fn stops_survive_a_partition_heal() {
 }
 
 /// The periodic comparison of registries delivers the changes that a node missed during a partition. This is scenario
-/// I6 in `docs/conformance.md`.
+/// I6 in `simtests/CONFORMANCE.md`.
 #[test]
 fn gossip_catches_up_after_a_heal() {
     let network = Network::default();

@@ -123,7 +123,7 @@ fn static_quorum_locks_the_last_node() {
 }
 
 /// A node that has seen enough members and lost them must lock, even if no lease was granted yet. This is scenario I11
-/// in `docs/conformance.md`.
+/// in `simtests/CONFORMANCE.md`.
 #[test]
 fn quorum_lost_before_first_lease_locks() {
     let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &told("static:2"));
@@ -157,7 +157,7 @@ fn startup_confirm_locks_until_first_quorum() {
 }
 
 /// With a dynamic quorum of 60 %, two of three nodes serve and a single one locks. This is scenario I12 in
-/// `docs/conformance.md`.
+/// `simtests/CONFORMANCE.md`.
 #[test]
 fn dynamic_quorum_needs_two_of_three() {
     let told = told("dynamic:60:threshold_time=5m");

@@ -14,7 +14,7 @@ fn running(node: &Node) -> BTreeMap<String, usize> {
     serde_json::from_value(hubs[0]["running"].clone()).unwrap_or_default()
 }
 
-/// Changes reach every node by gossip. This is scenario I5 in `docs/conformance.md`.
+/// Changes reach every node by gossip. This is scenario I5 in `simtests/CONFORMANCE.md`.
 #[test]
 fn gossip_reaches_children_from_every_node() {
     let nodes = cluster_with(["n1", "n2", "n3", "n4"], &["--sync", "gossip:recipients=1:sync_interval=1s"]);
@@ -39,8 +39,8 @@ fn gossip_reaches_children_from_every_node() {
     agreed(&all, 0);
 }
 
-/// The load balancer spreads children over all nodes (scenario I1 in `docs/conformance.md`). The test then kills the
-/// balancer's leader: the oldest node, which assigns children to nodes.
+/// The load balancer spreads children over all nodes (scenario I1 in `simtests/CONFORMANCE.md`). The test then kills
+/// the balancer's leader: the oldest node, which assigns children to nodes.
 #[test]
 fn load_balancer_spreads_and_survives_leader_loss() {
     let told = ["--distribution", "load-balancer:push_interval=200ms"];

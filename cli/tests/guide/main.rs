@@ -80,12 +80,12 @@ fn the_parity_table_names_tests_that_exist() {
     let mut all = String::new();
     sources(&repository(), &mut all);
     let tests = tests(&all);
-    let page = read("docs/parity.md") + &read("docs/conformance.md");
+    let page = read("simtests/CONFORMANCE.md");
     let mut named = 0;
     for row in page.lines().filter(|line| line.starts_with("| ")) {
         let Some(last) = row.trim_end_matches('|').rsplit('|').next() else { continue };
         for name in last.split('`').skip(1).step_by(2) {
-            assert!(tests.contains(name), "docs/parity.md or conformance.md: there is no test {name}");
+            assert!(tests.contains(name), "simtests/CONFORMANCE.md: there is no test {name}");
             named += 1;
         }
     }

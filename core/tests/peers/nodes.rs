@@ -80,7 +80,7 @@ impl Net {
     }
 }
 
-/// Defect 22 in `docs/conformance.md`: a copy on each member means each member of the hub, not each node of the
+/// Defect 22 in `simtests/CONFORMANCE.md`: a copy on each member means each member of the hub, not each node of the
 /// cluster.
 #[test]
 fn d22_cluster_size_counts_only_hub_members() {

@@ -2,8 +2,8 @@
 
 use crate::world::World;
 
-/// Failure 1 in `docs/conformance.md`: idle hubs compare digests, not lists. So a hundred times as many children cause
-/// about the same traffic.
+/// Failure 1 in `simtests/CONFORMANCE.md`: idle hubs compare digests, not lists. So a hundred times as many children
+/// cause about the same traffic.
 #[test]
 fn f1_idle_traffic_ignores_child_count() {
     let bytes = |children: usize| {

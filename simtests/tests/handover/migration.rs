@@ -73,7 +73,7 @@ fn assert_counters_continue(c: &mut Cluster, node: &str, children: &[String], ex
     }
 }
 
-/// Scenario I15 in `docs/conformance.md`: one node runs a thousand children, and five nodes join. Every child that
+/// Scenario I15 in `simtests/CONFORMANCE.md`: one node runs a thousand children, and five nodes join. Every child that
 /// moves keeps its state.
 #[test]
 fn i15_states_move_to_nodes_that_join() {
@@ -99,7 +99,7 @@ fn i15_states_move_to_nodes_that_join() {
     c.assert_converged();
 }
 
-/// Scenario I16 in `docs/conformance.md`: a node leaves, and its children continue elsewhere with their states.
+/// Scenario I16 in `simtests/CONFORMANCE.md`: a node leaves, and its children continue elsewhere with their states.
 #[test]
 fn i16_a_node_that_leaves_hands_over() {
     for settings in [hot, cold] {
@@ -114,7 +114,7 @@ fn i16_a_node_that_leaves_hands_over() {
     }
 }
 
-/// Failure 4 in `docs/conformance.md`: after a hot swap without handover, the original ran every moved child twice.
+/// Failure 4 in `simtests/CONFORMANCE.md`: after a hot swap without handover, the original ran every moved child twice.
 #[test]
 fn hot_swap_leaves_no_duplicates() {
     let mut c = Cluster::unbooted(3, |hub| hub.migration = Migration::hot_swap());
@@ -130,7 +130,7 @@ fn hot_swap_leaves_no_duplicates() {
     c.assert_converged();
 }
 
-/// Failure 5 in `docs/conformance.md`: in the original, a hot swap with handover did not settle, dead pids were
+/// Failure 5 in `simtests/CONFORMANCE.md`: in the original, a hot swap with handover did not settle, dead pids were
 /// registered, and states were missing.
 #[test]
 fn hot_handover_settles_without_losing_state() {

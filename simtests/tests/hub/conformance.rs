@@ -1,5 +1,5 @@
 //! The original ProcessHub's scenarios with other distribution and synchronization strategies: I1, I3, I5 and I6 in
-//! `docs/conformance.md`.
+//! `simtests/CONFORMANCE.md`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -57,7 +57,7 @@ fn started_and_removed(mut c: Cluster, count: usize) {
     }
 }
 
-/// Scenario I1 in `docs/conformance.md`: starts and removals reach every node under the load balancer.
+/// Scenario I1 in `simtests/CONFORMANCE.md`: starts and removals reach every node under the load balancer.
 #[test]
 fn i1_started_and_removed_under_the_load_balancer() {
     let balancer = LoadBalancer { push_interval: Duration::from_secs(1), ..LoadBalancer::default() };
@@ -71,8 +71,8 @@ fn i1_started_and_removed_under_the_load_balancer() {
     started_and_removed(c, 1_000);
 }
 
-/// Scenario I3 in `docs/conformance.md`: a guided start without a valid mapping is rejected. With one, each child runs
-/// only on its mapped node.
+/// Scenario I3 in `simtests/CONFORMANCE.md`: a guided start without a valid mapping is rejected. With one, each child
+/// runs only on its mapped node.
 #[test]
 fn i3_guided_start_and_removal() {
     let mut c = Cluster::with(6, |hub: &mut HubConfig| hub.distribution = Distribution::Guided);
@@ -116,13 +116,13 @@ fn gossip(hub: &mut HubConfig) {
     hub.synchronization = Synchronization::Gossip { sync_interval: Duration::from_secs(2), recipients: 3 };
 }
 
-/// Scenario I5 in `docs/conformance.md`: starts and removals reach every node by gossip.
+/// Scenario I5 in `simtests/CONFORMANCE.md`: starts and removals reach every node by gossip.
 #[test]
 fn i5_started_and_removed_by_gossip() {
     started_and_removed(Cluster::with(6, gossip), 100);
 }
 
-/// Scenario I6 in `docs/conformance.md`: under gossip, anti-entropy with a few peers repairs the changes that nodes
+/// Scenario I6 in `simtests/CONFORMANCE.md`: under gossip, anti-entropy with a few peers repairs the changes that nodes
 /// have missed.
 #[test]
 fn i6_missed_changes_are_repaired_by_gossip() {

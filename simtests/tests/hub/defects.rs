@@ -26,8 +26,8 @@ fn begun(c: &Cluster, node: &str) -> BTreeSet<String> {
     children.flatten().map(ToString::to_string).collect()
 }
 
-/// Defect 2 in `docs/conformance.md`: a node crashes, and the next owner of its children crashes while it starts them,
-/// before any other node knows of those starts. The children must stay declared and run elsewhere.
+/// Defect 2 in `simtests/CONFORMANCE.md`: a node crashes, and the next owner of its children crashes while it starts
+/// them, before any other node knows of those starts. The children must stay declared and run elsewhere.
 #[test]
 fn d2_child_survives_two_owner_crashes() {
     let mut c = Cluster::new(4);
@@ -68,8 +68,8 @@ fn d2_child_survives_two_owner_crashes() {
     c.assert_converged();
 }
 
-/// Defect 8 in `docs/conformance.md`: delayed comparisons and listings lack the children that were started since. They
-/// must not remove those from any registry, and a crash right after a start must lose no child.
+/// Defect 8 in `simtests/CONFORMANCE.md`: delayed comparisons and listings lack the children that were started since.
+/// They must not remove those from any registry, and a crash right after a start must lose no child.
 #[test]
 fn d8_stale_listings_remove_nothing() {
     let mut c = Cluster::new(4);
@@ -121,8 +121,8 @@ fn assert_nothing_is_left(c: &mut Cluster) {
     c.assert_converged();
 }
 
-/// Defect 16 in `docs/conformance.md`: children that come up after their start was rolled back are stopped. That covers
-/// children that missed the deadline, and children that were still starting when another one failed.
+/// Defect 16 in `simtests/CONFORMANCE.md`: children that come up after their start was rolled back are stopped. That
+/// covers children that missed the deadline, and children that were still starting when another one failed.
 #[test]
 fn d16_rollback_stops_late_starters() {
     let mut c = Cluster::new(3);
@@ -144,7 +144,7 @@ fn d16_rollback_stops_late_starters() {
     assert_nothing_is_left(&mut c);
 }
 
-/// Defect 16 in `docs/conformance.md`: if an owner is unreachable, the caller gets an error in time, and the owner
+/// Defect 16 in `simtests/CONFORMANCE.md`: if an owner is unreachable, the caller gets an error in time, and the owner
 /// starts nothing after the heal.
 #[test]
 fn d16_rollback_reaches_a_partitioned_node() {

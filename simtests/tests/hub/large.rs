@@ -18,8 +18,9 @@ fn per_mille(now: u64, before: u64, children: usize) -> u64 {
     (now - before) * 1_000 / children as u64
 }
 
-/// Failures 1 to 3 in `docs/conformance.md`: with many children, one node joins and one crashes. The registries agree
-/// each time, the work is proportional to the children that move, and idle nodes send nothing about their children.
+/// Failures 1 to 3 in `simtests/CONFORMANCE.md`: with many children, one node joins and one crashes. The registries
+/// agree each time, the work is proportional to the children that move, and idle nodes send nothing about their
+/// children.
 #[test]
 fn f1_f2_f3_large_registries_converge_cheaply() {
     let mut c = Cluster::unbooted(4, |_| {});
@@ -60,7 +61,7 @@ fn f1_f2_f3_large_registries_converge_cheaply() {
     }
 }
 
-/// Failure 7 in `docs/conformance.md`: a start of ten times as many children is no more than ten times the work.
+/// Failure 7 in `simtests/CONFORMANCE.md`: a start of ten times as many children is no more than ten times the work.
 #[test]
 fn f7_start_work_grows_linearly() {
     let work = |children: usize| {

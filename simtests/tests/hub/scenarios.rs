@@ -22,7 +22,7 @@ fn shares(c: &Cluster) -> BTreeMap<String, usize> {
     shares
 }
 
-/// Scenario I2 in `docs/conformance.md`: starts and removals reach every node.
+/// Scenario I2 in `simtests/CONFORMANCE.md`: starts and removals reach every node.
 #[test]
 fn started_and_removed_everywhere() {
     let mut c = Cluster::new(6);
@@ -47,7 +47,7 @@ fn started_and_removed_everywhere() {
     }
 }
 
-/// Scenario I4 in `docs/conformance.md`: anti-entropy repairs the changes that a node has missed.
+/// Scenario I4 in `simtests/CONFORMANCE.md`: anti-entropy repairs the changes that a node has missed.
 #[test]
 fn missed_changes_are_repaired() {
     let mut c = Cluster::new(6);
@@ -68,7 +68,8 @@ fn missed_changes_are_repaired() {
     }
 }
 
-/// Scenario I7 in `docs/conformance.md`: children that fail are restarted under new pids, and every registry has them.
+/// Scenario I7 in `simtests/CONFORMANCE.md`: children that fail are restarted under new pids, and every registry has
+/// them.
 #[test]
 fn failed_children_are_restarted() {
     let mut c = Cluster::new(6);
@@ -149,7 +150,7 @@ fn starting_children_are_reported_as_forwarded() {
     c.assert_converged();
 }
 
-/// Defect 21 in `docs/conformance.md`: every surviving node emits `ChildUnregistered` once for each instance of a
+/// Defect 21 in `simtests/CONFORMANCE.md`: every surviving node emits `ChildUnregistered` once for each instance of a
 /// crashed node.
 #[test]
 fn instances_of_crashed_nodes_are_unregistered() {
@@ -174,7 +175,8 @@ fn instances_of_crashed_nodes_are_unregistered() {
     c.assert_converged();
 }
 
-/// Scenario I9 in `docs/conformance.md`: each child runs once, on its owner on the ring, and every node gets a share.
+/// Scenario I9 in `simtests/CONFORMANCE.md`: each child runs once, on its owner on the ring, and every node gets a
+/// share.
 #[test]
 fn each_child_runs_once() {
     let mut c = Cluster::new(6);
@@ -185,8 +187,8 @@ fn each_child_runs_once() {
     c.assert_converged();
 }
 
-/// Scenario I10 in `docs/conformance.md`: six nodes grow to twelve and shrink again. Each remaining node reports each
-/// leave once.
+/// Scenario I10 in `simtests/CONFORMANCE.md`: six nodes grow to twelve and shrink again. Each remaining node reports
+/// each leave once.
 #[test]
 fn nodes_come_and_go() {
     let mut c = Cluster::unbooted(12, |_| {});
@@ -229,9 +231,9 @@ fn redistributing(c: &Cluster, node: &str, wanted: TopologyChange) -> usize {
     reported.sum()
 }
 
-/// Scenario I10 in `docs/conformance.md`: six nodes join six others, then leave or crash one by one. Each node reports
-/// a redistribution for all twelve joins, including its own, and each remaining node for all six departures. No node
-/// ever loses its quorum.
+/// Scenario I10 in `simtests/CONFORMANCE.md`: six nodes join six others, then leave or crash one by one. Each node
+/// reports a redistribution for all twelve joins, including its own, and each remaining node for all six departures. No
+/// node ever loses its quorum.
 #[test]
 fn i10_each_membership_change_reports_redistribution() {
     let mut c = Cluster::unbooted(12, |hub| hub.partition = Partition::Divergence);

@@ -35,8 +35,8 @@ fn active(c: &Cluster, child: &str) -> Vec<String> {
     c.roles(child).into_iter().filter(|(_, role)| *role == Role::Active).map(|(node, _)| node).collect()
 }
 
-/// Scenario I8 in `docs/conformance.md`: every node runs an active copy. An awaited start reports all copies, and every
-/// node registers each.
+/// Scenario I8 in `simtests/CONFORMANCE.md`: every node runs an active copy. An awaited start reports all copies, and
+/// every node registers each.
 #[test]
 fn i8_a_copy_on_every_node() {
     let mut c = Cluster::with(6, copies(Factor::ClusterSize, Model::ActiveActive));
@@ -60,8 +60,8 @@ fn i8_a_copy_on_every_node() {
     c.assert_converged();
 }
 
-/// Scenario I14 in `docs/conformance.md`: children that ran on a single node get their second copy once others join,
-/// and run on their owners.
+/// Scenario I14 in `simtests/CONFORMANCE.md`: children that ran on a single node get their second copy once others
+/// join, and run on their owners.
 #[test]
 fn i14_copies_spread_when_nodes_come() {
     let mut c = Cluster::unbooted(6, copies(Factor::Copies(2), Model::ActiveActive));
@@ -79,7 +79,7 @@ fn i14_copies_spread_when_nodes_come() {
     c.assert_converged();
 }
 
-/// Scenario I17 in `docs/conformance.md`: of four copies, only the first owner's is active.
+/// Scenario I17 in `simtests/CONFORMANCE.md`: of four copies, only the first owner's is active.
 #[test]
 fn i17_one_of_four_is_active() {
     let mut c = Cluster::with(6, copies(Factor::Copies(4), Model::ActivePassive));

@@ -48,7 +48,7 @@ fn serving(c: &Cluster) -> Vec<String> {
     nodes
 }
 
-/// Scenario I10 in `docs/conformance.md`: with no quorum configured, no node ever locks, even the last one.
+/// Scenario I10 in `simtests/CONFORMANCE.md`: with no quorum configured, no node ever locks, even the last one.
 #[test]
 fn divergence_never_locks() {
     let mut c = Cluster::new(12);
@@ -61,7 +61,7 @@ fn divergence_never_locks() {
     assert_eq!(c.placed().values().map(Vec::len).sum::<usize>(), 40);
 }
 
-/// Scenario I11 in `docs/conformance.md`: a static quorum of seven that is confirmed from the start.
+/// Scenario I11 in `simtests/CONFORMANCE.md`: a static quorum of seven that is confirmed from the start.
 #[test]
 fn static_quorum_with_confirmed_start() {
     let mut c = Cluster::unbooted(8, fixed(7));
@@ -78,7 +78,7 @@ fn static_quorum_with_confirmed_start() {
     assert_eq!((locked(&c), serving(&c)), (6, vec![]));
 }
 
-/// Scenario I12 in `docs/conformance.md`: a dynamic quorum of 80 % and a long window.
+/// Scenario I12 in `simtests/CONFORMANCE.md`: a dynamic quorum of 80 % and a long window.
 #[test]
 fn dynamic_quorum_locks_at_more_than_a_fifth() {
     let settings = |hub: &mut HubConfig| {
@@ -114,7 +114,7 @@ fn dynamic_quorum_forgets_losses_by_its_own_timer() {
     c.assert_converged();
 }
 
-/// Scenario I13 in `docs/conformance.md`: a majority of the largest cluster ever seen.
+/// Scenario I13 in `simtests/CONFORMANCE.md`: a majority of the largest cluster ever seen.
 #[test]
 fn majority_quorum_of_ten() {
     let mut c = Cluster::unbooted(10, majority(6));
