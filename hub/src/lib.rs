@@ -26,6 +26,7 @@ mod handle;
 mod hooks;
 mod instance;
 mod kinds;
+pub mod layer;
 mod log_backoff;
 mod messages;
 mod options;

@@ -56,6 +56,7 @@ trait Erased: Send + Sync {
     fn sleep_until(&self, at: Time) -> BoxFuture<()>;
     fn load(&self) -> LoadSample;
     fn wall_clock_ms(&self) -> u64;
+    fn fill(&self, bytes: &mut [u8]);
 }
 
 impl<R: Runtime> Erased for R {
@@ -73,6 +74,9 @@ impl<R: Runtime> Erased for R {
     }
     fn wall_clock_ms(&self) -> u64 {
         Runtime::wall_clock_ms(self)
+    }
+    fn fill(&self, bytes: &mut [u8]) {
+        Runtime::fill(self, bytes);
     }
 }
 
@@ -94,6 +98,9 @@ impl AnyRuntime {
     }
     pub(crate) fn wall_clock_ms(&self) -> u64 {
         self.0.wall_clock_ms()
+    }
+    pub(crate) fn fill(&self, bytes: &mut [u8]) {
+        self.0.fill(bytes);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Encodes typed values to the bytes that the core carries, and decodes them. Both directions have size limits.
 //!
-//! Every reader takes all of these forms. [`Encoding::MessagePack`] writes the first of the three marked ones that fits.
+//! Every reader takes all of these forms. [`Encoding::MessagePack`] writes the first of the three marked ones that
+//! fits.
 //!
 //! | form | is read by |
 //! |---|---|
@@ -131,7 +132,21 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError>
 /// Encodes a child's state, of at most [`limits::STATE`] bytes.
 pub(crate) fn encode_state<T: Serialize + ?Sized>(value: &T, encoding: Encoding) -> Result<Bytes, CodecError> {
     // Sealing needs a type that reads the value, and none is known here.
-    within(write(value, encoding, limits::STATE, || None)?, limits::STATE)
+    let written = write(value, encoding, limits::STATE, || None).and_then(|bytes| within(bytes, limits::STATE));
+    written.or_else(|error| {
+        // Without this, the child could not move at all.
+        let bytes = stack::bincode(value, limits::STATE).ok_or(error)?;
+        tracing::warn!(
+            state = std::any::type_name::<T>(),
+            "a state fits only as bincode, which a changed type may misread: do not change its type in an upgrade"
+        );
+        Ok(bytes.into())
+    })
+}
+
+/// Encodes a value of at most `limit` bytes in a form that keeps the names of its fields.
+pub(crate) fn encode_named<T: Serialize + ?Sized>(value: &T, limit: usize) -> Result<Bytes, CodecError> {
+    within(write(value, Encoding::MessagePack, limit, || None)?, limit)
 }
 
 /// Decodes a child's state.

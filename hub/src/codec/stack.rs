@@ -1,9 +1,13 @@
-//! Keeps a deeply nested value from overflowing its reader's stack, which would abort the process.
+//! Keeps a deeply nested value from overflowing the stack, which would abort the process.
 //!
 //! A level's cost depends on the type and on the build, by a factor of ten or more. A fixed number of levels would
 //! either reject values that a release build reads with ease, or not protect a debug build.
 
 use std::hint::black_box;
+
+use bincode::enc::write::Writer;
+use bincode::error::EncodeError;
+use serde::Serialize;
 
 /// This many levels are read without a look at the stack.
 const SHALLOW: usize = 256;
@@ -27,5 +31,29 @@ impl Stack {
     #[inline]
     pub(super) fn has_room(self, depth: usize) -> bool {
         depth < SHALLOW || depth < DEEPEST && Self::here().0.abs_diff(self.0) < BYTES
+    }
+}
+
+/// Writes a value as plain bincode. `None` if it is nested too deeply, or takes more than `limit` bytes.
+pub(super) fn bincode<T: Serialize + ?Sized>(value: &T, limit: usize) -> Option<Vec<u8>> {
+    let mut out = Bounded { bytes: Vec::new(), limit, stack: Stack::here() };
+    bincode::serde::encode_into_writer(value, &mut out, bincode::config::standard()).ok()?;
+    Some(out.bytes)
+}
+
+/// Checks the stack at each write. Each level of a recursive type writes at least a tag or a length.
+struct Bounded {
+    bytes: Vec<u8>,
+    limit: usize,
+    stack: Stack,
+}
+
+impl Writer for Bounded {
+    fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
+        if !self.stack.has_room(SHALLOW) || self.bytes.len() + bytes.len() > self.limit {
+            return Err(EncodeError::UnexpectedEnd);
+        }
+        self.bytes.extend_from_slice(bytes);
+        Ok(())
     }
 }

@@ -335,8 +335,28 @@ fn bincode_cannot_overflow_the_stack_or_loop() {
 fn deep_states_are_readable_or_refused() {
     let state = |levels| (0..levels).fold(json!(1), |inner, _| Value::Array(vec![inner]));
     assert_eq!(decode_state(&encode_state(&state(300), Encoding::MessagePack).unwrap()), Ok(state(300)));
-    let refused = encode_state(&state(1_025), Encoding::MessagePack).unwrap_err();
+    let refused = encode_state(&Endless, Encoding::MessagePack).unwrap_err();
     assert!(refused.to_string().ends_with("nested more than 1024 levels deep"), "{refused}");
+}
+
+/// A list that contains itself.
+struct Endless;
+
+impl Serialize for Endless {
+    fn serialize<S: serde::Serializer>(&self, writer: S) -> Result<S::Ok, S::Error> {
+        writer.collect_seq([Endless])
+    }
+}
+
+#[test]
+fn a_state_that_fits_only_as_bincode_is_written() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Chain(Vec<Chain>);
+
+    let state = (0..1_030).fold(Chain(Vec::new()), |inner, _| Chain(vec![inner]));
+    assert!(encode_named(&state, limits::STATE).is_err());
+    let bytes = encode_state(&state, Encoding::MessagePack).unwrap();
+    assert_eq!(bytes, encode_state(&state, Encoding::Bincode).unwrap());
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{ChildId, HubId};
+use process_hub_core::spec::ChildSpec;
 use process_hub_core::{Hub, LastCopies, Phase, Time};
 use tokio::sync::oneshot;
 
@@ -54,11 +55,12 @@ impl Driver {
     pub(super) fn count_unplaced(&mut self, now: Time, hub: &HubId, id: &ChildId) {
         let Some(core) = self.node.hub(hub).filter(|hub| hub.phase() == Phase::Leaving) else { return };
         let me = &self.node.member().node;
-        let runs_elsewhere = core.registry().lookup(id).is_some_and(|row| {
-            let mut placements = row.placements.iter();
-            placements.any(|placement| placement.pid.node != *me)
+        let loses_nothing = core.registry().lookup(id).is_some_and(|row| {
+            let is_stateless =
+                row.spec.as_ref().zip(self.children.hub(hub)).is_some_and(|(spec, hub)| is_stateless(hub, spec));
+            is_stateless || row.placements.iter().any(|placement| placement.pid.node != *me)
         });
-        if runs_elsewhere {
+        if loses_nothing {
             return;
         }
         let ended = self.leave_losses.0.entry(hub.clone()).or_default();
@@ -72,13 +74,21 @@ impl Driver {
     /// Warns of the children that end with the last node of `hub`, unless its leave has counted them. That is so after
     /// a shutdown, and for children that were declared but not running.
     pub(super) fn warn_if_last(&self, hub: &HubId) {
-        let Some(view) = self.children.hub(hub).map(|hub| &hub.shared().view) else { return };
+        let Some(handle) = self.children.hub(hub) else { return };
+        let view = &handle.shared().view;
         if self.leave_losses.0.contains_key(hub) || view.members().len() > 1 {
             return;
         }
         let is_saved = self.saver.is_some();
         // A saved child that does not run loses nothing.
         let all = if is_saved { view.copies().values().sum() } else { view.len() };
+        let has_stateless = !handle.shared().stateless.is_empty();
+        let stateless =
+            has_stateless.then(|| view.dump()).into_iter().flat_map(BTreeMap::into_values).filter(|child| {
+                child.spec.as_ref().is_some_and(|spec| is_stateless(handle, spec))
+                    && !(is_saved && child.placements.is_empty())
+            });
+        let all = all.saturating_sub(stateless.count());
         if all > 0 {
             Ended { all: all as u64, ..Ended::default() }.log(hub, is_saved);
         }
@@ -103,6 +113,10 @@ impl Driver {
             (other, _) => other,
         }
     }
+}
+
+fn is_stateless(hub: &crate::Hub, spec: &ChildSpec) -> bool {
+    hub.shared().stateless.contains(&spec.kind.as_str())
 }
 
 impl Ended {

@@ -2,7 +2,7 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use process_hub_core::config::{HubConfig, Partition};
@@ -17,8 +17,9 @@ use crate::direct::Routes;
 use crate::error::{Closed, OpenHubError};
 use crate::hooks::{Change, HookHandler, Hooks};
 use crate::kinds::Kinds;
+use crate::layer::{Extension, Extensions, Layer};
 use crate::resources::{Needs, Resources};
-use crate::shared::{Command, Hub, HubShared, NodeShared, OnBlocked, answered};
+use crate::shared::{Command, Hub, HubShared, NodeShared, Obstacles, OnBlocked, answered};
 use crate::strategy_guard::contained;
 use crate::timing::Timing;
 use crate::view::ReadView;
@@ -44,6 +45,8 @@ pub struct HubBuilder {
     direct: bool,
     on_blocked: OnBlocked,
     takeover_delays: BTreeMap<&'static str, Duration>,
+    extensions: Extensions,
+    stateless: Vec<&'static str>,
 }
 
 impl HubBuilder {
@@ -61,6 +64,8 @@ impl HubBuilder {
             direct: true,
             on_blocked: OnBlocked::default(),
             takeover_delays: BTreeMap::new(),
+            extensions: Extensions::default(),
+            stateless: Vec::new(),
         }
     }
 
@@ -130,6 +135,25 @@ impl HubBuilder {
         self
     }
 
+    /// Adds the [`Extension`] of the type `E` unless the hub has it already, and configures it.
+    pub fn extension<E: Extension + Default>(mut self, configure: impl FnOnce(&mut E)) -> Self {
+        self.extensions.configure(configure);
+        self
+    }
+
+    /// Whether the hub has an [`Extension`] of the type `E`.
+    #[must_use]
+    pub fn has_extension<E: Extension>(&self) -> bool {
+        self.extensions.has::<E>()
+    }
+
+    /// Like [`HubBuilder::child`], for a kind whose children an extension declares and that keeps no state in memory.
+    /// The node does not warn when they end with it.
+    pub fn stateless_child<C: Child>(mut self) -> Self {
+        self.stateless.push(C::KIND);
+        self.child::<C>()
+    }
+
     /// Opens the hub on this node.
     ///
     /// # Errors
@@ -148,7 +172,11 @@ impl HubBuilder {
         let phase = watch::Sender::new(Some(Phase::Joining));
         let readiness = watch::Sender::new(Err(NotReady::Joining));
         let timing = Timing::new(&node.member.node, &config.id);
+        let extensions = self.extensions.share();
         let hub = Hub(Arc::new(HubShared {
+            obstacles: Mutex::new(Obstacles { core: Some(NotReady::Joining), extension: None }),
+            extensions: extensions.iter().map(|extension| extension.clone() as Arc<dyn Any + Send + Sync>).collect(),
+            stateless: self.stateless,
             routes: Routes::new(node.map_seed),
             watchdog: Default::default(),
             endings: Arc::default(),
@@ -166,23 +194,29 @@ impl HubBuilder {
             phase,
             readiness,
         }));
+        for extension in &extensions {
+            extension.clone().prepare(Layer::of(&hub)).await.map_err(OpenHubError::Extension)?;
+        }
         let (answer, opened) = oneshot::channel();
         hub.commands().send(Command::Open { hub: hub.clone(), answer }).await.map_err(|_| Closed)?;
-        if children.is_empty() {
+        if children.is_empty() && extensions.is_empty() {
             answered(hub.commands(), opened).await??;
             return Ok(hub);
         }
-        // The hub opens even if the caller cancels, so a task starts the static children. The task waits until this
-        // function returns or is dropped, which lets the caller subscribe to events first.
+        // The hub opens even if the caller cancels, so a task starts the extensions and the static children. The
+        // children wait until this function returns or is dropped, which lets the caller subscribe to events first.
         let (opened_tx, outcome) = oneshot::channel();
         let (_waits, over) = oneshot::channel::<()>();
         let task_hub = hub.clone();
         hub.runtime().spawn(Box::pin(async move {
             let opened = answered(task_hub.commands(), opened).await.unwrap_or_else(|closed| Err(closed.into()));
             let is_open = opened.is_ok();
+            for extension in extensions.into_iter().filter(|_| is_open) {
+                extension.start(Layer::of(&task_hub)).await;
+            }
             let _ = opened_tx.send(opened);
             let _ = over.await;
-            if is_open {
+            if is_open && !children.is_empty() {
                 start_static(task_hub, children, min_nodes).await;
             }
         }));

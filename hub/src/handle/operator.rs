@@ -49,8 +49,8 @@ impl Operator<'_> {
 
     /// Places no new children on this node; it keeps those it has. Repeating it has no effect.
     ///
-    /// With a data directory, cordons, drains, weights, labels and pauses last across restarts, and their methods return
-    /// once they are saved.
+    /// With a data directory, cordons, drains, weights, labels and pauses last across restarts, and their methods
+    /// return once they are saved.
     ///
     /// # Errors
     /// When the node leaves or was shut down: nothing changed. `NotSaved`: it is in effect, but the disk has failed.
@@ -196,7 +196,7 @@ impl Operator<'_> {
         self.hub.shared().view.protocols()
     }
 
-    async fn steer(self, act: Steer) -> Result<Steered, SteerError> {
+    pub(crate) async fn steer(self, act: Steer) -> Result<Steered, SteerError> {
         match ask(self.hub.commands(), Request::Steer { hub: self.hub.id().clone(), act }).await? {
             Reply::Steered(done) => Ok(done?),
             _ => Err(Closed.into()),

@@ -1,9 +1,10 @@
 //! The state of one hub that handles, children and the driver share. `handle` adds the operations to [`Hub`].
 
+use std::any::Any;
 use std::collections::{BTreeMap, btree_map};
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use process_hub_core::config::HubConfig;
@@ -59,6 +60,17 @@ pub(crate) struct HubShared {
     pub(crate) phase: watch::Sender<Option<Phase>>,
     /// Whether this node is ready in the hub.
     pub(crate) readiness: watch::Sender<Result<(), NotReady>>,
+    pub(crate) obstacles: Mutex<Obstacles>,
+    pub(crate) extensions: Vec<Arc<dyn Any + Send + Sync>>,
+    /// The kinds whose children an extension declares, and which have no state to lose.
+    pub(crate) stateless: Vec<&'static str>,
+}
+
+/// The reasons why this node is not ready.
+#[derive(Debug)]
+pub(crate) struct Obstacles {
+    pub(crate) core: Option<NotReady>,
+    pub(crate) extension: Option<NotReady>,
 }
 
 impl HubShared {
@@ -83,6 +95,13 @@ impl HubShared {
 
     /// Publishes this node's readiness, if it has changed.
     pub(crate) fn publish_readiness(&self, now: Result<(), NotReady>) {
+        self.change_obstacles(|obstacles| obstacles.core = now.err());
+    }
+
+    pub(crate) fn change_obstacles(&self, change: impl FnOnce(&mut Obstacles)) {
+        let mut obstacles = self.obstacles.lock().unwrap_or_else(PoisonError::into_inner);
+        change(&mut obstacles);
+        let now = obstacles.core.or(obstacles.extension).map_or(Ok(()), Err);
         if *self.readiness.borrow() != now {
             self.readiness.send_modify(|told| *told = now);
         }

@@ -1,0 +1,210 @@
+//! The interface for crates that build on a hub, such as `process-hub-durable`. Programs do not need it.
+
+use std::any::Any;
+use std::fmt;
+use std::future::{Future, poll_fn};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+use process_hub_core::id::Addr;
+use process_hub_core::spec::Labels;
+use process_hub_core::steering::Steer;
+use process_hub_core::{NotReady, Time};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::child::ChildError;
+use crate::codec::{self, CodecError};
+use crate::error::SteerError;
+use crate::instance::caught;
+use crate::resources::MissingResource;
+use crate::runtime::Runtime;
+use crate::shared::Hub;
+
+/// A boxed future.
+pub type Task<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+
+/// State and tasks that a crate adds to a hub on one node, with
+/// [`HubBuilder::extension`](crate::HubBuilder::extension).
+///
+/// The hub owns its extensions, so an extension must not store the [`Layer`]. Its tasks may hold one until the hub
+/// ends.
+pub trait Extension: Any + Send + Sync {
+    /// Runs before the hub opens. An error fails [`HubBuilder::start`](crate::HubBuilder::start) with that text.
+    fn prepare(self: Arc<Self>, layer: Layer) -> Task<Result<(), String>>;
+
+    /// Runs once the hub is open, before [`HubBuilder::start`](crate::HubBuilder::start) returns.
+    fn start(self: Arc<Self>, layer: Layer) -> Task<()>;
+}
+
+/// The extensions of a hub that has not started, at most one of each type.
+#[derive(Default)]
+pub(crate) struct Extensions(Vec<Box<dyn Extension>>);
+
+impl Extensions {
+    pub(crate) fn configure<E: Extension + Default>(&mut self, configure: impl FnOnce(&mut E)) {
+        match self.0.iter_mut().find_map(|extension| (extension.as_mut() as &mut dyn Any).downcast_mut()) {
+            Some(extension) => configure(extension),
+            None => {
+                let mut extension = Box::<E>::default();
+                configure(&mut extension);
+                self.0.push(extension);
+            }
+        }
+    }
+
+    pub(crate) fn has<E: Extension>(&self) -> bool {
+        self.0.iter().any(|extension| (extension.as_ref() as &dyn Any).is::<E>())
+    }
+
+    pub(crate) fn share(self) -> Vec<Arc<dyn Extension>> {
+        self.0.into_iter().map(Arc::from).collect()
+    }
+}
+
+impl fmt::Debug for Extensions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Extensions").field("count", &self.0.len()).finish()
+    }
+}
+
+/// An extension's access to its hub. It is also the node's [`Runtime`], so that a simulation controls the extension.
+#[derive(Clone, Debug)]
+pub struct Layer(Hub);
+
+impl Layer {
+    /// The access to this hub.
+    #[must_use]
+    pub fn of(hub: &Hub) -> Self {
+        Self(hub.clone())
+    }
+
+    /// The hub.
+    #[must_use]
+    pub fn hub(&self) -> &Hub {
+        &self.0
+    }
+
+    /// The hub's extension of the type `E`, if it has one.
+    #[must_use]
+    pub fn extension<E: Extension>(&self) -> Option<Arc<E>> {
+        self.0.shared().extensions.iter().find_map(|extension| extension.clone().downcast().ok())
+    }
+
+    /// The name of the node's cluster.
+    #[must_use]
+    pub fn cluster(&self) -> &str {
+        &self.0.shared().node.cluster
+    }
+
+    /// The address that the node is bound to.
+    #[must_use]
+    pub fn listens_at(&self) -> &Addr {
+        &self.0.shared().node.listens_at
+    }
+
+    /// [`Context::resource`](crate::Context::resource), on behalf of `kind`.
+    ///
+    /// # Errors
+    /// When the hub has no resource of that type.
+    pub fn resource<T: Any + Send + Sync>(&self, kind: &'static str) -> Result<Arc<T>, MissingResource> {
+        self.0.shared().resources.get(kind)
+    }
+
+    /// Adds labels to this node, or removes them. Unlike an operator's labels, they end with the process.
+    ///
+    /// # Errors
+    /// `BadLabels`, `Leaving`: nothing changed.
+    pub async fn offer_labels(&self, labels: Labels, on: bool) -> Result<(), SteerError> {
+        self.0.operator().steer(Steer::Offer { labels, on }).await.map(drop)
+    }
+
+    /// Keeps this node from being [ready](Hub::readiness) in the hub, until this is called with `None`.
+    pub fn hold_readiness(&self, why: Option<NotReady>) {
+        self.0.shared().change_obstacles(|obstacles| obstacles.extension = why);
+    }
+
+    /// The output of `future`, or `None` if it takes longer than `limit`.
+    pub async fn within<F: Future>(&self, limit: Duration, future: F) -> Option<F::Output> {
+        let (mut future, mut timer) = (pin!(future), None);
+        poll_fn(|cx| match future.as_mut().poll(cx) {
+            Poll::Ready(output) => Poll::Ready(Some(output)),
+            Poll::Pending => {
+                let timer = timer.get_or_insert_with(|| self.0.runtime().sleep_until(self.now() + limit));
+                timer.as_mut().poll(cx).map(|()| None)
+            }
+        })
+        .await
+    }
+
+    /// Runs a user's code for at most `limit`. A panic in it counts as one of a child.
+    ///
+    /// # Errors
+    /// When the code panics or takes too long.
+    pub async fn guard<F: Future>(&self, limit: Duration, code: F) -> Result<F::Output, ChildError> {
+        let mut code = pin!(Some(code));
+        let polled =
+            poll_fn(|cx| match caught(|| code.as_mut().as_pin_mut().map_or(Poll::Pending, |code| code.poll(cx))) {
+                Ok(polled) => polled.map(Ok),
+                Err(text) => Poll::Ready(Err(text)),
+            });
+        let outcome = self.within(limit, polled).await;
+        match (outcome, caught(|| code.set(None))) {
+            (Some(Err(text)), _) | (_, Err(text)) => {
+                self.0.shared().node.stats.children_panicked.one();
+                Err(ChildError::new(text))
+            }
+            (Some(Ok(output)), _) => Ok(output),
+            (None, _) => Err(ChildError::new(format!("it took more than {limit:?}"))),
+        }
+    }
+
+    /// The labels of this hub's metrics on this node, followed by `own`.
+    #[cfg(feature = "metrics")]
+    #[must_use]
+    pub fn metric_labels(&self, own: &[(&'static str, &str)]) -> Vec<metrics::Label> {
+        let common = [("node", self.0.member().node.as_str()), ("hub", self.0.id().as_str())];
+        common.iter().chain(own).map(|(key, value)| crate::timing::label(key, value)).collect()
+    }
+}
+
+impl Runtime for Layer {
+    fn spawn<F: Future<Output = ()> + Send + 'static>(&self, future: F) {
+        self.0.runtime().spawn(Box::pin(future));
+    }
+
+    fn now(&self) -> Time {
+        self.0.runtime().now()
+    }
+
+    fn sleep_until(&self, at: Time) -> impl Future<Output = ()> + Send + 'static {
+        self.0.runtime().sleep_until(at)
+    }
+
+    fn wall_clock_ms(&self) -> u64 {
+        self.0.runtime().wall_clock_ms()
+    }
+
+    fn fill(&self, bytes: &mut [u8]) {
+        self.0.runtime().fill(bytes);
+    }
+}
+
+/// Encodes a value in at most `limit` bytes, with the names of its fields, so that a changed type never misreads it.
+///
+/// # Errors
+/// When serde cannot write the value, or it is too large.
+pub fn encode<T: Serialize + ?Sized>(value: &T, limit: usize) -> Result<Bytes, CodecError> {
+    codec::encode_named(value, limit)
+}
+
+/// Decodes the result of [`encode`].
+///
+/// # Errors
+/// When the bytes are not exactly one value of that type.
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+    codec::decode_state(bytes)
+}
