@@ -1,0 +1,165 @@
+//! The two tasks that keep a node's shards available: one probes the store, and one declares the shards that are
+//! missing.
+//!
+//! A shard requires the label `store:IDENTITY:KIND`. So it runs only on nodes that know its kind and reach its store.
+
+use std::time::Duration;
+
+use process_hub::core::spec::Labels;
+use process_hub::{ChildId, ChildSpec, NotReady, Runtime, Trouble};
+
+use super::shard::Range;
+use super::{Node, lock};
+use crate::error::{DurableError, ErrorKind};
+use crate::store::{StateStore, StoreId};
+
+const SURVEY_EVERY: Duration = Duration::from_secs(1);
+const PREFIX: &str = "store:";
+
+/// The shards of this node's kinds that are not declared for its store.
+#[derive(Default)]
+pub(crate) struct Survey {
+    missing: Vec<ChildSpec>,
+    /// Those that are declared for another store.
+    pub(crate) foreign: Vec<ChildId>,
+    /// The error for calls, if there are such shards.
+    pub(crate) refusal: Option<DurableError>,
+}
+
+fn label(store: StoreId, kind: &str) -> String {
+    format!("{PREFIX}{store}:{kind}")
+}
+
+impl Node {
+    pub(super) async fn start_keepers(&self) {
+        let is_offered = self.offer(false).await;
+        self.layer.spawn(self.clone().probe_store(is_offered));
+        self.layer.spawn(self.clone().keep_shards());
+    }
+
+    /// Adds or removes this node's labels as its health demands (rule 20). Returns whether it has them.
+    async fn offer(&self, is_offered: bool) -> bool {
+        let (identity, offers) = {
+            let health = lock(&self.state.health);
+            (health.identity(), health.offers(self.layer.now()) || is_offered && self.state.config.breaks(20))
+        };
+        let Some(identity) = identity.filter(|_| offers != is_offered) else { return is_offered };
+        let (hub, labels) =
+            (self.layer.hub(), self.state.names.iter().map(|kind| label(identity, kind)).collect::<Labels>());
+        match self.layer.offer_labels(labels, offers).await {
+            Ok(()) if offers => tracing::info!(hub = %hub.id(), store = %identity, "this node hosts durable children"),
+            Ok(()) => {
+                tracing::warn!(hub = %hub.id(), "the store keeps failing, so this node gives its durable children to others")
+            }
+            Err(error) => {
+                if hub.readiness() != Err(NotReady::Leaving) {
+                    tracing::error!(hub = %hub.id(), error = error.to_string(), "this node cannot offer to host durable children");
+                }
+                return is_offered;
+            }
+        }
+        offers
+    }
+
+    async fn probe_store(self, mut is_offered: bool) {
+        let (hub, mut trouble) = (self.layer.hub(), Trouble::default());
+        loop {
+            let (interval, failure) = {
+                let health = lock(&self.state.health);
+                (health.interval(), health.failure().map(ToString::to_string))
+            };
+            match failure {
+                Some(error) if trouble.happened(self.layer.now()).is_some() => {
+                    tracing::warn!(hub = %hub.id(), error, "this node cannot use its store, and keeps trying");
+                }
+                None if trouble.over(self.layer.now()).is_some() => {
+                    tracing::info!(hub = %hub.id(), "the store answers again")
+                }
+                _ => {}
+            }
+            self.sleep(interval).await;
+            if !hub.is_alive() {
+                return;
+            }
+            let opened =
+                self.ask_store(self.state.store.open(self.layer.cluster(), StoreId(self.layer.random_u64()))).await;
+            lock(&self.state.health).probed(self.layer.now(), opened);
+            is_offered = self.offer(is_offered).await;
+        }
+    }
+
+    /// Rule 19: every node declares the missing shards again and again. An operator may stop one, or the hub may lose
+    /// it.
+    async fn keep_shards(self) {
+        let (hub, mut trouble, mut has_declared) = (self.layer.hub(), Trouble::default(), false);
+        if hub.joined().await.is_err() {
+            return;
+        }
+        while hub.is_alive() {
+            let Survey { missing, refusal, .. } = self.survey();
+            self.layer.hold_readiness(refusal.is_some().then_some(NotReady::OtherStore));
+            if let Some(error) = refusal.as_ref().filter(|_| trouble.happened(self.layer.now()).is_some()) {
+                tracing::error!(hub = %hub.id(), error = error.to_string(), "this node refuses calls to durable children");
+            }
+            let may_declare = refusal.is_none() && !hub.is_locked() && !(has_declared && self.state.config.breaks(19));
+            *lock(&self.state.other_store) = refusal;
+            if may_declare && !missing.is_empty() {
+                // After a refusal, the next round tries again.
+                let _ = hub.start_children(missing).check_existing(false).initiate().await;
+            } else {
+                has_declared |= may_declare;
+            }
+            self.report_gauges();
+            self.sleep(SURVEY_EVERY).await;
+        }
+    }
+
+    /// Compares the registry with this node's kinds and store. Finds nothing until the store has been opened.
+    pub(crate) fn survey(&self) -> Survey {
+        let mut survey = Survey::default();
+        let Some(identity) = lock(&self.state.health).identity() else { return survey };
+        for kind in &self.state.kinds {
+            let own = label(identity, kind.name());
+            for range in Range::all(self.state.config.sizes.shards_together) {
+                let Ok(id) = range.id(kind.name()) else { continue };
+                let Some(spec) = self.layer.hub().child(&id).lookup().and_then(|shard| shard.spec) else {
+                    survey.missing.extend(kind.spec(range).map(|spec| spec.requires([&own])));
+                    continue;
+                };
+                if spec.requires.iter().all(|label| *label != own) {
+                    survey.refusal.get_or_insert_with(|| other_store(&spec, identity));
+                    survey.foreign.push(id);
+                }
+            }
+        }
+        survey
+    }
+
+    fn report_gauges(&self) {
+        for kind in 0..self.state.kinds.len() {
+            let (awake, overdue) = lock(&self.state.machine).host.gauges(self.now(), kind);
+            self.state.reporter.gauges(kind, awake, overdue);
+        }
+    }
+}
+
+fn other_store(shard: &ChildSpec, own: StoreId) -> DurableError {
+    let theirs = shard.requires.iter().find_map(|label| label.strip_prefix(PREFIX)?.split(':').next());
+    let text = match theirs {
+        Some(theirs) => format!(
+            "the hub keeps its durable children in store {theirs}, and this node has store {own}: give it the store of the \
+             others, or run `process-hub durable adopt-store` once all nodes have the new one"
+        ),
+        None => format!("an ordinary child has the name `{}`, which a shard needs: stop that child", shard.id),
+    };
+    DurableError::new(ErrorKind::OtherStore, text)
+}
+
+/// Whether a child of the hub is a shard of a durable kind. Nodes declare those themselves, so an export leaves them
+/// out.
+#[must_use]
+pub fn is_shard(spec: &ChildSpec) -> bool {
+    let is_its_label = |label: &str| label.starts_with(PREFIX) && label.rsplit(':').next() == Some(spec.kind.as_str());
+    spec.requires.iter().any(|label| is_its_label(label))
+        && spec.id.as_str().starts_with(&format!("{}.shard.", spec.kind))
+}

@@ -1,0 +1,123 @@
+//! The hub's extension: collects the builder's settings, checks them, and opens the store.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, OnceLock};
+
+use process_hub::layer::{Extension, Layer, Task};
+use process_hub::{Distribution, NotReady, Redundancy, Runtime};
+
+use super::report::Reporter;
+use super::{AnyKind, Machine, Node, State, ask_store};
+use crate::handle::Numbers;
+use crate::machine::{Budget, Config, Health, Host};
+use crate::simulation::{Observer, Sizes};
+use crate::store::{AnyStore, StateStore, StoreId, StoreTrouble};
+
+const LONGEST_KIND: usize = 64;
+/// Each kind takes one of a node's 64 labels.
+const MOST_KINDS: usize = 48;
+
+#[derive(Default)]
+pub(crate) struct Setup {
+    pub(crate) kinds: Vec<Arc<dyn AnyKind>>,
+    pub(crate) store: Option<AnyStore>,
+    pub(crate) budget: Budget,
+    pub(crate) sizes: Sizes,
+    pub(crate) observer: Option<Arc<dyn Observer>>,
+    pub(crate) broken_rule: u8,
+    /// Set before the hub opens, unless it has no durable kind.
+    pub(super) state: OnceLock<Arc<State>>,
+}
+
+impl Extension for Setup {
+    fn prepare(self: Arc<Self>, layer: Layer) -> Task<Result<(), String>> {
+        Box::pin(async move {
+            if self.kinds.is_empty() {
+                return Ok(());
+            }
+            let store = self.check(&layer)?;
+            let mut health = Health::default();
+            match ask_store(&layer, store.open(layer.cluster(), StoreId(layer.random_u64()))).await {
+                Err(error) if error.trouble() != StoreTrouble::Unreachable => return Err(error.to_string()),
+                opened => health.probed(layer.now(), opened),
+            }
+            // Until the node has compared its store with that of the shards, it must not let a rolling restart go on.
+            layer.hold_readiness(Some(NotReady::Comparing));
+            self.state.get_or_init(|| Arc::new(self.state(&layer, store, health)));
+            Ok(())
+        })
+    }
+
+    fn start(self: Arc<Self>, layer: Layer) -> Task<()> {
+        Box::pin(async move {
+            if let Some(node) = Node::of(layer) {
+                node.start_keepers().await;
+            }
+        })
+    }
+}
+
+impl Setup {
+    fn check(&self, layer: &Layer) -> Result<AnyStore, String> {
+        let config = layer.hub().config();
+        let store = self.store.clone().ok_or("durable children need a store: give the hub one with `state_store`")?;
+        if config.distribution == Distribution::Guided || config.redundancy != Redundancy::Singularity {
+            return Err(format!(
+                "hub `{}` is guided or replicated: put durable children into a hub that is neither",
+                config.id
+            ));
+        }
+        if self.kinds.len() > MOST_KINDS {
+            return Err(format!("a hub can have {MOST_KINDS} durable kinds: put the others into a second hub"));
+        }
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+        let is_valid = |name: &&str| (1..=LONGEST_KIND).contains(&name.len()) && name.bytes().all(is_plain);
+        if let Some(name) = self.kinds.iter().map(|kind| kind.name()).find(|name| !is_valid(name)) {
+            return Err(format!(
+                "{name:?} is no name for a durable kind: use 1 to {LONGEST_KIND} letters, digits, `-`, `_` or `.`"
+            ));
+        }
+        self.kinds.iter().try_for_each(|kind| kind.check())?;
+        if self.budget.children == 0 {
+            return Err("the budget has room for no child: raise `Budget::children`".to_owned());
+        }
+        let listen = layer.listens_at();
+        if store.profile().is_local
+            && listen.parse::<SocketAddr>().is_ok_and(|addr| !addr.ip().to_canonical().is_loopback())
+        {
+            return Err(format!(
+                "the store serves one machine, but this node listens at {listen}: use PostgreSQL or S3, or confirm that all \
+                 nodes share this file with `sqlite:FILE?one_machine` (`Sqlite::one_machine`)"
+            ));
+        }
+        Ok(store)
+    }
+
+    fn state(&self, layer: &Layer, store: AnyStore, health: Health) -> State {
+        let config = Config {
+            kinds: self.kinds.iter().map(|kind| kind.config(layer.hub().id())).collect(),
+            budget: self.budget,
+            profile: store.profile(),
+            sizes: self.sizes,
+            is_observed: self.observer.is_some(),
+            broken_rule: self.broken_rule,
+        };
+        let (mut seed, mut caller) = ([0; 32], [0; 16]);
+        layer.fill(&mut seed);
+        layer.fill(&mut caller);
+        let names: Arc<[_]> = self.kinds.iter().map(|kind| kind.name()).collect();
+        let host = Host::new(config.clone(), seed);
+        State {
+            config,
+            kinds: self.kinds.clone(),
+            reporter: Reporter::new(layer, names.clone()),
+            names,
+            store,
+            observer: self.observer.clone(),
+            numbers: Mutex::new(Numbers::new(u128::from_le_bytes(caller))),
+            health: Mutex::new(health),
+            other_store: Mutex::default(),
+            machine: Mutex::new(Machine { host, responders: Default::default(), next_call: 0, tick_at: None }),
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! The error of operations on durable children.
+
+use crate::store::StoreError;
+
+/// An operation on a durable child has failed. The text names the cause and a remedy.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
+pub struct DurableError {
+    kind: ErrorKind,
+    text: String,
+    perhaps: bool,
+}
+
+/// The class of a [`DurableError`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// The hub has no such durable kind on this node.
+    UnknownKind,
+    /// An id, key, message, reply or imported record is invalid, or does not fit the kind's types.
+    Invalid,
+    /// The callback panicked, took too long, or made the state too large. The state is unchanged, and a repeat under
+    /// the same key gets this error again.
+    Failed,
+    /// The child's record or state cannot be read. It stays as it is.
+    Unreadable,
+    /// A later release has written the child's record or state.
+    Newer,
+    /// The keys and unsent messages of the child leave no room in its record.
+    Full,
+    /// The child or its node had too many waiting calls until the deadline.
+    Overloaded,
+    /// No node answered before the deadline.
+    Timeout,
+    /// The store failed until the deadline.
+    Store,
+    /// The hub keeps its children in another store than this node's.
+    OtherStore,
+    /// The node was shut down, or has left the hub.
+    Closed,
+}
+
+impl DurableError {
+    pub(crate) fn new(kind: ErrorKind, text: impl ToString) -> Self {
+        Self { kind, text: text.to_string(), perhaps: false }
+    }
+
+    pub(crate) fn unknown_kind(kind: &str, known: &[&str]) -> Self {
+        let known = if known.is_empty() { "none".to_owned() } else { format!("`{}`", known.join("`, `")) };
+        let text = format!(
+            "the hub has no durable kind `{kind}` on this node, which knows {known}: give the node a store, and register the kind"
+        );
+        Self::new(ErrorKind::UnknownKind, text)
+    }
+
+    pub(crate) fn perhaps(self, perhaps: bool) -> Self {
+        Self { perhaps, ..self }
+    }
+
+    pub(crate) fn about(self, kind: &str, id: &str) -> Self {
+        Self { text: format!("{kind} `{id}`: {}", self.text), ..self }
+    }
+
+    /// The class of the error.
+    #[must_use]
+    pub fn kind(&self) -> ErrorKind {
+        self.kind
+    }
+
+    /// Whether the call may have taken effect, or may still do so. Only a repeat under the key of
+    /// [`DurableRef::call_once`](crate::DurableRef::call_once) is safe then.
+    #[must_use]
+    pub fn may_have_taken_effect(&self) -> bool {
+        self.perhaps
+    }
+}
+
+impl From<StoreError> for DurableError {
+    fn from(error: StoreError) -> Self {
+        Self::new(ErrorKind::Store, error)
+    }
+}

@@ -1,0 +1,150 @@
+//! A typed handle of one durable child.
+
+use std::any::type_name;
+use std::fmt;
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use bytes::Bytes;
+use process_hub::{ChildId, layer};
+use serde::Serialize;
+
+use super::calling::{Ask, TIMEOUT};
+use crate::driver::Node;
+use crate::error::{DurableError, ErrorKind};
+use crate::kind::Durable;
+use crate::machine::Address;
+use crate::messages::{MessageTo, QueryTo};
+use crate::wire::MAX_MESSAGE;
+
+/// Calls one durable child, on any node, and wakes it if it sleeps. Cheap to clone.
+///
+/// Each method repeats its request until the timeout, through moves, crashes and outages of the store. Concurrent calls
+/// have no order.
+pub struct DurableRef<D> {
+    node: Node,
+    address: Address,
+    timeout: Duration,
+    kind: PhantomData<fn() -> D>,
+}
+
+impl<D: Durable> DurableRef<D> {
+    pub(super) fn new(node: Node, address: Address) -> Self {
+        Self { node, address, timeout: TIMEOUT, kind: PhantomData }
+    }
+
+    /// The child's id.
+    #[must_use]
+    pub fn id(&self) -> &ChildId {
+        &self.address.id
+    }
+
+    /// Sets for how long this handle repeats a request, at most half of [`Durable::KEEP_KEYS`]. Default 15 s, which
+    /// outlasts a takeover under a quorum.
+    #[must_use]
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
+    /// Sends a message, and returns the reply once its effects are stored. It takes effect at most once.
+    ///
+    /// # Errors
+    /// See [`DurableError::may_have_taken_effect`].
+    pub async fn call(&self, message: D::Message) -> Result<D::Reply, DurableError> {
+        self.request(Ask::Call { name: None, message: self.encode(message)? }).await
+    }
+
+    /// Like [`DurableRef::call`], under a key of 1 to 256 bytes that the caller chooses. For [`Durable::KEEP_KEYS`],
+    /// any further call to this child under that key gets the first one's reply, whichever message it has.
+    ///
+    /// # Errors
+    /// As [`DurableRef::call`]. It is safe to repeat the call after any error, also from another process.
+    pub async fn call_once(&self, key: &str, message: D::Message) -> Result<D::Reply, DurableError> {
+        self.request(Ask::Call { name: Some(key), message: self.encode(message)? }).await
+    }
+
+    /// Reads the state. The reply reflects every call that was answered before, which costs a read of the store.
+    ///
+    /// # Errors
+    /// When the child or the store does not answer in time, or the state cannot be read.
+    pub async fn query(&self, query: D::Query) -> Result<D::Reply, DurableError> {
+        self.request(Ask::Query { query: self.encode(query)?, is_cached: false }).await
+    }
+
+    /// Like [`DurableRef::query`], but an awake child answers from the last state that it has seen in the store. That
+    /// may be stale if another node has had the child since, as during a partition.
+    ///
+    /// # Errors
+    /// As [`DurableRef::query`].
+    pub async fn query_cached(&self, query: D::Query) -> Result<D::Reply, DurableError> {
+        self.request(Ask::Query { query: self.encode(query)?, is_cached: true }).await
+    }
+
+    /// Discards the child's state and alarms, as [`Turn::delete`](crate::Turn::delete) does. No callback runs.
+    ///
+    /// # Errors
+    /// As [`DurableRef::call`].
+    pub async fn delete(&self) -> Result<(), DurableError> {
+        self.node.request(&self.address, Ask::Delete, self.timeout).await.map(drop)
+    }
+
+    /// [`DurableRef::call`] for a message with its own reply type.
+    ///
+    /// # Errors
+    /// As [`DurableRef::call`].
+    pub async fn ask<M: MessageTo<D>>(&self, message: M) -> Result<M::Reply, DurableError> {
+        M::from_reply(self.call(message.into_message()).await?).ok_or_else(|| self.other_reply::<M>())
+    }
+
+    /// [`DurableRef::call_once`] for a message with its own reply type.
+    ///
+    /// # Errors
+    /// As [`DurableRef::call_once`].
+    pub async fn ask_once<M: MessageTo<D>>(&self, key: &str, message: M) -> Result<M::Reply, DurableError> {
+        M::from_reply(self.call_once(key, message.into_message()).await?).ok_or_else(|| self.other_reply::<M>())
+    }
+
+    /// [`DurableRef::query`] for a query with its own reply type.
+    ///
+    /// # Errors
+    /// As [`DurableRef::query`].
+    pub async fn read<Q: QueryTo<D>>(&self, query: Q) -> Result<Q::Reply, DurableError> {
+        Q::from_reply(self.query(query.into_query()).await?).ok_or_else(|| self.other_reply::<Q>().perhaps(false))
+    }
+
+    fn encode(&self, value: impl Serialize) -> Result<Bytes, DurableError> {
+        layer::encode(&value, MAX_MESSAGE).map_err(|error| self.invalid(error))
+    }
+
+    async fn request(&self, ask: Ask<'_>) -> Result<D::Reply, DurableError> {
+        let is_call = !matches!(ask, Ask::Query { .. });
+        let reply = self.node.request(&self.address, ask, self.timeout).await?;
+        layer::decode(&reply)
+            .map_err(|error| self.invalid(format_args!("its reply does not fit: {error}")).perhaps(is_call))
+    }
+
+    fn other_reply<M>(&self) -> DurableError {
+        let text =
+            format!("it answered `{}` with the reply to another message: use each key for one call", type_name::<M>());
+        self.invalid(text).perhaps(true)
+    }
+
+    fn invalid(&self, text: impl ToString) -> DurableError {
+        DurableError::new(ErrorKind::Invalid, text).about(D::KIND, self.address.id.as_str())
+    }
+}
+
+impl<D> Clone for DurableRef<D> {
+    fn clone(&self) -> Self {
+        Self { node: self.node.clone(), address: self.address.clone(), ..*self }
+    }
+}
+
+impl<D> fmt::Debug for DurableRef<D> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DurableRef")
+            .field("hub", self.node.layer.hub().id())
+            .field("id", &self.address.id)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,77 @@
+//! Calls, queries and states in JSON, for interfaces that people and scripts use.
+
+use std::time::Duration;
+
+use process_hub::layer;
+use serde_json::Value;
+
+use super::Durables;
+use super::calling::{Ask, TIMEOUT};
+use crate::error::{DurableError, ErrorKind};
+use crate::record::RecordInfo;
+
+impl Durables {
+    /// [`DurableRef::call`](crate::DurableRef::call) in JSON, or `call_once` if there is a key.
+    ///
+    /// # Errors
+    /// As those methods. A message that does not fit the kind is not sent.
+    pub async fn call_json(
+        &self,
+        kind: &str,
+        id: &str,
+        key: Option<&str>,
+        message: &Value,
+        timeout: Option<Duration>,
+    ) -> Result<Value, DurableError> {
+        self.request_json(kind, id, message, Some(key), timeout).await
+    }
+
+    /// [`DurableRef::query`](crate::DurableRef::query) in JSON.
+    ///
+    /// # Errors
+    /// As that method. A query that does not fit the kind is not sent.
+    pub async fn query_json(
+        &self,
+        kind: &str,
+        id: &str,
+        query: &Value,
+        timeout: Option<Duration>,
+    ) -> Result<Value, DurableError> {
+        self.request_json(kind, id, query, None, timeout).await
+    }
+
+    /// [`Durables::info`] with the stored state, which is `None` for a deleted child or if it has no JSON form.
+    ///
+    /// # Errors
+    /// As that method.
+    pub async fn show(&self, kind: &str, id: &str) -> Result<Option<(RecordInfo, Option<Value>)>, DurableError> {
+        let record = self.record(kind, id).await?;
+        Ok(record.map(|record| (record.info(), record.state.and_then(|state| layer::decode(&state.bytes).ok()))))
+    }
+
+    /// `call` is the optional key of a call, or `None` for a query.
+    async fn request_json(
+        &self,
+        kind: &str,
+        id: &str,
+        json: &Value,
+        call: Option<Option<&str>>,
+        timeout: Option<Duration>,
+    ) -> Result<Value, DurableError> {
+        let (node, address) = self.address(kind, id)?;
+        let (typed, invalid) =
+            (&node.state.kinds[address.kind], |text| DurableError::new(ErrorKind::Invalid, text).about(kind, id));
+        let what = if call.is_some() { "message" } else { "query" };
+        let bytes = typed
+            .encode_json(json, call.is_none())
+            .map_err(|problem| invalid(format!("the {what} does not fit: {problem}")))?;
+        let ask = match call {
+            Some(name) => Ask::Call { name, message: bytes },
+            None => Ask::Query { query: bytes, is_cached: false },
+        };
+        let reply = node.request(&address, ask, timeout.unwrap_or(TIMEOUT)).await?;
+        typed
+            .reply_as_json(&reply)
+            .map_err(|problem| invalid(format!("its reply has no JSON form: {problem}")).perhaps(call.is_some()))
+    }
+}

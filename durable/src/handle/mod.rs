@@ -1,0 +1,79 @@
+//! The handles that programs use: additions to the hub's builder and to the hub, and the handle of one child.
+
+mod calling;
+mod catalog;
+mod child_ref;
+#[cfg(feature = "json")]
+mod json;
+
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+pub(crate) use calling::Numbers;
+pub use catalog::{Durables, ExportPage, Imported};
+pub use child_ref::DurableRef;
+use process_hub::layer::Layer;
+use process_hub::{Hub, HubBuilder};
+
+use crate::driver::{Node, Setup, Shard, Typed};
+use crate::error::DurableError;
+use crate::kind::Durable;
+use crate::machine::Budget;
+use crate::store::{AnyStore, StateStore};
+
+mod sealed {
+    pub trait Sealed {}
+    impl Sealed for process_hub::Hub {}
+    impl Sealed for process_hub::HubBuilder {}
+}
+
+/// Adds durable children to a [`HubBuilder`].
+pub trait DurableBuilder: sealed::Sealed {
+    /// Sets the store of the hub's durable children. All nodes must name the same one.
+    ///
+    /// The hub's start fails if the store refuses the node. If the store only does not answer, the hub starts, and
+    /// hosts durable children once it does.
+    fn state_store(self, store: impl StateStore) -> Self;
+
+    /// Registers a durable kind, so that this node can call and host its children.
+    fn durable<D: Durable>(self) -> Self;
+
+    /// Limits the memory of the hub's durable children on this node.
+    fn durable_budget(self, budget: Budget) -> Self;
+}
+
+impl DurableBuilder for HubBuilder {
+    fn state_store(self, store: impl StateStore) -> Self {
+        self.extension(|setup: &mut Setup| setup.store = Some(AnyStore::new(store)))
+    }
+
+    fn durable<D: Durable>(self) -> Self {
+        self.stateless_child::<Shard<D>>()
+            .extension(|setup: &mut Setup| setup.kinds.push(Arc::new(Typed::<D>(PhantomData))))
+    }
+
+    fn durable_budget(self, budget: Budget) -> Self {
+        self.extension(|setup: &mut Setup| setup.budget = budget)
+    }
+}
+
+/// Adds durable children to a [`Hub`].
+pub trait DurableHub: sealed::Sealed {
+    /// A handle of the durable child with this id. Every id exists.
+    ///
+    /// # Errors
+    /// When the id is invalid, or the kind is not registered on this node.
+    fn durable_ref<D: Durable>(&self, id: impl AsRef<str>) -> Result<DurableRef<D>, DurableError> {
+        let (node, address) = self.durables().address(D::KIND, id.as_ref())?;
+        Ok(DurableRef::new(node, address))
+    }
+
+    /// Operations on the durable children of any kind: list, inspect, export and import.
+    fn durables(&self) -> Durables;
+}
+
+impl DurableHub for Hub {
+    fn durables(&self) -> Durables {
+        Durables::new(Node::of(Layer::of(self)))
+    }
+}

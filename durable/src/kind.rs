@@ -1,0 +1,96 @@
+//! The trait that users implement: a durable child, as a serde value with callbacks.
+
+use std::future::Future;
+use std::time::Duration;
+
+use process_hub::{ChildError, Needs, layer};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::turn::Turn;
+
+/// A kind of durable child. The implementing type is the child's state, and an unknown id has the [`Default`] state.
+///
+/// Calls and queries to one child are linearizable, and each call takes effect once. **[`Durable::handle`] itself may
+/// run several times for one call**, also on a state that is then discarded. So it must change only `self` and its
+/// [`Turn`]. Effects on the outside world belong in [`Durable::alarm`].
+///
+/// Each callback gets a freshly decoded state. A field that serde skips does not last from one callback to the next.
+pub trait Durable: Default + Serialize + DeserializeOwned + Send + 'static {
+    /// The kind's name in the store: 1 to 64 letters, digits, `-`, `_` or `.`. Under another name, all states are new.
+    const KIND: &'static str;
+    /// The messages that change the state.
+    type Message: Serialize + DeserializeOwned + Send + 'static;
+    /// The questions that only read the state.
+    type Query: Serialize + DeserializeOwned + Send + 'static;
+    /// The reply to a message or a query.
+    type Reply: Serialize + DeserializeOwned + Send + 'static;
+
+    /// The version that is stored with each state. A stored version is never lowered.
+    const VERSION: u32 = 0;
+    /// The highest version that this release may read and write. It refuses later states, whose new fields it would
+    /// erase. To add a field, raise this in one release, then use the field and raise `VERSION` in the next.
+    const READS: u32 = Self::VERSION;
+    /// How long a child stays in memory after its last call.
+    const IDLE: Duration = Duration::from_secs(120);
+    /// How long a child remembers a call. A repeat after that takes effect again.
+    const KEEP_KEYS: Duration = Duration::from_secs(24 * 3_600);
+    /// How long [`Durable::handle`] and [`Durable::alarm`] may take. After that the callback is dropped, and has
+    /// failed.
+    const TURN_TIMEOUT: Duration = Duration::from_secs(30);
+
+    /// Handles one message. The caller gets the reply once the new state is stored. After a panic the state is as it
+    /// was, and the caller gets an error.
+    fn handle(&mut self, message: Self::Message, ctx: &mut Turn<Self>) -> impl Future<Output = Self::Reply> + Send;
+
+    /// Answers a query. Nothing is written.
+    fn query(&self, query: Self::Query) -> Self::Reply;
+
+    /// Handles an alarm that [`Turn::set_alarm`] has set. It runs at least once, and only after the write that set it.
+    /// Its changes to the state take effect once.
+    ///
+    /// # Errors
+    /// After an error the state is as it was. The alarm fires again after 5 s, doubling up to an hour, without end.
+    fn alarm(&mut self, name: &str, ctx: &mut Turn<Self>) -> impl Future<Output = Result<(), ChildError>> + Send {
+        let _ = ctx;
+        let error = ChildError::new(format!("kind `{}` has set the alarm `{name}`, but lacks `alarm`", Self::KIND));
+        async { Err(error) }
+    }
+
+    /// Converts a state that was stored with a lower [`Durable::VERSION`]. Default: reads it as the present type, which
+    /// works if the new fields have defaults.
+    ///
+    /// # Errors
+    /// The child refuses its calls with this error, and its record stays as it is.
+    fn migrate_state(old: OldState<'_>) -> Result<Self, ChildError> {
+        old.read()
+    }
+
+    /// The resources that this kind gets from [`Turn::resource`]. A hub that lacks one of them does not start.
+    fn needs() -> Needs {
+        Needs::default()
+    }
+}
+
+/// A state that was stored with a lower version: see [`Durable::migrate_state`].
+#[derive(Clone, Copy, Debug)]
+pub struct OldState<'a> {
+    pub(crate) version: u32,
+    pub(crate) bytes: &'a [u8],
+}
+
+impl OldState<'_> {
+    /// The version that it was stored with.
+    #[must_use]
+    pub fn version(self) -> u32 {
+        self.version
+    }
+
+    /// Reads the state as the type of that version.
+    ///
+    /// # Errors
+    /// When it is not of that type.
+    pub fn read<T: DeserializeOwned>(self) -> Result<T, ChildError> {
+        Ok(layer::decode(self.bytes)?)
+    }
+}

@@ -1,0 +1,78 @@
+//! Durable children for ProcessHub: named values that always exist, keep their state through any crash, and cost no
+//! memory while they are idle.
+//!
+//! A child's state is one record in a [store] that all nodes share. A call is answered after its write, and
+//! takes effect once, however often it is repeated. `docs/durable.md` is the guide, and `docs/durable-protocol.md` has
+//! the rules that the code refers to by number.
+//!
+//! ```no_run
+//! use process_hub::prelude::*;
+//! use process_hub_durable::prelude::*;
+//! use process_hub_durable::store::Sqlite;
+//! use serde::{Deserialize, Serialize};
+//!
+//! #[derive(Default, Serialize, Deserialize)]
+//! struct Cart {
+//!     items: Vec<String>,
+//! }
+//!
+//! impl Durable for Cart {
+//!     const KIND: &'static str = "cart";
+//!     type Message = String;
+//!     type Query = ();
+//!     type Reply = usize;
+//!
+//!     async fn handle(&mut self, item: String, _: &mut Turn<Self>) -> usize {
+//!         self.items.push(item);
+//!         self.items.len()
+//!     }
+//!
+//!     fn query(&self, (): ()) -> usize {
+//!         self.items.len()
+//!     }
+//! }
+//!
+//! # async fn example(node: process_hub::NodeHandle) -> Result<(), Box<dyn std::error::Error>> {
+//! let hub = node.hub(HubConfig::new(HubId::new("shop")?));
+//! let hub = hub.state_store(Sqlite::open("carts.db")).durable::<Cart>().start().await?;
+//! let cart = hub.durable_ref::<Cart>("c17")?;
+//! cart.call("tea".into()).await?;
+//! assert_eq!(cart.query(()).await?, 1);
+//! # Ok(())
+//! # }
+//! ```
+
+#![forbid(unsafe_code)]
+
+mod driver;
+mod error;
+mod handle;
+mod kind;
+mod machine;
+mod messages;
+mod record;
+#[doc(hidden)]
+pub mod simulation;
+pub mod store;
+mod turn;
+mod wire;
+
+pub use driver::is_shard;
+pub use error::{DurableError, ErrorKind};
+pub use handle::{DurableBuilder, DurableHub, DurableRef, Durables, ExportPage, Imported};
+pub use kind::{Durable, OldState};
+pub use machine::Budget;
+pub use messages::{MessageTo, QueryTo};
+pub use record::{AlarmInfo, RecordInfo};
+pub use store::StateStore;
+pub use turn::Turn;
+
+/// The items that most programs need, beside those of `process_hub::prelude`.
+pub mod prelude {
+    pub use crate::{Durable, DurableBuilder, DurableError, DurableHub, DurableRef, Turn};
+}
+
+/// The guide, so that its example is compiled as a test.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/durable.md")]
+mod guide {}

@@ -1,0 +1,45 @@
+//! Collects the reads or the writes of all children into batches. A batch leaves as soon as the store has room for it,
+//! so a lone request never waits, and batches grow with the load.
+
+use std::collections::VecDeque;
+
+use super::Address;
+use crate::store::Profile;
+
+/// A batch takes no further request beyond this many bytes.
+const BATCH_BYTES: usize = 4 << 20;
+
+#[derive(Debug)]
+pub(super) struct Batcher<T> {
+    queue: VecDeque<(Address, T, usize)>,
+    under_way: usize,
+}
+
+impl<T> Batcher<T> {
+    pub(super) fn new() -> Self {
+        Self { queue: VecDeque::new(), under_way: 0 }
+    }
+
+    pub(super) fn push(&mut self, address: Address, request: T, bytes: usize) {
+        self.queue.push_back((address, request, bytes));
+    }
+
+    /// The next batch to send, if one may leave.
+    pub(super) fn next(&mut self, profile: &Profile) -> Option<(Vec<Address>, Vec<T>)> {
+        if self.queue.is_empty() || self.under_way >= profile.batches.max(1) {
+            return None;
+        }
+        self.under_way += 1;
+        let mut total = 0;
+        let fits = |(_, _, bytes): &&(Address, T, usize)| {
+            total += bytes;
+            total - bytes < BATCH_BYTES
+        };
+        let len = self.queue.iter().take(profile.batch_len.max(1)).take_while(fits).count();
+        Some(self.queue.drain(..len).map(|(address, request, _)| (address, request)).unzip())
+    }
+
+    pub(super) fn answered(&mut self) {
+        self.under_way -= 1;
+    }
+}

@@ -1,0 +1,100 @@
+//! Decides when to look for the due records of one kind. A *pass* reads them page by page, from the oldest.
+
+use std::time::Duration;
+
+use process_hub::core::Time;
+
+use super::{Config, Now};
+use crate::record::millis;
+use crate::store::Due;
+
+/// The wait after a shard has started, so that shards which start together share a pass.
+const AFTER_START: Duration = Duration::from_millis(50);
+const AFTER_FAILURE: Duration = Duration::from_secs(1);
+/// A page is asked for this long before the end of the previous one is due.
+const LEAD_MS: u64 = 1_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Scanner {
+    /// When the next pass begins; `None` while the node has no shard of the kind.
+    next: Option<Time>,
+    pass: Option<Pass>,
+    is_asking: bool,
+    /// A shard has started, whose records the current pass does not cover.
+    is_outdated: bool,
+    /// The oldest due time in the last pass, and when that was seen. The latter is `None` while scans fail.
+    oldest: Option<(u64, Option<u64>)>,
+    /// The last record of any pass. Only the deliberate defects use it.
+    high_water: Option<Due>,
+}
+
+#[derive(Debug)]
+struct Pass {
+    until_ms: u64,
+    after: Option<Due>,
+}
+
+/// How far ahead a pass looks. It covers the time until the pass after the next.
+pub(super) fn horizon_ms(config: &Config, now: Now) -> u64 {
+    now.wall_ms.saturating_add(2 * millis(config.profile.scan_every))
+}
+
+impl Scanner {
+    pub(super) fn shard_started(&mut self, now: Now) {
+        let soon = now.time + AFTER_START;
+        self.next = Some(self.next.map_or(soon, |next| next.min(soon)));
+        self.is_outdated = true;
+    }
+
+    pub(super) fn stop(&mut self) {
+        (self.next, self.pass, self.oldest) = (None, None, None);
+    }
+
+    /// When the scanner wants its next page.
+    pub(super) fn deadline(&self, now: Now) -> Option<Time> {
+        let next = self.next.filter(|_| !self.is_asking)?;
+        Some(match self.pass.as_ref().and_then(|pass| pass.after.as_ref()) {
+            Some(Due(at_ms, _)) if !self.is_outdated => now.reaches(at_ms.saturating_sub(LEAD_MS)),
+            _ => next,
+        })
+    }
+
+    /// The bounds of the page to ask for now, if one is wanted.
+    pub(super) fn ask(&mut self, now: Now, config: &Config) -> Option<(u64, Option<Due>)> {
+        self.deadline(now).filter(|at| *at <= now.time)?;
+        if std::mem::take(&mut self.is_outdated) || self.pass.is_none() {
+            // Rule 14: an instance on another node may have set any alarm since the last pass.
+            let after = self.high_water.clone().filter(|_| config.breaks(14));
+            self.pass = Some(Pass { until_ms: horizon_ms(config, now), after });
+            self.next = Some(now.time + config.profile.scan_every);
+        }
+        self.is_asking = true;
+        self.pass.as_ref().map(|pass| (pass.until_ms, pass.after.clone()))
+    }
+
+    pub(super) fn scanned(&mut self, now: Now, config: &Config, page: &[Due]) {
+        self.is_asking = false;
+        let Some(pass) = self.pass.take() else { return };
+        if pass.after.is_none() {
+            self.oldest = page.first().map(|Due(at_ms, _)| (*at_ms, Some(now.wall_ms)));
+        }
+        if config.breaks(14) {
+            self.high_water = self.high_water.take().max(page.last().cloned());
+        }
+        // Rule 18: records that cannot be read stay due, and may fill any number of pages.
+        if page.len() >= config.sizes.page && !config.breaks(18) {
+            self.pass = Some(Pass { after: page.last().cloned(), ..pass });
+        }
+    }
+
+    pub(super) fn failed(&mut self, now: Now) {
+        (self.is_asking, self.pass) = (false, None);
+        self.next = self.next.map(|_| now.time + AFTER_FAILURE);
+        self.oldest = self.oldest.map(|(at_ms, _)| (at_ms, None));
+    }
+
+    /// For how long the oldest record had been due at the last pass. It grows while scans fail.
+    pub(super) fn overdue_ms(&self, now: Now) -> u64 {
+        self.oldest.map_or(0, |(at_ms, seen_ms)| seen_ms.unwrap_or(now.wall_ms).saturating_sub(at_ms))
+    }
+}

@@ -1,0 +1,301 @@
+//! The host, input by input. Simulations in `transport-madsim` test the rules under faults.
+
+use super::*;
+use crate::record::{Outcome, Record};
+use crate::store::{Due, Loaded, StoreError, StoreId, StoreTrouble, Written};
+use crate::wire::{Op, Request, Why};
+
+/// A host with all shards, whose first scan has found nothing.
+struct Bench {
+    host: Host,
+    now: Now,
+    /// The effects that the test has not taken yet.
+    effects: Vec<Effect>,
+}
+
+fn address(id: &str) -> Address {
+    Address::new(0, ChildId::new(id).unwrap())
+}
+
+fn down() -> StoreError {
+    StoreError::new(StoreTrouble::Unreachable, "for the test")
+}
+
+impl Bench {
+    fn new(change: impl FnOnce(&mut Config)) -> Self {
+        let kind = KindConfig { space: "h/k".into(), idle: Duration::from_secs(2), keep_keys: Duration::from_secs(60) };
+        let profile = Profile { batches: 1, ..Profile::default() };
+        let mut config = Config {
+            kinds: vec![kind],
+            budget: Budget::default(),
+            profile,
+            sizes: Sizes::default(),
+            is_observed: false,
+            broken_rule: 0,
+        };
+        change(&mut config);
+        let mut bench =
+            Self { host: Host::new(config, [0; 32]), now: Now { time: Time::ZERO, wall_ms: 0 }, effects: Vec::new() };
+        bench.input(Input::Started(0, 0..=255));
+        bench.wait(50);
+        assert_eq!(bench.take(), ["scan"]);
+        bench.input(Input::Scanned(0, Ok(Vec::new())));
+        bench
+    }
+
+    fn input(&mut self, input: Input) {
+        self.host.step(self.now, input, &mut self.effects);
+    }
+
+    fn wait(&mut self, millis: u64) {
+        self.now = Now { time: self.now.time + Duration::from_millis(millis), wall_ms: self.now.wall_ms + millis };
+        self.input(Input::Tick);
+    }
+
+    fn ask(&mut self, call: CallId, id: &str, op: Op) {
+        self.input(Input::Call(0, call, Request { id: address(id).id, op, wait_ms: 1_000 }));
+    }
+
+    fn call(&mut self, call: CallId, id: &str, key: &str) {
+        self.ask(call, id, Op::Call { key: CallKey::Named(key.into()), message: Bytes::new() });
+    }
+
+    fn query(&mut self, call: CallId, id: &str) {
+        self.ask(call, id, Op::Query { query: Bytes::new(), is_cached: false });
+    }
+
+    fn loaded(&mut self, ids: &[&str], loaded: &Loaded) {
+        self.input(Input::Loaded(ids.iter().map(|id| address(id)).collect(), Ok(vec![loaded.clone(); ids.len()])));
+    }
+
+    fn ran(&mut self, id: &str, bytes: usize, orders: Vec<Order>) {
+        let state = Some(State { version: 0, bytes: vec![1; bytes].into() });
+        self.input(Input::Ran(address(id), Ran::Done { state, orders, reply: Bytes::new() }));
+    }
+
+    fn written(&mut self, ids: &[&str], written: &Written) {
+        self.input(Input::Written(ids.iter().map(|id| address(id)).collect(), vec![written.clone(); ids.len()]));
+    }
+
+    /// Makes a child awake and idle.
+    fn wake(&mut self, id: &str) {
+        self.query(0, id);
+        self.loaded(&[id], &Loaded::Absent);
+        self.ran(id, 0, Vec::new());
+        assert_eq!(self.take(), [format!("load {id}"), format!("run {id}"), "answer 0".to_owned()]);
+    }
+
+    /// The effects since the last call, in words.
+    fn take(&mut self) -> Vec<String> {
+        let ids = |addresses: &[Address]| addresses.iter().map(|it| it.id.as_str()).collect::<Vec<_>>().join(" ");
+        let words = |effect| match effect {
+            Effect::Answer(call, Answer::Done(Outcome::Reply(_))) => Some(format!("answer {call}")),
+            Effect::Answer(call, Answer::Done(Outcome::Failed(_))) => Some(format!("fail {call}")),
+            Effect::Answer(call, Answer::Refused { refusal, perhaps }) => {
+                Some(format!("refuse {call} {:?} {perhaps}", refusal.why))
+            }
+            Effect::Run(address, _) => Some(format!("run {}", address.id)),
+            Effect::Load(addresses, _) => Some(format!("load {}", ids(&addresses))),
+            Effect::Write(addresses, _) => Some(format!("write {}", ids(&addresses))),
+            Effect::Scan(..) => Some("scan".to_owned()),
+            Effect::Deliver(_, delivery) => Some(format!("deliver {:?} to {}", delivery.message, delivery.to.id)),
+            Effect::Writing(..) | Effect::Note(..) => None,
+        };
+        self.effects.drain(..).filter_map(words).collect()
+    }
+
+    fn last_write(&self) -> Write {
+        let write = |effect: &Effect| if let Effect::Write(_, writes) = effect { writes.last().cloned() } else { None };
+        self.effects.iter().rev().find_map(write).unwrap()
+    }
+}
+
+#[test]
+fn calls_that_run_during_a_write_share_the_next() {
+    let mut bench = Bench::new(|_| {});
+    bench.wake("a");
+    for (call, key) in [(1, "x"), (2, "y"), (3, "z")] {
+        bench.call(call, "a", key);
+        bench.ran("a", 1, Vec::new());
+    }
+    bench.call(4, "a", "y");
+    assert_eq!(bench.take(), ["run a", "write a", "run a", "run a"]);
+    bench.written(&["a"], &Written::Done);
+    assert_eq!(bench.take(), ["answer 1", "write a"]);
+    bench.written(&["a"], &Written::Done);
+    assert_eq!(bench.take(), ["answer 2", "answer 3", "answer 4"]);
+}
+
+#[test]
+fn requests_wait_for_a_free_connection_and_leave_together() {
+    let mut bench = Bench::new(|_| {});
+    ["a", "b", "c"].into_iter().zip(1..).for_each(|(id, call)| bench.query(call, id));
+    assert_eq!(bench.take(), ["load a"]);
+    bench.loaded(&["a"], &Loaded::Absent);
+    assert_eq!(bench.take(), ["run a", "load b c"]);
+}
+
+#[test]
+fn a_query_does_not_rely_on_an_earlier_write() {
+    let mut bench = Bench::new(|_| {});
+    bench.wake("a");
+    bench.call(1, "a", "x");
+    bench.ran("a", 1, Vec::new());
+    bench.query(2, "a");
+    bench.ran("a", 0, Vec::new());
+    bench.written(&["a"], &Written::Done);
+    assert_eq!(bench.take(), ["run a", "write a", "run a", "answer 1", "load a"]);
+    bench.loaded(&["a"], &Loaded::Unchanged);
+    assert_eq!(bench.take(), ["answer 2"]);
+}
+
+#[test]
+fn a_write_that_landed_despite_its_failure_is_not_run_again() {
+    let mut bench = Bench::new(|_| {});
+    bench.wake("a");
+    bench.call(1, "a", "x");
+    bench.ran("a", 1, Vec::new());
+    let first = bench.last_write();
+    bench.written(&["a"], &Written::Unknown(down()));
+    bench.wait(25);
+    assert_eq!(bench.last_write(), first);
+    bench.written(&["a"], &Written::Conflict);
+    bench.loaded(&["a"], &Loaded::Found(first.version, first.row.unwrap().body));
+    assert_eq!(bench.take(), ["run a", "write a", "write a", "load a", "answer 1"]);
+}
+
+#[test]
+fn expired_calls_say_whether_they_have_run() {
+    let mut bench = Bench::new(|_| {});
+    bench.wake("a");
+    bench.call(1, "a", "x");
+    bench.ran("a", 1, Vec::new());
+    bench.call(2, "b", "x");
+    bench.take();
+    bench.wait(1_000);
+    let mut refusals = bench.take();
+    refusals.sort();
+    assert_eq!(refusals, ["refuse 1 Store true", "refuse 2 Store false"]);
+    bench.loaded(&["b"], &Loaded::Absent);
+    assert_eq!(bench.take(), [""; 0], "an expired call does not run");
+}
+
+#[test]
+fn the_least_recently_used_idle_child_makes_room() {
+    let mut bench = Bench::new(|config| config.budget.children = 2);
+    for id in ["a", "b"] {
+        bench.wake(id);
+        bench.wait(1);
+    }
+    bench.query(1, "c");
+    bench.call(2, "b", "x");
+    bench.query(3, "a");
+    assert_eq!(bench.take(), ["load c", "run b", "refuse 3 Overloaded false"]);
+}
+
+#[test]
+fn idle_children_sleep_without_a_write() {
+    let mut bench = Bench::new(|_| {});
+    bench.wake("a");
+    assert_eq!(bench.host.deadline(bench.now), Some(bench.now.time + Duration::from_secs(2)));
+    bench.wait(2_000);
+    assert_eq!((bench.take().len(), bench.host.gauges(bench.now, 0).0), (0, 0));
+}
+
+#[test]
+fn a_full_record_refuses_calls_and_forgets_no_key() {
+    let mut bench = Bench::new(|_| {});
+    bench.wake("a");
+    let mut turn = |call, key: &str, bytes| {
+        bench.call(call, "a", key);
+        bench.ran("a", bytes, Vec::new());
+        if bench.take().last().is_some_and(|last| last == "write a") {
+            bench.written(&["a"], &Written::Done);
+        } else {
+            bench.loaded(&["a"], &Loaded::Unchanged);
+        }
+        bench.take()
+    };
+    assert_eq!(turn(1, "too large", 1 << 20), ["fail 1"]);
+    assert_eq!(turn(2, &"k".repeat(256), (1 << 20) - 1_000), ["answer 2"]);
+    assert_eq!(turn(3, &"l".repeat(256), (1 << 20) - 600), [format!("refuse 3 {:?} false", Why::Full)]);
+    assert_eq!(turn(4, "smaller", 1), ["answer 4"]);
+}
+
+#[test]
+fn few_alarms_run_at_once_and_each_is_postponed_first() {
+    let mut bench = Bench::new(|config| config.sizes.alarms = 1);
+    let mut record = Record::default();
+    record.apply(Order::SetAlarm { name: "ring".into(), at_ms: 0 }, 0, || 0);
+    bench.input(Input::Scanned(0, Ok(vec![Due(0, address("a").id), Due(1, address("b").id)])));
+    bench.loaded(&["a"], &Loaded::Found(Version([1; 16]), record.encode()));
+    assert_eq!(bench.last_write().row.unwrap().due_ms, Some(5_050));
+    assert_eq!(bench.take(), ["load a", "write a"]);
+    assert_eq!(bench.host.gauges(bench.now, 0).1, Duration::from_millis(49));
+    bench.written(&["a"], &Written::Done);
+    bench.ran("a", 1, Vec::new());
+    assert_eq!(bench.last_write().row.unwrap().due_ms, None);
+    bench.written(&["a"], &Written::Done);
+    assert_eq!(bench.take(), ["run a", "write a", "load b"]);
+}
+
+#[test]
+fn messages_leave_after_their_write_and_in_order_for_each_receiver() {
+    let mut bench = Bench::new(|_| {});
+    bench.wake("a");
+    let send =
+        |to: &str, message: &'static str| Order::Send { kind: "k".into(), id: address(to).id, message: message.into() };
+    bench.call(1, "a", "x");
+    bench.ran("a", 1, vec![send("b", "1"), send("b", "2"), send("c", "3")]);
+    assert_eq!(bench.take(), ["run a", "write a"]);
+    bench.written(&["a"], &Written::Done);
+    let first = bench
+        .effects
+        .iter()
+        .find_map(|effect| if let Effect::Deliver(_, it) = effect { Some(it.clone()) } else { None });
+    assert_eq!(bench.take(), ["answer 1", "deliver b\"1\" to b", "deliver b\"3\" to c"]);
+    bench.input(Input::Delivered(address("a"), first.unwrap(), true));
+    assert_eq!(bench.take(), ["deliver b\"2\" to b", "write a"]);
+}
+
+#[test]
+fn a_tombstone_is_removed_once_its_keys_have_expired() {
+    let mut bench = Bench::new(|_| {});
+    bench.wake("a");
+    bench.ask(1, "a", Op::Delete { key: CallKey::Named("x".into()) });
+    let tombstone = bench.last_write();
+    bench.written(&["a"], &Written::Done);
+    bench.wait(60_000);
+    bench.input(Input::Scanned(0, Ok(vec![Due(60_050, address("a").id)])));
+    bench.loaded(&["a"], &Loaded::Found(tombstone.version, tombstone.row.unwrap().body));
+    assert!(matches!(bench.last_write(), Write { expected, row: None, .. } if expected == Some(tombstone.version)));
+}
+
+#[test]
+fn a_shard_that_ends_finishes_its_writes_and_passes_other_calls_back() {
+    let mut bench = Bench::new(|_| {});
+    bench.wake("a");
+    bench.call(1, "a", "x");
+    bench.call(2, "a", "y");
+    bench.input(Input::Ended(0, 0..=255));
+    bench.ran("a", 1, Vec::new());
+    assert!(!bench.host.is_settled(0, 0..=255));
+    bench.written(&["a"], &Written::Done);
+    assert_eq!(bench.take(), ["run a", "refuse 2 Moved false", "write a", "answer 1"]);
+    assert!(bench.host.is_settled(0, 0..=255));
+    assert_eq!(bench.host.deadline(bench.now), None);
+}
+
+#[test]
+fn a_node_offers_to_host_until_its_store_has_failed_for_30_s() {
+    let (mut health, at) = (Health::default(), Time::from_millis);
+    health.probed(at(0), Err(down()));
+    assert!(!health.offers(at(0)), "it has never reached the store");
+    health.probed(at(1), Ok(StoreId(1)));
+    [2, 20_000].into_iter().for_each(|millis| health.probed(at(millis), Err(down())));
+    assert_eq!([30_001, 30_002].map(|millis| health.offers(at(millis))), [true, false]);
+    health.probed(at(40_000), Ok(StoreId(1)));
+    assert!(health.offers(at(40_000)));
+    health.probed(at(41_000), Ok(StoreId(2)));
+    assert!(!health.offers(at(41_000)), "the store was replaced");
+}

@@ -1,0 +1,165 @@
+//! The interface for the simulation harness and for fuzzing. It may change in any release.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use process_hub::layer::Layer;
+use process_hub::{ChildId, Hub, HubBuilder};
+use smol_str::SmolStr;
+
+use crate::driver::{Node, Setup};
+pub use crate::record::Order;
+use crate::record::{Outcome, Record, RecordInfo};
+use crate::store::{AnyStore, Key, StateStore, Version};
+use crate::wire::CallKey;
+
+/// Sees the events from which a simulation judges durable children.
+pub trait Observer: Send + Sync {
+    /// A write with this version will hold the effects of these turns.
+    fn writing(&self, version: Version, turns: Vec<Applied>);
+    /// A query has run on this state.
+    fn queried(&self, key: &Key, query: &Bytes, state: Option<&Bytes>, reply: &Bytes);
+    /// A caller has begun a call or a query. Returns a number for [`Observer::ended`].
+    fn began(&self, key: &Key, asked: Asked) -> u64;
+    /// The caller has its result.
+    fn ended(&self, number: u64, ended: Ended);
+}
+
+/// Identifies a call to one child.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum CallName {
+    /// A caller's id and its number for the call.
+    Numbered(u128, u64),
+    /// A key that the caller chose.
+    Named(SmolStr),
+}
+
+impl CallName {
+    pub(crate) fn of(key: &CallKey) -> Self {
+        match key {
+            CallKey::Numbered { caller, number, .. } => Self::Numbered(*caller, *number),
+            CallKey::Named(name) => Self::Named(name.clone()),
+        }
+    }
+}
+
+/// The reason for a turn.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// A call with its message, which is empty for a deletion.
+    Call(CallName, Bytes),
+    /// A message from another child.
+    Send(CallName, Bytes),
+    /// The alarm of this name.
+    Alarm(SmolStr),
+}
+
+/// A turn whose effects a child has taken into its record.
+#[derive(Clone, Debug)]
+pub struct Applied {
+    /// The reason for the turn.
+    pub cause: Cause,
+    /// The state that the callback got.
+    pub before: Option<Bytes>,
+    /// The state after the turn.
+    pub after: Option<Bytes>,
+    /// The orders of the callback.
+    pub orders: Vec<Order>,
+    /// The reply, or `None` after a failure.
+    pub reply: Option<Bytes>,
+    /// Until when the key of a call is kept, by the wall clock.
+    pub kept_until_ms: u64,
+}
+
+/// A caller's request.
+#[derive(Clone, Debug)]
+pub enum Asked {
+    /// A call with its message, which is empty for a deletion.
+    Call(CallName, Bytes),
+    /// A query that must not be stale.
+    Query(Bytes),
+}
+
+/// A caller's result.
+#[derive(Clone, Debug)]
+pub enum Ended {
+    /// The reply, or `None` if the callback has failed.
+    Done(Option<Bytes>),
+    /// An error, and whether the call may have taken effect.
+    Error(String, bool),
+}
+
+impl Outcome {
+    pub(crate) fn reply(&self) -> Option<Bytes> {
+        match self {
+            Self::Reply(bytes) => Some(bytes.clone()),
+            Self::Failed(_) => None,
+        }
+    }
+}
+
+/// Sizes that a simulation lowers, so that a few children reach the limits. All nodes must have the same.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Sizes {
+    /// How many neighbouring shards one child of the hub hosts: a power of two.
+    pub shards_together: u8,
+    /// The size of a page in a scan.
+    pub page: usize,
+    /// How many children may handle an alarm at a time.
+    pub alarms: usize,
+}
+
+impl Default for Sizes {
+    fn default() -> Self {
+        Self { shards_together: 1, page: 1_000, alarms: 256 }
+    }
+}
+
+/// If the hub has durable children, gives it a store, an observer and sizes.
+pub fn observe(hub: HubBuilder, store: impl StateStore, observer: Arc<dyn Observer>, sizes: Sizes) -> HubBuilder {
+    if !hub.has_extension::<Setup>() {
+        return hub;
+    }
+    hub.extension(|setup: &mut Setup| {
+        (setup.store, setup.observer, setup.sizes) = (Some(AnyStore::new(store)), Some(observer), sizes)
+    })
+}
+
+/// Makes the hub break one rule of `docs/durable-protocol.md`.
+#[cfg(feature = "sabotage")]
+pub fn break_rule(hub: HubBuilder, rule: u8) -> HubBuilder {
+    hub.extension(|setup: &mut Setup| setup.broken_rule = rule)
+}
+
+/// How many calls the hub's shards on this node have accepted and not answered. `None` if it has no durable kind.
+#[must_use]
+pub fn unanswered(hub: &Hub) -> Option<usize> {
+    Node::of(Layer::of(hub)).map(|node| node.unanswered())
+}
+
+/// The key of a child's record.
+#[must_use]
+pub fn key(hub: &str, kind: &str, id: ChildId) -> Key {
+    Key { space: crate::machine::space(hub, kind), id }
+}
+
+/// The summary and the state of a stored record, if it can be read.
+#[must_use]
+pub fn inspect(body: &[u8]) -> Option<(RecordInfo, Option<Bytes>)> {
+    let record = Record::decode(body).ok()?;
+    Some((record.info(), record.state.map(|state| state.bytes)))
+}
+
+/// Decodes `bytes` as a record, also with a valid frame around them.
+///
+/// # Panics
+/// When a record that was read does not survive being written and read again.
+pub fn fuzz_record(bytes: &[u8]) {
+    let mut framed = [b"PHD\x01", bytes].concat();
+    framed.extend(process_hub::core::hashing::stable_hash(&framed).to_le_bytes());
+    for record in [bytes, &framed].into_iter().filter_map(|bytes| Record::decode(bytes).ok()) {
+        let written = record.encode();
+        assert!(written.len() <= record.size());
+        assert_eq!(Record::decode(&written), Ok(record));
+    }
+}

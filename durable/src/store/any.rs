@@ -1,0 +1,77 @@
+//! A store whose type is chosen at run time.
+
+use std::fmt;
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use process_hub::ChildId;
+
+use super::{Due, Listing, Loaded, Profile, Read, Scan, StateStore, StoreError, StoreId, Write, Written};
+
+/// Any store. Clones share it, so that several hubs can use one pool of connections.
+#[derive(Clone)]
+pub struct AnyStore(Arc<dyn Erased>);
+
+impl AnyStore {
+    /// Wraps a store.
+    pub fn new(store: impl StateStore) -> Self {
+        Self(Arc::new(store))
+    }
+}
+
+trait Erased: Send + Sync {
+    fn open<'a>(&'a self, cluster: &'a str, fresh: StoreId) -> BoxFuture<'a, Result<StoreId, StoreError>>;
+    fn load<'a>(&'a self, reads: &'a [Read]) -> BoxFuture<'a, Result<Vec<Loaded>, StoreError>>;
+    fn write<'a>(&'a self, writes: &'a [Write]) -> BoxFuture<'a, Vec<Written>>;
+    fn due<'a>(&'a self, scan: &'a Scan) -> BoxFuture<'a, Result<Vec<Due>, StoreError>>;
+    fn list<'a>(&'a self, listing: &'a Listing) -> BoxFuture<'a, Result<Vec<ChildId>, StoreError>>;
+    fn profile(&self) -> Profile;
+}
+
+impl<S: StateStore> Erased for S {
+    fn open<'a>(&'a self, cluster: &'a str, fresh: StoreId) -> BoxFuture<'a, Result<StoreId, StoreError>> {
+        Box::pin(StateStore::open(self, cluster, fresh))
+    }
+    fn load<'a>(&'a self, reads: &'a [Read]) -> BoxFuture<'a, Result<Vec<Loaded>, StoreError>> {
+        Box::pin(StateStore::load(self, reads))
+    }
+    fn write<'a>(&'a self, writes: &'a [Write]) -> BoxFuture<'a, Vec<Written>> {
+        Box::pin(StateStore::write(self, writes))
+    }
+    fn due<'a>(&'a self, scan: &'a Scan) -> BoxFuture<'a, Result<Vec<Due>, StoreError>> {
+        Box::pin(StateStore::due(self, scan))
+    }
+    fn list<'a>(&'a self, listing: &'a Listing) -> BoxFuture<'a, Result<Vec<ChildId>, StoreError>> {
+        Box::pin(StateStore::list(self, listing))
+    }
+    fn profile(&self) -> Profile {
+        StateStore::profile(self)
+    }
+}
+
+impl StateStore for AnyStore {
+    async fn open(&self, cluster: &str, fresh: StoreId) -> Result<StoreId, StoreError> {
+        Erased::open(&*self.0, cluster, fresh).await
+    }
+    async fn load(&self, reads: &[Read]) -> Result<Vec<Loaded>, StoreError> {
+        Erased::load(&*self.0, reads).await
+    }
+    async fn write(&self, writes: &[Write]) -> Vec<Written> {
+        Erased::write(&*self.0, writes).await
+    }
+    async fn due(&self, scan: &Scan) -> Result<Vec<Due>, StoreError> {
+        Erased::due(&*self.0, scan).await
+    }
+    async fn list(&self, listing: &Listing) -> Result<Vec<ChildId>, StoreError> {
+        Erased::list(&*self.0, listing).await
+    }
+    fn profile(&self) -> Profile {
+        Erased::profile(&*self.0)
+    }
+}
+
+impl fmt::Debug for AnyStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AnyStore").finish_non_exhaustive()
+    }
+}

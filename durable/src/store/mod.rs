@@ -1,0 +1,290 @@
+//! Stores for the records of durable children, and the trait to add another.
+//!
+//! | store | feature | for |
+//! |---|---|---|
+//! | `Sqlite` | `sqlite`, on by default | nodes on one machine; no set-up |
+//! | `Postgres` | `postgres` | most clusters |
+//! | `S3` | `s3` | few writes, and no database to run |
+//!
+//! A store must keep every write that it has acknowledged. [`conformance::run`] tests an implementation.
+
+mod any;
+pub mod conformance;
+#[cfg(any(feature = "sqlite", feature = "postgres", feature = "s3"))]
+mod identity;
+#[cfg(feature = "postgres")]
+mod postgres;
+#[cfg(feature = "s3")]
+mod s3;
+#[cfg(feature = "sqlite")]
+mod sqlite;
+mod url;
+
+use std::fmt;
+use std::future::Future;
+use std::time::Duration;
+
+pub use any::AnyStore;
+use bytes::Bytes;
+#[cfg(feature = "postgres")]
+pub use postgres::Postgres;
+use process_hub::ChildId;
+use process_hub::core::hashing::stable_hash;
+#[cfg(feature = "s3")]
+pub use s3::S3;
+use smol_str::SmolStr;
+#[cfg(feature = "sqlite")]
+pub use sqlite::Sqlite;
+
+/// A table of records with conditional writes, which all nodes of a cluster share.
+///
+/// The hub calls [`StateStore::open`] with success before any other method. It may drop any future, and repeats
+/// requests that fail.
+pub trait StateStore: Send + Sync + 'static {
+    /// Returns the store's identity. The first call on an empty store gives it the identity `fresh`, and assigns it
+    /// to `cluster`. The hub calls this again every few seconds, to see whether the store can be reached.
+    ///
+    /// # Errors
+    /// Also when the store belongs to another cluster, has a later format, or was emptied since the first call.
+    fn open(&self, cluster: &str, fresh: StoreId) -> impl Future<Output = Result<StoreId, StoreError>> + Send;
+
+    /// Reads records, with one result for each. It must see every write that was acknowledged before, so it must not
+    /// ask a replica.
+    ///
+    /// # Errors
+    /// When any record cannot be read. A failure is never [`Loaded::Absent`].
+    fn load(&self, reads: &[Read]) -> impl Future<Output = Result<Vec<Loaded>, StoreError>> + Send;
+
+    /// Carries out writes to different keys, with one result for each. Each is atomic, and independent of the others.
+    fn write(&self, writes: &[Write]) -> impl Future<Output = Vec<Written>> + Send;
+
+    /// The first records that match `scan`, in the order of [`Due`]. Fewer than its limit means that there are no more.
+    ///
+    /// # Errors
+    /// When the store fails.
+    fn due(&self, scan: &Scan) -> impl Future<Output = Result<Vec<Due>, StoreError>> + Send;
+
+    /// The first ids that match `listing`, ordered by their bytes. Fewer than its limit means that there are no more.
+    ///
+    /// # Errors
+    /// When the store fails.
+    fn list(&self, listing: &Listing) -> impl Future<Output = Result<Vec<ChildId>, StoreError>> + Send;
+
+    /// How the hub should use the store.
+    fn profile(&self) -> Profile {
+        Profile::default()
+    }
+}
+
+/// How a hub uses a store. Begin with the default, and change fields as needed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Profile {
+    /// How many batches of writes may be under way, and as many of reads. Default 2.
+    pub batches: usize,
+    /// The most records in a batch. Default 256.
+    pub batch_len: usize,
+    /// How often a node scans for due records. Default 10 s.
+    pub scan_every: Duration,
+    /// Whether only one machine can reach the store. A node that listens beyond loopback then refuses it. Default no.
+    pub is_local: bool,
+}
+
+impl Default for Profile {
+    fn default() -> Self {
+        Self { batches: 2, batch_len: 256, scan_every: Duration::from_secs(10), is_local: false }
+    }
+}
+
+/// The random identity of a store, by which nodes notice that they were given different ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct StoreId(pub u64);
+
+impl fmt::Display for StoreId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+/// The random version of a record. Each write has a new one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Version(pub [u8; 16]);
+
+/// The name of a record.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub struct Key {
+    /// The hub and the kind, as `HUB/KIND`.
+    pub space: SmolStr,
+    /// The child.
+    pub id: ChildId,
+}
+
+impl Key {
+    /// The shard of the child, by which [`Scan`] selects records.
+    #[must_use]
+    pub fn shard(&self) -> u8 {
+        shard_of(&self.id)
+    }
+}
+
+/// Shards are stored, so this function must never change.
+pub(crate) fn shard_of(id: &ChildId) -> u8 {
+    stable_hash(id.as_str().as_bytes()).to_le_bytes()[0]
+}
+
+/// A request for one record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Read {
+    /// The record.
+    pub key: Key,
+    /// The version that the reader has already.
+    pub known: Option<Version>,
+}
+
+/// The result of a [`Read`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Loaded {
+    /// There is no such record.
+    Absent,
+    /// The record has the known version.
+    Unchanged,
+    /// The record has another version.
+    Found(Version, Bytes),
+}
+
+/// A conditional write or removal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Write {
+    /// The record.
+    pub key: Key,
+    /// The version that the record must have. `None` if there must be no record.
+    pub expected: Option<Version>,
+    /// The new version.
+    pub version: Version,
+    /// The new content. `None` removes the record, and comes only with an expected version.
+    pub row: Option<Row>,
+}
+
+/// The content of a record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Row {
+    /// Bytes that the store does not interpret.
+    pub body: Bytes,
+    /// When a [`Scan`] must find the record, in milliseconds since 1970. It fits an `i64`.
+    pub due_ms: Option<u64>,
+    /// Whether the record is the tombstone of a deleted child.
+    pub is_deleted: bool,
+}
+
+/// The result of a [`Write`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Written {
+    /// The write is durable.
+    Done,
+    /// The record did not have the expected version. An earlier attempt of the same write may be the cause.
+    Conflict,
+    /// The write may or may not land, also later.
+    Unknown(StoreError),
+}
+
+/// A request for records that are due.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Scan {
+    /// As in [`Key`].
+    pub space: SmolStr,
+    /// The shards whose records are wanted, sorted.
+    pub shards: Vec<u8>,
+    /// The latest time that is wanted.
+    pub until_ms: u64,
+    /// The end of the previous page.
+    pub after: Option<Due>,
+    /// The size of a page.
+    pub limit: usize,
+}
+
+/// A record that is due: its [`Row::due_ms`] and its id. They sort by time, then by the bytes of the id.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Due(pub u64, pub ChildId);
+
+/// A request for the ids of records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Listing {
+    /// As in [`Key`].
+    pub space: SmolStr,
+    /// The end of the previous page.
+    pub after: Option<ChildId>,
+    /// The size of a page.
+    pub limit: usize,
+    /// Whether tombstones are wanted.
+    pub with_deleted: bool,
+}
+
+/// A store has failed. The text never has a password.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the store {} ({detail}): {}", .trouble.words().0, .trouble.words().1)]
+pub struct StoreError {
+    trouble: StoreTrouble,
+    detail: String,
+}
+
+impl StoreError {
+    /// An error of this class. `detail` names the store and quotes its message.
+    pub fn new(trouble: StoreTrouble, detail: impl ToString) -> Self {
+        Self { trouble, detail: detail.to_string() }
+    }
+
+    /// The class of the error.
+    #[must_use]
+    pub fn trouble(&self) -> StoreTrouble {
+        self.trouble
+    }
+}
+
+/// The class of a [`StoreError`]. A hub starts despite `Unreachable`, and keeps trying; any other class fails its
+/// start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum StoreTrouble {
+    /// It is down, busy or too slow.
+    Unreachable,
+    /// It has no room.
+    Full,
+    /// It takes no writes.
+    ReadOnly,
+    /// It belongs to another cluster.
+    OtherCluster,
+    /// It was emptied or replaced while this node used it.
+    Replaced,
+    /// A later release has made it.
+    NewerFormat,
+    /// Its content is not that of a working store.
+    Damaged,
+    /// Its address, credentials, permissions or settings are wrong.
+    Misconfigured,
+}
+
+impl StoreTrouble {
+    /// The problem and its remedy.
+    fn words(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Unreachable => ("does not answer", "check that it runs and that this node can reach it"),
+            Self::Full => ("is full", "give it more room"),
+            Self::ReadOnly => ("is read-only", "allow writes, or name the primary server"),
+            Self::OtherCluster => ("belongs to another cluster", "give each cluster a store of its own"),
+            Self::Replaced => {
+                ("was emptied or replaced", "bring the former one back, or restart all nodes on the new one")
+            }
+            Self::NewerFormat => ("has a newer format", "upgrade this node"),
+            Self::Damaged => ("is damaged or is not one of ProcessHub", "name the right one, or restore it"),
+            Self::Misconfigured => ("cannot be used", "check its address, credentials and permissions"),
+        }
+    }
+}

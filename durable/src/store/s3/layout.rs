@@ -1,0 +1,178 @@
+//! The names and the contents of objects.
+//!
+//! | object | name | content |
+//! |---|---|---|
+//! | description | `store` | three lines: format, identity, cluster |
+//! | record | `children/SPACE/ID.r` | a [`Header`], then the body |
+//! | marker | `due/SPACE/TIME/ID.EXPECTED.VERSION` | empty |
+//!
+//! Ids are in hexadecimal, and times have 20 digits, so that names sort as scans and listings need.
+
+use bytes::{Buf, BufMut, Bytes};
+use data_encoding::HEXLOWER;
+use process_hub::ChildId;
+use process_hub::core::hashing::stable_hash;
+
+use crate::store::identity::Description;
+use crate::store::{Due, Key, Version};
+
+/// Some servers limit the parts of a name to 255 bytes, and a marker's last part also has two versions.
+const PART: usize = 160;
+const NONE: Version = Version([0; 16]);
+
+pub(super) const HEADER: usize = 57;
+
+/// The beginning of a record's object.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Header {
+    pub(super) version: Version,
+    pub(super) standing: Standing,
+    /// The marker that is valid for the record, if it is due at some time.
+    pub(super) marker: Option<Marker>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Standing {
+    Live,
+    Deleted,
+    /// The object stands for no record. It stays, because a removal cannot be conditional.
+    Removed,
+}
+
+/// An entry of the index of due records. Its name is unique to the write that has put it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Marker {
+    pub(super) due_ms: u64,
+    /// The version of the object that the write replaces.
+    pub(super) expected: Option<Version>,
+    pub(super) version: Version,
+}
+
+impl Header {
+    pub(super) fn encode(&self, body: &[u8]) -> Bytes {
+        let marker = self.marker.unwrap_or(Marker { due_ms: u64::MAX, expected: None, version: NONE });
+        let mut bytes = Vec::with_capacity(HEADER + body.len());
+        bytes.put_u8(self.standing as u8);
+        bytes.put_u64(marker.due_ms);
+        [self.version, marker.expected.unwrap_or(NONE), marker.version]
+            .iter()
+            .for_each(|version| bytes.extend(version.0));
+        bytes.extend(body);
+        bytes.into()
+    }
+
+    /// The header and the body.
+    pub(super) fn decode(mut bytes: Bytes) -> Option<(Self, Bytes)> {
+        let standing =
+            *[Standing::Live, Standing::Deleted, Standing::Removed].get(usize::from(bytes.try_get_u8().ok()?))?;
+        let due_ms = bytes.try_get_u64().ok()?;
+        let mut next = || bytes.try_get_u128().ok().map(|number| Version(number.to_be_bytes()));
+        let (version, expected, marked) = (next()?, next()?, next()?);
+        let marker = (due_ms != u64::MAX).then_some(Marker {
+            due_ms,
+            expected: Some(expected).filter(|it| *it != NONE),
+            version: marked,
+        });
+        Some((Self { version, standing, marker }, bytes))
+    }
+}
+
+/// The folder of a space. The hash keeps spaces apart whose readable parts are equal.
+fn folder(top: &str, space: &str) -> String {
+    let readable: String =
+        space.chars().take(48).map(|char| if char.is_ascii_alphanumeric() { char } else { '-' }).collect();
+    format!("{top}/{readable}-{:016x}", stable_hash(space.as_bytes()))
+}
+
+pub(super) fn records(space: &str) -> String {
+    folder("children", space)
+}
+
+pub(super) fn markers(space: &str) -> String {
+    folder("due", space)
+}
+
+/// `.` sorts before `/`, and both before the digits, so a name that is followed by `.` sorts as its id does.
+fn hex(id: &ChildId) -> String {
+    id.as_str().as_bytes().chunks(PART / 2).map(|part| HEXLOWER.encode(part)).collect::<Vec<_>>().join("/")
+}
+
+fn child_id(hex: &str) -> Option<ChildId> {
+    ChildId::new(String::from_utf8(HEXLOWER.decode(hex.replace('/', "").as_bytes()).ok()?).ok()?).ok()
+}
+
+pub(super) fn record(key: &Key) -> String {
+    format!("{}/{}.r", records(&key.space), hex(&key.id))
+}
+
+/// The id in the name of a record, below its folder.
+pub(super) fn parse_record(name: &str) -> Option<ChildId> {
+    child_id(name.strip_suffix(".r")?)
+}
+
+pub(super) fn marker(key: &Key, marker: &Marker) -> String {
+    let (expected, version) = (HEXLOWER.encode(&marker.expected.unwrap_or(NONE).0), HEXLOWER.encode(&marker.version.0));
+    format!("{}/{:020}/{}.{expected}.{version}", markers(&key.space), marker.due_ms, hex(&key.id))
+}
+
+/// A name that sorts after all markers of this time and id, and before the next ones.
+pub(super) fn after_markers(space: &str, Due(due_ms, id): &Due) -> String {
+    format!("{}/{due_ms:020}/{}.z", markers(space), hex(id))
+}
+
+/// The parts of the name of a marker, below its folder.
+pub(super) fn parse_marker(name: &str) -> Option<(ChildId, Marker)> {
+    let (due_ms, rest) = name.split_once('/')?;
+    let mut parts = rest.split('.');
+    let id = child_id(parts.next()?)?;
+    let mut next = || Some(Version(HEXLOWER.decode(parts.next()?.as_bytes()).ok()?.try_into().ok()?));
+    let (expected, version) = (Some(next()?).filter(|expected| *expected != NONE), next()?);
+    Some((id, Marker { due_ms: due_ms.parse().ok()?, expected, version }))
+}
+
+/// A new version for an object that is written again only to defeat the write of `marker`.
+pub(super) fn version_against(marker: &Marker) -> Version {
+    Version(marker.version.0.map(|byte| !byte))
+}
+
+pub(super) fn parse_description(bytes: &[u8]) -> Option<Description> {
+    let mut lines = str::from_utf8(bytes).ok()?.splitn(3, '\n');
+    Some(Description {
+        format: lines.next()?.parse().ok()?,
+        identity: lines.next()?.to_owned(),
+        cluster: lines.next()?.to_owned(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn key(id: &str) -> Key {
+        Key { space: "shop/cart".into(), id: ChildId::new(id).unwrap() }
+    }
+
+    /// Buckets of earlier releases have these names and bytes.
+    #[test]
+    fn the_layout_is_fixed() {
+        let mark = Marker { due_ms: 7, expected: None, version: Version([1; 16]) };
+        assert_eq!(record(&key("ab")), "children/shop-cart-ccd4773f0d3f3974/6162.r");
+        let name = format!("00000000000000000007/6162.{}.{}", "00".repeat(16), "01".repeat(16));
+        assert_eq!(marker(&key("ab"), &mark), format!("due/shop-cart-ccd4773f0d3f3974/{name}"));
+        assert_eq!(parse_marker(&name), Some((key("ab").id, mark)));
+        let header = Header { version: Version([2; 16]), standing: Standing::Deleted, marker: Some(mark) };
+        let bytes = [&[1, 0, 0, 0, 0, 0, 0, 0, 7][..], &[2; 16], &[0; 16], &[1; 16], b"body"].concat();
+        assert_eq!(header.encode(b"body"), bytes);
+        assert!((0..HEADER).all(|len| Header::decode(bytes[..len].to_vec().into()).is_none()));
+        assert_eq!(Header::decode(bytes.into()), Some((header, "body".into())));
+    }
+
+    #[test]
+    fn names_sort_as_their_ids() {
+        let ids = ["a".repeat(79), "a".repeat(80), "a".repeat(81), "a".repeat(256), "b".to_owned(), "é".to_owned()];
+        let names = ids.each_ref().map(|id| record(&key(id)));
+        assert!(names.is_sorted());
+        let below = |name: &str| parse_record(&name[records("shop/cart").len() + 1..]).unwrap().to_string();
+        assert_eq!(names.map(|name| below(&name)), ids);
+    }
+}

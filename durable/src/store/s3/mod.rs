@@ -1,0 +1,269 @@
+//! Records as objects in an S3 bucket.
+//!
+//! A bucket cannot write a record and an index together. So a record that is due has a *marker*: an empty object whose
+//! name scans can list. Three rules keep a record from ever lacking its marker:
+//!
+//! 1. The marker is put before the record, which names it.
+//! 2. No two writes share the name of a marker.
+//! 3. A marker is deleted only if the record does not name it, and its write can no longer land.
+
+mod bucket;
+mod layout;
+
+use std::collections::HashMap;
+use std::fmt;
+use std::pin::pin;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{join_all, try_join_all};
+use futures_util::{StreamExt, TryStreamExt};
+use process_hub::ChildId;
+
+use self::bucket::{Bucket, Tag};
+use self::layout::{HEADER, Header, Marker, Standing};
+use super::identity::{Description, FORMAT, Known};
+use super::{
+    Due, Key, Listing, Loaded, Profile, Read, Scan, StateStore, StoreError, StoreId, StoreTrouble, Version, Write,
+    Written,
+};
+use crate::driver::lock;
+use crate::record::MAX_RECORD;
+
+const DESCRIPTION: &str = "store";
+/// More than any valid record, so that a larger one is seen to be too large without being read.
+const WHOLE: usize = HEADER + 2 * MAX_RECORD + 1;
+/// How many objects a scan or a listing reads at once.
+const AT_ONCE: usize = 32;
+/// How many tags are remembered. Without its tag, a write needs a read first.
+const TAGS: usize = 100_000;
+
+/// A store below a prefix of an S3 bucket, or on a compatible server with conditional writes. It needs a tokio runtime.
+///
+/// Each write is a request of its own, and takes tens of milliseconds. An alarm whose node was lost may fire a minute
+/// late. A deleted child leaves an object of 57 bytes.
+pub struct S3 {
+    bucket: Bucket,
+    known: Known,
+    /// The tags and headers of objects that this process has seen, by their versions.
+    seen: Mutex<HashMap<Version, (Tag, Header)>>,
+}
+
+impl S3 {
+    /// The store at `s3://BUCKET/PREFIX`. The bucket must exist. Credentials and the region come from the usual `AWS_`
+    /// variables or from the machine's role. The options `endpoint=URL` and `region=NAME` name another server.
+    ///
+    /// # Errors
+    /// When the URL is invalid.
+    pub fn new(url: &str) -> Result<Self, StoreError> {
+        Ok(Self { bucket: Bucket::new(url)?, known: Known::default(), seen: Mutex::default() })
+    }
+
+    async fn describe(&self) -> Result<Option<Description>, StoreError> {
+        let found = self.bucket.get(DESCRIPTION, 4 << 10).await?;
+        found.map(|(_, bytes)| layout::parse_description(&bytes).ok_or_else(|| self.damaged(DESCRIPTION))).transpose()
+    }
+
+    /// Some servers accept the conditions of a write and ignore them.
+    async fn test_conditions(&self, fresh: StoreId) -> Result<(), StoreError> {
+        let name = format!("test-{fresh}");
+        let put = |expected, text: &'static str| self.bucket.put_if(&name, expected, text.into());
+        let first = put(None, "first").await?;
+        let again = put(None, "again").await?;
+        let (second, stale) = (put(first.clone(), "second").await?, put(first, "stale").await?);
+        self.bucket.discard(&name).await;
+        match (again, second, stale) {
+            (None, Some(_), None) => Ok(()),
+            // A write that was sent twice conflicts with itself, so this is worth another attempt.
+            (None, None, None) => Err(StoreError::new(
+                StoreTrouble::Unreachable,
+                format!("{}: a test write conflicted", self.bucket.name),
+            )),
+            _ => Err(self.bucket.unfit("it lacks conditional writes")),
+        }
+    }
+
+    async fn get(&self, key: &Key, len: usize) -> Result<Option<(Tag, Header, Bytes)>, StoreError> {
+        let name = layout::record(key);
+        let Some((tag, bytes)) = self.bucket.get(&name, len).await? else { return Ok(None) };
+        let (header, body) = Header::decode(bytes).ok_or_else(|| self.damaged(&name))?;
+        Ok(Some((tag, header, body)))
+    }
+
+    fn damaged(&self, name: &str) -> StoreError {
+        StoreError::new(StoreTrouble::Damaged, format!("{}: the object {name} is malformed", self.bucket.name))
+    }
+
+    fn remember(&self, tag: Tag, header: Header) {
+        let mut seen = lock(&self.seen);
+        if seen.len() >= TAGS {
+            seen.clear();
+        }
+        seen.insert(header.version, (tag, header));
+    }
+
+    async fn load_one(&self, read: &Read) -> Result<Loaded, StoreError> {
+        let Some((tag, header, body)) = self.get(&read.key, WHOLE).await? else {
+            // In a bucket that was emptied, every record would seem absent.
+            return self.known.check(&self.bucket.name, self.describe().await?).map(|()| Loaded::Absent);
+        };
+        let loaded = match header.standing {
+            Standing::Removed => return Ok(Loaded::Absent),
+            _ if read.known == Some(header.version) => Loaded::Unchanged,
+            _ => Loaded::Found(header.version, body),
+        };
+        self.remember(tag, header);
+        Ok(loaded)
+    }
+
+    async fn write_one(&self, Write { key, expected, version, row }: &Write) -> Result<Written, StoreError> {
+        let remembered = expected.and_then(|expected| lock(&self.seen).remove(&expected));
+        let (tag, before) = match remembered {
+            Some(object) => Some(object),
+            None => self.get(key, HEADER).await?.map(|(tag, header, _)| (tag, header)),
+        }
+        .unzip();
+        if before.as_ref().filter(|header| header.standing != Standing::Removed).map(|header| header.version)
+            != *expected
+        {
+            return Ok(Written::Conflict);
+        }
+        let old_marker = before.as_ref().and_then(|header| header.marker);
+        let marker = row.as_ref().and_then(|row| row.due_ms).map(|due_ms| {
+            let new = Marker { due_ms, expected: before.as_ref().map(|header| header.version), version: *version };
+            old_marker.filter(|old| old.due_ms == due_ms).unwrap_or(new)
+        });
+        if let Some(marker) = marker.filter(|_| marker != old_marker) {
+            self.bucket.put_empty(&layout::marker(key, &marker)).await?;
+        }
+        let standing = row
+            .as_ref()
+            .map_or(Standing::Removed, |row| if row.is_deleted { Standing::Deleted } else { Standing::Live });
+        let header = Header { version: *version, standing, marker };
+        let bytes = header.encode(row.as_ref().map_or(&[], |row| &row.body));
+        // After a conflict the new marker stays, since an earlier attempt of this write may have landed.
+        let Some(tag) = self.bucket.put_if(&layout::record(key), tag, bytes).await? else {
+            return Ok(Written::Conflict);
+        };
+        self.remember(tag, header);
+        if let Some(old) = old_marker.filter(|_| marker != old_marker) {
+            self.bucket.discard(&layout::marker(key, &old)).await;
+        }
+        Ok(Written::Done)
+    }
+
+    /// Whether the record names this marker. If not, deletes the marker as soon as that is safe.
+    async fn is_valid(&self, key: &Key, marker: Marker) -> Result<bool, StoreError> {
+        let header = match self.get(key, HEADER).await {
+            // The child reports the damage when it wakes, and the other records are still found.
+            Err(error) if error.trouble() == StoreTrouble::Damaged => return Ok(true),
+            found => found?.map(|(_, header, _)| header),
+        };
+        if header.as_ref().is_some_and(|header| header.marker == Some(marker)) {
+            return Ok(true);
+        }
+        if header.map(|header| header.version) != marker.expected || self.defeat(key, &marker).await? {
+            self.bucket.discard(&layout::marker(key, &marker)).await;
+        }
+        Ok(false)
+    }
+
+    /// Gives the record another version, so that the marker's write cannot land. Returns whether that has worked.
+    async fn defeat(&self, key: &Key, marker: &Marker) -> Result<bool, StoreError> {
+        let version = layout::version_against(marker);
+        let (tag, bytes) = match self.get(key, WHOLE).await? {
+            Some((tag, header, body)) if Some(header.version) == marker.expected => {
+                (Some(tag), Header { version, ..header }.encode(&body))
+            }
+            None if marker.expected.is_none() => {
+                (None, Header { version, standing: Standing::Removed, marker: None }.encode(&[]))
+            }
+            _ => return Ok(false),
+        };
+        Ok(self.bucket.put_if(&layout::record(key), tag, bytes).await?.is_some())
+    }
+}
+
+impl StateStore for S3 {
+    async fn open(&self, cluster: &str, fresh: StoreId) -> Result<StoreId, StoreError> {
+        let mut found = self.describe().await?;
+        if found.is_none() && !self.known.is_opened() {
+            self.test_conditions(fresh).await?;
+            self.bucket.put_if(DESCRIPTION, None, format!("{FORMAT}\n{fresh}\n{cluster}").into()).await?;
+            found = self.describe().await?;
+        }
+        self.known.open(&self.bucket.name, cluster, found)
+    }
+
+    async fn load(&self, reads: &[Read]) -> Result<Vec<Loaded>, StoreError> {
+        try_join_all(reads.iter().map(|read| self.load_one(read))).await
+    }
+
+    async fn write(&self, writes: &[Write]) -> Vec<Written> {
+        join_all(writes.iter().map(|write| async { self.write_one(write).await.unwrap_or_else(Written::Unknown) }))
+            .await
+    }
+
+    async fn due(&self, scan: &Scan) -> Result<Vec<Due>, StoreError> {
+        let after = scan.after.as_ref().map(|after| layout::after_markers(&scan.space, after));
+        let mut names = pin!(self.bucket.list(&layout::markers(&scan.space), after)?);
+        let (mut page, mut has_ended) = (Vec::new(), false);
+        while !has_ended && page.len() < scan.limit {
+            let mut markers = Vec::new();
+            while !has_ended && markers.len() < AT_ONCE {
+                match names.try_next().await?.map(|name| layout::parse_marker(&name)) {
+                    Some(Some((id, marker))) if marker.due_ms <= scan.until_ms => {
+                        let key = Key { space: scan.space.clone(), id };
+                        markers.extend(scan.shards.contains(&key.shard()).then_some((key, marker)));
+                    }
+                    Some(None) => {}
+                    _ => has_ended = true,
+                }
+            }
+            let valid = try_join_all(markers.iter().map(|(key, marker)| self.is_valid(key, *marker))).await?;
+            page.extend(
+                markers
+                    .into_iter()
+                    .zip(valid)
+                    .filter(|(_, valid)| *valid)
+                    .map(|((key, marker), _)| Due(marker.due_ms, key.id)),
+            );
+        }
+        page.truncate(scan.limit);
+        Ok(page)
+    }
+
+    async fn list(&self, listing: &Listing) -> Result<Vec<ChildId>, StoreError> {
+        let key = |id| Key { space: listing.space.clone(), id };
+        let after = listing.after.clone().map(|id| layout::record(&key(id)));
+        let mut chunks = pin!(self.bucket.list(&layout::records(&listing.space), after)?.chunks(AT_ONCE));
+        let mut page = Vec::new();
+        while page.len() < listing.limit
+            && let Some(names) = chunks.next().await
+        {
+            let names = names.into_iter().collect::<Result<Vec<_>, _>>()?;
+            let keys: Vec<_> = names.iter().filter_map(|name| layout::parse_record(name)).map(key).collect();
+            let found = try_join_all(keys.iter().map(|key| self.get(key, HEADER))).await?;
+            for (key, found) in keys.into_iter().zip(found) {
+                match found.map(|(_, header, _)| header.standing) {
+                    Some(Standing::Live) => page.push(key.id),
+                    Some(Standing::Deleted) if listing.with_deleted => page.push(key.id),
+                    _ => {}
+                }
+            }
+        }
+        page.truncate(listing.limit);
+        Ok(page)
+    }
+
+    fn profile(&self) -> Profile {
+        Profile { batches: 64, batch_len: 1, scan_every: Duration::from_secs(60), ..Profile::default() }
+    }
+}
+
+impl fmt::Debug for S3 {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("S3").field(&self.bucket.name).finish()
+    }
+}

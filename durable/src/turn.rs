@@ -1,0 +1,101 @@
+//! The context of one callback of a durable child.
+
+use std::any::Any;
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use process_hub::layer::{self, Layer};
+use process_hub::{ChildId, MissingResource, Runtime};
+
+use crate::error::{DurableError, ErrorKind};
+use crate::kind::Durable;
+use crate::record::{Order, millis};
+use crate::wire::MAX_MESSAGE;
+
+/// The context of one callback. Its orders are stored together with the state, or not at all.
+pub struct Turn<D> {
+    id: ChildId,
+    layer: Layer,
+    kinds: Arc<[&'static str]>,
+    pub(crate) orders: Vec<Order>,
+    kind: PhantomData<fn() -> D>,
+}
+
+impl<D: Durable> Turn<D> {
+    pub(crate) fn new(id: ChildId, layer: Layer, kinds: Arc<[&'static str]>) -> Self {
+        Self { id, layer, kinds, orders: Vec::new(), kind: PhantomData }
+    }
+
+    /// The child's id.
+    #[must_use]
+    pub fn id(&self) -> &ChildId {
+        &self.id
+    }
+
+    /// This node's wall clock; virtual in a simulation.
+    #[must_use]
+    pub fn wall_clock(&self) -> SystemTime {
+        UNIX_EPOCH + Duration::from_millis(self.layer.wall_clock_ms())
+    }
+
+    /// Waits for `span`. The child handles nothing else meanwhile.
+    pub fn sleep(&self, span: Duration) -> impl Future<Output = ()> + Send + 'static + use<D> {
+        let layer = self.layer.clone();
+        async move { layer.sleep_until(layer.now() + span).await }
+    }
+
+    /// The value of type `T` that was passed to [`HubBuilder::resource`](process_hub::HubBuilder::resource).
+    ///
+    /// # Errors
+    /// When there is none. That cannot happen for a type that [`Durable::needs`] lists.
+    pub fn resource<T: Any + Send + Sync>(&self) -> Result<Arc<T>, MissingResource> {
+        self.layer.resource(D::KIND)
+    }
+
+    /// Makes [`Durable::alarm`] run after `span`, on whichever node has the child then. Replaces an alarm of this name.
+    pub fn set_alarm(&mut self, name: impl AsRef<str>, span: Duration) {
+        let at_ms = self.layer.wall_clock_ms().saturating_add(millis(span));
+        self.orders.push(Order::SetAlarm { name: name.as_ref().into(), at_ms });
+    }
+
+    /// [`Turn::set_alarm`] for a time of the wall clock. An alarm in the past fires at once.
+    pub fn set_alarm_at(&mut self, name: impl AsRef<str>, at: SystemTime) {
+        let at_ms = millis(at.duration_since(UNIX_EPOCH).unwrap_or_default());
+        self.orders.push(Order::SetAlarm { name: name.as_ref().into(), at_ms });
+    }
+
+    /// Cancels an alarm, if it is set.
+    pub fn cancel_alarm(&mut self, name: impl AsRef<str>) {
+        self.orders.push(Order::CancelAlarm(name.as_ref().into()));
+    }
+
+    /// Sends a message to a durable child of this hub, once this turn is stored. Messages to one child arrive in
+    /// order, and each takes effect once. The reply is dropped.
+    ///
+    /// # Errors
+    /// When the id is invalid, the hub lacks the kind, or the message cannot be encoded. Nothing is sent then.
+    pub fn send<R: Durable>(&mut self, id: impl AsRef<str>, message: R::Message) -> Result<(), DurableError> {
+        if !self.kinds.contains(&R::KIND) {
+            return Err(DurableError::unknown_kind(R::KIND, &self.kinds));
+        }
+        let id = ChildId::new(id).map_err(|error| DurableError::new(ErrorKind::Invalid, error))?;
+        let message =
+            layer::encode(&message, MAX_MESSAGE).map_err(|error| DurableError::new(ErrorKind::Invalid, error))?;
+        self.orders.push(Order::Send { kind: R::KIND.into(), id, message });
+        Ok(())
+    }
+
+    /// Discards the state at the end of this turn, and cancels the alarms that are set so far. Messages that the child
+    /// has sent are still delivered. The next call finds the default state.
+    pub fn delete(&mut self) {
+        self.orders.push(Order::Delete);
+    }
+}
+
+impl<D> fmt::Debug for Turn<D> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Turn").field("id", &self.id).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,7 @@
+//! Fuzz target for the records of durable children. The tests of `durable/src/record.rs` run the same function.
+
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+
+fuzz_target!(|bytes: &[u8]| process_hub_durable::simulation::fuzz_record(bytes));
