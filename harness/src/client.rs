@@ -139,7 +139,7 @@ impl Cluster {
     }
 }
 
-fn text_of<T: Serialize>(value: &T) -> String {
+pub(crate) fn text_of<T: Serialize>(value: &T) -> String {
     serde_json::to_value(value).map_or_else(|_| format!("a `{}`", std::any::type_name::<T>()), |value| spell(&value))
 }
 

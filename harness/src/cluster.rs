@@ -208,7 +208,7 @@ impl Cluster {
         counts.fold(0, |tally: u64, count| tally.wrapping_mul(0x0100_0000_01b3).wrapping_add(count))
     }
 
-    fn by_hand(&self, index: usize, verb: &str) -> &Arc<Machine> {
+    pub(crate) fn by_hand(&self, index: usize, verb: &str) -> &Arc<Machine> {
         let machine = self.machine(index);
         self.world.log(index, Event::Fault(format!("The test {verb} {}.", name(index))));
         machine

@@ -29,6 +29,10 @@ pub enum Promise {
     AppliedOnce,
     /// A seed gives the same run every time.
     Deterministic,
+    /// A query of a durable child reflects every call that was acknowledged before it.
+    NoStaleQuery,
+    /// No alarm of a durable child is lost, and none is overdue at rest.
+    AlarmsFire,
 }
 
 impl fmt::Display for Promise {
@@ -43,6 +47,8 @@ impl fmt::Display for Promise {
             Self::NoCallLost => "no acknowledged call is lost",
             Self::AppliedOnce => "a call takes effect once, however often the caller sends it",
             Self::Deterministic => "a seed gives the same run every time",
+            Self::NoStaleQuery => "a query reflects every call that was acknowledged before it",
+            Self::AlarmsFire => "no alarm is lost, and none is overdue at rest",
         })
     }
 }

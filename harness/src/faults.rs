@@ -48,6 +48,14 @@ pub enum Fault {
     Settings,
     /// A node leaves and restarts with the next version: see [`Simulation::upgrade`](crate::Simulation::upgrade).
     Upgrade,
+    /// The store of durable children refuses all requests.
+    StoreDown,
+    /// One node's requests to the store time out.
+    StoreCut,
+    /// The store takes up to a second for each request and each answer.
+    StoreSlow,
+    /// The store loses answers, reports false conflicts, and lands writes late or twice.
+    StoreLoss,
 }
 
 impl Fault {
@@ -70,7 +78,15 @@ impl Fault {
         Self::Migration,
         Self::Settings,
         Self::Upgrade,
+        Self::StoreDown,
+        Self::StoreCut,
+        Self::StoreSlow,
+        Self::StoreLoss,
     ];
+
+    fn is_of_store(self) -> bool {
+        matches!(self, Self::StoreDown | Self::StoreCut | Self::StoreSlow | Self::StoreLoss)
+    }
 
     fn ends_one_node(self) -> bool {
         matches!(self, Self::Crash | Self::Restart | Self::Settings | Self::Upgrade)
@@ -88,7 +104,8 @@ impl Fault {
 /// The faults that a simulation draws.
 ///
 /// Each run spares one node from all crashes except a [`Fault::PowerLoss`], because no guarantee covers the loss of all
-/// nodes that know a child.
+/// nodes that know a child. The faults of the store happen only if the hub has durable children. They come on top of
+/// the others, up to half as many.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub struct Faults {
@@ -145,28 +162,43 @@ impl Faults {
     pub(crate) fn draw(&self, seed: u64, size: usize) -> Plan {
         let mut rng = stream(seed, "faults");
         let mut plan = Plan { spared: rng.random_range(0..size), window: self.window.clone(), ..Plan::default() };
-        let possible: Vec<_> = self.families.iter().copied().filter(|it| size > 1 || !it.needs_two_nodes()).collect();
-        if possible.is_empty() || self.most == 0 {
-            return plan;
+        let possible = self.families.iter().copied().filter(|it| size > 1 || !it.needs_two_nodes());
+        let (of_store, of_nodes): (Vec<_>, Vec<_>) = possible.partition(|it| it.is_of_store());
+        plan.faults = self.draw_from(&of_nodes, self.most, &plan, size, &mut rng);
+        plan.store_faults =
+            self.draw_from(&of_store, self.most.div_ceil(2), &plan, size, &mut stream(seed, "store faults"));
+        plan
+    }
+
+    fn draw_from(
+        &self,
+        possible: &[Fault],
+        most: usize,
+        plan: &Plan,
+        size: usize,
+        rng: &mut ChaCha8Rng,
+    ) -> Vec<Planned> {
+        let mut faults: Vec<Planned> = Vec::new();
+        if possible.is_empty() || most == 0 {
+            return faults;
         }
-        for _ in 0..rng.random_range(self.most.div_ceil(3)..=self.most) {
+        for _ in 0..rng.random_range(most.div_ceil(3)..=most) {
             let family = possible[rng.random_range(0..possible.len())];
             // Bugs hide where faults overlap, so half of them begin soon after another one.
-            let at = match plan.faults.last() {
+            let at = match faults.last() {
                 Some(last) if rng.random_bool(0.5) => (last.at + millis(rng.random_range(0..300))).min(self.window.end),
-                _ => plan.any_time(&mut rng),
+                _ => plan.any_time(rng),
             };
             let other_than = |machine, rng: &mut ChaCha8Rng| (machine + rng.random_range(1..size.max(2))) % size;
-            let machine =
-                if family.ends_one_node() { other_than(plan.spared, &mut rng) } else { rng.random_range(0..size) };
-            let peer = other_than(machine, &mut rng);
+            let machine = if family.ends_one_node() { other_than(plan.spared, rng) } else { rng.random_range(0..size) };
+            let peer = other_than(machine, rng);
             // The fault is shorter than failure detection, about as long, or longer.
             let span = [20..500, 500..2_500, 2_500..6_000][rng.random_range(0..3)].clone();
             let span = millis(rng.random_range(span));
-            plan.faults.push(Planned { family, at, span, machine, peer, choice: rng.random() });
+            faults.push(Planned { family, at, span, machine, peer, choice: rng.random() });
         }
-        plan.faults.sort_by_key(|fault| fault.at);
-        plan
+        faults.sort_by_key(|fault| fault.at);
+        faults
     }
 }
 
@@ -189,12 +221,14 @@ pub(crate) struct Planned {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Drawn {
     Fault(usize),
+    StoreFault(usize),
     Operation(u64),
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) faults: Vec<Planned>,
+    pub(crate) store_faults: Vec<Planned>,
     /// The machine that goes down only in a power loss.
     pub(crate) spared: usize,
     /// A copy of `Case::timing`, the number that varies a run's delays. It also varies the nodes that callers use.
@@ -207,11 +241,25 @@ pub(crate) struct Plan {
 
 impl Default for Plan {
     fn default() -> Self {
-        Self { faults: Vec::new(), spared: 0, timing: 0, window: Faults::none().window, kept: None }
+        Self {
+            faults: Vec::new(),
+            store_faults: Vec::new(),
+            spared: 0,
+            timing: 0,
+            window: Faults::none().window,
+            kept: None,
+        }
     }
 }
 
 impl Plan {
+    /// The faults with their events, including those that shrinking has removed.
+    pub(crate) fn events(&self, uses_store: bool) -> impl Iterator<Item = (Drawn, Planned)> {
+        let of_store = self.store_faults.iter().enumerate().filter(move |_| uses_store);
+        let of_nodes = self.faults.iter().enumerate().map(|(number, fault)| (Drawn::Fault(number), *fault));
+        of_nodes.chain(of_store.map(|(number, fault)| (Drawn::StoreFault(number), *fault)))
+    }
+
     pub(crate) fn keeps(&self, event: Drawn) -> bool {
         self.kept.as_ref().is_none_or(|kept| kept.binary_search(&event).is_ok())
     }

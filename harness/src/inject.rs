@@ -8,7 +8,7 @@ use process_hub::core::steering::SteerError as Why;
 
 use crate::client::overlap;
 use crate::cluster::Cluster;
-use crate::faults::{Drawn, Fault, Planned};
+use crate::faults::{Fault, Planned};
 use crate::gate::Cause;
 use crate::log::Event;
 use crate::machine::{Machine, Release};
@@ -24,8 +24,9 @@ const UNDO_ATTEMPTS: u32 = 120;
 /// Begins and ends every planned fault. If a fault gave some nodes a new version or new settings, then gives them to
 /// the other nodes too.
 pub(crate) async fn inject(cluster: &Cluster) {
-    let kept = cluster.plan.faults.iter().enumerate().filter(|(number, _)| cluster.plan.keeps(Drawn::Fault(*number)));
-    let faults = kept.map(|(number, &fault)| {
+    let mut all: Vec<_> = cluster.plan.events(cluster.uses_store()).enumerate().collect();
+    all.sort_by_key(|(_, (_, fault))| fault.at);
+    let faults = all.into_iter().filter(|(_, (event, _))| cluster.plan.keeps(*event)).map(|(number, (_, fault))| {
         let injection = Injection { cluster, cause: Cause::Fault(number), fault };
         (cluster.began() + fault.at, injection.run())
     });
@@ -79,7 +80,7 @@ struct Injection<'a> {
 impl Injection<'_> {
     async fn run(self) {
         let Self { cluster, cause, fault: Planned { family, machine: index, peer, choice, .. } } = self;
-        let (machine, node, other) = (self.machine(), name(index), name(peer));
+        let (machine, node, other, store) = (self.machine(), name(index), name(peer), &cluster.world.store);
         match family {
             Fault::Crash | Fault::Restart => self.crash().await,
             Fault::PowerLoss => self.power_loss().await,
@@ -114,6 +115,17 @@ impl Injection<'_> {
             Fault::Drain | Fault::Cordon | Fault::Migration => self.steer().await,
             Fault::Settings => redeploy(cluster, machine, Release { reconfigured: true, upgraded: false }).await,
             Fault::Upgrade => redeploy(cluster, machine, Release { reconfigured: false, upgraded: true }).await,
+            Fault::StoreDown => self.during("The store is down".to_owned(), |on| _ = store.down.set(cause, on)).await,
+            Fault::StoreCut => {
+                self.during(format!("{node} cannot reach the store"), |on| _ = store.cut[index].set(cause, on)).await
+            }
+            Fault::StoreSlow => self.during("The store is slow".to_owned(), |on| _ = store.slow.set(cause, on)).await,
+            Fault::StoreLoss => {
+                self.during("The store loses answers, and lands writes late or twice".to_owned(), |on| {
+                    _ = store.lossy.set(cause, on)
+                })
+                .await;
+            }
         }
     }
 
@@ -140,6 +152,8 @@ impl Injection<'_> {
             Fault::Loss => format!("The packet loss at {node} ends."),
             Fault::LostReplies => "The loss of replies ends.".to_owned(),
             Fault::FullDisk => format!("The disk of {node} has room again."),
+            Fault::StoreDown | Fault::StoreSlow | Fault::StoreLoss => "That fault of the store ends.".to_owned(),
+            Fault::StoreCut => format!("{node} reaches the store again."),
             _ => format!("The cut at {node} heals."),
         });
     }

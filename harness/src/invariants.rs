@@ -22,12 +22,12 @@ const STABLE: u32 = 3;
 const BUSY: Duration = Duration::from_secs(20);
 
 type Registry = BTreeMap<ChildId, ChildLookup>;
-type Verdict<T = ()> = Result<T, (Promise, String)>;
+pub(crate) type Verdict<T = ()> = Result<T, (Promise, String)>;
 
 impl Cluster {
     /// Waits until the drawn faults are over and the cluster is at rest: the nodes share one view and one registry, the
-    /// registry lists the instances that really run, and each child has the configured number of them. Nodes that the
-    /// scenario ended stay down and are left out.
+    /// registry lists the instances that really run, and each child has the configured number of them. Durable children
+    /// have no overdue alarm and no undelivered message. Nodes that the scenario ended stay down and are left out.
     ///
     /// # Panics
     /// When the cluster is not at rest two simulated minutes after the last fault. The message names the problem.
@@ -71,7 +71,9 @@ impl Cluster {
 
     fn is_disturbed(&self) -> bool {
         let mut processes = self.machines.iter().filter_map(|machine| machine.process());
-        self.world.links().iter().any(Link::is_cut) || processes.any(|process| process.paused.is_closed())
+        self.world.store.is_disturbed()
+            || self.world.links().iter().any(Link::is_cut)
+            || processes.any(|process| process.paused.is_closed())
     }
 
     /// Checks the invariants once. `late` means that the cluster has had time to recover. The check then tolerates
@@ -79,7 +81,9 @@ impl Cluster {
     async fn check(&self, late: bool) -> Verdict<Registry> {
         let unsettled = |text: String| Err((Promise::Progress, text));
         if self.is_disturbed() {
-            return unsettled("a link is still cut or a node paused: heal and resume before `quiet()`".to_owned());
+            return unsettled(
+                "a link or the store is still cut, or a node paused: heal and resume before `quiet()`".to_owned(),
+            );
         }
         for machine in self.machines.iter().filter(|machine| machine.process().is_some()) {
             match machine.started().map(|started| started.node.failure()) {
@@ -129,6 +133,7 @@ impl Cluster {
             }
             counted(id, lookup, least, most)?;
         }
+        self.check_durable(&nodes)?;
         Ok(registry)
     }
 }

@@ -10,6 +10,7 @@ mod client;
 mod cluster;
 mod database;
 mod disk;
+mod durable;
 mod failure;
 mod faults;
 mod gate;

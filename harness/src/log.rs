@@ -37,6 +37,10 @@ pub(crate) struct Log {
     pub(crate) violation: Option<Violation>,
     /// How many operations the workloads have numbered.
     pub(crate) operations: u64,
+    /// How many keys the callers of durable children have used.
+    pub(crate) keys: u64,
+    /// Whether the hub has durable children. Faults of the store happen only then.
+    pub(crate) uses_store: bool,
     /// The calls that an instance has answered.
     pub(crate) answered: BTreeSet<(HubId, CallKey)>,
     /// The children that callers addressed.

@@ -123,7 +123,8 @@ impl Runner {
 
     async fn test(&self, cluster: &Arc<Cluster>, scenario: Scenario) {
         cluster.complete(self.size).await;
-        if !cluster.plan.faults.is_empty() {
+        let has_faults = cluster.plan.events(cluster.uses_store()).next().is_some();
+        if has_faults {
             cluster
                 .until("all nodes are ready", || cluster.running().iter().all(|it| it.hub.readiness().is_ok()))
                 .await;
@@ -138,7 +139,7 @@ impl Runner {
                 cluster.check_invariants().await;
             }
             // Drawn faults and spawned tasks can outlast the scenario.
-            if !cluster.plan.faults.is_empty() || panics::strays() > 0 {
+            if has_faults || panics::strays() > 0 {
                 self.check_panics(cluster);
             }
         });

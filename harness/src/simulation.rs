@@ -14,6 +14,7 @@ use process_hub::core::config::HubConfig;
 use crate::cluster::Cluster;
 use crate::failure::{Failure, Promise, Violation};
 use crate::faults::{Drawn, Faults};
+use crate::log::Log;
 use crate::machine::{Machine, Software};
 use crate::panics::Payload;
 use crate::platform::Simulator;
@@ -235,10 +236,10 @@ impl Search {
                     log.violate(Violation { promise: Promise::Deterministic, text, place: None });
                 }
             }
-            if let Some(violation) = log.violation {
+            if let Some(violation) = log.violation.take() {
                 let panic = ended.err().unwrap_or_else(|| Box::new(violation.text.clone()));
                 let is_whole = self.case.is_none() && self.shrink_runs > 0;
-                let failure = self.explain(&scenario, case, log.operations, violation.clone());
+                let failure = self.explain(&scenario, case, &log, violation.clone());
                 let hard_to_read = is_whole && failure.events > READABLE && failure.promise != Promise::Deterministic;
                 let smaller = hard_to_read.then(|| self.smaller(&scenario, &failure, &violation)).flatten();
                 return Err(smaller.unwrap_or((failure, panic)));
@@ -251,18 +252,19 @@ impl Search {
     /// because removing any event hides it.
     fn smaller(&self, scenario: &Scenario, first: &Failure, found: &Violation) -> Option<(Box<Failure>, Payload)> {
         let next = (first.seed + 1..self.seeds.end).take(FURTHER_SEEDS).map(Case::whole).find_map(|case| {
-            let Outcome { log, ended } = self.runner.run(scenario, &case, Purpose::Search);
-            let violation = log.violation.filter(|violation| violation.is_like(found))?;
+            let Outcome { mut log, ended } = self.runner.run(scenario, &case, Purpose::Search);
+            let violation = log.violation.take().filter(|violation| violation.is_like(found))?;
             let panic = ended.err().unwrap_or_else(|| Box::new(violation.text.clone()));
-            Some((self.explain(scenario, case, log.operations, violation), panic))
+            Some((self.explain(scenario, case, &log, violation), panic))
         });
         next.filter(|(failure, _)| failure.events < first.events)
     }
 
     /// Shrinks a failed case, and runs the result once more with the log on.
-    fn explain(&self, scenario: &Scenario, mut case: Case, operations: u64, found: Violation) -> Box<Failure> {
-        let faults = self.runner.faults.draw(case.seed, self.runner.size).faults.len();
-        let events: Vec<_> = (0..faults).map(Drawn::Fault).chain((0..operations).map(Drawn::Operation)).collect();
+    fn explain(&self, scenario: &Scenario, mut case: Case, failed: &Log, found: Violation) -> Box<Failure> {
+        let plan = self.runner.faults.draw(case.seed, self.runner.size);
+        let faults = plan.events(failed.uses_store).map(|(event, _)| event);
+        let events: Vec<_> = faults.chain((0..failed.operations).map(Drawn::Operation)).collect();
         let drawn = events.len();
         let repeat = |case: &Case, purpose| {
             let mut log = self.runner.run(scenario, case, purpose).log;

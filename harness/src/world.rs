@@ -11,6 +11,7 @@ use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use serde_json::Value;
 
+use crate::durable::Store;
 use crate::failure::{Promise, Violation};
 use crate::log::{Event, Log};
 use crate::network::Link;
@@ -39,6 +40,7 @@ pub(crate) struct World {
     pub(crate) size: usize,
     pub(crate) log: Arc<Mutex<Log>>,
     pub(crate) rows: Mutex<BTreeMap<String, Value>>,
+    pub(crate) store: Store,
     links: Vec<Link>,
     shared: Mutex<BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>>,
 }
@@ -46,7 +48,8 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new(platform: Arc<dyn Platform>, seed: u64, size: usize, log: Arc<Mutex<Log>>) -> Arc<Self> {
         let links = (0..size * size).map(|link| Link::new(stream(seed, &format!("link {link}")))).collect();
-        Arc::new(Self { platform, seed, size, log, links, rows: Mutex::default(), shared: Mutex::default() })
+        let store = Store::new(seed, size);
+        Arc::new(Self { platform, seed, size, log, store, links, rows: Mutex::default(), shared: Mutex::default() })
     }
 
     pub(crate) fn now(&self) -> Duration {

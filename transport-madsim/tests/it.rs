@@ -8,4 +8,6 @@ mod harness;
 #[cfg(madsim)]
 mod both;
 #[cfg(madsim)]
+mod rules;
+#[cfg(madsim)]
 use process_hub_madsim as sim;

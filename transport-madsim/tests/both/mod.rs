@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 mod direct;
+pub(crate) mod durable;
 mod families;
 pub(crate) mod ledger;
 mod promises;

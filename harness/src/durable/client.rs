@@ -1,0 +1,146 @@
+//! A scenario's calls to durable children, and its own faults of the store.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+use std::time::Duration;
+
+use process_hub::ChildId;
+use process_hub_durable::{Durable, DurableError, DurableHub, DurableRef, ErrorKind, simulation};
+use rand::RngExt;
+
+use crate::client::text_of;
+use crate::cluster::{Cluster, TIMEOUT};
+use crate::failure::Promise;
+use crate::gate::Cause;
+use crate::log::Event;
+use crate::platform::name;
+use crate::world::{lock, stream};
+
+/// How long a caller first waits for one node. The time doubles with each further attempt.
+const FIRST_ATTEMPT: Duration = Duration::from_millis(500);
+const LONGEST_ATTEMPT: Duration = Duration::from_secs(64);
+
+impl Cluster {
+    /// Calls a durable child as a client would: under a key of its own, through a random node, and again through the
+    /// next one until the call has an outcome. Failure reports show the message and the reply.
+    ///
+    /// # Errors
+    /// When a repeat cannot help, as after a panic of the child.
+    ///
+    /// # Panics
+    /// When there is no outcome two simulated minutes after the last fault.
+    pub async fn call_durable<D: Durable<Message: Clone>>(
+        &self,
+        id: &str,
+        message: D::Message,
+    ) -> Result<D::Reply, DurableError> {
+        let key = {
+            let mut log = lock(&self.world.log);
+            log.keys += 1;
+            format!("simulated caller {}", log.keys)
+        };
+        self.ask_durable::<D>(id, text_of(&message), async |child| child.call_once(&key, message.clone()).await).await
+    }
+
+    /// Like [`Cluster::call_durable`], for a query.
+    ///
+    /// # Errors
+    /// As that method.
+    ///
+    /// # Panics
+    /// As that method.
+    pub async fn query_durable<D: Durable<Query: Clone>>(
+        &self,
+        id: &str,
+        query: D::Query,
+    ) -> Result<D::Reply, DurableError> {
+        self.ask_durable::<D>(id, format!("the query {}", text_of(&query)), async |child| {
+            child.query(query.clone()).await
+        })
+        .await
+    }
+
+    async fn ask_durable<D: Durable>(
+        &self,
+        id: &str,
+        text: String,
+        ask: impl AsyncFn(DurableRef<D>) -> Result<D::Reply, DurableError>,
+    ) -> Result<D::Reply, DurableError> {
+        let mut via = stream(self.world.seed, &format!("call {id} {text}")).random_range(0..self.size());
+        via += (self.plan.timing % self.size() as u64) as usize;
+        let (mut timeout, mut deadline) = (FIRST_ATTEMPT, self.world.now() + TIMEOUT);
+        loop {
+            let mut order = (1..=self.size()).map(|step| (via + step) % self.size());
+            via = order.find(|index| self.machines[*index].running().is_some()).unwrap_or(via);
+            let note = |text| {
+                self.world.log(via, if timeout == FIRST_ATTEMPT { Event::Note(text) } else { Event::Detail(text) })
+            };
+            note(format!("A caller sends {text} to {} \"{id}\" through {}.", D::KIND, name(via)));
+            // A node that is paused or killed cannot enforce the timeout, so the caller has a timer too.
+            let mut expired = self.world.sleep(timeout);
+            let mut call = pin!(ask(self.hub(via).durable_ref::<D>(id)?.with_timeout(timeout)));
+            let outcome = poll_fn(|cx| match call.as_mut().poll(cx) {
+                Poll::Ready(outcome) => Poll::Ready(Some(outcome)),
+                Poll::Pending => expired.as_mut().poll(cx).map(|()| None),
+            })
+            .await;
+            let timed_out = outcome.is_none();
+            let problem = match outcome {
+                Some(Ok(_)) if self.replies.is_closed() => "the reply is lost".to_owned(),
+                Some(Ok(reply)) => {
+                    self.world.log(via, Event::Note(format!("The caller of {text} receives {}.", text_of(&reply))));
+                    return Ok(reply);
+                }
+                Some(Err(error)) => match error.kind() {
+                    ErrorKind::Timeout | ErrorKind::Store | ErrorKind::Overloaded | ErrorKind::Closed => {
+                        error.to_string()
+                    }
+                    _ => {
+                        self.world.log(via, Event::Note(format!("The caller of {text} receives an error: {error}.")));
+                        return Err(error);
+                    }
+                },
+                None => "the call times out".to_owned(),
+            };
+            note(format!("{text} is not acknowledged: {problem}. The caller retries."));
+            if self.injecting.load(Ordering::Relaxed) {
+                deadline = self.world.now() + TIMEOUT;
+            } else if self.world.now() > deadline {
+                self.world.fail(
+                    Promise::Progress,
+                    format!("{id} has not answered {text} for two simulated minutes: {problem}"),
+                );
+            }
+            if !timed_out {
+                self.sleep(FIRST_ATTEMPT).await;
+            }
+            timeout = (timeout * 2).min(LONGEST_ATTEMPT);
+        }
+    }
+
+    /// Cuts a machine off from the store of durable children, until [`Cluster::heal_store`].
+    pub fn cut_store(&self, index: usize) {
+        self.world.store.cut[self.by_hand(index, "cuts the store off from").index()].set(Cause::Scenario, true);
+    }
+
+    /// Lets a machine reach the store again.
+    pub fn heal_store(&self, index: usize) {
+        self.world.store.cut[self.by_hand(index, "connects the store to").index()].set(Cause::Scenario, false);
+    }
+
+    /// Makes the stored record of a durable child unreadable.
+    ///
+    /// # Panics
+    /// When the child has no record.
+    pub fn damage_record<D: Durable>(&self, id: &str) {
+        let key = ChildId::new(id).map(|id| simulation::key(self.hub(0).id().as_str(), D::KIND, id));
+        assert!(
+            key.is_ok_and(|key| self.world.store.damage(&key)),
+            "{} \"{id}\" has no record: call it first",
+            D::KIND
+        );
+        self.world.log(0, Event::Fault(format!("The test damages the record of {} \"{id}\".", D::KIND)));
+    }
+}

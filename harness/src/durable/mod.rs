@@ -1,0 +1,48 @@
+//! Durable children in a simulation: a store that fails, the checks on the children, and callers for scenarios.
+
+mod client;
+mod oracle;
+mod store;
+
+use std::sync::Arc;
+
+use process_hub::{HubBuilder, Runtime};
+use process_hub_durable::simulation::{Sizes, observe, unanswered};
+
+use self::store::Connection;
+pub(crate) use self::store::Store;
+use crate::cluster::Cluster;
+use crate::failure::Promise;
+use crate::invariants::Verdict;
+use crate::machine::Running;
+use crate::process::Process;
+use crate::world::lock;
+
+/// Eight shards for each kind and short pages keep runs quick, and let a few children reach the limits.
+const SIZES: Sizes = Sizes { shards_together: 32, page: 4, alarms: 16 };
+
+/// Connects a hub to the run's store, if it has durable children.
+pub(crate) fn attach(hub: HubBuilder, process: &Process) -> HubBuilder {
+    observe(hub, Connection(process.clone()), Arc::new(Connection(process.clone())), SIZES)
+}
+
+impl Cluster {
+    pub(crate) fn uses_store(&self) -> bool {
+        lock(&self.world.log).uses_store
+    }
+
+    /// Checks the durable children of a cluster at rest.
+    pub(crate) fn check_durable(&self, nodes: &[Running]) -> Verdict {
+        for Running { hub, .. } in nodes {
+            if let Some(calls @ 1..) = unanswered(hub) {
+                return Err((
+                    Promise::Progress,
+                    format!("{} has not answered {calls} calls to durable children", hub.member().node),
+                ));
+            }
+        }
+        // An alarm is overdue only if it is so by every node's clock.
+        let wall_ms = nodes.iter().map(|node| node.process.wall_clock_ms()).min().unwrap_or(0);
+        self.world.store.check_at_rest(wall_ms)
+    }
+}

@@ -1,0 +1,261 @@
+//! The checks on durable children. They follow the turns in each write that lands, and compare callers' results with
+//! them. They do not rely on the keys or the versions in records.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use process_hub_durable::simulation::{Applied, Asked, CallName, Cause, Ended, Order, inspect};
+use process_hub_durable::store::{Key, Row, Version, Write};
+use serde_json::Value;
+
+use crate::failure::Promise;
+use crate::invariants::Verdict;
+use crate::log::spell;
+
+/// A record counts as overdue once it has been due for this long. Otherwise a recurring alarm would prevent rest.
+const SLACK_MS: u64 = 1_000;
+/// The cluster is not at rest while a message will be sent again within this time.
+const RESEND_MS: u64 = 90_000;
+
+#[derive(Default)]
+pub(super) struct Oracle {
+    children: BTreeMap<Key, Child>,
+    /// The turns of each write that has been sent and has not landed.
+    turns: BTreeMap<Version, Vec<Applied>>,
+    requests: Vec<Request>,
+    /// The latest time that the wall clock of any writer has shown.
+    wall_ms: u64,
+}
+
+#[derive(Default)]
+struct Child {
+    /// The states that have landed, in order. Before them the child had none.
+    states: Vec<Option<Bytes>>,
+    /// The reply of each call that has taken effect, and until when its key is kept.
+    calls: BTreeMap<CallName, (Option<Bytes>, u64)>,
+    /// The calls whose callers were assured that they have no effect.
+    denied: BTreeSet<CallName>,
+    alarms: BTreeSet<String>,
+    /// The messages that other children have sent to this one, and that have not taken effect.
+    expected: Vec<Bytes>,
+    /// Each query that has run, with the state that it read and its reply.
+    queries: Vec<(Bytes, Option<Bytes>, Bytes)>,
+    is_damaged: bool,
+}
+
+struct Request {
+    key: Key,
+    asked: Asked,
+    /// How many states the child had when the request began.
+    states: usize,
+}
+
+pub(super) fn named(key: &Key) -> String {
+    format!("{} \"{}\"", key.space.rsplit('/').next().unwrap_or_default(), key.id)
+}
+
+pub(super) fn spelled(value: &[u8]) -> String {
+    match process_hub::layer::decode::<Value>(value) {
+        _ if value.is_empty() => "a deletion".to_owned(),
+        Ok(value) => spell(&value),
+        Err(_) => format!("a value of {} bytes", value.len()),
+    }
+}
+
+impl Oracle {
+    pub(super) fn saw_wall_clock(&mut self, wall_ms: u64) {
+        self.wall_ms = self.wall_ms.max(wall_ms);
+    }
+
+    pub(super) fn writing(&mut self, version: Version, turns: Vec<Applied>) {
+        self.turns.insert(version, turns);
+    }
+
+    pub(super) fn damaged(&mut self, key: &Key) {
+        self.children.entry(key.clone()).or_default().is_damaged = true;
+    }
+
+    pub(super) fn queried(&mut self, key: &Key, query: &Bytes, state: Option<&Bytes>, reply: &Bytes) {
+        self.children.entry(key.clone()).or_default().queries.push((query.clone(), state.cloned(), reply.clone()));
+    }
+
+    pub(super) fn began(&mut self, key: &Key, asked: Asked) -> u64 {
+        let states = self.children.entry(key.clone()).or_default().states.len();
+        self.requests.push(Request { key: key.clone(), asked, states });
+        self.requests.len() as u64 - 1
+    }
+
+    pub(super) fn landed(&mut self, write: &Write) -> Verdict {
+        let (key, stored) = (&write.key, write.row.as_ref().and_then(|row| inspect(&row.body)));
+        let alarms = stored.iter().flat_map(|(info, _)| &info.alarms);
+        let state = stored.as_ref().and_then(|(_, state)| state.clone());
+        let child = self.children.entry(key.clone()).or_default();
+        // An import has no turns, and a damaged record no known state, so both begin a new history.
+        let turns = self.turns.get(&write.version).cloned();
+        if std::mem::take(&mut child.is_damaged) || turns.is_none() {
+            child.states.push(if turns.is_none() { state.clone() } else { None });
+            child.alarms = alarms.clone().map(|alarm| alarm.name.clone()).collect();
+        }
+        turns.into_iter().flatten().try_for_each(|turn| self.apply(key, turn))?;
+        let child = self.children.entry(key.clone()).or_default();
+        if child.states.last().cloned().flatten() != state {
+            return Err((
+                Promise::NoCallLost,
+                format!("a write has replaced the state of {} without a turn", named(key)),
+            ));
+        }
+        let due_ms = write.row.as_ref().and_then(|row| row.due_ms);
+        let will_fire = |name: &&String| {
+            alarms.clone().any(|alarm| alarm.name == **name && due_ms.is_some_and(|due| due <= alarm.at_ms))
+        };
+        match child.alarms.iter().find(|name| !will_fire(name)) {
+            Some(name) => Err((Promise::AlarmsFire, format!("the alarm \"{name}\" of {} is lost", named(key)))),
+            None => Ok(()),
+        }
+    }
+
+    fn apply(&mut self, key: &Key, turn: Applied) -> Verdict {
+        let (child, who) = (self.children.entry(key.clone()).or_default(), || named(key));
+        if let Cause::Call(name, message) | Cause::Send(name, message) = &turn.cause {
+            let has_expired = |until_ms| matches!(name, CallName::Named(_)) && until_ms <= self.wall_ms;
+            if child
+                .calls
+                .insert(name.clone(), (turn.reply, turn.kept_until_ms))
+                .is_some_and(|(_, until_ms)| !has_expired(until_ms))
+            {
+                return Err((
+                    Promise::AppliedOnce,
+                    format!("{} has taken effect on {} twice", spelled(message), who()),
+                ));
+            }
+            if child.denied.contains(name) {
+                return Err((
+                    Promise::AppliedOnce,
+                    format!("{} has taken effect on {} after a final refusal", spelled(message), who()),
+                ));
+            }
+        }
+        if child.states.last().cloned().flatten() != turn.before {
+            return Err((Promise::NoCallLost, format!("a turn of {} has ignored the effects of earlier ones", who())));
+        }
+        child.states.push(turn.after);
+        match &turn.cause {
+            Cause::Alarm(name) if !child.alarms.remove(name.as_str()) => {
+                return Err((
+                    Promise::AppliedOnce,
+                    format!("the alarm \"{name}\" of {} has taken effect, but was not set", who()),
+                ));
+            }
+            Cause::Send(_, message) => {
+                let unsent = || {
+                    (
+                        Promise::AppliedOnce,
+                        format!("{} has reached {} more often than it was sent", spelled(message), who()),
+                    )
+                };
+                let at = child.expected.iter().position(|sent| sent == message).ok_or_else(unsent)?;
+                child.expected.remove(at);
+            }
+            _ => {}
+        }
+        for order in turn.orders {
+            let alarms = &mut self.children.entry(key.clone()).or_default().alarms;
+            match order {
+                Order::SetAlarm { name, .. } => drop(alarms.insert(name.to_string())),
+                Order::CancelAlarm(name) => drop(alarms.remove(name.as_str())),
+                Order::Delete => alarms.clear(),
+                Order::Send { kind, id, message } => {
+                    let hub = key.space.rsplit_once('/').map_or("", |(hub, _)| hub);
+                    self.children
+                        .entry(process_hub_durable::simulation::key(hub, &kind, id))
+                        .or_default()
+                        .expected
+                        .push(message);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn ended(&mut self, number: u64, ended: Ended) -> Verdict {
+        let Some(Request { key, asked, states }) = usize::try_from(number).ok().and_then(|at| self.requests.get(at))
+        else {
+            return Ok(());
+        };
+        let (child, who) = (self.children.entry(key.clone()).or_default(), || named(key));
+        match (asked, ended) {
+            (Asked::Call(name, message), Ended::Done(reply)) => match child.calls.get(name) {
+                Some((stored, _)) if *stored == reply => Ok(()),
+                Some(_) => Err((
+                    Promise::AppliedOnce,
+                    format!("{} has two different replies from {}", spelled(message), who()),
+                )),
+                None => Err((
+                    Promise::NoCallLost,
+                    format!("{} has acknowledged {}, which is not in the store", who(), spelled(message)),
+                )),
+            },
+            // Another request may have the same key if the caller chose it.
+            (Asked::Call(name @ CallName::Numbered(..), message), Ended::Error(error, false)) => {
+                child.denied.insert(name.clone());
+                match child.calls.get(name) {
+                    Some(_) => Err((
+                        Promise::AppliedOnce,
+                        format!("{} has taken effect, despite the refusal: {error}", spelled(message)),
+                    )),
+                    None => Ok(()),
+                }
+            }
+            (Asked::Query(query), Ended::Done(Some(reply))) => {
+                let is_current = |state: &Option<Bytes>| {
+                    *states == 0 && state.is_none() || child.states[states.saturating_sub(1)..].contains(state)
+                };
+                if child
+                    .queries
+                    .iter()
+                    .rev()
+                    .any(|(ran, state, answer)| ran == query && *answer == reply && is_current(state))
+                {
+                    return Ok(());
+                }
+                let text = format!(
+                    "{} has answered {} with {}, from a state that was not the stored one",
+                    who(),
+                    spelled(query),
+                    spelled(&reply)
+                );
+                Err((Promise::NoStaleQuery, text))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn at_rest<'a>(&self, rows: impl Iterator<Item = (&'a Key, &'a Row)>, wall_ms: u64) -> Verdict {
+        let mut unsent = 0;
+        for (key, row) in rows {
+            let (Some((info, _)), Some(due_ms)) = (inspect(&row.body), row.due_ms) else { continue };
+            if due_ms.saturating_add(SLACK_MS) < wall_ms {
+                let work = info
+                    .alarms
+                    .iter()
+                    .find(|alarm| alarm.at_ms == due_ms)
+                    .map(|alarm| format!("the alarm \"{}\"", alarm.name));
+                let (work, late) = (work.as_deref().unwrap_or("the record"), (wall_ms - due_ms) / 1_000);
+                return Err((Promise::AlarmsFire, format!("{work} of {} has been due for {late} s", named(key))));
+            }
+            if info.unsent > 0 && due_ms < wall_ms + RESEND_MS {
+                return Err((Promise::Progress, format!("{} has not delivered {} messages", named(key), info.unsent)));
+            }
+            unsent += info.unsent;
+        }
+        let has_damage = self.children.values().any(|child| child.is_damaged);
+        let mut expected =
+            self.children.iter().flat_map(|(key, child)| child.expected.iter().map(move |message| (key, message)));
+        match expected.nth(unsent).filter(|_| !has_damage) {
+            Some((key, message)) => {
+                Err((Promise::NoCallLost, format!("{} was sent to {}, and is lost", spelled(message), named(key))))
+            }
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,244 @@
+//! The simulated store of durable children, and each node's connection to it.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use bytes::Bytes;
+use process_hub::{ChildId, Runtime};
+use process_hub_durable::simulation::{Applied, Asked, Ended, Observer, inspect};
+use process_hub_durable::store::{
+    Due, Key, Listing, Loaded, Read, Row, Scan, StateStore, StoreError, StoreId, StoreTrouble, Version, Write, Written,
+};
+use rand::RngExt;
+use rand_chacha::ChaCha8Rng;
+
+use super::oracle::{Oracle, named, spelled};
+use crate::gate::Gate;
+use crate::invariants::Verdict;
+use crate::log::Event;
+use crate::platform::name;
+use crate::process::Process;
+use crate::world::{World, lock, stream};
+
+/// How long a request takes to fail while its node is cut off from the store.
+const CUT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A linearizable store that keeps each write that lands. Its faults concern only requests and answers.
+pub(crate) struct Store {
+    pub(crate) down: Gate,
+    /// For each machine.
+    pub(crate) cut: Vec<Gate>,
+    pub(crate) slow: Gate,
+    pub(crate) lossy: Gate,
+    state: Mutex<State>,
+}
+
+struct State {
+    identity: Option<StoreId>,
+    rows: BTreeMap<Key, (Version, Row)>,
+    /// The writes that are still on their way, with their times and senders. They outlast a crash of the sender.
+    late: Vec<(Duration, usize, Write)>,
+    rng: ChaCha8Rng,
+    oracle: Oracle,
+}
+
+impl Store {
+    pub(crate) fn new(seed: u64, size: usize) -> Self {
+        let state = State {
+            identity: None,
+            rows: BTreeMap::new(),
+            late: Vec::new(),
+            rng: stream(seed, "store"),
+            oracle: Oracle::default(),
+        };
+        let (down, slow, lossy) = Default::default();
+        Self { down, cut: (0..size).map(|_| Gate::default()).collect(), slow, lossy, state: Mutex::new(state) }
+    }
+
+    pub(crate) fn is_disturbed(&self) -> bool {
+        self.down.is_closed() || self.cut.iter().any(Gate::is_closed)
+    }
+
+    pub(super) fn check_at_rest(&self, wall_ms: u64) -> Verdict {
+        let state = lock(&self.state);
+        state.oracle.at_rest(state.rows.iter().map(|(key, (_, row))| (key, row)), wall_ms)
+    }
+
+    /// Makes a record unreadable. Returns whether there was one.
+    pub(super) fn damage(&self, key: &Key) -> bool {
+        let State { rows, rng, oracle, .. } = &mut *lock(&self.state);
+        let Some((version, row)) = rows.get_mut(key) else { return false };
+        (*version, row.body) = (Version(rng.random()), row.body.slice(..row.body.len() / 2));
+        oracle.damaged(key);
+        true
+    }
+}
+
+impl State {
+    fn land(&mut self, world: &World, machine: usize, write: &Write, is_late: bool) -> Written {
+        let (node, child) = (|| name(machine), || named(&write.key));
+        let is_detailed = lock(&world.log).detailed;
+        if self.rows.get(&write.key).map(|(version, _)| *version) != write.expected {
+            if is_detailed {
+                world.log(machine, Event::Detail(format!("A write of {} by {} conflicts.", child(), node())));
+            }
+            return Written::Conflict;
+        }
+        if is_detailed {
+            let state = write.row.as_ref().and_then(|row| inspect(&row.body)?.1);
+            let (late, state) = (
+                if is_late { "late " } else { "" },
+                state.map_or_else(|| "no state".to_owned(), |state| spelled(&state)),
+            );
+            world.log(machine, Event::Note(format!("A {late}write by {} lands: {} has {state}.", node(), child())));
+        }
+        match &write.row {
+            Some(row) => drop(self.rows.insert(write.key.clone(), (write.version, row.clone()))),
+            None => drop(self.rows.remove(&write.key)),
+        }
+        report(world, self.oracle.landed(write));
+        Written::Done
+    }
+
+    /// Lets a write meet one of the faults of a lossy store, or none.
+    fn land_lossily(&mut self, world: &World, machine: usize, write: &Write) -> Written {
+        let lost = || Written::Unknown(failure("its answer is lost"));
+        let (fate, delay) = (self.rng.random_range(0..8), self.rng.random_range(10..6_000));
+        let now = (!matches!(fate, 0 | 1)).then(|| self.land(world, machine, write, false));
+        if matches!(fate, 1 | 2) {
+            self.late.push((world.now() + Duration::from_millis(delay), machine, write.clone()));
+        }
+        match (fate, now) {
+            // A driver that repeats a write by itself reports a conflict, even with its own first attempt.
+            (0 | 3, _) => Written::Conflict,
+            (4, _) | (_, None) => lost(),
+            (_, Some(result)) => result,
+        }
+    }
+}
+
+fn report(world: &World, verdict: Verdict) {
+    if let Err((promise, text)) = verdict {
+        world.violate(promise, text);
+    }
+}
+
+fn failure(detail: &str) -> StoreError {
+    StoreError::new(StoreTrouble::Unreachable, format!("simulated: {detail}"))
+}
+
+/// The connection of one incarnation of a node.
+pub(super) struct Connection(pub(super) Process);
+
+impl Connection {
+    /// Waits for a request or an answer to travel.
+    async fn travel(&self) -> Result<(), StoreError> {
+        let (world, store) = (&self.0.world, &self.0.world.store);
+        let millis = lock(&store.state).rng.random_range(if store.slow.is_closed() { 20..1_000 } else { 1..4 });
+        world.sleep(Duration::from_millis(millis)).await;
+        if store.cut[self.0.machine].is_closed() {
+            world.sleep(CUT_TIMEOUT).await;
+            return Err(failure("this node is cut off from it"));
+        }
+        if store.down.is_closed() { Err(failure("it is down")) } else { Ok(()) }
+    }
+
+    async fn request<T>(&self, carry_out: impl FnOnce(&mut State) -> T) -> Result<T, StoreError> {
+        let world = &self.0.world;
+        self.travel().await?;
+        let result = {
+            let mut state = lock(&world.store.state);
+            let arrived: Vec<_> = state.late.extract_if(.., |(at, ..)| *at <= world.now()).collect();
+            arrived.iter().for_each(|(_, machine, write)| _ = state.land(world, *machine, write, true));
+            carry_out(&mut state)
+        };
+        self.travel().await.map(|()| result)
+    }
+
+    async fn read<T>(&self, read: impl FnOnce(&State) -> T) -> Result<T, StoreError> {
+        let is_lossy = || self.0.world.store.lossy.is_closed();
+        let result = self.request(|state| (!is_lossy() || state.rng.random_bool(0.7)).then(|| read(state))).await?;
+        result.ok_or_else(|| failure("its answer is lost"))
+    }
+
+    fn oracle<T>(&self, tell: impl FnOnce(&mut Oracle) -> T) -> T {
+        tell(&mut lock(&self.0.world.store.state).oracle)
+    }
+}
+
+impl StateStore for Connection {
+    async fn open(&self, _: &str, fresh: StoreId) -> Result<StoreId, StoreError> {
+        lock(&self.0.world.log).uses_store = true;
+        self.request(|state| *state.identity.get_or_insert(fresh)).await
+    }
+
+    async fn load(&self, reads: &[Read]) -> Result<Vec<Loaded>, StoreError> {
+        let load = |state: &State, read: &Read| match state.rows.get(&read.key) {
+            None => Loaded::Absent,
+            Some((version, _)) if read.known == Some(*version) => Loaded::Unchanged,
+            Some((version, row)) => Loaded::Found(*version, row.body.clone()),
+        };
+        self.read(|state| reads.iter().map(|read| load(state, read)).collect()).await
+    }
+
+    async fn write(&self, writes: &[Write]) -> Vec<Written> {
+        let (world, machine, wall_ms) = (&*self.0.world, self.0.machine, self.0.wall_clock_ms());
+        let land = |state: &mut State, write| {
+            if world.store.lossy.is_closed() {
+                state.land_lossily(world, machine, write)
+            } else {
+                state.land(world, machine, write, false)
+            }
+        };
+        self.oracle(|oracle| oracle.saw_wall_clock(wall_ms));
+        let written = self.request(|state| writes.iter().map(|write| land(state, write)).collect()).await;
+        written.unwrap_or_else(|error| vec![Written::Unknown(error); writes.len()])
+    }
+
+    async fn due(&self, scan: &Scan) -> Result<Vec<Due>, StoreError> {
+        self.read(|state| {
+            let rows =
+                state.rows.iter().filter(|(key, _)| key.space == scan.space && scan.shards.contains(&key.shard()));
+            let due = rows.filter_map(|(key, (_, row))| Some(Due(row.due_ms?, key.id.clone())));
+            let mut page: Vec<_> =
+                due.filter(|due| due.0 <= scan.until_ms && scan.after.as_ref() < Some(due)).collect();
+            page.sort();
+            page.truncate(scan.limit);
+            page
+        })
+        .await
+    }
+
+    async fn list(&self, listing: &Listing) -> Result<Vec<ChildId>, StoreError> {
+        self.read(|state| {
+            let rows = state
+                .rows
+                .iter()
+                .filter(|(key, _)| key.space == listing.space && listing.after.as_ref() < Some(&key.id));
+            rows.filter(|(_, (_, row))| listing.with_deleted || !row.is_deleted)
+                .map(|(key, _)| key.id.clone())
+                .take(listing.limit)
+                .collect()
+        })
+        .await
+    }
+}
+
+impl Observer for Connection {
+    fn writing(&self, version: Version, turns: Vec<Applied>) {
+        self.oracle(|oracle| oracle.writing(version, turns));
+    }
+
+    fn queried(&self, key: &Key, query: &Bytes, state: Option<&Bytes>, reply: &Bytes) {
+        self.oracle(|oracle| oracle.queried(key, query, state, reply));
+    }
+
+    fn began(&self, key: &Key, asked: Asked) -> u64 {
+        self.oracle(|oracle| oracle.began(key, asked))
+    }
+
+    fn ended(&self, number: u64, ended: Ended) {
+        report(&self.0.world, self.oracle(|oracle| oracle.ended(number, ended)));
+    }
+}

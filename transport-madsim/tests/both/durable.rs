@@ -1,0 +1,216 @@
+//! Durable children under all faults. The harness checks them; the scenarios only have to keep them busy.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use process_hub::{ChildError, HubBuilder, Partition};
+use process_hub_durable::prelude::*;
+use process_hub_durable::{Budget, ErrorKind};
+use serde::{Deserialize, Serialize};
+
+use crate::sim::{Cluster, Faults, Simulation};
+
+const NAMES: [&str; 6] = ["rent", "food", "fuel", "tax", "gifts", "travel"];
+
+/// An account. Those with `SLEEPY` fall asleep between most calls, and the others never do.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Account<const SLEEPY: bool> {
+    deposits: Vec<u64>,
+    rings: u64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Ask {
+    Deposit(u64),
+    /// Changes nothing if the account is empty.
+    Withdraw,
+    /// Sends two deposits to an account of the other kind.
+    Transfer(u64, String),
+    /// The alarm `often` sets itself again, and `flaky` fails until the account has a deposit.
+    Remind(String, u64),
+    Cancel(String),
+    Close,
+    /// Takes this many milliseconds, which may be too long.
+    Dawdle(u64),
+}
+
+impl<const SLEEPY: bool> Durable for Account<SLEEPY> {
+    const KIND: &'static str = if SLEEPY { "sleepy" } else { "wakeful" };
+    type Message = Ask;
+    type Query = ();
+    type Reply = (Vec<u64>, u64);
+    const IDLE: Duration = Duration::from_millis(if SLEEPY { 100 } else { 3_600_000 });
+    const TURN_TIMEOUT: Duration = Duration::from_millis(300);
+
+    async fn handle(&mut self, ask: Ask, ctx: &mut Turn<Self>) -> Self::Reply {
+        match ask {
+            Ask::Deposit(number) => self.deposits.push(number),
+            Ask::Withdraw => drop(self.deposits.pop()),
+            Ask::Transfer(number, to) => {
+                for deposit in [1_000 + number, 2_000 + number].map(Ask::Deposit) {
+                    if SLEEPY {
+                        ctx.send::<Account<false>>(&to, deposit)
+                    } else {
+                        ctx.send::<Account<true>>(&to, deposit)
+                    }
+                    .unwrap();
+                }
+            }
+            Ask::Remind(name, millis) => ctx.set_alarm(name, Duration::from_millis(millis)),
+            Ask::Cancel(name) => ctx.cancel_alarm(name),
+            Ask::Close => ctx.delete(),
+            Ask::Dawdle(millis) => {
+                self.deposits.push(millis);
+                ctx.sleep(Duration::from_millis(millis)).await;
+            }
+        }
+        self.query(())
+    }
+
+    fn query(&self, (): ()) -> Self::Reply {
+        (self.deposits.clone(), self.rings)
+    }
+
+    async fn alarm(&mut self, name: &str, ctx: &mut Turn<Self>) -> Result<(), ChildError> {
+        self.rings += 1;
+        ctx.sleep(Duration::from_millis(20)).await;
+        match name {
+            "often" if !self.rings.is_multiple_of(3) => ctx.set_alarm(name, Duration::from_millis(400)),
+            "flaky" if self.deposits.is_empty() => return Err(ChildError::new("the account is empty")),
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn accounts() -> Simulation {
+    Simulation::of(|hub| hub.durable::<Account<true>>().durable::<Account<false>>())
+}
+
+/// Calls, queries, alarms, messages between children, deletions and failures, at random.
+pub(crate) async fn busy_day(cluster: Arc<Cluster>) {
+    let operation = async |number| {
+        if cluster.pick(("kind", number), &[true, false]) {
+            operate::<true>(&cluster, number).await
+        } else {
+            operate::<false>(&cluster, number).await
+        }
+    };
+    cluster.workload(90, operation).await;
+    // Let the last alarms become due.
+    cluster.sleep(Duration::from_secs(4)).await;
+}
+
+async fn operate<const SLEEPY: bool>(cluster: &Cluster, number: u64) {
+    let pick = |what: &str, items: &[&'static str]| cluster.pick((what, number), items);
+    let (name, alarm) = (pick("account", &NAMES[..3]), pick("alarm", &["once", "often", "flaky"]).to_owned());
+    let ask = match cluster.pick(("operation", number), &(0..16).collect::<Vec<_>>()) {
+        0..4 => return drop(cluster.query_durable::<Account<SLEEPY>>(name, ()).await.unwrap()),
+        4..7 => Ask::Deposit(number),
+        7..9 => Ask::Withdraw,
+        9 => Ask::Transfer(number, pick("receiver", &NAMES).to_owned()),
+        10..13 => Ask::Remind(alarm, cluster.pick(("delay", number), &[0, 50, 700, 2_500])),
+        13 => Ask::Cancel(alarm),
+        14 => Ask::Close,
+        _ => Ask::Dawdle(cluster.pick(("delay", number), &[100, 400])),
+    };
+    if cluster.pick(("caller", number), &[true, false]) {
+        let result = cluster.call_durable::<Account<SLEEPY>>(name, ask.clone()).await;
+        assert_eq!(
+            result.err().map(|error| error.kind()),
+            matches!(ask, Ask::Dawdle(400)).then_some(ErrorKind::Failed)
+        );
+    } else {
+        // A caller in a node's process, with automatic keys. It may give up, and it ends with its node.
+        let hub = cluster.hub(cluster.pick(("node", number), &(0..cluster.size()).collect::<Vec<_>>()));
+        let timeout = Duration::from_millis(cluster.pick(("timeout", number), &[300, 15_000]));
+        let account = hub.durable_ref::<Account<SLEEPY>>(name).unwrap().with_timeout(timeout);
+        let layer = process_hub::layer::Layer::of(&hub);
+        layer.within(2 * timeout, account.call(ask)).await;
+    }
+}
+
+fn cramped(hub: HubBuilder) -> HubBuilder {
+    let mut budget = Budget::default();
+    (budget.children, budget.waiting_bytes) = (2, 2_000);
+    hub.durable_budget(budget)
+}
+
+#[test]
+fn durable_children_keep_their_promises_on_both_sides_of_partitions() {
+    accounts().faults(Faults::any()).seeds(0..6).run(busy_day);
+}
+
+#[test]
+fn durable_children_keep_their_promises_under_a_quorum_and_a_small_budget() {
+    let simulation = accounts().hub(|config| {
+        (config.partition, config.first_start) =
+            (Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true }, true);
+    });
+    simulation.resources(|hub, _| cramped(hub)).faults(Faults::any()).seeds(0..3).run(busy_day);
+}
+
+/// The same result as a user's own assertion sees it, without the harness's checks.
+#[test]
+fn each_deposit_is_booked_once() {
+    accounts().faults(Faults::any()).seeds(0..3).run(|cluster| async move {
+        let deposit = async |number| {
+            cluster.call_durable::<Account<true>>(cluster.pick(number, &NAMES), Ask::Deposit(number)).await.unwrap();
+            number
+        };
+        let acknowledged = cluster.workload(60, deposit).await;
+        let mut booked = Vec::new();
+        for name in NAMES {
+            booked.extend(cluster.query_durable::<Account<true>>(name, ()).await.unwrap().0);
+        }
+        cluster.assert_applied_once(acknowledged, booked);
+    });
+}
+
+/// The state of an account in a later release.
+#[derive(Default, Serialize, Deserialize)]
+struct Upgraded<const VERSION: u32> {
+    deposits: Vec<u64>,
+    /// Counted from version 1 on.
+    #[serde(default)]
+    calls: u64,
+}
+
+impl<const VERSION: u32> Durable for Upgraded<VERSION> {
+    const KIND: &'static str = "versioned";
+    type Message = u64;
+    type Query = ();
+    type Reply = Vec<u64>;
+    const VERSION: u32 = VERSION;
+    const READS: u32 = 1;
+
+    async fn handle(&mut self, number: u64, _: &mut Turn<Self>) -> Vec<u64> {
+        self.deposits.push(number);
+        self.calls += u64::from(VERSION);
+        Vec::new()
+    }
+
+    fn query(&self, (): ()) -> Vec<u64> {
+        self.deposits.clone()
+    }
+}
+
+#[test]
+fn states_survive_a_rolling_upgrade_and_its_reversal() {
+    let (old, new): (fn(_) -> _, fn(_) -> _) = (HubBuilder::durable::<Upgraded<0>>, HubBuilder::durable::<Upgraded<1>>);
+    for (from, to) in [(old, new), (new, old)] {
+        let faults = Faults::only([crate::sim::Fault::Upgrade]).at_most(2);
+        Simulation::of(from).upgrade(to).faults(faults).seeds(0..1).run(|cluster| async move {
+            let deposit = async |number| {
+                cluster.call_durable::<Upgraded<0>>(cluster.pick(number, &NAMES), number).await.map(|_| number).unwrap()
+            };
+            let acknowledged = cluster.workload(40, deposit).await;
+            cluster.quiet().await;
+            let mut booked = Vec::new();
+            for name in NAMES {
+                booked.extend(cluster.query_durable::<Upgraded<0>>(name, ()).await.unwrap());
+            }
+            cluster.assert_applied_once(acknowledged, booked);
+        });
+    }
+}

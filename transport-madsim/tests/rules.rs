@@ -1,0 +1,128 @@
+//! Breaks each rule of `docs/durable-protocol.md` on purpose. Some seed must fail, and the right code must pass it.
+
+#![allow(clippy::unwrap_used, reason = "a test")]
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use process_hub_durable::simulation::break_rule;
+use process_hub_madsim::{Cluster, Faults, Promise};
+
+use crate::both::durable::{Account, Ask, accounts, busy_day};
+
+fn assert_caught<F: Future<Output = ()> + 'static>(
+    rule: u8,
+    faults: &Faults,
+    scenario: fn(Arc<Cluster>) -> F,
+    by: &[Promise],
+) {
+    let simulation = || accounts().faults(faults.clone()).shrink_runs(0);
+    let broken = simulation().resources(move |hub, _| break_rule(hub, rule)).seeds(0..100).try_run(scenario);
+    let failure = broken.expect_err(&format!("no seed catches a breach of rule {rule}"));
+    println!("rule {rule}, seed {}: {}", failure.seed, failure.message);
+    assert!(by.contains(&failure.promise), "rule {rule}: {failure}");
+    simulation().case(&failure.case).run(scenario);
+}
+
+#[test]
+fn breaches_of_the_rules_for_calls_are_caught() {
+    for rule in [1, 2, 3, 4, 5, 6, 7, 9, 11] {
+        assert_caught(rule, &Faults::any(), busy_day, &[Promise::NoCallLost, Promise::AppliedOnce]);
+    }
+}
+
+#[test]
+fn stale_queries_are_caught() {
+    for rule in [8, 10] {
+        assert_caught(rule, &Faults::any(), busy_day, &[Promise::NoStaleQuery]);
+    }
+}
+
+#[test]
+fn the_eviction_of_a_busy_child_is_caught() {
+    assert_caught(12, &Faults::any(), busy_day, &[Promise::Progress]);
+}
+
+#[test]
+fn lost_alarms_are_caught() {
+    for rule in [13, 16, 17] {
+        assert_caught(rule, &Faults::any(), busy_day, &[Promise::AlarmsFire]);
+    }
+}
+
+fn names(count: usize) -> impl Iterator<Item = String> {
+    (0..count).map(|number| format!("a{number}"))
+}
+
+async fn remind<const SLEEPY: bool>(cluster: &Cluster, name: &str, millis: u64) {
+    cluster.call_durable::<Account<SLEEPY>>(name, Ask::Remind("once".to_owned(), millis)).await.unwrap();
+}
+
+/// One side of a partition sets alarms and dies. The other has the same children awake, and has seen later alarms.
+async fn alarms_from_the_other_side(cluster: Arc<Cluster>) {
+    use process_hub_durable::DurableHub;
+
+    for name in names(12) {
+        cluster.call_durable::<Account<false>>(&name, Ask::Deposit(1)).await.unwrap();
+        remind::<false>(&cluster, &format!("late {name}"), 19_000).await;
+    }
+    cluster.isolate(&[2]);
+    cluster.sleep(Duration::from_secs(11)).await;
+    for name in names(12) {
+        let account = cluster.hub(2).durable_ref::<Account<false>>(name).unwrap();
+        account.call(Ask::Remind("once".to_owned(), 2_000)).await.unwrap();
+    }
+    cluster.kill(2);
+    cluster.rejoin(&[2]);
+    cluster.sleep(Duration::from_secs(5)).await;
+}
+
+#[test]
+fn alarms_that_a_scan_misses_are_caught() {
+    for rule in [14, 15] {
+        assert_caught(rule, &Faults::none(), alarms_from_the_other_side, &[Promise::AlarmsFire]);
+    }
+}
+
+/// More damaged records than a page holds are due before an intact one, which only a scan can find.
+async fn alarms_behind_damaged_records(cluster: Arc<Cluster>) {
+    for name in names(40) {
+        remind::<true>(&cluster, &name, 21_000).await;
+        cluster.damage_record::<Account<true>>(&name);
+    }
+    remind::<true>(&cluster, "intact", 23_000).await;
+    cluster.sleep(Duration::from_secs(25)).await;
+}
+
+#[test]
+fn a_scan_of_one_page_is_caught() {
+    assert_caught(18, &Faults::none(), alarms_behind_damaged_records, &[Promise::AlarmsFire]);
+}
+
+async fn an_operator_stops_all_shards(cluster: Arc<Cluster>) {
+    remind::<true>(&cluster, "a", 0).await;
+    cluster.sleep(Duration::from_secs(3)).await;
+    cluster.hub(0).stop_children(cluster.hub(0).children().lookups().into_keys()).await.unwrap();
+    remind::<true>(&cluster, "a", 0).await;
+}
+
+#[test]
+fn shards_that_stay_undeclared_are_caught() {
+    assert_caught(19, &Faults::none(), an_operator_stops_all_shards, &[Promise::Progress]);
+}
+
+async fn a_node_loses_the_store_for_good(cluster: Arc<Cluster>) {
+    cluster.cut_store(1);
+    for name in names(20) {
+        remind::<true>(&cluster, &name, 0).await;
+    }
+    let shards = || cluster.hub(1).children().local().count();
+    assert_eq!(shards(), 0);
+    cluster.heal_store(1);
+    cluster.until("the node has shards again", || shards() > 0).await;
+}
+
+#[test]
+fn shards_that_stay_on_a_node_without_the_store_are_caught() {
+    assert_caught(20, &Faults::none(), a_node_loses_the_store_for_good, &[Promise::Progress]);
+}
