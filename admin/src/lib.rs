@@ -17,6 +17,7 @@
 mod body;
 mod connections;
 mod departure;
+mod durable;
 mod encode;
 mod error;
 mod events;

@@ -101,6 +101,7 @@ async fn ready(
         NotReady::Locked => "`process-hub hubs` and the log name the cause and the remedy",
         NotReady::ConfigMismatch => "give it the settings of the others: the log names those that differ",
         NotReady::Leaving => "ask another node",
+        NotReady::OtherStore => "give it the store of the others: the log names both",
         _ => why.search_hint().unwrap_or("ask again soon"),
     };
     Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, why.code(), format!("{place}{why}"), hint))

@@ -105,6 +105,10 @@ pub(crate) async fn registry(
     };
     let mut rows =
         dump.map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "no_dump", error, "try again"))?;
+    if page.exact {
+        // Nodes declare the shards of durable children themselves, for their own store.
+        rows.retain(|_, row| !row.spec.as_deref().is_some_and(process_hub_durable::is_shard));
+    }
     if let Some(after) = after {
         rows = rows.split_off(&after);
         rows.remove(&after);

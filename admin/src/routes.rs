@@ -57,6 +57,7 @@ fn routes(admin: &Admin) -> Router<NodeHandle> {
         .route("/v1/hubs/{hub}/children/{id}/explain", get(steer::explain))
         .route("/v1/hubs/{hub}/children/{id}/migrate", post(steer::migrate))
         .merge(steering())
+        .merge(crate::durable::routes())
         .merge(probe::routes(admin.probes()))
         .method_not_allowed_fallback(wrong_method)
         .route_layer(middleware::from_fn_with_state(admin.node.clone(), crate::quorum::explain_locks))
@@ -103,8 +104,9 @@ fn steering() -> Router<NodeHandle> {
 
 async fn no_such_route(uri: Uri) -> ApiError {
     let hint = "the routes are /metrics, /v1/health, /v1/ready, /v1/members, /v1/hubs; /registry, /events, /children, /steering, /settings, /plan, /cordon, \
-                /uncordon, /drain, /undrain, /leave, /pause, /resume, /weight, /labels, /forget, /cluster-size under \
-                /v1/hubs/{hub}; /call, /explain, /migrate under /v1/hubs/{hub}/children/{id}";
+                /uncordon, /drain, /undrain, /leave, /pause, /resume, /weight, /labels, /forget, /cluster-size, /durable, /adopt-store under \
+                /v1/hubs/{hub}; /call, /explain, /migrate under /v1/hubs/{hub}/children/{id}; /call, /query under \
+                /v1/hubs/{hub}/durable/{kind}/{id}";
     ApiError::not_found("unknown_route", format!("there is nothing at {}", uri.path()), hint)
 }
 

@@ -1,0 +1,214 @@
+//! Routes for durable children.
+
+use std::time::Duration;
+
+use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::{Path, Query, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use data_encoding::BASE64;
+use process_hub::NodeHandle;
+use process_hub_durable::{AlarmInfo, DurableError, DurableHub, Durables, ErrorKind};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::body::{Batch, Message};
+use crate::error::ApiError;
+use crate::routes::{child_id, hub};
+use crate::shared::api::durable::{
+    AdoptedRow, AlarmRow, IdsRow, ImportedRow, KindsRow, RecordRow, RecordsRow, StoredRow,
+};
+use crate::write::wait_of;
+
+const DEFAULT_PAGE: usize = 1_000;
+const LONGEST_PAGE: usize = 10_000;
+
+type Answer<T> = Result<Json<T>, ApiError>;
+/// The hub and the kind.
+type KindPath = Result<Path<(String, String)>, PathRejection>;
+/// The hub, the kind and the id.
+type ChildPath = Result<Path<(String, String, String)>, PathRejection>;
+
+pub(crate) fn routes() -> Router<NodeHandle> {
+    Router::new()
+        .route("/v1/hubs/{hub}/durable", get(kinds))
+        .route("/v1/hubs/{hub}/durable/{kind}", get(list).post(import))
+        .route("/v1/hubs/{hub}/durable/{kind}/{id}", get(show).delete(delete))
+        .route("/v1/hubs/{hub}/durable/{kind}/{id}/call", post(call))
+        .route("/v1/hubs/{hub}/durable/{kind}/{id}/query", post(query))
+        .route("/v1/hubs/{hub}/adopt-store", post(adopt_store))
+}
+
+fn durables(node: &NodeHandle, name: &str) -> Result<Durables, ApiError> {
+    let durables = hub(node, name)?.durables();
+    if durables.kinds().is_empty() {
+        let message = format!("hub `{name}` has no durable children on this node");
+        return Err(ApiError::not_found("no_store", message, "give the nodes a store, and register a durable kind"));
+    }
+    Ok(durables)
+}
+
+fn failed(error: DurableError) -> ApiError {
+    let (status, code) = match error.kind() {
+        ErrorKind::UnknownKind => (StatusCode::NOT_FOUND, "unknown_kind"),
+        ErrorKind::Invalid => (StatusCode::BAD_REQUEST, "bad_message"),
+        ErrorKind::Failed => (StatusCode::INTERNAL_SERVER_ERROR, "child_failed"),
+        ErrorKind::Unreadable => (StatusCode::INTERNAL_SERVER_ERROR, "unreadable"),
+        ErrorKind::Newer => (StatusCode::CONFLICT, "newer"),
+        ErrorKind::Full => (StatusCode::INSUFFICIENT_STORAGE, "record_full"),
+        ErrorKind::Overloaded => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
+        ErrorKind::Store => (StatusCode::SERVICE_UNAVAILABLE, "store_failed"),
+        ErrorKind::OtherStore => (StatusCode::SERVICE_UNAVAILABLE, "other_store"),
+        ErrorKind::Closed => (StatusCode::SERVICE_UNAVAILABLE, "closed"),
+        ErrorKind::Timeout => (StatusCode::GATEWAY_TIMEOUT, "timeout"),
+        _ => (StatusCode::INTERNAL_SERVER_ERROR, "failed"),
+    };
+    // These texts end with a parser's or a child's own words, not with a remedy.
+    let answer = match error.kind() {
+        ErrorKind::Invalid => ApiError::new(status, code, &error, "see the kind's manual for what it takes"),
+        ErrorKind::Failed => ApiError::new(status, code, &error, "see the log of the child's node"),
+        _ => ApiError::worded(status, code, &error),
+    };
+    answer.of_call(error.may_have_taken_effect())
+}
+
+async fn kinds(State(node): State<NodeHandle>, path: Result<Path<String>, PathRejection>) -> Answer<KindsRow> {
+    Ok(Json(KindsRow { kinds: durables(&node, &path?.0)?.kinds().iter().map(ToString::to_string).collect() }))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Page {
+    after: Option<String>,
+    limit: Option<usize>,
+    /// Whether to return whole records, for an export. The node then chooses the size of the page.
+    #[serde(default)]
+    records: bool,
+}
+
+async fn list(
+    State(node): State<NodeHandle>,
+    path: KindPath,
+    page: Result<Query<Page>, QueryRejection>,
+) -> Result<Response, ApiError> {
+    let (Path((name, kind)), Query(page)) = (path?, page?);
+    let (durables, after) = (durables(&node, &name)?, page.after.as_deref().map(child_id).transpose()?);
+    if page.records {
+        let page = durables.export(&kind, after.as_ref()).await.map_err(failed)?;
+        let records =
+            page.records.iter().map(|(id, body)| RecordRow { id: id.to_string(), record: BASE64.encode(body) });
+        return Ok(
+            Json(RecordsRow { records: records.collect(), next: page.next.map(|id| id.to_string()) }).into_response()
+        );
+    }
+    let limit = page.limit.unwrap_or(DEFAULT_PAGE).min(LONGEST_PAGE);
+    let ids: Vec<_> =
+        durables.list(&kind, after.as_ref(), limit).await.map_err(failed)?.iter().map(ToString::to_string).collect();
+    Ok(Json(IdsRow { next: ids.last().filter(|_| ids.len() == limit).cloned(), ids }).into_response())
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Importing {
+    #[serde(default)]
+    replace: bool,
+}
+
+async fn import(
+    State(node): State<NodeHandle>,
+    path: KindPath,
+    options: Result<Query<Importing>, QueryRejection>,
+    body: Batch<RecordsRow>,
+) -> Answer<ImportedRow> {
+    let (Path((name, kind)), Query(options)) = (path?, options?);
+    let decode = |row: &RecordRow| {
+        let damaged = |_| {
+            ApiError::bad("malformed_request", "its record is not Base64", "send it as it was exported")
+                .of_child(&row.id)
+        };
+        Ok((child_id(&row.id)?, BASE64.decode(row.record.as_bytes()).map_err(damaged)?.into()))
+    };
+    let records = body.0.records.iter().map(decode).collect::<Result<Vec<_>, ApiError>>()?;
+    let imported = durables(&node, &name)?.import(&kind, &records, options.replace).await.map_err(failed)?;
+    Ok(Json(ImportedRow { written: imported.written, kept: imported.kept.iter().map(ToString::to_string).collect() }))
+}
+
+async fn show(State(node): State<NodeHandle>, path: ChildPath) -> Answer<StoredRow> {
+    let Path((name, kind, id)) = path?;
+    let absent = || {
+        ApiError::not_found(
+            "no_record",
+            format!("{kind} `{id}` has no record"),
+            "it has the default state until it is called",
+        )
+    };
+    let (info, state) = durables(&node, &name)?.show(&kind, &id).await.map_err(failed)?.ok_or_else(absent)?;
+    let alarm = |alarm: AlarmInfo| AlarmRow { name: alarm.name, at_ms: alarm.at_ms, attempts: alarm.attempts };
+    Ok(Json(StoredRow {
+        deleted: info.state_version.is_none(),
+        state: state.unwrap_or_default(),
+        state_version: info.state_version,
+        alarms: info.alarms.into_iter().map(alarm).collect(),
+        keys: info.keys,
+        unsent: info.unsent,
+        bytes: info.bytes,
+    }))
+}
+
+async fn delete(State(node): State<NodeHandle>, path: ChildPath) -> Answer<Value> {
+    let Path((name, kind, id)) = path?;
+    durables(&node, &name)?.delete(&kind, &id).await.map_err(failed)?;
+    Ok(Json(json!({"status": "ok"})))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Wait {
+    timeout_ms: Option<u64>,
+}
+
+impl Wait {
+    fn timeout(&self) -> Option<Duration> {
+        self.timeout_ms.map(|asked| wait_of(Some(asked), Duration::ZERO))
+    }
+}
+
+async fn call(
+    State(node): State<NodeHandle>,
+    path: ChildPath,
+    wait: Result<Query<Wait>, QueryRejection>,
+    headers: HeaderMap,
+    message: Message,
+) -> Answer<Value> {
+    let (Path((name, kind, id)), key, timeout) = (path?, idempotency_key(&headers)?, wait?.timeout());
+    durables(&node, &name)?.call_json(&kind, &id, key, &message.0, timeout).await.map(Json).map_err(failed)
+}
+
+async fn query(
+    State(node): State<NodeHandle>,
+    path: ChildPath,
+    wait: Result<Query<Wait>, QueryRejection>,
+    query: Message,
+) -> Answer<Value> {
+    let (Path((name, kind, id)), timeout) = (path?, wait?.timeout());
+    durables(&node, &name)?.query_json(&kind, &id, &query.0, timeout).await.map(Json).map_err(failed)
+}
+
+/// The header's value. Clients send it with or without quotes, and both mean the same key.
+fn idempotency_key(headers: &HeaderMap) -> Result<Option<&str>, ApiError> {
+    let bad = || {
+        ApiError::bad("bad_key", "the Idempotency-Key header is invalid", "send one, of 1 to 256 bytes of UTF-8")
+            .of_call(false)
+    };
+    let mut values = headers.get_all("idempotency-key").iter();
+    let Some(value) = values.next() else { return Ok(None) };
+    let text = str::from_utf8(value.as_bytes()).ok().filter(|_| values.next().is_none()).ok_or_else(bad)?;
+    let key = text.strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or(text);
+    if (1..=256).contains(&key.len()) { Ok(Some(key)) } else { Err(bad()) }
+}
+
+async fn adopt_store(State(node): State<NodeHandle>, path: Result<Path<String>, PathRejection>) -> Answer<AdoptedRow> {
+    Ok(Json(AdoptedRow { shards: durables(&node, &path?.0)?.adopt_store().await.map_err(failed)? }))
+}
