@@ -25,7 +25,9 @@ mod replay;
 mod secret;
 mod settings;
 mod signals;
+mod store;
 mod systemd;
+mod tally;
 mod watched;
 
 use std::process::ExitCode;
@@ -52,6 +54,7 @@ fn main() -> ExitCode {
         Command::Start(args) => client::start(&args),
         Command::Stop(args) => client::stop(&args),
         Command::Call(args) => client::call(&args),
+        Command::Durable(command) => client::durable(&command),
         Command::Events(args) => client::events(&args),
         Command::Watch(args) => client::watch(&args),
         Command::Export(args) => client::export(&args),

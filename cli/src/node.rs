@@ -7,6 +7,7 @@ use process_hub::{Hub, NodeHandle, StartNodeError};
 use process_hub_core::MemberState;
 use process_hub_core::config::MembershipConfig;
 use process_hub_core::request::ChildFailure;
+use process_hub_durable::store::AnyStore;
 use process_hub_tcp::{Node, StartError, kinds};
 
 use crate::admin;
@@ -19,6 +20,7 @@ use crate::ready;
 use crate::secret;
 use crate::settings::{self, Settings};
 use crate::signals::Signals;
+use crate::store;
 use crate::watched::Watched;
 
 /// The hub that a node joins if none is configured.
@@ -27,6 +29,8 @@ const USUAL_HUB: &str = "demo";
 const BATCH: usize = 10_000;
 /// How long to wait for one batch to start before logging its remaining children as failed.
 const BATCH_LIMIT: Duration = Duration::from_secs(60);
+/// How long a node that ends waits for the tasks that use its store.
+const CLOSE_LIMIT: Duration = Duration::from_secs(1);
 
 /// A manifest, and its file if that can be read again.
 type Children = (Manifest, Option<Watched>);
@@ -42,13 +46,14 @@ pub(crate) fn run(args: &NodeArgs) -> Outcome {
     let file = args.children.as_deref().and_then(Watched::new);
     let children = args.children.as_deref().map(manifest::read_for_node).transpose()?.map(|read| (read, file));
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(Failure::failed)?;
-    let outcome = runtime.block_on(live(args, children));
-    // A read of standard input cannot be cancelled, so do not wait for it.
-    runtime.shutdown_background();
+    let store = runtime.block_on(async { store::of(args) })?;
+    let outcome = runtime.block_on(live(args, store.as_ref(), children));
+    // A read of standard input cannot be cancelled, so wait only if a store must close when its tasks are gone.
+    runtime.shutdown_timeout(if store.is_some() { CLOSE_LIMIT } else { Duration::ZERO });
     outcome
 }
 
-async fn live(args: &NodeArgs, children: Option<Children>) -> Outcome {
+async fn live(args: &NodeArgs, store: Option<&AnyStore>, children: Option<Children>) -> Outcome {
     // Install the handlers first: startup may be slow, and a container's first process ignores unhandled signals.
     let mut signals = Signals::new();
     tokio::select! {
@@ -57,7 +62,7 @@ async fn live(args: &NodeArgs, children: Option<Children>) -> Outcome {
             tracing::info!(why, "the node was stopped before it ran");
             Ok(())
         }
-        node = begin(args, children) => serve(args, node?, signals).await,
+        node = begin(args, store, children) => serve(args, node?, signals).await,
     }
 }
 
@@ -67,7 +72,7 @@ struct Running {
     serving: Option<admin::Serving>,
 }
 
-async fn begin(args: &NodeArgs, children: Option<Children>) -> Outcome<Running> {
+async fn begin(args: &NodeArgs, store: Option<&AnyStore>, children: Option<Children>) -> Outcome<Running> {
     let Settings { hubs, membership } = settings::read(&args.strategies, &args.hub, USUAL_HUB)?;
     if let Some((hub, (manifest, _))) = hubs.first().zip(children.as_ref()) {
         manifest.check_for(hub)?;
@@ -76,7 +81,8 @@ async fn begin(args: &NodeArgs, children: Option<Children>) -> Outcome<Running> 
     let node = start(args, membership).await?;
     let mut first = None;
     for hub in hubs {
-        let hub = kinds::register(node.hub(hub)).start().await.map_err(Failure::failed)?;
+        let hub =
+            store::register(kinds::register(node.hub(hub)), store, args).start().await.map_err(Failure::failed)?;
         first.get_or_insert(hub);
     }
     let addr = bound.as_ref().map(|bound| format!("http://{}", bound.addr));

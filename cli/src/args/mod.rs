@@ -1,6 +1,7 @@
 //! The command-line arguments.
 
 mod client;
+mod durable;
 #[cfg(test)]
 mod manual;
 mod node;
@@ -16,6 +17,7 @@ pub(crate) use client::{
     LeaveHubArgs, LsArgs, MigrateArgs, OneNodeArgs, PlanArgs, PlanChange, ReadyArgs, ResetArgs, SettingsArgs,
     StartArgs, StopArgs, WatchArgs, WeightArgs,
 };
+pub(crate) use durable::{DurableCommand, DurableId, DurableList, DurableRequest};
 pub(crate) use node::{LogFormat, NodeArgs};
 
 /// Parses the command line. Exits the process on a usage error, or after printing the help.
@@ -83,6 +85,9 @@ pub(crate) enum Command {
     Stop(StopArgs),
     /// Send a message to a child and print its reply
     Call(CallArgs),
+    /// Call, show, list, delete, export and import durable children
+    #[command(subcommand)]
+    Durable(DurableCommand),
     /// Print a hub's events as one node sees them, until ctrl-c
     Events(EventsArgs),
     /// List the children of a hub, then each one that starts, moves or stops, until ctrl-c
@@ -210,6 +215,8 @@ pub(crate) enum Scenario {
     Guided,
     /// Children move with their state while they are called: a node joins, one is drained, one leaves
     Handover,
+    /// Durable children are called while all nodes are killed, twice: every sum is right, and alarms still fire
+    Durable,
 }
 
 #[cfg(test)]

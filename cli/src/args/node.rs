@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
+use crate::secret::Secret;
 use crate::settings::Strategies;
 
 /// A node's arguments, grouped as in its help.
@@ -75,6 +76,20 @@ pub(crate) struct NodeArgs {
     /// How long the children of --children wait for the cluster to be found, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 10, help_heading = "Children")]
     pub(crate) join_timeout: u64,
+
+    /// The store of durable children, the same on all nodes: sqlite:FILE, postgres://USER@HOST/DATABASE or
+    /// s3://BUCKET/PREFIX [default: $PROCESS_HUB_STORE, or none]
+    #[arg(long, value_name = "URL", help_heading = "Durable children")]
+    pub(crate) store: Option<Secret>,
+    /// A file with the store's URL, which keeps a password out of the list of processes
+    #[arg(long, value_name = "FILE", conflicts_with = "store", help_heading = "Durable children")]
+    pub(crate) store_file: Option<PathBuf>,
+    /// How many durable children of a hub may be awake on this node
+    #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..), help_heading = "Durable children")]
+    pub(crate) awake_children: u32,
+    /// The memory that they may take, in mebibytes
+    #[arg(long, value_name = "N", default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..), help_heading = "Durable children")]
+    pub(crate) awake_mb: u32,
 
     /// Where to serve the admin API: a port, HOST:PORT, or `off`; port 0 takes a free one
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:7501", help_heading = "Admin API")]

@@ -13,6 +13,7 @@ pub(super) fn for_command_line(mut error: ErrorRow) -> ErrorRow {
             "name as many nodes as there are copies: --on for each, or nodes in the manifest"
         }
         "unauthorized" => "show the node's token: --token-file FILE",
+        "no_store" => "start the nodes with --store URL",
         "no_children" => "name at least one",
         "timeout" if error.hint.contains("allow more time") => "look them up, and allow more time with --timeout",
         _ => return error,

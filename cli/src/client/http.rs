@@ -46,6 +46,7 @@ pub(crate) struct Client {
     agent: Agent,
     base: String,
     token: Option<Secret>,
+    idempotency_key: Option<String>,
 }
 
 impl Client {
@@ -94,7 +95,12 @@ impl Client {
             Some(tls) => config.tls_config(tls),
             None => config,
         };
-        Client { agent: config.build().into(), base, token }
+        Client { agent: config.build().into(), base, token, idempotency_key: None }
+    }
+
+    /// A client that sends this key with its requests.
+    pub(crate) fn with_idempotency_key(&self, key: Option<&str>) -> Client {
+        Client { idempotency_key: key.map(str::to_owned), ..self.clone() }
     }
 
     /// The base URL of all requests.
@@ -148,7 +154,10 @@ impl Client {
 
     fn request(&self, method: &str, path: &str, accept: &str) -> ureq::http::request::Builder {
         let url = format!("{}{path}", self.base);
-        let request = ureq::http::Request::builder().method(method).uri(url).header("accept", accept);
+        let mut request = ureq::http::Request::builder().method(method).uri(url).header("accept", accept);
+        if let Some(key) = &self.idempotency_key {
+            request = request.header("idempotency-key", key);
+        }
         match &self.token {
             Some(token) => request.header("authorization", format!("Bearer {}", token.expose())),
             None => request,

@@ -1,6 +1,8 @@
 //! The commands that call a running node.
 
 mod authority;
+mod durable;
+mod durable_export;
 mod follow;
 mod hints;
 pub(crate) mod http;
@@ -24,6 +26,7 @@ use crate::args::{CallArgs, ClientArgs, GetArgs, HubArgs, LsArgs, StopArgs};
 use crate::failure::{Failure, Outcome};
 use crate::output::{complain, is_json, line};
 use crate::{exact, input};
+pub(crate) use durable::durable;
 pub(crate) use follow::{events, watch};
 use http::{Client, segment};
 pub(crate) use ready::ready;

@@ -88,7 +88,7 @@ impl Crew {
         let mut command = Command::new(program);
         command.args(["node", "--name", name, "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--hub", "demo"]);
         command.args(["--cluster", "process-hub-demo", "--leave-timeout", "5", "--until-stdin-closes"]);
-        command.args(&self.told);
+        command.args(&self.told).env_remove(crate::store::VARIABLE);
         for addr in join {
             command.args(["--join", addr]);
         }

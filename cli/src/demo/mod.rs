@@ -3,6 +3,7 @@
 mod cluster;
 mod crew;
 mod drain;
+mod durable;
 mod guided;
 mod handover;
 mod network;
@@ -31,6 +32,7 @@ pub(crate) fn run(args: &DemoArgs) -> Outcome {
         Scenario::Drain => drain::tell(&mut crew),
         Scenario::Guided => guided::tell(&mut crew),
         Scenario::Handover => handover::tell(&mut crew),
+        Scenario::Durable => durable::tell(&mut crew),
     };
     crew.block_if_interrupted();
     if outcome.is_err() && !args.verbose {

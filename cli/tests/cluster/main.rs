@@ -14,6 +14,7 @@ mod changing;
 mod children;
 mod cli;
 mod demo;
+mod durable;
 mod embedded;
 mod events;
 mod export;

@@ -8,6 +8,7 @@
 mod support;
 
 mod api_limits;
+mod durable_load;
 mod host;
 mod joining;
 mod lasting;

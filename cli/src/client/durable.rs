@@ -1,0 +1,110 @@
+//! `process-hub durable`: calls, shows, lists and deletes durable children.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use serde_json::{Value, json};
+
+use super::http::segment;
+use super::{At, at, durable_export, given_json, print_json};
+use crate::api::durable::{AdoptedRow, IdsRow, KindsRow, StoredRow};
+use crate::args::{DurableCommand, DurableId, DurableList, DurableRequest};
+use crate::failure::{Failure, Outcome};
+use crate::output::{is_closed, line};
+
+/// How long the node keeps trying an operation that has no timeout of its own.
+pub(super) const WAIT: Duration = Duration::from_secs(15);
+const PAGE: usize = 1_000;
+
+pub(crate) fn durable(command: &DurableCommand) -> Outcome {
+    match command {
+        DurableCommand::Call { request, key } => ask(request, "call", key.as_deref()),
+        DurableCommand::Query(request) => ask(request, "query", None),
+        DurableCommand::Show(child) => show(child),
+        DurableCommand::List(args) => list(args),
+        DurableCommand::Delete(child) => {
+            let answer: Value = at(&child.at)?.delete(&path(child), &json!({}), WAIT)?;
+            line(if child.at.client.json {
+                answer.to_string()
+            } else {
+                format!("{} {} is deleted", child.kind, child.id)
+            });
+            Ok(())
+        }
+        DurableCommand::Export { kind, at: args } => durable_export::export(&at(args)?, kind.as_deref()),
+        DurableCommand::Import { file, replace, at: args } => durable_export::import(args, file, *replace),
+        DurableCommand::AdoptStore(args) => {
+            let adopted: AdoptedRow = at(args)?.post("/adopt-store", &json!({}), WAIT)?;
+            match adopted.shards {
+                _ if args.client.json => print_json(&adopted)?,
+                0 => line("the hub uses this node's store already"),
+                shards => line(format_args!("{shards} shards now use this node's store")),
+            }
+            Ok(())
+        }
+    }
+}
+
+fn path(child: &DurableId) -> String {
+    format!("/durable/{}/{}", segment(&child.kind), segment(&child.id))
+}
+
+pub(super) fn kinds(hub: &At) -> Outcome<Vec<String>> {
+    Ok(hub.get::<KindsRow>("/durable")?.kinds)
+}
+
+fn ask(request: &DurableRequest, verb: &str, key: Option<&str>) -> Outcome {
+    let message = given_json("the message", &request.message)?;
+    // HTTP would drop white space around the key, and the node its quotes.
+    if key
+        .is_some_and(|key| !(1..=256).contains(&key.len()) || key.contains(|c: char| !c.is_ascii_graphic() || c == '"'))
+    {
+        return Err(
+            Failure::usage("--key is invalid").hint("give 1 to 256 characters of visible ASCII, without quotes")
+        );
+    }
+    let mut hub = at(&request.child.at)?;
+    hub.client = hub.client.with_idempotency_key(key);
+    let path = format!("{}/{verb}?timeout_ms={}", path(&request.child), request.timeout);
+    line(hub.post::<Value>(&path, &message, Duration::from_millis(request.timeout))?);
+    Ok(())
+}
+
+fn show(child: &DurableId) -> Outcome {
+    let row: StoredRow = at(&child.at)?.get(&path(child))?;
+    if child.at.client.json {
+        return print_json(&row);
+    }
+    match row.state_version {
+        Some(version) => line(format_args!("state     {} (version {version})", row.state)),
+        None => line("state     deleted"),
+    }
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    for alarm in &row.alarms {
+        let at = Duration::from_millis(alarm.at_ms);
+        let when = if at < now {
+            format!("due for {} s", (now - at).as_secs())
+        } else {
+            format!("in {} s", (at - now).as_secs())
+        };
+        let attempts = if alarm.attempts > 0 { format!(", after {} attempts", alarm.attempts) } else { String::new() };
+        line(format_args!("alarm     {}: {when}{attempts}", alarm.name));
+    }
+    line(format_args!("record    {} bytes; keys: {}; unsent messages: {}", row.bytes, row.keys, row.unsent));
+    Ok(())
+}
+
+/// Prints one name a line, as it arrives. With `--json`, each is a JSON string.
+fn list(args: &DurableList) -> Outcome {
+    let hub = at(&args.at)?;
+    let print = |name: &String| line(if args.at.client.json { json!(name).to_string() } else { name.clone() });
+    let Some(kind) = &args.kind else { return kinds(&hub).map(|kinds| kinds.iter().for_each(print)) };
+    let (mut after, mut left) = (args.after.clone(), args.limit.unwrap_or(usize::MAX));
+    while left > 0 && !is_closed() {
+        let from = after.map(|id| format!("&after={}", segment(&id))).unwrap_or_default();
+        let page: IdsRow = hub.get(&format!("/durable/{}?limit={}{from}", segment(kind), left.min(PAGE)))?;
+        page.ids.iter().for_each(print);
+        left = if page.next.is_some() { left.saturating_sub(page.ids.len()) } else { 0 };
+        after = page.next;
+    }
+    Ok(())
+}

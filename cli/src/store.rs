@@ -1,0 +1,49 @@
+//! The store of `process-hub node`, from its flags. The URL may have a password, so no message quotes it.
+
+use std::path::Path;
+
+use process_hub::HubBuilder;
+use process_hub_durable::store::AnyStore;
+use process_hub_durable::{Budget, DurableBuilder};
+
+use crate::args::NodeArgs;
+use crate::failure::{Failure, Outcome};
+use crate::tally::Tally;
+use crate::{input, secret};
+
+pub(crate) const VARIABLE: &str = "PROCESS_HUB_STORE";
+
+/// The store that the flags or the environment name, if any.
+pub(crate) fn of(args: &NodeArgs) -> Outcome<Option<AnyStore>> {
+    let (source, url) = match (&args.store, &args.store_file) {
+        (Some(url), _) => ("--store", url.expose().to_owned()),
+        (None, Some(path)) => ("--store-file", read(path)?),
+        (None, None) => match std::env::var_os(VARIABLE).filter(|url| !url.is_empty()) {
+            Some(url) => (VARIABLE, url.into_string().map_err(|_| Failure::usage(format!("{VARIABLE} is not UTF-8")))?),
+            None => return Ok(None),
+        },
+    };
+    AnyStore::from_url(url.trim()).map(Some).map_err(|error| Failure::usage(error).after(source))
+}
+
+fn read(path: &Path) -> Outcome<String> {
+    let failure = |problem: &str| {
+        Failure::usage(format!("--store-file {}: {problem}", path.display())).hint("write the store's URL into it")
+    };
+    let text = input::read(path).map_err(|problem| failure(&problem))?;
+    if text.trim().lines().count() != 1 {
+        return Err(failure("it must have one line"));
+    }
+    if let Some(exposed) = secret::exposed(path).filter(|_| text.contains('@') || text.contains("password")) {
+        tracing::warn!("{exposed}");
+    }
+    Ok(text)
+}
+
+/// Gives a hub the program's durable kind, if the node has a store.
+pub(crate) fn register(hub: HubBuilder, store: Option<&AnyStore>, args: &NodeArgs) -> HubBuilder {
+    let Some(store) = store else { return hub };
+    let mut budget = Budget::default();
+    (budget.children, budget.bytes) = (args.awake_children as usize, (args.awake_mb as usize).saturating_mul(1 << 20));
+    hub.state_store(store.clone()).durable_budget(budget).durable::<Tally>()
+}

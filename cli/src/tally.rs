@@ -1,0 +1,73 @@
+//! The program's durable kind: a number that survives anything.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use process_hub::ChildError;
+use process_hub_durable::{Durable, Turn};
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Tally {
+    /// It saturates at the bounds of an `i64`.
+    value: i64,
+    /// The amounts that alarms will add, by their names.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    later: BTreeMap<String, i64>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub(crate) enum Change {
+    /// `{"add":3}`
+    Add(i64),
+    /// `{"later":{"add":3,"after_ms":5000}}`
+    Later { add: i64, after_ms: u64 },
+    /// `{"get":null}`, as for a counter. The same as a query costs no write.
+    Get,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Question {
+    /// `{"get":null}`
+    Get,
+}
+
+/// `{"value":3}`
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Count {
+    value: i64,
+}
+
+impl Durable for Tally {
+    const KIND: &'static str = "tally";
+    type Message = Change;
+    type Query = Question;
+    type Reply = Count;
+
+    async fn handle(&mut self, change: Change, ctx: &mut Turn<Self>) -> Count {
+        match change {
+            Change::Add(amount) => self.value = self.value.saturating_add(amount),
+            Change::Later { add, after_ms } => {
+                let name = (1_u32..)
+                    .map(|number| format!("later-{number}"))
+                    .find(|name| !self.later.contains_key(name))
+                    .unwrap_or_default();
+                ctx.set_alarm(&name, Duration::from_millis(after_ms));
+                self.later.insert(name, add);
+            }
+            Change::Get => {}
+        }
+        Count { value: self.value }
+    }
+
+    fn query(&self, Question::Get: Question) -> Count {
+        Count { value: self.value }
+    }
+
+    async fn alarm(&mut self, name: &str, _: &mut Turn<Self>) -> Result<(), ChildError> {
+        self.value = self.value.saturating_add(self.later.remove(name).unwrap_or(0));
+        Ok(())
+    }
+}

@@ -1,0 +1,114 @@
+//! Durable children through the program's flags, commands and routes.
+
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use crate::support::http::{self, refused};
+use crate::support::process::{Node, client, run, says};
+use crate::support::{until, when};
+
+const TALLY: &str = "/v1/hubs/demo/durable/tally";
+const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/durable-export-1.jsonl");
+
+fn on(dir: &Path) -> Node {
+    Node::start("n1", &["--store", &format!("sqlite:{}", dir.join("store.db").display()), "--set", "first_start=true"])
+}
+
+#[test]
+fn a_key_makes_a_call_take_effect_once_across_a_crash() {
+    let dir = tempfile::tempdir().unwrap();
+    let call = |node: &Node, keys: &[&str], body: &str| {
+        let headers: Vec<_> =
+            keys.iter().map(|key| ("idempotency-key", *key)).chain([("content-type", "application/json")]).collect();
+        http::raw("POST", &format!("{}{TALLY}/a%2Fb/call", node.admin), &headers, Some(body))
+    };
+    let node = on(dir.path());
+    assert_eq!(call(&node, &["k"], r#"{"add":3}"#), (200, json!({"value": 3})));
+    assert_eq!(call(&node, &[], r#"{"add":4}"#), (200, json!({"value": 7})));
+    node.kill();
+    let node = on(dir.path());
+    assert_eq!(call(&node, &["\"k\""], r#"{"add":3}"#), (200, json!({"value": 3})));
+    says(&node, &["durable", "call", "tally", "a/b", r#"{"add":3}"#, "--key", "k"], r#"{"value":3}"#);
+    says(&node, &["durable", "query", "tally", "a/b", r#"{"get":null}"#], r#"{"value":7}"#);
+    refused(&call(&node, &["k", "l"], r#"{"add":3}"#), 400, "bad_key");
+    refused(&call(&node, &[], r#"{"subtract":3}"#), 400, "bad_message");
+    refused(&node.post("/v1/hubs/demo/durable/cart/a/call", &json!(1)), 404, "unknown_kind");
+    refused(&node.get(&format!("{TALLY}/never")), 404, "no_record");
+    until("the metrics show the child", || {
+        let metrics = http::text(&format!("{}/metrics", node.admin));
+        let has = |name: &str, value: &str| {
+            metrics.lines().any(|line| line.starts_with(name) && line.ends_with(&format!("kind=\"tally\"}} {value}")))
+        };
+        let names = [("awake", "1"), ("wakes_total", "1"), ("conflicts_total", "0"), ("overdue_seconds", "0")];
+        when(names.iter().all(|(name, value)| has(&format!("process_hub_durable_{name}{{"), value)), metrics.len())
+    });
+    assert!(!client(&node, &["export"]).1.contains("shard"), "nodes declare shards themselves");
+    node.signal(rustix::process::Signal::TERM);
+    let (_, log) = node.ended();
+    assert!(!log.iter().any(|line| line.contains("have ended with this node")), "nothing was lost: {log:#?}");
+    assert!(!dir.path().join("store.db-wal").exists(), "after a stop, the file alone holds everything");
+}
+
+#[test]
+fn an_export_of_format_1_is_imported_whole() {
+    let dir = tempfile::tempdir().unwrap();
+    let (node, fixture) = (on(dir.path()), std::fs::read_to_string(FIXTURE).unwrap());
+    let copy = dir.path().join("copy.jsonl");
+    let import = |text: &[u8]| {
+        std::fs::write(&copy, text).unwrap();
+        client(&node, &["durable", "import", copy.to_str().unwrap()])
+    };
+    let cut = fixture.trim_end().rsplit_once('\n').unwrap().0;
+    let utf_16: Vec<u8> = fixture.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for (text, words) in [
+        (cut.as_bytes(), "ends too early"),
+        (b"", "ends too early"),
+        (&utf_16, "UTF-16"),
+        (b"{\"id\":\"c\"}", "line 1"),
+    ] {
+        let (status, said) = import(text);
+        assert!(status == 2 && said.contains(words) && said.contains("nothing was imported"), "{said}");
+    }
+    assert_eq!(
+        import(format!("\u{feff}{}\r\n", fixture.replace('\n', "\r\n")).as_bytes()),
+        (0, "2 imported, 0 existed\n".to_owned())
+    );
+    says(&node, &["durable", "import", FIXTURE], "0 imported, 2 existed");
+    assert_eq!(client(&node, &["durable", "export"]), (0, fixture));
+    assert_eq!(client(&node, &["durable", "list", "tally"]), (0, "a\nb\n".to_owned()));
+    assert_eq!(client(&node, &["durable", "list", "tally", "--after", "a", "--json"]), (0, "\"b\"\n".to_owned()));
+    says(&node, &["durable", "show", "tally", "b"], "alarm     later-1: in ");
+    let shown: Value = serde_json::from_str(&client(&node, &["durable", "show", "tally", "a", "--json"]).1).unwrap();
+    assert_eq!(shown["state"], json!({"value": 3}));
+    says(&node, &["durable", "delete", "tally", "a"], "tally a is deleted");
+    says(&node, &["durable", "list", "tally", "--limit", "1"], "b\n");
+}
+
+#[test]
+fn a_missing_or_bad_store_is_explained_without_its_password() {
+    let (status, said) = client(&Node::start("n1", &[]), &["durable", "list"]);
+    assert!(status == 1 && said.contains("--store URL"), "{said}");
+    let output = run(&[
+        "node",
+        "--name",
+        "n1",
+        "--admin",
+        "off",
+        "--listen",
+        "127.0.0.1:0",
+        "--store",
+        "postgress://u:secret@h/d",
+    ]);
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(2) && said.contains("--store: ") && !said.contains("secret"), "{said}");
+
+    let (dir, closed) =
+        (tempfile::tempdir().unwrap(), std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap());
+    std::fs::write(dir.path().join("url"), format!("\u{feff}postgres://u:secret@{closed}/d\r\n")).unwrap();
+    let node = Node::start("n1", &["--store-file", dir.path().join("url").to_str().unwrap()]);
+    let answer = node.post(&format!("{TALLY}/a/query?timeout_ms=200"), &json!({"get": null}));
+    refused(&answer, 503, "store_failed");
+    let said = format!("{answer:?} {:?}", node.log());
+    assert!(said.contains(&format!("PostgreSQL at {closed}")) && !said.contains("u:secret"), "{said}");
+}

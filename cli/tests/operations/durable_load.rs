@@ -1,0 +1,259 @@
+//! Three nodes serve durable children under load, while nodes are killed, stalled and cut off, and the store crashes.
+//! Porcupine, a linearizability checker, judges the callers' history. `DURABLE_SECONDS` sets the length of a run.
+
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, RwLock};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use porcupine_rs::{CheckResult, Model, Operation, check_operations_timeout};
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use crate::support::network::Network;
+use crate::support::process::Node;
+use crate::support::{http, until, when};
+
+const NAMES: [&str; 3] = ["n1", "n2", "n3"];
+const CALLERS: u32 = 8;
+const TALLIES: usize = 12;
+const TALLY: &str = "/v1/hubs/demo/durable/tally";
+
+/// A tally, as one copy of it would behave.
+#[derive(Clone)]
+struct Tally;
+
+/// An addition or, with 0, a query; and the value that it has returned.
+#[derive(Clone, Debug)]
+struct Step {
+    add: i64,
+    value: i64,
+}
+
+impl Model for Tally {
+    type State = i64;
+    type Op = Step;
+    type Metadata = ();
+
+    fn init() -> i64 {
+        0
+    }
+
+    fn step(state: &i64, step: &Step) -> (bool, i64) {
+        (state + step.add == step.value, step.value)
+    }
+}
+
+struct Run {
+    began: Instant,
+    admins: RwLock<Vec<String>>,
+    is_over: AtomicBool,
+    /// For each tally.
+    histories: Mutex<Vec<Vec<Operation<Tally>>>>,
+    /// The tallies that have one alarm each.
+    alarms: Mutex<Vec<String>>,
+}
+
+impl Run {
+    /// Repeats a request through random nodes until it is answered, so that no operation stays in doubt.
+    fn ask(&self, random: &mut ChaCha8Rng, path: &str, key: &str, message: &Value) -> i64 {
+        let (headers, began) = ([("content-type", "application/json"), ("idempotency-key", key)], Instant::now());
+        loop {
+            let admin = self.admins.read().unwrap()[random.random_range(0..NAMES.len())].clone();
+            let url = format!("{admin}{TALLY}/{path}?timeout_ms=1500");
+            match http::send(Duration::from_secs(2), "POST", &url, &headers, Some(&message.to_string())) {
+                (200, reply) if reply["value"].is_i64() => return reply["value"].as_i64().unwrap(),
+                answer @ (0 | 200 | 503 | 504, _) => {
+                    assert!(began.elapsed() < Duration::from_secs(90), "{path}: {answer:?}")
+                }
+                answer => panic!("{path}: {answer:?}"),
+            }
+            thread::sleep(Duration::from_millis(20));
+        }
+    }
+
+    fn operate(&self, random: &mut ChaCha8Rng, caller: u32, key: &str, tally: usize, add: i64) {
+        let now = || i64::try_from(self.began.elapsed().as_micros()).unwrap();
+        let (call_time, (verb, message)) =
+            (now(), if add == 0 { ("query", json!({"get": null})) } else { ("call", json!({ "add": add })) });
+        let op = Step { add, value: self.ask(random, &format!("t{tally}/{verb}"), key, &message) };
+        self.histories.lock().unwrap()[tally].push(Operation {
+            client_id: Some(caller),
+            call_time,
+            return_time: now(),
+            op,
+            metadata: None,
+        });
+    }
+
+    fn call(&self, caller: u32) {
+        let mut random = ChaCha8Rng::seed_from_u64(caller.into());
+        for number in (0_u64..).take_while(|_| !self.is_over.load(Ordering::Relaxed)) {
+            let key = format!("{caller}-{number}");
+            let (tally, add) = (random.random_range(0..TALLIES), random.random_range(1..1_000_000));
+            match random.random_range(0..10) {
+                0 => {
+                    let later = json!({"later": {"add": 1, "after_ms": random.random_range(0..4_000)}});
+                    self.ask(&mut random, &format!("alarm-{key}/call"), &key, &later);
+                    self.alarms.lock().unwrap().push(format!("alarm-{key}"));
+                }
+                choice => self.operate(&mut random, caller, &key, tally, if choice < 5 { 0 } else { add }),
+            }
+            thread::sleep(Duration::from_millis(10));
+        }
+    }
+}
+
+/// Ends the callers, also if the test fails.
+struct Ending<'a>(&'a Run);
+
+impl Drop for Ending<'_> {
+    fn drop(&mut self) {
+        self.0.is_over.store(true, Ordering::Relaxed);
+    }
+}
+
+/// The nodes, each behind a proxy that can cut its links.
+struct Cluster<'a> {
+    run: &'a Run,
+    store: &'a str,
+    network: Network,
+    doors: Vec<String>,
+    nodes: Vec<Option<Node>>,
+}
+
+impl Cluster<'_> {
+    fn start(&mut self, at: usize) {
+        let door = self.network.door(NAMES[at]).unwrap();
+        self.doors[at].clone_from(&door.addr);
+        let mut args = vec!["--advertise", &door.addr, "--awake-children", "200"];
+        args.extend(self.doors.iter().filter(|other| !other.is_empty()).flat_map(|other| ["--join", other]));
+        let node = Node::start_in(NAMES[at], &args, &[("PROCESS_HUB_STORE", self.store)]);
+        self.network.open(door, &node.listen);
+        self.run.admins.write().unwrap()[at].clone_from(&node.admin);
+        self.nodes[at] = Some(node);
+    }
+
+    fn kill(&mut self, at: usize) {
+        let node = self.nodes[at].take().unwrap();
+        assert!(!node.log().iter().any(|line| line.contains("only-for-tests") || line.contains("panicked")));
+        node.kill();
+    }
+
+    fn disturb(&mut self, fault: usize, at: usize, span: Duration, crash_store: Option<&str>) {
+        match fault {
+            0 => {
+                self.network.cut(&[NAMES[at]], &[NAMES[(at + 1) % 3], NAMES[(at + 2) % 3]]);
+                thread::sleep(span + Duration::from_secs(4));
+                self.network.heal();
+            }
+            1 => {
+                self.kill(at);
+                thread::sleep(span / 2);
+                self.start(at);
+            }
+            2 => crash_store
+                .into_iter()
+                .for_each(|command| assert!(Command::new("sh").args(["-c", command]).status().unwrap().success())),
+            3 => {
+                (0..3).for_each(|at| self.kill(at));
+                (0..3).for_each(|at| self.start(at));
+            }
+            _ => {
+                let node = self.nodes[at].as_ref().unwrap();
+                node.signal(Signal::STOP);
+                thread::sleep(span + Duration::from_secs(1));
+                node.signal(Signal::CONT);
+            }
+        }
+    }
+}
+
+fn under_load(store: &str, crash_store: Option<&str>) {
+    let seconds = std::env::var("DURABLE_SECONDS").map_or(0, |seconds| seconds.parse().unwrap());
+    let (admins, histories) = (RwLock::new(vec![String::new(); 3]), Mutex::new(vec![Vec::new(); TALLIES]));
+    let run =
+        Run { began: Instant::now(), admins, is_over: AtomicBool::new(false), histories, alarms: Mutex::default() };
+    let mut cluster = Cluster {
+        run: &run,
+        store,
+        network: Network::default(),
+        doors: vec![String::new(); 3],
+        nodes: vec![None, None, None],
+    };
+    (0..3).for_each(|at| cluster.start(at));
+    let (mut random, mut faults) = (ChaCha8Rng::seed_from_u64(seconds), 0);
+    thread::scope(|scope| {
+        let ending = Ending(&run);
+        (0..CALLERS).for_each(|caller| drop(scope.spawn(move || ending.0.call(caller))));
+        // Each kind of fault happens at least once.
+        while faults < 5 || run.began.elapsed().as_secs() < seconds {
+            thread::sleep(Duration::from_millis(random.random_range(500..2_500)));
+            cluster.disturb(
+                faults % 5,
+                random.random_range(0..3),
+                Duration::from_millis(random.random_range(500..5_000)),
+                crash_store,
+            );
+            faults += 1;
+        }
+    });
+    // The last value of each tally shows that its additions took effect once.
+    (0..TALLIES).for_each(|tally| run.operate(&mut random, CALLERS, "last", tally, 0));
+    let mut histories = run.histories.lock().unwrap();
+    for (tally, history) in histories.iter().enumerate() {
+        assert_eq!(check_operations_timeout(history, Duration::from_secs(120)), CheckResult::Ok, "t{tally}");
+        assert_eq!(
+            history.iter().map(|operation| operation.op.add).sum::<i64>(),
+            history.last().unwrap().op.value,
+            "t{tally}"
+        );
+    }
+    histories[0].last_mut().unwrap().op.value += 1;
+    assert_eq!(
+        check_operations_timeout(&histories[0], Duration::from_secs(120)),
+        CheckResult::Illegal,
+        "the checker finds a wrong value"
+    );
+    let (node, alarms) = (cluster.nodes[0].as_ref().unwrap(), run.alarms.lock().unwrap());
+    for id in alarms.iter() {
+        // Reading the record does not wake the child.
+        let (_, stored) = until(&format!("{id} fires"), || {
+            let stored = node.get(&format!("{TALLY}/{id}"));
+            when(stored.1["alarms"] == json!([]), stored)
+        });
+        assert_eq!(stored["state"], json!({"value": 1}), "{id}");
+    }
+    let operations: usize = histories.iter().map(Vec::len).sum();
+    println!("{faults} faults, {operations} calls and queries, {} alarms", alarms.len());
+    assert!(operations > 200 && alarms.len() > 10, "the run had too little load to show anything");
+}
+
+#[test]
+fn histories_on_sqlite_are_linearizable() {
+    let dir = tempfile::tempdir().unwrap();
+    under_load(&format!("sqlite:{}", dir.path().join("store.db").display()), None);
+}
+
+#[test]
+fn histories_on_postgres_are_linearizable() {
+    let (Ok(server), Ok(crash)) = (std::env::var("TEST_POSTGRES"), std::env::var("TEST_POSTGRES_CRASH")) else {
+        // Avoid `eprintln!`: the test harness hides its output when the test passes.
+        let _ = std::io::Write::write_all(
+            &mut std::io::stderr(),
+            b"SKIPPED: PostgreSQL needs a server; `.ci/run stores` starts one\n",
+        );
+        return;
+    };
+    assert!(
+        Command::new("psql")
+            .args([&format!("{server}/postgres"), "-qXc", "CREATE DATABASE load"])
+            .status()
+            .unwrap()
+            .success()
+    );
+    under_load(&format!("{server}/load"), Some(&crash));
+}
