@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 use crate::sim::{Cluster, Faults, Simulation};
 
 const NAMES: [&str; 6] = ["rent", "food", "fuel", "tax", "gifts", "travel"];
+/// Milliseconds beyond the limit of a turn, and beyond any pause: a turn that has ended during one is not dropped.
+const TOO_LONG: u64 = 3_600_000;
 
 /// An account. Those with `SLEEPY` fall asleep between most calls, and the others never do.
 #[derive(Default, Serialize, Deserialize)]
@@ -112,13 +114,13 @@ async fn operate<const SLEEPY: bool>(cluster: &Cluster, number: u64) {
         10..13 => Ask::Remind(alarm, cluster.pick(("delay", number), &[0, 50, 700, 2_500])),
         13 => Ask::Cancel(alarm),
         14 => Ask::Close,
-        _ => Ask::Dawdle(cluster.pick(("delay", number), &[100, 400])),
+        _ => Ask::Dawdle(cluster.pick(("delay", number), &[100, TOO_LONG])),
     };
     if cluster.pick(("caller", number), &[true, false]) {
         let result = cluster.call_durable::<Account<SLEEPY>>(name, ask.clone()).await;
         assert_eq!(
             result.err().map(|error| error.kind()),
-            matches!(ask, Ask::Dawdle(400)).then_some(ErrorKind::Failed)
+            matches!(ask, Ask::Dawdle(TOO_LONG)).then_some(ErrorKind::Failed)
         );
     } else {
         // A caller in a node's process, with automatic keys. It may give up, and it ends with its node.
