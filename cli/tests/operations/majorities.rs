@@ -35,7 +35,9 @@ fn stop(node: Node) {
 fn founded(disks: Option<&Path>) -> [Node; 3] {
     let n1 = start("n1", disks, &["--set", "first_start=true"]);
     let [n2, n3] = ["n2", "n3"].map(|name| start(name, disks, &["--set", "first_start=true", "--join", &n1.listen]));
-    [&n1, &n2, &n3].map(Node::ready);
+    for node in [&n1, &n2, &n3] {
+        node.ready();
+    }
     meet(&[&n1, &n2, &n3]);
     start_counters(&n1, "c", COUNT);
     for id in agreed(&[&n1, &n2, &n3], COUNT).keys() {
