@@ -38,7 +38,7 @@ pub struct Budget {
     /// How many children may be awake. Idle ones sleep early to make room, the least recently used first. Default
     /// 100,000.
     pub children: usize,
-    /// The size of the awake children's records, in bytes, with the same effect. Default 256 MiB.
+    /// The memory of the awake children in bytes, with the same effect: their records and 2.8 KB each. Default 256 MiB.
     pub bytes: usize,
     /// The size of the calls that wait, in bytes. The callers of further ones try again. Default 64 MiB.
     pub waiting_bytes: usize,

@@ -29,8 +29,8 @@ use super::{Address, Config, Delivery, Effect, Job, Note, Now, Ran};
 use crate::store::{Loaded, Read, StoreError, Write, Written};
 use crate::wire::{Answer, Refusal};
 
-/// The memory of an awake child beside its record, in bytes.
-const OVERHEAD: usize = 2 << 10;
+/// The memory of an awake child beside its record, in bytes, as the benchmark `scale` finds it.
+const OVERHEAD: usize = 2_800;
 
 #[derive(Debug)]
 pub(super) enum Event {
