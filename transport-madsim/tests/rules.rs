@@ -1,6 +1,6 @@
 //! Breaks each rule of `docs/durable-protocol.md` on purpose. Some seed must fail, and the right code must pass it.
 
-#![allow(clippy::unwrap_used, reason = "a test")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test")]
 
 use std::sync::Arc;
 use std::time::Duration;
