@@ -61,6 +61,8 @@ fn scripts_and_their_steps_exist() {
         for command in text.split(['`', '\n']).filter(|part| part.starts_with(".ci/") && *part != ".ci/") {
             let mut words = command.split(' ');
             let script = read(words.next().unwrap());
+            // `.ci/servers` runs the command that follows it, so it has no steps.
+            let words = words.take_while(|word| *word != "cargo");
             for step in words.take_while(|word| word.starts_with(|c: char| c.is_ascii_lowercase())) {
                 let defined = [format!("\n{step}() "), format!("\n{step}=(")].iter().any(|text| script.contains(text));
                 assert!(defined, "{}: {command}", page.display());
