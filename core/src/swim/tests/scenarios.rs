@@ -157,16 +157,23 @@ fn relay_bypasses_a_cut_link() {
         };
         assert_eq!(route(&cluster, 1, 2), Route::Direct);
         let Route::Via(first) = route(&cluster, 1, 3) else { panic!("no relay") };
-        let now = cluster.now;
         let to = cluster.member(3);
-        cluster.machines[1].membership.relay_failed(now, &first, &to);
+        // The failures must be real: a relay that is seen to reach the target is used again.
+        let index = |cluster: &Cluster, relay| (0..5).find(|index| cluster.member(*index) == relay).unwrap();
+        cluster.cut(index(&cluster, first.clone()), 3);
+        cluster.run(secs(5));
+        cluster.machines[1].membership.relay_failed(cluster.now, &first, &to);
         let Route::Via(second) = route(&cluster, 1, 3) else { panic!("no second relay") };
         assert_ne!(first, second);
         cluster.run(secs(2));
-        assert_eq!(route(&cluster, 1, 3), Route::Via(second.clone()), "a relay that failed is still avoided");
+        let Route::Via(second) = route(&cluster, 1, 3) else { panic!("no second relay") };
+        assert_ne!(first, second, "a relay that failed is still avoided");
+        cluster.cut(index(&cluster, second.clone()), 3);
+        cluster.run(secs(5));
         cluster.machines[1].membership.relay_failed(cluster.now, &second, &to);
         cluster.run(secs(2));
-        assert!(matches!(route(&cluster, 1, 3), Route::Via(third) if third != second), "others are tried in turn");
+        let is_third = matches!(route(&cluster, 1, 3), Route::Via(third) if third != first && third != second);
+        assert!(is_third, "others are tried in turn");
         cluster.heal();
         cluster.run_until(secs(5), "the link", |cluster| route(cluster, 1, 3) == Route::Direct);
         assert_eq!(cluster.deaths(), 0, "seed {seed}");
