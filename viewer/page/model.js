@@ -24,7 +24,7 @@ function apply(state, step) {
 class Run {
   // The file numbers steps and messages from the start of the run. This class uses array indexes ("places").
   constructor(history) {
-    const { steps, messages, lanes, first_step: firstStep, first_message: firstMessage } = history;
+    const { steps, messages, lanes, first_step: firstStep } = history;
     Object.assign(this, { history, steps, messages, lanes, firstStep });
     this.start = steps.length ? steps[0].t : 0;
     this.end = Math.max(history.end, steps.length ? steps[steps.length - 1].t : 0, 1);
