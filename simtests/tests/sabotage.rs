@@ -1,4 +1,4 @@
-//! A sweep must find each deliberate defect of the core, through the expected oracle. `docs/oracles.md` is generated
+//! A sweep must find each deliberate defect of the core, through the expected oracle. `ORACLES.md` is generated
 //! from the table below, and checked against it.
 
 use std::collections::BTreeSet;
@@ -179,7 +179,7 @@ fn table() -> String {
          invariants by which the simulator finds it. `cargo test -p process-hub-simtests --features sabotage --test sabotage`\n\
          shows each, and holds this page to its table; `process-hub-sim sweep --seeds 0..100 --sabotage NAME`, built with that\n\
          feature, does it by hand. Beside that each oracle fires on a trace that was made by hand (`simtests/src/oracles/tests`; S28, which compares\n\
-         two runs, in `simtests/src/run/sweep.rs`). What they ask is in [Simulation](simulation.md#what-is-checked).\n\n\
+         two runs, in `simtests/src/run/sweep.rs`). What they ask is in [the README](README.md#what-is-checked).\n\n\
          CUT, KEPT, LOCK and READY have no line here. Each has found a real defect, which `simtests/tests/regressions` keeps.\n\n\
          | defect | what is wrong | strategy | found by |\n|---|---|---|---|\n",
     );
@@ -211,7 +211,7 @@ fn table_covers_all_defects_and_oracles() {
 /// `UPDATE_GOLDEN=1` writes the page.
 #[test]
 fn the_page_of_oracles_is_this_table() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/oracles.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/ORACLES.md");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path, table()).unwrap_or_else(|error| panic!("{path}: {error}"));
     }
