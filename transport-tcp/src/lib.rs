@@ -45,17 +45,16 @@ mod guide {
         handover = "docs/handover.md",
         hooks = "docs/hooks.md",
         introduction = "docs/introduction.md",
-        manual_distribution = "docs/manual-distribution.md",
         messaging = "docs/messaging.md",
         readme = "README.md",
         recovery = "docs/recovery.md",
-        registry = "docs/registry.md",
         replication = "docs/replication.md",
         running = "docs/running.md",
         starting = "docs/starting.md",
         steering = "docs/steering.md",
         testing = "docs/testing.md",
         tutorial = "docs/tutorial.md",
+        types = "docs/types.md",
         upgrading = "docs/upgrading.md",
     );
 }
