@@ -90,7 +90,11 @@ fn documented_upgrade_commands_work() {
     cluster.run_all("n3", &certificate);
     assert_ne!(fs::read(&file).unwrap(), before);
 
-    NAMES.into_iter().for_each(|name| cluster.run_all(name, &node_by_node));
+    for name in NAMES {
+        for command in &node_by_node {
+            cluster.run(name, &command.replace("$FLAGS", "$FLAGS --set max_restarts=10"));
+        }
+    }
     cluster.counts(1);
 
     cluster.run_all("n3", &hold_back);
@@ -103,11 +107,11 @@ fn documented_upgrade_commands_work() {
     cluster.counts(3);
 
     let [export, import] = transfer[..] else { panic!("{transfer:?}") };
-    cluster.run("n1", export);
+    cluster.run("operator", &export.replace("$OLD_ADMIN", &cluster.nodes["n1"].admin));
     cluster.nodes.clear();
     fs::remove_dir_all(cluster.dir.path().join("data")).unwrap();
     cluster.start("n1", "");
     cluster.nodes["n1"].ready();
-    cluster.run("n1", import);
+    cluster.run("operator", &import.replace("$NEW_ADMIN", &cluster.nodes["n1"].admin));
     cluster.counts(0);
 }
