@@ -131,6 +131,17 @@ fn sources(dir: &Path, all: &mut String) {
     }
 }
 
+/// Only rustdoc and mdBook hide a line that begins with `#`. A reader of the repository sees it.
+#[test]
+fn examples_have_no_hidden_lines() {
+    for page in shell::pages() {
+        let text = fs::read_to_string(&page).unwrap();
+        let examples = text.split("```").skip(1).step_by(2).filter(|block| block.starts_with("rust"));
+        let hidden = examples.flat_map(str::lines).find(|line| line.split_whitespace().next() == Some("#"));
+        assert_eq!(hidden, None, "{}: show a whole function instead", page.display());
+    }
+}
+
 #[test]
 fn the_guide_lists_every_hook() {
     let page = read("docs/hooks.md");
