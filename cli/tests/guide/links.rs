@@ -19,10 +19,7 @@ fn links_lead_somewhere() {
     for page in shell::pages() {
         let text = fs::read_to_string(&page).unwrap();
         for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
-            match link.strip_prefix(concat!(env!("CARGO_PKG_REPOSITORY"), "/blob/main/")) {
-                Some(path) => check_link(&page, &repository().join(path).to_string_lossy()),
-                None => check_link(&page, link),
-            }
+            check_link(&page, link);
         }
     }
 }
@@ -31,7 +28,8 @@ fn links_lead_somewhere() {
 fn paths_into_packages_exist() {
     for page in shell::pages() {
         for path in fs::read_to_string(&page).unwrap().split('`').filter(|code| !code.contains([' ', '\n', '*', '{'])) {
-            if path.split('/').nth(1).is_some_and(|dir| ["src", "tests", "examples", "benches"].contains(&dir)) {
+            let is_ours = |part: &str| ["src", "tests", "examples", "benches"].contains(&part) || part.ends_with(".md");
+            if path.split('/').nth(1).is_some_and(is_ours) {
                 assert!(repository().join(path).exists(), "{}: there is no {path}", page.display());
             }
         }
