@@ -23,6 +23,8 @@ mod error;
 mod events;
 mod guard;
 mod large;
+#[cfg(feature = "signals")]
+mod leaving;
 mod places;
 mod probe;
 mod quorum;
@@ -45,6 +47,8 @@ use tokio::task::JoinHandle;
 
 pub use guard::MIN_SECRET_BYTES;
 use guard::{Guard, TokenSource, is_loopback};
+#[cfg(feature = "signals")]
+pub use leaving::{LeaveOnSignal, SignalLeaveError, Signals, leave_on_signal};
 pub use places::MAX_CONNECTIONS;
 use places::{LOBBY, Lobby};
 pub use probe::Probes;
@@ -130,7 +134,8 @@ impl Admin {
     }
 
     /// Adds `GET /metrics`, which refreshes the node's gauges and answers with the Prometheus text that
-    /// `render` returns.
+    /// `render` returns. The recorder behind it must be built on [`process_hub::metrics`], and installed before the node
+    /// starts. The example `metrics` of `process-hub-tcp` is a whole program.
     pub fn metrics(mut self, render: impl Fn() -> String + Send + Sync + 'static) -> Self {
         self.metrics = Some(Arc::new(render));
         self

@@ -184,7 +184,8 @@ fn spec(hub: &Hub, at: usize, child: &NewChild) -> Result<ChildSpec, ApiError> {
     let kind = Kind::new(&child.kind)
         .map_err(|error| ApiError::worded(StatusCode::BAD_REQUEST, "bad_kind", &error).about("kind"))?;
     let args = args(hub, &kind, child)?;
-    let spec = ChildSpec::new(id, kind, args).restart(child.restart).metadata(encode::metadata_in(&child.metadata));
+    let restart = child.restart.or_else(|| hub.operator().default_restart(&kind)).unwrap_or_default();
+    let spec = ChildSpec::new(id, kind, args).restart(restart).metadata(encode::metadata_in(&child.metadata));
     Ok(spec.requires(&child.requires))
 }
 

@@ -24,7 +24,6 @@ mod ready;
 mod replay;
 mod secret;
 mod settings;
-mod signals;
 mod store;
 mod systemd;
 mod tally;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use process_hub::{Hub, NodeHandle, StartNodeError};
+use process_hub_admin::Signals;
 use process_hub_core::MemberState;
 use process_hub_core::config::MembershipConfig;
 use process_hub_core::request::ChildFailure;
@@ -19,7 +20,6 @@ use crate::manifest::{self, Manifest};
 use crate::ready;
 use crate::secret;
 use crate::settings::{self, Settings};
-use crate::signals::Signals;
 use crate::store;
 use crate::watched::Watched;
 
@@ -101,10 +101,10 @@ async fn begin(args: &NodeArgs, store: Option<&AnyStore>, children: Option<Child
     Ok(Running { node, serving })
 }
 
-async fn serve(args: &NodeArgs, running: Running, mut signals: Signals) -> Outcome {
+async fn serve(args: &NodeArgs, running: Running, signals: Signals) -> Outcome {
     let Running { node, serving } = running;
     let outcome =
-        leaving::until_left(&node, serving.as_ref().map(|serving| &*serving.probes), args, &mut signals).await;
+        leaving::until_left(&node, serving.as_ref().map(|serving| serving.probes.clone()), args, signals).await;
     if let Some(serving) = serving {
         serving.server.stop().await;
     }

@@ -5,7 +5,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use process_hub_core::StopReason;
-use process_hub_core::spec::Role;
+use process_hub_core::spec::{Restart, Role};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use smol_str::SmolStr;
@@ -63,6 +63,10 @@ pub trait Child: Sized + Send + 'static {
     /// The encoding of the child's arguments, messages and replies. The default lets these types change between
     /// releases.
     const ENCODING: Encoding = Encoding::MessagePack;
+    /// The restart rule of children that are started without one: by [`SpecExt::of`](crate::SpecExt::of),
+    /// [`Hub::get_or_start`](crate::Hub::get_or_start), the admin API or a manifest. The rule is stored in the spec, so
+    /// a change does not affect children that exist.
+    const RESTART: Restart = Restart::Permanent;
 
     /// Converts stored arguments that `Args` cannot read, usually by [`OldArgs::read`] with an earlier type. The stored
     /// arguments stay as they are, so an earlier release can still start the child. With `None`, the default, the start

@@ -4,7 +4,7 @@ use std::any::Any;
 use std::fmt;
 use std::sync::Arc;
 use std::task::{self, Poll};
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use process_hub_core::id::{ChildId, Pid, Token};
 use process_hub_core::spec::{ChildSpec, Metadata, Restart, Role};
@@ -105,6 +105,13 @@ impl<C: Child> Context<C> {
     #[must_use]
     pub fn now(&self) -> Time {
         self.hub.runtime().now()
+    }
+
+    /// This node's wall clock, in whole milliseconds; virtual in a simulation. It may jump, and differs between nodes:
+    /// measure spans with [`Context::now`].
+    #[must_use]
+    pub fn wall_clock(&self) -> SystemTime {
+        UNIX_EPOCH + Duration::from_millis(self.hub.runtime().wall_clock_ms())
     }
 
     /// Waits for `span`. No message is handled meanwhile: to be called back instead, use [`Context::send_after`].

@@ -9,7 +9,7 @@ use crate::error::SpecError;
 
 /// Adds typed construction to [`ChildSpec`].
 pub trait SpecExt: Sized {
-    /// A permanent child of the kind `C`, with these arguments and no metadata.
+    /// A child of the kind `C`, with these arguments, the rule [`Child::RESTART`] and no metadata.
     ///
     /// # Errors
     /// When the id is invalid, or the arguments cannot be encoded.
@@ -18,6 +18,6 @@ pub trait SpecExt: Sized {
 
 impl SpecExt for ChildSpec {
     fn of<C: Child>(id: impl AsRef<str>, args: C::Args) -> Result<Self, SpecError> {
-        Ok(ChildSpec::new(ChildId::new(id)?, Kind::new(C::KIND)?, codec::encode_args::<C>(&args)?))
+        Ok(ChildSpec::new(ChildId::new(id)?, Kind::new(C::KIND)?, codec::encode_args::<C>(&args)?).restart(C::RESTART))
     }
 }

@@ -19,6 +19,7 @@ mod hooks;
 mod journal;
 #[cfg(feature = "json")]
 mod json;
+mod kind_defaults;
 mod leaving;
 mod links;
 mod lookup;

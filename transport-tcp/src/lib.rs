@@ -21,6 +21,8 @@ mod transport;
 
 pub use data::{DataDir, DataDirError};
 pub use node::{DEVELOPMENT_COOKIE, Node, NodeBuilder, StartError};
+#[cfg(feature = "signals")]
+pub use process_hub_admin::{LeaveOnSignal, SignalLeaveError, Signals, leave_on_signal};
 pub use record::RecordFiles;
 pub use runtime::Tokio;
 #[cfg(feature = "tls")]

@@ -97,7 +97,8 @@ pub(crate) struct StartArgs {
     /// Its arguments, as JSON
     #[arg(long, value_name = "JSON", conflicts_with = "file", allow_hyphen_values = true)]
     pub(crate) args: Option<String>,
-    /// When to restart it: permanent (always), transient (after a failure) or temporary (never)
+    /// When to restart it: permanent (always), transient (after a failure) or temporary (never). Default: the rule
+    /// of its kind
     #[arg(long, value_name = "RULE", conflicts_with = "file")]
     pub(crate) restart: Option<String>,
     /// Metadata to attach; can be given several times

@@ -133,8 +133,8 @@ pub(super) fn batches<'a>(
 
 fn one_child(args: &StartArgs, id: &str, kind: &str) -> Outcome<Manifest> {
     let restart = match args.restart.as_deref() {
-        None => Restart::Permanent,
-        Some(word) => serde_json::from_value(Value::from(word)).map_err(|_| {
+        None => None,
+        Some(word) => serde_json::from_value::<Restart>(Value::from(word)).map(Some).map_err(|_| {
             Failure::usage(format!("--restart {word}: no such rule")).hint("permanent, transient or temporary")
         })?,
     };

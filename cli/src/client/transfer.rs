@@ -56,7 +56,7 @@ fn declared(hub: &At) -> Outcome<Vec<NewChild>> {
         let SpecRow { id, kind, args, restart, requires } = row.spec?;
         let args_hex = hex_args(&args).map(str::to_owned);
         let args = if args_hex.is_some() { Value::Null } else { args };
-        Some(NewChild { id, kind, args, args_hex, restart, metadata: row.metadata, requires })
+        Some(NewChild { id, kind, args, args_hex, restart: Some(restart), metadata: row.metadata, requires })
     };
     Ok(hub.get::<RegistryRows>("/registry?exact=true")?.into_values().filter_map(child).collect())
 }

@@ -51,7 +51,7 @@ impl Crew {
         let (theirs, told) = (running.clone(), interrupted.clone());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().map_err(Failure::failed)?;
         thread::spawn(move || {
-            let why = runtime.block_on(async { crate::signals::Signals::new().next().await });
+            let why = runtime.block_on(async { process_hub_admin::Signals::new().next().await });
             told.store(true, Ordering::SeqCst);
             kill_all(&theirs);
             // Exit with 128 plus the signal number, following the shell convention.

@@ -19,7 +19,7 @@ struct Written {
     args: Value,
     args_hex: Option<String>,
     #[serde(default)]
-    restart: Restart,
+    restart: Option<Restart>,
     #[serde(default)]
     metadata: Map<String, Value>,
     #[serde(default)]

@@ -23,7 +23,7 @@ struct Written {
     args: Option<toml::Value>,
     args_hex: Option<String>,
     #[serde(default)]
-    restart: Restart,
+    restart: Option<Restart>,
     #[serde(default)]
     metadata: toml::Table,
     #[serde(default)]

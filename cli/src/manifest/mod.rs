@@ -5,7 +5,7 @@
 //! id = "c1"
 //! kind = "counter"
 //! args = 0                      # what the kind takes
-//! restart = "permanent"         # or "transient", "temporary"
+//! restart = "permanent"         # or "transient", "temporary"; default: the kind's
 //! metadata = { tag = "x" }
 //!
 //! [[child]]
@@ -66,7 +66,7 @@ struct Entry {
     kind: At<String>,
     args: Value,
     args_hex: Option<String>,
-    restart: Restart,
+    restart: Option<Restart>,
     metadata: Map<String, Value>,
     requires: Vec<String>,
     nodes: Vec<String>,

@@ -4,7 +4,7 @@ use std::fs;
 
 use axum::Router;
 use axum::routing::get;
-use process_hub::{Child, ChildError, Context, NodeHandle, SpecExt};
+use process_hub::{Child, ChildError, Context, NodeHandle, Restart, SpecExt};
 use process_hub_core::config::HubConfig;
 use process_hub_core::spec::ChildSpec;
 use process_hub_tcp::Node;
@@ -29,6 +29,7 @@ enum Message {
 
 impl Child for Cart {
     const KIND: &'static str = "cart";
+    const RESTART: Restart = Restart::Transient;
     type Args = Self;
     type Message = Message;
     type Reply = Value;
@@ -73,6 +74,10 @@ async fn commands_work_against_a_users_listener() {
         (r#"call c {"type":"put","item":{"a":[1]}}"#, r#"[{"a":[1]},"2.5"]"#),
         ("get c", r#"{"limit":2.5}"#),
         ("ls", "2 of 2"),
+        ("get c", "restart   transient"),
+        ("start d --kind cart --args {} --restart permanent", "1 started"),
+        ("get d", "restart   permanent"),
+        ("stop d", "d stopped"),
         ("explain c", "n1"),
         ("plan join n2", "n2"),
         ("set-labels ssd --node n1", "n1"),

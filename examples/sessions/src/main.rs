@@ -3,18 +3,15 @@
 mod session;
 mod store;
 
-use std::time::Duration;
-
 use anyhow::{Context as _, bail};
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use process_hub::{Hub, HubConfig, MessageFor, Migration};
-use process_hub_tcp::Node;
 use process_hub_tcp::admin::Admin;
+use process_hub_tcp::{Node, Signals, leave_on_signal};
 use tokio::net::TcpListener;
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::session::{GetStatus, Invite, Post, Session};
 use crate::store::Store;
@@ -30,7 +27,7 @@ async fn main() -> anyhow::Result<()> {
     let node = Node::builder(name).listen(listen).join(join).start().await?;
     let config = HubConfig { migration: Migration::hot_swap().with_handover(), ..HubConfig::new("sessions".parse()?) };
     let hub = node.hub(config).resource(store).child::<Session>().start().await?;
-    let mut terminate = signal(SignalKind::terminate())?;
+    let (mut signals, leave) = (Signals::new(), leave_on_signal(&node));
     Admin::new(node.clone()).serve(bind(admin).await?)?;
     hub.ready().await?;
 
@@ -39,13 +36,10 @@ async fn main() -> anyhow::Result<()> {
         .route("/sessions/{id}/lines", post(|hub, id, text| ask(hub, id, Post(text))))
         .route("/sessions/{id}/invitations", post(|hub, id, guest| ask(hub, id, Invite(guest))))
         .with_state(hub);
-    let terminated = async move { terminate.recv().await.unwrap_or_default() };
+    let terminated = async move { _ = signals.next().await };
     // Finish the open requests first: they need the node.
     axum::serve(bind(http).await?, app).with_graceful_shutdown(terminated).await?;
-    match node.leave(Duration::from_secs(30)).await? {
-        0 => Ok(()),
-        left => bail!("{left} sessions were not handed over"),
-    }
+    Ok(leave.await?)
 }
 
 async fn bind(address: &str) -> anyhow::Result<TcpListener> {

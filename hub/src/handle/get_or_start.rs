@@ -29,7 +29,7 @@ impl Drop for CancelOnDrop<'_> {
 }
 
 impl Hub {
-    /// Returns the child with this name once it runs, and starts it as a permanent child if it does not exist. Waits up
+    /// Returns the child with this name once it runs, and starts it with [`Child::RESTART`] if it does not exist. Waits up
     /// to 10 s.
     ///
     /// One node decides for each name, so of many concurrent callers on any nodes one starts the child and all get that

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use process_hub_core::driver::{Reply, Request};
-use process_hub_core::id::{ChildId, NodeId, Pid};
-use process_hub_core::spec::Labels;
+use process_hub_core::id::{ChildId, Kind, NodeId, Pid};
+use process_hub_core::spec::{Labels, Restart};
 use process_hub_core::steering::{Change, Explanation, Plan, SharedSettings, Steer, Steered, Steering};
 use process_hub_core::{Lock, Margin, Mismatch};
 
@@ -31,6 +31,12 @@ pub struct Operator<'a> {
 }
 
 impl Operator<'_> {
+    /// The [default restart rule](crate::Child::RESTART) of a kind, if this node has registered the kind.
+    #[must_use]
+    pub fn default_restart(self, kind: &Kind) -> Option<Restart> {
+        self.hub.0.kinds.get(kind).map(|kind| kind.restart())
+    }
+
     /// Moves a child to a node, waits up to `timeout` until a copy runs there, and returns that copy. The child stays
     /// until that node drains, leaves or is lost; then the hub's distribution decides again.
     ///

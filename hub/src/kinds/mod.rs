@@ -10,6 +10,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use process_hub_core::id::Kind;
+use process_hub_core::spec::Restart;
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::child::Child;
@@ -25,6 +26,9 @@ pub(crate) trait AnyKind: Send + Sync {
 
     /// Checks that this kind can decode `args`. The error explains why no instance could start with them.
     fn check_args(&self, args: &[u8]) -> Result<(), SmolStr>;
+
+    /// [`Child::RESTART`].
+    fn restart(&self) -> Restart;
 
     /// The type that implements [`Child`].
     fn child_type(&self) -> TypeId;
@@ -45,6 +49,10 @@ impl<C: Child> AnyKind for Typed<C> {
             Ok(read) => read.map_err(|error| format_smolstr!("its arguments do not fit: {error}")),
             Err(panic) => Err(format_smolstr!("reading its arguments panicked: {panic}")),
         }
+    }
+
+    fn restart(&self) -> Restart {
+        C::RESTART
     }
 
     fn child_type(&self) -> TypeId {

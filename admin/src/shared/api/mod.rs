@@ -137,8 +137,9 @@ pub struct NewChild {
     /// The encoded arguments in hex, as an alternative to `args`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub args_hex: Option<String>,
-    #[serde(default)]
-    pub restart: Restart,
+    /// Absent for the default of the kind.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restart: Option<Restart>,
     #[serde(default)]
     pub metadata: Map<String, Value>,
     /// The labels that a node needs to run the child.

@@ -6,7 +6,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 /// Listens for the signals that ask this process to stop: ctrl-c and, on Unix, SIGTERM and SIGHUP (sent when a terminal
 /// closes). Once this is created, those signals no longer terminate the process directly.
 #[derive(Debug)]
-pub(crate) struct Signals {
+pub struct Signals {
     /// `None` if the handler could not be installed. The signal then keeps its default effect.
     #[cfg(unix)]
     interrupt: Option<Signal>,
@@ -16,10 +16,20 @@ pub(crate) struct Signals {
     hangup: Option<Signal>,
 }
 
+impl Default for Signals {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 #[cfg(unix)]
 impl Signals {
-    /// Installs the signal handlers.
-    pub(crate) fn new() -> Self {
+    /// Installs the signal handlers, for the rest of the process's run.
+    ///
+    /// # Panics
+    /// Outside a tokio runtime with its I/O driver, as tokio's sockets do.
+    #[must_use]
+    pub fn new() -> Self {
         let listen = |kind| signal(kind).ok();
         Self {
             interrupt: listen(SignalKind::interrupt()),
@@ -28,8 +38,8 @@ impl Signals {
         }
     }
 
-    /// Waits for the next signal and returns its name.
-    pub(crate) async fn next(&mut self) -> &'static str {
+    /// Waits for the next signal and returns its name: `interrupt`, `SIGTERM` or `SIGHUP`.
+    pub async fn next(&mut self) -> &'static str {
         tokio::select! {
             () = received(&mut self.interrupt) => "interrupt",
             () = received(&mut self.terminate) => "SIGTERM",
@@ -39,7 +49,7 @@ impl Signals {
 
     /// Waits for a signal that can force an immediate stop. SIGHUP is excluded because it arrives as a duplicate: both
     /// the shell and the kernel send it when a terminal closes, and service managers send it after SIGTERM.
-    pub(crate) async fn urgent(&mut self) -> &'static str {
+    pub(super) async fn urgent(&mut self) -> &'static str {
         tokio::select! {
             () = received(&mut self.interrupt) => "interrupt",
             () = received(&mut self.terminate) => "SIGTERM",
@@ -76,12 +86,13 @@ fn a_child_ignores_hangup() -> bool {
 #[cfg(not(unix))]
 impl Signals {
     /// Creates the listener for ctrl-c.
-    pub(crate) fn new() -> Self {
+    #[must_use]
+    pub fn new() -> Self {
         Self {}
     }
 
     /// Waits for ctrl-c and returns the signal's name.
-    pub(crate) async fn next(&mut self) -> &'static str {
+    pub async fn next(&mut self) -> &'static str {
         match tokio::signal::ctrl_c().await {
             Ok(()) => "interrupt",
             Err(_) => std::future::pending().await,
@@ -89,7 +100,7 @@ impl Signals {
     }
 
     /// Equivalent to `next`, since this platform has no SIGHUP.
-    pub(crate) async fn urgent(&mut self) -> &'static str {
+    pub(super) async fn urgent(&mut self) -> &'static str {
         self.next().await
     }
 }

@@ -1,0 +1,158 @@
+//! Leaving the cluster when the process is asked to stop.
+
+mod procedure;
+mod signals;
+
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use process_hub::{HubId, NodeFailure, NodeHandle};
+
+use crate::Probes;
+pub use signals::Signals;
+
+type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+
+/// Runs until ctrl-c, SIGTERM or SIGHUP, then leaves the cluster as `process-hub node` does.
+///
+/// The node moves its children to other nodes. While a quorum needs it, or no other node can take its children, it keeps
+/// serving, for up to two thirds of the timeout. Then, or at a second signal, it leaves anyway, and its children run
+/// their `stop`. A signal that arrives while children move ends the node at once.
+///
+/// ```no_run
+/// # async fn example(node: process_hub::NodeHandle) -> Result<(), Box<dyn std::error::Error>> {
+/// # use process_hub_admin::leave_on_signal;
+/// leave_on_signal(&node).await?;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// This call installs the signal handlers, and the result remembers a signal until it is awaited. So a server can finish
+/// its open requests first: call this, run the server until [`Signals::next`], and then await the result.
+///
+/// # Panics
+/// As [`Signals::new`].
+pub fn leave_on_signal(node: &NodeHandle) -> LeaveOnSignal {
+    Signals::new().leave(node)
+}
+
+/// A leave that waits for a signal. Returned by [`leave_on_signal`]; await it.
+#[must_use = "the process ignores the signals until this is awaited"]
+pub struct LeaveOnSignal {
+    options: Options,
+    signals: Signals,
+    forced: BoxFuture<&'static str>,
+}
+
+struct Options {
+    node: NodeHandle,
+    timeout: Duration,
+    /// What the log calls the timeout.
+    timeout_name: &'static str,
+    delay: Duration,
+    probes: Option<Arc<Probes>>,
+    on_change: Box<dyn Fn(bool) + Send + Sync>,
+}
+
+/// The node has ended, but not cleanly. The program should exit with a failure.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum SignalLeaveError {
+    /// The leave was forced, and has ended the quorums of these hubs.
+    #[error(
+        "this leave has ended the quorum of hub {}: start this node or an absent one; next time, wait until \
+         `process-hub hubs` shows a margin",
+        names(.0)
+    )]
+    QuorumEnded(Vec<HubId>),
+    /// So many children had not moved in time, or no other node took them.
+    #[error(
+        "{0} children have ended with this node: other nodes of the hub restart the children they know; start the rest \
+         yourself"
+    )]
+    ChildrenEnded(u64),
+    /// The node failed before any signal.
+    #[error(transparent)]
+    Failed(NodeFailure),
+    /// The node ended before any signal: its driver has panicked, or other code has made it leave or shut it down.
+    #[error("the node ended by itself: see the log")]
+    Closed,
+}
+
+fn names(hubs: &[HubId]) -> String {
+    hubs.iter().map(HubId::to_string).collect::<Vec<_>>().join(", ")
+}
+
+impl Signals {
+    /// [`leave_on_signal`] with handlers that were installed earlier, before a slow start for example.
+    pub fn leave(self, node: &NodeHandle) -> LeaveOnSignal {
+        let options = Options {
+            node: node.clone(),
+            timeout: Duration::from_secs(15),
+            timeout_name: "the leave's timeout",
+            delay: Duration::from_secs(2),
+            probes: None,
+            on_change: Box::new(|_| {}),
+        };
+        LeaveOnSignal { options, signals: self, forced: Box::pin(std::future::pending()) }
+    }
+}
+
+impl LeaveOnSignal {
+    /// How long the leave may take. The service manager must wait longer than this plus the delay. Default: 15 s.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.options.timeout = timeout;
+        self
+    }
+
+    /// Makes `/v1/ready` fail before the node leaves. Pass [`Admin::probes`](crate::Admin::probes).
+    pub fn probes(mut self, probes: Arc<Probes>) -> Self {
+        self.options.probes = Some(probes);
+        self
+    }
+
+    /// How long the node serves after its [probes](Self::probes) have begun to fail, so that load balancers can switch.
+    /// Skipped if `/v1/ready` was not polled in the last minute. Default: 2 s.
+    pub fn delay(mut self, delay: Duration) -> Self {
+        self.options.delay = delay;
+        self
+    }
+
+    /// Calls `report` with `true` when the node begins to leave, and with `false` if it must stay for now. Use it for
+    /// your own readiness check or service manager.
+    pub fn on_change(mut self, report: impl Fn(bool) + Send + Sync + 'static) -> Self {
+        self.options.on_change = Box::new(report);
+        self
+    }
+
+    /// Forces the leave when `reason` completes, without any signal. The log shows its text.
+    pub fn forced_by(mut self, reason: impl Future<Output = &'static str> + Send + 'static) -> Self {
+        self.forced = Box::pin(reason);
+        self
+    }
+
+    /// Makes the log name the flag that sets the timeout. Only for `process-hub-cli`.
+    #[doc(hidden)]
+    pub fn timeout_flag(mut self, flag: &'static str) -> Self {
+        self.options.timeout_name = flag;
+        self
+    }
+}
+
+impl IntoFuture for LeaveOnSignal {
+    type Output = Result<(), SignalLeaveError>;
+    type IntoFuture = BoxFuture<Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(procedure::until_left(self))
+    }
+}
+
+impl fmt::Debug for LeaveOnSignal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Options { node, timeout, .. } = &self.options;
+        f.debug_struct("LeaveOnSignal").field("node", node.member()).field("timeout", timeout).finish_non_exhaustive()
+    }
+}

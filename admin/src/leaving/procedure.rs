@@ -1,0 +1,183 @@
+//! Graceful shutdown: the node moves its children to other nodes. While a quorum needs it, or no other node can take
+//! its children, it keeps serving. A second signal or its deadline forces it to leave, with the children's `stop`.
+
+use std::time::{Duration, Instant};
+
+use process_hub::{Hub, HubId, LeaveError, NodeHandle, NotReady};
+use process_hub_core::{LastCopies, NotTaking};
+
+use super::{LeaveOnSignal, Options, SignalLeaveError, names};
+
+type Outcome = Result<(), SignalLeaveError>;
+
+/// How long to wait for a live node to join the hub before concluding that it does not run that hub.
+const JOIN_GRACE: Duration = Duration::from_secs(3);
+/// The interval for rechecking whether other nodes can take the children.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A leave of this node.
+struct Leave<'a> {
+    node: &'a NodeHandle,
+    options: &'a Options,
+    /// When the leave was asked for, plus the delay for load balancers once that has passed.
+    began: Instant,
+    is_announced: bool,
+    has_delayed: bool,
+}
+
+/// Runs the node until it has been asked to leave and has left.
+pub(super) async fn until_left(leave: LeaveOnSignal) -> Outcome {
+    let LeaveOnSignal { options, mut signals, mut forced } = leave;
+    let node = &options.node;
+    let (why, is_forced) = tokio::select! {
+        why = signals.next() => (why, false),
+        why = &mut forced => (why, true),
+        () = node.closed() => return Err(node.failure().map_or(SignalLeaveError::Closed, SignalLeaveError::Failed)),
+    };
+    tracing::info!(why, "leaving: children move to other nodes, or end");
+    let mut leave = Leave { node, options: &options, began: Instant::now(), is_announced: false, has_delayed: false };
+    // The hubs whose quorums the forced leave ends.
+    let mut broken = Vec::new();
+    if is_forced {
+        leave.announce().await;
+    } else {
+        let too_late = format!("{} allows no longer wait", options.timeout_name);
+        let why = tokio::select! {
+            left = leave.without_loss() => match left {
+                Err(LeaveError::Quorum(needed)) => {
+                    broken.extend(needed.iter().map(|needed| needed.hub.clone()));
+                    too_late.as_str()
+                }
+                Err(LeaveError::LastCopies(_)) => too_late.as_str(),
+                left => return outcome(left, &[]),
+            },
+            // SIGHUP may follow the first signal automatically, so it must not force a leave.
+            again = signals.urgent() => {
+                if has_begun(node) {
+                    return at_once(node, again).await;
+                }
+                broken.extend(node.hubs().iter().filter(|hub| is_needed(hub)).map(|hub| hub.id().clone()));
+                again
+            }
+            why = &mut forced => why,
+        };
+        tracing::warn!(why, "the leave is forced");
+        leave.report_leaving();
+    }
+    tokio::select! {
+        left = node.leave(leave.remaining().max(leave.reserve())) => outcome(left.map_err(Into::into), &broken),
+        again = signals.urgent() => at_once(node, again).await,
+    }
+}
+
+impl Leave<'_> {
+    /// The time until the deadline.
+    fn remaining(&self) -> Duration {
+        self.options.timeout.saturating_sub(self.began.elapsed())
+    }
+
+    /// The time that waiting must leave for the children to move or stop.
+    fn reserve(&self) -> Duration {
+        self.options.timeout / 3
+    }
+
+    /// Leaves as soon as that ends no quorum and loses no child. Fails once only the reserve is left.
+    async fn without_loss(&mut self) -> Result<u64, LeaveError> {
+        let mut is_logged = false;
+        loop {
+            // A node that has the last copies stays ready: no other node could serve them.
+            if self.node.last_copies().await?.is_empty() {
+                self.announce().await;
+            }
+            let last = match self.node.try_leave(self.remaining()).await {
+                Err(LeaveError::LastCopies(last)) => last,
+                left => return left,
+            };
+            let wait = self.remaining().saturating_sub(self.reserve()).min(RETRY_INTERVAL);
+            let is_early = self.began.elapsed() < JOIN_GRACE && last.iter().any(may_join);
+            if (wait.is_zero() || !is_early) && !std::mem::replace(&mut is_logged, true) {
+                last.iter().for_each(|last| log(last, self.options.timeout_name));
+            }
+            if wait.is_zero() {
+                return Err(LeaveError::LastCopies(last));
+            }
+            if std::mem::take(&mut self.is_announced) {
+                self.options.probes.iter().for_each(|probes| probes.stay());
+                (self.options.on_change)(false);
+            }
+            tokio::time::sleep(wait).await;
+        }
+    }
+
+    /// Reports the node as leaving. Returns whether a load balancer polls its readiness.
+    fn report_leaving(&mut self) -> bool {
+        if !std::mem::replace(&mut self.is_announced, true) {
+            (self.options.on_change)(true);
+        }
+        self.options.probes.as_ref().is_some_and(|probes| probes.leave())
+    }
+
+    /// Reports the node as leaving, and gives load balancers time to switch.
+    async fn announce(&mut self) {
+        if self.report_leaving() && !std::mem::replace(&mut self.has_delayed, true) {
+            let delay = self.options.delay;
+            tokio::time::sleep(delay).await;
+            self.began += delay;
+        }
+    }
+}
+
+/// Whether the node has begun to move its children away in all its hubs.
+fn has_begun(node: &NodeHandle) -> bool {
+    node.hubs().iter().all(|hub| hub.readiness() == Err(NotReady::Leaving))
+}
+
+/// Whether the hub would lose its quorum if this node left now.
+fn is_needed(hub: &Hub) -> bool {
+    let ends = |margin: process_hub::Margin| margin.counting.len() > 1 && margin.spare_without(&hub.member().node) < 0;
+    hub.readiness() == Err(NotReady::NeededForQuorum) || (!hub.is_locked() && hub.operator().margin().is_some_and(ends))
+}
+
+/// Ends the node without its children's `stop`, because a signal has interrupted its leave.
+async fn at_once(node: &NodeHandle, why: &str) -> Outcome {
+    tracing::warn!(why, "leaving at once");
+    // A shutdown still saves the most recent starts and stops.
+    node.shutdown().await;
+    Ok(())
+}
+
+/// Logs the end of a leave that has ended the quorums of the hubs in `broken`.
+fn outcome(left: Result<u64, LeaveError>, broken: &[HubId]) -> Outcome {
+    match left {
+        Ok(children) if !broken.is_empty() => {
+            let hubs = names(broken);
+            tracing::error!(hubs, children, "left, and ended a quorum: the other nodes stop their children too");
+            Err(SignalLeaveError::QuorumEnded(broken.to_vec()))
+        }
+        Ok(0) => {
+            tracing::info!("left");
+            Ok(())
+        }
+        Ok(children) => {
+            tracing::error!(children, "left; these children had not moved in time, or no other node took them");
+            Err(SignalLeaveError::ChildrenEnded(children))
+        }
+        Err(error) => {
+            tracing::warn!(error = error.to_string(), "left without finishing the handover");
+            Ok(())
+        }
+    }
+}
+
+/// Whether one of the other nodes may be about to join the hub.
+fn may_join(last: &LastCopies) -> bool {
+    last.others.iter().any(|(_, why)| *why == NotTaking::NotInHub)
+}
+
+fn log(last: &LastCopies, timeout_name: &str) {
+    tracing::error!(
+        hub = %last.hub, children = last.children,
+        "not leaving: {last}. The node keeps running for two thirds of {timeout_name}. Give the other nodes the same \
+         settings, or undo what keeps them from taking children; a second signal forces it to leave now"
+    );
+}

@@ -1,0 +1,70 @@
+//! A program that serves the node's metrics and its own at `/metrics`, and leaves on ctrl-c or SIGTERM.
+//!
+//! `cargo run -p process-hub-tcp --example metrics` scrapes itself once and ends. With `-- --serve` it keeps running.
+
+use std::error::Error;
+use std::time::Duration;
+
+use metrics_exporter_prometheus::PrometheusBuilder;
+// The facade that nodes report to. A `metrics` crate of another version would have another recorder.
+use process_hub::metrics;
+use process_hub::prelude::*;
+use process_hub_tcp::admin::Admin;
+use process_hub_tcp::{Node, leave_on_signal};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+
+struct Till;
+
+impl Child for Till {
+    const KIND: &'static str = "till";
+    type Args = ();
+    type Message = u64;
+    type Reply = ();
+
+    async fn start((): (), _: &mut Context<Self>) -> Result<Self, ChildError> {
+        Ok(Till)
+    }
+
+    async fn handle(&mut self, cents: u64, _: &mut Context<Self>) {
+        metrics::counter!("shop_cents_total").increment(cents);
+    }
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn Error>> {
+    // Install the recorder before the node starts. Without buckets, durations become summaries, which do not add up
+    // over nodes.
+    let recorder = PrometheusBuilder::new().set_buckets(&[1e-4, 1e-3, 0.01, 0.1, 1.0, 5.0])?.install_recorder()?;
+    let upkeep = recorder.clone();
+    tokio::spawn(async move {
+        loop {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            // Otherwise samples pile up between scrapes.
+            upkeep.run_upkeep();
+        }
+    });
+
+    let node = Node::builder("n1").listen("127.0.0.1:0").start().await?;
+    let hub = node.hub(HubConfig::new("shop".parse()?)).child::<Till>().start().await?;
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let address = listener.local_addr()?;
+    let admin = Admin::new(node.clone()).metrics(move || recorder.render());
+    let probes = admin.probes();
+    admin.serve(listener)?;
+    hub.get_or_start::<Till>("front", ()).await?.call(250).await?;
+
+    if std::env::args().any(|arg| arg == "--serve") {
+        let leave = leave_on_signal(&node).probes(probes);
+        println!("serving http://{address}/metrics");
+        return Ok(leave.await?);
+    }
+
+    let (mut scraper, mut page) = (TcpStream::connect(address).await?, String::new());
+    scraper.write_all(b"GET /metrics HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n").await?;
+    scraper.read_to_string(&mut page).await?;
+    for name in ["shop_cents_total", "process_hub_children"] {
+        println!("{}", page.lines().find(|line| line.starts_with(name)).ok_or(format!("{name} is missing"))?);
+    }
+    Ok(())
+}
