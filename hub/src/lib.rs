@@ -22,6 +22,7 @@ mod direct;
 mod driver;
 mod error;
 mod events;
+mod group;
 mod handle;
 mod hooks;
 mod instance;
@@ -62,6 +63,7 @@ pub use error::{
     SpecError, StartError, StartNodeError, SteerError, StopError,
 };
 pub use events::{Events, HubEvent};
+pub use group::{Gathered, Group, GroupError};
 #[cfg(feature = "json")]
 pub use handle::JsonCodec;
 pub use handle::{

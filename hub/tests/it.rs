@@ -14,6 +14,7 @@ mod direct;
 mod durable;
 mod ends;
 mod get_or_start;
+mod groups;
 mod handover;
 mod hooks;
 mod journal;

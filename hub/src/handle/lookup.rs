@@ -76,10 +76,10 @@ impl ChildEntry<'_> {
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct ChildQuery<'a> {
-    hub: &'a Hub,
-    local: bool,
+    pub(crate) hub: &'a Hub,
+    pub(crate) local: bool,
     /// Metadata filters: each key with the text that it must have.
-    metadata: Vec<(&'a str, &'a str)>,
+    pub(crate) metadata: Vec<(&'a str, &'a str)>,
 }
 
 impl<'a> ChildQuery<'a> {
@@ -145,7 +145,7 @@ impl<'a> ChildQuery<'a> {
         self.local || !self.metadata.is_empty()
     }
 
-    fn matches(&self, spec: &ChildSpec) -> bool {
+    pub(crate) fn matches(&self, spec: &ChildSpec) -> bool {
         let has = |key, text| matches!(spec.metadata.get(key), Some(MetaValue::Text(value)) if value == text);
         self.metadata.iter().all(|&(key, text)| has(key, text))
     }

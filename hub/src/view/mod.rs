@@ -26,6 +26,9 @@ pub use lookup::{ChildList, ChildLookup};
 
 const SHARDS: usize = 64;
 
+/// A declared child, and the node that serves it.
+type Selected = (Arc<ChildSpec>, Option<NodeId>);
+
 /// The mirror of one hub's registry.
 pub(crate) struct ReadView {
     // The hash seed. It is secret, so that ids cannot be chosen to collide.
@@ -313,6 +316,25 @@ impl ReadView {
             }
         }
         list
+    }
+
+    /// The declared children whose spec passes `wanted`, sorted by name, each with the node that serves it; and whether
+    /// the list is stale. `only` limits them to those with a copy on one member.
+    pub(crate) fn select(&self, only: Option<&Member>, wanted: impl Fn(&ChildSpec) -> bool) -> (Vec<Selected>, bool) {
+        let select = |row: &Row| {
+            let spec = row.spec.as_ref().filter(|spec| wanted(spec))?;
+            let is_here = only.is_none_or(|only| row.live().any(|placed| placed.member.member == *only));
+            is_here.then(|| (spec.clone(), row.live().next().map(|placed| placed.node().clone())))
+        };
+        let (mut children, stale) = self.marked(|| {
+            let mut children = Vec::new();
+            for shard in &self.shards {
+                children.extend(shard.read().unwrap_or_else(PoisonError::into_inner).iter().filter_map(select));
+            }
+            children
+        });
+        children.sort_unstable_by(|(one, _), (other, _)| one.id.cmp(&other.id));
+        (children, stale)
     }
 
     pub(crate) fn dump(&self) -> BTreeMap<ChildId, ChildLookup> {

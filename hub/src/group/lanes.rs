@@ -1,0 +1,60 @@
+//! Decides which member of a group gets its message next.
+
+use std::collections::{BTreeMap, VecDeque};
+
+/// Items that wait for one of a limited number of slots, in a queue for each lane. A free slot goes to the lane that
+/// holds the fewest, so a stalled lane gets more than its share only once the others are empty.
+pub(super) struct Lanes<T> {
+    lanes: Vec<Lane<T>>,
+    free: usize,
+}
+
+struct Lane<T> {
+    waiting: VecDeque<T>,
+    open: usize,
+}
+
+impl<T> Lanes<T> {
+    pub(super) fn new<K: Ord>(items: impl IntoIterator<Item = (K, T)>, slots: usize) -> Self {
+        let mut queues: BTreeMap<K, VecDeque<T>> = BTreeMap::new();
+        items.into_iter().for_each(|(lane, item)| queues.entry(lane).or_default().push_back(item));
+        Self { lanes: queues.into_values().map(|waiting| Lane { waiting, open: 0 }).collect(), free: slots }
+    }
+
+    /// Gives a free slot to an item. Returns the item with its lane, for [`Lanes::release`].
+    pub(super) fn admit(&mut self) -> Option<(usize, T)> {
+        let free = self.free.checked_sub(1)?;
+        let candidates = self.lanes.iter_mut().enumerate().filter(|(_, lane)| !lane.waiting.is_empty());
+        let (number, lane) = candidates.min_by_key(|(_, lane)| lane.open)?;
+        (self.free, lane.open) = (free, lane.open + 1);
+        lane.waiting.pop_front().map(|item| (number, item))
+    }
+
+    pub(super) fn release(&mut self, lane: usize) {
+        self.lanes[lane].open -= 1;
+        self.free += 1;
+    }
+
+    /// The items that never got a slot.
+    pub(super) fn into_waiting(self) -> impl Iterator<Item = T> {
+        self.lanes.into_iter().flat_map(|lane| lane.waiting)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Lanes;
+
+    #[test]
+    fn a_stalled_lane_keeps_only_its_share() {
+        let mut lanes = Lanes::new((0..10).map(|item| (item / 5, item)), 2);
+        assert_eq!([lanes.admit(), lanes.admit(), lanes.admit()], [Some((0, 0)), Some((1, 5)), None]);
+        for item in 6..10 {
+            lanes.release(1);
+            assert_eq!([lanes.admit(), lanes.admit()], [Some((1, item)), None]);
+        }
+        lanes.release(1);
+        assert_eq!(lanes.admit(), Some((0, 1)));
+        assert_eq!(lanes.into_waiting().collect::<Vec<_>>(), [2, 3, 4]);
+    }
+}
