@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use process_hub::core::id::ChildId;
 use process_hub::core::request;
-use process_hub::{CallError, Child};
+use process_hub::{CallError, Child, ChildSpec, GetOrStartError, SpecExt};
 use rand::RngExt;
 use serde::Serialize;
 
@@ -25,6 +25,7 @@ use crate::world::{World, lock, stream};
 /// default call timeout.
 const FIRST_ATTEMPT: Duration = Duration::from_millis(250);
 const LONGEST_ATTEMPT: Duration = Duration::from_secs(5);
+const TIMED_OUT: &str = "the call times out";
 
 impl Cluster {
     /// Runs `count` operations concurrently, at random times in the window set by
@@ -62,6 +63,31 @@ impl Cluster {
     /// When `child` is not a valid id, or no reply has arrived two simulated minutes after the last fault.
     pub async fn call<C: Child<Message: Clone>>(&self, child: &str, message: C::Message) -> C::Reply {
         let id = ChildId::new(child).unwrap_or_else(|error| panic!("cannot call \"{child}\": {error}"));
+        self.call_until_answered::<C>(id, None, message).await
+    }
+
+    /// Like [`Cluster::call`] for a child on demand: each attempt begins with a get-or-start on its node. So the child
+    /// may end by itself, or be lost with all nodes.
+    ///
+    /// # Panics
+    /// As that method, and when `args` cannot be encoded or a child of another kind has the name.
+    pub async fn call_or_start<C: Child<Message: Clone>>(
+        &self,
+        child: &str,
+        args: C::Args,
+        message: C::Message,
+    ) -> C::Reply {
+        let spec = ChildSpec::of::<C>(child, args).unwrap_or_else(|error| panic!("cannot start \"{child}\": {error}"));
+        self.call_until_answered::<C>(spec.id.clone(), Some(spec), message).await
+    }
+
+    async fn call_until_answered<C: Child<Message: Clone>>(
+        &self,
+        id: ChildId,
+        on_demand: Option<ChildSpec>,
+        message: C::Message,
+    ) -> C::Reply {
+        let child = id.as_str();
         lock(&self.world.log).called.insert(id.clone());
         let text = text_of(&message);
         let mut via = stream(self.world.seed, &format!("call {child} {text}")).random_range(0..self.size());
@@ -78,7 +104,22 @@ impl Cluster {
             note(format!("A caller sends {text} to {child} through {}.", name(via)));
             let mut expired = self.world.sleep(timeout);
             let target = hub.child(&id).typed::<C>().with_timeout(timeout);
-            let mut call = pin!(target.call(message.clone()));
+            let (spec, message, started_on) = (on_demand.clone(), message.clone(), &hub);
+            let mut call = pin!(async move {
+                if let Some(spec) = spec {
+                    match started_on.get_or_start_spec::<C>(spec, timeout).await {
+                        Ok(_) => {}
+                        Err(error @ (GetOrStartError::Spec(_) | GetOrStartError::OtherKind { .. })) => {
+                            panic!("cannot call \"{child}\": {error}")
+                        }
+                        Err(error) => return Err(error.to_string()),
+                    }
+                }
+                target.call(message).await.map_err(|error| match error {
+                    CallError::Refused(request::CallError::Timeout(_)) => TIMED_OUT.to_owned(),
+                    error => error.to_string(),
+                })
+            });
             // A paused node cannot enforce the timeout, so the caller has a timer too.
             let outcome = poll_fn(|cx| match call.as_mut().poll(cx) {
                 Poll::Ready(outcome) => Poll::Ready(Some(outcome)),
@@ -96,8 +137,8 @@ impl Cluster {
                     return reply;
                 }
                 Some(Err(_)) if !hub.is_alive() => format!("{} is down", name(via)),
-                None | Some(Err(CallError::Refused(request::CallError::Timeout(_)))) => "the call times out".to_owned(),
-                Some(Err(error)) => error.to_string(),
+                Some(Err(problem)) => problem,
+                None => TIMED_OUT.to_owned(),
             };
             note(format!("{text} is not acknowledged: {problem}. The caller retries."));
             if self.injecting.load(Ordering::Relaxed) {

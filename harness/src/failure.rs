@@ -1,10 +1,8 @@
 //! The report of a failed run.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
-
-/// The maximum number of story lines in a printed report. The HTML page has all of them.
-const LINES: usize = 40;
 
 /// A property that every run must satisfy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -84,13 +82,17 @@ pub struct Failure {
     pub drawn: usize,
     /// How many faults and operations are left after shrinking.
     pub events: usize,
-    /// The events of the run, as sentences that begin with their time.
+    /// The events of the run, as sentences that begin with their time. The report prints an excerpt of a long story.
     pub story: Vec<String>,
     /// Repeats the run, as the value of `SIM_CASE` or through [`Simulation::case`](crate::Simulation::case).
     pub case: String,
     /// The path of the run's HTML page, or why it could not be written. `None` without
     /// [`Simulation::record`](crate::Simulation::record).
     pub page: Option<Result<PathBuf, String>>,
+    /// The numbers of the story's lines that the report leaves out.
+    pub(crate) omitted: BTreeSet<usize>,
+    /// Whether the time limit has ended the shrinking.
+    pub(crate) is_out_of_time: bool,
 }
 
 impl Failure {
@@ -111,12 +113,16 @@ impl fmt::Display for Failure {
         if let Some(size) = self.size() {
             writeln!(f, "{size}")?;
         }
-        let omitted = LINES / 2..self.story.len().saturating_sub(LINES / 2);
-        for (number, line) in self.story.iter().enumerate() {
-            if !omitted.contains(&number) {
-                writeln!(f, "  {line}")?;
-            } else if number == omitted.start {
-                writeln!(f, "  ({} more lines)", omitted.len())?;
+        if self.is_out_of_time {
+            writeln!(f, "Shrinking ran out of time: raise `shrink_time`, or build with optimisation.")?;
+        }
+        let lines: Vec<_> =
+            self.story.iter().enumerate().map(|(at, line)| (self.omitted.contains(&at), line)).collect();
+        for run in lines.chunk_by(|one, next| one.0 && next.0) {
+            match run {
+                // One omitted line takes no more room than its mark.
+                [(_, line)] => writeln!(f, "  {line}")?,
+                _ => writeln!(f, "  ({} more lines)", run.len())?,
             }
         }
         match &self.page {

@@ -23,6 +23,7 @@ use rand_chacha::ChaCha8Rng;
 use crate::failure::Promise;
 use crate::gate::Gate;
 use crate::log::Event;
+use crate::notes;
 use crate::panics;
 use crate::platform::{Task, name};
 use crate::world::{World, lock, micros, stream};
@@ -158,7 +159,7 @@ impl Future for Spawned {
         }
         ready!(process.paused.poll_open(cx));
         let Some(mut task) = lock(&process.tasks).waiting.remove(number) else { return Poll::Ready(()) };
-        match panics::poll(Pin::new(&mut task), cx) {
+        match notes::on(process.machine, || panics::poll(Pin::new(&mut task), cx)) {
             Poll::Pending => {
                 lock(&process.tasks).waiting.insert(*number, task);
                 Poll::Pending

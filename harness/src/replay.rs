@@ -12,19 +12,21 @@ use process_hub::core::spec::ChildSpec;
 use process_hub::core::wire::record::RecordedStep;
 use process_hub::core::{CallKey, ExitReason, Lane, Node, StateUse};
 use process_hub::record::Piece;
+use process_hub_durable::simulation::is_shard;
 use process_hub_viewer::{About, History, Recorder, Story, What};
 
+use crate::excerpt::{Sort, omitted, printable};
 use crate::failure::Failure;
 use crate::log::{Event, Log, spell};
 use crate::platform::name;
 use crate::process::steps;
+use crate::progress::test_name;
 use crate::run::Runner;
 use crate::world::micros;
 
 /// Adds the story to a failure, and writes its page into `dir`.
 pub(crate) fn illustrate(failure: &mut Failure, log: &Log, runner: &Runner, dir: Option<&Path>) {
-    // Rust's test runner names each thread after its test.
-    let test = std::thread::current().name().unwrap_or("simulation").to_owned();
+    let test = test_name();
     let recorder = Recorder::new(About {
         title: format!("{test}, seed {}", failure.seed),
         key: failure.seed.to_string(),
@@ -34,20 +36,22 @@ pub(crate) fn illustrate(failure: &mut Failure, log: &Log, runner: &Runner, dir:
         lanes: (0..runner.size).map(|machine| (name(machine), false)).collect(),
         most_steps: About::MOST_STEPS,
     });
-    let (story, nodes, instances, calls, in_flight) = Default::default();
-    let mut replay = Replay { log, recorder, story, nodes, instances, calls, in_flight, t: 0, lane: 0 };
+    let (story, sorts, nodes, instances, calls, in_flight) = Default::default();
+    let mut replay = Replay { log, recorder, story, sorts, nodes, instances, calls, in_flight, t: 0, lane: 0 };
     if !log.events.iter().any(|(.., event)| matches!(event, Event::Tape(_))) {
-        replay.add_story_line("The nodes' own steps are not shown: this run has no flight records.", false);
+        replay.add_story_line("The nodes' own steps are not shown: this run has no flight records.", Sort::Custom);
     }
     for (at, machine, event) in &log.events {
         (replay.t, replay.lane) = (micros(*at), lane(*machine));
         replay.event(event);
     }
-    let Replay { mut recorder, mut story, t, .. } = replay;
+    let Replay { mut recorder, mut story, sorts, t, .. } = replay;
     recorder.happens(t, 0, What::Other, "The test fails.", None);
     recorder.violation(t, None, &format!("{:?}", failure.promise), None, &failure.outcome());
     story.promise = failure.promise.to_string();
     failure.story = story.lines.iter().map(|line| format!("{:7.3} s  {}", line.t as f64 / 1e6, line.text)).collect();
+    let lines: Vec<_> = sorts.into_iter().zip(story.lines.iter().map(|line| line.text.as_str())).collect();
+    failure.omitted = omitted(&lines, &failure.message, &log.called.iter().map(|id| id.as_str()).collect());
     failure.page = dir.map(|dir| {
         let file = format!("{}-{}.html", test.replace(|c: char| !c.is_alphanumeric(), "_"), failure.seed);
         write(dir, &file, &recorder.finish(t), &story).map_err(|error| {
@@ -77,6 +81,8 @@ struct Replay<'a> {
     log: &'a Log,
     recorder: Recorder,
     story: Story,
+    /// The sort of each line of the story.
+    sorts: Vec<Sort>,
     /// The replayed core of each node, by its lane (its row in the page's timeline). It is removed at the first gap in
     /// the node's flight record.
     nodes: BTreeMap<u32, Node>,
@@ -101,22 +107,28 @@ impl Replay<'_> {
                     let node = name(self.lane as usize);
                     self.add_story_line(
                         &format!("The children of {node} are not shown: a custom strategy cannot be replayed."),
-                        false,
+                        Sort::Custom,
                     );
                 }
             }
             Event::Tape(piece) => steps(piece).for_each(|(_, entry)| self.step(entry)),
             Event::Process(what, text) => self.recorder.happens(self.t, self.lane, *what, text, None),
             Event::Cut(to, cut) => self.recorder.cut(self.t, self.lane, lane(*to), *cut),
-            Event::Fault(text) => self.add_story_line(text, true),
-            Event::Note(text) => self.add_story_line(text, false),
+            Event::Fault(text) => self.add_story_line(text, Sort::Fault),
+            Event::Note(text) => self.add_story_line(text, Sort::Step),
+            Event::Custom(text) => self.add_story_line(text, Sort::Custom),
             Event::Detail(text) => self.recorder.happens(self.t, self.lane, What::Other, text, None),
         }
     }
 
-    fn add_story_line(&mut self, text: &str, fault: bool) {
-        self.story.push(self.t, self.recorder.next_step(), text, fault);
+    fn add_story_line(&mut self, text: &str, sort: Sort) {
+        self.push_line(text, sort);
         self.recorder.happens(self.t, self.lane, What::Other, text, None);
+    }
+
+    fn push_line(&mut self, text: &str, sort: Sort) {
+        self.story.push(self.t, self.recorder.next_step(), &printable(text), sort == Sort::Fault);
+        self.sorts.push(sort);
     }
 
     fn step(&mut self, RecordedStep { now, input, .. }: RecordedStep) {
@@ -173,7 +185,7 @@ impl Replay<'_> {
                 let (spec, text) = (it.spec.clone(), decoded(&payload));
                 match call {
                     Some(call) => drop(self.calls.insert((hub, call), text)),
-                    None => drop(self.about(&spec, &format!("receives {text}"))),
+                    None => drop(self.about(&spec, &format!("receives {text}"), Sort::Step)),
                 }
             }
             _ => {}
@@ -205,16 +217,26 @@ impl Replay<'_> {
             }
             _ => return,
         };
-        let text = self.about(&it.spec.clone(), &does);
+        let sort = match event {
+            ChildEvent::StartFailed { .. } | ChildEvent::Exited { reason: ExitReason::Error(_) } => Sort::Fault,
+            ChildEvent::Started | ChildEvent::Exited { .. } => Sort::Routine,
+            _ => Sort::Step,
+        };
+        let text = self.about(&it.spec.clone(), &does, sort);
         self.recorder.describe(&text);
     }
 
     /// Returns a sentence about a child and adds it to the story. If callers addressed any children, the story covers
-    /// only those.
-    fn about(&mut self, spec: &ChildSpec, does: &str) -> String {
+    /// only those. The shards that host durable children appear only if they fail.
+    fn about(&mut self, spec: &ChildSpec, does: &str, sort: Sort) -> String {
         let text = format!("{} on {} {does}.", spec.id, name(self.lane as usize));
-        if self.log.called.is_empty() || self.log.called.contains(&spec.id) {
-            self.story.push(self.t, self.recorder.next_step(), &text, false);
+        let is_shown = if self.log.uses_store && is_shard(spec) {
+            sort == Sort::Fault
+        } else {
+            self.log.called.is_empty() || self.log.called.contains(&spec.id)
+        };
+        if is_shown {
+            self.push_line(&text, sort);
         }
         text
     }

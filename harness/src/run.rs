@@ -18,6 +18,7 @@ use crate::faults::{Faults, Plan};
 use crate::inject::inject;
 use crate::log::Log;
 use crate::machine::Software;
+use crate::notes;
 use crate::panics::{self, Payload};
 use crate::platform::{Main, Setup};
 use crate::seeds::Case;
@@ -108,9 +109,11 @@ impl Runner {
         if !world.platform.lose_packets(self.loss) {
             world.links().iter().for_each(|link| *lock(&link.loss) = self.loss);
         }
+        notes::open(&world);
         let cluster = Arc::new(Cluster::boot(world.clone(), &self.software, plan));
         let mut test = pin!(self.test(&cluster, scenario));
         let ended = poll_fn(|cx| panics::poll(test.as_mut(), cx)).await;
+        notes::close();
         if let Err(panic) = &ended {
             lock(&world.log).violate(panics::violation(Promise::Assertion, panic));
         }

@@ -8,10 +8,12 @@ use crate::seeds::Case;
 const TIMINGS: u64 = 3;
 
 /// The smallest case found within `budget` runs that still `fails`. The run of `seed` with all of `events` must fail.
+/// Before each run, `goes_on` gets the smallest case so far, and may end the search.
 pub(crate) fn shrink(
     seed: u64,
     mut events: Vec<Drawn>,
     mut budget: usize,
+    mut goes_on: impl FnMut(&Case) -> bool,
     mut fails: impl FnMut(&Case) -> bool,
 ) -> Case {
     let mut best = Case::whole(seed);
@@ -24,7 +26,7 @@ pub(crate) fn shrink(
                 let start = end.saturating_sub(chunk);
                 let rest = [&events[..start], &events[end..]].concat();
                 for timing in best.timing..best.timing + timings {
-                    let Some(left) = budget.checked_sub(1) else { return best };
+                    let Some(left) = budget.checked_sub(1).filter(|_| goes_on(&best)) else { return best };
                     budget = left;
                     let case = Case { seed, timing, kept: Some(rest.clone()) };
                     if fails(&case) {
@@ -55,7 +57,13 @@ mod tests {
     #[test]
     fn events_that_only_shift_timing_are_removed() {
         let fails = |case: &Case| has(case, 3) && has(case, 41) && (has(case, 20) || case.timing == 2);
-        assert_eq!(shrink(7, events(), 500, fails).to_string(), "7:2:o3,o41");
+        assert_eq!(shrink(7, events(), 500, |_| true, fails).to_string(), "7:2:o3,o41");
+    }
+
+    #[test]
+    fn a_search_that_is_ended_keeps_its_best_case() {
+        let best = shrink(7, events(), 500, |best| best.kept.is_none(), |case| has(case, 3));
+        assert_eq!(best.kept.unwrap().len(), 25);
     }
 
     #[test]
@@ -65,7 +73,7 @@ mod tests {
             runs += 1;
             false
         };
-        assert_eq!(shrink(7, events(), 10, passes), Case::whole(7));
+        assert_eq!(shrink(7, events(), 10, |_| true, passes), Case::whole(7));
         assert_eq!(runs, 10);
     }
 }

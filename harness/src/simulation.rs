@@ -1,5 +1,6 @@
 //! A scenario under many seeds: the builder, and the search for a failing seed.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::future::Future;
 use std::marker::PhantomData;
@@ -18,6 +19,7 @@ use crate::log::Log;
 use crate::machine::{Machine, Software};
 use crate::panics::Payload;
 use crate::platform::Simulator;
+use crate::progress::Progress;
 use crate::replay::illustrate;
 use crate::run::{Outcome, Purpose, Runner, Scenario};
 use crate::seeds::{Case, seeds};
@@ -42,6 +44,7 @@ struct Search {
     case: Option<String>,
     disks: Option<bool>,
     shrink_runs: usize,
+    shrink_time: Duration,
     record: Option<PathBuf>,
 }
 
@@ -69,7 +72,8 @@ impl<S: Simulator> Simulation<S> {
             invariants: true,
         };
         let case = std::env::var("SIM_CASE").ok();
-        let search = Search { runner, seeds: seeds(0..16), case, disks: None, shrink_runs: 400, record: None };
+        let (shrink_runs, shrink_time) = (400, Duration::from_secs(60));
+        let search = Search { runner, seeds: seeds(0..16), case, disks: None, shrink_runs, shrink_time, record: None };
         Self { search, simulator: PhantomData }
     }
 
@@ -163,6 +167,13 @@ impl<S: Simulator> Simulation<S> {
         self
     }
 
+    /// The real time after which shrinking stops, and the report shows the smallest run so far. Writing the report takes
+    /// up to three more runs. Default 60 s. With `Duration::MAX`, the report does not depend on the machine's speed.
+    pub fn shrink_time(mut self, limit: Duration) -> Self {
+        self.search.shrink_time = limit;
+        self
+    }
+
     /// Writes an HTML page of a failed run into this directory, which is created if needed.
     pub fn record(mut self, dir: impl Into<PathBuf>) -> Self {
         self.search.record = Some(dir.into());
@@ -171,6 +182,8 @@ impl<S: Simulator> Simulation<S> {
 
     /// Runs `scenario` once for each seed, on a cluster whose nodes are in each other's view. Every eighth seed runs
     /// twice, and both runs must be the same, so the scenario must take time and randomness from the simulation.
+    ///
+    /// A failing seed and the progress of shrinking go straight to standard error, past the test runner's capture.
     ///
     /// # Panics
     /// At the first seed that breaks a [`Promise`], after printing the report; and as [`Simulation::try_run`].
@@ -211,6 +224,8 @@ impl<S> fmt::Debug for Simulation<S> {
 const READABLE: usize = 8;
 /// How many further seeds are searched for a smaller failure.
 const FURTHER_SEEDS: usize = 50;
+/// How many timings are tried for a report with flight records, even when the time for shrinking is over.
+const TIMINGS_IN_ANY_CASE: u64 = 2;
 
 impl Search {
     fn run(mut self, scenario: Scenario) -> Result<Ran, (Box<Failure>, Payload)> {
@@ -239,9 +254,11 @@ impl Search {
             if let Some(violation) = log.violation.take() {
                 let panic = ended.err().unwrap_or_else(|| Box::new(violation.text.clone()));
                 let is_whole = self.case.is_none() && self.shrink_runs > 0;
-                let failure = self.explain(&scenario, case, &log, violation.clone());
+                let mut progress = Progress::begin(&case, &violation, self.shrink_time);
+                let failure = self.explain(&scenario, case, &log, violation.clone(), &mut progress);
                 let hard_to_read = is_whole && failure.events > READABLE && failure.promise != Promise::Deterministic;
-                let smaller = hard_to_read.then(|| self.smaller(&scenario, &failure, &violation)).flatten();
+                let smaller =
+                    hard_to_read.then(|| self.smaller(&scenario, &failure, &violation, &mut progress)).flatten();
                 return Err(smaller.unwrap_or((failure, panic)));
             }
         }
@@ -250,18 +267,33 @@ impl Search {
 
     /// The next seed that fails in the same way, if it shrinks to fewer events. A narrow race can resist shrinking,
     /// because removing any event hides it.
-    fn smaller(&self, scenario: &Scenario, first: &Failure, found: &Violation) -> Option<(Box<Failure>, Payload)> {
+    fn smaller(
+        &self,
+        scenario: &Scenario,
+        first: &Failure,
+        found: &Violation,
+        progress: &mut Progress,
+    ) -> Option<(Box<Failure>, Payload)> {
         let next = (first.seed + 1..self.seeds.end).take(FURTHER_SEEDS).map(Case::whole).find_map(|case| {
+            let state = format_args!("seed {} is tried for a smaller failure than SIM_CASE={}", case.seed, first.case);
+            progress.allows_run(state).then_some(())?;
             let Outcome { mut log, ended } = self.runner.run(scenario, &case, Purpose::Search);
             let violation = log.violation.take().filter(|violation| violation.is_like(found))?;
             let panic = ended.err().unwrap_or_else(|| Box::new(violation.text.clone()));
-            Some((self.explain(scenario, case, &log, violation), panic))
+            Some((self.explain(scenario, case, &log, violation, progress), panic))
         });
         next.filter(|(failure, _)| failure.events < first.events)
     }
 
     /// Shrinks a failed case, and runs the result once more with the log on.
-    fn explain(&self, scenario: &Scenario, mut case: Case, failed: &Log, found: Violation) -> Box<Failure> {
+    fn explain(
+        &self,
+        scenario: &Scenario,
+        mut case: Case,
+        failed: &Log,
+        found: Violation,
+        progress: &mut Progress,
+    ) -> Box<Failure> {
         let plan = self.runner.faults.draw(case.seed, self.runner.size);
         let faults = plan.events(failed.uses_store).map(|(event, _)| event);
         let events: Vec<_> = faults.chain((0..failed.operations).map(Drawn::Operation)).collect();
@@ -275,12 +307,20 @@ impl Search {
         } else {
             if case.kept.is_none() {
                 let fails = |case: &Case| repeat(case, Purpose::Shrink).is_some();
-                case = shrink(case.seed, events.clone(), self.shrink_runs, fails);
+                let mut goes_on = |best: &Case| {
+                    let left = best.kept.as_ref().map_or(drawn, Vec::len);
+                    progress.allows_run(format_args!(
+                        "shrinking has left {left} of {drawn} faults and operations: SIM_CASE={best}"
+                    ))
+                };
+                case = shrink(case.seed, events.clone(), self.shrink_runs, &mut goes_on, fails);
                 if !case.is_recorded() {
                     // Look for a timing that also fails with flight records, which give a better report.
                     let kept = Some(case.kept.clone().unwrap_or(events));
                     let others = (1..=16).map(|timing| Case { seed: case.seed, timing, kept: kept.clone() });
-                    case = others.take(self.shrink_runs).find(fails).unwrap_or(case);
+                    let others = others.take_while(|other| other.timing <= TIMINGS_IN_ANY_CASE || goes_on(&case));
+                    let recorded = others.take(self.shrink_runs).find(fails);
+                    case = recorded.unwrap_or(case);
                 }
             }
             match repeat(&case, Purpose::Explain) {
@@ -296,6 +336,8 @@ impl Search {
             drawn,
             events: case.kept.as_ref().map_or(drawn, Vec::len),
             story: Vec::new(),
+            omitted: BTreeSet::new(),
+            is_out_of_time: progress.is_over(),
             case: case.to_string(),
             page: self.record.as_ref().map(|_| Err("the run does not repeat".to_owned())),
         });

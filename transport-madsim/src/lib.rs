@@ -37,7 +37,7 @@ mod transport;
 pub use cluster::{cluster, simulate, until};
 #[cfg(madsim)]
 pub use process_hub_harness::{
-    Cluster, Database, Failure, Fault, Faults, Machine, Promise, Ran, platform::LONGEST, seed, seeds,
+    Cluster, Database, Failure, Fault, Faults, Machine, Promise, Ran, note, platform::LONGEST, seed, seeds,
 };
 #[cfg(madsim)]
 pub use runtime::Madsim;

@@ -20,7 +20,7 @@ mod platform;
 mod runtime;
 mod transport;
 
-pub use process_hub_harness::{Cluster, Database, Failure, Fault, Faults, Machine, Promise, Ran, seeds};
+pub use process_hub_harness::{Cluster, Database, Failure, Fault, Faults, Machine, Promise, Ran, note, seeds};
 pub use runtime::Turmoil;
 pub use transport::{TurmoilListener, TurmoilTcp};
 

@@ -95,6 +95,7 @@ fn simulation() -> Simulation {
         .hub(|config| config.migration = Migration::hot_swap().with_handover())
         .faults(Faults::any())
         .seeds(0..50)
+        .shrink_time(std::time::Duration::MAX)
         .record(concat!(env!("CARGO_TARGET_TMPDIR"), "/", env!("CARGO_PKG_NAME")))
 }
 

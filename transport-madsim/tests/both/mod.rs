@@ -8,3 +8,4 @@ pub(crate) mod durable;
 mod families;
 pub(crate) mod ledger;
 mod promises;
+mod stories;

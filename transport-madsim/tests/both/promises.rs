@@ -64,7 +64,7 @@ fn shrinking_keeps_to_the_assertion_that_failed() {
         assert!(done.contains(&2), "another failure");
         assert!(!done.contains(&5), "the first failure");
     };
-    let failure = probes(Faults::none()).nodes(1).try_run(scenario).unwrap_err();
+    let failure = probes(Faults::none()).nodes(1).shrink_time(std::time::Duration::MAX).try_run(scenario).unwrap_err();
     assert_eq!((failure.promise, failure.message.as_str()), (Promise::Assertion, "the first failure"));
     assert!(failure.case.ends_with(":o2,o5"), "{failure}");
 }

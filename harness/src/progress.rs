@@ -1,0 +1,60 @@
+//! Reports a failing seed and the progress of shrinking while the test still runs, and limits the time for shrinking.
+
+use std::fmt;
+use std::io::{Write, stderr};
+use std::time::{Duration, Instant};
+
+use crate::excerpt::printable;
+use crate::failure::Violation;
+use crate::seeds::Case;
+
+/// The longest time between two lines of progress, unless one run takes longer.
+const PERIOD: Duration = Duration::from_secs(5);
+
+pub(crate) struct Progress {
+    began: Instant,
+    limit: Duration,
+    /// When the last line was printed, counted from `began`.
+    printed: Duration,
+    runs: usize,
+    is_over: bool,
+}
+
+impl Progress {
+    /// Prints the failure, and starts the time for shrinking it.
+    pub(crate) fn begin(case: &Case, violation: &Violation, limit: Duration) -> Self {
+        print(format_args!("seed {} fails: {}. To repeat it: SIM_CASE={case}", case.seed, printable(&violation.text)));
+        Self { began: Instant::now(), limit, printed: Duration::ZERO, runs: 0, is_over: false }
+    }
+
+    /// Whether there is time for another run. Prints `state` now and then, and once when the time is over.
+    pub(crate) fn allows_run(&mut self, state: fmt::Arguments<'_>) -> bool {
+        if self.is_over {
+            return false;
+        }
+        let elapsed = self.began.elapsed();
+        self.is_over = elapsed >= self.limit;
+        if self.is_over || elapsed >= self.printed + PERIOD {
+            self.printed = elapsed;
+            print(format_args!("after {} runs and {} s, {state}", self.runs, elapsed.as_secs()));
+        }
+        self.runs += 1;
+        !self.is_over
+    }
+
+    /// Whether the limit has prevented a run.
+    pub(crate) fn is_over(&self) -> bool {
+        self.is_over
+    }
+}
+
+/// The name of the running test. Rust's test runner names each thread after its test.
+pub(crate) fn test_name() -> String {
+    std::thread::current().name().unwrap_or("simulation").to_owned()
+}
+
+/// The test runner holds back the output of `eprintln!` until the test ends, and loses it if the test is killed.
+fn print(line: fmt::Arguments<'_>) {
+    // A closed standard error must not hide the failure.
+    let _ = stderr().write_all(format!("{}: {line}\n", test_name()).as_bytes());
+}

@@ -1,0 +1,136 @@
+//! The story of a failure: a test's own lines, children on demand, and the output during shrinking.
+
+use std::process::Command;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, SystemTime};
+
+use process_hub::{Child, ChildError, Context, Restart};
+
+use super::durable::{Account, Ask, accounts};
+use crate::sim::{Cluster, Fault, Faults, Promise, Simulation, note};
+
+/// A fake that all machines share.
+#[derive(Default)]
+struct History(Mutex<Vec<String>>);
+
+impl History {
+    fn append(&self, line: String) {
+        note(format_args!("the history stores {line}"));
+        let mut lines = self.0.lock().unwrap();
+        if !lines.contains(&line) {
+            lines.push(line);
+        }
+    }
+}
+
+/// Stores one line, replies with the time, and ends.
+struct Room;
+
+impl Child for Room {
+    const KIND: &'static str = "room";
+    const RESTART: Restart = Restart::Transient;
+    type Args = ();
+    type Message = String;
+    type Reply = SystemTime;
+
+    async fn start((): (), _: &mut Context<Self>) -> Result<Self, ChildError> {
+        Ok(Self)
+    }
+
+    async fn handle(&mut self, line: String, ctx: &mut Context<Self>) -> SystemTime {
+        ctx.resource::<Arc<History>>().unwrap().append(line);
+        ctx.stop();
+        ctx.wall_clock()
+    }
+}
+
+fn rooms() -> Simulation {
+    Simulation::of(|hub| hub.child::<Room>()).resources(|hub, machine| hub.resource(machine.shared::<History>()))
+}
+
+async fn post(cluster: &Cluster, count: u64) -> Vec<String> {
+    let post = async |number| {
+        let line = format!("m{number}");
+        cluster.call_or_start::<Room>(cluster.pick(number, &["red", "green", "blue"]), (), line.clone()).await;
+        line
+    };
+    cluster.workload(count, post).await
+}
+
+#[test]
+fn children_on_demand_answer_through_all_faults() {
+    rooms().faults(Faults::any()).seeds(0..4).run(|cluster| async move {
+        let posted = post(&cluster, 30).await;
+        cluster.assert_applied_once(posted, cluster.shared::<History>().0.lock().unwrap().clone());
+    });
+}
+
+#[test]
+fn the_wall_clock_is_simulated() {
+    rooms().nodes(1).seeds(0..1).run(|cluster| async move {
+        let first = cluster.call_or_start::<Room>("red", (), "m0".into()).await;
+        cluster.sleep(Duration::from_secs(20)).await;
+        let second = cluster.call_or_start::<Room>("red", (), "m1".into()).await;
+        assert_eq!(second.duration_since(first).unwrap().as_secs(), 20);
+    });
+}
+
+#[test]
+fn a_long_story_keeps_its_subject_its_faults_and_the_tests_lines() {
+    let scenario = |cluster: Arc<Cluster>| async move {
+        post(&cluster, 30).await;
+        cluster.restart(1);
+        note("half time\u{1b}[2J");
+        post(&cluster, 30).await;
+        panic!("m15 is wrong");
+    };
+    let failure = rooms().seeds(1..2).shrink_runs(0).try_run(scenario).unwrap_err();
+    let report = failure.to_string();
+    println!("{report}");
+    assert!(failure.story.len() > 200 && report.lines().count() < 90);
+    for words in
+        ["A caller sends \"m15\"", ": the history stores m15", "\"m15\" is acknowledged", "The test restarts n2."]
+    {
+        assert!(report.contains(words), "{words}");
+    }
+    assert!(failure.story.iter().any(|line| line.ends_with(" s  half time\\u{1b}[2J")));
+}
+
+#[test]
+fn a_durable_story_leaves_the_shards_out() {
+    let scenario = |cluster: Arc<Cluster>| async move {
+        cluster.call_durable::<Account<true>>("rent", Ask::Deposit(7)).await.unwrap();
+        cluster.quiet().await;
+        panic!("the end");
+    };
+    let failure = accounts().faults(Faults::only([Fault::Restart])).seeds(1..2).shrink_runs(0).try_run(scenario);
+    let report = failure.unwrap_err().to_string();
+    assert!(report.contains("A caller sends Deposit(7)") && report.contains("write by"), "{report}");
+    assert!(!report.contains(".shard."), "{report}");
+}
+
+/// Runs itself in another process. The test passes there, so the runner drops all output that it has captured.
+#[test]
+fn a_failing_seed_and_the_progress_get_past_the_test_runner() {
+    if std::env::var_os("INNER_TEST").is_some() {
+        // Every operation is needed, so shrinking would take tens of thousands of runs.
+        let scenario = |cluster: Arc<Cluster>| async move {
+            assert!(cluster.workload(5_000, async |_| ()).await.len() < 5_000, "too many");
+        };
+        let simulation = rooms().nodes(1).seeds(5..99).shrink_runs(usize::MAX).shrink_time(Duration::from_millis(300));
+        let failure = simulation.try_run(scenario).unwrap_err();
+        assert_eq!((failure.promise, failure.seed), (Promise::Assertion, 5));
+        return assert!(failure.to_string().contains("raise `shrink_time`"), "{failure}");
+    }
+    let name = std::thread::current().name().unwrap().to_owned();
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    for variable in ["RUST_TEST_NOCAPTURE", "SIM_CASE", "SIM_SEEDS", "MADSIM_TEST_SEED"] {
+        command.env_remove(variable);
+    }
+    let output = command.args(["--exact", &name]).env("INNER_TEST", "1").output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let printed = String::from_utf8(output.stderr).unwrap();
+    let lines: Vec<_> = printed.lines().collect();
+    assert_eq!(lines[0], format!("{name}: seed 5 fails: too many. To repeat it: SIM_CASE=5"));
+    assert!(lines[1].contains("shrinking has left 5000 of 5000 faults and operations: SIM_CASE=5"), "{printed}");
+}
