@@ -15,7 +15,7 @@ use crate::failure::{Failure, Outcome};
 use crate::input;
 use crate::output::{line, warn};
 
-/// The paths of the TLS files in a node's directory.
+/// The paths of the TLS files that this command writes. It leaves cert-manager's files alone.
 pub(crate) fn files(dir: &Path) -> TlsFiles {
     TlsFiles {
         certificate: dir.join("node.pem"),

@@ -147,7 +147,7 @@ async fn start(args: &NodeArgs, membership: MembershipConfig) -> Outcome<NodeHan
         }
     }
     if let Some(dir) = &args.tls {
-        let files = certificate::files(dir);
+        let files = process_hub_tcp::TlsFiles::in_dir(dir);
         if let Some(exposed) = secret::exposed(&files.key) {
             tracing::warn!("{exposed}");
         }

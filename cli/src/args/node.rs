@@ -32,8 +32,8 @@ pub(crate) struct NodeArgs {
     /// A file with the cluster's secret; while you change it, the previous one on a second line
     #[arg(long, value_name = "FILE")]
     pub(crate) cookie_file: Option<PathBuf>,
-    /// Use mutual TLS, with the certificate in this directory (see `process-hub certificate`). All nodes of a cluster
-    /// must use TLS, or none
+    /// Use mutual TLS, with the files in this directory: from `process-hub certificate`, or cert-manager's
+    /// tls.crt, tls.key and ca.crt. All nodes of a cluster must use TLS, or none
     #[arg(long, value_name = "DIR", conflicts_with = "accept_plaintext")]
     pub(crate) tls: Option<PathBuf>,
     /// Listen beyond loopback without TLS: others on the network can read and change the traffic

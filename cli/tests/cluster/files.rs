@@ -65,6 +65,24 @@ fn certificates_may_start_with_a_bom() {
 }
 
 #[test]
+fn certificates_may_have_the_names_of_cert_manager() {
+    let certificates = Certificates::new();
+    let dir = certificates.make("n1");
+    let rename = |from: &str, to: &str| std::fs::rename(Path::new(&dir).join(from), Path::new(&dir).join(to)).unwrap();
+    rename("node.pem", "tls.crt");
+    rename("node.key", "tls.key");
+    fails(&["node", "--name", "n1", "--admin", "off", "--listen", "127.0.0.1:0", "--tls", &dir], &["ca.crt"]);
+    rename("authority.pem", "ca.crt");
+    let n1 = Node::start("n1", &["--tls", &dir]);
+
+    // The program's own files have priority, as in releases that knew no others.
+    let both = certificates.make("n2");
+    std::fs::write(Path::new(&both).join("tls.crt"), "of another service").unwrap();
+    let n2 = Node::start("n2", &["--tls", &both, "--join", &n1.listen]);
+    crate::support::cluster::meet(&[&n1, &n2]);
+}
+
+#[test]
 fn encoding_errors_name_the_remedy() {
     let dir = tempfile::tempdir().unwrap();
     let wide: Vec<u8> = MANIFEST.encode_utf16().flat_map(u16::to_le_bytes).collect();

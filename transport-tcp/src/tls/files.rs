@@ -45,6 +45,19 @@ pub(super) struct FileStamp {
 }
 
 impl TlsFiles {
+    /// The files in `dir`: `node.pem`, `node.key` and `authority.pem`, as `process-hub certificate` writes them. If
+    /// `dir` now has a `tls.crt` and no `node.pem`, they are cert-manager's `tls.crt`, `tls.key` and `ca.crt`.
+    #[must_use]
+    pub fn in_dir(dir: impl AsRef<Path>) -> Self {
+        let named = |names: [&str; 3]| {
+            let [certificate, key, authority] = names.map(|name| dir.as_ref().join(name));
+            Self { certificate, key, authority }
+        };
+        let usual = named(["node.pem", "node.key", "authority.pem"]);
+        let kubernetes = named(["tls.crt", "tls.key", "ca.crt"]);
+        if kubernetes.certificate.exists() && !usual.certificate.exists() { kubernetes } else { usual }
+    }
+
     pub(super) fn stamp(&self) -> Stamp {
         [&self.certificate, &self.key, &self.authority].map(|path| {
             let found = std::fs::metadata(path).ok()?;
