@@ -14,6 +14,7 @@ mod descriptors;
 mod failure;
 mod generate;
 mod input;
+mod leavers;
 mod leaving;
 mod logging;
 mod manifest;

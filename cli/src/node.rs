@@ -85,6 +85,9 @@ async fn begin(args: &NodeArgs, store: Option<&AnyStore>, children: Option<Child
             store::register(kinds::register(node.hub(hub)), store, args).start().await.map_err(Failure::failed)?;
         first.get_or_insert(hub);
     }
+    for hub in node.hubs().into_iter().filter(|_| args.forget_leavers) {
+        tokio::spawn(crate::leavers::forget(node.clone(), hub));
+    }
     let addr = bound.as_ref().map(|bound| format!("http://{}", bound.addr));
     let serving = bound.map(|bound| admin::serve(bound, node.clone())).transpose()?;
     let member = node.member();

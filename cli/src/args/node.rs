@@ -56,6 +56,10 @@ pub(crate) struct NodeArgs {
     /// /v1/ready was not polled in the last minute
     #[arg(long, value_name = "SECONDS", default_value_t = 2)]
     pub(crate) leave_delay: u64,
+    /// Under `majority:N`, forget a node that has left in order whenever more than N nodes count, also if the cluster
+    /// grew only after its leave
+    #[arg(long)]
+    pub(crate) forget_leavers: bool,
     /// This node's data directory, from which it restores children after all nodes have stopped
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,

@@ -126,6 +126,23 @@ fn margin_is_shown_before_it_is_used_up() {
 }
 
 #[test]
+fn leaver_is_forgotten_once_the_cluster_has_grown() {
+    let [n1, n2, n3] = majority(&["--forget-leavers"]);
+    leaves(n3);
+    meet(&[&n1, &n2]);
+    says(&n1, &["hubs"], "absent: n3");
+    let n4 = Node::start("n4", &[&MAJORITY[..], &["--forget-leavers", "--join", &n1.listen]].concat());
+    for node in [&n1, &n2, &n4] {
+        until("three nodes count", || {
+            let quorum = hub(node)["quorum"].clone();
+            when(quorum["margin"] == 1 && quorum["needed"] == 2 && quorum["absent"] == json!([]), quorum)
+        });
+    }
+    leaves(n1);
+    assert_states_kept(&n4);
+}
+
+#[test]
 fn second_eviction_waits_for_the_first_node() {
     let [n1, n2, n3] = majority(&["--leave-timeout", "60"]);
     leaves(n1);
