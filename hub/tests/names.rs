@@ -110,6 +110,18 @@ async fn one_host_name_forms_one_cluster() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn own_name_to_join_is_no_news_in_a_cluster() {
+    log::listen();
+    let network = Named::default();
+    network.name("first", &["a"]);
+    let nodes = [network.node("a", "first").await, network.node("b", "first").await];
+    until("they meet", || nodes.iter().all(|node| sees(node, 2))).await;
+    let before = log::about("resolves only to this node").len();
+    tokio::time::sleep(Duration::from_secs(300)).await;
+    assert_eq!(log::about("resolves only to this node").len(), before);
+}
+
 /// Two separate clusters merge once a name resolves to nodes of both.
 #[tokio::test(start_paused = true)]
 async fn records_that_come_late_are_found() {

@@ -107,7 +107,9 @@ async fn reach<R: Runtime, T: Transport>(
             None => strangers.push(at),
         }
     }
-    if failure == DialFailure::Myself && strangers.is_empty() && links.news(addr, ALONE).is_some() {
+    // Nodes often share one list of names to join, so a node that has found others may well have its own in it.
+    let is_alone = failure == DialFailure::Myself && strangers.is_empty() && !links.addresses.has_link();
+    if is_alone && links.news(addr, ALONE).is_some() {
         tracing::info!(%addr, "{ALONE}");
     }
     if strangers.len() > MAX_DIALS {
