@@ -35,11 +35,11 @@ fn the_tutorial_shows_its_example() {
 /// A node exits if its address does not exist yet, and by default systemd gives up after five quick starts.
 #[test]
 fn the_systemd_unit_waits_for_the_network() {
-    let page = read("docs/deploy.md");
+    let unit = read("deploy/systemd/process-hub@.service");
     for line in
         ["Wants=network-online.target", "After=network-online.target", "StartLimitIntervalSec=0", "RestartSec=2"]
     {
-        assert!(page.lines().any(|written| written == line), "docs/deploy.md lacks {line}");
+        assert!(unit.lines().any(|written| written == line), "the unit lacks {line}");
     }
 }
 

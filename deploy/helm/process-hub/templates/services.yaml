@@ -1,0 +1,24 @@
+# Names for the pods, by which the nodes find each other.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "process-hub.name" . }}-nodes
+  labels: {{- include "process-hub.labels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  # A node gets ready only after it has found the others.
+  publishNotReadyAddresses: true
+  selector: {{- include "process-hub.selector" . | nindent 4 }}
+  ports:
+    - { name: nodes, port: 7401, targetPort: nodes }
+---
+# The admin API of any ready node.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "process-hub.name" . }}
+  labels: {{- include "process-hub.labels" . | nindent 4 }}
+spec:
+  selector: {{- include "process-hub.selector" . | nindent 4 }}
+  ports:
+    - { name: admin, port: 7501, targetPort: admin, appProtocol: http }

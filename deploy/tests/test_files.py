@@ -1,0 +1,100 @@
+"""Checks the chart and the compose file without starting anything."""
+
+import json
+import tomllib
+import unittest
+from typing import Any
+
+from sandbox import CHART, DEPLOY, USER, instruction, run
+
+# Values that together take every branch of the templates.
+VARIANTS: list[dict[str, Any]] = [
+    {},
+    {"replicas": 1, "quorum": {"minReplicas": 1}, "podDisruptionBudget": {"enabled": False}},
+    {"quorum": {"enabled": False}, "persistence": {"enabled": False}, "tls": {"source": "none"}},
+    {"tls": {"source": "certManager", "certManager": {"issuerRef": {"name": "ca", "kind": "ClusterIssuer"}}}},
+    {
+        "tls": {"source": "volume", "volume": {"secret": {"secretName": "tls"}}},
+        "existingSecret": "1234",
+        "store": {"existingSecret": "store"},
+        "admin": {"address": "[::]", "hosts": ["hub.example"]},
+    },
+    {
+        "image": {"repository": "registry.example/orders", "tag": "1.0"},
+        "imagePullSecrets": [{"name": "registry"}],
+        "tls": {"generated": {"image": "registry.example/process-hub:0.1.0"}},
+        "command": ["/orders"],
+        "args": ["--name", "$(POD_NAME)"],
+        "extraArgs": ["--fast"],
+        "cluster": "2024",
+        "children": '[[child]]\nid = "a: {b}"\nkind = "counter"\n',
+        "persistence": {"storageClass": "fast", "size": "10Gi"},
+        "store": {"url": "s3://bucket/prefix"},
+        "serviceAccountName": "orders",
+        "priorityClassName": "high",
+        "podAnnotations": {"a": "1"},
+        "podLabels": {"b": "2"},
+        "env": [{"name": "MODE", "value": "live"}],
+        "envFrom": [{"secretRef": {"name": "aws"}}],
+        "extraVolumes": [{"name": "cache", "emptyDir": {}}],
+        "extraVolumeMounts": [{"name": "cache", "mountPath": "/cache"}],
+        "nodeSelector": {"disk": "ssd"},
+        "tolerations": [{"operator": "Exists"}],
+        "topologySpreadConstraints": [
+            {"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule", "labelSelector": {}}
+        ],
+        "affinity": {"podAffinity": {}},
+    },
+]
+
+
+def render(values: dict[str, Any], *flags: str, release: str = "test") -> str:
+    return run("helm", "template", release, CHART, "--values=-", *flags, stdin=json.dumps(values))
+
+
+def compose() -> Any:
+    """The compose file, as Compose has validated and expanded it."""
+    return json.loads(
+        run("docker-compose", "--file", DEPLOY / "compose.yaml", "--profile=*", "config", "--format=json")
+    )
+
+
+class Files(unittest.TestCase):
+    def test_chart_passes_lint(self) -> None:
+        for values in VARIANTS:
+            run("helm", "lint", "--strict", CHART, "--values=-", stdin=json.dumps(values))
+
+    def test_bad_values_are_refused(self) -> None:
+        cases: list[tuple[dict[str, Any], str]] = [
+            ({"replica": 5}, "replica"),
+            ({"replicas": "many"}, "replicas"),
+            ({"cluster": "my cluster"}, "cluster"),
+            ({"tls": {"source": "acme"}}, "certManager"),
+            ({"replicas": 2}, "lower quorum.minReplicas"),
+            ({"replicas": 6}, "set quorum.minReplicas to at least 4"),
+            ({"tls": {"source": "certManager"}}, "name the issuer"),
+            ({"tls": {"source": "volume"}}, "tls.volume"),
+            ({"store": {"url": "s3://a", "existingSecret": "b"}}, "give one"),
+            ({"store": {"url": "sqlite:/tmp/store"}}, "cannot share an SQLite file"),
+        ]
+        for values, words in cases:
+            with self.subTest(values), self.assertRaisesRegex(RuntimeError, words):
+                render(values)
+        with self.assertRaisesRegex(RuntimeError, "could each found a cluster"):
+            render({"replicas": 6, "persistence": {"enabled": False}}, "--is-upgrade")
+
+    def test_versions_are_those_of_the_workspace(self) -> None:
+        package = tomllib.loads((DEPLOY.parent / "Cargo.toml").read_text())["workspace"]["package"]
+        image = f"process-hub:{package['version']}"
+        self.assertIn(f'image: "{image}"', render({}))
+        self.assertEqual({service["image"] for service in compose()["services"].values()}, {image})
+        self.assertIn(f"FROM rust:{package['rust-version']}-", (DEPLOY / "Dockerfile").read_text())
+
+    def test_image_and_chart_have_one_unprivileged_user(self) -> None:
+        self.assertNotEqual(USER, 0)
+        self.assertEqual(instruction("USER"), f"{USER}:{USER}")
+        self.assertIn(f"runAsUser: {USER}\n", render({}))
+
+
+if __name__ == "__main__":
+    unittest.main(verbosity=2)
